@@ -9,6 +9,7 @@ import subprocess
 import tempfile
 import time
 import unittest
+import urllib.error
 import urllib.request
 from pathlib import Path
 
@@ -46,6 +47,21 @@ def http(url, body=None, account=None, ca=None):
     with opener.open(urllib.request.Request(url, body and json.dumps(body).encode(), headers), timeout=10) as response:
         text = response.read().decode()
     return json.loads(text) if text.startswith(("{", "[")) else text
+
+
+def create(url, body, **access):
+    """Posts a definition, and repeats that while the scheduler has no leader."""
+
+    def post():
+        try:
+            http(url, body, **access)
+        except urllib.error.HTTPError as error:
+            # An earlier attempt was stored.
+            if error.code != 409:
+                raise
+        return True
+
+    wait_for(url, post)
 
 
 def free_port():
@@ -99,8 +115,12 @@ class Compose(Case):
         self.compose("up", "-d")
         wait_healthy(*self.compose("ps", "-q").split())
         state = self.url("MASTER_1") + "/slaves"
-        wait_for("three agents", lambda: [it["active"] for it in http(state)["slaves"]] == [True] * 3)
-        return sorted(http(state)["slaves"], key=lambda it: it["resources"]["ports"])
+
+        def active():
+            agents = http(state)["slaves"]
+            return [it["active"] for it in agents] == [True] * 3 and agents
+
+        return sorted(wait_for("three agents", active), key=lambda it: it["resources"]["ports"])
 
     def healthy_tasks(self, app):
         def healthy():
@@ -149,16 +169,16 @@ class Compose(Case):
             "labels": {"HAPROXY_GROUP": "external"},
             "healthChecks": [{"protocol": "MESOS_HTTP", "intervalSeconds": 1}],
         }
-        http(marathon + "/v2/apps", web | small)
+        create(marathon + "/v2/apps", web | small)
         check = {"protocol": "COMMAND", "command": {"value": "true"}, "intervalSeconds": 1}
-        http(marathon + "/v2/apps", {"id": "process", "cmd": "sleep 600", "healthChecks": [check]} | small)
+        create(marathon + "/v2/apps", {"id": "process", "cmd": "sleep 600", "healthChecks": [check]} | small)
         job = {
             "name": "once",
             "command": "true",
             "schedule": "R1//PT1H",
             "container": {"type": "DOCKER", "image": IMAGE},
         }
-        http(chronos + "/v1/scheduler/iso8601", job | small)
+        create(chronos + "/v1/scheduler/iso8601", job | small)
         tasks, process = self.healthy_tasks("web"), self.healthy_tasks("process")
         wait_for("the job", lambda: http(chronos + "/v1/scheduler/jobs")[0]["successCount"] == 1)
         wait_for("the balancer", lambda: http(f"http://127.0.0.1:{service_port}/") == "hello\n")
@@ -177,7 +197,7 @@ class Compose(Case):
 
         self.compose("down", "-v")
         self.assertFalse({it["id"] for it in self.up()} & {it["id"] for it in agents})
-        self.assertEqual(http(marathon + "/v2/apps")["apps"], [])
+        wait_for("a scheduler without apps", lambda: http(marathon + "/v2/apps")["apps"] == [])
         wait_for("the removal of the old cluster's tasks", lambda: not self.task_containers())
 
 
@@ -271,7 +291,7 @@ class Containers(Case):
             "mem": 32,
             "container": {"type": "DOCKER", "docker": {"image": IMAGE}},
         }
-        wait_for("a leader", lambda: http(marathon + "/v2/apps", app, **access))
+        create(marathon + "/v2/apps", app, **access)
         wait_for("the task", lambda: http(marathon + "/v2/apps/app", **access)["app"]["tasksRunning"] == 1)
 
     def test_environment_files_of_the_indigo_roles(self):
