@@ -16,7 +16,9 @@
 {%- endif %}
 
 {%- for part, pem in tepui.peer_tls.items() %}{% do files.update({'peer_tls_' ~ part ~ '_file': pem}) %}{% endfor %}
-{%- if tepui.cluster_key is not none or (tepui.masters | length > 1 and not tepui.peer_tls) %}
+{%- if tepui.cluster_key and tepui.peer_tls %}
+  {%- do refuse('tepui:cluster_key', 'set either this or peer_tls') %}
+{%- elif not tepui.peer_tls and (tepui.cluster_key is not none or tepui.masters | length > 1) %}
   {%- do check_secret('tepui:cluster_key', tepui.cluster_key) %}
   {%- do files.update({'cluster_key_file': tepui.cluster_key}) %}
 {%- endif %}

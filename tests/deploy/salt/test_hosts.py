@@ -119,7 +119,7 @@ class Formula(unittest.TestCase):
                 plan[host] = "tepui.agent", pillar | {"secrets": {"agent": PASSWORD}, "docker_package": "docker.io"}
             else:
                 pillar["secrets"] = dict.fromkeys(["agent", "marathon", "chronos"], PASSWORD)
-                pillar |= {"cluster_key": PASSWORD, "peer_tls": certificates(host.address, f"{authorities}/peers")}
+                pillar["peer_tls"] = certificates(host.address, f"{authorities}/peers")
                 plan[host] = "tepui.master,tepui.marathon,tepui.chronos", pillar
         agent.write("/root/ca.pem", pillar["tls"]["ca"])
         first = masters[0]

@@ -99,6 +99,7 @@ class States(unittest.TestCase):
             ("operators:agent", {"operators": {"agent": "a"}}),
             ("secrets:marathon", {"secrets": {"agent": "a"}}),
             ("cluster_key", {"cluster_key": None}),
+            ("cluster_key", {"peer_tls": dict.fromkeys(["ca", "cert", "key"], "-----BEGIN")}),
             ("masters", {"masters": "10.0.0.1"}),
             ("masters", {"masters": ["m1"]}),
             ("masters", {"masters": ["10.0.0.2"]}),
