@@ -139,10 +139,21 @@ configure_scheduler() {
     case ${LIBPROCESS_IP:-} in '' | 127.* | ::1 | localhost) ;; *) export TEPUI_ELSE_HTTP_ADDRESS=0.0.0.0 ;; esac
 }
 
+# keep_data VOLUME ENTRY FLAG...: refuses to start without the data in the image's volume. Earlier images used that
+# volume whatever the environment said.
+keep_data() {
+    volume=$1 entry=$2
+    shift 2
+    work_dir=$(setting work_dir "$@" || true)
+    [ ! -e "$volume/$entry" ] || [ -e "$work_dir/$entry" ] || argument work_dir "$@" >/dev/null ||
+        fail "the data is in $volume, but the work directory is set to $work_dir; remove that setting or move the data"
+}
+
 drop=
 is_root() { [ "$(id -u)" = 0 ]; }
 case $component in
 master)
+    keep_data /var/lib/tepui replica "$@"
     # The two switches would open the other endpoints of a master that has its own credentials file.
     if [ -n "${SECRET:-}" ] && ! setting credentials "$@" >/dev/null; then
         printf '{"credentials": [%s]}' "$(credential)" | save credentials
@@ -154,6 +165,7 @@ master)
     set -- tepui-master "$@"
     ;;
 agent)
+    keep_data /var/lib/tepui-agent meta "$@"
     if [ -n "${SECRET:-}" ]; then
         credential | save credential
         export TEPUI_ELSE_CREDENTIAL="$state.credential"

@@ -101,7 +101,7 @@ impl UpstreamProgram {
         name: "Mesos",
         env_prefix: "mesos_",
         negation_prefix: "no-",
-        empty_env_enables: true,
+        empty_env_enables: false,
         env_aliases: &[],
     };
 

@@ -337,13 +337,6 @@ fn effective_values_are_displayed_with_secrets_redacted() {
     );
 }
 
-#[test]
-fn an_empty_mesos_variable_turns_a_boolean_on() {
-    let environment = [("MESOS_ROOT_SUBMISSIONS".into(), String::new())];
-    let parsed = TABLE.parse([""; 0], environment, None);
-    assert!(into_result(parsed.unwrap()).unwrap().0.root_submissions);
-}
-
 /// Marathon has its own syntax for boolean flags and its own environment variable names.
 #[test]
 fn marathon_flag_conventions_are_supported() {

@@ -160,11 +160,14 @@ async fn plan_jobs(
     }))
 }
 
-/// Ignores the failure of a scheduler that the files do not need. It is asked only for what an
+/// Only warns of the failure of a scheduler that the files do not need. It is asked for what an
 /// earlier version of a template has left there, and the user may have no account for it.
 fn unless_optional<T: Default>(result: Result<T>, is_required: bool) -> Result<T> {
-    match is_required {
-        true => result,
-        false => Ok(result.unwrap_or_default()),
+    match result {
+        Err(error) if !is_required => {
+            eprintln!("tepui: warning: cannot look for what the template no longer has: {error:#}");
+            Ok(T::default())
+        }
+        result => result,
     }
 }

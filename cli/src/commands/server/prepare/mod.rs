@@ -128,6 +128,11 @@ pub(crate) fn run(options: &PrepareOptions) -> Result<()> {
             "tepui: {user} can change its flag files, so it gets no access to what they name"
         );
     }
+    if options.server == "lb" {
+        // The default of `HAPROXY_n_SSL_CERT`. Other paths in labels are users' input.
+        let path = Path::new("/etc/ssl/cert.pem");
+        preparer.warn(path, preparer.allow_file("", path));
+    }
     if options.reload {
         return Ok(());
     }
