@@ -7,7 +7,7 @@ daemons="tepui-master tepui-agent tepui-marathon tepui-chronos"
 units="$daemons tepui-dns tepui-consul tepui-lb"
 
 stop() {
-    journalctl --no-pager --lines=60 --unit='tepui-*' >&2
+    journalctl --no-pager --lines=60 --unit='tepui-*' >&2 || true
     echo "packages: $*" >&2
     exit 1
 }
@@ -27,23 +27,21 @@ private() {
     (umask 077 && mkdir -p "$(dirname "$1")" && echo "$2" >"$1.new" && mv "$1.new" "$1")
 }
 
-# runs_task COMMAND...: starts a local cluster with that tepui, and runs a task on it.
+# runs_task TEPUI: starts a local cluster with that tepui, and runs a task on it.
 runs_task() {
-    "$@" local >local.log 2>&1 &
+    "$1" local --containerizers=process >local.log 2>&1 &
     cluster=$!
     eventually 'curl -s 127.0.0.1:5050/slaves | grep -q "active.:true"'
-    [ "$("$@" run -- echo hello)" = hello ] || stop "$* runs no task: $(cat local.log)"
+    output=$("$1" run -- echo hello) && [ "$output" = hello ] || stop "$1 runs no task: $(cat local.log)"
     kill "$cluster"
-    wait "$cluster" || true
+    wait "$cluster" || stop "$1 does not stop cleanly: $(cat local.log)"
 }
 
 echo "==> each package runs a task, also with glibc 2.17"
 for tree in archive deb/usr rpm/usr; do
     runs_task "$tree/bin/tepui"
 done
-# A program that is started through the loader looks for the shim beside the loader.
-cp archive/bin/tepui-shim glibc
-runs_task glibc/ld-linux* --library-path /opt/test/glibc archive/bin/tepui
+runs_task glibc/tepui
 
 echo "==> an installation that runs as root, with private files and a work directory shared by master and agent"
 cp -r old/. /usr/local

@@ -21,7 +21,9 @@ listed() {
 }
 
 echo "==> checksums and linters"
-command -v lintian >/dev/null && command -v rpmlint >/dev/null || scripts/packages.sh lintian rpmlint rpm
+for tool in lintian rpmlint rpm patchelf; do
+    command -v $tool >/dev/null || scripts/packages.sh $tool
+done
 (cd "$dist" && sha256sum --check --quiet SHA256SUMS)
 lintian --allow-root --fail-on error --display-level '>=error' "$(listed deb)"
 rpmlint "$(listed rpm)" >"$work/rpmlint" || stop "$(grep ' E: ' "$work/rpmlint")"
@@ -49,6 +51,12 @@ done
 for library in 'ld-linux*' libc.so.6 libm.so.6 libdl.so.2 librt.so.1 libpthread.so.0 libutil.so.1 'libnss_files.so.2'; do
     # shellcheck disable=SC2086 # A pattern.
     cp -L "$(scripts/portable-toolchain.sh)"/*/sysroot/lib64/$library "$files/glibc"
+done
+# Not `ld.so PROGRAM`: started that way, this version runs the program's constructors twice.
+for program in tepui tepui-shim; do
+    cp "$files/archive/bin/$program" "$files/glibc"
+    patchelf --set-interpreter "/opt/test/glibc/$(basename "$files"/glibc/ld-linux*)" \
+        --force-rpath --set-rpath /opt/test/glibc "$files/glibc/$program"
 done
 
 old=${OLD:-$(scripts/build-release.sh $release)}
