@@ -49,20 +49,35 @@ is_up() {
     esac
 }
 
-# The columns are ID, ROLE, STATE, BEHIND, ADDRESS and RAFT ADDRESS.
-has_leader() { masters=$(tepui master list 2>/dev/null </dev/null); }
+# Prints "ADDRESS:PORT IS_CONNECTED IS_CURRENT" for each voter of the Raft cluster that the restart affects.
+# Prints nothing if there is no such cluster, or if it has no leader.
+list_voters() {
+    case $raft in
+    masters)
+        # The columns are ID, ROLE, STATE, BEHIND, ADDRESS and RAFT ADDRESS.
+        table=$(tepui master list 2>/dev/null </dev/null) || return 0
+        echo "$table" | awk '$2 == "leader" || $2 == "voter" { print $6, $3 == "connected", $4 == 0 }'
+        ;;
+    "Consul servers")
+        curl --silent --noproxy '*' --max-time 15 "$url" | tr -d ' \n' | tr '{' '\n' | awk '/"Voter":true/ {
+            healthy = /"Healthy":true/; sub(/.*"Address":"/, ""); sub(/".*/, ""); print $0, healthy, healthy }'
+        ;;
+    esac
+}
+has_leader() { voters=$(list_voters) && [ -n "$voters" ]; }
 others_have_quorum() {
-    has_leader && echo "$masters" | awk -v own="$address:" '
-        $2 == "leader" || $2 == "voter" { voters++; if ($3 == "connected" && index($6, own) != 1) others++ }
-        END { exit !(voters < 3 || others > voters / 2) }'
+    has_leader && echo "$voters" | awk -v own="$address:" '$2 && index($1, own) != 1 { n++ } END { exit !(NR < 3 || n > NR / 2) }'
 }
 has_caught_up() {
-    has_leader && echo "$masters" | awk -v own="$address:" '
-        index($6, own) == 1 && $3 == "connected" && $4 == 0 { found = 1 } END { exit !found }'
+    has_leader && echo "$voters" | awk -v own="$address:" '$2 && $3 && index($1, own) == 1 { n++ } END { exit !n }'
 }
-stops_master() {
-    [ "$unit" = tepui-master ] || { [ "$unit" = docker ] && docker inspect --type container tepui-master >/dev/null 2>&1; }
-}
+
+raft=
+case $unit:$url in
+tepui-master:*) raft=masters ;;
+docker:*) ! systemctl is-active --quiet tepui-master || [ ! -e /etc/systemd/system/tepui-master.service ] || raft=masters ;;
+consul:*/autopilot/*) raft="Consul servers" ;;
+esac
 
 wanted=$(fingerprint | sha256sum)
 was_ready=false in_quorum=false
@@ -75,10 +90,11 @@ if systemctl is-active --quiet "$unit"; then
     fi
     ! is_ready || was_ready=true
     # A cluster without a leader has no quorum to lose, and the restart may be what repairs it.
-    if stops_master && within 10 has_leader; then
+    if [ -n "$raft" ] && within 10 has_leader; then
         in_quorum=true
         within 30 others_have_quorum || {
-            printf 'Restarting %s would cost the masters their quorum. Repair or remove the others first:\n%s\n' "$unit" "$masters"
+            echo "Restarting $unit would cost the $raft their quorum. First repair or remove:"
+            echo "$voters" | awk '!$2 { print $1 }'
             exit 1
         }
     fi
@@ -89,7 +105,7 @@ systemctl daemon-reload
 systemctl restart "$unit" || fail "$unit does not start:"
 within 90 is_up || fail "$unit does not come up:"
 ! $was_ready || within 90 is_ready || fail "$unit was ready before its restart, but $url now responds with $(status):"
-! $in_quorum || within 300 has_caught_up || fail "The master has not caught up with the leader:"
+! $in_quorum || within 300 has_caught_up || fail "This host has not caught up with the other $raft:"
 mkdir -p "${stamp%/*}"
 (umask 077 && echo "$wanted" >"$stamp")
 echo started

@@ -30,12 +30,11 @@
     group: "{{ component_owner }}"
     mode: "0750"
 
-# The packaged units create their default directories.
+# A directory that exists keeps its owner, because others may use it. The packaged units create their default directories.
 - name: Create the data directories of {{ component_unit }}
-  ansible.builtin.file: # noqa: risky-file-permissions (a master and an agent may share a directory)
-    path: "{{ item }}"
-    state: directory
-    owner: "{{ omit if component == 'agent' else component_owner }}"
+  ansible.builtin.command:
+    argv: [install, -d, -o, "{{ component_owner }}", -m, "{{ '750' if item == component_flags.work_dir and component == 'master' else '755' }}", "{{ item }}"]
+    creates: "{{ item }}"
   loop: "{{ component_directories | default([]) }}"
   when: tepui_in_container | bool or item != '/var/lib/tepui/' ~ component
 

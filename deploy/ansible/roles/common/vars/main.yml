@@ -43,5 +43,6 @@ component_tls_flags:
   tls_ca_file: "{{ tepui_ca_file }}"
 
 unit_arguments: >-
-  {{ [unit_name, unit_program, unit_config | default(''), unit_url | default(''), tepui_address if tepui_addresses is defined else '']
+  {{ [unit_name, unit_program, unit_config | default(''), unit_url | default(''),
+      unit_address | default(tepui_address if tepui_addresses is defined else '')]
      | map('quote') | join(' ') }}

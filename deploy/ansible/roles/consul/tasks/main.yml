@@ -88,6 +88,7 @@
     unit_program: /usr/local/bin/consul
     unit_config: "{{ consul_dir }}"
     unit_url: http://127.0.0.1:8500/v1/{{ 'operator/autopilot/health' if consul_mode == 'server' else 'agent/self' }}
+    unit_address: "{{ consul_advertise }}"
     unit_in_turn: "{{ consul_mode == 'server' }}"
 
 - name: Run the bridge

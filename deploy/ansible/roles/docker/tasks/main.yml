@@ -31,7 +31,7 @@
     mode: "0600"
   register: docker_configuration
   diff: false
-  when: docker_settings != docker_current.stdout | default('{}', true) | from_json
+  when: docker_settings != docker_existing
 
 - name: Install the engine
   when: docker_current.rc != 0

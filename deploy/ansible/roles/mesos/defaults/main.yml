@@ -17,7 +17,8 @@ mesos_master_flags: {}
 
 mesos_slave_port: 5051
 mesos_slave_work_dir: /var/lib/tepui/agent
-mesos_containerizers: docker,mesos
+# Process tasks would end whenever the agent's container is replaced.
+mesos_containerizers: "{{ 'docker' if tepui_in_container | bool else 'docker,mesos' }}"
 mesos_executor_registration_timeout: 10mins
 # The accounts of the agent's own port, as {NAME: SECRET}. `tepui exec` needs the name here, and `tepui logs` the secret too.
 mesos_slave_accounts: "{{ mesos_operators }}"
