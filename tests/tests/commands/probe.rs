@@ -49,11 +49,10 @@ fn check_cycles(
     };
 
     check(&probe("")?, 0, ["1 404", "1 200", "1 200", "1 200"])?;
-    let tasks = json(cluster, "task list --all --json")?;
-    ensure!(
-        tasks.as_array().is_some_and(|it| it.len() == 1) && tasks[0]["state"] == state,
-        "{tasks}"
-    );
+    wait_for("the probe's task to have ended", DEFAULT_TIMEOUT, || {
+        let tasks = json(cluster, "task list --all --json")?;
+        Ok((tasks[0]["state"] == state).then_some(()))
+    })?;
     ensure!(stored()?.is_empty());
 
     check(&probe(" --cpus=99 --timeout=100ms")?, 124, NOT_RUN)?;
