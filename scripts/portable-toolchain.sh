@@ -31,8 +31,12 @@ install_compiler() {
     # The compiler would add its own directory to the library search path of every program.
     sed -i "s| *-rpath $prefix/lib||g" "$prefix"/lib/gcc/*/*/*specs
     mkdir "$prefix/static"
+    # Skips the static destructors of C++ at exit. glibc 2.17 would run them twice in a program that
+    # is started as an argument of its loader.
+    echo '__attribute__((visibility("hidden"))) int __cxa_atexit(void *f, void *a, void *d) { return 0; }' |
+        "$tools-gcc" -x c -c -fPIC -fno-builtin -o "$prefix/static/no-destructors.o" -
     # Linker scripts that resolve -lrocksdb and -lgcc_s to static libraries.
-    echo 'GROUP(-l:librocksdb.a -l:libstdc++.a -lm -lpthread -ldl)' >"$prefix/static/librocksdb.so"
+    echo 'GROUP(no-destructors.o -l:librocksdb.a -l:libstdc++.a -lm -lpthread -ldl)' >"$prefix/static/librocksdb.so"
     echo 'GROUP(-lgcc_eh -lgcc)' >"$prefix/static/libgcc_s.so"
     printf '#!/bin/sh\nexec "%s-gcc" -L"%s/static" "$@"\n' "$tools" "$prefix" >"$prefix/bin/portable-cc"
     chmod +x "$prefix/bin/portable-cc"
