@@ -146,6 +146,8 @@ done
 keeps_state
 
 echo "==> a master starts from what root restored into the default directory"
+private /etc/tepui-master/operators admin
+start tepui-master
 tepui master backup --output backup
 systemctl stop tepui-master
 rm /etc/tepui-master/work_dir
