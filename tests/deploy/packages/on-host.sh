@@ -110,7 +110,7 @@ ip link add vip0 type veth peer name vip1
 ip address add 192.0.2.1/24 dev vip0
 ip link set vip0 up
 ip link set vip1 up
-mkdir -m 700 /root/certs /var/lib/tepui/lb -p
+mkdir -m 700 /root/certs
 openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=test -out /root/certs/test.pem -keyout /root/certs/test.pem.key 2>/dev/null
 private /var/lib/tepui/lb/haproxy.cfg "left by root"
 access=$(printf 'TEPUI_PRINCIPAL=admin\nTEPUI_SECRET_FILE=/root/secrets/password\nTEPUI_FLAGS=')
@@ -124,7 +124,7 @@ for unit in $units; do
     [ "$unit" = tepui-agent ] && user=root || user=$unit
     [ "$(stat -c %U "/proc/$(systemctl show --value -p MainPID "$unit")")" = "$user" ] || stop "$unit does not run as $user"
 done
-ps -L -u tepui-master -o nice= | grep -q -- -10 || stop "the Raft threads have no raised priority"
+[ "$(ps -L -u tepui-master -o nice= | sort -n | head -n 1)" -eq -10 ] || stop "the Raft threads have no raised priority"
 eventually 'host before.marathon.mesos 127.0.0.1'
 eventually 'curl -fs 192.0.2.100:9090/_haproxy_health_check'
 eventually 'curl -skv https://192.0.2.100 2>&1 | grep -q CN=test'
