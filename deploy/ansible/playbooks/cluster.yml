@@ -59,3 +59,28 @@
       until: balancer_health is success
       retries: 60
       delay: 1
+
+    - name: Check the virtual IP
+      when: keepalived_virtual_ip is defined
+      vars:
+        address: "{{ keepalived_virtual_ip.split('/')[0] }}"
+      block:
+        - name: Wait until the virtual IP answers
+          ansible.builtin.wait_for:
+            host: "{{ address }}"
+            port: "{{ marathon_lb_ports }}"
+            connect_timeout: 2
+            timeout: 60
+
+        - name: Look for the virtual IP on each balancer
+          ansible.builtin.command: ip -oneline address show to {{ address }}
+          register: virtual_ip_on_host
+          changed_when: false
+          check_mode: false
+
+        - name: Refuse two holders of the virtual IP
+          ansible.builtin.fail:
+            msg: >-
+              Several balancers hold {{ address }}, so they do not hear each other. Let VRRP (IP protocol 112) through their
+              firewalls, and set keepalived_unicast=true if the network drops multicast.
+          when: ansible_play_batch | map('extract', hostvars, ['virtual_ip_on_host', 'stdout']) | select | list | length > 1
