@@ -254,7 +254,7 @@ def run(test: Callable[..., None], *arguments: str) -> bool:
     try:
         test(*arguments)
         return True
-    except Exception:
+    except (AssertionError, OSError, LookupError, subprocess.SubprocessError):
         traceback.print_exc(file=sys.stdout)
         print(sh("journalctl --no-pager -n 20 -u tepui-agent -u docker; systemd-cgls --no-pager /tepui.slice || true"))
         return False
@@ -283,7 +283,7 @@ def main() -> None:
 if __name__ == "__main__":
     try:
         main()
-    except Exception:
+    except (AssertionError, OSError, LookupError, subprocess.SubprocessError):
         traceback.print_exc(file=sys.stdout)
         print(sh("journalctl --no-pager -n 40"))
     # The guest powers off as soon as this process exits.
