@@ -102,7 +102,7 @@ fn init_server() -> io::Result<OwnedFd> {
 fn run_shim(container_dir: &ContainerDir, agent: OwnedFd) -> i32 {
     // SAFETY: the call takes no pointers. The default disposition is needed to wait for the task.
     unsafe { libc::signal(libc::SIGCHLD, libc::SIG_DFL) };
-    let pidfd = sys::pidfd_open(std::process::id() as libc::pid_t);
+    let pidfd = sys::pidfd_open(sys::getpid());
     let greeting = match &pidfd {
         Ok(_) => FORKED_REPLY.to_owned(),
         Err(error) => format!("failed pidfd: {error}\n").into_bytes(),

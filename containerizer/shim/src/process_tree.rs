@@ -113,7 +113,7 @@ fn descendants() -> impl Iterator<Item = ProcessInfo> {
         .filter_map(|entry| read_process_info(entry.file_name().to_str()?.parse().ok()?))
         .collect();
     let mut tree = Vec::new();
-    let mut parent = std::process::id() as pid_t;
+    let mut parent = sys::getpid();
     let mut index = 0;
     loop {
         tree.extend(remaining.extract_if(.., |it| it.parent == parent));

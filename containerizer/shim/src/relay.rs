@@ -67,7 +67,7 @@ fn attach_and_copy(dir: OsString) -> Result<(), String> {
     let query = spec.args.get(1).copied().unwrap_or_default();
     let stream = attach(socket, name, query)
         .map_err(|error| format!("cannot attach to {}: {error}", name.to_string_lossy()))?;
-    let pid = std::process::id() as libc::pid_t;
+    let pid = sys::getpid();
     let start_time = sys::start_time(pid).ok_or("cannot find the relay process in /proc")?;
     let mut content = String::with_capacity(32);
     let _ = writeln!(content, "{pid} {start_time}");

@@ -80,7 +80,7 @@ fn start(mut spec: ShimSpec<'_>) -> Result<(), String> {
     let working_dir = spec.cwd.take().map(WorkingDir::resolve).transpose();
     let working_dir = working_dir.map_err(describe)?;
     let stdio = Stdio::open(&spec)?;
-    let parent = std::process::id() as pid_t;
+    let parent = sys::getpid();
     let command = sys::fork().map_err(|error| format!("fork: {error}"))?;
     if command == 0 {
         // The task can stop this process, and must not keep the socket open that way. SAFETY:

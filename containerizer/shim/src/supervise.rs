@@ -77,7 +77,7 @@ fn launch_and_supervise(
     let spec = protocol::parse(spec)?;
     // An older agent expects the shim to create the pid namespace. Outside its own namespace,
     // `kill(-1)` would kill every process on the host.
-    if spec.pid_namespace && std::process::id() != 1 {
+    if spec.pid_namespace && sys::getpid() != 1 {
         return Err("the agent is older than its shim; restart the agent".into());
     }
     if !spec.pid_namespace {
@@ -168,7 +168,7 @@ fn launch(
         sys::start_session();
     }
     let shim_pid = sys::own_pid_in_proc().ok_or("cannot find the shim process in /proc")?;
-    let parent = std::process::id() as pid_t;
+    let parent = sys::getpid();
     // Runs in the child, and reports to `read_launch_report` in the parent.
     let child_main = |in_cgroups: bool| {
         let joined = match in_cgroups {
@@ -517,7 +517,7 @@ mod tests {
         fs::create_dir(&path)?;
         let stale_dir = open()?;
         fs::rename(&path, root.path().join("container.abandoned"))?;
-        let shim_pid = std::process::id() as pid_t;
+        let shim_pid = sys::getpid();
         assert!(write_state_file(&stale_dir, shim_pid).is_err());
         fs::create_dir(&path)?;
         assert!(write_state_file(&stale_dir, shim_pid).is_err());

@@ -262,6 +262,13 @@ pub fn write(fd: RawFd, buffer: &[u8]) -> io::Result<usize> {
     }
 }
 
+/// Returns the pid of this process. Before 2.25, glibc answers from a cache that is stale after
+/// `clone3`, so `std::process::id` would return the parent's.
+pub fn getpid() -> pid_t {
+    // SAFETY: the call takes no arguments and cannot fail.
+    unsafe { libc::syscall(libc::SYS_getpid) as pid_t }
+}
+
 /// Forks. The shim is single-threaded, so the child is not limited to async-signal-safe calls.
 pub fn fork() -> io::Result<pid_t> {
     // SAFETY: the process is single-threaded, so no other thread can hold a lock during the fork.
@@ -291,7 +298,7 @@ fn clone3(flags: u64, cgroup: RawFd) -> io::Result<pid_t> {
     arguments[4] = libc::SIGCHLD as u64;
     arguments[10] = cgroup as u64;
     // SAFETY: the process is single-threaded, as for `fork`. The call bypasses libc, whose cached
-    // thread id is then stale, but a single-threaded process never uses it.
+    // ids are then stale: a single-threaded process never uses the thread id, and see `getpid`.
     let pid = unsafe { libc::syscall(libc::SYS_clone3, &arguments, size_of_val(&arguments)) };
     check_errno(pid as c_int)
 }
