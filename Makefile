@@ -14,7 +14,7 @@ SHIPPED := -p tepui-cli -p tepui-shim --bin tepui --bin tepui-shim
 # Benchmarks and fault injection start the stand-alone binaries.
 PRODUCT := --bin tepui --bin tepui-master --bin tepui-agent --bin tepui-shim --bin tepui-marathon --bin tepui-chronos
 
-.PHONY: run test test-deploy test-ansible test-discovery test-images test-salt test-templates test-zabbix test-cgroup2 test-upgrade install dist fresh exact torture sim coverage fuzz lint lint-deploy bench web test-web jvm test-jvm images setup
+.PHONY: run test test-deploy test-ansible test-discovery test-images test-packages test-salt test-templates test-zabbix test-cgroup2 test-upgrade install dist fresh exact torture sim coverage fuzz lint lint-deploy bench web test-web jvm test-jvm images setup
 
 run: ## Build, start a cluster on 127.0.0.1, run a small workload, and keep running until Ctrl-C
 	@scripts/setup.sh run
@@ -54,6 +54,10 @@ test-salt: ## Test the Salt formula on one node and a cluster; requires root and
 test-templates: ## Run the Ansible steps of the TOSCA and Heat templates on test hosts; requires root and make dist
 	@scripts/docker.sh
 	@tests/deploy/templates/run.sh
+
+test-packages: ## Check the archive, the deb and the rpm, and their units on a test host; requires root and make dist
+	@scripts/docker.sh
+	@tests/deploy/packages/run.sh
 
 test-zabbix: ## Test the Zabbix templates and `tepui probe` with a real Zabbix server; requires root and make dist
 	@tests/deploy/zabbix/run.sh

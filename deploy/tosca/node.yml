@@ -59,6 +59,14 @@
       loop: "{{ role_variables | dict2items }}"
       no_log: true
 
+    # Heat passes its inputs as extra variables, which nothing overrides.
+    - name: Check that the further variables took effect
+      ansible.builtin.assert:
+        that: lookup('vars', item) == role_variables[item]
+        fail_msg: "role_variables: the template itself sets {{ item }}. Remove it, or change the template."
+        quiet: true
+      loop: "{{ role_variables | list }}"
+
     - name: Apply the roles
       ansible.builtin.include_role:
         name: tepui.cluster.{{ node_next_role }}
