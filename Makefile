@@ -47,9 +47,6 @@ test-cgroup2: ## Test process and Docker tasks in a guest with systemd and cgrou
 test-images: ## Test the container images and the Compose cluster; requires root and make dist
 	@tests/deploy/images/run.sh
 
-test-packages: ## Test the archive, the deb, the rpm and their units on a test host; requires root and make dist
-	@tests/deploy/packages/run.sh
-
 test-salt: ## Test the Salt formula on one node and a cluster; requires root and make dist
 	@scripts/docker.sh
 	@tests/deploy/salt/run.sh
