@@ -9,14 +9,13 @@
     leaving: "{{ query('inventory_hostnames', patterns | join(',')) if patterns else [] }}"
   tasks:
     - name: Check remove_hosts
-      ansible.builtin.assert:
-        that: not problems
-        fail_msg: "{{ problems }}"
-        quiet: true
+      ansible.builtin.fail:
+        msg: "{{ problem | trim }}"
+      when: problem is truthy
       run_once: true # noqa: run-once[task]
       vars:
         unknown: "{{ patterns | difference(groups.all + groups | list) }}"
-        problems: >-
+        problem: >-
           {% if not patterns %}
           Name the hosts or groups to remove, as in -e remove_hosts=10.0.0.21,10.0.0.22.
           {% elif unknown %}

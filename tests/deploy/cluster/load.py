@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
-INTERVAL_SECONDS = 0.02
+INTERVAL_SECONDS = 0.05
 TIMEOUT_SECONDS = 10
 
 

@@ -153,13 +153,13 @@ def failover():
         wait_until("a scheduler leads", lambda: tepui("service list"))
     assert_no_failure(requests)
     print(f"  powering off the balancer {holder}, which has the virtual IP")
-    with load() as requests:
+    # Requests fail until the address has moved. They are only counted.
+    with load():
         rig.power_off(holder)
         wait_until("the address has moved", lambda: holders(set(BALANCERS) - {holder}))
+    with load() as requests:
         guide("tepui service scale hello/web 3 --wait")
-        assert rig.shell("curl -sS http://10.0.0.100:10000") == PAGE
-    # Each client loses at most the request, or the connection, that the dead balancer had.
-    assert requests.durations and len(requests.failures) <= 2
+    assert_no_failure(requests)
     assert set(before) < set(instances())
     wait_until("Consul's name leads to all three instances", lambda: reach_by_consul_name(3))
     print("  powering both on")

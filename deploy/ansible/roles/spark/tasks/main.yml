@@ -6,12 +6,11 @@
   register: spark_mesos_jars
 
 - name: Check the settings of Spark
-  ansible.builtin.assert:
-    that: not problems
-    fail_msg: "{{ problems }}"
-    quiet: true
+  ansible.builtin.fail:
+    msg: "{{ problem | trim }}"
+  when: problem is truthy
   vars:
-    problems: >-
+    problem: >-
       {% if not spark_mesos_jars.files %}
       {{ spark_home }}/jars has no spark-mesos jar. Install Spark 3 there, or set spark_home. Spark 4 has no Mesos support.
       {% elif spark_client | bool and not tepui_spark_secret %}
