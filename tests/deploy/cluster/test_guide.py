@@ -10,8 +10,8 @@ import tempfile
 import time
 from pathlib import Path
 
-from load import requesting
 from rig import CHECKOUT, VIRTUAL_IP, CommandError, Rig, wait_until
+from traffic import requesting
 
 GUIDE = (CHECKOUT / "docs/deploy.md").read_text()
 INVENTORY, SPARK_INVENTORY = re.findall(r"```ini\n(.*?)```", GUIDE, re.DOTALL)
@@ -228,7 +228,7 @@ def hosts():
 
 def spark():
     # PyPI's archive, laid out like a Spark distribution.
-    pack = f"tar -C {shlex.quote(os.environ['PYSPARK'])} -c --transform 's,^deps/,,; s,^lib,python/lib,; s,^examples,&/src/main/python,'"
+    pack = f"tar -C {shlex.quote(os.environ['PYSPARK'])} -c --transform 's,^deps/,,;s,^lib,python/lib,;s,^examples,&/src/main/python,'"
     for host in ["10.0.0.12", *agents()]:
         rig.shell(
             f"{pack} deps/bin deps/jars deps/examples lib | ssh {host} 'mkdir /opt/spark && tar -x -C /opt/spark'"
