@@ -22,7 +22,8 @@ pub fn tosca(data: &[u8]) {
     };
     let endpoints = deployment.apps.iter().map(|app| {
         let id = app["id"].as_str().unwrap_or_default();
-        assert!(id.starts_with("/fuzz/") && !id.contains(".."), "{id}");
+        let goes_up = id.split('/').any(|it| it == "..");
+        assert!(id.starts_with("/fuzz/") && !goes_up, "{id}");
         let (balancers, ports) = (vec!["192.0.2.1".to_owned()], vec!["10000".to_owned()]);
         (id.to_owned(), Endpoints { balancers, ports })
     });

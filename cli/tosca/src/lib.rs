@@ -122,6 +122,8 @@ impl Template {
     pub fn translate(&self, settings: Settings<'_>) -> Result<Deployment, Vec<Diagnostic>> {
         let mut deployment = Deployment::default();
         let topology = Topology::read(self, settings.name, &mut deployment.warnings)?;
+        // Outputs are evaluated after the deployment, which is too late to refuse the template.
+        self.section("outputs").entries().map_err(|it| vec![it])?;
         let declared = self.section("inputs");
         let inputs = settings
             .inputs
