@@ -2,13 +2,18 @@
 //! `tepui-chronos`.
 //!
 //! Servers parse their own Mesos-style flags, so they are dispatched before clap sees the command
-//! line. The clap definitions here supply help, completions and man pages.
+//! line. They take none of the client's global options, so the help shows them as a usage line and
+//! not as subcommands.
 
 mod prepare;
 
 use std::{ffi::OsString, path::Path, process::ExitCode};
 
 #[derive(Debug, clap::Args)]
+#[command(
+    override_usage = "tepui server <master|agent|marathon|chronos> [FLAGS]",
+    after_help = "`tepui server NAME` is the same as `tepui-NAME`; its --help lists the flags."
+)]
 pub(crate) struct ServerOptions {
     #[command(subcommand)]
     pub(crate) command: ServerCommand,
@@ -17,12 +22,16 @@ pub(crate) struct ServerOptions {
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum ServerCommand {
     /// Run a master (the same as tepui-master)
+    #[command(hide = true)]
     Master(ServerFlags),
     /// Run an agent (the same as tepui-agent)
+    #[command(hide = true)]
     Agent(ServerFlags),
     /// Run the scheduler of services (the same as tepui-marathon)
+    #[command(hide = true)]
     Marathon(ServerFlags),
     /// Run the scheduler of jobs (the same as tepui-chronos)
+    #[command(hide = true)]
     Chronos(ServerFlags),
     /// Give the user of a systemd unit access to the server's files; the units run this as root
     #[command(hide = true)]
