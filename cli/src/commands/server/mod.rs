@@ -21,28 +21,9 @@ pub(crate) struct ServerOptions {
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum ServerCommand {
-    /// Run a master (the same as tepui-master)
-    #[command(hide = true)]
-    Master(ServerFlags),
-    /// Run an agent (the same as tepui-agent)
-    #[command(hide = true)]
-    Agent(ServerFlags),
-    /// Run the scheduler of services (the same as tepui-marathon)
-    #[command(hide = true)]
-    Marathon(ServerFlags),
-    /// Run the scheduler of jobs (the same as tepui-chronos)
-    #[command(hide = true)]
-    Chronos(ServerFlags),
     /// Give the user of a systemd unit access to the server's files; the units run this as root
     #[command(hide = true)]
     Prepare(prepare::PrepareOptions),
-}
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct ServerFlags {
-    /// Flags of the server; its --help lists them
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-    flags: Vec<String>,
 }
 
 /// The entry point of a server, which takes its flags.
@@ -77,18 +58,10 @@ fn split_server_name(words: &[OsString]) -> Option<(&str, &[OsString])> {
     }
 }
 
-/// Handles a `server` command that clap parsed: `prepare`, or a server after client options.
+/// Runs a `server` command that is not a server.
 pub(crate) fn run(options: ServerOptions) -> anyhow::Result<ExitCode> {
-    let name = match options.command {
-        ServerCommand::Master(_) => "master",
-        ServerCommand::Agent(_) => "agent",
-        ServerCommand::Marathon(_) => "marathon",
-        ServerCommand::Chronos(_) => "chronos",
-        ServerCommand::Prepare(options) => {
-            return prepare::run(&options).map(|()| ExitCode::SUCCESS);
-        }
-    };
-    anyhow::bail!("a server's flags follow its name; run `tepui server {name} FLAGS`")
+    let ServerCommand::Prepare(options) = options.command;
+    prepare::run(&options).map(|()| ExitCode::SUCCESS)
 }
 
 #[cfg(test)]
