@@ -120,9 +120,6 @@ impl<'a> Topology<'a> {
         let roles = typed.iter().map(|(name, it)| (*name, it.0)).collect();
         let components = typed.into_iter().map(|(name, (role, types, field))| {
             let mut component = Component::new(deployment, name, role, field);
-            let is_named = role != Role::App || name.split('.').all(|it| !to_name(it).is_empty());
-            let message = "needs a letter or a digit in each part of its name; rename it";
-            component.field.ensure(is_named, message)?;
             component.merge(&types)?;
             component.connect(&roles)?;
             Ok((name, component))
