@@ -10,6 +10,8 @@ export interface Figure {
   /** A token of the style sheet: `--running`. */
   colour: string;
   values: (number | null)[];
+  /** Shades the area below the line. */
+  isFilled?: boolean;
 }
 
 export interface ChartProps {

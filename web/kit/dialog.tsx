@@ -133,15 +133,17 @@ interface ActProps {
   deed?: string;
   /** What it is done to, where that decides. */
   to?: Guarded;
+  /** It destroys or kills something. */
+  isDanger?: boolean;
   question: () => Question;
   children: ComponentChildren;
 }
 
 /** A button for something that not everybody may do. */
-export function Act({ needs, deed, to, question, children }: ActProps) {
+export function Act({ needs, deed, to, isDanger, question, children }: ActProps) {
   const why = hindrance(needs, deed, to);
   return (
-    <button type="button" disabled={why !== undefined} title={why} onClick={() => askBefore(question())}>
+    <button type="button" class={isDanger ? 'danger' : undefined} disabled={why !== undefined} title={why} onClick={() => askBefore(question())}>
       {children}
       {why && <span class="unseen">: {why}</span>}
     </button>

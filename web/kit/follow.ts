@@ -3,34 +3,64 @@
 
 import { effect, signal, type Signal } from '@preact/signals';
 import { useEffect, useMemo } from 'preact/hooks';
-import { call } from './address';
 import { ask, Refused } from './api';
 import type { Answer } from './ask';
-import { setClock } from './connection';
+import { isPast, setClock } from './connection';
+import { isConsole } from './mount';
 import { listen } from './stream';
 import { who } from './who';
 
-/** Listens for as long as the pages are open, and anew when somebody has logged in. `take` gets everything first, and then changes. */
-export function follow<P extends { at: number }>(path: string, take: (page: P, isAll: boolean) => void, problem: Signal<Refused | undefined>): void {
-  let account: string | null | undefined;
-  let end: (() => void) | undefined;
-  effect(() => {
-    const { principal = null } = who.value;
-    if (end && principal === account) return;
-    account = principal;
-    end?.();
-    end = listen(call(path), {
-      told: (event, data) => {
-        if (event === 'beat') setClock((data as P).at);
-        else take(data as P, event === 'page');
-      },
-      failed: (reason, isFinal) => {
-        problem.value = reason;
-        // Until somebody logs in, be it as who he was.
-        if (isFinal) end = undefined;
-      },
+/** The source of a section's data. */
+export interface Feed {
+  /** Streams it, and reconnects after a login, until the returned function is called. */
+  follow(): () => void;
+  /** Fetches it once. Browsers allow six connections to a host, so only the section's own pages hold a stream. */
+  refresh(): Promise<void>;
+}
+
+/** `take` gets the full state first, and then changes. */
+export function createFeed<P extends { at: number; past?: boolean }>(
+  address: () => string,
+  take: (page: P, isAll: boolean) => void,
+  problem: Signal<Refused | undefined>,
+): Feed {
+  let streams = 0;
+  const follow = () => {
+    let account: string | null | undefined;
+    let end: (() => void) | undefined;
+    const dispose = effect(() => {
+      const { principal = null } = who.value;
+      if (end && principal === account) return;
+      account = principal;
+      end?.();
+      end = listen(address(), {
+        told: (event, data) => {
+          if (event === 'beat') return setClock((data as P).at);
+          // In the console, this state is the masters'.
+          if (!isConsole) isPast.value = (data as P).past ?? false;
+          take(data as P, event === 'page');
+        },
+        failed: (reason, isFinal) => {
+          problem.value = reason;
+          // Until somebody logs in, be it as who he was.
+          if (isFinal) end = undefined;
+        },
+      });
     });
-  });
+    streams += 1;
+    return () => {
+      streams -= 1;
+      dispose();
+      end?.();
+    };
+  };
+  const refresh = async () => {
+    if (streams > 0) return;
+    const page = await ask<P>(address());
+    // A stream that has started meanwhile has newer data.
+    if (streams === 0) take(page, true);
+  };
+  return { follow, refresh };
 }
 
 /** How many times as long as an answer took the next question waits, and milliseconds that it waits at most. */

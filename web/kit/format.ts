@@ -44,8 +44,25 @@ export const months = ['Jan', 'Feb', 'Mar', 'Apr', 'May', 'Jun', 'Jul', 'Aug', '
 export function clock(seconds: number): string {
   const date = new Date(seconds * 1000);
   const time = `${two(date.getHours())}:${two(date.getMinutes())}:${two(date.getSeconds())}`;
-  const isToday = date.toDateString() === new Date().toDateString();
-  return isToday ? time : `${date.getDate()} ${months[date.getMonth()]} ${time}`;
+  const today = new Date();
+  if (date.toDateString() === today.toDateString()) return time;
+  const year = date.getFullYear() === today.getFullYear() ? '' : ` ${date.getFullYear()}`;
+  return `${date.getDate()} ${months[date.getMonth()]}${year} ${time}`;
+}
+
+/** A full time, `28 Dec 2026 07:30 CET`, in an IANA time zone or the browser's. Seconds appear unless they are zero. */
+export function dateTime(seconds: number, zone?: string): string {
+  const options = { year: 'numeric', month: 'numeric', day: 'numeric', hour: '2-digit', minute: '2-digit', second: '2-digit', hourCycle: 'h23', timeZoneName: 'short' } as const;
+  let format;
+  try {
+    format = new Intl.DateTimeFormat('en-GB', { ...options, timeZone: zone || undefined });
+  } catch {
+    // The browser does not know the zone. The result names the zone that it is in.
+    format = new Intl.DateTimeFormat('en-GB', options);
+  }
+  const part = Object.fromEntries(format.formatToParts(seconds * 1000).map((it) => [it.type, it.value]));
+  const time = `${part.hour}:${part.minute}${part.second === '00' ? '' : `:${part.second}`}`;
+  return `${Number(part.day)} ${months[Number(part.month) - 1]} ${part.year} ${time} ${part.timeZoneName!.replace('GMT', 'UTC')}`;
 }
 
 /** The same in UTC, for who compares it with logs. */

@@ -2,7 +2,7 @@
 
 import type { ComponentChildren, JSX } from 'preact';
 import { now } from './connection';
-import { clock, duration, megabytes, count, utc } from './format';
+import { clock, dateTime, duration, megabytes, count, utc } from './format';
 
 /** How a state is drawn: its colour, and a shape for who does not see colours. */
 export type Mark = 'running' | 'changing' | 'failed' | 'ended';
@@ -57,7 +57,7 @@ export function Ago({ at }: { at: number | undefined }) {
   if (!at) return null;
   const time = new Date(at * 1000);
   return (
-    <time dateTime={time.toISOString()} title={`${clock(at)}, ${utc(at)}`}>
+    <time dateTime={time.toISOString()} title={dateTime(at)}>
       {duration(now.value - at)}
     </time>
   );
@@ -68,7 +68,7 @@ export function Until({ at }: { at: number | undefined }) {
   if (!at) return null;
   const left = at - now.value;
   return (
-    <time dateTime={new Date(at * 1000).toISOString()} title={`${clock(at)}, ${utc(at)}`}>
+    <time dateTime={new Date(at * 1000).toISOString()} title={dateTime(at)}>
       {left < 1 ? 'now' : `in ${duration(left)}`}
     </time>
   );
@@ -78,8 +78,18 @@ export function Until({ at }: { at: number | undefined }) {
 export function Clock({ at }: { at: number | undefined }) {
   if (!at) return null;
   return (
-    <time dateTime={new Date(at * 1000).toISOString()} title={utc(at)}>
+    <time dateTime={new Date(at * 1000).toISOString()} title={dateTime(at)}>
       {clock(at)}
+    </time>
+  );
+}
+
+/** A time with its year and zone. */
+export function DateTime({ at, zone }: { at: number | undefined; zone?: string | undefined }) {
+  if (!at) return null;
+  return (
+    <time dateTime={new Date(at * 1000).toISOString()} title={zone ? dateTime(at) : utc(at)}>
+      {dateTime(at, zone)}
     </time>
   );
 }
