@@ -151,9 +151,14 @@ pub(crate) async fn handle_request(
 /// wrong password.
 async fn route_throttled(
     router: Router,
-    request: Request<Body>,
+    mut request: Request<Body>,
     connection: &ConnectionContext,
 ) -> Result<Response, Infallible> {
+    if request.uri().path() == crate::web_ui::TOKEN_LOGIN_PATH {
+        // The password is in the body, so the handler applies the throttle.
+        let throttle = connection.login_throttle.clone();
+        request.extensions_mut().insert(throttle);
+    }
     let Some(attempt) = connection
         .login_throttle
         .attempt(connection.peer, request.headers())

@@ -171,8 +171,8 @@ impl AuthConfig {
     }
 }
 
-/// Internal header with the principal verified by a client certificate or session cookie. Only this
-/// process sets it.
+/// Internal header with the principal verified by a client certificate, session cookie or
+/// session token. Only this process sets it.
 pub const VERIFIED_PRINCIPAL: HeaderName = HeaderName::from_static("tepui-certified");
 
 /// Records the verified principal in the request headers.
@@ -189,10 +189,23 @@ pub fn verified_principal(headers: &HeaderMap) -> Option<Principal> {
     std::str::from_utf8(principal).ok().map(Principal::from)
 }
 
+/// Returns the session token in `Authorization: token=VALUE`, the form that DC/OS clients send.
+pub(crate) fn session_token(headers: &HeaderMap) -> Option<&str> {
+    let value = headers.get(header::AUTHORIZATION)?;
+    value.to_str().ok()?.strip_prefix("token=")
+}
+
+/// Returns the `Authorization` header, unless it holds a session token. A valid token is recorded
+/// as the verified principal before the request is routed.
+fn password_header(headers: &HeaderMap) -> Option<&HeaderValue> {
+    let value = headers.get(header::AUTHORIZATION);
+    value.filter(|_| session_token(headers).is_none())
+}
+
 /// Returns the principal that the headers authenticate, regardless of realm. A wrong password
 /// yields `None` even if the request also has a valid certificate or cookie.
 pub fn identify(authority: &BasicAuthenticator, headers: &HeaderMap) -> Option<Principal> {
-    match headers.get(header::AUTHORIZATION) {
+    match password_header(headers) {
         Some(password) => authority.authenticate(password.to_str().ok()).ok(),
         None => verified_principal(headers),
     }
@@ -208,13 +221,17 @@ pub fn authenticate(
     realm: Realm,
     headers: &HeaderMap,
 ) -> Result<Option<Principal>, AuthenticationError> {
-    let header = headers.get(header::AUTHORIZATION);
+    let header = password_header(headers);
     if let (None, Some(principal), true) = (
         header,
         verified_principal(headers),
         authority.requires(realm),
     ) {
         return Ok(Some(principal));
+    }
+    if authority.requires(realm) && session_token(headers).is_some() {
+        let reason = "the session token is invalid or has expired; log in again";
+        return Err(AuthenticationError { reason });
     }
     authority.authenticate_for_realm(realm, header.and_then(|it| it.to_str().ok()))
 }

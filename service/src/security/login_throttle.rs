@@ -65,10 +65,20 @@ impl LoginThrottle {
     pub(crate) fn attempt(&self, peer: SocketAddr, headers: &HeaderMap) -> Option<LoginAttempt> {
         let header = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
         let (principal, secret) = parse_basic_auth(Some(header)).ok()?;
-        Some(LoginAttempt {
+        Some(self.attempt_with(peer, &principal, &secret))
+    }
+
+    /// Returns the login attempt for a password, wherever the request carries it.
+    pub(crate) fn attempt_with(
+        &self,
+        peer: SocketAddr,
+        principal: &str,
+        secret: &str,
+    ) -> LoginAttempt {
+        LoginAttempt {
             key: self.hasher.hash_one((network_prefix(peer.ip()), principal)),
             secret: self.hasher.hash_one(secret),
-        })
+        }
     }
 
     /// Returns a 429 response if the account is throttled for this network.

@@ -148,6 +148,18 @@ impl SessionCookies {
         now: u64,
     ) -> Option<Principal> {
         let value = find_cookie(headers, &cookie_name(id))?;
+        self.verify_value(id, accounts, value, now).await
+    }
+
+    /// Returns the principal of a value from [`SessionCookies::issue`], if it is authentic and has
+    /// not expired.
+    pub(super) async fn verify_value(
+        &self,
+        id: &str,
+        accounts: &Credentials,
+        value: &str,
+        now: u64,
+    ) -> Option<Principal> {
         let (payload, signature) = value.rsplit_once('.')?;
         let (principal, expires_at) = payload.split_once('.')?;
         if expires_at.parse::<u64>().ok()? <= now {

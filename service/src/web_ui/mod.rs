@@ -6,9 +6,11 @@
 
 mod cookies;
 mod embedded;
+mod tokens;
 
 pub use cookies::{SessionCookies, is_ui_request};
 pub use embedded::EmbeddedAssets;
+pub use tokens::{TOKEN_LOGIN_PATH, handle_token_login};
 
 use crate::{
     http::{
@@ -25,10 +27,10 @@ use crate::{
     },
 };
 use axum::{extract, response::Response};
-use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use http::{Extensions, HeaderMap, HeaderValue, Method, StatusCode, header};
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
-use tepui_auth::{BasicAuthenticator, Realm};
+use tepui_auth::{BasicAuthenticator, Principal, Realm};
 
 /// Information about a service for its web UI.
 #[derive(Debug, Clone, Copy)]
@@ -80,9 +82,9 @@ pub fn routes<A: WebUiService>() -> Vec<Route<A>> {
     ]
 }
 
-/// Middleware that authenticates a session cookie and then calls `next`.
+/// Middleware that authenticates a session cookie or token and then calls `next`.
 ///
-/// The cookie's principal is recorded in the same way as that of a client certificate. The UI has
+/// The session's principal is recorded in the same way as that of a client certificate. The UI has
 /// its own login form, so `WWW-Authenticate` is removed from responses to browsers.
 pub async fn handle_with_session<A: WebUiService, F>(
     app: &A,
@@ -93,6 +95,7 @@ where
     F: Future<Output = Response> + Send,
 {
     let is_browser = cookies::is_browser(request.headers());
+    tokens::authenticate_token(app, request.headers_mut()).await;
     let mut response = match authenticate_cookie(app, &mut request).await {
         Ok(()) => next(request).await,
         Err(rejection) => *rejection,
@@ -207,10 +210,7 @@ async fn handle_session<A: WebUiService>(
     let mut parts = request.parts;
     respond::check_method(&parts.method, "POST, DELETE")?;
     let info = app.ui_info();
-    let scope = info.session_scope.ok_or_else(|| {
-        let reason = "cannot log in yet: the cluster ID is not known\n";
-        ApiError::new(StatusCode::SERVICE_UNAVAILABLE, reason)
-    })?;
+    let scope = session_scope(&*app)?;
     if parts.method == Method::DELETE {
         let cookie = cookies::logout_cookie(scope, &parts.headers, info.is_tls);
         return Ok(no_store(with_cookie(
@@ -223,14 +223,7 @@ async fn handle_session<A: WebUiService>(
     let principal = authority.authenticate(password.and_then(|it| it.to_str().ok()));
     let principal = principal
         .map_err(|error| Box::new(respond::text(StatusCode::UNAUTHORIZED, error.reason)))?;
-    let (accounts, now) = (authority.credentials(), system::now() as u64);
-    let issued = app.cookies().issue(scope, accounts, &principal, now);
-    let value = issued.await.ok_or_else(|| {
-        // The account was removed after the password was checked.
-        ApiError::new(StatusCode::UNAUTHORIZED, "the account no longer exists\n")
-    })?;
-    let client = ClientIdentity::new(Some(principal.clone()), &parts.extensions);
-    record(&client, "SESSION", Ok(()));
+    let value = start_session(&*app, &authority, &principal, &parts.extensions).await?;
     parts.headers.remove(header::AUTHORIZATION);
     set_verified_principal(&mut parts.headers, &principal);
     let body = session_info(&*app, &parts.headers).to_string();
@@ -239,6 +232,35 @@ async fn handle_session<A: WebUiService>(
         ResponseOptions::from_request(&parts).json(body),
         cookie,
     )))
+}
+
+/// Returns the ID to which sessions are bound, or 503 while it is not known.
+fn session_scope(app: &impl WebUiService) -> Result<&str, ApiError> {
+    app.ui_info().session_scope.ok_or_else(|| {
+        let reason = "cannot log in yet: the cluster ID is not known\n";
+        ApiError::new(StatusCode::SERVICE_UNAVAILABLE, reason)
+    })
+}
+
+/// Returns the signed session value for a principal whose password was checked, and records the
+/// login in the audit log.
+async fn start_session(
+    app: &impl WebUiService,
+    authority: &BasicAuthenticator,
+    principal: &Principal,
+    extensions: &Extensions,
+) -> Result<String, ApiError> {
+    let (accounts, now) = (authority.credentials(), system::now() as u64);
+    let issued = app
+        .cookies()
+        .issue(session_scope(app)?, accounts, principal, now);
+    let value = issued.await.ok_or_else(|| {
+        // The account was removed after the password was checked.
+        ApiError::new(StatusCode::UNAUTHORIZED, "the account no longer exists\n")
+    })?;
+    let client = ClientIdentity::new(Some(principal.clone()), extensions);
+    record(&client, "SESSION", Ok(()));
+    Ok(value)
 }
 
 /// Adds a `Set-Cookie` header to the response.
