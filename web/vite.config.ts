@@ -8,7 +8,7 @@ const here = (path: string) => fileURLToPath(new URL(path, import.meta.url));
 
 /** Where an app's server is when nothing is said, and what its pages ask there beside `/tepui/v1/`. */
 const SERVERS: Record<string, [address: string, calls: string]> = {
-  cluster: ['127.0.0.1:5050', 'api|allocator|tasks|maintenance|machine|flags|files|quota|weights'],
+  cluster: ['127.0.0.1:5050', 'api|service|allocator|tasks|maintenance|machine|flags|files|quota|weights'],
   services: ['127.0.0.1:8080', 'v2'],
   jobs: ['127.0.0.1:4400', 'v1|scheduler'],
 };

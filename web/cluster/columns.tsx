@@ -4,7 +4,7 @@ import type { Choice } from '../kit/browse';
 import { count, megabytes } from '../kit/format';
 import { Ago, Amount, Pairs, State } from '../kit/small';
 import { to } from '../kit/address';
-import { AgentLink, FrameworkLink, TaskLink } from './links';
+import { AgentLink, FrameworkLink, TASK_LINK_FIELDS, TaskLink, WorkloadLink } from './links';
 import type { Agent, Framework, Task } from './rows';
 
 /** A number that is seldom of interest when it is none. */
@@ -48,14 +48,24 @@ export const agentColumns: Choice<Agent>[] = [
 ];
 
 export const taskColumns: Choice<Task>[] = [
-  { name: 'state', title: 'State', width: 120, sort: 'state', line: 1, show: (it) => <State of={it.state} /> },
-  { name: 'name', title: 'Name', sort: 'name', line: 1, isWide: true, fields: ['name', 'container', 'over'], show: (it) => <TaskLink of={it} /> },
-  { name: 'framework', title: 'Framework', isSpare: true, width: 140, sort: 'framework_name', fields: ['framework_name'], line: 2, show: (it) => <FrameworkLink id={it.framework} name={it.framework_name} /> },
+  { name: 'state', title: 'State', width: 120, sort: 'state', line: 1, fields: ['state', 'healthy'], show: (it) => <State of={it.state === 'running' && it.healthy === false ? 'unhealthy' : it.state} /> },
+  { name: 'name', title: 'Name', sort: 'service,job,name', line: 1, isWide: true, width: 220, fields: TASK_LINK_FIELDS, show: (it) => <TaskLink of={it} /> },
+  {
+    name: 'owner',
+    title: 'Managed by',
+    isSpare: true,
+    width: 130,
+    fields: ['service', 'job', 'framework_name'],
+    line: 2,
+    show: (it) => (it.service || it.job ? <WorkloadLink of={it} isShort /> : <FrameworkLink id={it.framework} name={it.framework_name} />),
+  },
+  { name: 'framework', title: 'Framework', isExtra: true, width: 140, sort: 'framework_name', fields: ['framework_name'], line: 2, show: (it) => <FrameworkLink id={it.framework} name={it.framework_name} /> },
   { name: 'agent', title: 'Agent', width: 160, sort: 'host', fields: ['agent', 'host'], line: 2, show: (it) => <AgentLink id={it.agent} host={it.host} /> },
   { name: 'since', title: 'In state', sort: '-since', isNumber: true, line: 1, show: (it) => <Ago at={it.since} /> },
   { name: 'cpus', isSpare: true, title: 'CPUs', sort: '-cpus', isNumber: true, show: (it) => count(it.cpus) },
   { name: 'mem', isSpare: true, title: 'Memory', sort: '-mem', isNumber: true, show: (it) => megabytes(it.mem) },
   { name: 'message', title: 'Last message', line: 2, isWide: true, show: (it) => <span class="message" title={it.message}>{it.message}</span> },
+  { name: 'id', title: 'ID', width: 480, sort: 'id', isExtra: true, show: (it) => <code>{it.id}</code> },
   { name: 'reason', title: 'Reason', width: 200, sort: 'reason', isExtra: true, show: (it) => it.reason?.replaceAll('_', ' ') },
   { name: 'role', title: 'Role', width: 120, sort: 'role', isExtra: true, show: (it) => it.role },
   { name: 'user', title: 'User', width: 100, sort: 'user', isExtra: true, show: (it) => it.user },
@@ -83,8 +93,9 @@ export const frameworkColumns: Choice<Framework>[] = [
   { ...tasks('starting', 'Starting', 'staging,starting'), isSpare: true },
   tasks('failed', 'Failed', 'failed,lost,error,dropped,gone,gone_by_operator'),
   { name: 'cpus_used', title: 'CPUs', sort: '-cpus_used', isNumber: true, line: 2, show: (it) => some(it.cpus_used) },
+  { name: 'cpus_measured', isSpare: true, title: 'CPUs actual', width: 100, sort: '-cpus_measured', isNumber: true, show: (it) => it.cpus_measured !== undefined && count(it.cpus_measured) },
   { name: 'mem_used', title: 'Memory', sort: '-mem_used', isNumber: true, line: 2, show: (it) => megabytes(it.mem_used) },
-  { name: 'mem_measured', isSpare: true, title: 'Actual usage', width: 100, sort: '-mem_measured', isNumber: true, show: (it) => it.mem_measured !== undefined && megabytes(it.mem_measured) },
+  { name: 'mem_measured', isSpare: true, title: 'Memory actual', width: 120, sort: '-mem_measured', isNumber: true, show: (it) => it.mem_measured !== undefined && megabytes(it.mem_measured) },
   { name: 'disk_used', title: 'Disk', sort: '-disk_used', isNumber: true, isExtra: true, show: (it) => megabytes(it.disk_used) },
   { name: 'gpus_used', title: 'GPUs', sort: '-gpus_used', isNumber: true, isExtra: true, show: (it) => some(it.gpus_used) },
   { name: 'offers', title: 'Offers', width: 90, sort: '-offers', isNumber: true, show: (it) => some(it.offers) },

@@ -7,30 +7,29 @@ import { offset } from '../kit/format';
 import { Notice } from '../kit/notice';
 import { Clock, Shape } from '../kit/small';
 import { moment } from '../kit/when';
-import { AgentLink, EventLink, FrameworkLink, TaskLink } from './links';
+import { AgentLink, EventLink, eventMark, FrameworkLink, TaskLink, WorkloadLink } from './links';
 import type { Event } from './rows';
 
-const MARKS = { error: 'failed', warning: 'changing' } as const;
-
 const columns = (): Choice<Event>[] => [
-  { name: 'at', title: `Time (${offset()})`, sort: '-at', line: 1, width: 130, show: (it) => <Clock at={it.at} /> },
+  { name: 'at', title: `Time (${offset()})`, sort: '-at', line: 1, width: 170, show: (it) => <Clock at={it.at} /> },
+  { name: 'service', title: 'Service or job', line: 1, width: 190, isSpare: true, fields: ['service', 'job'], show: (it) => <WorkloadLink of={it} /> },
   {
     name: 'text',
     title: 'Message',
-    fields: ['text', 'level', 'event', 'task', 'framework', 'agent', 'role'],
+    fields: ['text', 'level', 'event', 'task', 'framework', 'agent', 'role', 'service', 'job'],
     line: 2,
     isWide: true,
     isLong: true,
-    width: 520,
+    width: 420,
     show: (it) => (
       <span class="state">
-        <Shape mark={MARKS[it.level as keyof typeof MARKS] ?? 'ended'} />
+        <Shape mark={eventMark(it)} />
         <EventLink of={it} />
       </span>
     ),
   },
-  { name: 'principal', title: 'Principal', line: 1, width: 90, show: (it) => it.principal },
-  { name: 'task', title: 'Task', width: 200, isExtra: true, fields: ['task', 'framework', 'name'], show: (it) => it.task && it.framework && <TaskLink of={{ id: it.task, framework: it.framework }}>{it.name || it.task}</TaskLink> },
+  { name: 'principal', title: 'Principal', line: 1, width: 110, show: (it) => it.principal },
+  { name: 'task', title: 'Task', width: 200, isExtra: true, fields: ['task', 'framework', 'name', 'service', 'job'], show: (it) => it.task && it.framework && <TaskLink of={{ ...it, id: it.task, framework: it.framework }} /> },
   { name: 'agent', title: 'Agent', width: 150, isSpare: true, fields: ['agent', 'host'], show: (it) => <AgentLink id={it.agent} host={it.host} /> },
   { name: 'framework', title: 'Framework', width: 200, isExtra: true, fields: ['framework', 'framework_name'], show: (it) => <FrameworkLink id={it.framework} name={it.framework_name} /> },
   { name: 'event', title: 'Type', width: 150, isExtra: true, show: (it) => it.event?.replaceAll('_', ' ') },

@@ -4,6 +4,7 @@ import { useEffect, useRef, useState } from 'preact/hooks';
 import { useLocation } from 'preact-iso';
 import { call, to } from '../kit/address';
 import { ask, send } from '../kit/api';
+import { counted } from '../kit/format';
 import { theme } from '../kit/settings';
 import type { Agent } from './rows';
 
@@ -36,7 +37,7 @@ function draw(canvas: HTMLCanvasElement, cells: Uint8Array): { columns: number; 
   canvas.style.height = `${height}px`;
   const pen = canvas.getContext('2d')!;
   pen.scale(scale, scale);
-  const [empty, full] = [rgb(canvas, '--line'), rgb(canvas, '--running')];
+  const [empty, full] = [rgb(canvas, '--line'), rgb(canvas, '--allocated')];
   const colours = Array.from({ length: 256 }, (_, value) => {
     const state = STATES[value];
     if (state) return `rgb(${rgb(canvas, state).join()})`;
@@ -101,7 +102,7 @@ export function HeatMap({ where }: { where: string }) {
     clearTimeout(pointing.current);
     pointing.current = window.setTimeout(async () => {
       const agent = await find(event).catch(() => undefined);
-      setAbout(agent ? `${agent.host}: ${agent.state}, ${agent.tasks} tasks` : '');
+      setAbout(agent ? `${agent.host}: ${agent.state}, ${counted(agent.tasks, 'task')}` : '');
     }, 60);
   };
   return (

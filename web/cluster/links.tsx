@@ -1,19 +1,58 @@
 //! Names of things, which lead to their pages.
 
-import { call, to } from '../kit/address';
-import { ask } from '../kit/api';
-import type { Found, Jumps } from '../kit/jump';
+import { jobAddress } from '../jobs/links';
+import { to } from '../kit/address';
+import { clock } from '../kit/format';
+import { Icon } from '../kit/icons';
 import { quoted } from '../kit/known';
+import type { Mark } from '../kit/small';
+import { serviceAddress, shortOf } from '../services/links';
 import type { Event, Task } from './rows';
 
 export const taskPage = (framework: string, id: string) => ['tasks', framework, id];
 
-export function TaskLink({ of, children }: { of: Pick<Task, 'framework' | 'id' | 'container' | 'over'>; children?: string }) {
+type Workload = Pick<Task, 'service' | 'job'>;
+type Named = Workload & { id: string; name?: string | undefined };
+
+/** The fields that `TaskLink` needs. */
+export const TASK_LINK_FIELDS = ['id', 'framework', 'name', 'service', 'job', 'container', 'over'];
+
+export const nameOf = (task: Named): string => task.service ?? task.job ?? (task.name || task.id);
+
+/** What tells a task apart from others of its name: its instance, its run's time, or the end of its ID. */
+export function suffixOf(task: Named): string {
+  if (task.service) return shortOf(task.id);
+  const run = task.job && /^ct:(\d+):(\d+):/.exec(task.id);
+  if (run) return `${clock(Number(run[1]) / 1000)}${run[2] === '0' ? '' : ` retry ${run[2]}`}`;
+  const name = nameOf(task);
+  const rest = task.id.startsWith(name) ? task.id.slice(name.length).replace(/^[._:-]/, '') : task.id;
+  return rest.length > 16 ? `…${rest.slice(-8)}` : rest;
+}
+
+export function TaskLink({ of, children }: { of: Named & Pick<Task, 'framework' | 'container' | 'over'>; children?: string }) {
   // An ended run may not be the newest one of its name.
   const run = of.over ? of.container : undefined;
+  const suffix = children === undefined && suffixOf(of);
   return (
-    <a class="name" href={to(taskPage(of.framework, of.id), { run })}>
-      {children ?? of.id}
+    <a class="name" href={to(taskPage(of.framework, of.id), { run })} title={of.id}>
+      {children ?? nameOf(of)}
+      {suffix && <span class="suffix"> {suffix}</span>}
+    </a>
+  );
+}
+
+const workloadAddress = ({ service, job }: Workload): string | undefined => (service ? serviceAddress(service) : job && jobAddress(job));
+
+/** Links to a service or job. With `isShort` it shows only the kind, for rows that already have the name. */
+export function WorkloadLink({ of, isShort }: { of: Workload; isShort?: boolean }) {
+  const address = workloadAddress(of);
+  if (!address) return null;
+  const name = of.service ?? of.job;
+  if (!isShort) return <a href={address}>{name}</a>;
+  return (
+    <a href={address}>
+      <Icon name={of.service ? 'services' : 'jobs'} /> {of.service ? 'Service' : 'Job'}
+      <span class="unseen"> {name}</span>
     </a>
   );
 }
@@ -31,10 +70,18 @@ export function FrameworkLink({ id, name }: { id: string | undefined; name?: str
 /** What an event is about, the nearest to it first; its other names have links of their own. */
 function subjectOf(it: Event): string {
   if (it.task && it.framework) return to(taskPage(it.framework, it.task));
+  const workload = workloadAddress(it);
+  if (workload) return workload;
   if (it.agent) return to(['agents', it.agent]);
   if (it.framework) return to(['frameworks', it.framework]);
   if (it.role) return to(['roles'], { where: `name=${quoted(it.role)}` });
   return to([it.event === 'maintenance_changed' ? 'maintenance' : 'masters']);
+}
+
+export function eventMark({ level, event }: Event): Mark {
+  if (level === 'error') return 'failed';
+  if (level === 'warning') return 'changing';
+  return event?.endsWith('_succeeded') ? 'running' : 'ended';
 }
 
 /** An event's sentence, which leads to what it is about. */
@@ -45,17 +92,3 @@ export function EventLink({ of }: { of: Event }) {
     </a>
   );
 }
-
-/** The page of what a search found. Ids of frameworks, tasks and containers have no slashes. */
-function addressOf(found: Found): string {
-  const [first = '', second = '', third] = found.key.split('/');
-  if (found.about === 'tasks') return to(taskPage(first, second), { run: third });
-  if (found.about === 'roles') return to(['roles'], { where: `name=${found.id}` });
-  return to([found.about, found.id]);
-}
-
-export const jumps: Jumps = {
-  what: 'Agent, task, framework or role',
-  find: async (text, signal) => (await ask<{ found: Found[] }>(call('tepui/v1/search', { q: text }), signal)).found,
-  address: addressOf,
-};

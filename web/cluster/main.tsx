@@ -1,26 +1,44 @@
-//! The interface of a cluster: which page shows what.
+//! The console: its navigation and pages.
 
 import { to } from '../kit/address';
 import { start } from '../kit/app';
+import type { Jumps } from '../kit/jump';
 import { page } from '../kit/load';
 import type { Tab } from '../kit/shell';
 import { State } from '../kit/small';
 import { translated } from './legacy';
-import { jumps } from './links';
 import { followMasters, masters } from './masters';
 import Overview from './pages/overview';
+import { search, type Result } from './search';
+import { sectionPage } from './section';
 
 const TABS: Tab[] = [
-  { title: 'Overview', path: '', key: 'o' },
-  { title: 'Agents', path: 'agents', key: 'a' },
-  { title: 'Tasks', path: 'tasks', key: 't' },
-  { title: 'Frameworks', path: 'frameworks', key: 'f' },
-  { title: 'Roles', path: 'roles', key: 'r' },
-  { title: 'Explain', path: 'explain', key: 'x' },
-  { title: 'Events', path: 'events', key: 'e' },
-  { title: 'Maintenance', path: 'maintenance', key: 'm' },
-  { title: 'Masters', path: 'masters', key: 's' },
+  { title: 'Overview', path: '', key: 'o', icon: 'overview' },
+  { title: 'Services', path: 'services', key: 'v', icon: 'services' },
+  { title: 'Jobs', path: 'jobs', key: 'j', icon: 'jobs' },
+  { title: 'Routes', path: 'routes', key: 'b', icon: 'routes' },
+  {
+    title: 'Tasks',
+    path: 'tasks',
+    key: 't',
+    icon: 'tasks',
+    subtabs: [
+      { title: 'Usage', path: 'usage', key: 'u' },
+      { title: 'Explain', path: 'explain', key: 'x' },
+    ],
+  },
+  { title: 'Agents', path: 'agents', key: 'a', icon: 'agents', subtabs: [{ title: 'Maintenance', path: 'maintenance', key: 'm' }] },
+  { title: 'Frameworks', path: 'frameworks', key: 'f', icon: 'frameworks' },
+  { title: 'Roles', path: 'roles', key: 'r', icon: 'roles' },
+  { title: 'Events', path: 'events', key: 'e', icon: 'events' },
+  { title: 'Masters', path: 'masters', key: 's', icon: 'masters' },
 ];
+
+const jumps: Jumps = {
+  what: 'Service, job, route, task, agent, framework or role',
+  find: search,
+  address: (found) => (found as Result).address,
+};
 
 const HELP: [string, string][] = [
   ['l', 'logs of the selected row'],
@@ -28,8 +46,16 @@ const HELP: [string, string][] = [
   ['s', 'open a terminal in the task that is shown'],
 ];
 
+const [services, jobs] = [sectionPage('services'), sectionPage('jobs')];
+
 /** Each page is loaded when it is opened. */
 const PAGES: Record<string, unknown> = {
+  services,
+  'services/*': services,
+  jobs,
+  'jobs/*': jobs,
+  routes: page(() => import('./pages/routes')),
+  usage: page(() => import('./pages/usage')),
   agents: page(() => import('./pages/agents')),
   'agents/:id': page(() => import('./pages/agent')),
   tasks: page(() => import('./pages/tasks')),

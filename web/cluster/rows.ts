@@ -37,6 +37,8 @@ export interface Agent extends Row {
 export interface Task extends Row, Guarded {
   id: string;
   name: string;
+  service?: string;
+  job?: string;
   state: string;
   since?: number;
   framework: string;
@@ -137,10 +139,33 @@ export interface Event extends Row {
   framework_name?: string;
   task?: string;
   name?: string;
+  service?: string;
+  job?: string;
   agent?: string;
   host?: string;
   role?: string;
   principal?: string;
+}
+
+export interface Route extends Row {
+  name: string;
+  service?: string;
+  framework: string;
+  framework_name?: string;
+  urls?: string[];
+  dns?: string;
+  balancers?: string[];
+  errors?: string[];
+  ready: number;
+  starting: number;
+  draining: number;
+  unreachable: number;
+}
+
+export interface Routes {
+  routes: Route[];
+  matched: number;
+  balancers: { name: string; address?: string; services: number; errors: number }[];
 }
 
 /** Whether a task has nothing more to do. */

@@ -10,6 +10,9 @@ export interface Fault {
 
 /** An answer that is none. */
 export class Refused extends Error {
+  /** Why the gateway did not forward the request: `unknown`, `unavailable` or `denied`. */
+  gateway?: string;
+
   constructor(
     /** Of HTTP; 0 when nobody answered. */
     readonly status: number,
@@ -52,9 +55,13 @@ export async function send(address: string, options: RequestInit = {}): Promise<
   }
   // A proxy has a page of its own for a server that is gone.
   if (answer.status < 502 || !answer.headers.get('Content-Type')?.startsWith('text/html')) hear();
-  if (answer.status === 401) wantsLogin.value = true;
+  const gateway = answer.headers.get('tepui-gateway');
+  // Schedulers are also read in the background, where a refusal must not open the login dialog again and again.
+  if (answer.status === 401 && (!gateway || (options.method ?? 'GET') !== 'GET')) wantsLogin.value = true;
   if (answer.ok) return answer;
-  throw refusal(answer.status, (await answer.text()).trim());
+  const problem = refusal(answer.status, (await answer.text()).trim());
+  if (gateway && gateway !== 'forwarded') problem.gateway = gateway;
+  throw problem;
 }
 
 /** Milliseconds after which a question is given up: its answer would be old. */

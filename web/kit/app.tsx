@@ -15,27 +15,33 @@ export interface AppProps extends Omit<ShellProps, 'children'> {
   pages: Record<string, unknown>;
 }
 
-function Nowhere({ first }: { first: string }) {
+function NotFound() {
   return (
     <Notice isPage title="Page not found">
-      <a href={to([])}>{first}</a>
+      <a href={to([])}>Go to the start page</a>
     </Notice>
   );
 }
 
+/** Shows the page that the URL names. Within a route that ends with `/*`, `base` is `/`. */
+export function Pages({ base, first, pages }: Pick<AppProps, 'first' | 'pages'> & { base: string }) {
+  return (
+    <Router>
+      <Route path={base} component={first} />
+      {Object.entries(pages).map(([path, component]) => (
+        <Route key={path} path={base + path} component={component as AnyComponent} />
+      ))}
+      <Route default component={NotFound} />
+    </Router>
+  );
+}
+
 export function start({ first, pages, ...shell }: AppProps): void {
-  const [home] = shell.tabs;
   render(
     <LocationProvider>
       <Shell {...shell}>
         <ErrorBoundary>
-          <Router>
-            <Route path={root} component={first} />
-            {Object.entries(pages).map(([path, component]) => (
-              <Route key={path} path={root + path} component={component as AnyComponent} />
-            ))}
-            <Route default component={() => <Nowhere first={home!.title} />} />
-          </Router>
+          <Pages base={root} first={first} pages={pages} />
         </ErrorBoundary>
       </Shell>
     </LocationProvider>,

@@ -1,8 +1,9 @@
 //! Lines over time. The one place that knows uPlot.
 
-import { useEffect, useRef } from 'preact/hooks';
+import { useEffect, useRef, useState } from 'preact/hooks';
 import uPlot from 'uplot';
 import 'uplot/dist/uPlot.min.css';
+import { clock, timeLabels } from './format';
 import { theme } from './settings';
 
 export interface Figure {
@@ -32,11 +33,24 @@ const STEPS = {
   /** Of what comes in wholes. */
   whole: powers(10, 9).flatMap((it) => [it, 2 * it, 5 * it]),
   megabytes: powers(2, 40),
+  /** Amounts are written with two decimals. */
+  fraction: powers(10, 11).flatMap((it) => [it / 100, it / 50, it / 20]),
 };
 
-const HEIGHT = 120;
+/** Seconds between two ticks of the time axis. */
+const TIME_STEPS = [10, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10_800, 21_600, 43_200, 86_400, 172_800, 604_800];
 
-export default function Chart({ title, times, figures, newest = [], write, unit }: ChartProps) {
+const HEIGHT = 120;
+const DARK = matchMedia('(prefers-color-scheme: dark)');
+
+export default function Chart({ title, times, figures, newest = [], write, unit = 'fraction' }: ChartProps) {
+  const [hovered, setHovered] = useState<number>();
+  const [isDark, setDark] = useState(DARK.matches);
+  useEffect(() => {
+    const update = () => setDark(DARK.matches);
+    DARK.addEventListener('change', update);
+    return () => DARK.removeEventListener('change', update);
+  }, []);
   const frame = useRef<HTMLDivElement>(null);
   useEffect(() => {
     const element = frame.current!;
@@ -54,13 +68,28 @@ export default function Chart({ title, times, figures, newest = [], write, unit 
         width: element.clientWidth,
         height: HEIGHT,
         legend: { show: false },
-        cursor: { y: false },
-        scales: { y: { range: (_, __, most) => [0, Math.max(most * 1.1, 1e-9)] } },
+        cursor: { y: false, drag: { x: false } },
+        padding: [8, 24, 0, 0],
+        hooks: { setCursor: [(it) => setHovered(it.cursor.idx ?? undefined)] },
+        scales: {
+          x: { range: () => [Math.min(times[0]!, times.at(-1)! - 60), times.at(-1)!] },
+          y: { range: (_, __, most) => [0, Math.max(most * 1.1, 2 * STEPS[unit][0]!)] },
+        },
         axes: [
-          { ...axis, size: 24, space: 80, values: (_, marks) => marks.map((it) => new Date(it * 1000).toTimeString().slice(0, 5)) },
-          { ...axis, size: 56, space: 30, values: (_, marks) => marks.map(write), ...(unit && { incrs: STEPS[unit] }) },
+          { ...axis, size: 24, space: 90, incrs: TIME_STEPS, values: (_, marks) => timeLabels(marks) },
+          { ...axis, size: 60, space: 24, incrs: STEPS[unit], values: (_, marks) => marks.map(write) },
         ],
-        series: [{}, ...figures.map((it) => ({ label: it.name, stroke: colour(it.colour), width: 1.5, points: { show: false } }))],
+        series: [
+          {},
+          ...figures.map((it) => ({
+            label: it.name,
+            stroke: colour(it.colour),
+            width: 1.5,
+            // A single sample makes no line.
+            points: { show: it.values.filter((value) => value !== null).length === 1 },
+            ...(it.isFilled && { fill: colour(it.colour).replace(')', ', 0.14)') }),
+          })),
+        ],
       },
       [times, ...figures.map((it) => it.values)],
       element,
@@ -71,14 +100,14 @@ export default function Chart({ title, times, figures, newest = [], write, unit 
       observer.disconnect();
       plot.destroy();
     };
-  }, [times, figures, theme.value]);
+  }, [times, figures, theme.value, isDark]);
   const last = (it: Figure) => it.values.findLast((value) => value !== null);
   return (
     <figure class="chart">
       <figcaption>
-        <strong>{title}</strong>
+        <strong>{hovered === undefined || !times[hovered] ? title : clock(times[hovered])}</strong>
         {figures.map((it, at) => {
-          const value = newest[at] ?? last(it);
+          const value = hovered === undefined ? (newest[at] ?? last(it)) : it.values[hovered];
           return (
             <span key={it.name}>
               <i style={{ background: `var(${it.colour})` }} /> {it.name} {value !== undefined && value !== null && write(value)}

@@ -12,6 +12,12 @@ export function counted(value: number, one: string, several = `${one}s`): string
   return value === 1 ? `1 ${one}` : `${count(value)} ${several}`;
 }
 
+/** `37%`. A share that would round to nothing is `<1%`. */
+export function percent(part: number, whole: number): string {
+  const share = whole > 0 ? (part / whole) * 100 : 0;
+  return share > 0 && share < 0.5 ? '<1%' : `${Math.round(share)}%`;
+}
+
 /** Megabytes as `512 MB` or `1.5 GB`. */
 export function megabytes(value: number): string {
   if (value < 1024) return `${rough.format(value)} MB`;
@@ -65,7 +71,16 @@ export function dateTime(seconds: number, zone?: string): string {
   return `${Number(part.day)} ${months[Number(part.month) - 1]} ${part.year} ${time} ${part.timeZoneName!.replace('GMT', 'UTC')}`;
 }
 
-/** The same in UTC, for who compares it with logs. */
+/** Labels for the ticks of a time axis: the shortest form in which no two are equal. */
+export function timeLabels(ticks: number[]): string[] {
+  const time = (date: Date) => date.toTimeString().slice(0, ticks.some((it) => it % 60 !== 0) ? 8 : 5);
+  const day = (date: Date) => `${date.getDate()} ${months[date.getMonth()]} ${time(date)}`;
+  const forms = [time, day].map((form) => ticks.map((it) => form(new Date(it * 1000))));
+  // An hour repeats when daylight saving time ends.
+  return forms.find((it) => new Set(it).size === it.length) ?? ticks.map((it) => dateTime(it).split(' ').slice(3).join(' '));
+}
+
+/** A time in UTC, for who compares it with logs. */
 export function utc(seconds: number): string {
   return `${new Date(seconds * 1000).toISOString().replace('T', ' ').slice(0, 19)} UTC`;
 }

@@ -35,7 +35,9 @@ export function Jump({ to: { what, find, address }, onClose }: { to: Jumps; onCl
     const timer = setTimeout(async () => {
       if (!text.trim()) return setFound([]);
       try {
-        setFound(await find(text, stop.signal));
+        const results = await find(text, stop.signal);
+        if (stop.signal.aborted) return;
+        setFound(results);
         setAt(0);
         setAnswered(true);
       } catch {
@@ -61,7 +63,7 @@ export function Jump({ to: { what, find, address }, onClose }: { to: Jumps; onCl
     event.preventDefault();
   };
   return (
-    <Modal title="Jump to" onClose={onClose}>
+    <Modal title="Search" onClose={onClose}>
       <input
         class="jump"
         role="combobox"
@@ -88,7 +90,7 @@ export function Jump({ to: { what, find, address }, onClose }: { to: Jumps; onCl
             onClick={() => open(it)}
           >
             <span class="muted">{it.about.replace(/s$/, '')}</span>
-            <span>{it.name && it.name !== it.id ? `${it.name} ` : ''}<code>{it.id}</code></span>
+            <span>{it.name || it.id} {it.name && it.name !== it.id && <code class="muted">{it.id}</code>}</span>
             <span class="muted">{it.detail}</span>
           </li>
         ))}

@@ -31,7 +31,7 @@ export function Notice({ title, isPage, children }: NoticeProps) {
 export function Problem({ of, again }: { of: Refused; again?: () => void }) {
   // That nobody answers is said once, above every page.
   if (of.status === 0 && !again) return silent.value > SILENCE ? null : <Loading />;
-  if (of.status === 401) return wantsLogin.value ? null : <LoggedOut />;
+  if (of.status === 401) return wantsLogin.value ? null : <LoggedOut reason={of.gateway && of.message} />;
   const title = of.status === 403 ? 'Not authorized' : of.status === 404 ? 'Not found' : 'Request failed';
   return (
     <div class="notice problem" role="alert">
@@ -49,9 +49,10 @@ export function Problem({ of, again }: { of: Refused; again?: () => void }) {
 }
 
 /** For who has closed the dialog. */
-function LoggedOut() {
+function LoggedOut({ reason }: { reason: string | undefined }) {
   return (
     <Notice title="Authentication required">
+      {reason && <p>{reason}</p>}
       <button type="button" onClick={() => (wantsLogin.value = true)}>
         Log in
       </button>

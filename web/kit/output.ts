@@ -72,7 +72,7 @@ function split({ stream, at, bytes }: Frame): Line[] {
 }
 
 /** Reads frames: the stream's number, three zeros, the length in four bytes, the bytes. */
-function framesOf(body: ArrayBuffer, from: Place): Frame[] {
+export function framesOf(body: ArrayBuffer, from: Place): Frame[] {
   const view = new DataView(body);
   const next = { ...from };
   const frames: Frame[] = [];

@@ -34,6 +34,22 @@ export function Go({ to: address, isMain, children }: { to: string; isMain?: boo
   );
 }
 
+/** The bar above the list pages of one navigation entry. Other pages do not have it. */
+export function SubTabs({ tabs, prefix = [] }: { tabs: { title: string; path: string }[]; prefix?: string[] }) {
+  const { path } = useLocation();
+  const links = tabs.map((it) => ({ title: it.title, address: to(it.path ? [...prefix, it.path] : prefix) }));
+  if (!links.some((it) => it.address === path)) return null;
+  return (
+    <nav class="parts subtabs" aria-label="Views">
+      {links.map((it) => (
+        <a key={it.address} href={it.address} aria-current={it.address === path ? 'page' : undefined}>
+          {it.title}
+        </a>
+      ))}
+    </nav>
+  );
+}
+
 /** The name in the URL, the title, and the content. */
 export type Tab = [string, string, () => ComponentChildren];
 

@@ -8,10 +8,11 @@ import { root, to } from './address';
 import { heard, isPast, now, server, silent, SILENCE, wantsLogin } from './connection';
 import { Dialogs, Modal } from './dialog';
 import { clock } from './format';
+import { Icon, type IconName } from './icons';
 import { Jump, type Jumps } from './jump';
 import { listenToKeys } from './keys';
 import { Login } from './login';
-import { subject } from './parts';
+import { subject, SubTabs } from './parts';
 import { letters, theme } from './settings';
 import { learnWho, logOut, who } from './who';
 
@@ -21,6 +22,9 @@ export interface Tab {
   path: string;
   /** After `g`. */
   key: string;
+  icon?: IconName;
+  /** Further list pages, which share this entry of the navigation. */
+  subtabs?: Tab[];
 }
 
 export interface ShellProps {
@@ -149,13 +153,15 @@ function closeMenus(event: Event): void {
 export function Shell({ name, tabs, status, jumps, help, children }: ShellProps) {
   const { path, route } = useLocation();
   const [round, setRound] = useState(0);
-  const here = decodeURIComponent(path.slice(root.length - 1)).split('/')[1] ?? '';
-  const tab = tabs.find((it) => it.path === here);
+  const here = path.slice(root.length - 1).split('/')[1] ?? '';
+  const withSubtabs = (it: Tab) => [it, ...(it.subtabs ?? [])];
+  const tab = tabs.find((it) => withSubtabs(it).some((one) => one.path === here));
   const { cluster } = who.value;
   // On a phone they are one row that scrolls.
   useEffect(() => document.querySelector('.tabs [aria-current]')?.scrollIntoView({ block: 'nearest', inline: 'center' }), [tab]);
+  useEffect(() => void document.getElementById('main')!.scrollTo(0, 0), [path]);
   useEffect(() => {
-    const places = tabs.map((it) => [it.key, to(it.path ? [it.path] : [])]);
+    const places = tabs.flatMap(withSubtabs).map((it) => [it.key, to(it.path ? [it.path] : [])]);
     listenToKeys(Object.fromEntries(places), route, () => (isJumping.value = true));
     document.addEventListener('pointerdown', closeMenus);
     document.addEventListener('keydown', closeMenus);
@@ -177,7 +183,7 @@ export function Shell({ name, tabs, status, jumps, help, children }: ShellProps)
           {cluster && <span class="muted">{cluster}</span>}
         </a>
         <button type="button" class="find" onClick={() => (isJumping.value = true)}>
-          Jump to… <kbd>Ctrl K</kbd>
+          <Icon name="search" /> Search <kbd>Ctrl K</kbd>
         </button>
         <span class="space" />
         {status}
@@ -186,12 +192,14 @@ export function Shell({ name, tabs, status, jumps, help, children }: ShellProps)
       <nav class="tabs" aria-label="Pages">
         {tabs.map((it) => (
           <a key={it.path} href={to(it.path ? [it.path] : [])} aria-current={it === tab ? 'page' : undefined}>
+            {it.icon && <Icon name={it.icon} />}
             {it.title}
           </a>
         ))}
       </nav>
       <main id="main" key={round} tabIndex={-1}>
         <Banner />
+        {tab?.subtabs && <SubTabs tabs={withSubtabs(tab)} />}
         {children}
       </main>
       {wantsLogin.value && (
@@ -204,7 +212,7 @@ export function Shell({ name, tabs, status, jumps, help, children }: ShellProps)
         />
       )}
       {isJumping.value && <Jump to={jumps} onClose={() => (isJumping.value = false)} />}
-      {isHelping.value && <Help tabs={tabs} help={help} />}
+      {isHelping.value && <Help tabs={tabs.flatMap(withSubtabs)} help={help} />}
       <Dialogs />
     </>
   );

@@ -8,12 +8,12 @@ import { clock, dateTime, duration, megabytes, count, utc } from './format';
 export type Mark = 'running' | 'changing' | 'failed' | 'ended';
 
 const MARKS: Record<Mark, string[]> = {
-  running: ['running', 'active', 'leader', 'voter', 'connected', 'up', 'true'],
+  running: ['running', 'active', 'leader', 'voter', 'connected', 'up', 'true', 'healthy', 'detached'],
   changing: [
     ...['staging', 'starting', 'killing', 'unreachable', 'disconnected', 'recovering', 'deactivated'],
     ...['draining', 'drained', 'inactive', 'learner', 'warning', 'false'],
   ],
-  failed: ['failed', 'lost', 'error', 'gone', 'gone_by_operator', 'dropped', 'down'],
+  failed: ['failed', 'lost', 'error', 'gone', 'gone_by_operator', 'dropped', 'down', 'unhealthy'],
   ended: ['finished', 'killed', 'completed', 'info'],
 };
 
@@ -102,14 +102,14 @@ export interface Share {
 }
 
 /** How much of something is used, offered and reserved. */
-export function Bar({ used, reserved = 0, offered = 0, total }: Share) {
+export function Bar({ used, reserved = 0, offered = 0, total, kind = 'used' }: Share & { kind?: 'used' | 'actual' }) {
   const part = (amount: number) => `${Math.min(100, total > 0 ? (amount / total) * 100 : 0)}%`;
   // What is reserved and lies idle is seen behind what is used.
   return (
     <span class="bar" aria-hidden="true">
       <i class="reserved" style={{ width: part(Math.max(reserved, used)) }} />
       <i class="offered" style={{ width: part(used + offered) }} />
-      <i class="used" style={{ width: part(used) }} />
+      <i class={kind} style={{ width: part(used) }} />
     </span>
   );
 }

@@ -38,8 +38,8 @@ function chartsOf({ from, step, series }: UsageSeries): ChartProps[] {
 export function UsageCharts({ of }: { of: { service: string } | { framework: string; task: string } }): JSX.Element | null {
   const { value, problem } = useAnswer<UsageSeries>(call('tepui/v1/usage/series', of), POLL_SECONDS);
   const charts = useMemo(() => value.value && chartsOf(value.value), [value.value]);
-  if (!charts) return problem.value ? <Problem of={problem.value} /> : null;
-  if (charts.length === 0) return <p class="muted">No CPU or memory usage has been recorded.</p>;
+  if (!charts && problem.value?.status !== 404) return problem.value ? <Problem of={problem.value} /> : null;
+  if (!charts?.length) return <p class="muted">No CPU or memory usage has been recorded.</p>;
   return (
     <div class="charts">
       {charts.map((it) => (

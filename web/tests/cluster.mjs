@@ -13,7 +13,7 @@ const binaries = join(target, process.env.PROFILE ?? 'debug');
 /** Milliseconds that something may take before it counts as broken. */
 export const PATIENCE = 30_000;
 
-async function freePort() {
+export async function freePort() {
   const server = createServer();
   await new Promise((resolve) => server.listen(0, '127.0.0.1', resolve));
   const { port } = server.address();
@@ -37,14 +37,17 @@ export async function until(what, look) {
   throw new Error(`${what} did not happen${last ? `: ${last}` : ''}`);
 }
 
+export const AGENT_FLAGS = ['--resources=cpus:4;mem:2048;disk:4096;ports:[31000-31099]', '--attributes=rack:b'];
+
 export class Cluster {
   folder = mkdtempSync(join(tmpdir(), 'tepui-web-'));
   processes = new Map();
   headers = {};
 
   /** `account` is `name:secret`, which masters then ask operators for; `services` and `jobs`, how many processes keep some. */
-  static async start({ masters = 1, agents = 1, services = 0, jobs = 0, account = '' } = {}) {
+  static async start({ masters = 1, agents = 1, services = 0, jobs = 0, account = '', name = 'blue', agentFlags = () => AGENT_FLAGS } = {}) {
     const cluster = new Cluster();
+    cluster.account = account;
     const flags = [];
     if (account) {
       const [principal, secret] = account.split(':');
@@ -58,12 +61,12 @@ export class Cluster {
     const rafts = ports.slice(masters, masters * 2);
     const peers = masters > 1 ? [`--peers=${rafts.map((port) => `127.0.0.1:${port}`).join()}`] : [];
     cluster.masters.forEach((address, at) => {
-      const own = [`--raft_port=${rafts[at]}`, '--cluster=blue', ...peers, ...flags];
+      const own = [`--raft_port=${rafts[at]}`, `--cluster=${name}`, ...peers, ...flags];
       cluster.run('tepui-master', address, own);
     });
-    ports.slice(masters * 2).forEach((port) => {
+    ports.slice(masters * 2).forEach((port, at) => {
       // However full the disk is, what has ended can be looked at.
-      const own = ['--gc_disk_headroom=0', '--containerizers=process', '--resources=cpus:4;mem:2048;disk:4096;ports:[31000-31099]', '--attributes=rack:b'];
+      const own = ['--gc_disk_headroom=0', '--containerizers=process', ...agentFlags(at)];
       cluster.run('tepui-agent', `127.0.0.1:${port}`, [`--master=${cluster.masters.join()}`, ...own]);
     });
     await until('the start of the cluster', async () => ((await cluster.ask('tepui/v1/overview')).agents.active ?? 0) === agents);
@@ -84,12 +87,41 @@ export class Cluster {
   schedule(address) {
     const log = openSync(join(this.folder, 'jobs.log'), 'a');
     const flags = [`--master=${this.masters.join()}`, '--http_address=127.0.0.1', `--http_port=${address.split(':')[1]}`];
-    this.processes.set(address, spawn(join(binaries, 'tepui-chronos'), flags, { stdio: ['ignore', log, log] }));
+    this.processes.set(address, spawn(join(binaries, 'tepui-chronos'), [...flags, ...this.accountFlags(this.account)], { stdio: ['ignore', log, log] }));
+  }
+
+  /** A scheduler's flags for a cluster with an account. */
+  accountFlags(account) {
+    if (!account) return [];
+    const [principal, secret] = account.split(':');
+    const file = join(this.folder, 'secret');
+    writeFileSync(file, secret, { mode: 0o600 });
+    return [`--credentials=${join(this.folder, 'credentials')}`, `--mesos_authentication_principal=${principal}`, `--mesos_authentication_secret_file=${file}`];
+  }
+
+  /** Starts `tepui lb`, and returns its HTTP port. */
+  async startBalancer() {
+    const [http, stats] = await Promise.all([freePort(), freePort()]);
+    const ports = [`--http_port=${http}`, `--stats_port=${stats}`, '--https_port=0', '--appid_port=0'];
+    const words = ['lb', '--name=edge-1', `--work_dir=${join(this.folder, 'lb')}`, '--bind=127.0.0.1', ...ports];
+    const exited = this.tepui(...words);
+    // After SIGKILL, HAProxy could stay behind.
+    this.stopBalancer = () => this.processes.get(words.join(' ')).kill('SIGTERM') && exited;
+    return http;
+  }
+
+  /** A request to a scheduler through the gateway. */
+  async gatewayAsk(path, method = 'GET', body = undefined) {
+    const request = { method, headers: { ...this.headers, 'Content-Type': 'application/json' }, body: JSON.stringify(body) };
+    const answer = await fetch(`http://${this.masters[0]}/service/${path}`, request);
+    const text = await answer.text();
+    if (!answer.ok) throw new Error(`${path}: ${text}`);
+    return text && JSON.parse(text);
   }
 
   /** Of its jobs, in Chronos' words: what answers, or the reason of a refusal. */
   async jobAsk(path, method = 'GET', body = undefined) {
-    const headers = body ? { 'Content-Type': 'application/json' } : {};
+    const headers = { ...this.headers, ...(body && { 'Content-Type': 'application/json' }) };
     const address = this.jobs.find((it) => this.processes.has(it));
     const answer = await fetch(`http://${address}/v1/scheduler/${path}`, { method, headers, body: JSON.stringify(body) });
     const text = await answer.text();
@@ -100,8 +132,7 @@ export class Cluster {
   /** Starts a `tepui-marathon`. */
   serve(address, account) {
     const log = openSync(join(this.folder, 'services.log'), 'a');
-    const [principal, secret] = account.split(':');
-    const flags = account ? [`--credentials=${join(this.folder, 'credentials')}`, `--mesos_authentication_principal=${principal}`, `--mesos_authentication_secret=${secret}`] : [];
+    const flags = this.accountFlags(account);
     const own = [`--master=${this.masters.join()}`, '--http_address=127.0.0.1', `--http_port=${address.split(':')[1]}`];
     this.processes.set(address, spawn(join(binaries, 'tepui-marathon'), [...own, ...flags], { stdio: ['ignore', log, log] }));
   }
@@ -157,13 +188,16 @@ export class Cluster {
   /** `tepui` with these arguments; goes on beside the test. */
   tepui(...words) {
     const log = openSync(join(this.folder, 'tepui.log'), 'a');
-    const child = spawn(join(binaries, 'tepui'), [`--master=${this.masters.join()}`, ...words], { stdio: ['ignore', log, log] });
+    const [principal, secret] = this.account.split(':');
+    const env = { ...process.env, ...(secret && { TEPUI_PRINCIPAL: principal, TEPUI_SECRET: secret }) };
+    const child = spawn(join(binaries, 'tepui'), [`--master=${this.masters.join()}`, ...words], { env, stdio: ['ignore', log, log] });
     this.processes.set(words.join(' '), child);
     return new Promise((resolve) => child.on('exit', resolve));
   }
 
   /** Ends its tasks first: they are no children of their agent, and would stay. */
   async stop() {
+    await this.stopBalancer?.();
     // It would start them again.
     for (const address of [...(this.services ?? []), ...(this.jobs ?? [])]) if (this.processes.has(address)) this.kill(address);
     await this.empty().catch((problem) => console.error(`tasks may be left: ${problem}`));
@@ -216,9 +250,9 @@ export async function widthOf(page) {
 const axe = readFileSync(new URL('../node_modules/axe-core/axe.min.js', import.meta.url), 'utf8');
 
 /** What keeps somebody out of the page that is shown. */
-export async function violations(page) {
+export async function violations(page, rules = undefined) {
   // Evaluated by the browser itself: the page's own policy would refuse a script.
-  await page.evaluate(axe);
-  const { violations: found } = await page.evaluate(() => globalThis.axe.run(document, { resultTypes: ['violations'] }));
+  if (!(await page.evaluate(() => 'axe' in globalThis))) await page.evaluate(axe);
+  const { violations: found } = await page.evaluate((runOnly) => globalThis.axe.run(document, { resultTypes: ['violations'], runOnly }), rules);
   return found.map((it) => `${it.id}: ${it.nodes.map((node) => node.html).join(' ')}`);
 }

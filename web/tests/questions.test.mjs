@@ -43,7 +43,8 @@ const text = (words) => page.getByText(words).first();
 const tab = (name) => page.getByRole('navigation', { name: 'Pages' }).getByRole('link', { name });
 
 test('why does my task not start?', async () => {
-  await tab('Explain').click();
+  await tab('Tasks').click();
+  await link('Explain').click();
   const choice = page.getByLabel('Framework');
   const waiting = (await cluster.ask('tepui/v1/list/frameworks?where=state=active running=0')).rows[0];
   await choice.selectOption(waiting.id);
@@ -103,11 +104,11 @@ test('what happened a while ago?', async () => {
 test('who leads?', async () => {
   await link(`Leader: ${cluster.masters[0]}`).click();
   await page.getByRole('heading', { name: 'Masters' }).waitFor();
-  await text('1 of 1 voters reachable').waitFor();
+  await text('1 of 1 voter reachable').waitFor();
 });
 
 test('where does it run?', async () => {
-  const jump = page.getByRole('combobox', { name: /Agent, task/ });
+  const jump = page.getByRole('combobox', { name: /task, agent/ });
   // A page that has just been loaded does not listen to keys yet.
   await until('the page to take the key', async () => {
     if (await jump.isVisible()) return true;
@@ -139,11 +140,12 @@ test('what keeps failing?', async () => {
 });
 
 test('would 16 cpus and 64 GB fit anywhere?', async () => {
-  await tab('Explain').click();
+  await tab('Tasks').click();
+  await link('Explain').click();
   await page.getByLabel('CPUs').fill('16');
   await page.getByLabel('Memory').fill('64G');
   await button('Check').click();
-  await text('Does not fit on any available agent').waitFor();
+  await text('Fits on no agent').waitFor();
   await page.getByLabel('CPUs').fill('1');
   await page.getByLabel('Memory').fill('100');
   await button('Check').click();

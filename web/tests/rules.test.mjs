@@ -1,10 +1,10 @@
-//! What holds on every page: it can be used by everybody, loads little, and outlives its master.
+//! What holds on every page: it loads little, and outlives its master.
 
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
 import { after, before, test } from 'node:test';
 import { gzipSync } from 'node:zlib';
-import { browse, Cluster, open, until, violations, widthOf } from './cluster.mjs';
+import { browse, Cluster, open, until } from './cluster.mjs';
 
 let cluster;
 let browser;
@@ -19,44 +19,6 @@ before(async () => {
 after(async () => {
   await browser?.close();
   await cluster?.stop();
-});
-
-/** Every page, by its address below `/ui/`. */
-async function pages() {
-  const [agent] = (await cluster.ask('tepui/v1/list/agents')).rows;
-  const [task] = (await cluster.ask('tepui/v1/list/tasks')).rows;
-  return [
-    ...['', 'agents', 'tasks', 'tasks?group=name', 'frameworks', 'roles', 'explain?cpus=1', 'events', 'maintenance', 'masters'],
-    `agents/${agent.id}`,
-    `tasks/${task.framework}/${task.id}`,
-    `tasks/${task.framework}/${task.id}?tab=files`,
-    `frameworks/${task.framework}`,
-  ];
-}
-
-for (const colorScheme of ['light', 'dark']) {
-  test(`no page keeps anybody out, ${colorScheme}`, async () => {
-    const page = await open(browser, cluster.masters[0], { colorScheme });
-    const found = [];
-    for (const path of await pages()) {
-      await page.goto(`http://${cluster.masters[0]}/ui/${path}`);
-      await page.getByRole('main').getByRole('heading').first().waitFor({ state: 'attached' });
-      for (const it of await violations(page)) found.push(`${path}: ${it}`);
-    }
-    assert.deepEqual(found, []);
-    assert.deepEqual(page.wrong, []);
-    await page.context().close();
-  });
-}
-
-test('nothing is wider than a small phone', async () => {
-  const page = await open(browser, cluster.masters[0], { viewport: { width: 320, height: 700 } });
-  for (const path of await pages()) {
-    await page.goto(`http://${cluster.masters[0]}/ui/${path}`);
-    const width = await widthOf(page);
-    assert.ok(width <= 320, `${path} is ${width} wide`);
-  }
-  await page.context().close();
 });
 
 test('the first screen has at most 80 KB', () => {

@@ -37,7 +37,7 @@ function Actions({ agent }: { agent: Agent }) {
           Drain
         </Act>
       )}
-      <Act needs="mark_agents_gone" question={() => markGone(agent)}>
+      <Act isDanger needs="mark_agents_gone" question={() => markGone(agent)}>
         Mark gone
       </Act>
     </>

@@ -2,6 +2,7 @@
 
 import { usePlace } from '../../kit/address';
 import { Browse } from '../../kit/browse';
+import { Head } from '../../kit/parts';
 import { agentColumns } from '../columns';
 import { NoAgents } from '../empty';
 import { HeatMap } from '../heat';
@@ -11,7 +12,7 @@ export default function Page() {
   const { query } = usePlace();
   return (
     <div class="page full">
-      <h1 class="unseen">Agents</h1>
+      <Head title="Agents" />
       <HeatMap where={query.where ?? ''} />
       <Browse<Agent>
         title="Agents"

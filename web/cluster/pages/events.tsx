@@ -1,11 +1,12 @@
 //! What happened in the cluster.
 
+import { Head } from '../../kit/parts';
 import { Events } from '../events';
 
 export default function Page() {
   return (
     <div class="page full">
-      <h1 class="unseen">Events</h1>
+      <Head title="Events" />
       <Events />
     </div>
   );

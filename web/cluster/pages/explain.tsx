@@ -6,9 +6,12 @@ import { call, to, usePlace } from '../../kit/address';
 import { useAnswer } from '../../kit/ask';
 import { count, counted, duration, megabytes } from '../../kit/format';
 import { Loading, Notice, Problem } from '../../kit/notice';
+import { Head } from '../../kit/parts';
 import { Shape, type Mark } from '../../kit/small';
+import { Alerts, mergeAlerts } from '../alerts';
 import { AgentLink, FrameworkLink } from '../links';
 import type { Agent, Framework } from '../rows';
+import { useSummary } from '../schedulers';
 
 interface Id {
   value: string;
@@ -167,6 +170,7 @@ function Why({ id, names }: { id: string; names: Names }) {
   if (list.problem.value && !framework) return <Problem of={list.problem.value} />;
   if (!list.value.value) return <Loading />;
   if (!framework) return <Notice title="Framework not found" />;
+  if (framework.state === 'detached') return <p>{framework.name} is detached: its tasks keep running, and it needs no offers.</p>;
   if (!isHere) {
     return (
       <ol class="steps">
@@ -192,7 +196,7 @@ function Why({ id, names }: { id: string; names: Names }) {
       {explanation && !explanation.clients?.length && <Notice title="The framework is not subscribed to any role" />}
       {explanation && Number(explanation.agents_looked_at) < Number(explanation.agents) && (
         <p class="muted">
-          Evaluated {explanation.agents_looked_at} of {explanation.agents} agents.
+          Evaluated {explanation.agents_looked_at} of {counted(Number(explanation.agents), 'agent')}.
         </p>
       )}
     </>
@@ -205,7 +209,7 @@ interface Group {
 }
 
 /** As the master answers: `offered` are those of `now` whose room is offered to somebody. */
-type Room = Record<'empty' | 'never' | 'closed', Group> & { now: Group & { offered: number } };
+type Room = Record<'empty' | 'never' | 'closed', Group> & { now: Group & { offered: number }; summary?: string };
 
 type Fitting = Record<'now' | 'offered' | 'empty' | 'never' | 'closed', Group>;
 
@@ -292,7 +296,7 @@ function Fit() {
     </label>
   );
   return (
-    <section class="block" aria-labelledby="fit">
+    <section class="panel" aria-labelledby="fit">
       <h2 id="fit">Capacity check</h2>
       <form class="row" onSubmit={send}>
         {field('cpus', 'CPUs', '16')}
@@ -308,8 +312,9 @@ function Fit() {
       {fitting && (
         <div class="block">
           <p class="large" role="status">
-            {fitting.now.count > 0 ? `Fits on ${counted(fitting.now.count, 'agent')} now` : fitting.offered.count + fitting.empty.count > 0 ? 'Not enough free capacity right now' : 'Does not fit on any available agent'}
+            {fitting.now.count > 0 ? `Fits on ${counted(fitting.now.count, 'agent')} now` : fitting.offered.count + fitting.empty.count > 0 ? 'Not enough free capacity right now' : fitting.closed.count > 0 ? 'Fits on no agent that accepts tasks' : 'Fits on no agent'}
           </p>
+          {fitting.never.count > 0 && fitting.now.count + fitting.offered.count + fitting.empty.count === 0 && <p>{answer.value.value?.summary}</p>}
           <ul class="steps">
             {GROUPS.filter(([name]) => fitting[name].count > 0).map(([name, mark, one, several]) => (
               <Step
@@ -345,6 +350,18 @@ function Fit() {
   );
 }
 
+/** The master cannot see what a scheduler has queued, so these come from the services scheduler. */
+function WaitingServices() {
+  const alerts = mergeAlerts([], useSummary('services') ?? []);
+  if (alerts.length === 0) return null;
+  return (
+    <section class="block" aria-labelledby="waiting">
+      <h2 id="waiting">Waiting services</h2>
+      <Alerts alerts={alerts} />
+    </section>
+  );
+}
+
 export default function Page() {
   const { query, change } = usePlace();
   const list = useAnswer<{ rows: Framework[] }>(call('tepui/v1/list/frameworks', { where: 'state!=completed', columns: 'id,name,state', limit: 1000 }), 10);
@@ -354,8 +371,9 @@ export default function Page() {
   const chosen = query.framework ?? (frameworks.length === 1 ? frameworks[0]!.id : undefined);
   return (
     <div class="page explain">
-      <h1 class="unseen">Explain</h1>
-      <section class="block" aria-labelledby="why">
+      <Head title="Explain" />
+      <WaitingServices />
+      <section class="panel" aria-labelledby="why">
         <h2 id="why">Diagnose pending tasks</h2>
         <label class="field">
           <span>Framework</span>

@@ -9,6 +9,7 @@ import { useList, type Row } from '../../kit/list';
 import { Loading, Notice, Problem } from '../../kit/notice';
 import { Head, Tabs } from '../../kit/parts';
 import { Ago, Facts, State } from '../../kit/small';
+import { ExternalLink } from '../../kit/url';
 import { tearDown } from '../actions';
 import { taskColumns } from '../columns';
 import { Events } from '../events';
@@ -23,18 +24,6 @@ interface Offer extends Row {
   cpus: number;
   mem: number;
   disk?: number;
-}
-
-/** A link only where it leads somewhere: frameworks say what they like. */
-function Own({ url }: { url: string | undefined }) {
-  if (!url) return null;
-  return /^https?:\/\//.test(url) ? (
-    <a href={url} target="_blank" rel="noreferrer">
-      {url}
-    </a>
-  ) : (
-    <>{url}</>
-  );
 }
 
 export default function Page({ id }: { id: string }) {
@@ -60,12 +49,13 @@ export default function Page({ id }: { id: string }) {
             <a class="button" data-key="e" href={to(['explain'], { framework: id })}>
               Explain offers
             </a>
-            <Act needs="teardown_frameworks" deed={`tear down ${framework.name || 'this framework'}`} to={framework} question={() => tearDown(framework)}>
+            <Act isDanger needs="teardown_frameworks" deed={`tear down ${framework.name || 'this framework'}`} to={framework} question={() => tearDown(framework)}>
               Tear down
             </Act>
           </>
         )}
       </Head>
+      {framework.state === 'detached' && <p class="outcome">The framework has left its tasks to the master. It is removed when the last one ends.</p>}
       {framework.ends_at && (
         <p class="outcome changing">
           <strong>The framework is disconnected. Its tasks will be killed in {duration(framework.ends_at - now.value)}</strong> unless it reconnects.
@@ -77,7 +67,7 @@ export default function Page({ id }: { id: string }) {
           ['Memory', `${megabytes(framework.mem_used)} allocated, ${megabytes(framework.mem_offered)} offered`],
           ['Outstanding offers', count(framework.offers)],
           ['Roles', framework.roles?.join(', ')],
-          ['Web UI', framework.url && <Own url={framework.url} />],
+          ['Web UI', framework.url && <ExternalLink url={framework.url} />],
           ['User', framework.user],
           ['Principal', framework.principal],
           ['Host', framework.host],

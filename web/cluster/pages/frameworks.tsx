@@ -3,6 +3,7 @@
 import { to } from '../../kit/address';
 import { Browse } from '../../kit/browse';
 import { Notice } from '../../kit/notice';
+import { Head } from '../../kit/parts';
 import { Command } from '../../kit/small';
 import { frameworkColumns } from '../columns';
 import type { Framework } from '../rows';
@@ -10,7 +11,7 @@ import type { Framework } from '../rows';
 export default function Page() {
   return (
     <div class="page full">
-      <h1 class="unseen">Frameworks</h1>
+      <Head title="Frameworks" />
       <Browse<Framework>
         title="Frameworks"
         list="list/frameworks"

@@ -3,11 +3,11 @@
 import { call, to } from '../../kit/address';
 import { useAnswer } from '../../kit/ask';
 import { Act } from '../../kit/dialog';
-import { duration, offset } from '../../kit/format';
+import { counted, duration } from '../../kit/format';
 import { useList } from '../../kit/list';
 import { Notice, Problem } from '../../kit/notice';
 import { Head } from '../../kit/parts';
-import { Clock, State } from '../../kit/small';
+import { DateTime, State } from '../../kit/small';
 import { Short } from '../../kit/table';
 import { Drain } from '../drain';
 import { AgentLink } from '../links';
@@ -40,7 +40,7 @@ function Windows() {
       label="Scheduled maintenance"
       rows={rows}
       columns={[
-        { name: 'start', title: `Start (${offset()})`, width: 130, line: 1, show: (it) => <Clock at={seconds(it.unavailability.start)} /> },
+        { name: 'start', title: 'Start', width: 220, line: 1, show: (it) => <DateTime at={seconds(it.unavailability.start)} /> },
         { name: 'duration', title: 'Duration', width: 130, line: 1, show: (it) => (it.unavailability.duration ? duration(seconds(it.unavailability.duration)) : 'indefinite') },
         {
           name: 'machines',
@@ -57,7 +57,7 @@ function Windows() {
                   {all.length > 0 && (
                     <span class="muted">
                       {' '}
-                      {agreed} of {all.length} frameworks accepted
+                      {agreed} of {counted(all.length, 'framework')} accepted
                     </span>
                   )}
                 </span>
@@ -74,7 +74,7 @@ function Windows() {
             return (
               <span class="buttons">
                 {on.length > 0 && (
-                  <Act needs="start_maintenances" question={() => takeDown(on)}>
+                  <Act isDanger needs="start_maintenances" question={() => takeDown(on)}>
                     Take down
                   </Act>
                 )}

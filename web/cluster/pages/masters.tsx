@@ -25,9 +25,9 @@ function Members() {
     <>
       <p>
         {there < needed ? (
-          <State of={`No quorum: ${there} of ${voters.length} voters reachable, ${needed} required`} mark="failed" />
+          <State of={`No quorum: ${there} of ${counted(voters.length, 'voter')} reachable, ${needed} required`} mark="failed" />
         ) : (
-          <State of={`${there} of ${voters.length} voters reachable; failure tolerance: ${there - needed}`} mark={there - needed > 0 || voters.length === 1 ? 'running' : 'changing'} />
+          <State of={`${there} of ${counted(voters.length, 'voter')} reachable; failure tolerance: ${there - needed}`} mark={there - needed > 0 || voters.length === 1 ? 'running' : 'changing'} />
         )}
       </p>
       <Short

@@ -11,7 +11,7 @@ import { TaskLink } from '../links';
 import type { Task } from '../rows';
 
 const MOST = 20;
-const FIELDS = 'id,framework,agent,host,state,executor,container,over';
+const FIELDS = 'id,name,service,job,framework,agent,host,state,executor,container,over';
 
 export default function Page() {
   const { query, change } = usePlace();
@@ -23,7 +23,7 @@ export default function Page() {
     <div class="page full">
       <Head title="Task logs" />
       <div class="tools">
-        <Filter value={where} label="Filter tasks" example="name=web state=running" onChange={(next) => change({ where: next || undefined })} />
+        <Filter value={where} label="Filter tasks" example="shop/web state=running" onChange={(next) => change({ where: next || undefined })} />
         <span class="quick" role="group" aria-label="Stream">
           {['both', 'stdout', 'stderr'].map((it) => (
             <button key={it} type="button" aria-pressed={stream === it} onClick={() => change({ stream: it === 'both' ? undefined : it })}>

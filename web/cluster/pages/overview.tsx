@@ -1,16 +1,21 @@
 //! The first page: what needs attention, how much is used, what happened last.
 
+import type { JSX } from 'preact';
 import { useMemo } from 'preact/hooks';
 import { page } from '../../kit/load';
 import { call, to } from '../../kit/address';
 import { useAnswer } from '../../kit/ask';
-import { count, megabytes } from '../../kit/format';
+import { count, megabytes, offset, percent } from '../../kit/format';
 import { useLive } from '../../kit/list';
 import { Loading, Problem } from '../../kit/notice';
-import { Ago, Bar, Clock, Shape, State } from '../../kit/small';
+import { Head } from '../../kit/parts';
+import { Bar, Clock, Shape } from '../../kit/small';
+import { Alerts, mergeAlerts, type MasterAlert } from '../alerts';
 import { NoAgents } from '../empty';
-import { AgentLink, EventLink } from '../links';
+import { EventLink, eventMark } from '../links';
 import type { Event } from '../rows';
+import { useSummary } from '../schedulers';
+import { countStates, CountTile, currentCounts, SummaryList } from '../summary';
 
 const Chart = page(() => import('../../kit/chart'));
 
@@ -19,16 +24,8 @@ interface Sum {
   used: number;
   reserved: number;
   offered: number;
-  measured?: number;
-}
-
-interface Concern {
-  level: string;
-  about: string;
-  text: string;
-  where: string;
-  count: number;
-  since?: number;
+  /** The tasks' measured use. */
+  actual?: number;
 }
 
 interface Overview {
@@ -37,93 +34,37 @@ interface Overview {
   frameworks: Record<string, number>;
   tasks: Record<string, number>;
   resources: Record<'cpus' | 'mem' | 'disk' | 'gpus', Sum>;
-  attention: Concern[];
+  attention: MasterAlert[];
   /** Releases of Tepui that agents are, by how many. */
   versions: Record<string, number>;
 }
 
-function Attention({ of }: { of: Concern[] }) {
-  return (
-    <section class="block" aria-labelledby="attention">
-      <h2 id="attention">Needs attention</h2>
-      {of.length === 0 ? (
-        <p class="calm">
-          <Shape mark="running" /> No issues: all agents are reachable and no tasks are failing repeatedly.
-        </p>
-      ) : (
-        <ul class="concerns">
-          {of.map((it) => (
-            <li key={it.text}>
-              <Shape mark={it.level === 'error' ? 'failed' : 'changing'} />
-              <a href={to([it.about], { where: it.where })}>{it.text}</a>
-              {it.since && (
-                <span class="muted">
-                  for <Ago at={it.since} />
-                </span>
-              )}
-            </li>
-          ))}
-        </ul>
-      )}
-    </section>
-  );
-}
-
 function Resource({ name, of, write }: { name: string; of: Sum; write: (value: number) => string }) {
-  const free = Math.max(0, of.total - of.used - of.offered);
-  const part = of.total > 0 ? Math.round((of.used / of.total) * 100) : 0;
-  return (
-    <div class="resource">
-      <h3>{name}</h3>
-      <p class="large">
-        {part}%<span class="muted"> of {write(of.total)} allocated</span>
-      </p>
-      <Bar {...of} />
-      <dl>
-        {(
-          [
-            ['Allocated', of.used, 'used'],
-            ['Offered', of.offered, 'offered'],
-            ['Reserved', of.reserved, 'reserved'],
-            ['Free', free, ''],
-            ['Host usage', of.measured, 'measured'],
-          ] as const
-        ).map(([title, value, kind]) => value !== undefined && (
-          <div key={title}>
-            <dt title={kind === 'measured' ? 'Actual usage on the hosts, including processes outside Tepui' : undefined}>
-              <i class={kind} /> {title}
-            </dt>
-            <dd>{write(value)}</dd>
-          </div>
-        ))}
-      </dl>
+  const rest = [['free', Math.max(0, of.total - of.used - of.offered)], ['offered', of.offered], ['reserved', of.reserved]] as const;
+  const meter = (title: string, value: number | undefined, bar: JSX.Element) => (
+    <div>
+      <dt>{title}</dt>
+      {value === undefined ? (
+        <dd class="muted">not measured</dd>
+      ) : (
+        <dd>
+          {bar} <span>{write(value)}</span> <strong>{percent(value, of.total)}</strong>
+        </dd>
+      )}
     </div>
   );
-}
-
-/** How many there are; what is over is only remembered. */
-const standing = (states: Record<string, number>) =>
-  Object.entries(states).reduce((sum, [state, number]) => sum + (['completed', 'gone'].includes(state) ? 0 : number), 0);
-
-function States({ about, title, of }: { about: string; title: string; of: Record<string, number> }) {
-  const all = Object.entries(of).sort(([, one], [, other]) => other - one);
   return (
-    <div class="states">
-      <h3>
-        <a href={to([about])}>
-          {count(standing(of))} {title}
-          {standing(of) !== 1 && 's'}
-        </a>
-      </h3>
-      <ul>
-        {all.map(([state, number]) => (
-          <li key={state}>
-            <a href={to([about], { where: `state=${state}` })}>
-              <State of={state} /> {count(number)}
-            </a>
-          </li>
-        ))}
-      </ul>
+    <div class="panel resource" role="group" aria-label={name}>
+      <div class="title">
+        <h3>{name}</h3>
+        <span class="muted">
+          {write(of.total)} total{rest.map(([word, value]) => value > 0 && `, ${write(value)} ${word}`)}
+        </span>
+      </div>
+      <dl>
+        {meter('Allocated', of.used, <Bar {...of} />)}
+        {meter('Actual', of.actual, <Bar kind="actual" used={of.actual ?? 0} total={of.total} />)}
+      </dl>
     </div>
   );
 }
@@ -148,29 +89,25 @@ function Versions({ of }: { of: Record<string, number> }) {
 }
 
 function Latest() {
-  const events = useAnswer<{ rows: Event[] }>(call('tepui/v1/history', { limit: 8 }), 10);
+  const events = useAnswer<{ rows: Event[] }>(call('tepui/v1/history', { limit: 8 }), 5);
   const rows = events.value.value?.rows;
   if (!rows) return null;
   return (
-    <section class="block" aria-labelledby="latest">
+    <section class="panel" aria-labelledby="latest">
       <div class="title">
         <h2 id="latest">Recent events</h2>
         <a href={to(['events'])}>All events</a>
       </div>
       {rows.length === 0 && <p class="muted">No events yet.</p>}
-      <ul class="events">
+      <ul class="summary recent">
         {rows.map((it) => (
           <li key={it.key}>
             <span class="muted">
               <Clock at={it.at} />
             </span>
-            <Shape mark={it.level === 'error' ? 'failed' : it.level === 'warning' ? 'changing' : 'ended'} />
+            <Shape mark={eventMark(it)} />
             <EventLink of={it} />
-            {it.task && (
-              <span class="muted">
-                <AgentLink id={it.agent} host={it.host} />
-              </span>
-            )}
+            {it.principal && <span class="muted">{it.principal}</span>}
           </li>
         ))}
       </ul>
@@ -189,17 +126,17 @@ const whole = (value: number) => count(Math.round(value));
 
 /** What is drawn: title, how amounts are written, each figure with its colour, and the unit. */
 const CHARTS: [string, (value: number) => string, [string, string, string][], ('whole' | 'megabytes')?][] = [
-  ['CPUs', count, [['cpus_used', 'allocated', '--running'], ['cpus_total', 'total', '--ended']]],
-  ['Memory', megabytes, [['mem_used', 'allocated', '--running'], ['mem_total', 'total', '--ended']], 'megabytes'],
-  ['Tasks', whole, [['tasks_running', 'running', '--running'], ['tasks_failed', 'failures per minute', '--failed']], 'whole'],
+  ['CPUs', count, [['cpus_used', 'Allocated', '--allocated'], ['cpus_actual', 'Actual', '--actual']]],
+  ['Memory', megabytes, [['mem_used', 'Allocated', '--allocated'], ['mem_actual', 'Actual', '--actual']], 'megabytes'],
+  ['Tasks', whole, [['tasks_running', 'Running', '--running'], ['tasks_failed', 'Failures per minute', '--failed']], 'whole'],
 ];
 
 /** The same figures at this moment, as far as the rest of the page has them: points are averages of minutes. */
-const present = ({ resources: { cpus, mem }, tasks }: Overview): Record<string, number> => ({
+const present = ({ resources: { cpus, mem }, tasks }: Overview): Record<string, number | undefined> => ({
   cpus_used: cpus.used,
-  cpus_total: cpus.total,
+  cpus_actual: cpus.actual,
   mem_used: mem.used,
-  mem_total: mem.total,
+  mem_actual: mem.actual,
   tasks_running: tasks.running ?? 0,
 });
 
@@ -215,7 +152,7 @@ function drawn(day: Series) {
   const times = Array.from({ length }, (_, at) => day.from + at * day.step);
   const charts = CHARTS.map(([title, write, all, unit]) => {
     const known = all.filter(([name]) => day.series[name]);
-    const figures = known.map(([name, word, colour]) => ({ name: word, colour, values: day.series[name]! }));
+    const figures = known.map(([name, word, colour]) => ({ name: word, colour, isFilled: true, values: day.series[name]! }));
     return { title, write, unit, times, figures, names: known.map(([name]) => name) };
   });
   return charts.filter((it) => it.figures.length > 0);
@@ -234,7 +171,9 @@ function Day({ now }: { now: Overview | undefined }) {
   const newest = now ? present(now) : {};
   return (
     <section class="block" aria-labelledby="day">
-      <h2 id="day">{isYoung ? 'Since master start' : 'Last 24 hours'}</h2>
+      <h2 id="day">
+        {isYoung ? 'Since master start' : 'Last 24 hours'} <span class="muted">{offset()}</span>
+      </h2>
       <div class="charts">
         {charts.map((it) => (
           <Chart key={it.title} {...it} newest={it.names.map((name) => newest[name])} />
@@ -246,18 +185,41 @@ function Day({ now }: { now: Overview | undefined }) {
 
 export default function Page() {
   const { value, problem } = useLive<Overview>('tepui/v1/overview');
+  const [services, jobs] = [useSummary('services'), useSummary('jobs')];
   const now = value.value;
+  const alerts = mergeAlerts(now?.attention ?? [], [...(services ?? []), ...(jobs ?? [])]);
+  const hasAgents = currentCounts(now?.agents ?? {}).some((it) => it.count > 0);
   return (
     <div class="page overview">
-      <h1 class="unseen">Overview</h1>
-      {!now && problem.value && <Problem of={problem.value} />}
-      {!now && !problem.value && <Loading />}
+      <Head title="Overview" />
+      {!now && (problem.value ? <Problem of={problem.value} /> : <Loading />)}
       {now && (
         <>
-          {standing(now.agents) === 0 && <NoAgents />}
-          {(standing(now.agents) > 0 || now.attention.length > 0) && <Attention of={now.attention} />}
+          {!hasAgents && <NoAgents />}
+          {alerts.length > 0 && (
+            <section class="block" aria-labelledby="attention">
+              <h2 id="attention">Needs attention</h2>
+              <Alerts alerts={alerts} />
+            </section>
+          )}
+          {hasAgents && alerts.length === 0 && (
+            <p class="callout running">
+              <Shape mark="running" /> No issues: all agents are reachable and no tasks are failing repeatedly.
+            </p>
+          )}
+          <section class="tiles" aria-label="Cluster status">
+            {services && <CountTile about="services" counts={countStates(services)} />}
+            {jobs && <CountTile about="jobs" counts={countStates(jobs)} />}
+            <CountTile about="tasks" counts={currentCounts(now.tasks)} />
+            <CountTile about="agents" counts={currentCounts(now.agents)} />
+            <CountTile about="frameworks" counts={currentCounts(now.frameworks)} />
+          </section>
+          <Versions of={now.versions} />
           <section class="block" aria-labelledby="resources">
-            <h2 id="resources">Resources</h2>
+            <div class="title">
+              <h2 id="resources">Resources</h2>
+              <a href={to(['usage'])}>Usage by service, job and framework</a>
+            </div>
             <div class="resources">
               <Resource name="CPUs" of={now.resources.cpus} write={count} />
               <Resource name="Memory" of={now.resources.mem} write={megabytes} />
@@ -265,19 +227,14 @@ export default function Page() {
               {now.resources.gpus.total > 0 && <Resource name="GPUs" of={now.resources.gpus} write={count} />}
             </div>
           </section>
-          <section class="block" aria-labelledby="running">
-            <h2 id="running">Cluster status</h2>
-            <div class="resources">
-              <States about="agents" title="agent" of={now.agents} />
-              <States about="tasks" title="task" of={now.tasks} />
-              <States about="frameworks" title="framework" of={now.frameworks} />
-            </div>
-            <Versions of={now.versions} />
-          </section>
         </>
       )}
       <Day now={now} />
-      <Latest />
+      <div class="resources">
+        {services && <SummaryList kind="services" rows={services} />}
+        {jobs && <SummaryList kind="jobs" rows={jobs} />}
+        <Latest />
+      </div>
     </div>
   );
 }

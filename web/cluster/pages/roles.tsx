@@ -6,6 +6,7 @@ import { Act } from '../../kit/dialog';
 import { count, megabytes } from '../../kit/format';
 import { quoted } from '../../kit/known';
 import { Notice } from '../../kit/notice';
+import { Head } from '../../kit/parts';
 import { Bar } from '../../kit/small';
 import { edit } from '../quota';
 import type { Role } from '../rows';
@@ -74,7 +75,7 @@ const columns: Choice<Role>[] = [
 export default function Page() {
   return (
     <div class="page full">
-      <h1 class="unseen">Roles</h1>
+      <Head title="Roles" />
       <Browse<Role>
         title="Roles"
         list="list/roles"

@@ -11,12 +11,13 @@ import { Logs, NoLogs } from '../../kit/logs';
 import { Loading, Notice, Problem } from '../../kit/notice';
 import { sandboxOf } from '../../kit/output';
 import { Head, Tabs } from '../../kit/parts';
-import { Ago, Clock, Facts, markOf, Pairs, State } from '../../kit/small';
+import { Ago, Clock, DateTime, Facts, markOf, Pairs, State } from '../../kit/small';
+import { UsageCharts } from '../../kit/usage';
 import { who } from '../../kit/who';
 import { kill } from '../actions';
 import { Events } from '../events';
 import { groupOf, SameExecutor } from '../group';
-import { AgentLink, FrameworkLink, taskPage } from '../links';
+import { AgentLink, FrameworkLink, nameOf, suffixOf, TASK_LINK_FIELDS, TaskLink, taskPage, WorkloadLink } from '../links';
 import { ENDED, type Task } from '../rows';
 
 /** Of `/tasks`, as Mesos has it. */
@@ -92,24 +93,24 @@ function Runs({ all, shown }: { all: Task[]; shown: Task }) {
 
 /** Earlier tasks of the same name and framework, whatever their ids. */
 function Siblings({ task }: { task: Task }) {
-  const where = `framework=${task.framework} name=${quoted(task.name)} id!=${quoted(task.id)}`;
+  const field = task.service ? 'service' : task.job ? 'job' : 'name';
+  const same = `framework=${task.framework} ${field}=${quoted(task[field] ?? '')}`;
+  const where = `${same} id!=${quoted(task.id)}`;
   const answer = useAnswer<{ rows: Task[]; matched: number }>(
-    call('tepui/v1/list/tasks', { where, sort: '-launched', limit: 5, columns: 'id,framework,state,launched,container,over' }),
+    call('tepui/v1/list/tasks', { where, sort: '-launched', limit: 5, columns: [...TASK_LINK_FIELDS, 'state', 'launched'].join() }),
   );
   const rows = answer.value.value?.rows ?? [];
   if (rows.length === 0) return null;
   return (
     <section aria-labelledby="siblings">
       <h2 id="siblings">
-        <a href={to(['tasks'], { where: `framework=${task.framework} name=${quoted(task.name)}` })}>Other tasks named {task.name}</a>
+        <a href={to(['tasks'], { where: same })}>Other tasks {field === 'name' ? 'named' : 'of'} {nameOf(task)}</a>
       </h2>
       <ul class="history">
         {rows.map((it) => (
           <li key={it.key}>
             <Clock at={it.launched} /> <State of={it.state} />{' '}
-            <a href={to(taskPage(it.framework, it.id))}>
-              <code>{it.id}</code>
-            </a>
+            <TaskLink of={it}>{suffixOf(it) || it.id}</TaskLink>
           </li>
         ))}
       </ul>
@@ -142,14 +143,22 @@ export default function Page({ framework, id }: { framework: string; id: string 
   const hasRun = task.agent && !['error', 'dropped'].includes(task.state);
   return (
     <div class="page task">
-      <Head title={task.name || task.id} state={<State of={task.state} />}>
+      <Head
+        title={nameOf(task)}
+        state={
+          <>
+            <span class="suffix">{suffixOf(task)}</span>
+            <State of={task.state} />
+          </>
+        }
+      >
         {task.state === 'running' && !who.value.readonly && (
           <a class="button" href={to(['shell', framework, id])} target="_blank" data-key="s">
             Terminal
           </a>
         )}
         {!isOver && (
-          <Act needs="teardown_frameworks" deed={`kill tasks of ${task.framework_name || task.framework}`} to={task} question={() => kill(task)}>
+          <Act isDanger needs="teardown_frameworks" deed={`kill tasks of ${task.framework_name || task.framework}`} to={task} question={() => kill(task)}>
             Kill
           </Act>
         )}
@@ -157,6 +166,7 @@ export default function Page({ framework, id }: { framework: string; id: string 
       <Outcome task={task} />
       <div class="beside">
         <div>
+          {hasRun && <UsageCharts key={id} of={{ framework, task: id }} />}
           <Tabs
             page={page}
             all={[
@@ -166,9 +176,10 @@ export default function Page({ framework, id }: { framework: string; id: string 
             ]}
           />
         </div>
-        <aside aria-label="Task details">
+        <aside class="panel" aria-label="Task details">
           <Facts
             of={[
+              [task.service ? 'Service' : 'Job', (task.service || task.job) && <WorkloadLink of={task} />],
               ['Agent', <AgentLink id={task.agent} host={task.host} />],
               ['Framework', <FrameworkLink id={framework} name={task.framework_name} />],
               ['Role', task.role],
@@ -178,7 +189,8 @@ export default function Page({ framework, id }: { framework: string; id: string 
               ['Disk', task.disk && megabytes(task.disk)],
               ['GPUs', task.gpus && count(task.gpus)],
               ['Ports', task.ports?.join(', ')],
-              ['Healthy', task.healthy !== undefined && <State of={String(task.healthy)} />],
+              ['Health', task.healthy !== undefined && <State of={task.healthy ? 'healthy' : 'unhealthy'} />],
+              ['Launched', task.launched && <DateTime at={task.launched} />],
               ['Time in state', <Ago at={task.since} />],
               ['Labels', Object.keys(task.labels ?? {}).some((it) => !it.startsWith('tepui.')) && <Pairs of={task.labels} />],
               ['ID', <code>{task.id}</code>],

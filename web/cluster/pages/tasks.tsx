@@ -5,15 +5,16 @@ import { Browse, type Choice } from '../../kit/browse';
 import { count } from '../../kit/format';
 import { quoted } from '../../kit/known';
 import { Notice } from '../../kit/notice';
+import { Head } from '../../kit/parts';
 import { Ago, Command, State } from '../../kit/small';
 import { taskColumns } from '../columns';
-import { TaskLink, taskPage } from '../links';
+import { TASK_LINK_FIELDS, TaskLink, taskPage } from '../links';
 import { FAILED, type Group, type Task } from '../rows';
 
 /** The tasks of a group, as a filter. */
 function members(it: Group): string {
   return [
-    it.name !== undefined && `name=${quoted(it.name)}`,
+    it.newest.service ? `service=${quoted(it.newest.service)}` : it.newest.job ? `job=${quoted(it.newest.job)}` : it.name !== undefined && `name=${quoted(it.name)}`,
     it.state && `state=${it.state}`,
     it.reason && `reason=${it.reason}`,
   ]
@@ -23,11 +24,11 @@ function members(it: Group): string {
 
 const groupColumns: Choice<Group>[] = [
   { name: 'state', title: 'State', width: 120, line: 1, show: (it) => it.state && <State of={it.state} /> },
-  { name: 'name', title: 'Name', line: 1, isWide: true, show: (it) => <a class="name" href={to(['tasks'], { where: members(it) })}>{it.name}</a> },
+  { name: 'name', title: 'Name', line: 1, isWide: true, show: (it) => <a class="name" href={to(['tasks'], { where: members(it) })}>{it.newest.service ?? it.newest.job ?? it.name}</a> },
   { name: 'count', title: 'Tasks', sort: '-count', isNumber: true, line: 1, show: (it) => count(it.count) },
   { name: 'reason', isSpare: true, title: 'Reason', width: 220, line: 2, show: (it) => it.reason?.replaceAll('_', ' ') },
   { name: 'since', title: 'Last seen', sort: '-since', isNumber: true, line: 2, show: (it) => <Ago at={it.since} /> },
-  { name: 'message', title: 'Last message', isWide: true, show: (it) => <TaskLink of={it.newest}>{it.newest.message || it.newest.id}</TaskLink> },
+  { name: 'message', title: 'Last message', isWide: true, show: (it) => <TaskLink of={it.newest}>{it.newest.message || 'Newest task'}</TaskLink> },
 ];
 
 export default function Page() {
@@ -68,7 +69,7 @@ export default function Page() {
   };
   return (
     <div class="page full">
-      <h1 class="unseen">Tasks</h1>
+      <Head title="Tasks" />
       {isGrouped ? (
         <Browse<Group>
           key="groups"
@@ -77,7 +78,7 @@ export default function Page() {
           always={[]}
           sort="-count"
           parameters={{ group: 'name,state,reason' }}
-          only={['id', 'framework', 'message', 'container', 'over']}
+          only={[...TASK_LINK_FIELDS, 'message']}
         />
       ) : (
         <Browse<Task>
