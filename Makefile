@@ -14,7 +14,7 @@ SHIPPED := -p tepui-cli -p tepui-shim --bin tepui --bin tepui-shim
 # Benchmarks and fault injection start the stand-alone binaries.
 PRODUCT := --bin tepui --bin tepui-master --bin tepui-agent --bin tepui-shim --bin tepui-marathon --bin tepui-chronos
 
-.PHONY: run test test-deploy test-ansible test-discovery test-images test-packages test-salt test-templates test-zabbix test-cgroup2 test-upgrade install dist fresh exact torture sim coverage fuzz lint lint-deploy bench web test-web jvm test-jvm images setup
+.PHONY: run test test-deploy test-ansible test-dcos test-discovery test-images test-packages test-salt test-templates test-zabbix test-cgroup2 test-upgrade install dist fresh exact torture sim coverage fuzz lint lint-deploy bench web test-web jvm test-jvm images setup
 
 run: ## Build, start a cluster on 127.0.0.1, run a small workload, and keep running until Ctrl-C
 	@scripts/setup.sh run
@@ -26,6 +26,10 @@ test: ## Install missing dependencies and run all tests
 	@scripts/setup.sh test
 	@scripts/docker.sh
 	@scripts/test.sh
+
+test-dcos: ## Test the DC/OS CLI from PyPI against three masters, with and without accounts
+	@scripts/setup.sh run
+	@tests/dcos/run.sh
 
 test-discovery: ## Test DNS, Consul, HAProxy and the virtual IP against the real programs; requires root
 	@scripts/setup.sh discovery

@@ -39,6 +39,7 @@ use tepui_service::{
         respond::{self, ResponseOptions},
     },
     observability::system,
+    security::access::ClientIdentity,
     web_ui::EmbeddedAssets,
 };
 
@@ -120,7 +121,7 @@ async fn handle_request(state: Arc<ChronosApiState>, request: Request) -> Respon
     let is_v2_api = request.uri().path().starts_with("/scheduler");
     let request_metrics = state.http_metrics.start_request(body_size(request.body()));
     let leader_state = state.clone();
-    let handle_locally = |_, request| leader_state.handle_on_leader(request);
+    let handle_locally = |client, request| leader_state.handle_on_leader(client, request);
     let mut response = match state.api.authenticate(request) {
         Ok(authenticated) => state.api.dispatch(authenticated, handle_locally).await,
         Err(rejection) => *rejection,
@@ -164,7 +165,11 @@ impl ChronosApiState {
     }
 
     /// Handles an authenticated request on the leader.
-    async fn handle_on_leader(self: Arc<Self>, request: Request) -> Response {
+    async fn handle_on_leader(
+        self: Arc<Self>,
+        client: ClientIdentity,
+        request: Request,
+    ) -> Response {
         let (parts, body) = request.into_parts();
         if let Some(response) = self.clone().handle_process_endpoint(&parts).await {
             return response;
@@ -193,7 +198,8 @@ impl ChronosApiState {
         match result.await {
             DispatchResult::Response(response) => response,
             DispatchResult::Command(command, respond_with, options) => {
-                match self.handle().execute(command).await {
+                let principal = client.principal.map(|it| it.to_string());
+                match self.handle().execute_as(principal, command).await {
                     Ok(reply) => encode_response(&options, respond_with(reply)),
                     Err(error) => respond::text(error.status(), error.to_string()),
                 }

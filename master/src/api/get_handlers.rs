@@ -172,7 +172,10 @@ pub(crate) async fn state_summary(
     request: RoutedRequest,
 ) -> Result<Response, HttpRejection> {
     let source = ReadSource::select(&app, &request.parts, &request.client).await?;
-    let identity = app.identity();
+    let mut identity = app.identity();
+    if identity.cluster.is_none() {
+        identity.cluster = super::dcos::default_cluster_name(&app, &request.parts);
+    }
     let render = move |view: &AuthorizedView| state::render_state_summary(view, &identity);
     source
         .respond(&app, &request.parts, &request.client, render)

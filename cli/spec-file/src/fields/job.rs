@@ -21,6 +21,7 @@ pub(crate) static JOB: Type = Object(&[
     ("taskInfoData", Text),
     ("schedule", Text),
     ("scheduleEnd", Text),
+    ("scheduleId", Text),
     ("misfirePolicy", Text),
     ("parentRule", Text),
     ("epsilon", Text),

@@ -1,18 +1,23 @@
 //! Entry points for the fuzz targets and the corpus regression test. Not part of the public API.
 
 use crate::{
-    Job, Schedule,
+    ChronosSettings, Job, Schedule,
+    api::{self, ChronosApiAction, ChronosSnapshot},
     job::{self, ChronosApiVersion, JobDefaults, JobEndpoint, JobJson, JobParseContext, UriFormat},
     schedule::{Calendars, MisfireConfig},
+    state::ChronosView,
 };
+use serde_json::json;
 use tepui_framework_machine::Timestamp;
 
 /// 2026-01-01T00:00:00Z
 const NOW: Timestamp = Timestamp(1_767_225_600_000);
 
 /// Parses the input as a job definition for each endpoint and API version. An accepted job must
-/// round-trip through both its stored record and its API JSON.
+/// round-trip through both its stored record and its API JSON. Also submits the input to the
+/// Metronome API.
 pub fn jobs(data: &[u8]) {
+    metronome(data);
     let Ok(body) = job::parse_json(data) else {
         return;
     };
@@ -54,6 +59,38 @@ pub fn jobs(data: &[u8]) {
                 ..resubmitted.job.replacing(&job)
             };
             assert_eq!(resubmitted, job);
+        }
+    }
+}
+
+/// Submits the input as a Metronome job and as a schedule, for a new job and for an existing one.
+fn metronome(data: &[u8]) {
+    let mut snapshot = ChronosSnapshot {
+        view: ChronosView::default(),
+        settings: ChronosSettings::default(),
+        leader: None,
+        now: NOW,
+    };
+    let context = JobParseContext {
+        endpoint: JobEndpoint::Iso8601,
+        api_version: ChronosApiVersion::V3,
+        existing: None,
+        defaults: &JobDefaults::default(),
+        calendars: &Calendars::default(),
+        now: NOW,
+    };
+    let body = json!({ "name": "a", "schedule": "@daily", "container": { "image": "busybox" } });
+    let existing = job::parse_job(&body, &context).expect("a valid job").job;
+    snapshot.view.state.jobs.insert("a".into(), existing.into());
+    for (method, path) in [("POST", ""), ("PUT", "/a"), ("PUT", "/a/schedules/default")] {
+        let request = http::Request::builder()
+            .method(method)
+            .uri(format!("/metronome/v1/jobs{path}"))
+            .header("content-type", "application/json")
+            .body(data.to_vec().into())
+            .expect("a valid request");
+        if let ChronosApiAction::Respond(response) = api::handle(&snapshot, &request) {
+            assert!(response.status().is_client_error(), "{response:?}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Error responses in Chronos' format: `{"message", "status"}`, or only the message in Chronos 2.4.
 
 use super::response::{self, ChronosResponse};
-use crate::command::ChronosRejection;
+use crate::{command::ChronosRejection, job::FieldIssue};
 use http::StatusCode;
 use serde_json::json;
 
@@ -14,6 +14,8 @@ pub(super) enum ChronosApiError {
     StatusOnly(StatusCode),
     /// 405, with the value of the `Allow` header.
     MethodNotAllowed(String),
+    /// 422 in Metronome's format, which lists the invalid fields by JSON path.
+    InvalidField(FieldIssue),
 }
 
 impl ChronosApiError {
@@ -31,11 +33,22 @@ impl ChronosApiError {
                 let reason = status.canonical_reason().unwrap_or_default();
                 response::json(status, &json!({ "message": message, "status": reason }))
             }
+            ChronosApiError::InvalidField(FieldIssue { field, message }) => {
+                let details = json!([{ "path": field, "errors": [message] }]);
+                let body = json!({ "message": "Object is not valid", "details": details });
+                response::json(StatusCode::UNPROCESSABLE_ENTITY, &body)
+            }
             ChronosApiError::StatusOnly(status) => response::empty(status),
             ChronosApiError::MethodNotAllowed(methods) => {
                 response::with_allow_header(StatusCode::METHOD_NOT_ALLOWED, &methods)
             }
         }
+    }
+}
+
+impl From<FieldIssue> for ChronosApiError {
+    fn from(issue: FieldIssue) -> ChronosApiError {
+        ChronosApiError::InvalidField(issue)
     }
 }
 

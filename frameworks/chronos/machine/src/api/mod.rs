@@ -3,13 +3,15 @@
 //!
 //! This module does no I/O. [`handle`] looks up the route (`routes`) under `/v1/scheduler` (Chronos
 //! 3.0) or `/scheduler` (Chronos 2.4) and calls the handler in the module for that resource.
-//! Additional endpoints for the web UI are under `/tepui/v1` (`ui_handlers`, [`ui_stream`]).
+//! Additional endpoints for the web UI are under `/tepui/v1` (`ui_handlers`, [`ui_stream`]), and
+//! Metronome's API, which the DC/OS CLI uses, is under `/metronome/v1` (`metronome`).
 
 mod calendars;
 mod create_update;
 mod error;
 mod graph;
 mod jobs;
+mod metronome;
 mod request;
 mod response;
 mod routes;
@@ -78,6 +80,7 @@ pub fn handle(snapshot: &ChronosSnapshot, http: &http::Request<Bytes>) -> Chrono
         ["scheduler", subpath @ ..] => (routes::CHRONOS_ROUTES, true, subpath),
         ["v1", "scheduler", subpath @ ..] => (routes::CHRONOS_ROUTES, false, subpath),
         ["tepui", "v1", subpath @ ..] => (routes::UI_ROUTES, false, subpath),
+        ["metronome", "v1", subpath @ ..] => (routes::METRONOME_ROUTES, false, subpath),
         _ => return response::empty(StatusCode::NOT_FOUND).into(),
     };
     let Some((route, path_params)) = routes::find(routes, subpath, is_v2) else {

@@ -1,7 +1,7 @@
 //! Route tables: paths below the API prefix, with their methods and handlers.
 
 use super::{
-    calendars, create_update, graph, jobs,
+    calendars, create_update, graph, jobs, metronome,
     request::{ApiRequest, HandlerResult},
     runs, stats, ui_handlers, versions,
 };
@@ -75,6 +75,52 @@ pub(super) const UI_ROUTES: &[Route] = &[
             on("PUT", ui_handlers::disable),
             on("DELETE", ui_handlers::enable),
         ],
+    ),
+];
+
+/// Routes under `/metronome/v1`.
+pub(super) const METRONOME_ROUTES: &[Route] = &[
+    route(
+        "jobs",
+        &[
+            on("GET", metronome::list_jobs),
+            on("POST", metronome::create_job),
+        ],
+    ),
+    route(
+        "jobs/{name}",
+        &[
+            on("GET", metronome::get_job),
+            on("PUT", metronome::update_job),
+            on("DELETE", metronome::delete_job),
+        ],
+    ),
+    route(
+        "jobs/{name}/schedules",
+        &[
+            on("GET", metronome::list_schedules),
+            on("POST", metronome::create_schedule),
+        ],
+    ),
+    route(
+        "jobs/{name}/schedules/{schedule}",
+        &[
+            on("GET", metronome::get_schedule),
+            on("PUT", metronome::update_schedule),
+            on("DELETE", metronome::delete_schedule),
+        ],
+    ),
+    bodyless_route(
+        "jobs/{name}/runs",
+        &[
+            on("GET", metronome::list_runs),
+            on("POST", metronome::start_run),
+        ],
+    ),
+    route("jobs/{name}/runs/{run}", &[on("GET", metronome::get_run)]),
+    bodyless_route(
+        "jobs/{name}/runs/{run}/actions/stop",
+        &[on("POST", metronome::stop_run)],
     ),
 ];
 

@@ -119,6 +119,9 @@ impl JobJson<'_> {
             JobTrigger::Schedule(schedule) => {
                 map.serialize_entry("schedule", &schedule.current_expression())?;
                 map.serialize_entry("scheduleTimeZone", schedule.zone_name())?;
+                if let Some(id) = schedule.id() {
+                    map.serialize_entry("scheduleId", id)?;
+                }
                 if let Some(end) = schedule.formatted_end() {
                     map.serialize_entry("scheduleEnd", &end)?;
                 }

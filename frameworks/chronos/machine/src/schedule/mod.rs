@@ -40,6 +40,8 @@ use tepui_framework_machine::Timestamp;
 /// The times at which a job starts automatically, and the progress through them.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Schedule {
+    /// The name by which Metronome clients address the schedule.
+    id: Option<String>,
     /// The expression as the client wrote it.
     expression: String,
     /// The time zone name as the client wrote it. If empty, the offset of the start time applies.
@@ -162,6 +164,7 @@ impl Schedule {
             .last_at_or_before(now, &zone)
             .unwrap_or(repetition.first);
         Schedule {
+            id: None,
             expression,
             zone_name: zone_name.to_owned(),
             zone,
@@ -222,6 +225,7 @@ impl Schedule {
             name => ScheduleZone::from_name(name),
         };
         Ok(Schedule {
+            id: None,
             expression: text.to_owned(),
             zone_name: zone_name.to_owned(),
             zone,
@@ -302,9 +306,11 @@ impl Schedule {
         }
     }
 
-    /// Returns `old`, with its progress, and with the end and the exclusions of this schedule.
+    /// Returns `old`, with its progress, and with the end, the exclusions and any ID of this
+    /// schedule.
     pub(crate) fn continuing(self, old: &Schedule) -> Schedule {
         Schedule {
+            id: self.id.or_else(|| old.id.clone()),
             end_time: self.end_time,
             excluded_days: self.excluded_days,
             calendars: self.calendars,
@@ -523,6 +529,16 @@ impl Schedule {
     /// time applies.
     pub fn zone_name(&self) -> &str {
         &self.zone_name
+    }
+
+    /// Sets the name by which Metronome clients address the schedule.
+    pub(crate) fn with_id(self, id: Option<String>) -> Schedule {
+        Schedule { id, ..self }
+    }
+
+    /// Returns the name that [`Schedule::with_id`] set.
+    pub(crate) fn id(&self) -> Option<&str> {
+        self.id.as_deref()
     }
 
     /// Returns the effective time zone.

@@ -32,6 +32,8 @@ struct StoredSchedule {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     left: Option<u64>,
     has_moved: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    id: Option<String>,
 }
 
 /// The first start of a repeating interval. It is stored because the expression may omit it:
@@ -70,6 +72,7 @@ impl Serialize for Schedule {
             passed: self.consumed_until,
             left: self.remaining_runs,
             has_moved: self.has_advanced,
+            id: self.id.clone(),
         };
         stored.serialize(serializer)
     }
@@ -86,6 +89,7 @@ impl<'de> Deserialize<'de> for Schedule {
             name => ScheduleZone::from_name(name),
         };
         Ok(Schedule {
+            id: stored.id,
             expression: stored.text,
             zone_name: stored.zone,
             zone,

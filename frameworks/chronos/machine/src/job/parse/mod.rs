@@ -273,6 +273,7 @@ fn parse_schedule(
         false => Ok(Schedule::once(context.now)),
     };
     let schedule = fields.ok_or_reject("schedule", schedule)?;
+    let schedule = schedule.with_id(fields.strict_string("scheduleId"));
     if context.existing.is_none() && schedule.start().is_some_and(|start| start < EARLIEST_START) {
         fields.reject("schedule", "starts before 1970-01-01T00:00:01Z");
     }
