@@ -662,6 +662,7 @@ pub fn main(arguments: Vec<String>) -> ExitCode {
 }
 
 /// Like [`main`], on the caller's runtime and with the arguments of this process.
+#[deprecated(note = "use `main`, or `start` on an existing runtime")]
 pub async fn run() -> ExitCode {
     let arguments = std::env::args_os().skip(1);
     run_with(

@@ -45,6 +45,7 @@ pub fn main(arguments: Vec<String>) -> ExitCode {
 }
 
 /// Like [`main`], on the caller's runtime and with the arguments of this process.
+#[deprecated(note = "use `main`, or `start` on an existing runtime")]
 pub async fn run() -> ExitCode {
     run_with(process::arguments().collect()).await
 }
