@@ -378,7 +378,7 @@ fn state_color(cell: &str) -> Option<Color> {
             Some(Color::Yellow)
         }
         "FAILED" | "LOST" | "ERROR" | "DROPPED" | "GONE" | "GONE_BY_OPERATOR" | "error"
-        | "unreachable" | "gone" => Some(Color::Red),
+        | "unreachable" | "gone" | "failed" | "unhealthy" => Some(Color::Red),
         _ => None,
     }
 }

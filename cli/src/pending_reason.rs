@@ -105,7 +105,7 @@ fn describe_capacity(agents: &[Value], requirements: &TaskRequirements) -> Strin
     if large_enough == 0 {
         let (has_cpus, has_mem) = closest(&totals);
         return format!(
-            "no agent is large enough for {cpus} cpus and {mem} MB: the closest match (of {} \
+            "a task with {cpus} cpus and {mem} MB fits on no agent: the closest match (of {} \
              active) has {has_cpus} cpus and {has_mem} MB",
             active.len()
         );

@@ -4,7 +4,7 @@ use crate::{Context, credentials::CREDENTIALS_HINT, exit_code::FailureKind};
 use anyhow::Result;
 use serde_json::Value;
 use std::time::Duration;
-use tepui_operator_api::{Api, Error, Response, StatusCode, list, text};
+use tepui_operator_api::{Api, Error, StatusCode, error_for_status, list, text};
 
 /// Timeout for plain-text requests.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -18,7 +18,7 @@ const SUGGESTED_PARAMS: [(&str, &str); 3] = [
 /// The names and defaults that distinguish one built-in scheduler from the other.
 #[derive(Debug)]
 pub(crate) struct SchedulerProfile {
-    /// What the scheduler runs, for messages: `services` or `jobs`.
+    /// What the scheduler runs: `services` or `jobs`. This is also its `kind` in the gateway's list.
     pub(crate) workload: &'static str,
     pub(crate) binary: &'static str,
     /// The CLI flag that sets the scheduler's address.
@@ -33,72 +33,128 @@ pub(crate) struct SchedulerProfile {
     pub(crate) conflict_hint: Option<&'static str>,
 }
 
+/// How requests reach a scheduler.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Route {
+    /// Through the masters' gateway, with the masters' credentials.
+    Gateway,
+    /// To addresses that the user gave, with credentials.
+    Explicit(String),
+    /// To an advertised or the default address, without credentials: any framework can claim a
+    /// scheduler's name and advertise any URL.
+    Discovered(String),
+}
+
+/// A failed request to a scheduler.
+pub(crate) struct RequestError {
+    /// The status of the response, if there was one.
+    pub(crate) status: Option<StatusCode>,
+    pub(crate) error: anyhow::Error,
+}
+
 /// HTTP client for one scheduler.
 pub(crate) struct SchedulerClient {
     api: Api,
-    host: String,
-    /// Whether the user gave the address. Credentials are sent only to such an address.
-    is_explicit: bool,
+    route: Route,
+    /// The scheduler's framework name.
+    name: String,
     profile: &'static SchedulerProfile,
+    context: Context,
 }
 
 impl SchedulerClient {
     /// Creates a client for `address`, which may be a comma-separated list. The default is that of
-    /// the saved context, or else the web UI URL that the framework advertises.
+    /// the saved context, or else the result of [`Self::discover`].
     pub(crate) async fn connect(
         context: &Context,
         profile: &'static SchedulerProfile,
         address: Option<&str>,
     ) -> Result<SchedulerClient> {
+        let name = profile.framework_name;
         if let Some(address) = address.or((profile.saved_address)(context)) {
             let hosts = address.split(',').map(|it| strip_url(it.trim()).to_owned());
             let hosts: Vec<String> = hosts.collect();
-            let host = hosts.join(",");
-            let api = context.api_for(hosts)?;
-            return Ok(SchedulerClient {
-                api,
-                host,
-                is_explicit: true,
+            let route = Route::Explicit(hosts.join(","));
+            return Ok(Self::new(
+                context,
                 profile,
-            });
+                name,
+                route,
+                context.api_for(hosts)?,
+            ));
         }
-        match SchedulerClient::discover(context, profile).await? {
+        match Self::discover(context, profile).await? {
             Some(client) => Ok(client),
-            None => {
-                SchedulerClient::anonymous(context, profile, profile.default_address.to_owned())
-            }
+            None => Self::anonymous(context, profile, name, profile.default_address.to_owned()),
         }
     }
 
-    /// Creates a client for the web UI URL that the framework advertises. Returns `None` if the
-    /// masters know no such framework.
+    /// Creates a client that uses the masters' gateway or, if that does not serve the scheduler,
+    /// the URL that the framework advertises. Returns `None` if the masters know no such framework.
     pub(crate) async fn discover(
         context: &Context,
         profile: &'static SchedulerProfile,
     ) -> Result<Option<SchedulerClient>> {
-        let host = discover_address(context, profile).await?;
-        host.map(|it| SchedulerClient::anonymous(context, profile, it))
+        let masters = context.api()?;
+        let services = match masters.master("/tepui/v1/gateway", &[]).await {
+            // Mesos and earlier releases have no gateway.
+            Err(Error::Unanswered { .. }) => Vec::new(),
+            response => list(response?, "services")?,
+        };
+        let service = select_service(&services, profile);
+        let name = service.map_or(profile.framework_name, |it| text(it, "name"));
+        if !service.is_some_and(|it| it["available"] == true) {
+            return Self::discover_direct(context, profile, name).await;
+        }
+        // The copy keeps the connection to the master that responded.
+        let api = masters.service(name);
+        Ok(Some(Self::new(context, profile, name, Route::Gateway, api)))
+    }
+
+    async fn discover_direct(
+        context: &Context,
+        profile: &'static SchedulerProfile,
+        name: &str,
+    ) -> Result<Option<SchedulerClient>> {
+        let host = discover_address(context, profile, name).await?;
+        host.map(|it| Self::anonymous(context, profile, name, it))
             .transpose()
     }
 
     fn anonymous(
         context: &Context,
         profile: &'static SchedulerProfile,
+        name: &str,
         host: String,
     ) -> Result<SchedulerClient> {
-        // Send no credentials to a discovered address: any framework can claim this name and
-        // advertise any URL.
         let anonymous = Context {
             credentials: None,
             ..context.clone()
         };
         let api = anonymous.api_for(vec![host.clone()])?;
-        Ok(SchedulerClient {
-            api,
-            host,
-            is_explicit: false,
+        Ok(Self::new(
+            context,
             profile,
-        })
+            name,
+            Route::Discovered(host),
+            api,
+        ))
+    }
+
+    fn new(
+        context: &Context,
+        profile: &'static SchedulerProfile,
+        name: &str,
+        route: Route,
+        api: Api,
+    ) -> SchedulerClient {
+        SchedulerClient {
+            api,
+            route,
+            name: name.to_owned(),
+            profile,
+            context: context.clone(),
+        }
     }
 
     /// Sends a JSON request and converts an error response into a readable error.
@@ -109,70 +165,107 @@ impl SchedulerClient {
         query: &[(&str, &str)],
         body: &Value,
     ) -> Result<Value> {
-        let response = self.api.request(method, path, query, body).await;
-        response.map_err(|error| self.to_cli_error(error))
+        let send = |api: Api| async move { api.request(method, path, query, body).await };
+        self.send(send).await.map_err(|it| it.error)
     }
 
     /// Sends arbitrary bytes with PUT.
     pub(crate) async fn put_bytes(&self, path: &str, body: &[u8]) -> Result<()> {
-        let response = self.api.put_bytes(path, body).await;
-        response.map_err(|error| self.to_cli_error(error))
+        let send = |api: Api| async move { api.put_bytes(path, body).await };
+        self.send(send).await.map_err(|it| it.error)
     }
 
     /// Fetches a plain-text resource.
     pub(crate) async fn get_text(&self, path: &str) -> Result<String> {
-        let response = self
-            .api
-            .read(path, &[], "text/plain", REQUEST_TIMEOUT)
-            .await;
-        let response: Response = response.map_err(|error| self.to_cli_error(error))?;
-        let checked = tepui_operator_api::error_for_status(response).await;
-        let checked = checked.map_err(|error| self.to_cli_error(error))?;
-        Ok(checked.text().await?)
+        let send = |api: Api| async move {
+            let response = api.read(path, &[], "text/plain", REQUEST_TIMEOUT).await?;
+            Ok(error_for_status(response).await?.text().await?)
+        };
+        self.send(send).await.map_err(|it| it.error)
     }
 
-    /// Returns the underlying client, whose errors have the HTTP status.
-    pub(crate) fn api(&self) -> &Api {
-        &self.api
+    /// Runs `request`. After a 401 from the gateway, which had no effect, repeats it at the
+    /// scheduler's own port: that may be open, or have accounts where the masters have none.
+    pub(crate) async fn send<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        request: impl Fn(Api) -> F,
+    ) -> Result<T, RequestError> {
+        let denial = match request(self.api.clone()).await {
+            Err(error) if self.route == Route::Gateway && error.is_unauthorized() => error,
+            result => return result.map_err(|it| self.describe(it)),
+        };
+        let direct = Self::discover_direct(&self.context, self.profile, &self.name).await;
+        let Ok(Some(direct)) = direct else {
+            return Err(self.describe(denial));
+        };
+        let error = match request(direct.api.clone()).await {
+            Ok(response) => return Ok(response),
+            Err(error) => error,
+        };
+        match !matches!(error, Error::Refused { .. }) && self.masters_have_accounts().await {
+            true => Err(self.describe(denial)),
+            false => Err(direct.describe(error)),
+        }
     }
 
-    /// Converts an error of [`Self::api`] into a readable error.
-    pub(crate) fn to_cli_error(&self, error: Error) -> anyhow::Error {
+    async fn masters_have_accounts(&self) -> bool {
+        let Ok(masters) = self.context.api() else {
+            return true;
+        };
+        let identity = masters.master("/tepui/v1/whoami", &[]).await;
+        !identity.is_ok_and(|it| it["accounts"] == false)
+    }
+
+    fn describe(&self, error: Error) -> RequestError {
+        let status = match &error {
+            Error::Refused { status, .. } => Some(*status),
+            error => error.is_unauthorized().then_some(StatusCode::UNAUTHORIZED),
+        };
         let SchedulerProfile {
             workload,
             binary,
             address_flag,
             ..
         } = self.profile;
-        match error {
-            Error::Unreachable { source, .. } => {
-                let source = source.map(anyhow::Error::new);
-                let cause = source.map_or(String::new(), |it| format!(": {}", it.root_cause()));
-                let message = format!(
-                    "cannot connect to the scheduler for {workload} at {}{cause}; is {binary} \
-                     running? (use {address_flag} to select another address)",
-                    self.host
-                );
-                FailureKind::NoMaster.error(message)
-            }
-            Error::NoAccount(_) if self.is_explicit => FailureKind::Usage.error(format!(
-                "the scheduler for {workload} at {} requires authentication: {CREDENTIALS_HINT}",
-                self.host
-            )),
-            Error::NoAccount(_) => {
-                let message = format!(
-                    "the scheduler for {workload} at {host} requires authentication; if you \
-                     trust this address, pass {address_flag}={host} to send it your credentials",
-                    host = self.host
-                );
-                FailureKind::Usage.error(message)
-            }
-            Error::Refused { status, said: body } => {
+        let error = match (error, &self.route) {
+            (Error::Refused { status, said: body }, _) => {
                 rejection_error(status, &body, self.profile.conflict_hint)
             }
-            error => error.into(),
-        }
+            (Error::NoLeader(reason), Route::Gateway) => FailureKind::NoMaster.error(format!(
+                "the scheduler for {workload} is unavailable: {reason}"
+            )),
+            (
+                Error::Unreachable { source, .. },
+                Route::Explicit(host) | Route::Discovered(host),
+            ) => {
+                let source = source.map(anyhow::Error::new);
+                let cause = source.map_or(String::new(), |it| format!(": {}", it.root_cause()));
+                FailureKind::NoMaster.error(format!(
+                    "cannot connect to the scheduler for {workload} at {host}{cause}; is {binary} \
+                     running? (use {address_flag} to select another address)"
+                ))
+            }
+            (Error::NoAccount(_), Route::Explicit(host)) => FailureKind::Usage.error(format!(
+                "the scheduler for {workload} at {host} requires authentication: {CREDENTIALS_HINT}"
+            )),
+            (Error::NoAccount(_), Route::Discovered(host)) => FailureKind::Usage.error(format!(
+                "the scheduler for {workload} at {host} requires authentication, and the masters \
+                 cannot provide it through their gateway; if you trust this address, pass \
+                 {address_flag}={host} to send it your credentials"
+            )),
+            (error, _) => error.into(),
+        };
+        RequestError { status, error }
     }
+}
+
+/// Selects a scheduler from the gateway's list: the one with the default name, even while it is
+/// unavailable, or else the only one of its kind.
+fn select_service<'a>(services: &'a [Value], profile: &SchedulerProfile) -> Option<&'a Value> {
+    let mut named = services.iter();
+    let named = named.find(|it| it["name"] == profile.framework_name);
+    let mut of_kind = services.iter().filter(|it| it["kind"] == profile.workload);
+    named.or(of_kind.next().filter(|_| of_kind.next().is_none()))
 }
 
 /// Returns the `host:port` part of an address that may be a URL.
@@ -182,11 +275,15 @@ fn strip_url(address: &str) -> &str {
 }
 
 /// Looks up the scheduler's address among the master's active frameworks.
-async fn discover_address(context: &Context, profile: &SchedulerProfile) -> Result<Option<String>> {
+async fn discover_address(
+    context: &Context,
+    profile: &SchedulerProfile,
+    name: &str,
+) -> Result<Option<String>> {
     let frameworks = context.api()?.master("/frameworks", &[]).await?;
     let frameworks = list(frameworks, "frameworks")?;
     let active = frameworks.iter().filter(|it| it["active"] == true);
-    let urls = active.filter(|it| text(it, "name") == profile.framework_name);
+    let urls = active.filter(|it| text(it, "name") == name);
     let mut urls: Vec<&str> = urls.map(|it| text(it, "webui_url")).collect();
     urls.retain(|it| !it.is_empty());
     match urls.as_slice() {
@@ -256,25 +353,38 @@ pub(crate) fn describe_decline_reason(reason: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::commands::job::client::CHRONOS;
+    use serde_json::json;
+
+    #[test]
+    fn another_name_is_selected_only_if_it_is_unambiguous() {
+        for (services, expected) in [
+            (
+                &[("cron", "jobs"), ("chronos", "other")][..],
+                Some("chronos"),
+            ),
+            (&[("marathon", "services"), ("cron", "jobs")], Some("cron")),
+            (&[("a", "jobs"), ("b", "jobs")], None),
+            (&[("marathon", "services")], None),
+        ] {
+            let services = services
+                .iter()
+                .map(|it| json!({"name": it.0, "kind": it.1}));
+            let services: Vec<Value> = services.collect();
+            let selected = select_service(&services, &CHRONOS);
+            assert_eq!(selected.map(|it| text(it, "name")), expected);
+        }
+    }
 
     #[tokio::test]
     async fn saved_addresses_get_credentials_unless_a_flag_names_others() -> Result<()> {
-        const PROFILE: SchedulerProfile = SchedulerProfile {
-            workload: "jobs",
-            binary: "tepui-chronos",
-            address_flag: "--jobs",
-            saved_address: |context| context.jobs.as_deref(),
-            default_address: "127.0.0.1:4400",
-            framework_name: "chronos",
-            conflict_hint: None,
-        };
         let context = Context {
             jobs: Some("https://a:1/, b:2".to_owned()),
             ..Context::default()
         };
         for (flag, expected) in [(None, "a:1,b:2"), (Some("c:3"), "c:3")] {
-            let client = SchedulerClient::connect(&context, &PROFILE, flag).await?;
-            assert_eq!((&*client.host, client.is_explicit), (expected, true));
+            let client = SchedulerClient::connect(&context, &CHRONOS, flag).await?;
+            assert_eq!(client.route, Route::Explicit(expected.to_owned()));
         }
         Ok(())
     }

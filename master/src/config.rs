@@ -177,10 +177,11 @@ fn validate_quorum(flags: &MasterFlags, is_new: bool) -> Result<()> {
     );
     let masters = flags.peers.0.len() as u64;
     let majority = masters / 2 + 1;
+    let plural = if masters == 1 { "" } else { "s" };
     match (masters == 0, is_new) {
         (false, _) => ensure!(
             quorum == majority,
-            "--quorum={quorum}: --peers lists {masters} masters, whose quorum is {majority}; \
+            "--quorum={quorum}: --peers lists {masters} master{plural}, whose quorum is {majority}; \
              list every master in --peers, and omit --quorum or set it to {majority}"
         ),
         // A single master is its own majority.

@@ -40,6 +40,8 @@ pub struct Api {
     /// wait for an unreachable master.
     preferred_index: Arc<AtomicUsize>,
     credentials: Option<BasicCredentials>,
+    /// Precedes the path of every request. Empty unless set by [`Api::service`].
+    path_prefix: String,
 }
 
 #[derive(Clone)]
@@ -75,6 +77,7 @@ impl Api {
             masters: masters.into_iter().map(Into::into).collect(),
             preferred_index: Arc::default(),
             credentials: None,
+            path_prefix: String::new(),
         })
     }
 
@@ -96,6 +99,16 @@ impl Api {
         api.masters.insert(0, master);
         api.preferred_index = Arc::default();
         api
+    }
+
+    /// Returns a client for the scheduler with the framework name `name`, through the masters'
+    /// gateway: a request for `/PATH` goes to `/service/NAME/PATH`. It follows no redirect.
+    pub fn service(&self, name: &str) -> Self {
+        let name: String = url::form_urlencoded::byte_serialize(name.as_bytes()).collect();
+        Self {
+            path_prefix: format!("/service/{}", name.replace('+', "%20")),
+            ..self.clone()
+        }
     }
 
     /// Enables TLS for connections to masters and agents.
@@ -200,6 +213,8 @@ impl Api {
             };
             let mut response = self.send(build_request(master)?).await;
             let redirected_to = response.as_ref().ok().and_then(redirect_target);
+            // A scheduler behind the gateway must not choose where the credentials go.
+            let redirected_to = redirected_to.filter(|_| self.path_prefix.is_empty());
             let host = redirected_to.as_deref().unwrap_or(master);
             if redirected_to.is_some() {
                 response = self.send(build_request(host)?).await;
@@ -395,11 +410,16 @@ impl Api {
     }
 
     fn url(&self, address: &str, path: &str, query: &[(&str, &str)]) -> Result<Url> {
-        let url = Url::parse(&format!("{}://{address}{path}", self.scheme));
+        let prefix = &self.path_prefix;
+        let url = Url::parse(&format!("{}://{address}{prefix}{path}", self.scheme));
         let mut url = url.map_err(|source| Error::InvalidAddress {
             address: address.to_owned(),
             source,
         })?;
+        // Parsing resolves `..`, which would turn a scheduler's path into one of the master.
+        if !prefix.is_empty() && !url.path().starts_with(&format!("{prefix}/")) {
+            return Err(Error::InvalidPath(format!("{prefix}{path}")));
+        }
         if !query.is_empty() {
             url.query_pairs_mut().extend_pairs(query);
         }
@@ -527,6 +547,22 @@ mod tests {
         let request = request.join().unwrap().to_ascii_lowercase();
         assert!(request.contains("authorization: basic "), "{request}");
         assert!(!format!("{api:?}").contains("secret"));
+    }
+
+    #[tokio::test]
+    async fn service_requests_stay_below_their_prefix() {
+        let redirect = "HTTP/1.1 307 Moved\r\nlocation: //127.0.0.1:1/\r\n\r\n";
+        let (master, request) = serve_once(redirect.into());
+        let api = Api::new([&master]).unwrap().service("a b/c+");
+        for path in ["/v2/apps/../../../../teardown", "/%2e%2E/other/v2/apps"] {
+            let error = api.master(path, &[]).await.unwrap_err();
+            assert!(matches!(error, Error::InvalidPath(_)), "{error}");
+        }
+        // Following the redirect would end in a connection error.
+        let error = api.master("/v2/apps", &[]).await.unwrap_err();
+        assert!(matches!(error, Error::NoLeader(_)), "{error}");
+        let request = request.join().unwrap();
+        assert!(request.starts_with("GET /service/a%20b%2Fc%2B/v2/apps "));
     }
 
     #[tokio::test]

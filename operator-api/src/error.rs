@@ -82,6 +82,9 @@ pub enum Error {
     /// The connection failed.
     #[error(transparent)]
     Connection(#[from] reqwest::Error),
+    /// The path of a request through the gateway leads out of the scheduler's API.
+    #[error("invalid path {0:?}: a name or ID must not contain \"..\"")]
+    InvalidPath(String),
 }
 
 impl Error {

@@ -1,5 +1,7 @@
 //! Tests the CLI subcommands against a real cluster.
 
+#[path = "commands/one_account.rs"]
+mod one_account;
 #[path = "commands/probe.rs"]
 mod probe;
 

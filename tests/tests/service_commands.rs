@@ -223,7 +223,18 @@ fn crashing_release_is_reported_and_rolled_back(cli: &Cli<'_>) -> Result<()> {
         &[version, "done"],
     )?;
     ensure!(cli.app("/shop/web")?["cmd"] == SERVE, "not rolled back");
-    cli.expect("logs /shop/web", "", 0, &["serving"]).map(drop)
+    cli.expect("logs /shop/web", "", 0, &["serving"])?;
+
+    // Once a fix has replaced every instance, only the event history knows the failed version.
+    cli.expect(APPLY, &release(CRASH), 0, &[])?;
+    let force = format!("{APPLY_AND_WAIT} --force");
+    cli.expect(&force, &release("exec sleep 999"), 0, &[])?;
+    cli.expect("service rollback shop/web", "", 0, &[])?;
+    ensure!(
+        cli.app("/shop/web")?["cmd"] == SERVE,
+        "a failed version is back"
+    );
+    Ok(())
 }
 
 fn automatic_rollback_is_a_failure(cli: &Cli<'_>) -> Result<()> {

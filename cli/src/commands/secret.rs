@@ -21,7 +21,7 @@ const COLUMNS: &[TableColumn] = &[("SECRET", |it| text(it, "name").to_owned())];
 /// Options of `tepui secret`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct SecretOptions {
-    /// Address of the service scheduler, `tepui-marathon` (default: discovered through the masters)
+    /// Address of the service scheduler, `tepui-marathon` (default: reached through the masters)
     #[arg(long, global = true, env = "TEPUI_SERVICES", value_name = "HOST:PORT")]
     services: Option<String>,
     #[command(subcommand)]

@@ -99,9 +99,11 @@ async fn show_result(context: &Context, api: &Api, result: &Value) -> Result<()>
     }
 }
 
-/// Formats counts by state, such as `38 active, 2 unreachable`.
+/// Formats counts by state, such as `38 active, 2 unreachable`. Like the lists, it leaves out
+/// completed frameworks and agents that are gone.
 fn format_counts(counts: &Value) -> String {
     let counts = counts.as_object().into_iter().flatten();
+    let counts = counts.filter(|(state, _)| !matches!(state.as_str(), "completed" | "gone"));
     let counts = counts.map(|(state, count)| format!("{count} {}", state.replace('_', " ")));
     match counts.collect::<Vec<_>>() {
         none if none.is_empty() => "none".to_owned(),
@@ -121,8 +123,13 @@ pub(crate) fn summary_fields(overview: &Value) -> Vec<(&'static str, String)> {
             "" | "0" => String::new(),
             value => format!(", {value} {key}"),
         });
+        let actual = match resources[kind]["actual"].as_f64() {
+            Some(megabytes) if !unit.is_empty() => format!(", {megabytes:.0}{unit} in use"),
+            Some(actual) => format!(", {actual:.2} in use"),
+            None => String::new(),
+        };
         format!(
-            "{} of {}{unit} used{}",
+            "{} of {}{unit} allocated{actual}{}",
             amount("used"),
             amount("total"),
             extras.concat()
@@ -160,12 +167,15 @@ pub(crate) fn summary_fields(overview: &Value) -> Vec<(&'static str, String)> {
 /// affected objects.
 pub(crate) fn alerts(overview: &Value) -> Vec<(String, String, String)> {
     let entries = overview["attention"].as_array().into_iter().flatten();
+    let quote = |word: &str| format!("'{}'", word.replace('\'', "'\\''"));
     let rows = entries.map(|it| {
         let (kind, filter) = (text(it, "about"), text(it, "where"));
-        let filter = format!("--where='{}'", filter.replace('\'', "'\\''"));
+        let filter = format!("--where={}", quote(filter));
         let command = match (list_by_kind(kind), kind) {
             (Some(list), _) => format!("tepui {} list {filter}", list.singular),
             (None, "masters") => "tepui master list".to_owned(),
+            (None, "services") => format!("tepui service explain {}", quote(text(it, "service"))),
+            (None, "jobs") => format!("tepui job history {}", quote(text(it, "job"))),
             (None, _) => format!("tepui events {filter}"),
         };
         let field = |name: &str| text(it, name).to_owned();
@@ -183,7 +193,46 @@ fn print_overview(overview: &Value) -> Result<()> {
     }
     for (level, message, command) in alert_rows {
         output::print_line(format_args!("{level:<8} {}", output::sanitize(&message)))?;
-        output::print_line(format_args!("         {command}"))?;
+        output::print_line(format_args!("         {}", output::sanitize(&command)))?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn summary_compares_allocated_with_actual_use() {
+        let fields = summary_fields(&json!({
+            "frameworks": {"active": 2, "completed": 6, "detached": 1},
+            "resources": {
+                "cpus": {"total": 4.0, "used": 0.5, "actual": 0.123, "measured": 3.0},
+                "mem": {"total": 4096.0, "used": 128.0, "actual": 20.4},
+                "disk": {"total": 8192.0, "used": 0.0, "measured": 25600.0},
+            },
+        }));
+        for expected in [
+            ("frameworks", "2 active, 1 detached"),
+            ("cpus", "0.5 of 4 allocated, 0.12 in use"),
+            ("memory", "128 of 4096 MB allocated, 20 MB in use"),
+            ("disk", "0 of 8192 MB allocated"),
+        ] {
+            assert!(
+                fields.contains(&(expected.0, expected.1.to_owned())),
+                "{fields:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn alerts_about_workloads_name_their_commands() {
+        let alerts = alerts(&json!({"attention": [
+            {"about": "services", "service": "/shop/web"},
+            {"about": "jobs", "job": "a b"},
+        ]}));
+        assert_eq!(alerts[0].2, "tepui service explain '/shop/web'");
+        assert_eq!(alerts[1].2, "tepui job history 'a b'");
+    }
 }

@@ -78,7 +78,7 @@ pub(crate) async fn run(context: &Context, options: TaskOptions) -> Result<ExitC
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns the task columns: host and framework names if the width is limited, since IDs would be
+/// Returns the task columns: names if the width is limited, since IDs would be
 /// shortened, and full IDs otherwise.
 fn task_list_spec() -> &'static lists::columns::ListSpec {
     match output::TableStyle::for_stdout().width {
@@ -173,6 +173,8 @@ pub(crate) async fn show(
             "state",
             format!("{} for {}", field("state"), field("since")),
         ),
+        ("service", field("service")),
+        ("job", field("job")),
         ("message", field("message")),
         ("reason", field("reason")),
         ("healthy", field("healthy")),

@@ -15,23 +15,31 @@ pub(crate) struct UiOptions {
     /// Print the URL without opening a browser
     #[arg(long)]
     print: bool,
+    /// Page to open (default: the overview)
+    #[arg(value_parser = ["services", "jobs", "tasks", "agents", "events"])]
+    page: Option<String>,
 }
 
 /// Prints the URL, and opens it if the session is interactive and has a graphical display.
 pub(crate) async fn run(context: &Context, options: UiOptions) -> Result<ExitCode> {
     let overview = get_json(&context.api()?, "overview", &[]).await?;
-    // Every master serves the UI. Prefer the leader, which is known to be up.
-    let first_master = context.masters().into_iter().next().unwrap_or_default();
-    let master = match text(&overview, "leader") {
-        "" => &first_master,
-        leader => leader,
+    // Every master serves the UI. A single address has just responded, and may be the only one that
+    // the user can reach. Of several, the leader is known to be up.
+    let masters = context.masters();
+    let master = match (masters.as_slice(), text(&overview, "leader")) {
+        ([master], _) | ([master, ..], "") => master.as_str(),
+        (_, leader) => leader,
     };
     let scheme = if context.tls.is_some() {
         "https"
     } else {
         "http"
     };
-    let url = format!("{scheme}://{master}/ui/");
+    let page = match options.page.as_deref() {
+        Some(section @ ("services" | "jobs")) => format!("{section}/"),
+        page => page.unwrap_or_default().to_owned(),
+    };
+    let url = format!("{scheme}://{master}/ui/{page}");
     output::print_result(context, &json!({ "url": url }), &url)?;
     let is_set = |name| std::env::var_os(name).is_some_and(|it| !it.is_empty());
     let has_display = is_set("DISPLAY") || is_set("WAYLAND_DISPLAY");

@@ -45,7 +45,10 @@ impl ListSpec {
     pub(crate) fn required_fields(&self) -> String {
         let fields = self.columns.iter().flat_map(|it| it.fields.iter().copied());
         // Masters of older releases reject a request that names a field they do not have.
-        match fields.clone().any(|it| it == "drain_deadline") {
+        match fields
+            .clone()
+            .any(|it| ["drain_deadline", "service"].contains(&it))
+        {
             true => String::new(),
             false => join_unique(fields),
         }
@@ -92,7 +95,7 @@ pub(crate) static TASKS: ListSpec = ListSpec {
     ],
 };
 
-/// Task list for terminals, with host and framework names instead of IDs.
+/// Task list for terminals, with names instead of the IDs of agents and frameworks.
 pub(crate) static NAMED_TASKS: ListSpec = ListSpec {
     columns: &[
         column!("TASK", "id"),
@@ -103,13 +106,24 @@ pub(crate) static NAMED_TASKS: ListSpec = ListSpec {
         column!("HOST", ["host", "agent"], |it| name_or_id(
             it, "host", "agent"
         )),
-        column!("FRAMEWORK", ["framework_name", "framework"], |it| {
-            name_or_id(it, "framework_name", "framework")
-        }),
+        column!(
+            "OWNER",
+            ["service", "job", "framework_name", "framework"],
+            format_owner
+        ),
         column!("MESSAGE", "message"),
     ],
     ..TASKS
 };
+
+/// Returns a task's service, its job, or else its framework.
+fn format_owner(task: &Value) -> String {
+    match (text(task, "service"), text(task, "job")) {
+        ("", "") => name_or_id(task, "framework_name", "framework"),
+        ("", job) => format!("job {job}"),
+        (service, _) => service.to_owned(),
+    }
+}
 
 /// Returns the `name` field, or the `id` field if the name is empty.
 fn name_or_id(row: &Value, name: &str, id: &str) -> String {

@@ -5,8 +5,9 @@
 //! agent retains unread output, and the task blocks if that exceeds the available space. Output
 //! that was rotated away earlier is counted and reported.
 //!
-//! If the agent's port is unreachable, requests are proxied through the masters. A proxied reader
-//! is not attached, so a slow one loses the oldest output, just as if there were no reader.
+//! If the agent's port is unreachable or rejects the credentials, requests are proxied through the
+//! masters. Masters of earlier releases do not attach a reader, so a slow one then loses the oldest
+//! output, just as if there were no reader.
 
 mod interleave;
 
@@ -32,7 +33,11 @@ use std::{
     time::Duration,
 };
 use tepui_operator_api::{Api, Error, Response, StatusCode, text};
-use tokio::{sync::watch, task::JoinHandle, time::Instant};
+use tokio::{
+    sync::{Semaphore, watch},
+    task::JoinHandle,
+    time::Instant,
+};
 
 /// How long the agent waits for new output before it responds to a long poll.
 const LONG_POLL_SECONDS: &str = "5";
@@ -49,6 +54,10 @@ const ESTIMATED_LINE_BYTES: u64 = 200;
 const MAX_CHUNK_BYTES: u64 = 1 << 20;
 /// Timeout for the long-lived connection that keeps a reader attached.
 const READER_CONNECTION_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+
+/// Limits the readers that are attached through a master. An agent serves 64 proxied requests at a
+/// time, and the requests for output must get their turn.
+static PROXIED_ATTACHMENTS: Semaphore = Semaphore::const_new(16);
 
 /// A task's stdout or stderr.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -155,7 +164,7 @@ pub(crate) struct TaskLogReader {
 struct TaskLogReaderInner {
     api: Api,
     location: AgentLocation,
-    /// Whether requests are proxied through a master because the agent is not directly reachable.
+    /// Whether requests are proxied through a master because the agent cannot be used directly.
     via_master: AtomicBool,
     is_sandbox_missing: AtomicBool,
     framework: String,
@@ -297,18 +306,29 @@ impl TaskLogReader {
             .iter()
             .map(|(name, inner)| (*name, inner.as_str()));
         let extra_params: Vec<_> = extra_params.collect();
-        let inner = &self.inner;
-        let query = self.query_params(&extra_params);
-        let path = "/tepui/v1/output/reader";
-        let mut response = inner
-            .api
-            .agent(
-                &inner.location.address,
-                path,
-                &query,
-                READER_CONNECTION_TIMEOUT,
-            )
-            .await?;
+        let (inner, query) = (&self.inner, self.query_params(&extra_params));
+        let (path, timeout) = ("/tepui/v1/output/reader", READER_CONNECTION_TIMEOUT);
+        let direct = match inner.via_master.load(Relaxed) {
+            true => None,
+            false => match inner
+                .api
+                .agent(&inner.location.address, path, &query, timeout)
+                .await
+            {
+                Err(error) if needs_proxy(&error) => None,
+                response => Some(response?),
+            },
+        };
+        let (mut response, _permit) = match direct {
+            Some(response) => (response, None),
+            None => {
+                let permit = PROXIED_ATTACHMENTS.try_acquire()?;
+                (
+                    self.request_via_master(path, &query, timeout).await?,
+                    Some(permit),
+                )
+            }
+        };
         if !response.status().is_success() {
             bail!("{}", response.status());
         }
@@ -330,7 +350,7 @@ impl TaskLogReader {
         query
     }
 
-    /// Sends a request to the agent, falling back to a master as proxy if the connection fails.
+    /// Sends a request to the agent, falling back to a master as proxy.
     async fn request(
         &self,
         path: &str,
@@ -338,32 +358,39 @@ impl TaskLogReader {
         timeout: Duration,
     ) -> Result<Response> {
         let (inner, query) = (&self.inner, self.query_params(extra_params));
-        let mut connect_error = None;
         if !inner.via_master.load(Relaxed) {
             match inner
                 .api
                 .agent(&inner.location.address, path, &query, timeout)
                 .await
             {
-                Err(Error::Connection(error)) if error.is_connect() => connect_error = Some(error),
+                Err(error) if needs_proxy(&error) => {}
                 response => return Ok(response?),
             }
         }
-        let path = format!("/tepui/v1/agents/{}{path}", inner.location.agent);
-        let response = inner.api.read(&path, &query, "*/*", timeout).await;
-        // A response from the master itself describes a proxy failure, not the task.
-        let response = response
-            .ok()
-            .filter(|it| it.headers().contains_key(AGENT_HEADER));
-        inner.via_master.store(response.is_some(), Relaxed);
-        match (response, connect_error) {
-            (Some(response), _) => Ok(response),
-            (None, Some(connect_error)) => Err(Error::Connection(connect_error).into()),
-            (None, None) => bail!(
-                "agent {} is unreachable through the masters",
-                inner.location.agent
-            ),
+        let response = self.request_via_master(path, &query, timeout).await;
+        inner.via_master.store(response.is_ok(), Relaxed);
+        response
+    }
+
+    /// Returns the agent's response, or the master's if that denies access.
+    async fn request_via_master(
+        &self,
+        path: &str,
+        query: &[(&str, &str)],
+        timeout: Duration,
+    ) -> Result<Response> {
+        let AgentLocation { agent, address } = &self.inner.location;
+        let path = format!("/tepui/v1/agents/{agent}{path}");
+        let failure = || format!("cannot read from agent {address} through the masters");
+        let response = self.inner.api.read(&path, query, "*/*", timeout).await;
+        let response = response.with_context(failure)?;
+        let is_from_agent = response.headers().contains_key(AGENT_HEADER);
+        if is_from_agent || response.status() == StatusCode::FORBIDDEN {
+            return Ok(response);
         }
+        // Any other response from the master describes a proxy failure, not the task.
+        bail!("{}: {}", failure(), response.text().await?.trim())
     }
 
     /// Seeks to the start of the last `lines` lines of a stream, or as far back as output is
@@ -585,7 +612,12 @@ fn find_last_lines(data: &[u8], lines: usize) -> Option<usize> {
     }
 }
 
-/// Returns whether the agent rejected the credentials, so that a retry would fail too.
+/// Returns whether a direct request to an agent failed in a way that a master's proxy avoids.
+fn needs_proxy(error: &Error) -> bool {
+    error.is_unauthorized() || matches!(error, Error::Connection(it) if it.is_connect())
+}
+
+/// Returns whether the credentials were rejected, so that a retry would fail too.
 fn is_unauthorized(error: &anyhow::Error) -> bool {
     let error = error.downcast_ref::<Error>();
     error.is_some_and(Error::is_unauthorized)

@@ -46,7 +46,7 @@ pub(super) struct DrainOptions {
     #[arg(long, value_name = "TIME", value_parser = time_format::parse_duration, requires = "migrate")]
     deadline: Option<Duration>,
     /// Address of the service scheduler, which --migrate asks for placement constraints (default:
-    /// discovered through the masters)
+    /// reached through the masters)
     #[arg(long, env = "TEPUI_SERVICES", value_name = "HOST:PORT")]
     services: Option<String>,
 }

@@ -66,10 +66,10 @@ pub(crate) struct ApplyOptions {
     /// after 10 minutes without progress)
     #[arg(long, value_name = "TIME", requires = "wait", value_parser = time_format::parse_duration)]
     timeout: Option<Duration>,
-    /// Address of the service scheduler, `tepui-marathon` (default: discovered through the masters)
+    /// Address of the service scheduler, `tepui-marathon` (default: reached through the masters)
     #[arg(long, env = "TEPUI_SERVICES", value_name = "HOST:PORT")]
     services: Option<String>,
-    /// Address of the job scheduler, `tepui-chronos` (default: discovered through the masters)
+    /// Address of the job scheduler, `tepui-chronos` (default: reached through the masters)
     #[arg(long, env = "TEPUI_JOBS", value_name = "HOST:PORT")]
     jobs: Option<String>,
 }

@@ -58,8 +58,7 @@ pub(super) fn is_active(run: &Value) -> bool {
 }
 
 impl ChronosClient {
-    /// Creates a client for `address` or, if it is `None`, for the web UI URL that the framework
-    /// registered with the masters.
+    /// Creates a client for `address` or, by default, for the scheduler that the masters know.
     pub(crate) async fn discover(
         context: &Context,
         address: Option<&str>,

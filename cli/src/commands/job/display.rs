@@ -14,7 +14,7 @@ use tepui_operator_api::text;
 
 const JOB_COLUMNS: &[TableColumn] = &[
     ("JOB", |it| text(it, "name").to_owned()),
-    ("STATE", |it| text(it, "state").to_owned()),
+    ("STATE", display_state),
     ("LAST RUN", |it| match text(it, "last") {
         "" => String::new(),
         last => format!("{last} {} ago", output::format_age(it["ended"].as_f64())),
@@ -56,6 +56,14 @@ fn state(job: &Value) -> String {
         (0, 0) => "idle".to_owned(),
         (0, _) => "waiting".to_owned(),
         (running, _) => format!("running {running}"),
+    }
+}
+
+/// Returns the state that tables and the web UI show. In JSON, a failed job's `state` is `idle`.
+fn display_state(job: &Value) -> String {
+    match (state(job), text(job, "last")) {
+        (state, "failed" | "excused") if state == "idle" => "failed".to_owned(),
+        (state, _) => state,
     }
 }
 
@@ -149,7 +157,7 @@ fn run_duration(run: &Value) -> String {
 pub(super) fn run_details(run: &Value) -> String {
     let waits_for = &run["waitsFor"];
     let reason = match text(waits_for, "kind") {
-        "attempt" => format!("retrying at {}", text(waits_for, "until")),
+        "attempt" => format!("retrying at {}", format_time(text(waits_for, "until"))),
         "run" => format!("waiting for {} to end", text(waits_for, "run")),
         "role" => text(waits_for, "reason").to_owned(),
         "offers" => match text(waits_for, "reason") {
@@ -255,7 +263,7 @@ pub(super) async fn show(context: &Context, client: &ChronosClient, name: &str) 
     };
     output::print_fields(&[
         ("job", name.to_owned()),
-        ("state", text(&job, "state").to_owned()),
+        ("state", display_state(&row)),
         ("description", text(&job, "description").to_owned()),
         ("owner", text(&job, "owner").to_owned()),
         ("trigger", format_trigger(&row)),
@@ -355,6 +363,19 @@ mod tests {
     }
 
     #[test]
+    fn a_job_that_does_not_run_shows_its_last_failure() {
+        for (job, expected) in [
+            (json!({ "last": "failed" }), "failed"),
+            (json!({ "last": "excused" }), "failed"),
+            (json!({ "last": "killed" }), "idle"),
+            (json!({ "last": "failed", "running": 1 }), "running"),
+            (json!({ "last": "failed", "disabled": true }), "disabled"),
+        ] {
+            assert_eq!(display_state(&job), expected, "{job}");
+        }
+    }
+
+    #[test]
     fn formatted_times_keep_their_utc_offset() {
         for (at, expected) in [
             (
@@ -374,6 +395,10 @@ mod tests {
             (
                 json!({ "cause": "manual", "waitsFor": { "kind": "offers", "reason": "InsufficientCpus", "offers": 3 } }),
                 "started manually; 3 offers declined: insufficient CPU",
+            ),
+            (
+                json!({ "waitsFor": { "kind": "attempt", "until": "2026-12-23T06:13:20.500Z" } }),
+                "retrying at Wed 2026-12-23 06:13:20 UTC",
             ),
             (
                 json!({ "cause": { "parent": "a@1" }, "attempts": [{ "last": { "message": "m" } }] }),

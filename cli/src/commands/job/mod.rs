@@ -29,7 +29,7 @@ use tepui_operator_api::text;
 /// Options of `tepui job`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct JobOptions {
-    /// Address of the job scheduler, `tepui-chronos` (default: discovered through the masters)
+    /// Address of the job scheduler, `tepui-chronos` (default: reached through the masters)
     #[arg(long, global = true, env = "TEPUI_JOBS", value_name = "HOST:PORT")]
     jobs: Option<String>,
     #[command(subcommand)]

@@ -119,16 +119,18 @@ pub(crate) async fn run(context: &Context, options: LocalOptions) -> Result<Exit
     let mut code = ExitCode::SUCCESS;
     let work = async {
         wait_for_agents(&context, options.agents).await?;
+        let console = &addresses[0];
+        try_println!("    console  http://{console}  (services, jobs, tasks and agents)");
         for address in &addresses {
-            try_println!("    master   http://{address}  (web UI)");
+            try_println!("    master   http://{address}  (Mesos API)");
         }
         for agent in &cluster.agents {
             try_println!("    agent    http://{}", agent.address());
         }
         let services = cluster.services.address();
-        try_println!("    services http://{services}  (web UI and Marathon API)");
+        try_println!("    services http://{services}  (Marathon API)");
         let jobs = cluster.jobs.address();
-        try_println!("    jobs     http://{jobs}  (web UI and Chronos API)");
+        try_println!("    jobs     http://{jobs}  (Chronos API)");
         output::print_lines(&cluster.discovery.summary)?;
         let mut demo_url = None;
         if options.demo {
@@ -154,6 +156,7 @@ pub(crate) async fn run(context: &Context, options: LocalOptions) -> Result<Exit
                     "    `tepui` is not in your PATH: use {program}, or run `make install`"
                 );
             }
+            try_println!("    or open the console at http://{console}/ui/services/");
             try_println!("    press Ctrl-C to stop the cluster");
         }
         if let Some(url) = demo_url {

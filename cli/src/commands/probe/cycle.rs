@@ -15,7 +15,7 @@ use anyhow::{Result, anyhow};
 use futures_util::future::select_all;
 use serde_json::Value;
 use std::time::Duration;
-use tepui_operator_api::{Error, text};
+use tepui_operator_api::{Api, text};
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},
     time::{Instant, sleep, timeout},
@@ -27,7 +27,6 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 // The statuses of steps. As in INDIGO's probes, every successful response counts as 200.
 const OK: u16 = 200;
-const UNAUTHORIZED: u16 = 401;
 const NOT_FOUND: u16 = 404;
 const NAME_IN_USE: u16 = 409;
 const TASK_FAILED: u16 = 500;
@@ -131,14 +130,10 @@ impl Probe<'_> {
         query: &[(&str, &str)],
         body: &Value,
     ) -> Result<Value, Failure> {
-        let response = self.client.api().request(method, path, query, body).await;
-        response.map_err(|error| {
-            let status = match &error {
-                Error::Refused { status, .. } => status.as_u16(),
-                error if error.is_unauthorized() => UNAUTHORIZED,
-                _ => UNAVAILABLE,
-            };
-            Failure::new(status, self.client.to_cli_error(error))
+        let send = |api: Api| async move { api.request(method, path, query, body).await };
+        self.client.send(send).await.map_err(|failure| {
+            let status = failure.status.map_or(UNAVAILABLE, |it| it.as_u16());
+            Failure::new(status, failure.error)
         })
     }
 

@@ -39,7 +39,7 @@ enum Target {
     /// Create a service, wait until its task runs, and delete it
     #[command(visible_alias = "service")]
     Marathon {
-        /// Address of the service scheduler, `tepui-marathon` (default: discovered through the
+        /// Address of the service scheduler, `tepui-marathon` (default: reached through the
         /// masters)
         #[arg(long, env = "TEPUI_SERVICES", value_name = "HOST:PORT")]
         services: Option<String>,
@@ -49,7 +49,7 @@ enum Target {
     /// Create a job, wait until it has run successfully, and delete it
     #[command(visible_alias = "job")]
     Chronos {
-        /// Address of the job scheduler, `tepui-chronos` (default: discovered through the masters)
+        /// Address of the job scheduler, `tepui-chronos` (default: reached through the masters)
         #[arg(long, env = "TEPUI_JOBS", value_name = "HOST:PORT")]
         jobs: Option<String>,
         #[command(flatten)]

@@ -30,8 +30,7 @@ pub(crate) const MARATHON_PROFILE: SchedulerProfile = SchedulerProfile {
 pub(crate) struct MarathonClient(SchedulerClient);
 
 impl MarathonClient {
-    /// Creates a client for `address` or, by default, for the web UI URL that the framework
-    /// advertises.
+    /// Creates a client for `address` or, by default, for the scheduler that the masters know.
     pub(crate) async fn connect(
         context: &Context,
         address: Option<&str>,

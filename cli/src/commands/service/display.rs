@@ -45,7 +45,10 @@ const TASK_COLUMNS: &[TableColumn] = &[
         ports.map(Value::to_string).collect::<Vec<_>>().join(",")
     }),
     ("SINCE", |it| format_age(text(it, "startedAt"))),
-    ("HEALTH", |it| text(it, "health").to_owned()),
+    ("HEALTH", |it| match text(it, "health") {
+        "" | "unknown" if it["in_grace_period"] == true => "starting (grace period)".to_owned(),
+        health => health.to_owned(),
+    }),
     ("VERSION", |it| text(it, "version").to_owned()),
 ];
 
@@ -151,6 +154,8 @@ pub(super) async fn show(context: &Context, client: &MarathonClient, mut app: Va
     let tasks = elements(&app, "tasks").iter().map(|task| {
         let mut row = task.clone();
         row["health"] = instance::health(&app, task).into();
+        row["in_grace_period"] =
+            instance::is_in_grace_period(&app, task, time_format::now()).into();
         row
     });
     let tasks: Value = tasks.collect();

@@ -1,5 +1,6 @@
 //! Interprets the tasks in an app's JSON: their health, readiness and failures.
 
+use crate::time_format;
 use serde_json::Value;
 use tepui_operator_api::{is_terminal, text};
 
@@ -60,6 +61,15 @@ pub(super) fn health(app: &Value, task: &Value) -> &'static str {
         () if results.len() < expected || results.iter().any(|it| it["alive"] != true) => "unknown",
         () => "healthy",
     }
+}
+
+/// Returns whether a task's health checks have no result yet and still ignore failures at `now`.
+pub(super) fn is_in_grace_period(app: &Value, task: &Value, now: f64) -> bool {
+    let checks = elements(app, "healthChecks").iter();
+    let mut grace_periods = checks.filter_map(|it| it["gracePeriodSeconds"].as_f64());
+    let started = time_format::parse_time(text(task, "startedAt"), 0.0);
+    health(app, task) == "unknown"
+        && started.is_ok_and(|started| grace_periods.any(|it| now < started + it))
 }
 
 /// Returns why a running task does not pass its checks, or `None` if it does.
@@ -127,6 +137,16 @@ mod tests {
                 json!({"state": "TASK_RUNNING", "version": version, "healthCheckResults": results});
             assert_eq!(health(&app, &task), expected, "{task}");
         }
+    }
+
+    #[test]
+    fn grace_period_ends_with_a_result_or_with_time() {
+        let app = json!({"healthChecks": [{"gracePeriodSeconds": 60}]});
+        let mut task = json!({"state": "TASK_RUNNING", "startedAt": "1970-01-01T00:00:10.000Z"});
+        assert!(is_in_grace_period(&app, &task, 69.0));
+        assert!(!is_in_grace_period(&app, &task, 70.0));
+        task["healthCheckResults"] = json!([{"alive": true}]);
+        assert!(!is_in_grace_period(&app, &task, 69.0));
     }
 
     #[test]

@@ -28,7 +28,7 @@ use std::{process::ExitCode, time::Duration};
 /// Options of `tepui service`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ServiceOptions {
-    /// Address of the service scheduler, `tepui-marathon` (default: discovered through the masters)
+    /// Address of the service scheduler, `tepui-marathon` (default: reached through the masters)
     #[arg(long, global = true, env = "TEPUI_SERVICES", value_name = "HOST:PORT")]
     services: Option<String>,
     #[command(subcommand)]

@@ -12,10 +12,18 @@ use crate::{
     Context,
     confirm::{self, Impact},
     exit_code::FailureKind,
+    lists::{
+        columns::EVENTS,
+        pages::{ListQuery, quote_value},
+    },
 };
 use anyhow::Result;
 use serde_json::{Value, json};
+use std::time::Duration;
 use tepui_operator_api::text;
+
+/// A rollback must not stall on the event history while no master leads.
+const HISTORY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Rolls a service back to `version`, or by default to the last version that worked. A deployment
 /// of the service that is in progress is canceled.
@@ -35,7 +43,10 @@ pub(super) async fn run(
     let is_explicit = version.is_some();
     let version = match version {
         Some(version) => version,
-        None => last_working_version(client, &app, &earlier, !deployments.is_empty()).await?,
+        None => {
+            let failed = failed_versions(context, id).await;
+            last_working_version(client, &app, &earlier, &failed, !deployments.is_empty()).await?
+        }
     };
     let mut subject = format!("{id} to version {version}");
     if let [deployment] = deployments.as_slice()
@@ -82,12 +93,31 @@ pub(super) async fn run(
     .await
 }
 
+/// Returns the versions of a service whose deployment failed, according to the event history. The
+/// result is empty if the masters are unreachable, or of a release without such events.
+async fn failed_versions(context: &Context, id: &str) -> Vec<String> {
+    let query = ListQuery {
+        path: EVENTS.path,
+        filter: format!("event=deployment_failed service={}", quote_value(id)),
+        ..ListQuery::default()
+    };
+    let fetch = async { query.fetch_all(&context.api()?).await };
+    let Ok(Ok(events)) = tokio::time::timeout(HISTORY_TIMEOUT, fetch).await else {
+        return Vec::new();
+    };
+    events
+        .iter()
+        .map(|it| text(it, "version").to_owned())
+        .collect()
+}
+
 /// Returns the newest of the `earlier` versions that differs from the current definition and is not
 /// known to have failed.
 async fn last_working_version(
     client: &MarathonClient,
     app: &Value,
     earlier: &[&String],
+    failed: &[String],
     is_deploying: bool,
 ) -> Result<String> {
     let id = text(app, "id");
@@ -100,9 +130,10 @@ async fn last_working_version(
     let current = definition::without_status_fields(app);
     for (index, version) in earlier.iter().enumerate() {
         let candidate = client.fetch_version(app, version).await?;
-        let has_failed = oldest
-            .as_ref()
-            .is_some_and(|it| was_never_completed(&candidate, it));
+        let has_failed = failed.contains(version)
+            || oldest
+                .as_ref()
+                .is_some_and(|it| was_never_completed(&candidate, it));
         // A restart in progress is undone although it does not change the definition.
         let is_different =
             is_deploying && index == 0 || definition::without_status_fields(&candidate) != current;

@@ -19,7 +19,7 @@ pub(super) fn validate(draft: &AppDraft, errors: &mut ValidationErrors) {
         errors.ensure(
             has_valid_port(check, num_ports),
             &path,
-            &format!("must refer to one of the app's {num_ports} ports"),
+            &format!("must refer to one of the app's ports (it has {num_ports})"),
         );
         let supports_ipv6 =
             is_docker && check.protocol.is_mesos() && check.protocol != HealthProtocolName::Command;

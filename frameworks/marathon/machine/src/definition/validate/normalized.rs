@@ -89,7 +89,7 @@ fn check_port_references(app: &App, errors: &mut ValidationErrors) {
         Some(index) => usize::from(index) < port_count,
         None => port.number.is_some() || port_count == 1,
     };
-    let error = format!("must refer to one of the app's {port_count} ports");
+    let error = format!("must refer to one of the app's ports (it has {port_count})");
     for (index, check) in app.health_checks.iter().enumerate() {
         if let HealthProtocol::Http { port, .. } | HealthProtocol::Tcp { port, .. } =
             &check.protocol
