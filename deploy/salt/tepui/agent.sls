@@ -6,9 +6,14 @@
 {%- set files = {} %}
 {%- if tepui.operators %}
   {%- do check_secret('tepui:secrets:agent', tepui.secrets.get('agent')) %}
+  {#- `tepui exec` needs the operators' names here. Their passwords stay on the masters, through which clients read. #}
+  {%- set port_secret = ['port', address, grains.get('machine_id'), tepui.secrets.agent] | join(':') | sha256 %}
+  {%- set accounts = {} %}
+  {%- for name in tepui.operators %}{% do accounts.update({name: port_secret}) %}{% endfor %}
+  {%- do accounts.update(tepui.agent_accounts) %}
   {%- do files.update({
     'credential': {'principal': 'agent', 'secret': tepui.secrets.agent} | json,
-    'http_credentials': credentials(tepui.operators),
+    'http_credentials': credentials(accounts),
   }) %}
 {%- endif %}
 

@@ -112,12 +112,12 @@ class Indigo(Cluster):
 
         for url, account in [
             (f"https://{VIRTUAL_IP}:5050/state", "admin:for mesos"),
-            (f"https://{agent}:5051/state", "admin:for mesos"),
             (f"https://{VIRTUAL_IP}:8443/v2/apps", f"admin:{PASSWORD}"),
             (f"http://{VIRTUAL_IP}:4400/v1/scheduler/jobs", "admin:12345"),
         ]:
             statuses = [self.request(url, it)[0] for it in (account, None, "admin:admin")]
             self.assertEqual(statuses, [200, 401, 401], url)
+        self.assertEqual(self.request(f"https://{agent}:5051/state", "admin:for mesos")[0], 401)
         state = json.loads(self.request(f"https://{master}:5050/state", "admin:for mesos")[1])
         self.assertEqual(state["cluster"], 'Indigo "Cluster" $HOME 100%')
         with self.assertRaises(urllib.error.URLError):

@@ -148,7 +148,7 @@ class Formula(unittest.TestCase):
             self.assertEqual(agent.status(url, "--cacert /root/ca.pem"), "401", url)
             self.assertEqual(
                 agent.status(url, '--cacert /root/ca.pem -L --location-trusted -u "admin:$(cat /root/password)"'),
-                "200",
+                "401" if host is agent else "200",
                 url,
             )
         self.assertEqual(agent.status(f"http://{first.address}:9999/"), "000", "firewalld filters nothing")

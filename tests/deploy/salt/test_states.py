@@ -1,6 +1,7 @@
 """The states that the formula renders for good pillars, and its errors for bad ones."""
 
 import fnmatch
+import hashlib
 import json
 import re
 import shlex
@@ -32,6 +33,7 @@ jinja.globals["raise"] = fail
 jinja.filters.update(
     json=lambda value: json.dumps(value, ensure_ascii=False),
     quote=shlex.quote,
+    sha256=lambda text: hashlib.sha256(text.encode()).hexdigest(),
     regex_match=lambda text, pattern: (found := re.match(pattern, text)) and found.groups(),
     is_ipv4=lambda text: bool(re.fullmatch(r"\d+(\.\d+){3}", text)),
 )
@@ -78,10 +80,22 @@ class States(unittest.TestCase):
 
     def test_every_daemon_of_a_cluster_has_accounts(self):
         states = render("init", CLUSTER)
-        for role in ROLES:
-            path = contents(states, f"/etc/tepui-{role}/{'http_' * (role == 'agent')}credentials")
+        for role in ["master", "marathon", "chronos"]:
+            path = contents(states, f"/etc/tepui-{role}/credentials")
             self.assertIn({"principal": "admin", "secret": PASSWORD}, json.loads(contents(states, path))["credentials"])
         self.assertEqual(contents(states, "/etc/tepui-master/peers"), "10.0.0.1:5052,10.0.0.2:5052,10.0.0.3:5052")
+
+    def test_an_agent_has_no_password_of_an_operator(self):
+        def accounts(change, address):
+            states = render("agent", CLUSTER | change, address)
+            entries = json.loads(contents(states, contents(states, "/etc/tepui-agent/http_credentials")))
+            return {it["principal"]: it["secret"] for it in entries["credentials"]}
+
+        own = accounts({}, "10.0.0.4")
+        self.assertRegex(own["admin"], "^[0-9a-f]{64}$")
+        self.assertNotEqual(own, accounts({}, "10.0.0.5"))
+        change = {"operators": {"admin": None}, "agent_accounts": {"metrics": "m"}}
+        self.assertEqual(accounts(change, "10.0.0.4"), own | {"metrics": "m"})
 
     def test_a_joining_master_does_not_bootstrap(self):
         self.assertNotIn("/etc/tepui-master/peers", render("master", CLUSTER | {"master": {"join": "10.0.0.2:5052"}}))
@@ -96,6 +110,8 @@ class States(unittest.TestCase):
             ("operators", {"operators": {}}),
             ("operators:admin", {"operators": {"admin": 83}}),
             ("operators:admin", {"operators": {"admin": "a\nb"}}),
+            ("operators:admin", {"operators": {"admin": None}}),
+            ("agent_accounts:metrics", {"agent_accounts": {"metrics": ""}}),
             ("operators:agent", {"operators": {"agent": "a"}}),
             ("secrets:marathon", {"secrets": {"agent": "a"}}),
             ("cluster_key", {"cluster_key": None}),

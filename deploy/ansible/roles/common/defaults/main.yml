@@ -45,7 +45,7 @@ tepui_manage_resolver: true
 # the comments below name for it.
 tepui_secrets_dir: "{{ inventory_dir ~ '/.tepui-secrets' if inventory_dir | default('') not in ['', 'None', none] else '' }}"
 
-# Masters and agents. This account may do everything, also in both schedulers.
+# Masters and schedulers. This account may do everything, also in both schedulers.
 tepui_operator_name: operator
 tepui_operator_secret: "{{ lookup('password', tepui_generated % 'operator') if tepui_secrets_dir else '' }}"
 # Masters, and the hosts of each component.

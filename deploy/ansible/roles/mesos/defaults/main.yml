@@ -20,6 +20,11 @@ mesos_slave_work_dir: /var/lib/tepui/agent
 # Process tasks would end whenever the agent's container is replaced.
 mesos_containerizers: "{{ 'docker' if tepui_in_container | bool else 'docker,mesos' }}"
 mesos_executor_registration_timeout: 10mins
-# The accounts of the agent's own port, as {NAME: SECRET}. `tepui exec` needs the name here, and `tepui logs` the secret too.
-mesos_slave_accounts: "{{ mesos_operators }}"
+# The secret of this agent's own port. Clients do not need it, because they read through the masters.
+mesos_slave_port_secret: >-
+  {{ lookup('password', tepui_generated % ('port-' ~ tepui_address)) if tepui_secrets_dir
+     else ('port:' ~ tepui_address ~ ':' ~ tepui_agent_secret) | hash('sha256') }}
+# The accounts of that port, as {NAME: SECRET}. `tepui exec` needs the operator's name here, but not the password.
+mesos_slave_accounts: >-
+  {{ dict(([tepui_operator_name] + ([mesos_username] if mesos_password else [])) | product([mesos_slave_port_secret])) }}
 mesos_slave_flags: {}

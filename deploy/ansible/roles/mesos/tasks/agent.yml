@@ -7,7 +7,7 @@
     component: agent
     component_required:
       tepui_agent_secret: "{{ tepui_agent_secret }}"
-      tepui_operator_secret or mesos_slave_accounts: "{{ mesos_slave_accounts }}"
+      mesos_slave_accounts: "{{ mesos_slave_accounts }}"
     component_accounts: "{{ mesos_slave_accounts }}"
     component_files: {credential.json: "{{ {'principal': 'agent', 'secret': tepui_agent_secret | string} | to_json }}"}
     component_names: ["{{ mesos_hostname }}"]

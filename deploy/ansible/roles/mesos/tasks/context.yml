@@ -15,9 +15,6 @@
   loop: [ca.pem, operator.secret, config.toml]
   no_log: true
   vars:
-    # The client also tries the HTTP port, because *_enable_ssl may be a parameter of the scheduler's role, which this one cannot see.
-    marathon_ports: ["{{ tepui_marathon_port }}", "{{ marathon_http_port }}"]
-    chronos_ports: ["{{ tepui_chronos_port }}", "{{ chronos_http_port }}"]
     files:
       ca.pem: "{{ tepui_ca_text }}"
       operator.secret: "{{ tepui_operator_secret }}\n"
@@ -27,8 +24,6 @@
 
         [context.{{ mesos_cluster_name | string | to_json }}]
         masters = "{{ tepui_master_list }}"
-        services = "{{ marathon_ports | product(tepui_marathon_servers) | map('reverse') | map('join', ':') | unique | join(',') }}"
-        jobs = "{{ chronos_ports | product(tepui_chronos_servers) | map('reverse') | map('join', ':') | unique | join(',') }}"
         principal = {{ tepui_operator_name | to_json }}
         secret_command = {{ ('cat ' ~ (context_dir ~ '/operator.secret') | quote) | to_json }}
         ca_file = {{ (context_dir ~ '/ca.pem') | to_json }}

@@ -54,6 +54,9 @@
       offer_timeout: "{{ mesos_master_offer_timeout }}"
       credentials: "{{ component_dir }}/accounts.json"
       operators: "{{ mesos_operators | sort | join(',') }}"
+      # An earlier release ignores this flag's environment variable.
+      gateway_services: >-
+        {{ marathon_framework_name | default('marathon') }}=marathon,{{ chronos_framework_name | default('chronos') }}=chronos
     raft_key_flags:
       cluster_key_file: "{{ component_dir }}/cluster.key"
     raft_tls_flags:
