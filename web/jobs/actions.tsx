@@ -1,12 +1,13 @@
 //! What people do with jobs and runs, each with the question before it.
 
 import { signal } from '@preact/signals';
-import { call, type Parameters } from '../kit/address';
+import { type Parameters } from '../kit/address';
 import { order, send } from '../kit/api';
 import type { Definition } from '../kit/definition';
 import type { Question } from '../kit/dialog';
 import { Text, type Draft } from '../kit/fields';
-import { clock, count, counted } from '../kit/format';
+import { count, counted, dateTime } from '../kit/format';
+import { call } from './links';
 import { childrenOf, type Job } from './live';
 import { Variables } from './variables';
 
@@ -149,7 +150,7 @@ export function restore(name: string, version: number): Question {
     title: `Roll back ${name}?`,
     verb: 'Roll back',
     isHarmless: true,
-    children: <p>This restores the definition from {clock(version / 1000)}. Run history is kept, and active runs continue.</p>,
+    children: <p>This restores the definition from {dateTime(version / 1000)}. Run history is kept, and active runs continue.</p>,
     act: () => change('PUT', `${CHRONOS}/job/${part(name)}/versions/${version}`),
     done: `Rolled back ${name}.`,
   };

@@ -1,11 +1,11 @@
 //! Calendars: days on which several jobs do not run, such as the holidays of a company.
 
 import { signal } from '@preact/signals';
-import { call } from '../kit/address';
 import { ask, order, Refused, send } from '../kit/api';
 import { useAnswer } from '../kit/ask';
 import type { Question } from '../kit/dialog';
 import { plainText } from '../kit/fields';
+import { call } from './links';
 
 /** Days of each calendar, as they are written. */
 export type Calendars = Record<string, string[]>;

@@ -1,14 +1,14 @@
 //! When a job is due next: of one that is there, and of one that is being written.
 
 import { useEffect, useState } from 'preact/hooks';
-import { call } from '../kit/address';
 import { order, Refused, type Fault } from '../kit/api';
 import type { Definition } from '../kit/definition';
-import { clock, months } from '../kit/format';
+import { dateTime, months } from '../kit/format';
 import { Loading, Notice, Problem } from '../kit/notice';
 import { Until } from '../kit/small';
 import { Short } from '../kit/table';
 import { timingOf } from './definition';
+import { call } from './links';
 import { useFollowed, type Job } from './live';
 import { timeOf } from './rows';
 import { clockOf, weekdayOf } from './schedule';
@@ -78,7 +78,7 @@ export function Preview({ of, name }: { of: Definition | undefined; name?: strin
   const { schedule, scheduleTimeZone: zone } = tried.of;
   const place = clockOf(String(schedule ?? ''), typeof zone === 'string' ? zone : '');
   return (
-    <div class="coming" role="status" aria-label="Next runs">
+    <div class="block" role="status" aria-label="Next runs">
       {/* Nothing is wrong with a time that is still to be written. */}
       {of.schedule === '' && <p class="muted">Enter a schedule.</p>}
       {(of.schedule === '' ? [] : sentences(tried.faults)).map((it) => (
@@ -97,7 +97,7 @@ export function Preview({ of, name }: { of: Definition | undefined; name?: strin
           {runs.map((it, at) => (
             <span key={it}>
               {at > 0 && ' · '}
-              <time dateTime={it} title={`${clock(timeOf(it)!)} local time`}>
+              <time dateTime={it} title={dateTime(timeOf(it)!)}>
                 {wallClock(it)}
               </time>
             </span>
@@ -128,7 +128,7 @@ export function Coming({ job }: { job: Job }) {
         rows={runs.map((it) => ({ key: it, at: timeOf(it)! }))}
         columns={[
           { name: 'there', title: `Time (${clockOf(job.schedule ?? '', job.zone)})`, width: 200, line: 1, isWide: true, show: (it) => <time dateTime={it.key}>{wallClock(it.key)}</time> },
-          { name: 'here', title: 'Local time', width: 160, line: 2, show: (it) => clock(it.at) },
+          { name: 'here', title: 'Your time', width: 200, line: 2, show: (it) => dateTime(it.at) },
           { name: 'left', title: 'Starts', width: 130, line: 2, show: (it) => <Until at={it.at} /> },
         ]}
       />

@@ -1,11 +1,11 @@
 //! Who runs after whom, as a picture whose jobs lead to their pages.
 
 import { useMemo } from 'preact/hooks';
-import { to } from '../kit/address';
 import { counted } from '../kit/format';
 import { Shape, Until } from '../kit/small';
 import { draw, SIZE, type Linked } from './graph';
 import { jobPage, MARKS } from './jobs';
+import { to } from './links';
 import { jobOf } from './live';
 
 function Node({ name, isChosen, x, y }: { name: string; isChosen: boolean; x: number; y: number }) {

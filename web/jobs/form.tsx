@@ -107,7 +107,7 @@ function othersOf(definition: Definition): string[] {
 export function Form({ draft, isNew }: { draft: Draft; isNew: boolean }) {
   const others = othersOf(draft.value);
   return (
-    <div class="form-parts">
+    <div class="jobs-section form-parts">
       <Part title="General">
         {isNew && <Text draft={draft} at={['name']} label="Name" hint="Letters, digits and _ . -" />}
         <Text draft={draft} at={['command']} label="Command" lines={2} />

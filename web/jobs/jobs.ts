@@ -1,8 +1,8 @@
 //! Jobs and their runs: their pages, and how their states are drawn.
 
-import { to } from '../kit/address';
 import type { Jumps } from '../kit/jump';
 import type { Mark } from '../kit/small';
+import { to } from './links';
 import { jobs } from './live';
 
 /** Of jobs and of runs. */
@@ -12,7 +12,7 @@ export const MARKS: Record<string, Mark> = {
   waiting: 'changing',
   failed: 'failed',
   excused: 'failed',
-  succeeded: 'ended',
+  succeeded: 'running',
   killed: 'ended',
   skipped: 'ended',
   disabled: 'ended',

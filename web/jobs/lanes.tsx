@@ -4,10 +4,11 @@
 
 import { useComputed } from '@preact/signals';
 import { useRef } from 'preact/hooks';
-import { call, to as page, usePlace } from '../kit/address';
+import { usePlace } from '../kit/address';
 import { now } from '../kit/connection';
-import { clock, counted, duration, months } from '../kit/format';
+import { clock, counted, duration, months, offset } from '../kit/format';
 import { Loading, Problem } from '../kit/notice';
+import { call, to as page } from './links';
 import { jobOf, useFollowed } from './live';
 import { MARKS, runPage } from './jobs';
 import { JobLink } from './small';
@@ -146,7 +147,7 @@ export function Lanes({ names }: { names: string[] }) {
           </button>
         </span>
         <span class="muted">
-          {edge(span.from)} to {edge(span.to)}
+          {edge(span.from)} to {edge(span.to)} ({offset()})
         </span>
       </div>
       {!lanes && (answer.problem.value ? <Problem of={answer.problem.value} again={answer.again} /> : <Loading />)}

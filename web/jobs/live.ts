@@ -3,10 +3,11 @@
 import { batch, computed, signal, type Signal } from '@preact/signals';
 import type { Refused } from '../kit/api';
 import type { Answer } from '../kit/ask';
-import { isPast, now, setClock } from '../kit/connection';
-import { follow, useFollowed as useNews } from '../kit/follow';
+import { now, setClock } from '../kit/connection';
+import { createFeed, useFollowed as useNews } from '../kit/follow';
 import { names } from '../kit/known';
 import type { Row } from '../kit/list';
+import { call } from './links';
 
 /** A job in a few words; what is zero, empty or false is left out. */
 interface Told {
@@ -82,12 +83,11 @@ function take(page: Page, isAll: boolean): void {
     if (page.framework) framework.value = page.framework;
     if (page.mail !== undefined) hasMail.value = page.mail;
     problem.value = undefined;
-    isPast.value = page.past ?? false;
     news.value = isAll ? 'all' : new Set([...page.jobs.map((it) => it.name), ...(page.gone ?? [])]);
   });
 }
 
-export const followJobs = () => follow<Page>('tepui/v1/jobs', take, problem);
+export const feed = createFeed<Page>(() => call('tepui/v1/jobs'), take, problem);
 
 /** An answer that is asked for again whenever something about one of these jobs has changed. */
 export const useFollowed = <T>(address: string | undefined, about: string[]): Answer<T> =>

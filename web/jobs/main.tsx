@@ -1,33 +1,22 @@
-//! The interface of jobs: which page shows what.
+//! The jobs UI on the scheduler's own port.
 
+import type { JSX } from 'preact';
 import { start } from '../kit/app';
+import { useAnswer } from '../kit/ask';
 import { server } from '../kit/connection';
-import '../kit/forms.css';
-import { page } from '../kit/load';
-import type { Tab } from '../kit/shell';
-import { jumps } from './jobs';
-import './jobs.css';
-import { followJobs } from './live';
-import Jobs from './pages/jobs';
+import { call } from './links';
+import { framework } from './live';
+import section from './section';
 
-const TABS: Tab[] = [
-  { title: 'Jobs', path: '', key: 'j' },
-  { title: 'Timeline', path: 'timeline', key: 't' },
-  { title: 'Dependencies', path: 'graph', key: 'd' },
-  { title: 'Calendars', path: 'calendars', key: 'c' },
-];
-
-/** Each page is loaded when it is opened. */
-const PAGES: Record<string, unknown> = {
-  'jobs/:name': page(() => import('./pages/job')),
-  'runs/:job/:at': page(() => import('./pages/run')),
-  create: page(() => import('./pages/edit')),
-  'edit/:name': page(() => import('./pages/edit')),
-  timeline: page(() => import('./pages/timeline')),
-  graph: page(() => import('./pages/graph')),
-  calendars: page(() => import('./pages/calendars')),
-};
+/** The endpoint table names the leading master. The filter matches no service, which keeps the response small. */
+function ConsoleLink(): JSX.Element | null {
+  const table = useAnswer<{ masters: { leader: { host: string; port: number } } }>(framework.value && call('tepui/v1/endpoints', { service: '/' }));
+  const leader = table.value.value?.masters.leader;
+  if (!leader?.host) return null;
+  const host = leader.host.includes(':') ? `[${leader.host}]` : leader.host;
+  return <a href={`${location.protocol}//${host}:${leader.port}/ui/jobs/`}>Console</a>;
+}
 
 server.name = 'scheduler';
-followJobs();
-start({ name: 'Tepui jobs', tabs: TABS, first: () => <Jobs />, pages: PAGES, jumps, help: [] });
+section.feed.follow();
+start({ name: 'Tepui jobs', help: [], status: <ConsoleLink />, ...section });

@@ -1,17 +1,17 @@
 //! The history of a job: what ran, what runs, what waits and why, and what was skipped.
 
-import { to } from '../kit/address';
 import { now } from '../kit/connection';
 import { Act } from '../kit/dialog';
-import { duration } from '../kit/format';
+import { duration, offset } from '../kit/format';
 import type { Row } from '../kit/list';
 import { Notice } from '../kit/notice';
 import { Clock } from '../kit/small';
 import { Short } from '../kit/table';
 import { repeat, stop } from './actions';
 import { partsOf, runPage } from './jobs';
+import { to } from './links';
 import { endOf, outcomeOf, startOf, timeOf, type Run } from './rows';
-import { CauseOf, RunState, Why } from './small';
+import { AgentLink, CauseOf, RunState, Why } from './small';
 
 interface Line extends Row {
   run: Run;
@@ -34,7 +34,7 @@ export function Deeds({ job, at, word }: { job: string; at: string; word: string
   if (['waiting', 'running', 'reporting'].includes(word)) {
     const isWaiting = word === 'waiting';
     return (
-      <Act needs="change" question={() => stop(job, at, isWaiting)}>
+      <Act isDanger needs="change" question={() => stop(job, at, isWaiting)}>
         {isWaiting ? 'Cancel' : 'Kill'}
       </Act>
     );
@@ -110,8 +110,8 @@ export function Runs({ of }: { of: Run[] }) {
           { name: 'state', title: 'State', width: 110, line: 1, show: (it) => <RunState of={it.word} /> },
           {
             name: 'at',
-            title: 'Time',
-            width: 130,
+            title: `Time (${offset()})`,
+            width: 160,
             line: 1,
             show: (it) => (
               <a href={to(runPage(partsOf(it.run.id).job, it.at))}>
@@ -122,7 +122,7 @@ export function Runs({ of }: { of: Run[] }) {
           { name: 'took', title: 'Duration', width: 80, isNumber: true, line: 1, show: (it) => tookOf(it.run) },
           { name: 'exit', title: 'Exit code', width: 80, isNumber: true, show: (it) => it.run.exitStatus },
           { name: 'what', title: 'Details', isWide: true, line: 2, show: (it) => <What of={it} /> },
-          { name: 'host', title: 'Host', width: 120, show: (it) => it.run.attempts?.at(-1)?.hostname },
+          { name: 'host', title: 'Agent', width: 140, show: (it) => <AgentLink of={it.run.attempts?.at(-1)} /> },
           { name: 'deeds', title: 'Actions', width: 160, line: 2, show: (it) => <Last of={it} /> },
         ]}
       />

@@ -155,6 +155,9 @@ export function clockOf(text: string, zone = ''): string {
   return zone || (offset === 'Z' ? 'UTC' : `UTC${offset}`);
 }
 
+/** The same zone in the form that `Intl` takes: a name, or an offset such as `+01:00`. */
+export const zoneIdOf = (text: string, zone = ''): string => zone || clockOf(text).replace(/^UTC(?=.)/, '');
+
 /** Names of zones that browsers know. */
 export const ZONES: string[] = [...new Set(['UTC', ...Intl.supportedValuesOf('timeZone')])];
 

@@ -1,17 +1,19 @@
 //! What several pages show of jobs and runs.
 
-import { to } from '../kit/address';
+import { to as consolePage } from '../kit/address';
 import { count, counted } from '../kit/format';
+import { isConsole } from '../kit/mount';
 import { meaning } from '../kit/reasons';
 import { Clock, Shape, State, Until } from '../kit/small';
-import { jobPage, MARKS, partsOf, runPage } from './jobs';
-import type { Job } from './live';
-import { timeOf, type Run, type Wait } from './rows';
+import { MARKS, partsOf, runPage } from './jobs';
+import { jobAddress, to } from './links';
+import { framework, type Job } from './live';
+import { timeOf, type Attempt, type Run, type Wait } from './rows';
 import { clockOf, wordsOf } from './schedule';
 
 export function JobLink({ name }: { name: string }) {
   return (
-    <a class="name" href={to(jobPage(name))}>
+    <a class="name" href={jobAddress(name)}>
       {name}
     </a>
   );
@@ -39,6 +41,17 @@ export function RunLink({ id, isWhole }: { id: string; isWhole?: boolean }) {
       <Clock at={Number(at) / 1000} />
     </a>
   );
+}
+
+/** A link to the agent's page in the console, and text elsewhere. */
+export function AgentLink({ of }: { of: Attempt | undefined }) {
+  return of && isConsole ? <a href={consolePage(['agents', of.agentId])}>{of.hostname}</a> : <>{of?.hostname}</>;
+}
+
+/** A link to the task's page in the console, and text elsewhere. */
+export function TaskLink({ of }: { of: Attempt }) {
+  const code = <code>{of.taskId}</code>;
+  return isConsole ? <a href={consolePage(['tasks', framework.value, of.taskId])}>{code}</a> : code;
 }
 
 export function JobState({ of }: { of: Job }) {

@@ -1,12 +1,12 @@
 //! What a job was defined as before: what each version changed, and the way back.
 
-import { call } from '../kit/address';
 import type { Json } from '../kit/definition';
 import { Act } from '../kit/dialog';
 import { Loading, Problem } from '../kit/notice';
-import { Ago, Clock } from '../kit/small';
+import { Ago, DateTime } from '../kit/small';
 import { Short } from '../kit/table';
 import { restore } from './actions';
+import { call } from './links';
 import { useFollowed } from './live';
 
 /** A field that a version changed; without `from` or `to` it was not there. */
@@ -48,7 +48,7 @@ export function Versions({ job }: { job: string }) {
         label="Versions"
         rows={versions.map((it) => ({ ...it, key: String(it.version) }))}
         columns={[
-          { name: 'since', title: 'Created', width: 150, line: 1, show: (it) => <Clock at={it.version / 1000} /> },
+          { name: 'since', title: 'Created', width: 200, line: 1, show: (it) => <DateTime at={it.version / 1000} /> },
           { name: 'age', title: 'Age', width: 70, line: 1, show: (it) => <Ago at={it.version / 1000} /> },
           { name: 'changed', title: 'Changes', width: 300, isWide: true, line: 2, show: (it) => <Changes of={it.changed} /> },
           {

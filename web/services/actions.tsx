@@ -2,14 +2,15 @@
 
 import { signal } from '@preact/signals';
 import type { ComponentChildren } from 'preact';
-import { call, type Parameters } from '../kit/address';
+import { type Parameters } from '../kit/address';
 import { ask } from '../kit/api';
 import type { Definition } from '../kit/definition';
 import type { Question } from '../kit/dialog';
-import { clock, count, counted } from '../kit/format';
+import { count, counted, dateTime } from '../kit/format';
 import { isWithin } from './apps';
 import { Busy, newWay, queryOf } from './busy';
 import { versionsOf, type Versions } from './definition';
+import { call, shortOf } from './links';
 import { isPod, pathOf, type App } from './live';
 import { change } from './plan';
 import { podTaskOf } from './rows';
@@ -19,7 +20,7 @@ const MANY = 20;
 /** Apps that a question names. */
 const NAMED = 8;
 
-const kindOf = (it: App): string => (it.pod ? 'pod' : 'app');
+const kindOf = (it: App): string => (it.pod ? 'pod' : 'service');
 
 const tasksOf = (it: App) => it.running + it.staged;
 
@@ -162,7 +163,7 @@ export function destroy(app: App, then: () => void): Question {
 /** `from` is a moment: versions are times. */
 export function rollBack(app: string, version: string, definition: Definition, difference: ComponentChildren): Question {
   const { busy, send } = about(app);
-  const when = clock(Date.parse(version) / 1000);
+  const when = dateTime(Date.parse(version) / 1000);
   return {
     title: `Roll back ${app} to ${when}?`,
     verb: 'Roll back',
@@ -190,7 +191,7 @@ export function kill(app: string, task: string, host: string): Question {
     children: (
       <>
         <p>
-          <code>{instance ?? task}</code> on {host} will be killed and replaced.
+          Instance <code>{shortOf(instance ?? task)}</code> of {app} on {host} will be killed and replaced.
         </p>
         <label class="check">
           <input type="checkbox" onChange={(event) => (isFewer.value = event.currentTarget.checked)} />
@@ -254,7 +255,7 @@ export function scaleGroup(group: string, apps: App[]): Question {
     children: (
       <>
         <label class="field">
-          <span>Scale factor (applies to every app)</span>
+          <span>Scale factor (applies to every service)</span>
           <input type="number" name="factor" min="0" step="any" required autofocus defaultValue="2" onInput={(event) => (factor.value = event.currentTarget.valueAsNumber)} />
         </label>
         <What />
@@ -275,7 +276,7 @@ export function destroyGroup(group: string, apps: App[], then: () => void): Ques
     children: (
       <>
         <p>
-          The group <strong>{group}</strong> {apps.length === 0 ? 'has no apps and' : 'and everything in it'} will be deleted.
+          The group <strong>{group}</strong> {apps.length === 0 ? 'has no services and' : 'and everything in it'} will be deleted.
           {tasks > 0 && ` ${counted(tasks, 'instance')} will be stopped.`} This cannot be undone.
         </p>
         <Named apps={apps} say={(it) => counted(tasksOf(it), 'instance')} />
@@ -289,12 +290,17 @@ export function destroyGroup(group: string, apps: App[], then: () => void): Ques
   };
 }
 
-export function undo(deployment: string, what: string): Question {
+export function undo(deployment: string, what: string, difference?: ComponentChildren): Question {
   return {
     title: `Roll back the deployment of ${what}?`,
     verb: 'Roll back',
     dismiss: 'Keep deploying',
-    children: <p>All changes in this deployment will be reverted, and any apps it created will be removed.</p>,
+    children: (
+      <>
+        <p>All changes in this deployment will be reverted, and any services it created will be removed.</p>
+        {difference}
+      </>
+    ),
     act: () => change('DELETE', `v2/deployments/${deployment}`),
     done: 'Rolling back the deployment.',
   };

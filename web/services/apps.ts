@@ -1,9 +1,9 @@
 //! Apps and groups: their pages, how their states are drawn, and the tree that they are in.
 
-import { to } from '../kit/address';
 import type { Jumps } from '../kit/jump';
 import type { Row } from '../kit/list';
 import type { Mark } from '../kit/small';
+import { to } from './links';
 import { apps, groups, keyOf, type App } from './live';
 
 export const MARKS: Record<string, Mark> = {
@@ -12,6 +12,7 @@ export const MARKS: Record<string, Mark> = {
   starting: 'changing',
   waiting: 'changing',
   delayed: 'failed',
+  'fits on no agent': 'failed',
   suspended: 'ended',
 };
 
@@ -107,15 +108,15 @@ export function tree(all: App[], group: string, chosen: Map<string, boolean>): L
 /** Those that fit better come first: the name itself, then names that begin so. */
 function rank(id: string, text: string): number {
   const name = id.slice(id.lastIndexOf('/') + 1).toLowerCase();
-  return name === text ? 0 : name.startsWith(text) ? 1 : 2;
+  return name === text || id === text || id === `/${text}` ? 0 : name.startsWith(text) ? 1 : 2;
 }
 
 export const jumps: Jumps = {
-  what: 'App, pod or group',
+  what: 'Service or group',
   find: async (text) => {
     const wanted = text.trim().toLowerCase();
     const found = [
-      ...(apps.peek() ?? []).map((it) => ({ about: 'apps', key: it.id, id: it.id, detail: it.pod ? `pod, ${it.state}` : it.state })),
+      ...(apps.peek() ?? []).map((it) => ({ about: 'services', key: it.id, id: it.id, detail: it.pod ? `pod, ${it.state}` : it.state })),
       ...groups.peek().map((it) => ({ about: 'groups', key: it, id: it, detail: '' })),
     ].filter((it) => it.id !== '/' && it.id.toLowerCase().includes(wanted));
     return found.sort((one, other) => rank(one.id, wanted) - rank(other.id, wanted)).slice(0, 20);

@@ -38,6 +38,8 @@ export function Configuration({ app }: { app: object }) {
           ['Disk', Number(it.disk) > 0 && megabytes(Number(it.disk))],
           ['GPUs', Number(it.gpus) > 0 && count(Number(it.gpus))],
           ['Ports', ports(it)],
+          ['Volumes', texts(read(it, ['container', 'volumes'])).map((one) => one.containerPath).join(', ')],
+          ['Fetched files', texts(it.fetch).map((one) => one.uri).join(', ')],
           ['Health checks', checks.join(', ')],
           ['Constraints', texts(it.constraints).map((one) => Object.values(one).join(' ')).join(', ')],
           ['Depends on', texts(it.dependencies).join(', ')],

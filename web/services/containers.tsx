@@ -1,10 +1,10 @@
 //! The containers of a pod: their definitions, and their tasks in one instance.
 
 import type { JSX } from 'preact';
-import { to } from '../kit/address';
 import { count, megabytes } from '../kit/format';
 import { State } from '../kit/small';
 import { Short } from '../kit/table';
+import { to } from './links';
 import { instancePage, wordOf, type Pod, type Task } from './rows';
 
 /** The Containers tab of a pod. */

@@ -1,13 +1,15 @@
 //! The endpoints of an app, and what load balancers report about it.
 
 import type { JSX } from 'preact';
-import { call, to } from '../kit/address';
+import { call as serverCall } from '../kit/address';
 import { useAnswer, type Answer } from '../kit/ask';
 import { Browse, type Choice } from '../kit/browse';
 import type { Row } from '../kit/list';
 import { Loading, Notice, Problem } from '../kit/notice';
 import { Facts, State, type Mark } from '../kit/small';
-import { instancePage, shortOf } from './rows';
+import { shortOf, to } from './links';
+import { framework } from './live';
+import { instancePage } from './rows';
 
 type EndpointState = 'starting' | 'ready' | 'draining' | 'unreachable';
 
@@ -16,7 +18,7 @@ interface Task {
   state: EndpointState;
   agent_id: string;
   addresses: string[];
-  endpoints: { name?: string; protocol: string; address: string; port: number }[];
+  endpoints: { index: number; name?: string; protocol: string; address: string; port: number }[];
 }
 
 /** The response of `/tepui/v1/endpoints` for one app. */
@@ -41,7 +43,7 @@ const POLL_SECONDS = 2;
 
 /** Follows the endpoint table of the app `id`. */
 export function useEndpoints(id: string): Answer<EndpointTable> {
-  return useAnswer<EndpointTable>(call('tepui/v1/endpoints', { service: id }), POLL_SECONDS);
+  return useAnswer<EndpointTable>(serverCall('tepui/v1/endpoints', { service: id, framework: framework.value }), POLL_SECONDS);
 }
 
 /** Why load balancers have disabled routes of the app. */

@@ -11,6 +11,7 @@ import { Short } from '../kit/table';
 import { hindrance } from '../kit/who';
 import { launchNow } from './actions';
 import type { App } from './live';
+import { AgentLink } from './master';
 import { timeOf, type Queued, type Whole } from './rows';
 
 /** Agents, as masters list them. */
@@ -64,7 +65,7 @@ function everybody(queued: Queued, agents: Agent[]): Said[] {
 /** What one instance asks for. */
 function Needs({ app }: { app: Whole }) {
   const amounts = [
-    `${count(app.cpus)} CPUs`,
+    counted(app.cpus, 'CPU'),
     `${megabytes(app.mem)} of memory`,
     app.disk > 0 && `${megabytes(app.disk)} of disk`,
     app.gpus > 0 && counted(app.gpus, 'GPU'),
@@ -96,7 +97,7 @@ function Agents({ queued }: { queued: Queued }) {
       label="Agents"
       rows={rows.slice(0, LISTED)}
       columns={[
-        { name: 'host', title: 'Agent', width: 180, line: 1, show: (it) => it.host },
+        { name: 'host', title: 'Agent', width: 180, line: 1, show: (it) => <AgentLink id={it.key} host={it.host} /> },
         { name: 'why', title: 'Reason', isWide: true, line: 2, show: (it) => it.why },
         { name: 'cpus', title: 'Free CPUs', isNumber: true, width: 90, line: 2, show: (it) => it.cpus !== undefined && count(it.cpus) },
         { name: 'mem', title: 'Free memory', isNumber: true, width: 110, line: 2, show: (it) => it.mem !== undefined && megabytes(it.mem) },
@@ -121,7 +122,7 @@ function Waiting({ app, queued }: { app: Whole; queued: Queued }) {
           <strong>{count(queued.count)}</strong> {queued.count === 1 ? 'instance has' : 'instances have'} been waiting to launch for <Ago at={timeOf(queued.since)} />.
         </span>
       </p>
-      {queued.obstacle && <p>{queued.obstacle}</p>}
+      {queued.unplaceable ? <p class="callout failed">This service {queued.unplaceable}.</p> : queued.obstacle && <p>{queued.obstacle}</p>}
       {left > 0 && (
         <p class="head">
           Restart backoff (crash loop): next launch in {left} s.
@@ -146,7 +147,7 @@ export function Explain({ app, row, queued }: { app: Whole; row: App | undefined
         <Waiting app={app} queued={queued} />
       ) : (
         <p class="calm">
-          <State of={`${count(row.running)} of ${count(row.instances)} instances running`} mark={row.running >= row.instances ? 'running' : 'changing'} />
+          <State of={`${count(row.running)} of ${counted(row.instances, 'instance')} running`} mark={row.running >= row.instances ? 'running' : 'changing'} />
         </p>
       )}
     </section>

@@ -2,6 +2,8 @@
 
 import { read, write, type Json, type Place } from '../kit/definition';
 import { Amount, Choice, Entries, Labelled, NamedValues, Part, plainText, put, Text, type Draft } from '../kit/fields';
+import { Environment } from './secrets';
+import { FetchedFiles, Volumes } from './volumes';
 
 const IMAGE: Place = ['container', 'docker', 'image'];
 
@@ -173,7 +175,7 @@ function Constraints({ draft }: { draft: Draft }) {
 /** What the form shows. */
 const SHOWN = [
   ...['id', 'cmd', 'container', 'instances', 'cpus', 'mem', 'disk', 'env', 'labels', 'networks', 'portDefinitions'],
-  ...['healthChecks', 'constraints', 'upgradeStrategy'],
+  ...['healthChecks', 'constraints', 'upgradeStrategy', 'secrets', 'fetch'],
 ];
 
 export function Form({ draft, isNew }: { draft: Draft; isNew: boolean }) {
@@ -192,9 +194,9 @@ export function Form({ draft, isNew }: { draft: Draft; isNew: boolean }) {
         </div>
       </Part>
       <Ports draft={draft} />
-      <Part title="Environment variables">
-        <NamedValues draft={draft} at={['env']} what="variable" />
-      </Part>
+      <Environment draft={draft} />
+      <Volumes draft={draft} />
+      <FetchedFiles draft={draft} />
       <Part title="Labels">
         <NamedValues draft={draft} at={['labels']} what="label" />
       </Part>

@@ -1,12 +1,12 @@
 //! What has happened, as `/v2/events` tells it: also what was before somebody looked, as far as the leader knows it.
 
 import { useEffect, useState } from 'preact/hooks';
-import { call, to } from '../kit/address';
 import { Notice } from '../kit/notice';
 import { Clock, Shape, type Mark } from '../kit/small';
 import { listen } from '../kit/stream';
+import { call, shortOf, to } from './links';
 import { targetOf, type Step } from './plan';
-import { instancePage, shortOf, timeOf, wordOf } from './rows';
+import { instancePage, timeOf, wordOf } from './rows';
 
 export interface Event {
   /** Of the event. */
@@ -22,7 +22,7 @@ export interface Event {
   host?: string;
   slaveId?: string;
   alive?: boolean;
-  plan?: { id: string; steps: Step[] };
+  plan?: { id: string; version: string; steps: Step[] };
 }
 
 /** Events that are kept. */
@@ -57,7 +57,7 @@ export function useEvents(types: string[], takes: (it: Event) => boolean): Event
       failed: () => {},
     };
     // After an event of no leadership that is known comes all that there is.
-    const end = listen(call(`v2/events?${query}`), listener, { headers: { 'Last-Event-ID': '0-0' }, dead: DEAD });
+    const end = listen(call(`v2/events?plan-format=light&${query}`), listener, { headers: { 'Last-Event-ID': '0-0' }, dead: DEAD });
     return () => {
       end();
       clearTimeout(timer);
@@ -97,7 +97,7 @@ function words(it: Event): Said {
   }
 }
 
-const isAbout = (it: Event, app: string) =>
+export const isAbout = (it: Event, app: string) =>
   it.appId === app || (it as { appDefinition?: { id: string } }).appDefinition?.id === app || (it.plan?.steps ?? []).some((step) => step.actions.some((action) => targetOf(action) === app));
 
 /** What has happened to an app and its instances. */

@@ -1,15 +1,18 @@
 //! Instances of an app: their state, their health, where they are and how they are reached.
 
-import { to } from '../kit/address';
 import { Browse, type Choice } from '../kit/browse';
+import { now } from '../kit/connection';
 import { Act } from '../kit/dialog';
 import type { Row } from '../kit/list';
 import { Notice } from '../kit/notice';
-import { Ago, State } from '../kit/small';
+import { Ago, State, type Mark } from '../kit/small';
 import { kill } from './actions';
 import { ContainerLinks } from './containers';
-import { instancePage, podTaskOf, shortOf, timeOf, wordOf, type Task, type Whole } from './rows';
-import { TerminalLink } from './terminal';
+import { shortOf, to } from './links';
+import type { App } from './live';
+import { AgentLink, TerminalLink } from './master';
+import { healthOf, outdatedVersions } from './progress';
+import { directUrl, instancePage, podTaskOf, timeOf, wordOf, type Task, type Whole } from './rows';
 
 interface Instance extends Row, Omit<Task, 'state'> {
   state: string;
@@ -17,35 +20,32 @@ interface Instance extends Row, Omit<Task, 'state'> {
   since: number | undefined;
   /** It is still to be replaced. */
   old: boolean;
-  names: (string | undefined)[];
+  app: Whole;
 }
 
-/** What all of its checks say together. */
-export function healthOf(it: Task): string {
-  if (it.healthCheckResults.length === 0) return '';
-  return it.healthCheckResults.every((check) => check.alive) ? 'healthy' : 'unhealthy';
-}
+const HEALTH_MARKS: Record<string, Mark> = { healthy: 'running', unhealthy: 'failed' };
 
-/** Names of ports, in their order. */
-export const portNames = (app: Whole) => (app.portDefinitions ?? app.container?.portMappings ?? []).map((it) => it.name);
-
-const isSecure = (name: string | undefined) => name?.includes('https') ?? false;
-
-export function Ports({ host, ports, names }: { host: string; ports: number[]; names: (string | undefined)[] }) {
+/** Only ports that serve HTTP are links. */
+export function Ports({ app, task }: { app: Whole; task: Pick<Task, 'host' | 'ports'> }) {
   return (
     <span class="pairs">
-      {ports.map((it, at) => (
-        <a key={it} href={`http${isSecure(names[at]) ? 's' : ''}://${host}:${it}/`} target="_blank" rel="noreferrer" title={names[at]}>
-          {it}
-        </a>
-      ))}
+      {task.ports.map((port, index) => {
+        const url = directUrl(app, index, task.host, port);
+        return url.startsWith('http') ? (
+          <a key={port} href={url} target="_blank" rel="noreferrer">
+            {port}
+          </a>
+        ) : (
+          <span key={port}>{port}</span>
+        );
+      })}
     </span>
   );
 }
 
 export function HealthOf({ health }: { health: string }) {
-  if (!health) return <span class="muted">unknown</span>;
-  return <State of={health} mark={health === 'healthy' ? 'running' : 'failed'} />;
+  if (health === 'no checks') return <span class="muted">{health}</span>;
+  return <State of={health} mark={HEALTH_MARKS[health] ?? 'changing'} />;
 }
 
 const columns: Choice<Instance>[] = [
@@ -55,16 +55,16 @@ const columns: Choice<Instance>[] = [
     title: 'Instance',
     line: 1,
     isWide: true,
-    width: 170,
+    width: 110,
     show: (it) => (
       <a class="name" href={to(instancePage(it.id), { agent: it.slaveId })} title={it.id}>
         <code>{shortOf(podTaskOf(it.id)?.instance ?? it.id)}</code>
       </a>
     ),
   },
-  { name: 'health', title: 'Health', width: 110, sort: 'health', line: 2, show: (it) => (it.state === 'running' ? <HealthOf health={it.health} /> : null) },
-  { name: 'host', title: 'Host', width: 120, sort: 'host', line: 2, show: (it) => it.host },
-  { name: 'ports', title: 'Ports', width: 90, line: 2, show: (it) => <Ports host={it.host} ports={it.ports} names={it.names} /> },
+  { name: 'health', title: 'Health', width: 135, sort: 'health', line: 2, show: (it) => (it.state === 'running' ? <HealthOf health={it.health} /> : null) },
+  { name: 'host', title: 'Agent', width: 150, sort: 'host', line: 2, show: (it) => <AgentLink id={it.slaveId} host={it.host} /> },
+  { name: 'ports', title: 'Ports', width: 90, line: 2, show: (it) => <Ports app={it.app} task={it} /> },
   { name: 'since', title: 'Age', width: 70, sort: '-since', line: 2, show: (it) => <Ago at={it.since} /> },
   { name: 'version', title: 'Version', width: 95, sort: 'old', isSpare: true, show: (it) => (it.old ? <State of="outdated" mark="changing" /> : it.version ? 'current' : null) },
   {
@@ -79,7 +79,7 @@ const columns: Choice<Instance>[] = [
         </a>
         {it.state === 'running' && <TerminalLink task={it.id} />}
         {it.version && (
-          <Act needs="change" question={() => kill(it.appId, it.id, it.host)}>
+          <Act isDanger needs="change" question={() => kill(it.appId, it.id, it.host)}>
             Kill
           </Act>
         )}
@@ -93,16 +93,16 @@ const containers: Choice<Instance> = { name: 'containers', title: 'Containers', 
 /** The containers take the place of the health, which they include, and push out the ports and the age if there is no room. */
 const podColumns = columns.map((it) => (it.name === 'health' ? containers : ['ports', 'since'].includes(it.name) ? { ...it, isSpare: true } : it));
 
-export function Instances({ app }: { app: Whole }) {
-  const names = portNames(app);
+export function Instances({ app, row }: { app: Whole; row: App | undefined }) {
+  const outdated = outdatedVersions(app, row?.old ?? 0);
   const rows = app.tasks.map((it) => ({
     ...it,
     key: podTaskOf(it.id)?.instance ?? it.id,
     state: wordOf(it.state),
-    health: healthOf(it),
+    health: healthOf(it, app, Boolean(row?.checked) && !outdated.has(it.version ?? ''), now.peek()),
     since: timeOf(it.startedAt ?? it.stagedAt),
-    old: it.version !== undefined && it.version < app.versionInfo.lastConfigChangeAt,
-    names,
+    old: outdated.has(it.version ?? ''),
+    app,
   }));
   return (
     <Browse<Instance>
@@ -112,7 +112,7 @@ export function Instances({ app }: { app: Whole }) {
       columns={app.pod ? podColumns : columns}
       always={[]}
       sort="-old,state"
-      nothing={<Notice title={app.instances === 0 ? `No instances: this ${app.pod ? 'pod' : 'app'} is suspended` : 'No instances started yet'} />}
+      nothing={<Notice title={app.instances === 0 ? `No instances: this ${app.pod ? 'pod' : 'service'} is suspended` : 'No instances started yet'} />}
     />
   );
 }

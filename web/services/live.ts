@@ -3,10 +3,11 @@
 import { batch, signal, type Signal } from '@preact/signals';
 import type { Refused } from '../kit/api';
 import type { Answer } from '../kit/ask';
-import { isPast, now, setClock } from '../kit/connection';
-import { follow, useFollowed as useNews } from '../kit/follow';
+import { now, setClock } from '../kit/connection';
+import { createFeed, useFollowed as useNews } from '../kit/follow';
 import { names } from '../kit/known';
 import type { Row } from '../kit/list';
+import { call } from './links';
 
 /** An app in a few words; what is zero or false is left out. */
 interface Told {
@@ -18,6 +19,8 @@ interface Told {
   unhealthy?: number;
   old?: number;
   waiting?: number;
+  /** Why a waiting instance can never be placed: `fits on no agent: ...`. */
+  unplaceable?: string;
   delayed_until?: number;
   failed_at?: number;
   deploying?: boolean;
@@ -82,6 +85,7 @@ const news: Signal<News> = signal({ apps: new Set<string>(), deployments: false,
 const known = new Map<string, App>();
 
 function stateOf(it: Told): string {
+  if (it.unplaceable) return 'fits on no agent';
   if ((it.delayed_until ?? 0) > now.peek()) return 'delayed';
   if (it.waiting) return 'waiting';
   if (it.deploying) return 'deploying';
@@ -115,7 +119,6 @@ function take(page: Page, isAll: boolean): void {
     if (page.deployments) deployments.value = page.deployments;
     if (page.framework) framework.value = page.framework;
     problem.value = undefined;
-    isPast.value = page.past ?? false;
     news.value = { apps: new Set([...page.apps.map((it) => it.id), ...(page.gone ?? [])]), deployments: page.deployments !== undefined, all: isAll };
   });
 }
@@ -134,7 +137,7 @@ export function pathOf(id: string, subresource?: string): string {
 /** The path of an app with its tasks, or of a pod in the same form. */
 export const statusPathOf = (id: string): string => `${isPod(id) ? 'tepui/v1/pods' : 'v2/apps'}${id}`;
 
-export const followApps = () => follow<Page>('tepui/v1/services', take, problem);
+export const feed = createFeed<Page>(() => call('tepui/v1/services'), take, problem);
 
 /** An answer that is asked for again whenever something has changed that `concerns` it. */
 export const useFollowed = <T>(address: string | undefined, concerns: (news: News) => boolean): Answer<T> =>

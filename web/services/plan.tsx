@@ -1,9 +1,10 @@
 //! Steps of a deployment in words, and what a change would do before it is made.
 
 import type { ComponentChildren } from 'preact';
-import { call, type Parameters } from '../kit/address';
+import { type Parameters } from '../kit/address';
 import { send } from '../kit/api';
 import { count } from '../kit/format';
+import { call } from './links';
 import { AppLink } from './small';
 
 export interface Action {

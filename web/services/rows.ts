@@ -1,5 +1,7 @@
 //! Answers of Marathon's API, as far as pages use them.
 
+import type { Source } from '../kit/output';
+
 export interface Task {
   id: string;
   appId: string;
@@ -34,6 +36,7 @@ export interface Failure {
   state: string;
   taskId: string;
   timestamp: string;
+  version: string;
   slaveId?: string;
 }
 
@@ -48,6 +51,7 @@ export interface Whole {
   lastTaskFailure?: Failure;
   portDefinitions?: { name?: string; labels?: Record<string, string> }[];
   container?: { portMappings?: { name?: string }[] };
+  healthChecks?: { protocol: string; portIndex?: number; gracePeriodSeconds: number }[];
   constraints?: string[][];
   cpus: number;
   mem: number;
@@ -68,6 +72,7 @@ export interface Queued {
   since: string;
   delay: { timeLeftSeconds: number; overdue: boolean };
   obstacle?: string;
+  unplaceable?: string;
   processedOffersSummary: { processedOffersCount: number; rejectSummaryLastOffers: Reasons[] };
   lastUnusedOffers: {
     offer: { hostname: string; agentId: string; resources: { role: string; name: string; scalar?: number }[] };
@@ -82,9 +87,6 @@ export const timeOf = (text: string | undefined) => (text ? Date.parse(text) / 1
 /** `TASK_RUNNING` as `running`. */
 export const wordOf = (state: string) => state.replace('TASK_', '').toLowerCase();
 
-/** What tells instances of an app apart: `01a2a0d5-...-89c896.1`, the last number counting its tasks. */
-export const shortOf = (task: string) => task.replace(/^.*?\.(instance|marathon)-(?=[0-9a-f]{8}-)/, '').replace('._app', '');
-
 /** The app of a task: `shop_web.instance-...` is of `/shop/web`. */
 export const appOf = (task: string) => `/${task.replace(/\.(instance|marathon)-.*$/, '').replaceAll('_', '/')}`;
 
@@ -96,3 +98,25 @@ export function podTaskOf(task: string): { instance: string; container: string; 
 }
 
 export const instancePage = (task: string) => ['instances', task];
+
+/** Where the output of an app's task or of a pod's container is. */
+export function sourceOf(task: string, agent: string, framework: string): Source {
+  const ofPod = podTaskOf(task);
+  return { agent, framework, executor: ofPod?.executor ?? task, task: ofPod && task };
+}
+
+/** A port's checks or its name tell whether it serves HTTP. Without either, it is assumed to. */
+function schemeOf(app: Whole, index: number): string {
+  const ports = app.pod?.containers.flatMap((it) => it.endpoints ?? []) ?? app.container?.portMappings ?? app.portDefinitions;
+  const name = ports?.[index]?.name ?? 'default';
+  const checks = (app.healthChecks ?? []).filter((it) => it.portIndex === index).map((it) => it.protocol);
+  const hints = [name, ...checks].join(' ').toLowerCase();
+  if (hints.includes('https')) return 'https';
+  return /http|\b(default|web|www|ui|api|admin|metrics)\b/.test(hints) ? 'http' : 'tcp';
+}
+
+/** The URL of an instance's port number `index`. */
+export function directUrl(app: Whole, index: number, host: string, port: number, protocol = 'tcp'): string {
+  const scheme = protocol === 'tcp' ? schemeOf(app, index) : protocol;
+  return `${scheme}://${host.includes(':') ? `[${host}]` : host}:${port}`;
+}

@@ -1,9 +1,9 @@
 //! What several pages show of apps.
 
-import { to } from '../kit/address';
 import { count } from '../kit/format';
 import { Bar, State } from '../kit/small';
-import { appPage, groupPage, MARKS, type Totals } from './apps';
+import { groupPage, MARKS, type Totals } from './apps';
+import { serviceAddress, to } from './links';
 import type { App } from './live';
 
 /** A path, of which the last part is what people look for. */
@@ -19,7 +19,7 @@ export function Path({ of }: { of: string }) {
 
 export function AppLink({ id }: { id: string }) {
   return (
-    <a class="name" href={to(appPage(id))}>
+    <a class="name" href={serviceAddress(id)}>
       <Path of={id} />
     </a>
   );
@@ -37,14 +37,14 @@ export function AppState({ of }: { of: App }) {
   return <State of={of.state} mark={MARKS[of.state]} />;
 }
 
-type Counted = Pick<App, 'instances' | 'running' | 'healthy' | 'unhealthy' | 'checked' | 'daemon'>;
+type Counted = Pick<App, 'instances' | 'running' | 'healthy' | 'unhealthy' | 'checked' | 'daemon'> & { old?: number };
 
 /** What health checks say. */
 export function Health({ of }: { of: Counted }) {
   if (of.unhealthy > 0) return <State of={`${count(of.unhealthy)} unhealthy`} mark="failed" />;
   if (!of.checked) return of.running > 0 ? <span class="muted">no health checks</span> : null;
   if (of.healthy > 0) return <State of={`${count(of.healthy)} healthy`} mark="running" />;
-  return of.running > 0 ? <State of="unknown" mark="changing" /> : null;
+  return of.running > (of.old ?? 0) ? <State of="in grace period" mark="changing" /> : null;
 }
 
 /** How many instances run, of those that are wanted. */
@@ -61,7 +61,7 @@ export function Instances({ of }: { of: Counted }) {
 }
 
 /** The states that need a look come first. */
-const ORDER = ['delayed', 'waiting', 'deploying', 'starting', 'running', 'suspended'];
+const ORDER = ['fits on no agent', 'delayed', 'waiting', 'deploying', 'starting', 'running', 'suspended'];
 
 /** What the apps of a group are: all of it, or the state that needs a look before the others. */
 export function States({ of, isWhole }: { of: Totals; isWhole?: boolean }) {
@@ -71,7 +71,7 @@ export function States({ of, isWhole }: { of: Totals; isWhole?: boolean }) {
   return (
     <>
       {shown.map((it) => (
-        <State key={it} of={found.length === 1 && !isWhole ? it : `${count(of.states[it]!)} ${it}`} mark={MARKS[it]} />
+        <State key={it} of={found.length === 1 && !isWhole ? it : `${count(of.states[it]!)} ${of.states[it] === 1 ? it : it.replace('fits', 'fit')}`} mark={MARKS[it]} />
       ))}
     </>
   );

@@ -1,16 +1,17 @@
 //! What an app was defined as before: what has changed from one version to the next, and the way back.
 
 import { useEffect, useState } from 'preact/hooks';
-import { call, usePlace } from '../kit/address';
+import { usePlace } from '../kit/address';
 import { ask } from '../kit/api';
 import type { Definition } from '../kit/definition';
 import { Act } from '../kit/dialog';
 import { changed, Diff } from '../kit/diff';
 import { Loading, Problem } from '../kit/notice';
-import { Ago, Clock } from '../kit/small';
+import { Ago, DateTime } from '../kit/small';
 import { Short } from '../kit/table';
 import { rollBack } from './actions';
 import { plain, versionsOf, type Versions as Listed } from './definition';
+import { call } from './links';
 import { pathOf, useFollowed } from './live';
 import { timeOf } from './rows';
 
@@ -66,7 +67,7 @@ export function Versions({ app }: { app: string }) {
         label="Versions"
         rows={rows}
         columns={[
-          { name: 'version', title: 'Version', width: 150, line: 1, show: (it) => <Clock at={timeOf(it.key)} /> },
+          { name: 'version', title: 'Version', width: 200, line: 1, show: (it) => <DateTime at={timeOf(it.key)} /> },
           { name: 'age', title: 'Age', width: 70, line: 1, show: (it) => <Ago at={timeOf(it.key)} /> },
           {
             name: 'changes',
@@ -106,7 +107,7 @@ export function Versions({ app }: { app: string }) {
       {before && now?.definition && (
         <>
           <h2>
-            Changes since <Clock at={timeOf(compared)} />
+            Changes since <DateTime at={timeOf(compared)} />
           </h2>
           <Diff before={before} after={now.definition} />
         </>

@@ -29,7 +29,7 @@ export default function Page() {
   if (!calendars) return problem.value ? <Problem of={problem.value} again={again} /> : <Loading />;
   const rows = Object.entries(calendars).map(([name, days]) => ({ key: name, name, days }));
   return (
-    <div class="page">
+    <div class="jobs-section page">
       <Head title="Calendars">
         <Act needs="change" question={() => write(undefined, again)}>
           Create calendar
@@ -58,7 +58,7 @@ export default function Page() {
                     <Act needs="change" question={() => write(it, again)}>
                       Edit
                     </Act>
-                    <Act needs="change" question={() => remove(it.name, again)}>
+                    <Act isDanger needs="change" question={() => remove(it.name, again)}>
                       Delete
                     </Act>
                   </span>

@@ -1,7 +1,6 @@
 //! A job is created or changed.
 
 import { useLocation } from 'preact-iso';
-import { call, to } from '../../kit/address';
 import { ask, order, Refused, type Fault } from '../../kit/api';
 import { useAnswer } from '../../kit/ask';
 import type { Definition } from '../../kit/definition';
@@ -13,6 +12,7 @@ import { Preview, tryOut } from '../coming';
 import { constant, plain, tidy } from '../definition';
 import { Form } from '../form';
 import { jobPage } from '../jobs';
+import { call, to } from '../links';
 import { homeZone } from '../schedule';
 
 const definitionOf = (name: string) => call(`v1/scheduler/job/${encodeURIComponent(name)}`);

@@ -28,7 +28,7 @@ export default function Page() {
   const wanted = found.filter((group) => group.some((it) => it.name.toLowerCase().includes(where)));
   const shown = fitting(wanted);
   return (
-    <div class="page">
+    <div class="jobs-section page">
       <Head title="Dependencies" />
       {found.length === 0 ? (
         <Notice title="No job dependencies">

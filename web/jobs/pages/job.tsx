@@ -1,14 +1,16 @@
 //! One job: when it runs, how it went, and what can be done about it.
 
 import { useLocation } from 'preact-iso';
-import { call, to } from '../../kit/address';
 import { useAnswer, type Answer } from '../../kit/ask';
 import { written, type Definition } from '../../kit/definition';
 import { Act } from '../../kit/dialog';
 import { count, counted, megabytes } from '../../kit/format';
+import { quoted } from '../../kit/known';
+import { page } from '../../kit/load';
+import { isConsole } from '../../kit/mount';
 import { Loading, Notice, Problem } from '../../kit/notice';
-import { Go, Head, Tabs } from '../../kit/parts';
-import { Ago, Clock, Facts, Shape, Until } from '../../kit/small';
+import { Go, Head, Tabs, type Tab } from '../../kit/parts';
+import { Ago, DateTime, Facts, Shape, Until } from '../../kit/small';
 import { disable, enable, kill, remove, runNow } from '../actions';
 import { Coming } from '../coming';
 import { plain } from '../definition';
@@ -16,11 +18,15 @@ import { Drawn } from '../drawn';
 import { around } from '../graph';
 import { jobPage, partsOf, runPage } from '../jobs';
 import { Lanes } from '../lanes';
+import { call, path, to } from '../links';
 import { childrenOf, jobOf, jobs, problem, useFollowed, type Job } from '../live';
 import { endOf, outcomeOf, type Run } from '../rows';
 import { Runs } from '../runs';
+import { zoneIdOf } from '../schedule';
 import { JobLinks, JobState, Timing, Why } from '../small';
 import { Versions } from '../versions';
+
+const Events = page(() => import('../../cluster/events').then((it) => ({ default: it.Events })));
 
 function Buttons({ job }: { job: Job }) {
   const { route } = useLocation();
@@ -31,14 +37,14 @@ function Buttons({ job }: { job: Job }) {
         Run now
       </Act>
       {(job.running ?? 0) > 0 && (
-        <Act needs="change" question={() => kill(job.name, job.running!)}>
+        <Act isDanger needs="change" question={() => kill(job.name, job.running!)}>
           Kill
         </Act>
       )}
       <Act needs="change" question={() => (job.disabled ? enable(job) : disable(job))}>
         {job.disabled ? 'Enable' : 'Disable'}
       </Act>
-      <Act needs="change" question={() => remove(job, () => route(to([])))}>
+      <Act isDanger needs="change" question={() => remove(job, () => route(to([])))}>
         Delete
       </Act>
     </>
@@ -60,7 +66,7 @@ function Concerns({ job, runs }: { job: Job; runs: Run[] }) {
         </li>
       )}
       {waiting.slice(0, 1).map((it) => (
-        <li key={it.id}>
+        <li key={it.id} class="changing">
           <Shape mark="changing" />
           <span>
             {waiting.length === 1 ? '1 run is waiting' : `${count(waiting.length)} runs are waiting`}: <Why of={it.waitsFor!} />.
@@ -68,7 +74,7 @@ function Concerns({ job, runs }: { job: Job; runs: Run[] }) {
         </li>
       ))}
       {failed && (
-        <li>
+        <li class="failed">
           <Shape mark="failed" />
           <span>
             The last run failed <Ago at={endOf(failed)} /> ago: <strong>{outcomeOf(failed)}</strong> <a href={to(runPage(job.name, partsOf(failed.id).at))}>View logs</a>
@@ -135,7 +141,7 @@ function One({ name }: { name: string }) {
   }
   const children = childrenOf(name);
   return (
-    <div class="page">
+    <div class="jobs-section page">
       <Head title={name} state={<JobState of={job} />}>
         <Buttons job={job} />
       </Head>
@@ -143,7 +149,7 @@ function One({ name }: { name: string }) {
         <Timing of={job} />
         {job.next && !job.disabled && (
           <span>
-            Next run <Until at={job.next} />, <Clock at={job.next} />
+            Next run <Until at={job.next} />, <DateTime at={job.next} zone={zoneIdOf(job.schedule ?? '', job.zone)} />
           </span>
         )}
         {children.length > 0 && (
@@ -154,7 +160,7 @@ function One({ name }: { name: string }) {
       </p>
       <Concerns job={job} runs={answer.value.value ?? []} />
       <Tabs
-        page={jobPage(name)}
+        page={path(jobPage(name))}
         all={[
           ['runs', 'Runs', () => <History answer={answer} />],
           ['coming', 'Next runs', () => <Coming job={job} />],
@@ -162,6 +168,7 @@ function One({ name }: { name: string }) {
           ['graph', 'Dependencies', () => <Dependencies job={job} />],
           ['definition', 'Definition', () => <Configuration name={name} />],
           ['versions', 'Versions', () => <Versions job={name} />],
+          ...(isConsole ? [['events', 'Events', () => <Events within={`job=${quoted(name)}`} />] satisfies Tab] : []),
         ]}
       />
     </div>

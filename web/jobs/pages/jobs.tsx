@@ -1,12 +1,12 @@
 //! All jobs: how they do, when they ran and when they run next.
 
-import { to } from '../../kit/address';
 import { Browse, type Choice } from '../../kit/browse';
 import { count, counted } from '../../kit/format';
 import { Loading, Notice, Problem } from '../../kit/notice';
 import { Go, Head } from '../../kit/parts';
 import { Ago, Command, State } from '../../kit/small';
 import { MARKS } from '../jobs';
+import { to } from '../links';
 import { jobs, problem, type Job } from '../live';
 import { JobLink, JobState, Next, Recent, RunState, Timing } from '../small';
 
@@ -49,7 +49,7 @@ export default function Page() {
   const all = jobs.value;
   if (!all) return problem.value ? <Problem of={problem.value} /> : <Loading />;
   return (
-    <div class="page full">
+    <div class="jobs-section page full">
       <Head title="Jobs">
         <Go isMain to={to(['create'])}>
           Create job

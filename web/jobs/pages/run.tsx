@@ -1,16 +1,17 @@
 //! One run: what it wrote, its files, and each time that it was tried.
 
-import { call, to, usePlace } from '../../kit/address';
+import { usePlace } from '../../kit/address';
 import { Files } from '../../kit/files';
 import { Logs, NoLogs } from '../../kit/logs';
 import { Loading, Notice, Problem } from '../../kit/notice';
 import { Head, Tabs } from '../../kit/parts';
-import { Clock, Facts } from '../../kit/small';
+import { DateTime, Facts } from '../../kit/small';
 import { jobPage, MARKS, partsOf, runPage } from '../jobs';
+import { call, path, to } from '../links';
 import { framework, useFollowed } from '../live';
 import { endOf, outcomeOf, startOf, timeOf, type Attempt, type Run } from '../rows';
 import { Deeds, tookOf } from '../runs';
-import { CauseOf, JobLink, RunLink, RunState, Why } from '../small';
+import { AgentLink, CauseOf, JobLink, RunLink, RunState, TaskLink, Why } from '../small';
 
 /** What the logs are of, where there are several. */
 function Attempts({ all, chosen }: { all: Attempt[]; chosen: Attempt }) {
@@ -30,7 +31,7 @@ function Attempts({ all, chosen }: { all: Attempt[]; chosen: Attempt }) {
 
 function Output({ job, at, attempt }: { job: string; at: string; attempt: Attempt }) {
   const { agentId: agent, taskId: executor } = attempt;
-  const page = runPage(job, at);
+  const page = path(runPage(job, at));
   if (!framework.value) return <Loading />;
   const source = { agent, framework: framework.value, executor };
   return (
@@ -62,7 +63,7 @@ function One({ job, at }: { job: string; at: string }) {
   const attempts = run.attempts ?? [];
   const attempt = attempts.find((it) => String(it.number) === query.try) ?? attempts.at(-1);
   return (
-    <div class="page task">
+    <div class="jobs-section page task">
       <Head title={`Run of ${job}`} state={<RunState of={word} />}>
         <Deeds job={job} at={at} word={word} />
       </Head>
@@ -89,16 +90,15 @@ function One({ job, at }: { job: string; at: string }) {
               ['Workflow', run.flow !== run.id && <RunLink id={run.flow} isWhole />],
               ['Arguments', run.arguments && <code>{run.arguments}</code>],
               ['Environment', run.environmentVariables && <code>{run.environmentVariables.map((it) => `${it.name}=${it.value}`).join(' ')}</code>],
-              ['Started', <Clock at={startOf(run)} />],
-              ['Finished', endOf(run) && <Clock at={endOf(run)} />],
+              ['Started', startOf(run) && <DateTime at={startOf(run)} />],
+              ['Finished', endOf(run) && <DateTime at={endOf(run)} />],
               ['Duration', tookOf(run)],
               ['Exit code', run.exitStatus !== undefined && String(run.exitStatus)],
               ['Failed attempts', run.failures && String(run.failures)],
-              ['Host', attempt?.hostname],
-              ['Attempt started', attempt && attempts.length > 1 && <Clock at={timeOf(attempt.launchedAt)} />],
+              ['Agent', attempt && <AgentLink of={attempt} />],
+              ['Attempt started', attempt && attempts.length > 1 && <DateTime at={timeOf(attempt.launchedAt)} />],
               ['Attempt result', attempt && attempt !== attempts.at(-1) && attempt.last?.message],
-              ['Task', attempt && <code>{attempt.taskId}</code>],
-              ['Agent', attempt && <code>{attempt.agentId}</code>],
+              ['Task', attempt && <TaskLink of={attempt} />],
             ]}
           />
         </aside>

@@ -27,7 +27,7 @@ export default function Page() {
   if (!all) return problem.value ? <Problem of={problem.value} /> : <Loading />;
   const found = chosen(all, query.where ?? '');
   return (
-    <div class="page">
+    <div class="jobs-section page">
       <Head title="Timeline" />
       <div class="tools">
         <Filter value={query.where ?? ''} label="Filter jobs" example="backup, next<1h, state=failed" onChange={(where) => change({ where: where || undefined })} />

@@ -1,68 +1,70 @@
 //! One app: how it does, what it is, what it was, and why it does not run.
 
 import { useLocation } from 'preact-iso';
-import { call, to } from '../../kit/address';
 import { Act } from '../../kit/dialog';
 import { count, counted } from '../../kit/format';
+import { quoted } from '../../kit/known';
+import { page } from '../../kit/load';
+import { isConsole } from '../../kit/mount';
 import { Loading, Notice, Problem } from '../../kit/notice';
 import { Go, Head, Tabs, type Tab } from '../../kit/parts';
-import { Ago, Shape, State } from '../../kit/small';
+import { Shape, State } from '../../kit/small';
+import { UsageCharts } from '../../kit/usage';
 import { destroy, restart, resume, scale, suspend } from '../actions';
 import { appPage, editPage, groupPage, parentOf } from '../apps';
 import { Configuration } from '../configuration';
 import { Containers } from '../containers';
-import { Endpoints, routeErrorsOf, useEndpoints } from '../endpoints';
+import { Endpoints, routeErrorsOf, useEndpoints, type EndpointTable } from '../endpoints';
 import { Explain, reasonOf } from '../explain';
 import { Happened } from '../happened';
 import { Instances } from '../instances';
+import { call, path, to } from '../links';
 import { apps, problem, statusPathOf, useFollowed, type App } from '../live';
-import { instancePage, timeOf, type Failure, type Queued, type Whole } from '../rows';
+import { ServiceLogs } from '../logs';
+import { Rollout } from '../rollout';
+import type { Queued, Whole } from '../rows';
 import { AppState, GroupLink, Health } from '../small';
+import { Urls } from '../urls';
 import { Versions } from '../versions';
 
-/** How the last one that failed has ended, and what it wrote. */
-function LastFailure({ of }: { of: Failure }) {
-  return (
-    <li>
-      <Shape mark="failed" />
-      <span>
-        Last failure <Ago at={timeOf(of.timestamp)} /> ago on {of.host}: <strong>{of.message || of.state}</strong>{' '}
-        <a href={to(instancePage(of.taskId), { agent: of.slaveId })}>View logs</a>
-      </span>
-    </li>
-  );
-}
+const Events = page(() => import('../../cluster/events').then((it) => ({ default: it.Events })));
 
 /** What somebody should know before anything else. */
-function Concerns({ app, row, queued, routeErrors }: { app: Whole; row: App | undefined; queued: Queued | undefined; routeErrors: string[] }) {
-  const page = appPage(app.id);
-  if (!queued && !row?.deploying && !app.lastTaskFailure && routeErrors.length === 0) return null;
+function Concerns({ app, queued, routeErrors }: { app: Whole; queued: Queued | undefined; routeErrors: string[] }) {
+  if (!queued && routeErrors.length === 0) return null;
+  const mark = queued?.unplaceable ? 'failed' : 'changing';
   return (
     <ul class="concerns">
       {queued && (
-        <li>
-          <Shape mark="changing" />
+        <li class={mark}>
+          <Shape mark={mark} />
           <span>
-            {count(queued.count)} {queued.count === 1 ? 'instance is waiting' : 'instances are waiting'}: {reasonOf(queued)}. <a href={to(page, { tab: 'explain' })}>View details</a>
-          </span>
-        </li>
-      )}
-      {row?.deploying && (
-        <li>
-          <Shape mark="changing" />
-          <span>
-            Deployment in progress{row.old > 0 && `: ${counted(row.old, 'outdated instance')} left to replace`}. <a href={to(['deployments'])}>View progress</a>
+            {queued.unplaceable ? `This service ${queued.unplaceable}` : `${counted(queued.count, 'instance is', 'instances are')} waiting: ${reasonOf(queued)}`}.{' '}
+            <a href={to(appPage(app.id), { tab: 'explain' })}>View details</a>
           </span>
         </li>
       )}
       {routeErrors.map((it) => (
-        <li key={it}>
+        <li key={it} class="failed">
           <Shape mark="failed" />
           <span class="route-error">Route disabled: {it}</span>
         </li>
       ))}
-      {app.lastTaskFailure && <LastFailure of={app.lastTaskFailure} />}
     </ul>
+  );
+}
+
+function Overview({ app, row, endpoints }: { app: Whole; row: App | undefined; endpoints: EndpointTable | undefined }) {
+  return (
+    <>
+      <div class="service-overview">
+        {row && <Rollout app={app} row={row} />}
+        <Urls app={app} table={endpoints} />
+      </div>
+      {isConsole && <UsageCharts of={{ service: app.id }} />}
+      <h2>Instances</h2>
+      <Instances app={app} row={row} />
+    </>
   );
 }
 
@@ -82,7 +84,7 @@ function Buttons({ row }: { row: App }) {
       <Act needs="change" question={() => (isSuspended ? resume(row) : suspend(row))}>
         {isSuspended ? 'Resume' : 'Suspend'}
       </Act>
-      <Act needs="change" question={() => destroy(row, leave)}>
+      <Act isDanger needs="change" question={() => destroy(row, leave)}>
         Delete
       </Act>
     </>
@@ -98,8 +100,8 @@ function One({ id }: { id: string }) {
   const app = answer.value.value?.app;
   if (answer.problem.value?.status === 404) {
     return (
-      <Notice isPage title={`App ${id} not found`}>
-        <a href={to([])}>All apps</a>
+      <Notice isPage title={`Service ${id} not found`}>
+        <a href={to([])}>All services</a>
       </Notice>
     );
   }
@@ -107,7 +109,7 @@ function One({ id }: { id: string }) {
   const { pod } = app;
   const queued = isWaiting ? queue.value.value?.queue[0] : undefined;
   return (
-    <div class="page full">
+    <div class="services-section page full">
       <Head title={id} state={row && <AppState of={row} />}>
         {row && <Buttons row={row} />}
       </Head>
@@ -120,24 +122,25 @@ function One({ id }: { id: string }) {
         {row && (
           <>
             <State
-              of={row.daemon ? `${count(row.running)} running, one per agent` : `${count(row.running)} of ${count(row.instances)} instances running`}
+              of={row.daemon ? `${count(row.running)} running, one per agent` : `${count(row.running)} of ${counted(row.instances, 'instance')} running`}
               mark={row.running >= row.instances ? (row.instances === 0 ? 'ended' : 'running') : 'changing'}
             />
             <Health of={row} />
           </>
         )}
       </p>
-      <Concerns app={app} row={row} queued={queued} routeErrors={routeErrorsOf(endpoints.value.value)} />
+      <Concerns app={app} queued={queued} routeErrors={routeErrorsOf(endpoints.value.value)} />
       <Tabs
-        page={appPage(id)}
+        page={path(appPage(id))}
         all={[
-          ['instances', 'Instances', () => <Instances app={app} />],
+          ['overview', 'Overview', () => <Overview app={app} row={row} endpoints={endpoints.value.value} />],
+          ['logs', 'Logs', () => <ServiceLogs app={app} />],
           ...(pod ? [['containers', 'Containers', () => <Containers pod={pod} />] satisfies Tab] : []),
           ['endpoints', 'Endpoints', () => <Endpoints answer={endpoints} />],
           ['configuration', 'Configuration', () => <Configuration app={app} />],
           ['versions', 'Versions', () => <Versions app={id} />],
           ['explain', 'Explain', () => <Explain app={app} row={row} queued={queued} />],
-          ['events', 'Events', () => <Happened app={id} />],
+          ['events', 'Events', () => (isConsole ? <Events within={`service=${quoted(id)}`} /> : <Happened app={id} />)],
         ]}
       />
     </div>

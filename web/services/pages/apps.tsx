@@ -3,7 +3,7 @@
 import { signal } from '@preact/signals';
 import { useMemo } from 'preact/hooks';
 import { useLocation } from 'preact-iso';
-import { to, usePlace } from '../../kit/address';
+import { usePlace } from '../../kit/address';
 import { Browse, type Choice } from '../../kit/browse';
 import { Act } from '../../kit/dialog';
 import { count, counted, megabytes } from '../../kit/format';
@@ -12,6 +12,7 @@ import { Go, Head } from '../../kit/parts';
 import { Ago, Command, Pairs } from '../../kit/small';
 import { createGroup, destroyGroup, scaleGroup } from '../actions';
 import { groupPage, isWithin, lineOf, parentOf, totalsOf, tree, type Line } from '../apps';
+import { to } from '../links';
 import { apps, groups, problem } from '../live';
 import { AppLink, AppState, GroupLink, Health, Instances, States } from '../small';
 
@@ -30,7 +31,7 @@ function Name({ of }: { of: Line }) {
           <strong>
             <GroupLink id={of.id} />
           </strong>
-          <span class="muted">{counted(of.totals.apps, 'app')}</span>
+          <span class="muted">{counted(of.totals.apps, 'service')}</span>
         </>
       ) : (
         <>
@@ -44,9 +45,9 @@ function Name({ of }: { of: Line }) {
 
 const columns: Choice<Line>[] = [
   { name: 'id', title: 'Name', sort: 'id', line: 1, isWide: true, width: 260, show: (it) => <Name of={it} /> },
-  { name: 'state', title: 'State', width: 130, sort: 'state', line: 1, show: (it) => (it.totals ? <States of={it.totals} /> : <AppState of={it} />) },
+  { name: 'state', title: 'State', width: 150, sort: 'state', line: 1, show: (it) => (it.totals ? <States of={it.totals} /> : <AppState of={it} />) },
   { name: 'running', title: 'Instances', sort: '-instances', line: 2, width: 170, show: (it) => <Instances of={it} /> },
-  { name: 'health', title: 'Health', sort: '-unhealthy,-healthy', line: 2, width: 130, show: (it) => <Health of={it} /> },
+  { name: 'health', title: 'Health', sort: '-unhealthy,-healthy', line: 2, width: 140, show: (it) => <Health of={it} /> },
   { name: 'cpus', title: 'CPUs', sort: '-cpus', isNumber: true, isSpare: true, show: (it) => count(it.totals ? it.cpus : it.cpus * it.instances) },
   { name: 'mem', title: 'Memory', width: 90, sort: '-mem', isNumber: true, isSpare: true, show: (it) => megabytes(it.totals ? it.mem : it.mem * it.instances) },
   { name: 'changed', title: 'Updated', width: 90, sort: '-changed', isSpare: true, show: (it) => !it.totals && <><Ago at={it.changed} /> ago</> },
@@ -56,11 +57,11 @@ const columns: Choice<Line>[] = [
 
 function Nothing({ group }: { group: string }) {
   return (
-    <Notice title={group === '/' ? 'No apps' : 'No apps in this group'}>
+    <Notice title={group === '/' ? 'No services' : 'No services in this group'}>
       <p class="muted">
-        Select <em>Create app</em>, or use the CLI:
+        Select <em>Create service</em>, or use the CLI:
       </p>
-      <Command text="tepui service create -f app.json" />
+      <Command text="tepui service create -f service.yaml" />
     </Notice>
   );
 }
@@ -79,16 +80,16 @@ export default function Page({ id }: { id?: string }) {
   if (!isRoot && !groups.value.includes(group)) {
     return (
       <Notice isPage title={`Group ${group} not found`}>
-        <a href={to([])}>Apps</a>
+        <a href={to([])}>All services</a>
       </Notice>
     );
   }
   const totals = totalsOf(within);
   return (
-    <div class="page full">
-      <Head title={isRoot ? 'Apps' : group} state={!isRoot && totals.apps > 0 && <States of={totals} />}>
+    <div class="services-section page full">
+      <Head title={isRoot ? 'Services' : group} state={!isRoot && totals.apps > 0 && <States of={totals} />}>
         <Go isMain to={to(['create'], { group: isRoot ? undefined : group })}>
-          Create app
+          Create service
         </Go>
         <Go to={to(['create'], { group: isRoot ? undefined : group, kind: 'pod' })}>Create pod</Go>
         <Act needs="change" question={() => createGroup(group)}>
@@ -99,7 +100,7 @@ export default function Page({ id }: { id?: string }) {
             <Act needs="change" question={() => scaleGroup(group, within)}>
               Scale
             </Act>
-            <Act needs="change" question={() => destroyGroup(group, within, () => route(to(groupPage(parentOf(group)))))}>
+            <Act isDanger needs="change" question={() => destroyGroup(group, within, () => route(to(groupPage(parentOf(group)))))}>
               Delete
             </Act>
           </>
@@ -112,16 +113,16 @@ export default function Page({ id }: { id?: string }) {
               Parent group: <GroupLink id={parentOf(group)} />
             </span>
           )}
-          <span>{counted(totals.apps, 'app')}</span>
+          <span>{counted(totals.apps, 'service')}</span>
           <span>
-            {count(totals.running)} of {count(totals.instances)} instances running
+            {count(totals.running)} of {counted(totals.instances, 'instance')} running
           </span>
           <States of={totals} isWhole />
           <Health of={totals} />
         </p>
       )}
       <Browse<Line>
-        title="Apps"
+        title="Services"
         list={{ rows, problem: problem.value, choice: JSON.stringify([...chosen.value]), times: ['changed', 'failed_at'] }}
         example="web, state=deploying, mem>1G"
         columns={columns}
@@ -129,7 +130,7 @@ export default function Page({ id }: { id?: string }) {
         sort=""
         quick={[
           ['deploying', 'state=deploying'],
-          ['waiting', 'state=waiting,delayed'],
+          ['waiting', 'waiting>0'],
           ['unhealthy', 'unhealthy>0'],
           ['suspended', 'state=suspended'],
         ]}

@@ -1,7 +1,6 @@
 //! Deployments: the steps of each, how far they are, and the way back.
 
 import { useMemo } from 'preact/hooks';
-import { call } from '../../kit/address';
 import { Act } from '../../kit/dialog';
 import { count } from '../../kit/format';
 import { Loading, Notice, Problem } from '../../kit/notice';
@@ -9,6 +8,7 @@ import { Head } from '../../kit/parts';
 import { Ago, Clock, Shape, State } from '../../kit/small';
 import { cancel, undo } from '../actions';
 import { useEvents } from '../happened';
+import { call } from '../links';
 import { apps, deployments, useFollowed, type App } from '../live';
 import { Actions, targetOf, type Action, type Step } from '../plan';
 import { timeOf } from '../rows';
@@ -72,7 +72,7 @@ function One({ of, known }: { of: Deployment; known: Map<string, App> }) {
   const more = deployments.value.find((it) => it.id === of.id);
   const waits = (more?.waits_for ?? []).length > 0;
   return (
-    <article class="deployment" aria-label={`Deployment of ${name}`}>
+    <article class="panel deployment" aria-label={`Deployment of ${name}`}>
       <div class="head">
         <h2>{name || 'No instance changes'}</h2>
         <State of={waits ? 'queued' : `step ${of.currentStep} of ${of.totalSteps}`} mark="changing" />
@@ -89,7 +89,7 @@ function One({ of, known }: { of: Deployment; known: Map<string, App> }) {
           <Act needs="change" question={() => undo(of.id, name)}>
             Roll back
           </Act>
-          <Act needs="change" question={() => cancel(of.id, name)}>
+          <Act isDanger needs="change" question={() => cancel(of.id, name)}>
             Cancel
           </Act>
         </div>
@@ -108,7 +108,7 @@ function Ended() {
   const events = useEvents(ENDS, () => true);
   if (events.length === 0) return null;
   return (
-    <section class="block" aria-labelledby="ended">
+    <section class="panel block" aria-labelledby="ended">
       <h2 id="ended">Recent deployments</h2>
       <ul class="events">
         {events.slice(0, SHOWN).map((it) => {
@@ -140,11 +140,11 @@ export default function Page() {
   const known = useMemo(() => new Map((apps.value ?? []).map((it) => [it.id, it])), [apps.value]);
   if (!all) return answer.problem.value ? <Problem of={answer.problem.value} again={answer.again} /> : <Loading />;
   return (
-    <div class="page deployments">
+    <div class="services-section page deployments">
       <Head title="Deployments" />
       {all.length === 0 ? (
         <Notice title="No active deployments">
-          <p class="muted">Every change to an app starts a deployment, which runs until all instances reach the desired state.</p>
+          <p class="muted">Every change to a service starts a deployment, which runs until all instances reach the desired state.</p>
         </Notice>
       ) : (
         all.map((it) => <One key={it.id} of={it} known={known} />)

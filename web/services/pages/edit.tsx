@@ -2,7 +2,7 @@
 
 import { useMemo } from 'preact/hooks';
 import { useLocation } from 'preact-iso';
-import { call, to, usePlace } from '../../kit/address';
+import { usePlace } from '../../kit/address';
 import { ask } from '../../kit/api';
 import { useAnswer } from '../../kit/ask';
 import type { Definition } from '../../kit/definition';
@@ -14,6 +14,7 @@ import { appPage, groupPage } from '../apps';
 import { Busy, newWay, queryOf } from '../busy';
 import { plain } from '../definition';
 import { Form } from '../form';
+import { call, to } from '../links';
 import { apps, createdPod, problem, statusPathOf } from '../live';
 import { change, Plan, type Step } from '../plan';
 
@@ -44,7 +45,7 @@ function tidy({ cmd, ...rest }: Definition): Definition {
 function One({ id, version, first, back }: OneProps) {
   const { route } = useLocation();
   const way = useMemo(newWay, []);
-  const kind = isPod(first) ? 'pod' : 'app';
+  const kind = isPod(first) ? 'pod' : 'service';
   const touches = (other: string) => other === id;
   const send = async (definition: Definition, isTry: boolean): Promise<Step[]> => {
     const asked = { ...queryOf(way, touches), dryRun: isTry };

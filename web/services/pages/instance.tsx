@@ -1,6 +1,7 @@
 //! One instance: what it writes, its files, and how it does.
 
-import { call, to, usePlace } from '../../kit/address';
+import { usePlace } from '../../kit/address';
+import { now } from '../../kit/connection';
 import { Act } from '../../kit/dialog';
 import { Files } from '../../kit/files';
 import { Logs } from '../../kit/logs';
@@ -10,11 +11,13 @@ import { Head, Tabs } from '../../kit/parts';
 import { Ago, Facts, markOf, State } from '../../kit/small';
 import { kill } from '../actions';
 import { ContainerLinks } from '../containers';
-import { HealthOf, healthOf, portNames, Ports } from '../instances';
-import { framework, statusPathOf, useFollowed } from '../live';
-import { appOf, instancePage, podTaskOf, shortOf, timeOf, wordOf, type Whole } from '../rows';
+import { HealthOf, Ports } from '../instances';
+import { call, path as fullPath, serviceAddress, shortOf } from '../links';
+import { apps, framework, statusPathOf, useFollowed } from '../live';
+import { AgentLink, TaskLink, TerminalLink } from '../master';
+import { healthOf } from '../progress';
+import { appOf, instancePage, podTaskOf, sourceOf, timeOf, wordOf, type Whole } from '../rows';
 import { AppLink } from '../small';
-import { TerminalLink } from '../terminal';
 
 function One({ wanted }: { wanted: string }) {
   const { query } = usePlace();
@@ -39,15 +42,16 @@ function One({ wanted }: { wanted: string }) {
   }
   const state = failure ? wordOf(failure.state) : task ? wordOf((container ?? task).state) : 'ended';
   const isAlive = task !== undefined && task.version !== undefined;
-  const page = instancePage(id);
-  const source = { agent, framework: framework.value, executor: ofPod?.executor ?? id, task: ofPod && id };
+  const page = fullPath(instancePage(id));
+  const source = sourceOf(id, agent, framework.value);
+  const isChecked = apps.value?.find((it) => it.id === path)?.checked ?? false;
   const outcome = failure ? failure.message || failure.state : container?.message;
   return (
-    <div class="page task">
-      <Head title={ofPod ? `Container ${ofPod.container} of ${path}` : `Instance of ${path}`} state={<State of={state} />}>
+    <div class="services-section page task">
+      <Head title={ofPod ? `Container ${ofPod.container} of ${path}` : `Instance ${shortOf(id)} of ${path}`} state={<State of={state} />}>
         {state === 'running' && <TerminalLink task={id} />}
         {isAlive && (
-          <Act needs="change" question={() => kill(path, id, task.host)}>
+          <Act isDanger needs="change" question={() => kill(path, id, task.host)}>
             Kill
           </Act>
         )}
@@ -70,21 +74,20 @@ function One({ wanted }: { wanted: string }) {
         <aside aria-label="Instance details">
           <Facts
             of={[
-              [ofPod ? 'Pod' : 'App', <AppLink id={path} />],
+              ['Service', <AppLink id={path} />],
               ['Containers', task?.containers && <ContainerLinks of={task} current={id} />],
-              ['Host', task?.host ?? failure?.host],
-              ['Ports', task && task.ports.length > 0 && <Ports host={task.host} ports={task.ports} names={app ? portNames(app) : []} />],
-              ['Health', isAlive && <HealthOf health={healthOf(task)} />],
+              ['Agent', <AgentLink id={agent} host={task?.host ?? failure?.host} />],
+              ['Ports', app && task && task.ports.length > 0 && <Ports app={app} task={task} />],
+              ['Health', app && task && state === 'running' && <HealthOf health={healthOf(task, app, isChecked, now.peek())} />],
               ['Last check failure', task?.healthCheckResults.find((it) => !it.alive)?.lastFailureCause],
               ['IP address', task?.ipAddresses.map((it) => it.ipAddress).join(', ')],
               ['Uptime', task?.startedAt && <Ago at={timeOf(task.startedAt)} />],
               ['Finished', failure && <><Ago at={timeOf(failure.timestamp)} /> ago</>],
               ['Volumes', task?.localVolumes.map((it) => it.containerPath).join(', ')],
-              ['Instance', <code title={id}>{shortOf(id)}</code>],
-              ['Agent', <code>{agent}</code>],
+              ['Task', <TaskLink id={id} />],
             ]}
           />
-          {isAlive && <p><a href={to(['apps', ...path.split('/').filter(Boolean)])}>All instances</a></p>}
+          {isAlive && <p><a href={serviceAddress(path)}>All instances</a></p>}
         </aside>
       </div>
     </div>

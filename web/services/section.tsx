@@ -1,0 +1,44 @@
+//! The services section: its pages and data, for the console and for the scheduler's own port.
+
+import { count, counted } from '../kit/format';
+import '../kit/forms.css';
+import { page } from '../kit/load';
+import type { Section, SummaryRow } from '../kit/section';
+import { jumps, MARKS } from './apps';
+import { serviceAddress } from './links';
+import { apps, feed, type App } from './live';
+import Apps from './pages/apps';
+import './services.css';
+
+function alertOf({ id, state, waiting, unplaceable }: App): SummaryRow['alert'] {
+  if (unplaceable) return { level: 'error', text: `Service ${id}: ${unplaceable}` };
+  return state === 'waiting' ? { level: 'warning', text: `Service ${id} has ${counted(waiting, 'instance')} waiting for resources` } : undefined;
+}
+
+function summaryOf(app: App): SummaryRow {
+  const alert = alertOf(app);
+  const [up, word] = app.checked ? [app.healthy, 'healthy'] : [app.running, 'running'];
+  const detail = `${count(up)} of ${count(app.daemon ? app.running : app.instances)} ${word}`;
+  return { name: app.id, address: serviceAddress(app.id), state: app.state, mark: MARKS[app.state]!, detail, ...(alert && { alert }) };
+}
+
+const section: Section = {
+  first: () => <Apps />,
+  pages: {
+    'groups/:id+': Apps,
+    'apps/:id+': page(() => import('./pages/app')),
+    'instances/:id': page(() => import('./pages/instance')),
+    create: page(() => import('./pages/edit')),
+    'edit/:id+': page(() => import('./pages/edit')),
+    deployments: page(() => import('./pages/deployments')),
+  },
+  tabs: [
+    { title: 'Services', path: '', key: 'a' },
+    { title: 'Deployments', path: 'deployments', key: 'd' },
+  ],
+  feed,
+  jumps,
+  summary: () => apps.value?.map(summaryOf),
+};
+
+export default section;

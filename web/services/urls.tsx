@@ -1,0 +1,60 @@
+//! Where clients reach a service: through load balancers, by its DNS name, and directly.
+
+import type { JSX } from 'preact';
+import { call as masterCall } from '../kit/address';
+import { useAnswer } from '../kit/ask';
+import { count } from '../kit/format';
+import { isConsole } from '../kit/mount';
+import { Facts } from '../kit/small';
+import { ExternalLink } from '../kit/url';
+import { appPage } from './apps';
+import type { EndpointTable } from './endpoints';
+import { to } from './links';
+import { framework } from './live';
+import { directUrl, type Whole } from './rows';
+
+const POLL_SECONDS = 3;
+const MAX_DIRECT = 3;
+
+/** A row of the master's `/tepui/v1/routes`. */
+interface Route {
+  framework: string;
+  urls?: string[];
+  dns?: string;
+}
+
+const list = (urls: string[], more?: JSX.Element | false) => (
+  <ul>
+    {urls.map((it) => (
+      <li key={it}>
+        <ExternalLink url={it} />
+      </li>
+    ))}
+    {more && <li>{more}</li>}
+  </ul>
+);
+
+export function Urls({ app, table }: { app: Whole; table: EndpointTable | undefined }): JSX.Element {
+  const routes = useAnswer<{ routes: Route[] }>(isConsole ? masterCall('tepui/v1/routes', { service: app.id }) : undefined, POLL_SECONDS).value.value?.routes;
+  const route = routes?.find((it) => it.framework === framework.value);
+  const ready = (table?.tasks ?? []).filter((it) => it.state === 'ready');
+  const direct = ready.flatMap((task) => task.endpoints.map((it) => directUrl(app, it.index, it.address, it.port, it.protocol)));
+  const more = direct.length > MAX_DIRECT && <a href={to(appPage(app.id), { tab: 'endpoints' })}>and {count(direct.length - MAX_DIRECT)} more</a>;
+  const unrouted = (
+    <span class="muted">
+      None. To add one, set the labels <code>HAPROXY_GROUP</code> and <code>HAPROXY_0_VHOST</code>.
+    </span>
+  );
+  return (
+    <section class="panel block service-urls" aria-label="URLs">
+      <h2>URLs</h2>
+      <Facts
+        of={[
+          ['Load balancer', route && (route.urls?.length ? list(route.urls) : unrouted)],
+          ['DNS', route?.dns && <code>{route.dns}</code>],
+          ['Direct', table && (direct.length > 0 ? list(direct.slice(0, MAX_DIRECT), more) : <span class="muted">{ready.length > 0 ? 'The service has no ports.' : 'No instance is ready.'}</span>)],
+        ]}
+      />
+    </section>
+  );
+}
