@@ -132,7 +132,7 @@ export class Cluster {
   /** Starts a `tepui-marathon`. */
   serve(address, account) {
     const log = openSync(join(this.folder, 'services.log'), 'a');
-    const flags = this.accountFlags(account);
+    const flags = ['--enable_features=secrets', ...this.accountFlags(account)];
     const own = [`--master=${this.masters.join()}`, '--http_address=127.0.0.1', `--http_port=${address.split(':')[1]}`];
     this.processes.set(address, spawn(join(binaries, 'tepui-marathon'), [...own, ...flags], { stdio: ['ignore', log, log] }));
   }

@@ -52,9 +52,11 @@ test('why does my task not start?', async () => {
   await text('Declining offers').waitFor();
 });
 
-test('which agent is sick?', async () => {
-  await page.getByRole('heading', { name: 'Needs attention' }).waitFor();
-  await link(/3 tasks of 3 frameworks failed on/).click();
+test('unrelated failures are listed, and blamed on no agent', async () => {
+  await text('No issues').waitFor();
+  await tab('Tasks').click();
+  await button('failed').click();
+  await page.getByRole('table', { name: 'Tasks' }).getByRole('link', { name: 'web.1', exact: true }).waitFor({ state: 'detached' });
   await page.getByRole('table', { name: 'Tasks' }).getByRole('link', { name: 'report.1', exact: true }).waitFor();
 });
 
