@@ -128,7 +128,7 @@ export function Coming({ job }: { job: Job }) {
         rows={runs.map((it) => ({ key: it, at: timeOf(it)! }))}
         columns={[
           { name: 'there', title: `Time (${clockOf(job.schedule ?? '', job.zone)})`, width: 200, line: 1, isWide: true, show: (it) => <time dateTime={it.key}>{wallClock(it.key)}</time> },
-          { name: 'here', title: 'Your time', width: 200, line: 2, show: (it) => dateTime(it.at) },
+          { name: 'here', title: 'Your time', width: 235, line: 2, show: (it) => dateTime(it.at) },
           { name: 'left', title: 'Starts', width: 130, line: 2, show: (it) => <Until at={it.at} /> },
         ]}
       />

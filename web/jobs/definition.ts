@@ -20,7 +20,7 @@ export function tidy(it: Definition): Definition {
 }
 
 /** Decides when a job runs. */
-const TIMING = ['schedule', 'scheduleTimeZone', 'scheduleEnd', 'excludedDays', 'excludedCalendars', 'parents', 'parentRule'];
+const TIMING = ['schedule', 'scheduleId', 'scheduleTimeZone', 'scheduleEnd', 'excludedDays', 'excludedCalendars', 'parents', 'parentRule'];
 
 /** That alone, whatever else is still missing. A new job needs no name of its own yet. */
 export function timingOf(it: Definition, name = '-'): Definition {

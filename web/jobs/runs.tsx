@@ -123,7 +123,7 @@ export function Runs({ of }: { of: Run[] }) {
           { name: 'exit', title: 'Exit code', width: 80, isNumber: true, show: (it) => it.run.exitStatus },
           { name: 'what', title: 'Details', isWide: true, line: 2, show: (it) => <What of={it} /> },
           { name: 'host', title: 'Agent', width: 140, show: (it) => <AgentLink of={it.run.attempts?.at(-1)} /> },
-          { name: 'deeds', title: 'Actions', width: 160, line: 2, show: (it) => <Last of={it} /> },
+          { name: 'deeds', title: 'Actions', width: 170, line: 2, show: (it) => <Last of={it} /> },
         ]}
       />
     </section>

@@ -341,7 +341,7 @@ export function Timing({ draft }: { draft: Draft }) {
   };
   const choose = (now: Kind) => {
     if (now !== 'parents') return take(fresh(now, when), hasParents ? homeZone() : zone);
-    const none = ['schedule', 'scheduleTimeZone', 'scheduleEnd', 'excludedDays', 'excludedCalendars'].map((it): [string[], Json | undefined] => [[it], undefined]);
+    const none = ['schedule', 'scheduleId', 'scheduleTimeZone', 'scheduleEnd', 'excludedDays', 'excludedCalendars'].map((it): [string[], Json | undefined] => [[it], undefined]);
     return put(draft, ...none, [['parents'], ['']]);
   };
   return (

@@ -48,7 +48,7 @@ export function Versions({ job }: { job: string }) {
         label="Versions"
         rows={versions.map((it) => ({ ...it, key: String(it.version) }))}
         columns={[
-          { name: 'since', title: 'Created', width: 200, line: 1, show: (it) => <DateTime at={it.version / 1000} /> },
+          { name: 'since', title: 'Created', width: 235, line: 1, show: (it) => <DateTime at={it.version / 1000} /> },
           { name: 'age', title: 'Age', width: 70, line: 1, show: (it) => <Ago at={it.version / 1000} /> },
           { name: 'changed', title: 'Changes', width: 300, isWide: true, line: 2, show: (it) => <Changes of={it.changed} /> },
           {

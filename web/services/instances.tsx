@@ -70,7 +70,7 @@ const columns: Choice<Instance>[] = [
   {
     name: 'actions',
     title: 'Actions',
-    width: 210,
+    width: 240,
     line: 2,
     show: (it) => (
       <span class="pairs">

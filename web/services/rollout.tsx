@@ -38,16 +38,15 @@ function lastFailureOf({ lastTaskFailure: it }: Whole): Evidence | undefined {
 
 /** Why the current version is failing, if it is. */
 function evidenceOf(app: Whole, row: App, current: VersionProgress): Evidence | undefined {
-  const isIncomplete = current.failing.length > 0 || row.state === 'delayed' || (row.deploying && current.healthy < row.instances);
-  if (!isIncomplete) return undefined;
   const unhealthy = current.failing.find((it) => it.state === 'TASK_RUNNING');
   if (unhealthy) {
     const cause = unhealthy.healthCheckResults.find((it) => !it.alive)?.lastFailureCause;
     return { task: unhealthy.id, agent: unhealthy.slaveId, host: unhealthy.host, message: cause ? `Health check failed: ${cause}` : 'Health check failed' };
   }
-  // While instances start, only a failure since the last change says anything about them.
-  const isRelevant = current.failing.length > 0 || (app.lastTaskFailure?.timestamp ?? '') >= app.version;
-  return isRelevant && (app.lastTaskFailure?.version ?? '') >= current.key ? lastFailureOf(app) : undefined;
+  const failure = app.lastTaskFailure;
+  if (!failure || failure.version < current.key) return undefined;
+  const isOngoing = row.state === 'delayed' || (row.deploying && failure.timestamp >= app.version) || current.failing.some((it) => it.id === failure.taskId);
+  return isOngoing ? lastFailureOf(app) : undefined;
 }
 
 /** The deployment that the scheduler has rolled back on its own, unless the service has changed since. */
@@ -136,7 +135,6 @@ export function Rollout({ app, row }: { app: Whole; row: App }): JSX.Element {
   const deadline = deployments.value.find((it) => it.id === app.deployments[0]?.id)?.deadline;
   const serving = versions.find((it) => !it.isCurrent && it.healthy > 0)?.key;
   const back = <RollBack app={app} serving={serving} />;
-  const isSecondVersion = versions.length > 1;
   return (
     <section class="panel block rollout" aria-label="Deployment">
       <div class="head">
@@ -149,13 +147,13 @@ export function Rollout({ app, row }: { app: Whole; row: App }): JSX.Element {
         )}
         <span class="space" />
         {row.deploying && <a href={to(['deployments'])}>View steps</a>}
-        {row.deploying && isSecondVersion && !evidence && back}
+        {row.deploying && versions.length > 1 && !evidence && back}
       </div>
       <Short<VersionProgress>
         label="Versions in this deployment"
         rows={versions}
         columns={[
-          { name: 'version', title: 'Version', width: 190, line: 1, show: (it) => <DateTime at={timeOf(it.key)} /> },
+          { name: 'version', title: 'Version', width: 235, line: 1, show: (it) => <DateTime at={timeOf(it.key)} /> },
           { name: 'role', title: 'Status', width: 75, line: 1, show: (it) => (it.isCurrent ? <strong>current</strong> : 'outdated') },
           { name: 'bar', title: 'Progress', isWide: true, width: 60, show: (it) => <ProgressBar of={it} desired={row.daemon ? 0 : row.instances} /> },
           { name: 'starting', title: 'Starting', width: 70, isNumber: true, line: 2, show: (it) => <Count of={it.starting} mark="changing" /> },

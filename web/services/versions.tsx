@@ -67,7 +67,7 @@ export function Versions({ app }: { app: string }) {
         label="Versions"
         rows={rows}
         columns={[
-          { name: 'version', title: 'Version', width: 200, line: 1, show: (it) => <DateTime at={timeOf(it.key)} /> },
+          { name: 'version', title: 'Version', width: 235, line: 1, show: (it) => <DateTime at={timeOf(it.key)} /> },
           { name: 'age', title: 'Age', width: 70, line: 1, show: (it) => <Ago at={timeOf(it.key)} /> },
           {
             name: 'changes',

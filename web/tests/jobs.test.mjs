@@ -62,6 +62,8 @@ test('every weekday at 7:30 in Rome, then mail me when it fails', async () => {
   await button('Create job').click();
   await heading('report').waitFor();
   await text('Weekdays at 07:30').waitFor();
+  // The next run is in the schedule's zone, whatever the browser's is.
+  await text(/^Next run in .*, \d+ \w+ \d{4} 07:30 CES?T$/).waitFor();
   const made = await job('report');
   assert.deepEqual([made.schedule, made.scheduleTimeZone, made.owner, made.retries], ['30 7 * * MON-FRI', 'Europe/Rome', 'me@example.org', 0]);
 

@@ -39,7 +39,7 @@ async function logIn(page, address) {
 
 const pages = () => [
   ...['', 'groups/shop', 'deployments', 'create', 'create?as=json', 'edit/shop/web', 'apps/huge?tab=explain', 'apps/broken'],
-  ...['instances', 'endpoints', 'configuration', 'versions', 'explain', 'events'].map((it) => `apps/shop/web?tab=${it}`),
+  ...['overview', 'logs', 'endpoints', 'configuration', 'versions', 'explain', 'events'].map((it) => `apps/shop/web?tab=${it}`),
   `instances/${task.id}?agent=${task.slaveId}`,
   `instances/${task.id}?agent=${task.slaveId}&tab=files`,
 ];
@@ -97,7 +97,7 @@ test('who has logged in reads on when the leader dies', async () => {
   await logIn(page, other);
   await page.goto(`http://${other}/ui/instances/${task.id}?agent=${task.slaveId}`);
   await page.getByRole('log').getByText('up').waitFor();
-  await page.getByRole('link', { name: 'Apps', exact: true }).click();
+  await page.getByRole('link', { name: 'Services', exact: true }).click();
   cluster.kill(leader);
   await until('another leader', async () => (await cluster.serviceAsk('v2/leader')).leader === other);
   await cluster.serviceAsk('v2/apps', 'POST', { id: '/later', cmd: 'sleep 1000', cpus: 0.1, mem: 16 });

@@ -1,8 +1,10 @@
 //! Services, as people run them by the pages alone: found by what is written there.
 
 import assert from 'node:assert/strict';
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { after, afterEach, before, beforeEach, test } from 'node:test';
-import { browse, Cluster, open, until } from './cluster.mjs';
+import { browse, Cluster, open, until, violations } from './cluster.mjs';
 
 let cluster;
 let browser;
@@ -35,6 +37,7 @@ const button = (name) => page.getByRole('button', { name, exact: true });
 const label = (name) => page.getByLabel(name, { exact: true });
 const text = (words) => page.getByText(words).first();
 const heading = (name) => page.getByRole('heading', { name, exact: true });
+const region = (name) => page.getByRole('region', { name, exact: true });
 const dialog = () => page.getByRole('dialog');
 const confirm = (verb) => dialog().getByRole('button', { name: verb, exact: true }).click();
 const app = async (id) => (await cluster.serviceAsk(`v2/apps${id}`)).app;
@@ -46,7 +49,7 @@ const settled = (id, running) =>
   });
 
 test('a web server, from nothing to its page', async () => {
-  await button('Create app').click();
+  await button('Create service').click();
   await label('ID').fill('/shop/web');
   await label('Command').fill('echo serving at $PORT0; exec python3 -m http.server $PORT0');
   await label('Instances').fill('2');
@@ -57,11 +60,10 @@ test('a web server, from nothing to its page', async () => {
   await button('Preview').click();
   await page.getByRole('region', { name: 'Preview' }).getByText('Scale /shop/web').waitFor();
   assert.equal((await cluster.serviceAsk('v2/apps')).apps.length, 0);
-  await button('Create app').click();
+  await button('Create service').click();
   await heading('/shop/web').waitFor();
   await text('2 of 2 instances running').waitFor();
-  const port = page.getByRole('table', { name: 'Instances' }).getByRole('link', { name: /^\d+$/ }).first();
-  const address = await port.getAttribute('href');
+  const address = await region('URLs').getByRole('link', { name: /^http:/ }).first().getAttribute('href');
   await until('an answer', async () => (await fetch(address)).ok);
   assert.deepEqual((await app('/shop/web')).env, { LEVEL: 'info' });
   await page.getByRole('table', { name: 'Instances' }).getByRole('link', { name: 'Logs' }).first().click();
@@ -94,10 +96,10 @@ test('balancers and route errors are shown as text', async () => {
 });
 
 test('what is wrong in a form is said at its field', async () => {
-  await button('Create app').click();
+  await button('Create service').click();
   await label('ID').fill('/Wrong Name');
   await label('Command').fill('true');
-  await button('Create app').click();
+  await button('Create service').click();
   await page.getByRole('alert').waitFor();
   assert.equal(await page.locator('[name=id]').getAttribute('aria-invalid'), 'true');
 });
@@ -118,7 +120,7 @@ test('more instances, none, and some again', async () => {
   await until('the former number', async () => (await dialog().getByLabel('Instances').inputValue()) === '3');
   await dialog().getByLabel('Instances').fill('1');
   await confirm('Resume');
-  await text('1 of 1 instances running').waitFor();
+  await text('1 of 1 instance running').waitFor();
   await settled('/shop/web', 1);
 });
 
@@ -184,8 +186,9 @@ test('a version that was better', async () => {
 
 test('why does nothing start?', async () => {
   await define({ id: '/huge', cmd: 'sleep 1000', cpus: 64 });
+  await page.getByRole('row', { name: /huge/ }).getByText('fits on no agent').waitFor();
   await link('/huge').click();
-  await text('insufficient CPU on 1 agent').waitFor();
+  await text(/This service fits on no agent: /).waitFor();
   await link('View details').click();
   await text('Each instance requires 64 CPUs').waitFor();
   await page.getByRole('table', { name: 'Agents' }).getByRole('row', { name: /127.0.0.1 insufficient CPU/ }).waitFor();
@@ -193,7 +196,7 @@ test('why does nothing start?', async () => {
   await button('Edit').click();
   await label('CPUs').fill('0.1');
   await button('Save changes').click();
-  await text('1 of 1 instances running').waitFor();
+  await text('1 of 1 instance running').waitFor();
 });
 
 test('what did it say before it failed?', async () => {
@@ -208,6 +211,124 @@ test('what did it say before it failed?', async () => {
   await link('Explain').click();
   await button('Start now').click();
   await until('another try', async () => /_app\.2$/.test((await app('/broken')).lastTaskFailure.taskId));
+});
+
+test('the logs of all instances are followed together', async () => {
+  // An instance writes a line in two parts, and exits once a file with its task ID exists.
+  const cmd = `printf '<b>first</b> '; sleep 0.2; echo half; until [ -e ${cluster.folder}/$MESOS_TASK_ID ]; do sleep 0.1; done; printf 'last words' >&2; exit 4`;
+  await define({ id: '/chatty', cmd, instances: 2 });
+  await settled('/chatty', 2);
+  const [one, other] = (await app('/chatty')).tasks.map((it) => it.id);
+  const tag = (id) => id.replace('._app', '').slice(-8);
+  const log = page.getByRole('log');
+  await page.goto(`${home}ui/apps/chatty?tab=logs`);
+  for (const id of [one, other]) await log.getByText(`${tag(id)} <b>first</b> half`).waitFor();
+  writeFileSync(join(cluster.folder, one), '');
+  await log.getByText(`${tag(one)} last words`).waitFor();
+  await until('the replacement', async () => (await log.getByText('<b>first</b> half').count()) === 3);
+  await label('Filter log lines').fill('LAST WORDS');
+  await until('one line', async () => (await log.getByRole('link').count()) === 1);
+  // The failed instance is also there for a user who comes later.
+  await page.reload();
+  await log.getByText(`${tag(one)} last words`).waitFor();
+  await label('Instance').selectOption(other);
+  await text('No lines match this filter').waitFor();
+});
+
+test('a failing release shows why, and is rolled back from its page', async () => {
+  const serving = (await app('/chatty')).tasks.map((it) => it.id);
+  await cluster.serviceAsk('v2/apps/chatty', 'PUT', { cmd: 'echo no module named flask >&2; exit 1', backoffSeconds: 60 });
+  await link('/chatty').click();
+  const deployment = region('Deployment');
+  await deployment.getByText('This release is failing').waitFor();
+  await deployment.getByText('exited with status 1').waitFor();
+  await deployment.getByRole('log').getByText('no module named flask').waitFor();
+  await deployment.getByRole('row', { name: /current 0 0 [12]$/ }).waitFor();
+  await deployment.getByRole('row', { name: /outdated 0 2 0$/ }).waitFor();
+  await deployment.getByRole('button', { name: 'Roll back' }).click();
+  await confirm('Roll back');
+  await deployment.getByRole('row', { name: /current 0 2 0$/ }).waitFor();
+  await deployment.getByText('This release is failing').waitFor({ state: 'detached' });
+  await settled('/chatty', 2);
+  assert.deepEqual((await app('/chatty')).tasks.map((it) => it.id), serving);
+
+  await cluster.serviceAsk('v2/apps/chatty', 'PUT', { cmd: 'exit 2', upgradeStrategy: { minimumHealthCapacity: 1, maximumOverCapacity: 1, maxFailures: 0 } });
+  await deployment.getByText('The last release was rolled back').waitFor();
+  await deployment.getByText('exited with status 2').waitFor();
+});
+
+test('an instance in its grace period says so', async () => {
+  await define({ id: '/slow', cmd: 'sleep 1000', healthChecks: [{ protocol: 'HTTP', path: '/', gracePeriodSeconds: 600 }] });
+  await page.getByRole('row', { name: /slow/ }).getByText('in grace period').waitFor();
+  await link('/slow').click();
+  await page.getByRole('table', { name: 'Instances' }).getByText('in grace period').waitFor();
+  await region('Deployment').getByRole('row', { name: /current 1 0 0$/ }).waitFor();
+});
+
+test('the form sets volumes, secrets and fetched files', async () => {
+  const group = (name) => page.getByRole('group', { name, exact: true });
+  const field = (name, within) => group(within).getByLabel(name, { exact: true });
+  const createSecret = async (name) => {
+    await dialog().getByLabel('Name').fill(name);
+    await confirm('Create secret');
+  };
+  await button('Create service').click();
+  await label('ID').fill('/store');
+  await label('Command').fill('true');
+  await label('Instances').fill('0');
+  await button('Create secret').click();
+  await dialog().getByLabel('Value').fill('hunter2');
+  await createSecret('../apps/kept');
+  await dialog().getByText('Invalid name').waitFor();
+  await createSecret('shop/db');
+  await button('Add variable').click();
+  await label('Variable name').fill('DB');
+  await label('Variable value').fill('orders');
+  await button('Add secret variable').click();
+  // On its way, the name equals that of the plain variable.
+  await field('Variable', 'Secret variable 1').pressSequentially('DB_PASSWORD');
+  await field('Secret', 'Secret variable 1').selectOption('shop/db');
+  await button('Add secret file').click();
+  await field('File path', 'Secret file 1').fill('password');
+  await field('Secret', 'Secret file 1').selectOption('shop/db');
+  for (const [number, path] of ['config', 'remote'].entries()) {
+    await button('Add volume').click();
+    await field('Container path', `Volume ${number + 1}`).fill(path);
+  }
+  await field('Host path', 'Volume 1').fill('/etc/shop');
+  await field('Access', 'Volume 1').selectOption('RO');
+  await field('Volume type', 'Volume 2').selectOption('external');
+  await field('Volume name', 'Volume 2').fill('orders');
+  await field('Driver', 'Volume 2').fill('rclone');
+  await button('JSON').click();
+  const { container } = JSON.parse(await label('JSON definition').inputValue());
+  assert.deepEqual(container.volumes[2].external, { name: 'orders', provider: 'dvdi', options: { 'dvdi/driver': 'rclone' } });
+  await button('Form').click();
+  await field('Volume type', 'Volume 2').selectOption('persistent');
+  await field('Size (MB)', 'Volume 2').fill('64');
+  await button('Add file').click();
+  await label('URI').fill('file:///etc/hostname');
+  await label('Extract archive').uncheck();
+  assert.deepEqual(await violations(page), []);
+  await button('Create service').click();
+  await heading('/store').waitFor();
+  const created = await app('/store');
+  assert.deepEqual(created.env, { DB: 'orders', DB_PASSWORD: { secret: 'secret0' } });
+  assert.deepEqual(created.secrets, { secret0: { source: 'shop/db' } });
+  const [file, host, persistent] = created.container.volumes;
+  assert.deepEqual(file, { containerPath: 'password', secret: 'secret0' });
+  assert.deepEqual(host, { containerPath: 'config', hostPath: '/etc/shop', mode: 'RO' });
+  assert.equal(persistent.persistent.size, 64);
+  assert.deepEqual(created.fetch.map((it) => [it.uri, it.extract]), [['file:///etc/hostname', false]]);
+
+  await settled('/store', 0);
+  await button('Edit').click();
+  await button('Remove secret variable 1').click();
+  await button('Remove secret file 1').click();
+  await button('Save changes').click();
+  await heading('/store').waitFor();
+  const changed = await app('/store');
+  assert.deepEqual([changed.env, changed.secrets, changed.container.volumes], [{ DB: 'orders' }, {}, [host, persistent]]);
 });
 
 test('a deployment that hangs is taken back', async () => {
@@ -234,7 +355,7 @@ test('a group as a whole', async () => {
   await dialog().getByLabel(/Name/).fill('team');
   await confirm('Create group');
   await link('/team').click();
-  await text('No apps in this group').waitFor();
+  await text('No services in this group').waitFor();
   await define({ id: '/team/one', cmd: 'sleep 1000' });
   await define({ id: '/team/two', cmd: 'sleep 1000', instances: 2 });
   // Without a reload.
@@ -246,7 +367,7 @@ test('a group as a whole', async () => {
   await button('Delete').click();
   await dialog().getByText('6 instances will be stopped').waitFor();
   await confirm('Delete');
-  await heading('Apps').waitFor();
+  await heading('Services').waitFor();
   await until('none of it is shown', async () => (await page.getByRole('link', { name: '/team' }).count()) === 0);
   assert.ok((await cluster.serviceAsk('v2/apps')).apps.every((it) => !it.id.startsWith('/team')));
 });
@@ -258,13 +379,13 @@ test('what is destroyed is named before', async () => {
   await dialog().getByRole('button', { name: 'Cancel' }).click();
   await button('Delete').click();
   await confirm('Delete');
-  await heading('Apps').waitFor();
+  await heading('Services').waitFor();
   await link('/broken').waitFor({ state: 'detached' });
 });
 
 test('somebody looks for an app, and reads on while others change', async () => {
-  const filter = page.getByLabel('Filter apps');
-  const names = async () => (await page.getByRole('table', { name: 'Apps' }).locator('tbody .name').allInnerTexts()).join();
+  const filter = page.getByLabel('Filter services');
+  const names = async () => (await page.getByRole('table', { name: 'Services' }).locator('tbody .name').allInnerTexts()).join();
   for (const [where, expected] of [
     ['HUGE', '/huge'],
     ['labels.a=1', '/kept'],
@@ -274,7 +395,7 @@ test('somebody looks for an app, and reads on while others change', async () => 
     await filter.fill(where);
     await until(where, async () => (await names()) === expected);
   }
-  await page.getByRole('table', { name: 'Apps' }).hover();
+  await page.getByRole('table', { name: 'Services' }).hover();
   await cluster.serviceAsk('v2/apps/shop/web', 'PUT', { instances: 2 });
   await text('2 of 2').waitFor();
   await page.keyboard.press('Control+k');
