@@ -20,7 +20,11 @@ const TEXTS = {
 
 const isMissing = (problem: Refused): boolean => problem.gateway === 'unknown' || problem.gateway === 'unavailable';
 
-function NotRunning({ kind, problem }: { kind: SectionKind; problem: Refused }): JSX.Element {
+function Unavailable({ kind, problem }: { kind: SectionKind; problem: Refused }): JSX.Element {
+  if (problem.status === 404 && !problem.gateway) {
+    return <Notice title="The leading master has no gateway">Upgrade it, or open the scheduler&apos;s own port.</Notice>;
+  }
+  if (!isMissing(problem)) return <Problem of={problem} />;
   const addresses = masters.value.map((it) => it.address).join() || location.host;
   return (
     <div class="panel">
@@ -47,7 +51,7 @@ function Host({ kind, section }: { kind: SectionKind; section: Section }): JSX.E
     return (
       <div class="page">
         <Head title={TEXTS[kind].title} />
-        {isMissing(problem) ? <NotRunning kind={kind} problem={problem} /> : <Problem of={problem} />}
+        <Unavailable kind={kind} problem={problem} />
       </div>
     );
   }

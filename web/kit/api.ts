@@ -60,6 +60,12 @@ export async function send(address: string, options: RequestInit = {}): Promise<
   if (answer.status === 401 && (!gateway || (options.method ?? 'GET') !== 'GET')) wantsLogin.value = true;
   if (answer.ok) return answer;
   const problem = refusal(answer.status, (await answer.text()).trim());
+  // During an upgrade, the leader may not have all the fields that these pages ask for.
+  const url = new URL(address);
+  if (problem.message.startsWith('columns: unknown field') && url.searchParams.has('columns')) {
+    url.searchParams.delete('columns');
+    return send(url.href, options);
+  }
   if (gateway && gateway !== 'forwarded') problem.gateway = gateway;
   throw problem;
 }
