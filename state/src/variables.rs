@@ -334,8 +334,16 @@ impl ClusterState {
 
     /// Returns whether any owner has a variable whose name starts with `prefix`.
     pub fn has_variable_with_prefix(&self, prefix: &str) -> bool {
-        let mut owners = self.state_service.variables.keys();
-        owners.any(|it| self.variables(it, prefix, None).next().is_some())
+        self.variables_with_prefix(prefix).next().is_some()
+    }
+
+    /// Returns the variables of all owners whose names start with `prefix`.
+    pub fn variables_with_prefix<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = &'a Arc<log::Variable>> {
+        let owners = self.state_service.variables.keys();
+        owners.flat_map(move |it| self.variables(it, prefix, None))
     }
 
     /// Returns a lease of the state service.

@@ -184,6 +184,7 @@ impl Balancer {
             }
         }
         self.reporter.set_routes(routes);
+        self.reporter.set_urls(&self.plan.urls);
     }
 
     fn make_plan(&self) -> Plan {

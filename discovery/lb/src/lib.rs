@@ -23,6 +23,7 @@ mod status;
 mod templates;
 #[cfg(test)]
 mod tests;
+mod urls;
 mod values;
 mod work_dir;
 

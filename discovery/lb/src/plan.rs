@@ -4,6 +4,7 @@ use crate::{
     Options,
     labels::{self, Request, Route},
     sections::{self, Listener, Sections},
+    urls,
     values::{self, PathPrefix, literal_pattern},
 };
 use std::{
@@ -13,7 +14,10 @@ use std::{
     path::PathBuf,
     sync::Arc,
 };
-use tepui_endpoints::{Service, Table, balancer::Routes};
+use tepui_endpoints::{
+    Service, Table,
+    balancer::{Routes, Urls},
+};
 
 /// The most errors reported for one service, which bounds the size of the report.
 const MAX_ERRORS: usize = 8;
@@ -75,6 +79,7 @@ pub(crate) struct Plan {
     pub paths: Vec<String>,
     pub apps: Vec<String>,
     pub routes: Routes,
+    pub urls: Arc<Urls>,
     pub owners: Owners,
 }
 
@@ -182,6 +187,7 @@ impl Catalog {
             granted: BTreeSet::new(),
             rules: BTreeMap::new(),
             apps: BTreeMap::new(),
+            urls: Urls::new(),
             plan: Plan {
                 has_table: true,
                 certificates: facts.default_certificates.clone(),
@@ -247,6 +253,7 @@ struct Planner<'a> {
     granted: BTreeSet<String>,
     rules: BTreeMap<&'a String, Vec<Rule<'a>>>,
     apps: BTreeMap<String, Arc<str>>,
+    urls: Urls,
     plan: Plan,
 }
 
@@ -335,7 +342,7 @@ impl<'a> Planner<'a> {
             return self.plan.add_error(&service.key, error);
         }
         let mut is_reachable = listener.is_some();
-        let mut seen = BTreeSet::new();
+        let (mut seen, mut route_urls) = (BTreeSet::new(), Vec::new());
         for (claim, host, path) in host_claims(route).filter(|it| seen.insert(it.0.clone())) {
             if let Err(error) = self.claim(unit, claim) {
                 let error = format!("{error}; choose another host name or path");
@@ -348,8 +355,15 @@ impl<'a> Planner<'a> {
                 path,
                 backend,
             });
+            let path = path.map_or("", |it| &it.text);
+            route_urls.extend(urls::host_url(self.options, route, host, path));
             is_reachable = true;
         }
+        route_urls.extend(
+            listener
+                .iter()
+                .map(|it| urls::port_url(self.options, route, it)),
+        );
         if route.is_http && service.is_app && values::is_word(&request.name, "/._-") {
             let entry = self.apps.entry(request.name.to_ascii_lowercase());
             is_reachable |= *entry.or_insert_with(|| name.clone()) == name;
@@ -370,6 +384,12 @@ impl<'a> Planner<'a> {
             .routes
             .services
             .extend(source.services.iter().cloned());
+        for service in &source.services {
+            self.urls
+                .entry(service.clone())
+                .or_default()
+                .extend(route_urls.iter().cloned());
+        }
         let port = listener.map(|it| it.address.port());
         self.plan.backends.insert(
             name,
@@ -383,6 +403,7 @@ impl<'a> Planner<'a> {
 
     fn finish(self) -> Plan {
         let mut plan = self.plan;
+        plan.urls = urls::limit(self.urls);
         for (host, mut rules) in self.rules {
             rules.sort_by_key(|it| Reverse((it.weight, it.path.map(|it| it.text.len()))));
             for Rule { path, backend, .. } in rules {

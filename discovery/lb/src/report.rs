@@ -3,7 +3,7 @@
 use anyhow::{Result, bail};
 use std::{convert::Infallible, sync::Arc, time::Duration};
 use tepui_discovery::Tables;
-use tepui_endpoints::balancer::{self, Ack, LEASE_TTL, Routes};
+use tepui_endpoints::balancer::{self, Ack, LEASE_TTL, Routes, Urls};
 use tepui_scheduler_api::state::{self, Commit, Lease, State};
 use tokio::{
     sync::watch,
@@ -19,6 +19,7 @@ const REVOKE_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Report {
     pub routes: Arc<Routes>,
+    pub urls: Arc<Urls>,
     pub ack: Ack,
 }
 
@@ -61,6 +62,11 @@ impl Reporter {
             }
             is_new
         });
+    }
+
+    pub fn set_urls(&self, urls: &Arc<Urls>) {
+        self.report
+            .send_if_modified(|it| std::mem::replace(&mut it.urls, urls.clone()) != *urls);
     }
 
     /// Waits briefly until the masters have the routes, so that no scheduler stops a task of a new
@@ -139,9 +145,9 @@ impl Writer {
     ) -> Result<Infallible> {
         let state = State::with(options)?;
         let lease = &*lease.insert(state.lease(LEASE_TTL).await?);
-        let mut written = None;
+        let (mut written, mut written_urls) = (None, None);
         loop {
-            let Report { routes, ack } = self.report.borrow_and_update().clone();
+            let Report { routes, urls, ack } = self.report.borrow_and_update().clone();
             let ack = serde_json::to_vec(&ack)?;
             let mut commit = Commit::new().set_leased(balancer::ack_variable(name), ack, lease);
             if written.as_ref() != Some(&routes) {
@@ -151,9 +157,13 @@ impl Writer {
                 })?;
                 commit = commit.set_leased(balancer::routes_variable(name), routes, lease);
             }
+            if written_urls.as_ref() != Some(&urls) {
+                let urls = serde_json::to_vec(&*urls)?;
+                commit = commit.set_leased(balancer::urls_variable(name), urls, lease);
+            }
             // It has no preconditions that could fail.
             _ = state.commit(commit).await?;
-            written = Some(routes);
+            (written, written_urls) = (Some(routes), Some(urls));
             self.published.send_replace(written.clone());
             tokio::select! {
                 Ok(()) = self.report.changed() => {}

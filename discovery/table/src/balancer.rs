@@ -1,7 +1,8 @@
 //! What load balancers report, and what a scheduler learns from it.
 //!
 //! A balancer keeps two variables in the state service, both attached to a lease, so that they
-//! survive a master failover and disappear when the balancer dies: its [`Routes`] and its [`Ack`].
+//! survive a master failover and disappear when the balancer dies: its [`Routes`] and its [`Ack`]. It
+//! may add its [`Urls`], which are only displayed.
 
 use crate::Version;
 use serde::{Deserialize, Serialize};
@@ -26,6 +27,14 @@ pub fn routes_variable(balancer: &str) -> String {
 pub fn ack_variable(balancer: &str) -> String {
     format!("{PREFIX}{balancer}/ack")
 }
+
+/// Returns the name of the variable that holds a balancer's [`Urls`] as JSON.
+pub fn urls_variable(balancer: &str) -> String {
+    format!("{PREFIX}{balancer}/urls")
+}
+
+/// The URLs at which a balancer offers each service, by service key.
+pub type Urls = BTreeMap<Arc<str>, Vec<String>>;
 
 /// The services that a balancer is responsible for. It changes with labels, not with tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

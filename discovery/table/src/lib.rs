@@ -11,6 +11,7 @@ pub mod host_monitor;
 mod marathon_records;
 mod pod_definition;
 pub mod prometheus;
+pub mod route_list;
 mod row_tasks;
 mod table;
 mod task_row;

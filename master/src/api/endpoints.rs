@@ -41,7 +41,7 @@ const HEARTBEAT: &str = "event: beat\ndata: {}\n\n";
 
 /// What a client has asked for, and who it is.
 #[derive(Clone)]
-struct Query {
+pub(super) struct Query {
     /// A framework's ID or name.
     framework: Option<String>,
     service: Option<String>,
@@ -53,7 +53,7 @@ struct Query {
 }
 
 impl Query {
-    fn new(app: &AppContext, parts: &Parts, client: ClientIdentity) -> Query {
+    pub(super) fn new(app: &AppContext, parts: &Parts, client: ClientIdentity) -> Query {
         let param = |name| query_param(parts.uri.query(), name).filter(|it| !it.is_empty());
         let identified =
             || accounts::identify(&app.settings.authenticator.current(), &parts.headers);
@@ -67,7 +67,7 @@ impl Query {
         }
     }
 
-    fn selection(&self) -> Visible<'_> {
+    pub(super) fn selection(&self) -> Visible<'_> {
         Visible {
             query: self,
             approver: Approver::new(self.rules.clone(), self.client.principal.clone()),
@@ -76,7 +76,7 @@ impl Query {
 }
 
 /// The rows that match a query and that the ACLs let its client see.
-struct Visible<'a> {
+pub(super) struct Visible<'a> {
     query: &'a Query,
     approver: Approver,
 }

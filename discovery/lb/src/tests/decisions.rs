@@ -31,6 +31,32 @@ fn plan(services: &[Service]) -> Plan {
 }
 
 #[test]
+fn only_granted_routes_have_urls() {
+    let services = [
+        app("/a", 10_000, &[("0_VHOST", "a.test"), ("0_PATH", "/api")]),
+        app(
+            "/b",
+            10_001,
+            &[("0_VHOST", "b.test"), ("0_REDIRECT_TO_HTTPS", "true")],
+        ),
+        app("/c", 10_002, &[]),
+        app("/d", 10_002, &[]),
+    ];
+    let plan = plan_with(
+        "--bind 127.0.0.1 --http_port 8000",
+        &services,
+        &Owners::new(),
+    );
+    assert_eq!(
+        plan.urls["/a"],
+        ["http://a.test:8000/api", "http://127.0.0.1:10000"]
+    );
+    assert_eq!(plan.urls["/b"][0], "https://b.test");
+    assert_eq!(plan.urls["/c"], ["tcp://127.0.0.1:10002"]);
+    assert!(!plan.urls.contains_key("/d"));
+}
+
+#[test]
 fn marathon_lbs_certificate_path_falls_back_to_the_default_certificates() {
     let options = options("--work_dir .");
     for (path, is_served) in [("/etc/ssl/cert.pem", true), ("/etc/ssl/other.pem", false)] {
