@@ -88,6 +88,19 @@ fn explanation_is_identical_across_apis() -> Result<()> {
     let response = call_grpc(master, call)??;
     let explanation = response.explain.as_ref().context("explain")?;
     ensure!(without_durations(proto_json::to_value(explanation)) == from_get);
+
+    // A minimum offer that exceeds the agent's total can never be met.
+    let minimum = json!({ "quantities": [{ "quantities": { "cpus": { "value": 64 } } }] });
+    let filters = json!({ "*": { "min_allocatable_resources": minimum } });
+    let info = json!({ "user": "root", "name": "large", "offer_filters": filters });
+    let large = TestScheduler::subscribe(master, info)?;
+    let path = format!("/allocator/explain?framework={}", large.framework_id);
+    let response = http::get(master, &path)?;
+    let message = response["clients"][0]["reasons"][0]["message"].as_str();
+    ensure!(
+        message.is_some_and(|it| it.starts_with("fits on no agent: ")),
+        "{response}"
+    );
     Ok(())
 }
 

@@ -1,12 +1,14 @@
 //! The EXPLAIN call: reports why a framework or role is, or is not, offered resources.
 
-use std::collections::BTreeMap;
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tepui_allocator::{
     AgentGroup, AllocationExplanation, AllocationReason, ClientExplanation, MAX_LISTED_AGENTS,
 };
 use tepui_auth::acls::Action;
 use tepui_auth::users::effective_user;
+use tepui_model::Quantities;
 use tepui_model::id::{AgentId, FrameworkId, Principal};
 use tepui_model::operator::{self, explanation};
 use tepui_model::role::Role;
@@ -84,6 +86,7 @@ struct ExplainViewer<'a> {
     principal: Option<&'a Principal>,
     /// Number of frameworks with each name.
     name_counts: BTreeMap<&'a str, usize>,
+    agent_sizes: OnceCell<Vec<Quantities>>,
 }
 
 impl<'a> ExplainViewer<'a> {
@@ -96,7 +99,18 @@ impl<'a> ExplainViewer<'a> {
             machine,
             principal,
             name_counts,
+            agent_sizes: OnceCell::new(),
         }
+    }
+
+    /// Returns the total resources of the agents. Equal totals are decoded only once.
+    fn agent_sizes(&self) -> &[Quantities] {
+        self.agent_sizes.get_or_init(|| {
+            let mut seen = BTreeSet::new();
+            let agents = self.machine.state.agents().map(|(_, it)| it);
+            let distinct = agents.filter(|&it| seen.insert(it.total_cache_key()));
+            distinct.map(|it| it.resources().quantities()).collect()
+        })
     }
 
     fn is_authorized(&self, action: Action, object: &str) -> bool {
@@ -155,12 +169,40 @@ fn to_wire(
         agents_looked_at: to_u64(explanation.agents_examined),
         more_clients: to_u64(explanation.omitted_clients),
         complete: explanation.is_complete,
-        clients: clients.map(|it| client_to_wire(it, now, viewer)).collect(),
+        clients: clients
+            .map(|it| client_to_wire(it, explanation.agents, now, viewer))
+            .collect(),
+    }
+}
+
+/// Returns whether the group's reason rules out all `agents` of the cluster, even when they are idle.
+/// The master knows only a framework's offer constraints and minimum offer, not its pending tasks.
+fn fits_on_no_agent(
+    viewer: &ExplainViewer<'_>,
+    entry: &ClientExplanation,
+    group: &AgentGroup,
+    agents: usize,
+) -> bool {
+    match &group.reason {
+        AllocationReason::ConstraintsNotMet(_) => {
+            let groups = entry.groups.iter();
+            let unmet =
+                groups.filter(|it| matches!(it.reason, AllocationReason::ConstraintsNotMet(_)));
+            unmet.map(|it| it.count).sum::<usize>() == agents
+        }
+        AllocationReason::TooSmall { minimum, .. } => {
+            let sizes = viewer.agent_sizes();
+            !sizes
+                .iter()
+                .any(|size| minimum.iter().any(|it| size.contains(it)))
+        }
+        _ => false,
     }
 }
 
 fn client_to_wire(
     entry: &ClientExplanation,
+    agents: usize,
     now: Instant,
     viewer: &ExplainViewer<'_>,
 ) -> explanation::Client {
@@ -170,7 +212,10 @@ fn client_to_wire(
     });
     let mut reasons: Vec<explanation::Reason> = Vec::new();
     for group in &entry.groups {
-        let new = reason_to_wire(group, now, viewer);
+        let mut new = reason_to_wire(group, now, viewer);
+        if fits_on_no_agent(viewer, entry, group, agents) {
+            new.message = format!("fits on no agent: {}", new.message);
+        }
         // Merge groups that differ only in which framework holds the resources, which may be hidden
         // from this principal.
         let is_held_by_others = matches!(
