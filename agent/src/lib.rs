@@ -43,6 +43,7 @@ use crate::{
         gc::SandboxCollector,
         machine_thread::{self, MachineInbox, OutputSinks},
         master_links::MasterLinks,
+        usage_history::UsageHistory,
         usage_reporter::UsageReporter,
         volumes::VolumeManager,
     },
@@ -318,7 +319,9 @@ async fn start_with_settings(settings: AgentSettings) -> Result<Option<AgentHand
             estimator::run(estimator, interval, estimator_inbox, containerizer.clone());
         tasks.push(tokio::spawn(estimating).abort_handle());
     }
+    let usage_history = Arc::new(UsageHistory::default());
     let usage_reporter = UsageReporter {
+        history: usage_history.clone(),
         interval: settings.flags.usage_interval,
         inbox: inbox.clone(),
         containerizer: containerizer.clone(),
@@ -337,6 +340,7 @@ async fn start_with_settings(settings: AgentSettings) -> Result<Option<AgentHand
             counters: counters.clone(),
             executors,
             nested: nested.clone(),
+            usage_history,
         },
     ));
     tasks.push(tokio::spawn(track_registered_master(links.clone(), app.clone())).abort_handle());

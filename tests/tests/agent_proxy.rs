@@ -168,6 +168,39 @@ fn master_reports_usage_series_and_event_history() -> Result<()> {
         "{series}"
     );
 
+    ensure!(
+        is_positive(&overview["resources"]["cpus"]["actual"]),
+        "{overview}"
+    );
+    let path = format!(
+        "/tepui/v1/usage/series?framework={}&task=",
+        framework.framework_id
+    );
+    wait_for("the task's usage series", WAIT_TIMEOUT, || {
+        let series = &http::get(master, &format!("{path}busy"))?["series"];
+        let mut cpus = series["cpus_used"].as_array().into_iter().flatten();
+        Ok((cpus.any(is_positive) && series["mem_allocated"][0] == 32.0).then_some(()))
+    })?;
+    for (path, status) in [
+        (format!("{path}unknown"), 404),
+        (format!("{path}busy&from=yesterday"), 400),
+        (path, 400),
+        ("/tepui/v1/usage/series?service=/unknown".to_owned(), 200),
+        ("/tepui/v1/routes".to_owned(), 200),
+        ("/tepui/v1/routes?limit=1001".to_owned(), 400),
+    ] {
+        let response = http::send(master, "GET", &path, &[], &[])?;
+        ensure!(response.status == status, "{path}: {response:?}");
+    }
+
+    let instance = "shop_web.instance-7b1c0e52-1111-4222-8333-444455556666._app.1";
+    launch_task(&mut framework, instance, "sleep 1000")?;
+    framework.wait_for_state(instance, "TASK_RUNNING")?;
+    wait_for("the service's usage series", WAIT_TIMEOUT, || {
+        let series = http::get(master, "/tepui/v1/usage/series?service=/shop/web")?;
+        Ok((series["series"]["mem_allocated"][0] == 32.0).then_some(()))
+    })?;
+
     launch_task(&mut framework, "bad", "exit 3")?;
     framework.wait_for_state("bad", "TASK_FAILED")?;
     let kill = json!({ "framework_id": framework.framework_id, "task_id": "busy" });

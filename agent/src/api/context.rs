@@ -15,6 +15,7 @@ use crate::{
         gc::SandboxCollector,
         machine_thread::MachineInbox,
         statistics::{STATISTICS_TIMEOUT, fetch_statistics},
+        usage_history::UsageHistory,
     },
 };
 use futures_util::{StreamExt, stream};
@@ -58,6 +59,7 @@ pub(crate) struct SharedComponents {
     pub(crate) counters: Arc<AgentCounters>,
     pub(crate) executors: Arc<ExecutorRegistry>,
     pub(crate) nested: Arc<NestedContainers>,
+    pub(crate) usage_history: Arc<UsageHistory>,
 }
 
 /// State shared by all handlers.
@@ -73,6 +75,7 @@ pub(crate) struct ApiContext {
     pub(crate) counters: Arc<AgentCounters>,
     pub(crate) executors: Arc<ExecutorRegistry>,
     pub(crate) nested: Arc<NestedContainers>,
+    pub(crate) usage_history: Arc<UsageHistory>,
     /// Seconds since the epoch.
     pub(crate) start_time: f64,
     /// Host name of the master that the agent is registered with.
@@ -101,6 +104,7 @@ impl ApiContext {
             counters: shared.counters,
             executors: shared.executors,
             nested: shared.nested,
+            usage_history: shared.usage_history,
             start_time: system::now(),
             master_hostname: Mutex::new(None),
         }

@@ -3,6 +3,7 @@
 use super::{authorization, context::ApiContext};
 use crate::render::{containers::ContainerFilter, state};
 use axum::response::Response;
+use http::StatusCode;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use tepui_service::{
@@ -62,6 +63,30 @@ pub(super) async fn handle_statistics(
         .filter_map(|it| it.to_statistics_json())
         .collect();
     Ok(ResponseOptions::from_request(&request.parts).json(containers.to_string()))
+}
+
+/// Serves `/tepui/v1/usage/samples?container=ID`, from which the master builds a task's series.
+pub(super) async fn handle_usage_samples(
+    app: Arc<ApiContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let Some(container) = routing::query_param(request.parts.uri.query(), "container") else {
+        return Err(Box::new(respond::bad_request(
+            "expecting 'container=ID' in the query\n",
+        )));
+    };
+    let view = app
+        .authorized_view(&request.client, &[Action::ViewTasks])
+        .await?;
+    let mut tasks = view.frameworks.iter().flat_map(|it| &it.tasks);
+    if !tasks.any(|it| it.task.container_id == container) {
+        let reason = format!("no task on this agent has the container {container:?}\n");
+        return Err(Box::new(respond::text(StatusCode::NOT_FOUND, reason)));
+    }
+    let json = app
+        .usage_history
+        .to_json(&container, app.settings.flags.usage_interval);
+    Ok(ResponseOptions::from_request(&request.parts).json(json.to_string()))
 }
 
 /// Serves `/state`.

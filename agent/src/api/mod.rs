@@ -102,6 +102,11 @@ fn routes() -> RouteTable<ApiContext> {
             Restricted(ReadOnly, OUTPUT_PERMISSION),
             search::handle_runs,
         ),
+        Route::read(
+            "tepui/v1/usage/samples",
+            Restricted(ReadOnly, PerObject(&[ViewFrameworks, ViewTasks])),
+            get_handlers::handle_usage_samples,
+        ),
     ]);
     RouteTable::new(ACTORS, routes)
 }

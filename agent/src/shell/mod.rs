@@ -17,5 +17,6 @@ pub(crate) mod master_links;
 pub(crate) mod reverse_proxy;
 pub(crate) mod statistics;
 pub(crate) mod task_field_support;
+pub(crate) mod usage_history;
 pub(crate) mod usage_reporter;
 pub(crate) mod volumes;

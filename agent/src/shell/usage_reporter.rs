@@ -6,6 +6,7 @@ use crate::{
     render::{containers::running_containers, executors::group_members},
     shell::{
         machine_thread::MachineInbox, master_links::MasterLinks, statistics::fetch_statistics,
+        usage_history::UsageHistory,
     },
 };
 use futures_util::{StreamExt, stream};
@@ -34,6 +35,7 @@ pub(crate) struct UsageReporter {
     pub(crate) inbox: MachineInbox,
     pub(crate) containerizer: Containerizer,
     pub(crate) links: Arc<MasterLinks>,
+    pub(crate) history: Arc<UsageHistory>,
     /// Disk usage is reported for the file system of this directory.
     pub(crate) work_dir: PathBuf,
 }
@@ -52,6 +54,7 @@ impl UsageReporter {
                     let Some(usage) = self.measure(&mut rates).await else {
                         return;
                     };
+                    self.history.record(&usage);
                     latest_usage = Some(usage);
                     next_sample_at = Instant::now() + interval;
                     interval = self.interval;

@@ -25,6 +25,13 @@ pub(crate) struct MeasuredUsage {
 }
 
 impl MeasuredUsage {
+    /// The usage of no tasks. Disk is not measured for tasks.
+    pub(crate) const IDLE: MeasuredUsage = MeasuredUsage {
+        cpus: Some(0.0),
+        mem: Some(0.0),
+        disk: None,
+    };
+
     fn new(measured: Option<Measured>) -> MeasuredUsage {
         let measured = measured.unwrap_or_default();
         // Round to 0.1 MB and 0.01 CPUs, so that lists change, and are resent, less often.
@@ -34,6 +41,16 @@ impl MeasuredUsage {
             cpus: cpus.map(|it| (f64::from(it) * 100.0).round() / 100.0),
             mem: measured.mem.map(megabytes),
             disk: measured.disk.map(megabytes),
+        }
+    }
+
+    /// Removes the floating-point error of a sum.
+    pub(crate) fn rounded(self) -> MeasuredUsage {
+        let round = |it: Option<f64>| it.map(|it| (it * 100.0).round() / 100.0);
+        MeasuredUsage {
+            cpus: round(self.cpus),
+            mem: round(self.mem),
+            disk: round(self.disk),
         }
     }
 

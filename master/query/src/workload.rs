@@ -3,7 +3,9 @@
 //! The built-in schedulers, like Marathon and Chronos, put the name into every task ID, so nothing
 //! has to be stored for a task, and tasks of earlier releases are recognized too.
 
+use crate::records;
 use tepui_master_machine::model::id::Uuid;
+use tepui_state::TaskRecord;
 
 /// Returns the ID of the service that a task belongs to: `/shop/web` for
 /// `shop_web.instance-<uuid>._app.1`. A pod's tasks have their container's name instead of `_app`.
@@ -43,6 +45,12 @@ pub(crate) fn service_id(prefix: &str) -> String {
     id
 }
 
+/// Returns the version of the service's definition that a task was launched with.
+pub(crate) fn service_version(task: &TaskRecord) -> Option<&str> {
+    service_prefix(task.task_id.as_str())?;
+    records::environment_variable(task.info_payload(), "MARATHON_APP_VERSION")
+}
+
 /// What a task is an instance or run of, within its framework.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Workload<'a> {
@@ -54,7 +62,7 @@ pub(crate) enum Workload<'a> {
 }
 
 impl<'a> Workload<'a> {
-    pub(crate) fn of(task: &'a tepui_state::TaskRecord) -> Workload<'a> {
+    pub(crate) fn of(task: &'a TaskRecord) -> Workload<'a> {
         let id = task.task_id.as_str();
         let job = job_of(id).map(Workload::Job);
         job.or_else(|| service_prefix(id).map(Workload::Service))

@@ -1,13 +1,17 @@
-//! Resource usage endpoints: `/tepui/v1/usage` for an agent's latest measurement, and
-//! `/tepui/v1/series` for the cluster's last 24 hours.
+//! Resource usage endpoints: `/tepui/v1/usage` for an agent's latest measurement,
+//! `/tepui/v1/usage/series` for a service or task over time, and `/tepui/v1/series` for the
+//! cluster's last 24 hours.
 
 use super::listing::{current_tables, mark_if_stale};
 use crate::api::context::AppContext;
 use axum::response::Response;
 use http::StatusCode;
 use std::{sync::Arc, time::Duration};
-use tepui_master_query::listing::{ClusterTimeSeries, collect_sample, render_usage};
+use tepui_master_query::listing::{
+    AgentSamples, ClusterTimeSeries, MeasuredTask, collect_sample, render_usage,
+};
 use tepui_service::{
+    auth::Principal,
     http::{
         api_error::ApiError,
         body::HttpRejection,
@@ -16,10 +20,17 @@ use tepui_service::{
         routing::{RoutedRequest, query_param},
     },
     observability::system,
+    proto::tepui::agent::v1::Fetch,
+    security::accounts,
 };
 
 /// Retry interval until the first sample can be taken.
 const STARTUP_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The time range of a usage series if `from` is not given.
+const DEFAULT_RANGE_SECS: f64 = 3600.0;
+/// Limits on an agent's response with a task's samples, which has about 10 KB.
+const MAX_SAMPLES_BYTES: usize = 256 << 10;
+const SAMPLES_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Handles `GET /tepui/v1/usage?agent=ID`.
 pub(crate) async fn handle_usage(
@@ -38,6 +49,92 @@ pub(crate) async fn handle_usage(
         ResponseOptions::from_request(&parts).json(result),
         is_stale,
     ))
+}
+
+/// Handles `GET /tepui/v1/usage/series?service=ID` and `?framework=F&task=T`.
+pub(crate) async fn handle_usage_series(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let RoutedRequest { parts, client, .. } = request;
+    respond::check_method(&parts.method, "GET")?;
+    let param = |name| query_param(parts.uri.query(), name).filter(|it| !it.is_empty());
+    let now = system::now();
+    let from = match param("from") {
+        None => now - DEFAULT_RANGE_SECS,
+        Some(text) => text
+            .parse()
+            .ok()
+            .filter(|it: &f64| it.is_finite())
+            .ok_or_else(|| {
+                ApiError::bad_request(format!(
+                    "from is {text:?}: expected seconds since the epoch\n"
+                ))
+            })?,
+    };
+    let approver = app.approver(&client);
+    let json = match (param("service"), param("framework"), param("task")) {
+        (Some(service), framework, None) => {
+            let services = &app.series.services;
+            services.render(&approver, &service, framework.as_deref(), from, now)
+        }
+        (None, Some(framework), Some(task)) => {
+            let (tables, _) = current_tables(&app).await?;
+            let find = move || MeasuredTask::find(&tables, &approver, &framework, &task);
+            let task = run_blocking(find).await;
+            let task = task.map_err(|message| ApiError::new(StatusCode::NOT_FOUND, message))?;
+            // The agent may require authentication for reads even if the master does not.
+            let identified =
+                || accounts::identify(&app.settings.authenticator.current(), &parts.headers);
+            let principal = client.principal.or_else(identified);
+            task.render(&fetch_samples(&app, &task, principal).await?, from)
+        }
+        _ => {
+            let message = "expected the query 'service=ID' or 'framework=ID&task=ID'\n";
+            return Err(ApiError::bad_request(message).into());
+        }
+    };
+    Ok(ResponseOptions::from_request(&parts).json(json))
+}
+
+/// Fetches a task's samples from its agent. There are none if the agent is not connected, no longer
+/// knows the task, or runs a release that keeps no samples.
+async fn fetch_samples(
+    app: &AppContext,
+    task: &MeasuredTask,
+    principal: Option<Principal>,
+) -> Result<AgentSamples, ApiError> {
+    let fetch = Fetch {
+        // The master generates container IDs, which need no escaping.
+        path: format!("/tepui/v1/usage/samples?container={}", task.container),
+        principal: principal.map_or(String::new(), |it| it.to_string()),
+        ..Fetch::default()
+    };
+    let response = match app
+        .agent_relay
+        .request(&app.dispatcher, &task.agent, fetch)
+        .await
+    {
+        Err(error) if error.status == StatusCode::NOT_FOUND => return Ok(AgentSamples::default()),
+        result => result?,
+    };
+    let failure = |reason: String| {
+        let message = format!(
+            "cannot read the task's usage from agent {}: {reason}\n",
+            task.agent
+        );
+        ApiError::new(StatusCode::BAD_GATEWAY, message)
+    };
+    let status = response.head.status;
+    let body = axum::body::to_bytes(response.into_body(), MAX_SAMPLES_BYTES);
+    let body = tokio::time::timeout(SAMPLES_TIMEOUT, body).await;
+    let body = body.map_err(|error| failure(error.to_string()))?;
+    let body = body.map_err(|error| failure(error.to_string()))?;
+    match status {
+        200 => serde_json::from_slice(&body).map_err(|error| failure(error.to_string())),
+        404 => Ok(AgentSamples::default()),
+        _ => Err(failure(format!("status {status}"))),
+    }
 }
 
 /// Handles `GET /tepui/v1/series?from=&step=`.
@@ -61,11 +158,36 @@ pub(crate) async fn handle_series(
     Ok(ResponseOptions::from_request(&parts).json(result.map_err(ApiError::from)?))
 }
 
-/// Records a sample at the start of every minute until shutdown, on the leader and on followers.
+/// Samples the cluster and its services until shutdown.
 pub(crate) async fn run_series_sampler(app: Arc<AppContext>) {
+    tokio::join!(sample_cluster(&app), sample_services(&app));
+}
+
+/// Records the usage of each service at the start of every step, while this master leads.
+async fn sample_services(app: &Arc<AppContext>) {
+    loop {
+        let step = f64::from(app.series.services.step());
+        tokio::select! {
+            () = tokio::time::sleep(Duration::from_secs_f64(step - system::now() % step)) => {}
+            () = app.stop.stopped() => return,
+        }
+        if app.shared.is_leading()
+            && let Ok(view) = app.snapshot().await
+        {
+            let (tables, series) = (
+                app.tables_cache.get_or_build(view).await,
+                app.series.clone(),
+            );
+            run_blocking(move || series.services.record(&tables, system::now())).await;
+        }
+    }
+}
+
+/// Records a sample at the start of every minute, on the leader and on followers.
+async fn sample_cluster(app: &Arc<AppContext>) {
     let mut has_sampled = false;
     loop {
-        has_sampled |= record_sample(&app, &app.series).await;
+        has_sampled |= record_sample(app, &app.series).await;
         let delay = match has_sampled {
             true => Duration::from_secs_f64(60.0 - system::now() % 60.0),
             false => STARTUP_RETRY_INTERVAL,

@@ -9,7 +9,11 @@ use super::{
     rows::{AgentRow, TaskRow},
     tables::{ListRow, ListingTables},
 };
-use crate::{json::JsonWriter, view::authorization::Approver};
+use crate::{
+    json::JsonWriter,
+    view::authorization::Approver,
+    workload::{job_of, service_of},
+};
 use std::collections::BTreeMap;
 use tepui_master_machine::model::wire::TaskState;
 
@@ -40,18 +44,6 @@ impl Outcome {
             Outcome::Moves => ("moves", "replaced on another agent before it is stopped"),
         }
     }
-}
-
-/// Returns the service that a task ID such as `shop_web.instance-<uuid>._app.1` belongs to.
-fn service_of(task_id: &str) -> Option<String> {
-    let (service, rest) = task_id.rsplit_once(".instance-")?;
-    let is_instance = rest.contains("._app.");
-    is_instance.then(|| format!("/{}", service.replace('_', "/")))
-}
-
-/// Returns the job that a task ID such as `ct:<due>:<attempt>:<job>:<arguments>` belongs to.
-fn job_of(task_id: &str) -> Option<&str> {
-    task_id.strip_prefix("ct:")?.split(':').nth(2)
 }
 
 /// The unallocated resources of the agents that accept tasks.
@@ -176,19 +168,4 @@ pub fn render_drain_plan(
         });
     });
     Ok(writer.finish())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn recognizes_services_and_jobs_by_task_id() {
-        let instance = "shop_web.v2.instance-7b1c0e52-1111-4222-8333-444455556666._app.3";
-        assert_eq!(service_of(instance).as_deref(), Some("/shop/web.v2"));
-        assert_eq!(job_of("ct:1700000000000:0:report:a:b"), Some("report"));
-        for other in ["web.1", "db.instance-1", "ct:1"] {
-            assert_eq!((service_of(other), job_of(other)), (None, None), "{other}");
-        }
-    }
 }

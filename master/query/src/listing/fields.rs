@@ -5,12 +5,13 @@ use super::{
     amounts::ColumnAmounts,
     rows::{AgentRow, FrameworkRow, RoleRow, TaskRow},
     tables::{ListRow, ListingTables},
+    task_sums::SUM_NAMES,
     value::{
         FieldType::{Megabytes, Number, Text, TextList, TextMap, Time},
         FieldValue, ListField,
     },
 };
-use crate::{records, view::authorization::Approver};
+use crate::{records, view::authorization::Approver, workload};
 use std::{borrow::Cow, sync::Arc};
 use tepui_master_machine::{
     auth::acls::Action,
@@ -99,6 +100,16 @@ impl ListRow for TaskRow {
     const FIELDS: &'static [ListField<TaskRow>] = &[
         ListField::searchable("id", |_, it| FieldValue::text(it.record.task_id.as_str())),
         ListField::searchable("name", |_, it| FieldValue::text(it.record.name())),
+        ListField::searchable("service", |_, it| {
+            let service = workload::service_of(it.record.task_id.as_str());
+            service.map_or(FieldValue::Null, |it| FieldValue::Text(it.into()))
+        }),
+        ListField::new("version", Text, |_, it| {
+            optional_text(workload::service_version(&it.record))
+        }),
+        ListField::searchable("job", |_, it| {
+            optional_text(workload::job_of(it.record.task_id.as_str()))
+        }),
         ListField::searchable("state", |_, it| FieldValue::text(task_state_name(it))),
         ListField::new("since", Time, |_, it| FieldValue::time(it.since)),
         ListField::searchable("framework", |_, it| {
@@ -163,6 +174,7 @@ impl ListRow for TaskRow {
         }),
     ];
     const DEFAULT_SORT: &'static str = "-since";
+    const GROUP_SUMS: &'static [&'static str] = &SUM_NAMES;
 
     fn all(tables: &ListingTables) -> impl Iterator<Item = &TaskRow> {
         tables.tasks()
@@ -174,6 +186,10 @@ impl ListRow for TaskRow {
             self.record.task_id.as_str(),
             self.record.container_id(),
         ]
+    }
+
+    fn as_task(&self) -> Option<&TaskRow> {
+        Some(self)
     }
 
     /// Looks up container IDs only if the framework and task IDs are equal.

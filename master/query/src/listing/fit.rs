@@ -3,6 +3,7 @@
 
 use super::{
     amounts::{ColumnAmounts, RESOURCE_NAMES},
+    overview::pluralize,
     page::render_row,
     query::{InvalidQuery, RowFilter, parse_megabytes},
     rows::AgentRow,
@@ -52,6 +53,23 @@ impl FitQuery {
     }
 }
 
+/// Returns the result as a sentence, given the size of each group.
+fn summarize(query: &FitQuery, [now, empty, never, closed]: [usize; 4]) -> String {
+    let amounts = RESOURCE_NAMES.into_iter().zip(query.size.0);
+    let amounts = amounts.filter(|(_, it)| *it != Scalar::ZERO);
+    let size: Vec<_> = amounts.map(|(name, it)| format!("{name}:{it}")).collect();
+    let agents = |count| pluralize(count, "1 agent", "agents");
+    let result = match (now, empty, closed, never) {
+        (1.., ..) => format!("{} now", agents(now)),
+        (_, 1.., ..) => format!("{} once other tasks end", agents(empty)),
+        (_, _, 1.., _) => format!("{} that cannot accept tasks now", agents(closed)),
+        (.., 1..) => "no agent: none is large enough".to_owned(),
+        _ if query.filter.is_empty() => "no agent: none is registered".to_owned(),
+        _ => "no agent: none matches the filter".to_owned(),
+    };
+    format!("{} fits on {result}", size.join("; "))
+}
+
 /// Groups agents by when the requested size would fit, and returns the groups as JSON. Unused
 /// reservations count as free, since their role can use them.
 ///
@@ -73,6 +91,10 @@ pub fn render_fit(tables: &ListingTables, query: &FitQuery) -> Result<String, In
     }
     let mut writer = JsonWriter::new();
     writer.object(|it| {
+        it.string_field(
+            "summary",
+            &summarize(query, groups.each_ref().map(|(_, it)| it.len())),
+        );
         for (name, agents) in &groups {
             it.object_field(name, |it| {
                 it.integer_field("count", agents.len() as u64);
@@ -101,6 +123,23 @@ pub fn render_fit(tables: &ListingTables, query: &FitQuery) -> Result<String, In
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn summary_tells_never_from_not_yet() {
+        let query = FitQuery::parse(Some("cpus=64&mem=1G")).unwrap();
+        for (counts, expected) in [
+            ([1, 2, 3, 4], "1 agent now"),
+            ([0, 2, 3, 4], "2 agents once other tasks end"),
+            ([0, 0, 3, 1], "1 agent that cannot accept tasks now"),
+            ([0, 0, 3, 0], "no agent: none is large enough"),
+            ([0, 0, 0, 0], "no agent: none is registered"),
+        ] {
+            assert_eq!(
+                summarize(&query, counts),
+                format!("cpus:64; mem:1024 fits on {expected}")
+            );
+        }
+    }
 
     #[test]
     fn parses_sizes_with_units() {

@@ -13,7 +13,10 @@ use crate::{
     view::View,
 };
 use imbl::{OrdMap, ordmap::DiffItem};
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 use tepui_master_machine::model::{
     Role,
     id::{AgentId, FrameworkId, TaskId},
@@ -292,8 +295,13 @@ impl ListingIndex {
         let usage = report.and_then(|it| it.usage.as_ref());
         let mut usage_by_framework: BTreeMap<&FrameworkId, MeasuredUsage> = BTreeMap::new();
         if let Some(usage) = usage {
+            // The tasks of a custom executor share its container, which counts once.
+            let mut shared = BTreeSet::new();
             for (framework, _, task) in state.tasks_of_agent(id) {
-                if let Some(used) = usage.container_usage(task.container_id()) {
+                let container = task.container_id();
+                if let Some(used) = usage.container_usage(container)
+                    && (task.executor_id().is_empty() || shared.insert(container))
+                {
                     usage_by_framework.entry(framework).or_default().add(used);
                 }
             }

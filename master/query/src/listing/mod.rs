@@ -12,6 +12,7 @@
 mod amounts;
 mod drain_plan;
 mod events;
+mod failures;
 mod fields;
 mod fit;
 mod heatmap;
@@ -24,8 +25,12 @@ mod rows;
 mod search;
 mod series;
 mod tables;
+mod task_sums;
+#[cfg(test)]
+mod test_cluster;
 mod top_k;
 mod usage;
+mod usage_series;
 mod value;
 
 pub use drain_plan::render_drain_plan;
@@ -38,6 +43,7 @@ pub use search::render_search;
 pub use series::{ClusterTimeSeries, collect_sample};
 pub use tables::ListingTables;
 pub use usage::render_usage;
+pub use usage_series::{AgentSamples, MeasuredTask, ServiceUsageSeries};
 
 use crate::{agent_reports::AgentReports, view::View};
 use std::{

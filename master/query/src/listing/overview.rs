@@ -2,20 +2,16 @@
 
 use super::{
     amounts::RESOURCE_NAMES,
+    failures::failure_alerts,
     fields::task_state_name,
-    rows::{AgentRow, RoleRow, TaskRow},
+    rows::{AgentRow, RoleRow},
     tables::{ListRow, ListingTables},
 };
 use crate::{json::JsonWriter, view::authorization::Approver};
-use std::collections::{BTreeMap, BTreeSet};
-use tepui_master_machine::model::wire::TaskState;
+use std::collections::BTreeMap;
 
-/// Task failures within this many seconds count toward alerts.
-const FAILURE_WINDOW_SECS: f64 = 600.0;
 /// A remaining failover timeout of more than a year is considered intentional and raises no alert.
 const UNLIMITED_FAILOVER_SECS: f64 = 365.0 * 86_400.0;
-/// Number of failures within the window that raises an alert.
-const FAILURE_THRESHOLD: usize = 3;
 /// Maximum number of alerts in a response.
 const MAX_ALERTS: usize = 20;
 
@@ -68,7 +64,7 @@ pub struct ClusterSummary {
 }
 
 /// Returns `singular` for a count of 1, and otherwise the count followed by `plural`.
-fn pluralize(count: usize, singular: &str, plural: &str) -> String {
+pub(super) fn pluralize(count: usize, singular: &str, plural: &str) -> String {
     match count {
         1 => singular.to_owned(),
         _ => format!("{count} {plural}"),
@@ -106,7 +102,7 @@ fn format_duration(seconds: f64) -> String {
 }
 
 /// Quotes and escapes a value for use in a `where` expression.
-fn quote_filter_value(value: &str) -> String {
+pub(super) fn quote_filter_value(value: &str) -> String {
     format!("\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
@@ -135,68 +131,6 @@ fn add_agent_alerts(tables: &ListingTables, alerts: &mut Vec<Alert>) {
             filter: format!("state={state}"),
             count: agents.len(),
             since: times.min_by(f64::total_cmp),
-        });
-    }
-}
-
-/// Returns the recently failed tasks that the reader may see.
-fn recent_failures<'a>(
-    tables: &'a ListingTables,
-    approver: &'a Approver,
-) -> impl Iterator<Item = &'a TaskRow> + use<'a> {
-    let failed = [
-        TaskState::TaskFailed as i32,
-        TaskState::TaskError as i32,
-        TaskState::TaskLost as i32,
-    ];
-    let recent = tables.tasks().filter(move |it| {
-        it.since > tables.timestamp - FAILURE_WINDOW_SECS && failed.contains(&it.state)
-    });
-    recent.filter(|it| it.is_visible(tables, approver))
-}
-
-fn add_task_alerts(tables: &ListingTables, approver: &Approver, alerts: &mut Vec<Alert>) {
-    let mut failures_by_name: BTreeMap<(&str, &str), Vec<f64>> = BTreeMap::new();
-    let mut failures_by_agent: BTreeMap<&str, (BTreeSet<&str>, usize)> = BTreeMap::new();
-    for task in recent_failures(tables, approver) {
-        let row = &task.record;
-        let name = (row.framework_id.as_str(), row.name());
-        failures_by_name.entry(name).or_default().push(task.since);
-        let agent = failures_by_agent.entry(row.agent_id.as_str()).or_default();
-        agent.0.insert(row.framework_id.as_str());
-        agent.1 += 1;
-    }
-    for (agent, (frameworks, count)) in failures_by_agent {
-        if frameworks.len() < 2 || count < FAILURE_THRESHOLD {
-            continue;
-        }
-        let host = tables.agent(agent).map_or(agent, |it| &it.info.host);
-        alerts.push(Alert {
-            level: AlertLevel::Error,
-            list: "tasks",
-            message: format!(
-                "{count} tasks of {} frameworks failed on {host} in the last 10 minutes",
-                frameworks.len()
-            ),
-            filter: format!("agent={agent} state=failed,error,lost since<10m"),
-            count,
-            since: None,
-        });
-    }
-    for ((framework, name), times) in failures_by_name {
-        if times.len() < FAILURE_THRESHOLD {
-            continue;
-        }
-        alerts.push(Alert {
-            level: AlertLevel::Error,
-            list: "tasks",
-            message: format!("{name} failed {} times in the last 10 minutes", times.len()),
-            filter: format!(
-                "name={} framework={framework} state=failed,error,lost",
-                quote_filter_value(name)
-            ),
-            count: times.len(),
-            since: times.into_iter().min_by(f64::total_cmp),
         });
     }
 }
@@ -285,10 +219,11 @@ pub fn render_overview(
 ) -> String {
     let mut alerts = cluster.alerts;
     add_agent_alerts(tables, &mut alerts);
-    add_task_alerts(tables, approver, &mut alerts);
     add_framework_alerts(tables, approver, &mut alerts);
     add_quota_alerts(tables, approver, &mut alerts);
-    alerts.sort_by_key(|it| (it.level, std::cmp::Reverse(it.count)));
+    let mut alerts: Vec<_> = alerts.into_iter().map(|it| (it, None)).collect();
+    alerts.extend(failure_alerts(tables, approver));
+    alerts.sort_by_key(|(it, _)| (it.level, std::cmp::Reverse(it.count)));
     let visible = tables
         .frameworks()
         .iter()
@@ -339,14 +274,20 @@ pub fn render_overview(
                     if let Some(measured) = totals.measured[index] {
                         it.double_field("measured", measured);
                     }
+                    if let Some(actual) = totals.actual[index] {
+                        it.double_field("actual", actual);
+                    }
                 });
             }
         });
         it.array_field("attention", |it| {
-            for alert in alerts.iter().take(MAX_ALERTS) {
+            for (alert, workload) in alerts.iter().take(MAX_ALERTS) {
                 it.object(|it| {
                     it.string_field("level", alert.level.name());
                     it.string_field("about", alert.list);
+                    if let Some(workload) = workload {
+                        it.string_field(workload.field(), &workload.name());
+                    }
                     it.string_field("text", &alert.message);
                     it.string_field("where", &alert.filter);
                     it.integer_field("count", alert.count as u64);
@@ -358,4 +299,37 @@ pub fn render_overview(
         });
     });
     writer.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::listing::test_cluster::TestCluster;
+    use prost::Message;
+    use serde_json::json;
+    use tepui_master_machine::model::{label::DETACHED, log, wire};
+
+    #[test]
+    fn a_detached_framework_is_not_counted_as_disconnected() {
+        let labels = vec![wire::Label {
+            key: DETACHED.into(),
+            value: None,
+        }];
+        let info = wire::FrameworkInfo {
+            labels: Some(wire::Labels { labels }),
+            ..Default::default()
+        };
+        let mut cluster = TestCluster::new();
+        cluster.put_framework(log::Framework {
+            framework_id: "F".into(),
+            info_payload: info.encode_to_vec().into(),
+            disconnected_at_ns: Some(1),
+            wall_disconnected: Some(1.0),
+            ..Default::default()
+        });
+        let overview = cluster.overview();
+        assert_eq!(overview["frameworks"], json!({ "detached": 1 }));
+        let alerts = overview["attention"].as_array().unwrap();
+        assert!(alerts.iter().all(|it| it["about"] != "frameworks"));
+        assert_eq!(overview["resources"]["cpus"]["actual"], 0.0);
+    }
 }

@@ -4,6 +4,7 @@ use super::{
     query::{InvalidQuery, RowFilter, SortOrder, parse_fields},
     rows::{AgentRow, FrameworkRow, RoleRow, TaskRow},
     tables::{ListRow, ListingTables},
+    task_sums::TaskSums,
     top_k::TopK,
     value::{FieldValue, ListField},
 };
@@ -341,6 +342,8 @@ struct RowGroup<'a, R> {
     count: usize,
     since: f64,
     newest: &'a R,
+    /// `None` unless the rows are tasks.
+    sums: Option<TaskSums<'a>>,
 }
 
 fn build_grouped_page<'a, R: ListRow>(
@@ -366,8 +369,12 @@ fn build_grouped_page<'a, R: ListRow>(
             count: 0,
             since: time,
             newest: row,
+            sums: None,
         });
         group.count += 1;
+        if let Some(task) = row.as_task() {
+            group.sums.get_or_insert_default().add(tables, task);
+        }
         if time > group.since {
             (group.since, group.newest) = (time, row);
         }
@@ -380,9 +387,20 @@ fn build_grouped_page<'a, R: ListRow>(
         "since" => groups.sort_by(|(_, left), (_, other)| left.since.total_cmp(&other.since)),
         "-since" => groups.sort_by(|(_, left), (_, other)| other.since.total_cmp(&left.since)),
         other => {
-            return Err(InvalidQuery(format!(
-                "sort is {other:?}: expected count, -count, since or -since when 'group' is set"
-            )));
+            let name = other.strip_prefix('-').unwrap_or(other);
+            let names = R::GROUP_SUMS;
+            let Some(index) = names.iter().position(|it| *it == name) else {
+                let names = [&["count", "since"][..], names].concat().join(", ");
+                return Err(InvalidQuery(format!(
+                    "sort is {other:?}: expected one of {names}, with an optional '-', when 'group' is set"
+                )));
+            };
+            let value = |group: &RowGroup<'_, R>| {
+                let sum = group.sums.as_ref().and_then(|it| it.values()[index]);
+                sum.map_or(FieldValue::Null, FieldValue::Number)
+            };
+            groups
+                .sort_by(|(_, left), (_, right)| value(left).compare(&value(right), name != other));
         }
     }
     let mut page_bytes = 0;
@@ -401,6 +419,13 @@ fn build_grouped_page<'a, R: ListRow>(
             it.integer_field("count", group.count as u64);
             if group.since > 0.0 {
                 it.double_field("since", group.since);
+            }
+            let sums = group.sums.iter().flat_map(TaskSums::values);
+            for (name, sum) in R::GROUP_SUMS.iter().zip(sums) {
+                // A field that the rows are grouped by keeps its own value.
+                if let Some(sum) = sum.filter(|_| group_by.iter().all(|it| it.name != *name)) {
+                    it.double_field(name, sum);
+                }
             }
             let columns = columns.iter().copied();
             let newest = render_page_row(tables, group.newest, columns, &[], &mut page_bytes);
@@ -559,7 +584,7 @@ mod tests {
             ("where=colour=red", "where: unknown field \"colour\""),
             ("sort=-colour", "sort: unknown field \"colour\""),
             ("columns=colour", "columns: unknown field"),
-            ("group=name&sort=mem", "when 'group' is set"),
+            ("group=name&sort=host", "when 'group' is set"),
             ("after=x", "after is not"),
         ] {
             let error = query_tasks(&tables, query).unwrap_err().0;

@@ -12,7 +12,9 @@ use crate::{
 };
 use std::{collections::BTreeMap, sync::Arc};
 use tepui_master_machine::model::{
-    Role, log,
+    Role,
+    label::DETACHED,
+    log,
     truncate::{MAX_NAME, truncate_str},
     wire,
 };
@@ -186,6 +188,8 @@ pub(crate) struct ParsedFrameworkInfo {
     pub(crate) host: Box<str>,
     pub(crate) url: Box<str>,
     pub(crate) failover_timeout: f64,
+    /// Whether the framework has disconnected and left its tasks to the master.
+    pub(crate) is_detached: bool,
     pub(crate) roles: Vec<Role>,
 }
 
@@ -194,12 +198,14 @@ impl ParsedFrameworkInfo {
         let info = records::decode_framework_info(record);
         // Truncated because these strings are repeated in the row of each of the framework's tasks.
         let truncate = |text: &str| truncate_str(text, MAX_NAME).into_owned();
+        let mut labels = info.labels.iter().flat_map(|it| &it.labels);
         ParsedFrameworkInfo {
             name: truncate(&info.name).into(),
             user: truncate(&user_of_framework(record)),
             host: truncate(info.hostname()).into(),
             url: info.webui_url().into(),
             failover_timeout: info.failover_timeout(),
+            is_detached: record.disconnected_at_ns.is_some() && labels.any(|it| it.key == DETACHED),
             roles: records::subscribed_roles(record),
             record: record.clone(),
         }
@@ -226,6 +232,7 @@ impl FrameworkRow {
     pub(crate) fn state(&self) -> &'static str {
         match &self.link {
             _ if self.info.record.completed => "completed",
+            _ if self.info.is_detached => "detached",
             _ if self.recovered => "recovering",
             link if !link.connected => "disconnected",
             link if !link.active => "inactive",
@@ -234,8 +241,7 @@ impl FrameworkRow {
     }
 
     /// Returns when a disconnected framework's failover timeout expires and its tasks are killed,
-    /// in seconds since the epoch. Returns `None` if the timeout is unlimited, as with
-    /// `tepui run --detach`.
+    /// in seconds since the epoch. Returns `None` if the timeout is unlimited.
     pub(crate) fn failover_deadline(&self) -> Option<f64> {
         let since = self.info.record.wall_disconnected?;
         let timeout = Some(self.info.failover_timeout).filter(|it| *it < UNLIMITED_FAILOVER_SECS);

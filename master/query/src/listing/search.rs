@@ -1,13 +1,18 @@
-//! Searches agents, tasks, frameworks and roles by ID, name or host.
+//! Searches agents, tasks, frameworks and roles by ID, name or host, and tasks also by service or job.
 
 use super::{
     fields::task_state_name,
+    overview::pluralize,
     page::row_key,
     query::contains_ignore_case,
     rows::{AgentRow, FrameworkRow, RoleRow, TaskRow},
     tables::{ListRow, ListingTables},
 };
-use crate::{json::JsonWriter, view::authorization::Approver};
+use crate::{
+    json::JsonWriter,
+    view::authorization::Approver,
+    workload::{Workload, job_of, service_prefix},
+};
 
 /// Maximum number of search results.
 const MAX_RESULTS: usize = 20;
@@ -43,7 +48,19 @@ struct SearchHit<'a> {
     key: String,
     id: &'a str,
     name: &'a str,
+    /// A task's service or job.
+    workload: Option<Workload<'a>>,
     detail: String,
+}
+
+/// Matches a task's service or job. `service_query` is the query in the form of a task ID prefix,
+/// which saves converting the ID of every task.
+fn workload_quality(task: &TaskRow, query: &str, service_query: &str) -> Option<MatchQuality> {
+    let id = task.record.task_id.as_str();
+    match job_of(id) {
+        Some(job) => match_quality(job, query),
+        None => match_quality(service_prefix(id)?, service_query),
+    }
 }
 
 /// Returns the best matches in one list.
@@ -55,19 +72,25 @@ fn search_list<'a, R: ListRow>(
     names: fn(&R) -> [&str; 2],
     detail: fn(&ListingTables, &R) -> String,
 ) -> Vec<SearchHit<'a>> {
+    let service_query = query.trim_start_matches('/').replace('/', "_");
     let candidates = R::all(tables).filter_map(|row| {
         let qualities = names(row).map(|it| match_quality(it, query));
-        Some((qualities.into_iter().flatten().min()?, row))
+        let task = row.as_task();
+        let workload = task.and_then(|it| workload_quality(it, query, &service_query));
+        let quality = qualities.into_iter().flatten().chain(workload).min()?;
+        // Terminated tasks must not crowd out a service's running instances.
+        let is_over = task.is_some_and(|it| it.record.completed);
+        Some(((quality, is_over), row))
     });
     let mut candidates: Vec<_> = candidates
         .filter(|(_, row)| row.is_visible(tables, approver))
         .collect();
-    let order = |(left, _): &(MatchQuality, &R), (right, _): &(MatchQuality, &R)| left.cmp(right);
     if candidates.len() > MAX_RESULTS {
-        candidates.select_nth_unstable_by(MAX_RESULTS, order);
+        candidates.select_nth_unstable_by_key(MAX_RESULTS, |(rank, _)| *rank);
         candidates.truncate(MAX_RESULTS);
     }
-    let hits = candidates.into_iter().map(|(quality, row)| {
+    candidates.sort_by_key(|(rank, _)| *rank);
+    let hits = candidates.into_iter().map(|((quality, _), row)| {
         let [id, name] = names(row);
         SearchHit {
             quality,
@@ -75,6 +98,10 @@ fn search_list<'a, R: ListRow>(
             key: row_key(row),
             id,
             name,
+            workload: row
+                .as_task()
+                .map(|it| Workload::of(&it.record))
+                .filter(|it| !matches!(it, Workload::Named(_))),
             detail: detail(tables, row),
         }
     });
@@ -92,7 +119,7 @@ pub fn render_search(tables: &ListingTables, approver: &Approver, query: &str) -
             "agents",
             query,
             |it| [&it.info.record.agent_id, &it.info.host],
-            |_, it| format!("{}, {} tasks", it.state(), it.tasks),
+            |_, it| format!("{}, {}", it.state(), pluralize(it.tasks, "1 task", "tasks")),
         ));
         hits.extend(search_list::<FrameworkRow>(
             tables,
@@ -119,7 +146,7 @@ pub fn render_search(tables: &ListingTables, approver: &Approver, query: &str) -
             "roles",
             query,
             |it| [&it.name, ""],
-            |_, it| format!("{} frameworks", it.frameworks),
+            |_, it| pluralize(it.frameworks, "1 framework", "frameworks"),
         ));
     }
     // The sort is stable, so equal matches keep the order above: agents first, as the fewest, then
@@ -133,7 +160,11 @@ pub fn render_search(tables: &ListingTables, approver: &Approver, query: &str) -
                     it.string_field("about", hits.list);
                     it.string_field("key", &hits.key);
                     it.string_field("id", hits.id);
-                    if !hits.name.is_empty() {
+                    if let Some(workload) = hits.workload {
+                        let name = workload.name();
+                        it.string_field("name", &name);
+                        it.string_field(workload.field(), &name);
+                    } else if !hits.name.is_empty() {
                         it.string_field("name", hits.name);
                     }
                     it.string_field("detail", &hits.detail);
@@ -147,6 +178,38 @@ pub fn render_search(tables: &ListingTables, approver: &Approver, query: &str) -
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::listing::test_cluster::{TestCluster, TestTask, parse_json};
+
+    #[test]
+    fn every_name_of_a_service_finds_its_tasks() {
+        let mut cluster = TestCluster::new();
+        let id = cluster.add(TestTask::service("shop_web", "A").named("web.shop"));
+        cluster.add(TestTask::job("report", "A"));
+        let first_hit = |query| {
+            let json = render_search(&cluster.tables(), &Approver::default(), query);
+            parse_json(&json)["found"][0].clone()
+        };
+        for query in ["shop/web", "/shop/web", "web.shop", "SHOP/W", "shop_web"] {
+            let hit = first_hit(query);
+            assert_eq!(hit["id"], id.as_str(), "{query}");
+            assert_eq!([&hit["name"], &hit["service"]], ["/shop/web"; 2], "{query}");
+        }
+        let hit = first_hit("report");
+        assert_eq!([&hit["name"], &hit["job"]], ["report"; 2]);
+        assert!(first_hit("web/shop").is_null());
+        assert!(
+            first_hit("host-A")["detail"]
+                .as_str()
+                .unwrap()
+                .ends_with(", 2 tasks")
+        );
+        assert!(
+            first_hit("host-B")["detail"]
+                .as_str()
+                .unwrap()
+                .ends_with(", 0 tasks")
+        );
+    }
 
     #[test]
     fn classifies_match_quality() {

@@ -3,7 +3,10 @@
 //! A follower samples the committed state. Offers and measured usage are known only to the leader,
 //! so a new leader has gaps in those series for the time it was a follower.
 
-use super::{amounts::RESOURCE_NAMES, query::InvalidQuery, tables::ListingTables};
+use super::{
+    amounts::RESOURCE_NAMES, query::InvalidQuery, tables::ListingTables,
+    usage_series::ServiceUsageSeries,
+};
 use crate::json::JsonWriter;
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -15,7 +18,7 @@ use tepui_master_machine::model::{log, wire::TaskState};
 const RETENTION_MINUTES: usize = 1440;
 const SECS_PER_MINUTE: u64 = 60;
 /// The names of the series.
-const SERIES_NAMES: [&str; 26] = [
+const SERIES_NAMES: [&str; 28] = [
     "cpus_total",
     "cpus_used",
     "cpus_reserved",
@@ -42,6 +45,8 @@ const SERIES_NAMES: [&str; 26] = [
     "tasks_starting",
     "tasks_unreachable",
     "tasks_failed",
+    "cpus_actual",
+    "mem_actual",
 ];
 
 /// One minute's values, in the order of [`SERIES_NAMES`]. NaN marks a missing value.
@@ -72,9 +77,11 @@ pub fn collect_sample(tables: &ListingTables, is_leader: bool, failed: u64) -> S
             _ => {}
         }
     }
-    let live = tables.frameworks().iter().map(|it| &it.info.record);
-    let live = live.filter(|it| !it.completed);
-    let disconnected_frameworks = live.clone().filter(|it| it.disconnected_at_ns.is_some());
+    let live = tables.frameworks().iter().map(|it| &it.info);
+    let live = live.filter(|it| !it.record.completed);
+    let disconnected_frameworks = live
+        .clone()
+        .filter(|it| it.record.disconnected_at_ns.is_some() && !it.is_detached);
     let disconnected_frameworks = disconnected_frameworks.count();
     let (mut running, mut starting, mut unreachable) = (0, 0, 0);
     for task in tables.tasks().filter(|it| !it.record.completed) {
@@ -95,6 +102,8 @@ pub fn collect_sample(tables: &ListingTables, is_leader: bool, failed: u64) -> S
         count(starting),
         count(unreachable),
         failed as f64,
+        if_leader(totals.actual[0].unwrap_or(f64::NAN)),
+        if_leader(totals.actual[1].unwrap_or(f64::NAN)),
     ]);
     let mut sample = [f64::NAN; SERIES_NAMES.len()];
     sample.copy_from_slice(&values);
@@ -103,12 +112,16 @@ pub fn collect_sample(tables: &ListingTables, is_leader: bool, failed: u64) -> S
 
 /// The samples of the last 24 hours, keyed by minute since the epoch.
 #[derive(Debug, Default)]
-pub struct ClusterTimeSeries(Mutex<VecDeque<(u64, SeriesSample)>>);
+pub struct ClusterTimeSeries {
+    samples: Mutex<VecDeque<(u64, SeriesSample)>>,
+    /// The usage of each service.
+    pub services: ServiceUsageSeries,
+}
 
 impl ClusterTimeSeries {
     fn lock(&self) -> MutexGuard<'_, VecDeque<(u64, SeriesSample)>> {
         // Poisoning is harmless: only complete samples are ever stored.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.samples.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records a sample. `timestamp` is in seconds since the epoch.

@@ -7,7 +7,7 @@
 use super::{
     CpuTimer,
     amounts::ColumnAmounts,
-    index::ListingIndex,
+    index::{IndexedTaskKey, ListingIndex},
     rows::{AgentRow, FrameworkRow, ParsedFrameworkInfo, RoleRow, TaskRow},
     value::ListField,
 };
@@ -34,9 +34,11 @@ use tepui_state::ClusterState;
 pub(crate) struct ClusterResourceTotals {
     /// Total, allocated, reserved and offered amounts, in that order.
     pub(crate) amounts: [ColumnAmounts; 4],
-    /// Actual usage of each of [`RESOURCE_NAMES`](super::amounts::RESOURCE_NAMES), if it was
-    /// measured.
+    /// The whole hosts' usage of each of [`RESOURCE_NAMES`](super::amounts::RESOURCE_NAMES), if it
+    /// was measured.
     pub(crate) measured: [Option<f64>; 4],
+    /// The part of that which tasks use.
+    pub(crate) actual: [Option<f64>; 4],
 }
 
 /// A row type that can be filtered, sorted and paginated.
@@ -45,6 +47,8 @@ pub(crate) trait ListRow: Send + Sync + Sized + 'static {
     const FIELDS: &'static [ListField<Self>];
     /// The default order, in the syntax of the `sort` parameter.
     const DEFAULT_SORT: &'static str;
+    /// The names of the sums that a group of these rows has.
+    const GROUP_SUMS: &'static [&'static str] = &[];
 
     /// Returns all rows, in no particular order.
     fn all(tables: &ListingTables) -> impl Iterator<Item = &Self>;
@@ -56,6 +60,11 @@ pub(crate) trait ListRow: Send + Sync + Sized + 'static {
     /// Compares two rows by key.
     fn compare_keys(&self, other: &Self) -> Ordering {
         self.key().cmp(&other.key())
+    }
+
+    /// Returns the row if it is a task. Groups of tasks have resource sums.
+    fn as_task(&self) -> Option<&TaskRow> {
+        None
     }
 
     /// Returns whether the reader may see this row.
@@ -137,6 +146,13 @@ impl ListingTables {
     /// Returns all tasks, including retained completed ones.
     pub(crate) fn tasks(&self) -> impl Iterator<Item = &TaskRow> {
         self.index.tasks.values()
+    }
+
+    /// Returns the tasks of the framework with this interner slot.
+    pub(super) fn tasks_of_slot(&self, framework: u32) -> impl Iterator<Item = &TaskRow> {
+        let first = (framework, IndexedTaskKey::Active("".into()));
+        let last = (framework, IndexedTaskKey::Completed(u64::MAX));
+        self.index.tasks.range(first..=last).map(|(_, it)| it)
     }
 
     /// Returns all agents, sorted by ID.
@@ -235,6 +251,22 @@ impl ListingTables {
         agents.get(found.ok()?)
     }
 
+    /// Looks up an active task, or else the latest completed one with this ID.
+    pub(super) fn task(&self, framework: &str, id: &str) -> Option<&TaskRow> {
+        let slot = self.index.frameworks.slot_of(framework)?;
+        let active = self
+            .index
+            .tasks
+            .get(&(slot, IndexedTaskKey::Active(id.into())));
+        active.or_else(|| {
+            let [first, last] = [0, u64::MAX].map(|it| (slot, IndexedTaskKey::Completed(it)));
+            let completed = self.index.tasks.range(first..=last).map(|(_, it)| it);
+            completed
+                .filter(|it| it.record.task_id.as_str() == id)
+                .last()
+        })
+    }
+
     /// Looks up a framework by ID.
     pub(crate) fn framework(&self, id: &str) -> Option<&ParsedFrameworkInfo> {
         let slot = self.index.frameworks.slot_of(id)?;
@@ -294,6 +326,18 @@ impl ListingTables {
                 }
             }
         }
+        let mut actual = MeasuredUsage::default();
+        for (_, agent) in self.index.agents.iter() {
+            if agent.usage.is_some() && agent.totals.tasks == 0 {
+                actual.add(MeasuredUsage::IDLE);
+            }
+            agent
+                .usage_by_framework
+                .iter()
+                .for_each(|(_, it)| actual.add(*it));
+        }
+        let actual = actual.rounded();
+        totals.actual = [actual.cpus, actual.mem, actual.disk, None];
         totals
     }
 }
