@@ -71,7 +71,6 @@ const columns: Choice<Instance>[] = [
     name: 'actions',
     title: 'Actions',
     width: 240,
-    line: 2,
     show: (it) => (
       <span class="pairs">
         <a class="button" href={to(instancePage(it.id), { agent: it.slaveId })}>

@@ -100,7 +100,8 @@ export function ServiceLogs({ app }: { app: Whole }): JSX.Element {
   const { query, change } = usePlace();
   const tasks = tasksOf(app);
   const chosen = query.instance ?? '';
-  const followed = [...tasks].filter(([task]) => !chosen || task === chosen).slice(0, MAX_TASKS);
+  // Reversed, so that the view opens at the output of the failed or newest instance.
+  const followed = [...tasks].filter(([task]) => !chosen || task === chosen).slice(0, MAX_TASKS).reverse();
   return (
     <section class="logs" aria-label="Logs">
       <div class="tools">

@@ -95,9 +95,7 @@ function SecretChoice({ draft, at, stored, chosen, onChange }: SecretChoiceProps
     <Labelled draft={draft} at={at} label="Secret">
       {(marks) => (
         <select {...marks} value={source} onChange={(event) => onChange(declare(draft, event.currentTarget.value))}>
-          <option value="" disabled>
-            {stored.length > 0 ? 'Select a secret' : 'No secrets yet'}
-          </option>
+          {!source && <option value="">{stored.length > 0 ? 'Select a secret' : 'No secrets yet'}</option>}
           {[...new Set([...stored, source])].filter(Boolean).map((it) => (
             <option key={it} value={it}>
               {it}
