@@ -20,19 +20,19 @@ interface Scheduler {
 
 const POLL_MILLISECONDS = 3000;
 
-/** Points the section at the first available scheduler of its kind, and returns whether there is one. */
-async function locate(kind: SectionKind): Promise<boolean> {
+/** Points the section at a scheduler of its kind, and returns its entry. */
+async function locate(kind: SectionKind): Promise<Scheduler | undefined> {
   const { services } = await ask<{ services: Scheduler[] }>(call('tepui/v1/gateway'));
   const candidates = services.filter((it) => it.kind === kind);
   // During a failover, an open page must not switch to another scheduler's data.
   const scheduler = candidates.find((it) => it.name === schedulerNames[kind]) ?? candidates.find((it) => it.available) ?? candidates[0];
   if (scheduler) schedulerNames[kind] = scheduler.name;
-  return scheduler?.available ?? false;
+  return scheduler;
 }
 
 /** Returns the section with current data, or `undefined` if its scheduler is not available. */
 export async function refreshSection(kind: SectionKind): Promise<Section | undefined> {
-  if (!(await locate(kind))) return undefined;
+  if (!(await locate(kind))?.available) return undefined;
   const { default: section } = await SECTIONS[kind]();
   await section.feed.refresh();
   return section;
@@ -60,8 +60,13 @@ function usePolled<T>(load: () => Promise<T>, pause: (value: T) => number): T | 
 export function useAvailability(kind: SectionKind): 'available' | Refused | undefined {
   const check = async () => {
     try {
-      // The list omits schedulers that the user may not view. The gateway's refusal tells the cases apart.
-      if (!(await locate(kind))) await send(mount(kind).call('ping'), { signal: AbortSignal.timeout(POLL_MILLISECONDS) });
+      const scheduler = await locate(kind);
+      // The gateway would wait several seconds before it gives the same answer.
+      if (scheduler && !scheduler.available) {
+        return Object.assign(new Refused(503, `The framework ${scheduler.name} is registered, but has no connection to the leading master.`), { gateway: 'unavailable' });
+      }
+      // A scheduler of an earlier release is not listed under its kind. The gateway's refusal says so.
+      if (!scheduler) await send(mount(kind).call('ping'), { signal: AbortSignal.timeout(4 * POLL_MILLISECONDS) });
       return 'available';
     } catch (problem) {
       return problem instanceof Refused ? problem : new Refused(0, String(problem));

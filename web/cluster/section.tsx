@@ -10,6 +10,7 @@ import { Loading, Notice, Problem } from '../kit/notice';
 import { Head, SubTabs } from '../kit/parts';
 import type { Section } from '../kit/section';
 import { Command } from '../kit/small';
+import { who } from '../kit/who';
 import { masters } from './masters';
 import { SECTIONS, useAvailability } from './schedulers';
 
@@ -32,7 +33,10 @@ function Unavailable({ kind, problem }: { kind: SectionKind; problem: Refused })
         <p>{TEXTS[kind].purpose} Start it on any host that reaches the masters:</p>
         <Command text={`${TEXTS[kind].program} --master=${addresses}`} />
         {problem.gateway === 'unavailable' && <p>{problem.message}</p>}
-        <p class="muted">This page opens as soon as the scheduler has connected.</p>
+        <p class="muted">
+          This page opens as soon as the scheduler has connected.
+          {who.value.accounts && problem.gateway === 'unknown' && ' If it already runs, your account may lack permission to view its framework.'}
+        </p>
       </Notice>
     </div>
   );
@@ -59,8 +63,7 @@ function Host({ kind, section }: { kind: SectionKind; section: Section }): JSX.E
     <>
       {problem?.gateway && (
         <p class="banner changing" role="status">
-          {isMissing(problem) && `The ${kind} scheduler is not connected. Showing its last known state. `}
-          {problem.message}
+          {isMissing(problem) ? `The ${kind} scheduler is not connected. Showing its last known state until it returns.` : problem.message}
         </p>
       )}
       <SubTabs tabs={section.tabs} prefix={[kind]} />

@@ -123,7 +123,7 @@ test('a pod, from its creation to its deletion', async () => {
   await page.getByRole('region', { name: 'Preview' }).getByText('Scale /shop/duo').waitFor();
   assert.deepEqual(await cluster.serviceAsk('v2/pods'), []);
   await button(page, 'Create pod').click();
-  await text('1 of 1 instances running');
+  await text('1 of 1 instance running');
   await text('sidecar running');
   assert.deepEqual(await violations(page), []);
 
@@ -146,7 +146,7 @@ test('a pod, from its creation to its deletion', async () => {
   await link(page, '/shop/duo').click();
   await link(page, 'Containers').click();
   await page.getByRole('table', { name: 'Containers' }).getByText('http').waitFor();
-  await link(page, 'Instances').click();
+  await link(page, 'Overview').click();
   await button(page, 'Kill').click();
   await confirm('Kill');
   await settled('a new task', (it) => it.tasksRunning === 1 && it.tasks[0].id !== task.id);
