@@ -1,5 +1,8 @@
 //! End-to-end tests of a real `tepui-marathon`, from the `tepui service` CLI to running tasks.
 
+#[path = "services/events.rs"]
+mod events;
+
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use std::{collections::BTreeSet, process::Command};

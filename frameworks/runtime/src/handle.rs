@@ -15,9 +15,10 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 /// handlers.
 const COMMAND_QUEUE_CAPACITY: usize = 256;
 
-/// A command and the channel for its reply.
+/// A command, the principal that sent it, and the channel for its reply.
 pub(crate) type QueuedCommand<S> = (
     <S as Scheduler>::Command,
+    Option<String>,
     oneshot::Sender<Result<<S as Scheduler>::Reply, StorageLimitError>>,
 );
 
@@ -66,6 +67,8 @@ pub(crate) struct SharedState<S: Scheduler> {
     pub view: watch::Sender<Option<S::View>>,
     /// The master that accepted the framework's subscription.
     pub master: watch::Sender<Option<wire::MasterInfo>>,
+    /// The framework ID, sent again at each subscription.
+    pub framework_id: watch::Sender<Option<String>>,
     pub counters: RuntimeCounters,
     /// The state machine's command queue, during a leader term.
     pub command_sender: watch::Sender<Option<mpsc::Sender<QueuedCommand<S>>>>,
@@ -85,6 +88,7 @@ impl<S: Scheduler> SharedState<S> {
             leader_status: watch::Sender::default(),
             view: watch::Sender::new(None),
             master: watch::Sender::new(None),
+            framework_id: watch::Sender::new(None),
             counters: RuntimeCounters::default(),
             command_sender: watch::Sender::new(None),
             events: Arc::new(EventBuffer::new()),
@@ -213,9 +217,20 @@ impl<S: Scheduler> SchedulerHandle<S> {
         self.0.view.subscribe()
     }
 
+    /// Notifies the receivers of [`SchedulerHandle::watch_view`] although the view is unchanged,
+    /// because something that they show with it has changed.
+    pub fn notify_view_readers(&self) {
+        self.0.view.send_modify(|_| {});
+    }
+
     /// Returns the master that the framework is, or was last, subscribed to.
     pub fn master(&self) -> Option<wire::MasterInfo> {
         self.0.master.borrow().clone()
+    }
+
+    /// Returns a receiver of the framework ID, which is notified at each subscription.
+    pub(crate) fn watch_framework_id(&self) -> watch::Receiver<Option<String>> {
+        self.0.framework_id.subscribe()
     }
 
     /// Returns the counters' totals since the process started.
@@ -244,11 +259,24 @@ impl<S: SendScheduler> SchedulerHandle<S> {
     /// # Errors
     /// This process is not the leader or lost leadership, or the writes exceed a storage limit.
     pub async fn execute(&self, command: S::Command) -> Result<S::Reply, CommandError> {
+        self.execute_as(None, command).await
+    }
+
+    /// Like [`SchedulerHandle::execute`], and names `principal` in the events that the command adds
+    /// to the cluster's history.
+    ///
+    /// # Errors
+    /// As for [`SchedulerHandle::execute`].
+    pub async fn execute_as(
+        &self,
+        principal: Option<String>,
+        command: S::Command,
+    ) -> Result<S::Reply, CommandError> {
         let command_sender = self.0.command_sender.borrow().clone();
         let (reply_sender, receiver) = oneshot::channel();
         command_sender
             .ok_or(CommandError::LeadershipLost)?
-            .send((command, reply_sender))
+            .send((command, principal, reply_sender))
             .await
             .map_err(|_| CommandError::LeadershipLost)?;
         Ok(receiver.await.map_err(|_| CommandError::LeadershipLost)??)

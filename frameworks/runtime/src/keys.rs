@@ -9,6 +9,8 @@ pub(crate) struct StateKeys {
     pub framework_id: String,
     /// The format version of the records.
     pub format: String,
+    /// The latest batch of events for the masters' history.
+    pub events: String,
     /// The prefix of the state machine's records.
     pub records_prefix: String,
 }
@@ -19,6 +21,7 @@ impl StateKeys {
             leader: format!("{name}/leader"),
             framework_id: format!("{name}/framework"),
             format: format!("{name}/format"),
+            events: format!("{name}/events"),
             records_prefix: format!("{name}/rows/"),
         }
     }
@@ -34,11 +37,12 @@ mod tests {
             leader,
             framework_id,
             format,
+            events,
             records_prefix,
         } = StateKeys::new("a");
         assert_eq!(
-            [leader, framework_id, format, records_prefix],
-            ["a/leader", "a/framework", "a/format", "a/rows/"]
+            [leader, framework_id, format, events, records_prefix],
+            ["a/leader", "a/framework", "a/format", "a/events", "a/rows/"]
         );
     }
 }

@@ -3,6 +3,7 @@
 
 use crate::{
     RuntimeOptions, SendScheduler,
+    activity_writer::ActivityWriter,
     clock::SchedulerClock,
     handle::{QueuedCommand, SharedState},
     keys::StateKeys,
@@ -62,6 +63,7 @@ struct LeaderLoop<S: SendScheduler> {
     last_request_id: u64,
     in_flight_commit: Option<CommitFuture>,
     session: MasterSession,
+    activity: ActivityWriter,
 }
 
 type CommitFuture = Pin<Box<dyn Future<Output = Result<()>> + Send>>;
@@ -72,6 +74,8 @@ enum LoopEvent<S: SendScheduler> {
     Command(QueuedCommand<S>),
     Session(MasterSessionEvent),
     Tick,
+    /// Events for the history may be ready to write.
+    ActivityDue,
 }
 
 /// Runs one leader term and returns why it ended.
@@ -161,6 +165,7 @@ impl<S: SendScheduler> LeaderLoop<S> {
             last_request_id: 0,
             in_flight_commit: None,
             session,
+            activity: ActivityWriter::default(),
         };
         leader_loop.apply_output(output)?;
         Ok(leader_loop)
@@ -178,6 +183,9 @@ impl<S: SendScheduler> LeaderLoop<S> {
                 Ok(None) => {}
                 Err(end) => return end,
             }
+            let (durable_steps, now) = (self.journal.durable_steps(), self.clock.now());
+            self.activity.outbox.release(durable_steps, now.monotonic);
+            self.activity.write_next(&self.writer);
         }
     }
 
@@ -187,6 +195,7 @@ impl<S: SendScheduler> LeaderLoop<S> {
         let is_full = self.journal.is_full();
         let accepts_input = !is_full && !self.session.is_full();
         let deadline = self.journal.next_deadline();
+        let activity_deadline = self.activity.outbox.next_deadline();
         let framework_info = || self.journal.machine().framework_info();
         let committed = async {
             match &mut self.in_flight_commit {
@@ -200,6 +209,8 @@ impl<S: SendScheduler> LeaderLoop<S> {
             Some(command) = self.commands.recv(), if accepts_input => LoopEvent::Command(command),
             // A full journal has a commit in flight, whose completion is handled first.
             () = self.clock.sleep_until(deadline), if !is_full => LoopEvent::Tick,
+            () = self.activity.wait_for_write() => LoopEvent::ActivityDue,
+            () = self.clock.sleep_until(activity_deadline) => LoopEvent::ActivityDue,
         }
     }
 
@@ -207,6 +218,7 @@ impl<S: SendScheduler> LeaderLoop<S> {
         &mut self,
         loop_event: LoopEvent<S>,
     ) -> Result<Option<JournalOutput<S>>, TermEnd> {
+        let mut principal = None;
         let input = match loop_event {
             LoopEvent::CommitFinished(result) => {
                 self.in_flight_commit = None;
@@ -215,7 +227,8 @@ impl<S: SendScheduler> LeaderLoop<S> {
                     self.journal.handle_committed(self.clock.now().monotonic),
                 ));
             }
-            LoopEvent::Command((command, reply_sender)) => {
+            LoopEvent::Command((command, sender, reply_sender)) => {
+                principal = sender;
                 self.last_request_id += 1;
                 let request_id = RequestId(self.last_request_id);
                 self.reply_senders.insert(request_id, reply_sender);
@@ -223,9 +236,16 @@ impl<S: SendScheduler> LeaderLoop<S> {
             }
             LoopEvent::Session(session_event) => {
                 if let MasterSessionEvent::Event(event) = &session_event
-                    && let Event::Subscribed { master, .. } = &**event
+                    && let Event::Subscribed {
+                        master,
+                        framework_id,
+                        ..
+                    } = &**event
                 {
                     self.shared.master.send_replace(master.clone());
+                    let framework_id = Some(framework_id.clone());
+                    self.shared.framework_id.send_replace(framework_id);
+                    self.activity.is_subscribed = true;
                 }
                 match self
                     .session
@@ -238,6 +258,7 @@ impl<S: SendScheduler> LeaderLoop<S> {
                 }
             }
             LoopEvent::Tick => SchedulerInput::Tick,
+            LoopEvent::ActivityDue => return Ok(None),
         };
         let counters = &self.shared.counters;
         match &input {
@@ -247,6 +268,10 @@ impl<S: SendScheduler> LeaderLoop<S> {
         }
         let now = self.clock.now();
         let output = catch_panic(|| self.journal.step(now, input))?;
+        let (events, step) = (self.journal.take_activity(), self.journal.steps());
+        self.activity
+            .outbox
+            .hold(step, events, principal.as_deref());
         counters.steps.add(1);
         counters
             .busy_us

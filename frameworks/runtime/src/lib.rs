@@ -23,6 +23,7 @@
 //! - Losing leadership does not end the process: it drops the state machine and rejoins the
 //!   election.
 
+mod activity_writer;
 pub mod api;
 mod clock;
 mod counters;

@@ -565,3 +565,39 @@ fn reenabled_job_does_not_catch_up_on_missed_runs() {
         assert_eq!(harness.end_tasks("a", TaskFinished), expected);
     }
 }
+
+#[test]
+fn jobs_and_runs_are_reported_to_the_history() {
+    let mut harness = ChronosHarness::new();
+    let command = |harness: &mut ChronosHarness, command| {
+        harness.step(SchedulerInput::Command(RequestId(0), command));
+    };
+    let run = |harness: &mut ChronosHarness, state| {
+        harness.launch_pending();
+        harness.deliver_updates();
+        assert_eq!(harness.end_tasks("a", state), 1);
+    };
+    harness.post_job(hourly("a", json!({ "retries": 0 })));
+    harness.advance(60 * MINUTE);
+    run(&mut harness, TaskFailed);
+    let start = ChronosCommand::StartRun("a".into(), Default::default());
+    command(&mut harness, start);
+    run(&mut harness, TaskFinished);
+    command(&mut harness, ChronosCommand::SetDisabled("a".into(), true));
+    let delete = ChronosCommand::DeleteJob("a".into(), Default::default());
+    command(&mut harness, delete);
+    let expected = [
+        "JobCreated Client: a was created",
+        "JobRunStarted Recurring: a started on schedule",
+        "JobRunFailed Recurring: a failed: ",
+        "JobRunStarted Client: a was started manually",
+        "JobRunSucceeded Scheduler: a succeeded after ",
+        "JobChanged Client: a was disabled",
+        "JobDeleted Client: a was deleted",
+    ];
+    assert_eq!(harness.activity.len(), 7, "{:?}", harness.activity);
+    for (event, start) in harness.activity.iter().zip(expected) {
+        let line = format!("{:?} {:?}: {}", event.kind, event.cause, event.text);
+        assert!(line.starts_with(start), "{line}");
+    }
+}

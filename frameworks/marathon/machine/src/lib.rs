@@ -36,6 +36,7 @@ pub mod path;
 pub mod scheduler;
 pub mod settings;
 pub mod state;
+pub mod unplaceable;
 pub mod update;
 
 pub use body::OrderedJson;

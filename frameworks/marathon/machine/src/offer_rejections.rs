@@ -79,7 +79,10 @@ impl LastOffers {
 
 /// Returns the requirements of the next instance to launch. If every waiting instance already has a
 /// reservation, an existing reservation is required.
-fn next_requirements(queued: &LaunchQueueEntry, instances: &[&Instance]) -> ResourceRequirements {
+pub(crate) fn next_requirements(
+    queued: &LaunchQueueEntry,
+    instances: &[&Instance],
+) -> ResourceRequirements {
     let mut requirements = (*queued.requirements).clone();
     let mut waiting = instances.iter().filter(|it| it.is_waiting());
     if let Some(reservation) = &mut requirements.reservation {
@@ -88,7 +91,7 @@ fn next_requirements(queued: &LaunchQueueEntry, instances: &[&Instance]) -> Reso
     requirements
 }
 
-fn constraint_tracker(app: &App, instances: &[&Instance]) -> ConstraintTracker {
+pub(crate) fn constraint_tracker(app: &App, instances: &[&Instance]) -> ConstraintTracker {
     // The definition has been validated, so its constraints compile.
     let mut tracker = ConstraintTracker::new(&app.constraints).unwrap_or_default();
     let others = instances

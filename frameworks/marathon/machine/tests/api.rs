@@ -4,6 +4,7 @@
 #[path = "definitions/compare.rs"]
 mod compare;
 mod pod_api;
+mod reports;
 mod support;
 
 use bytes::Bytes;

@@ -7,6 +7,7 @@
 mod drain_status;
 mod events;
 mod metrics;
+mod unplaceable;
 
 use crate::config::MarathonConfig;
 use axum::{Router, body::HttpBody as _, extract::Request, response::Response};
@@ -37,6 +38,7 @@ use tepui_marathon_machine::{
     MarathonScheduler, Version,
     api::{self, ApiAction, ApiSnapshot, ClientInfo, ServerInfo, ShellAction, ui_stream},
     state::SchedulerView,
+    unplaceable::UnplaceableApps,
 };
 use tepui_operator_api::Api;
 use tepui_service::{
@@ -47,7 +49,7 @@ use tepui_service::{
     security::{access, tls},
     web_ui::EmbeddedAssets,
 };
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 static WEB_UI_DIR: Dir = include_dir!("$CARGO_MANIFEST_DIR/../../web/dist/services");
 static WEB_UI_ASSETS: LazyLock<EmbeddedAssets> = LazyLock::new(|| {
@@ -87,6 +89,8 @@ struct ApiState {
     has_prometheus: bool,
     metrics: MarathonMetrics,
     event_streams: EventStreams,
+    /// The queued apps that fit on no agent, as of the last check.
+    unplaceable: watch::Sender<Arc<UnplaceableApps>>,
     shutdown: ShutdownSignal,
 }
 
@@ -111,14 +115,16 @@ pub(crate) fn router(config: &MarathonConfig, context: ServerContext<MarathonSch
         has_prometheus: flags.metrics_prometheus,
         metrics: MarathonMetrics::default(),
         event_streams: EventStreams::new(),
+        unplaceable: watch::Sender::default(),
         shutdown: context.stop,
     });
     let follow = drain_status::follow(state.handle().clone(), state.operator_client.clone());
-    let shutdown = state.shutdown.clone();
+    let background = state.clone();
     tokio::spawn(async move {
         tokio::select! {
             () = follow => {}
-            () = shutdown.stopped() => {}
+            () = unplaceable::follow(&background) => {}
+            () = background.shutdown.stopped() => {}
         }
     });
     let metrics_state = state.clone();
@@ -169,7 +175,8 @@ impl ApiState {
     }
 
     fn view(&self) -> SchedulerView {
-        self.handle().view().unwrap_or_default()
+        let unplaceable = self.unplaceable.borrow().clone();
+        unplaceable.annotate(self.handle().view().unwrap_or_default())
     }
 }
 
@@ -178,17 +185,26 @@ fn now() -> Version {
     Version((system::now() * 1000.0) as i64)
 }
 
-/// Renders the snapshots and deltas of the web UI's service list.
-#[derive(Clone, Copy)]
-struct ServicesRenderer;
+/// Renders the snapshots and deltas of the web UI's service list, for one client.
+#[derive(Clone)]
+struct ServicesRenderer {
+    unplaceable: watch::Receiver<Arc<UnplaceableApps>>,
+    /// The value of `unplaceable` that the client has.
+    sent: watch::Sender<Arc<UnplaceableApps>>,
+}
 
 impl ViewRenderer<SchedulerView> for ServicesRenderer {
     fn snapshot(&self, view: &SchedulerView, is_stale: bool) -> Vec<u8> {
-        ui_stream::full_snapshot(view, now(), is_stale)
+        let current = self.unplaceable.borrow().clone();
+        self.sent.send_replace(current.clone());
+        ui_stream::full_snapshot(&current.annotate(view.clone()), now(), is_stale)
     }
 
     fn delta(&self, before: &SchedulerView, view: &SchedulerView) -> Option<Vec<u8>> {
-        ui_stream::delta(before, view, now())
+        let current = self.unplaceable.borrow().clone();
+        let sent = self.sent.send_replace(current.clone());
+        let before = sent.annotate(before.clone());
+        ui_stream::delta(&before, &current.annotate(view.clone()), now())
     }
 }
 
@@ -264,7 +280,7 @@ impl ApiState {
             scheme: self.scheme,
         };
         let state = self.clone();
-        let address = client.address.clone();
+        let (address, principal) = (client.address.clone(), client.principal.clone());
         // Run on the blocking pool: the state can be large, and a response may serialize all of it.
         let handled = run_blocking(move || {
             let request = http::Request::from_parts(parts, bytes);
@@ -287,7 +303,7 @@ impl ApiState {
                 encode_response(&options, api_response)
             }
             HandlerOutcome::Deferred(ApiAction::Submit(command, render_reply), options) => {
-                match self.handle().execute(*command).await {
+                match self.handle().execute_as(principal, *command).await {
                     Ok(reply) => encode_response(&options, render_reply(reply)),
                     Err(error) => error_response(error.status(), &error.to_string()),
                 }
@@ -310,7 +326,10 @@ impl ApiState {
                     self.handle(),
                     &self.shutdown,
                     parts,
-                    ServicesRenderer,
+                    ServicesRenderer {
+                        unplaceable: self.unplaceable.subscribe(),
+                        sent: watch::Sender::default(),
+                    },
                 )
                 .await
             }

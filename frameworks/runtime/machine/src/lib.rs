@@ -14,6 +14,7 @@
 //! - [`storage_quota`]: limits on the size of the stored records;
 //! - [`task_outcome`]: classification of task statuses;
 //! - [`health`]: aggregation of health check results;
+//! - [`activity`]: events for the cluster's history;
 //! - [`kill_queue`]: KILL calls, retried until the task terminates.
 //!
 //! # Invariants
@@ -25,6 +26,7 @@
 //!   produced it.
 //! - There is no clock, randomness or I/O: time and seeds are arguments.
 
+pub mod activity;
 pub mod constraint;
 pub mod format;
 pub mod health;
@@ -47,3 +49,15 @@ pub use storage_quota::{StorageLimitError, StorageQuota};
 pub use tepui_model::{Uuid, time::Instant, wire};
 /// Constructors for scheduler API calls.
 pub use tepui_scheduler_machine::call;
+
+/// Returns the framework labels that tell the masters' gateway which API a built-in scheduler
+/// serves: `services` or `jobs`.
+pub fn gateway_labels(kind: &str) -> wire::Labels {
+    let label = wire::Label {
+        key: "tepui.gateway".to_owned(),
+        value: Some(kind.to_owned()),
+    };
+    wire::Labels {
+        labels: vec![label],
+    }
+}

@@ -1,7 +1,7 @@
 //! The [`Scheduler`] trait: a state machine that persists its state as records in the masters'
 //! state service.
 
-use crate::{Now, StorageQuota};
+use crate::{Now, StorageQuota, activity::Activity};
 use bytes::Bytes;
 use std::fmt;
 use tepui_model::{time::Instant, wire};
@@ -66,6 +66,12 @@ pub trait Scheduler: Sized {
     /// [`Journal`](crate::Journal) keeps up to date. The scheduler uses it to reject commands whose
     /// records would not fit.
     fn storage_quota(&mut self) -> &mut StorageQuota;
+
+    /// Takes what the last step has to report to the cluster's event history. The next step
+    /// discards whatever was not taken.
+    fn take_activity(&mut self) -> Vec<Activity> {
+        Vec::new()
+    }
 }
 
 /// A named value in the state service.

@@ -327,6 +327,23 @@ proptest! {
 }
 
 #[test]
+fn steps_count_as_durable_only_after_their_commit() {
+    let mut harness = Harness::default();
+    let mut journal = harness.recover();
+    // A write, and then a write and a read that wait behind its commit.
+    for (request, width) in [(1, 1), (2, 1), (3, 0)] {
+        let command = SchedulerInput::Command(RequestId(request), width);
+        harness.apply_output(journal.step(NOW, command));
+    }
+    assert_eq!((journal.steps(), journal.durable_steps()), (3, 0));
+    for durable in [1, 3] {
+        assert!(harness.complete_commit());
+        harness.apply_output(journal.handle_committed(NOW.monotonic));
+        assert_eq!(journal.durable_steps(), durable);
+    }
+}
+
+#[test]
 fn steps_are_batched_until_backpressure_applies() {
     let mut harness = Harness::default();
     let mut journal = harness.recover();

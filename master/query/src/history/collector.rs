@@ -4,10 +4,12 @@
 //! Only failures and deliberate changes are recorded. Launches and normal task exits can occur
 //! thousands of times per second, and are skipped after a check of their type.
 
-use super::event::LogPosition;
+use super::{event::LogPosition, reported};
+use crate::records;
 use std::sync::Arc;
 use tepui_master_machine::model::{
     id::{AgentId, FrameworkId},
+    label::DETACHED,
     log::{self, command, operation::Kind},
     wire::{DrainState, TaskState, task_status::Reason},
 };
@@ -60,6 +62,8 @@ pub(super) enum RawEventKind {
     TaskKillRequested,
     /// A client ran this program in a task, or attached to the task's own if there is none.
     SessionOpened(Option<String>),
+    /// A scheduler wrote this value to its variable `NAME/events`.
+    Reported(bytes::Bytes),
     WeightChanged(log::Weight),
     QuotaChanged(Box<tepui_master_machine::model::wire::quota::QuotaConfig>),
     /// The maintenance state before and after the change.
@@ -335,6 +339,8 @@ impl EntryEvents {
             Kind::FrameworkDisconnected(it) if it.cluster_time_ns == REMOVAL_IN_PROGRESS => {
                 self.observe_framework_removal(state, operation_index, &it.framework_id);
             }
+            // Disconnecting is how a detached framework hands its tasks to the master.
+            Kind::FrameworkDisconnected(it) if is_detached(state, &it.framework_id) => {}
             Kind::FrameworkDisconnected(it) => {
                 let event_kind = RawEventKind::FrameworkDisconnected;
                 self.push_framework_event(state, operation_index, event_kind, &it.framework_id);
@@ -366,6 +372,14 @@ impl EntryEvents {
                     RawEventKind::MaintenanceChanged(before, Box::new(it.clone())),
                 );
             }
+            Kind::PutVariable(it) => {
+                if let Some(variable) = &it.variable
+                    && let Some(framework) = reported::reporting_framework(state, variable)
+                {
+                    let event_kind = RawEventKind::Reported(variable.value.clone());
+                    self.push(operation_index, event_kind).framework = Some(framework);
+                }
+            }
             Kind::FormCluster(_) => {
                 self.push(operation_index, RawEventKind::ClusterFormed);
             }
@@ -391,7 +405,6 @@ impl EntryEvents {
             | Kind::PutOperation(_)
             | Kind::UpdateOperation(_)
             | Kind::RemoveOperation(_)
-            | Kind::PutVariable(_)
             | Kind::RemoveVariable(_)
             | Kind::PutLease(_)
             | Kind::RemoveLease(_)
@@ -455,6 +468,9 @@ impl EntryEvents {
             (Some(_), _) => RawEventKind::FrameworkTornDown(tasks),
             // Without an operator, only the framework itself can remove a connected framework.
             (None, true) => RawEventKind::FrameworkUnregistered(tasks),
+            (None, false) if is_detached(state, framework_id) => {
+                RawEventKind::FrameworkUnregistered(tasks)
+            }
             (None, false) => RawEventKind::FrameworkRemoved(tasks),
         };
         self.push_framework_event(state, operation_index, event_kind, framework_id);
@@ -525,6 +541,13 @@ impl EntryEvents {
 
 fn find_framework(state: &ClusterState, id: &str) -> Option<Arc<log::Framework>> {
     state.framework(&FrameworkId::from(id)).cloned()
+}
+
+/// Returns whether the framework has the label that leaves its tasks to the master.
+fn is_detached(state: &ClusterState, id: &str) -> bool {
+    let framework = state.framework_by_str(id);
+    let labels = framework.and_then(|it| records::decode_framework_info(it).labels);
+    labels.is_some_and(|it| it.labels.iter().any(|label| label.key == DETACHED))
 }
 
 fn is_disconnected_or_unreachable(record: &AgentRecord) -> bool {

@@ -3,10 +3,12 @@
 use super::{
     collector::{RawEvent, RawEventKind},
     event::{EventLevel, HistoryEvent},
+    reported,
 };
 use crate::{
     records,
     view::authorization::{user_of_framework, user_of_task},
+    workload,
 };
 use prost::Message as _;
 use std::collections::BTreeMap;
@@ -24,8 +26,9 @@ fn truncate_name<T: for<'a> From<&'a str>>(text: &str) -> T {
     T::from(&truncate_str(text, MAX_NAME))
 }
 
-/// Builds the history event, including all the fields that queries can filter on.
-pub(super) fn to_history_event(raw_event: RawEvent) -> HistoryEvent {
+/// Builds the history events, including all the fields that queries can filter on. There is exactly
+/// one, except in a scheduler's report.
+pub(super) fn to_history_events(raw_event: RawEvent) -> Vec<HistoryEvent> {
     let RawEvent {
         position,
         timestamp,
@@ -52,15 +55,20 @@ pub(super) fn to_history_event(raw_event: RawEvent) -> HistoryEvent {
     if let Some(record) = &task {
         event.task = record.task_id.as_str().into();
         event.name = truncate_name(record.name());
+        event.service = truncate_name(&workload::service_of(&event.task).unwrap_or_default());
+        event.job = truncate_name(workload::job_of(&event.task).unwrap_or_default());
         event.role = record.role().into();
         event.task_user = user_of_task(record.info_payload()).map(|it| truncate_name(&it));
     }
-    let (kind, level, text) = describe_kind(&raw_kind, &mut event);
+    let (kind, level, text) = match &raw_kind {
+        RawEventKind::Reported(value) => return reported::parse_events(value, &event),
+        _ => describe_kind(&raw_kind, &mut event),
+    };
     event.event = kind.into();
     event.level = level;
     event.text = truncate_str(&text, MAX_TEXT_BYTES).as_ref().into();
     event.principal = principal.unwrap_or_default().into();
-    event
+    vec![event]
 }
 
 /// Returns a suffix such as `, affecting 3 tasks`, or an empty string for zero tasks.
@@ -80,6 +88,7 @@ fn describe_kind(
     use EventLevel::{Error, Info, Warning};
     let (host, framework) = (&*event.host, &*event.framework_name);
     match kind {
+        RawEventKind::Reported(_) => unreachable!("a report describes its own events"),
         RawEventKind::ClusterFormed => (
             "cluster_formed",
             Info,

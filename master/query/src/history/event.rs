@@ -60,6 +60,11 @@ pub struct HistoryEvent {
     /// The task name.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub(crate) name: Box<str>,
+    /// The ID of the service, and the name of the job, that the event or its task belongs to.
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub(crate) service: Box<str>,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub(crate) job: Box<str>,
     /// The agent ID.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub agent: Box<str>,
@@ -71,6 +76,9 @@ pub struct HistoryEvent {
     /// The principal that requested the change.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub(crate) principal: Box<str>,
+    /// The version of the service that a deployment leads to.
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub(crate) version: Box<str>,
     /// The number of coalesced events that this one represents, if more than one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub count: Option<u32>,

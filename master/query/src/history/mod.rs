@@ -5,6 +5,7 @@
 //! changes. A dedicated thread formats them (`describe`), merges repeated failures (`coalesce`)
 //! and writes them to disk (`segments`), under `history` in the work directory. Each cluster
 //! incarnation has its own subdirectory, because a restored cluster numbers its entries anew.
+//! Deployments and job runs reach the log as writes of a state variable (`reported`).
 //!
 //! Entries that are reapplied after a restart are deduplicated by log position. A master that
 //! joined later, or lagged so far that it received a snapshot, has only the events since then, and
@@ -16,6 +17,7 @@ mod collector;
 mod describe;
 mod event;
 mod format;
+mod reported;
 mod segments;
 
 pub use collector::{EntryEvents, EventCollector};
@@ -280,7 +282,7 @@ impl HistoryWriter {
                 event: "history_missing".into(),
                 level: EventLevel::Warning,
                 text: format!(
-                    "this master dropped {dropped} events because the history queue was full"
+                    "the history queue was full, so this master dropped {dropped} of its events"
                 )
                 .into(),
                 ..HistoryEvent::default()
@@ -291,8 +293,9 @@ impl HistoryWriter {
             // restart.
             let is_session = matches!(raw_event.kind, RawEventKind::SessionOpened(_));
             if is_session || raw_event.position > self.recovered_position {
-                self.coalescer
-                    .push(describe::to_history_event(raw_event), events);
+                for event in describe::to_history_events(raw_event) {
+                    self.coalescer.push(event, events);
+                }
             }
         }
     }

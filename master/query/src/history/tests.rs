@@ -2,6 +2,7 @@
 
 use super::*;
 use prost::Message as _;
+use serde_json::json;
 use tepui_master_machine::{
     leader::committed_state::CommittedState,
     model::{
@@ -238,4 +239,131 @@ fn entries_reapplied_after_restart_are_recorded_once() {
     // A master that joins later has no earlier history.
     master.work_dir = tempfile::tempdir().unwrap();
     assert_eq!(event_types(&master.replay_from(3)), ["history_missing"]);
+}
+
+fn put_variable(principal: &str, name: &str, value: impl ToString) -> Kind {
+    Kind::PutVariable(log::PutVariable {
+        variable: Some(log::Variable {
+            principal: principal.into(),
+            name: name.into(),
+            value: value.to_string().into(),
+            version: 1,
+            lease_id: 0,
+        }),
+        ..Default::default()
+    })
+}
+
+/// Returns the events after framework `shop` of principal `owner` has subscribed, and `principal`
+/// has written `value` to `NAME/events` and the framework's ID to `NAME/framework`.
+fn report(principal: &str, name: &str, value: impl ToString) -> Vec<HistoryEvent> {
+    let mut subscribe = put_framework();
+    if let Kind::PutFramework(it) = &mut subscribe {
+        it.framework.as_mut().unwrap().principal = "owner".into();
+    }
+    let id = put_variable(principal, &format!("{name}/framework"), "F");
+    let events = put_variable(principal, &format!("{name}/events"), value);
+    let mut master = TestMaster::new();
+    master.commit([subscribe, id, events], None);
+    master.replay_from(0).split_off(1)
+}
+
+#[test]
+fn scheduler_reports_become_events_of_its_framework() {
+    let batch = json!({"events": [
+        {"event": "service_scaled", "subject": "/web", "text": "scaled", "principal": "ana"},
+        {"event": "job_run_failed", "subject": "backup", "text": "failed", "count": 3},
+    ]});
+    let events = report("owner", "shop", &batch);
+    assert_eq!(event_types(&events), ["service_scaled", "job_run_failed"]);
+    let (scaled, failed) = (&events[0], &events[1]);
+    assert_eq!((&*scaled.service, &*scaled.principal), ("/web", "ana"));
+    assert_eq!((&*failed.job, failed.count), ("backup", Some(3)));
+    assert_eq!(failed.level, EventLevel::Error);
+    assert_eq!(failed.framework_user.as_deref(), Some("alice"));
+    assert!(scaled.place < failed.place);
+    // Without authentication, all variables belong to the empty principal.
+    assert_eq!(report("", "shop", &batch).len(), 2);
+    assert_eq!(report("stranger", "shop", &batch), []);
+    assert_eq!(report("owner", "other", &batch), []);
+}
+
+#[test]
+fn hostile_reports_are_ignored_or_capped() {
+    let event = json!({"event": "job_created", "subject": "a", "text": "b"});
+    for value in [
+        String::new(),
+        "[".repeat(20_000),
+        json!({"events": 7}).to_string(),
+        json!({"events": [{"event": "job_created", "subject": 1, "text": "b"}]}).to_string(),
+        json!({"events": [{"event": "agent_gone", "subject": "a", "text": "b"}]}).to_string(),
+        json!({"events": [event], "padding": " ".repeat(32 << 10)}).to_string(),
+    ] {
+        assert_eq!(report("owner", "shop", &value), [], "{value:.80}");
+    }
+    let many = json!({"events": vec![event; 300]});
+    assert_eq!(report("owner", "shop", many).len(), 100);
+    let long = "\x1b\né".repeat(700);
+    let forged = json!({"events": [{
+        "event": "job_created", "subject": long, "text": long, "principal": long, "version": long,
+        "at": 1.0, "level": "error", "framework": "G", "framework_user": "bob", "task": "t",
+    }]});
+    let event = report("owner", "shop", forged).remove(0);
+    for (text, limit) in [
+        (&event.job, 320),
+        (&event.principal, 320),
+        (&event.version, 320),
+        (&event.text, 2100),
+    ] {
+        assert!(text.len() < limit && !text.contains(char::is_control));
+    }
+    assert!(event.at > 1.0 && event.task.is_empty());
+    assert_eq!((event.level, &*event.framework), (EventLevel::Info, "F"));
+    assert_eq!(event.framework_user.as_deref(), Some("alice"));
+}
+
+#[test]
+fn task_failures_name_their_service_or_job() {
+    let mut master = TestMaster::new();
+    master.commit([put_agent(), put_framework()], None);
+    let tasks = [
+        "shop_web.instance-52116080-fa3f-11f1-88e3-0242756fca6a._app.1",
+        "ct:1797000000123:0:backup:",
+    ];
+    master.commit(tasks.map(launch_task), None);
+    let failures = tasks.map(|it| update_task(it, TaskState::TaskFailed, None));
+    master.commit(failures, None);
+    let events = master.replay_from(0);
+    assert_eq!((&*events[2].service, &*events[2].job), ("/shop/web", ""));
+    assert_eq!((&*events[3].service, &*events[3].job), ("", "backup"));
+}
+
+#[test]
+fn detached_framework_ends_without_warnings() {
+    let mut subscribe = put_framework();
+    if let Kind::PutFramework(it) = &mut subscribe {
+        let labels = vec![wire::Label {
+            key: tepui_master_machine::model::label::DETACHED.into(),
+            value: None,
+        }];
+        let info = wire::FrameworkInfo {
+            labels: Some(wire::Labels { labels }),
+            ..Default::default()
+        };
+        it.framework.as_mut().unwrap().info_payload = info.encode_to_vec().into();
+    }
+    let disconnected = Kind::FrameworkDisconnected(log::FrameworkDisconnected {
+        framework_id: "F".into(),
+        cluster_time_ns: 1,
+        wall_time: 1.0,
+    });
+    let removed = Kind::RemoveFramework(log::RemoveFramework {
+        framework_id: "F".into(),
+        wall_time: 1.0,
+    });
+    let mut master = TestMaster::new();
+    master.commit([subscribe, disconnected, removed], None);
+    let events = master.replay_from(0);
+    let expected = ["framework_subscribed", "framework_ended"];
+    assert_eq!(event_types(&events), expected);
 }

@@ -25,10 +25,13 @@ impl ListRow for Arc<HistoryEvent> {
         }),
         ListField::searchable("task", |_, it| FieldValue::text(&it.task)),
         ListField::searchable("name", |_, it| FieldValue::text(&it.name)),
+        ListField::searchable("service", |_, it| FieldValue::text(&it.service)),
+        ListField::searchable("job", |_, it| FieldValue::text(&it.job)),
         ListField::searchable("agent", |_, it| FieldValue::text(&it.agent)),
         ListField::searchable("host", |_, it| FieldValue::text(&it.host)),
         ListField::searchable("role", |_, it| FieldValue::text(&it.role)),
         ListField::searchable("principal", |_, it| FieldValue::text(&it.principal)),
+        ListField::new("version", Text, |_, it| FieldValue::text(&it.version)),
         ListField::new("count", Number, |_, it| {
             it.count
                 .map_or(FieldValue::Null, |it| FieldValue::Number(it.into()))

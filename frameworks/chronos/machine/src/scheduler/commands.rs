@@ -16,7 +16,9 @@ use crate::{
 };
 use serde_json::Value;
 use std::{sync::Arc, time::Duration};
-use tepui_framework_machine::{RecordWrite, StorageLimitError, StoredRecord, storage_quota};
+use tepui_framework_machine::{
+    RecordWrite, StorageLimitError, StoredRecord, activity::ActivityKind, storage_quota,
+};
 
 /// Maximum size of a stored job. The state service limits a record to 1 MiB, and a leader whose
 /// writes are rejected must step down.
@@ -35,6 +37,10 @@ type ChronosCommandResult = Result<ChronosReply, ChronosRejection>;
 
 fn invalid(message: impl Into<String>) -> ChronosRejection {
     ChronosRejection::Invalid(message.into())
+}
+
+fn disabled_or_enabled(is_disabled: bool) -> &'static str {
+    if is_disabled { "disabled" } else { "enabled" }
 }
 
 impl From<StorageLimitError> for ChronosRejection {
@@ -190,6 +196,19 @@ impl ChronosScheduler {
                 self.changes.mark_links(&name);
             }
         }
+        let change = match &old {
+            None => Some((ActivityKind::JobCreated, "created")),
+            Some(old) if !old.has_same_definition(&job) => {
+                Some((ActivityKind::JobChanged, "changed"))
+            }
+            Some(old) if old.disabled != job.disabled => {
+                Some((ActivityKind::JobChanged, disabled_or_enabled(job.disabled)))
+            }
+            Some(_) => None,
+        };
+        if let Some((kind, what)) = change {
+            self.report_request(kind, &name, what);
+        }
         job.version = match &old {
             Some(old) if old.has_same_definition(&job) => old.version,
             Some(old) => {
@@ -276,6 +295,11 @@ impl ChronosScheduler {
             };
             let skipped = self.resume_schedule(&mut next, &job);
             self.put_job(next);
+            self.report_request(
+                ActivityKind::JobChanged,
+                name,
+                disabled_or_enabled(disabled),
+            );
             self.record_skips(name, skipped);
         }
         Ok(ChronosReply::Done)
@@ -357,6 +381,7 @@ impl ChronosScheduler {
             }
         }
         self.remove_job(name);
+        self.report_request(ActivityKind::JobDeleted, name, "deleted");
         self.queue_notification(OwnerNotification::new(NotificationEvent::Removed, &job));
         Ok(ChronosReply::Done)
     }
@@ -434,6 +459,7 @@ impl ChronosScheduler {
         if duplicate.is_none() {
             self.admit_run(name, unfinished.len())?;
         }
+        self.report_request(ActivityKind::JobRunStarted, name, "started manually");
         Ok(ChronosReply::Queued(match duplicate {
             Some(run) => {
                 let wanted = Run {
@@ -491,6 +517,7 @@ impl ChronosScheduler {
         self.admit_run(&id.job, self.unfinished_runs(&id.job).len())?;
         let (cause, workflow) = (RunCause::Repeat(id.clone()), run.flow.clone());
         let retry_id = self.create_run(&id.job, cause, Some(workflow), run.given.clone());
+        self.report_request(ActivityKind::JobRunStarted, &id.job, "retried manually");
         Ok(ChronosReply::Queued(retry_id))
     }
 
@@ -503,6 +530,7 @@ impl ChronosScheduler {
             job: name.clone(),
             at: self.next_unique_timestamp(name),
         };
+        self.report_request(ActivityKind::JobRunSucceeded, name, "marked as successful");
         let entry = Run::new(id, RunCause::Marked, None);
         self.put_run(entry.into_finished(self.now.wall, RunOutcome::Succeeded));
         Ok(ChronosReply::Done)

@@ -34,6 +34,7 @@ impl ChronosScheduler {
             // The job was deleted, and a new job of the same name is unrelated to this run.
             return self.remove_run(&run.id);
         };
+        self.report_run_ended(run);
         match run.outcome() {
             Some(RunOutcome::Succeeded) => self.record_success(&job, run),
             Some(RunOutcome::Failed | RunOutcome::Excused) => self.record_failure(&job, run),

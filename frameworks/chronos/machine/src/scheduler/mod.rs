@@ -15,8 +15,10 @@
 //! | `statuses`, `session` | handles status updates and the subscription to the master |
 //! | `store`, `records`, `recovery` | changes, writes and loads stored state; no other module does |
 //! | `due_queue`, `timers` | schedules wake-ups |
+//! | `activity` | describes events for the cluster's history |
 //! | `invariants` | checks invariants |
 
+mod activity;
 mod clock_skew;
 mod commands;
 mod completion;
@@ -50,7 +52,8 @@ use std::{
 };
 use tepui_framework_machine::{
     Instant, InvalidRecord, Now, Scheduler, SchedulerInput, SchedulerOutput, StorageQuota,
-    StoredRecord, Timestamp, kill_queue::KillQueue, offer_demand::OfferDemand, wire,
+    StoredRecord, Timestamp, activity::Activity, kill_queue::KillQueue, offer_demand::OfferDemand,
+    wire,
 };
 
 /// Maximum number of runs changed in one step; large runs count for more. A step is stored
@@ -110,6 +113,8 @@ pub struct ChronosScheduler {
     work_budget: usize,
     quota: StorageQuota,
     changes: store::ChangedKeys,
+    /// The current step's events for the cluster's history.
+    reports: Vec<Activity>,
     output: SchedulerOutput<ChronosReply, Infallible>,
 }
 
@@ -140,6 +145,7 @@ impl Scheduler for ChronosScheduler {
     ) -> SchedulerOutput<ChronosReply, Infallible> {
         self.detect_clock_rewind(now);
         self.now = now;
+        self.reports.clear();
         self.work_budget = STEP_WORK_BUDGET;
         if self.backlog.is_empty() {
             self.backlog = mem::take(&mut self.dirty_jobs);
@@ -233,6 +239,10 @@ impl Scheduler for ChronosScheduler {
 
     fn storage_quota(&mut self) -> &mut StorageQuota {
         &mut self.quota
+    }
+
+    fn take_activity(&mut self) -> Vec<Activity> {
+        mem::take(&mut self.reports)
     }
 }
 

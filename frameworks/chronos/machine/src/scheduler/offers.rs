@@ -206,6 +206,7 @@ impl ChronosScheduler {
             report: None,
             processed: 0,
         };
+        self.report_launch(&run);
         run.start_attempt(task_timestamp, attempt);
         if self.quota.exceeds_percent(SHRINK_HISTORY_QUOTA_PERCENT) {
             run.prune_attempts(1);

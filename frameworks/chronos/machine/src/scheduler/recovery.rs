@@ -57,6 +57,7 @@ pub(super) fn recover(
         work_budget: 0,
         quota,
         changes: ChangedKeys::default(),
+        reports: Vec::new(),
         output: SchedulerOutput::default(),
     };
     let runs: Vec<Arc<Run>> = scheduler.state.runs.values().cloned().collect();

@@ -20,7 +20,7 @@ use tepui_chronos_machine::{
 };
 use tepui_framework_machine::{
     Now, RecordWrite, RequestId, Scheduler, SchedulerInput, SchedulerOutput, StoredRecord,
-    Timestamp, task_outcome::TaskOutcome,
+    Timestamp, activity::Activity, task_outcome::TaskOutcome,
 };
 use tepui_model::{
     time::Instant,
@@ -36,6 +36,8 @@ pub struct ChronosHarness {
     pub seed: u64,
     /// The accumulated output of all steps since a test last cleared it.
     pub output: SchedulerOutput<ChronosReply, Infallible>,
+    /// Events for the cluster's history since a test last cleared them.
+    pub activity: Vec<Activity>,
     /// Whether invariants are checked after each step. The cost grows with the size of the state.
     pub checks_invariants: bool,
     /// A planned leader crash: the number of steps that still complete, and the point at which the
@@ -85,6 +87,7 @@ impl ChronosHarness {
             now,
             seed: 1,
             output: SchedulerOutput::default(),
+            activity: Vec::new(),
             checks_invariants: true,
             crash: None,
             unacked_terminal_updates: BTreeMap::new(),
@@ -106,6 +109,7 @@ impl ChronosHarness {
                     .iter()
                     .for_each(|it| self.cluster.handle_call(it));
                 self.output.append(output);
+                self.activity.extend(self.scheduler.take_activity());
             }
             Some(CrashPoint::BeforeStoring) => self.fail_over(),
             Some(CrashPoint::BeforeSending) => {

@@ -34,6 +34,9 @@ struct QueueItemJson<'a> {
     /// Tepui-specific: the reason why the app cannot launch regardless of offers.
     #[serde(skip_serializing_if = "Option::is_none")]
     obstacle: Option<&'a str>,
+    /// Tepui-specific: the obstacle again, if it is that the app fits on no agent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unplaceable: Option<&'a str>,
     /// The definition, under the key `app` or `pod`.
     #[serde(flatten)]
     definition: SingleKey<&'a App>,
@@ -141,6 +144,7 @@ impl<'a> QueueItemJson<'a> {
             since: queued.since,
             processed_offers_summary: OffersSummaryJson::new(&queued.offers, mismatches),
             obstacle: queued.launch_blocker.as_deref().or(general_obstacle),
+            unplaceable: queued.unplaceable(),
             definition: SingleKey(if queued.app.is_pod() { "pod" } else { "app" }, &queued.app),
             last_unused_offers: embed_offers.then(|| {
                 let unused = mismatches

@@ -58,6 +58,9 @@ struct AppRow<'a> {
     /// The number of instances waiting to be launched.
     #[serde(skip_serializing_if = "is_zero")]
     waiting: u32,
+    /// Why the next instance fits on no agent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unplaceable: Option<&'a str>,
     /// The end of the restart backoff.
     #[serde(skip_serializing_if = "Option::is_none")]
     delayed_until: Option<f64>,
@@ -224,6 +227,7 @@ impl<'a> AppRow<'a> {
             unhealthy: counts.unhealthy,
             old: u32::try_from(old.count()).unwrap_or(u32::MAX),
             waiting: queued.map_or(0, |it| it.count),
+            unplaceable: queued.and_then(LaunchQueueEntry::unplaceable),
             delayed_until: queued.and_then(delayed_until),
             failed_at: state
                 .failures

@@ -2,7 +2,7 @@
 //! out.
 
 use super::{
-    MarathonScheduler,
+    MarathonScheduler, activity,
     app_state::{AppState, AppTarget},
     cancel::CANCELED_REASON,
     plan, records,
@@ -32,6 +32,8 @@ pub(super) struct DeployOptions<'a> {
     pub dry_run: bool,
     /// The deployment that this change rolls back, and the reason.
     pub rollback_of: Option<(DeploymentId, &'a str)>,
+    /// The earlier version that the client asked to restore.
+    pub restores: Option<Version>,
 }
 
 impl MarathonScheduler {
@@ -41,6 +43,7 @@ impl MarathonScheduler {
             queue: command.queue,
             dry_run: command.dry_run,
             rollback_of: None,
+            restores: activity::restored_version(&command.change),
         };
         match &command.change {
             RequestedChange::Kill {
@@ -224,6 +227,7 @@ impl MarathonScheduler {
             }
         }
         let id = deployment.id;
+        self.report_accepted(&deployment, options);
         self.submit_deployment(deployment);
         self.emit_event(MarathonEvent::GroupChanged(next.group, next.version));
         CommandReply::DeploymentStarted {

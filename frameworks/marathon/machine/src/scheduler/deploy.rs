@@ -177,6 +177,7 @@ impl MarathonScheduler {
 
     fn complete_deployment(&mut self, id: DeploymentId) {
         if let Some(deployment) = self.state.deployments.get(&id).cloned() {
+            self.report_ended(&deployment, None);
             self.emit_event(MarathonEvent::DeploymentSucceeded(deployment));
             self.close_deployment(id);
         }
@@ -250,6 +251,7 @@ impl MarathonScheduler {
                 };
             }
         }
+        self.report_ended(&deployment, Some(reason));
         self.emit_event(MarathonEvent::DeploymentFailed(
             deployment,
             reason.to_owned(),

@@ -25,9 +25,11 @@
 //! | `reservations`, `orphaned_reservations` | reservations of resident instances and of deleted ones |
 //! | `statuses`, `health`, `unreachable` | status updates, check results and unreachable agents |
 //! | `task_reconciliation` | the session with the master, and task reconciliation |
+//! | `activity` | events for the cluster's history |
 //! | `invariants`, `upgrade_invariants` | invariant checks |
 //! | `store`, `records`, `recovery` | changing, encoding and recovering the stored state |
 
+mod activity;
 mod app_state;
 mod cancel;
 mod commands;
@@ -82,7 +84,7 @@ use std::{
 use store::PendingChanges;
 use tepui_framework_machine::{
     Now, Scheduler, SchedulerInput, SchedulerOutput, StorageQuota, StoredRecord,
-    kill_queue::KillQueue, offer_demand::OfferDemand, scheduler::InvalidRecord,
+    activity::Activity, kill_queue::KillQueue, offer_demand::OfferDemand, scheduler::InvalidRecord,
 };
 use tepui_model::{time::Instant, wire};
 use timers::TimerQueue;
@@ -134,6 +136,8 @@ pub struct MarathonScheduler {
     now: Now,
     work_budget: u32,
     pending_changes: PendingChanges,
+    /// The current step's events for the cluster's history.
+    activity: Vec<Activity>,
     out: SchedulerOutput<CommandReply, TimestampedEvent>,
 }
 
@@ -161,6 +165,7 @@ impl Scheduler for MarathonScheduler {
         input: SchedulerInput<MarathonCommand>,
     ) -> SchedulerOutput<CommandReply, TimestampedEvent> {
         self.now = now;
+        self.activity.clear();
         self.work_budget = MAX_OPERATIONS_PER_STEP;
         if self.is_quota_available_again() {
             self.is_blocked_by_quota = false;
@@ -245,6 +250,10 @@ impl Scheduler for MarathonScheduler {
 
     fn storage_quota(&mut self) -> &mut StorageQuota {
         &mut self.storage_quota
+    }
+
+    fn take_activity(&mut self) -> Vec<Activity> {
+        mem::take(&mut self.activity)
     }
 }
 

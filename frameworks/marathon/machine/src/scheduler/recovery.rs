@@ -133,6 +133,7 @@ pub(super) fn recover(
         now,
         work_budget: 0,
         pending_changes: PendingChanges::default(),
+        activity: Vec::new(),
         out: SchedulerOutput::default(),
     };
     for record in &by_kind.released {

@@ -10,7 +10,7 @@ use crate::{
 
 /// The kind of change between two definitions of an app.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum AppChangeKind {
+pub(crate) enum AppChangeKind {
     /// The definitions are equal.
     None,
     /// Only the instance count differs.
@@ -23,7 +23,7 @@ pub(super) enum AppChangeKind {
 }
 
 /// Classifies the change from one definition to another.
-pub(super) fn classify_change(from: &App, to: &App) -> AppChangeKind {
+pub(crate) fn classify_change(from: &App, to: &App) -> AppChangeKind {
     let (mut from, mut to) = (without_version(from), without_version(to));
     if from == to {
         return AppChangeKind::None;

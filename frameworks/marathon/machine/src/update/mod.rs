@@ -9,7 +9,7 @@
 
 mod apply;
 mod apps;
-mod diff;
+pub(crate) mod diff;
 pub mod graph;
 mod group_body;
 mod group_content;

@@ -14,7 +14,7 @@ use std::{
 };
 use tepui_framework_machine::{
     Now, RecordWrite, RequestId, Scheduler, SchedulerInput, SchedulerOutput, StoredRecord,
-    Timestamp,
+    Timestamp, activity::Activity,
 };
 use tepui_marathon_machine::{
     CommandReply, MarathonCommand, MarathonScheduler, PathId, Settings, TimestampedEvent,
@@ -39,6 +39,8 @@ pub struct SchedulerHarness {
     pub seed: u64,
     /// Output accumulated since the test last cleared it.
     pub output: SchedulerOutput<CommandReply, TimestampedEvent>,
+    /// Events for the cluster's history since the test last cleared them.
+    pub activity: Vec<Activity>,
     /// If set, the leader crashes at this point of the next step and a new leader takes over.
     pub crash: Option<CrashPoint>,
     /// Runs after each step, except those in which a client kills instances or cancels a
@@ -102,6 +104,7 @@ impl SchedulerHarness {
             now,
             seed: 1,
             output: SchedulerOutput::default(),
+            activity: Vec::new(),
             crash: None,
             step_check: None,
             step_log: StepLog {
@@ -135,6 +138,7 @@ impl SchedulerHarness {
                     .iter()
                     .for_each(|it| self.cluster.handle_call(it));
                 self.output.append(output);
+                self.activity.extend(self.scheduler.take_activity());
             }
             Some(CrashPoint::BeforeStoring) => self.fail_over(),
             Some(CrashPoint::BeforeSending) => {

@@ -27,7 +27,7 @@ mod redo;
 
 use crate::{
     InvalidRecord, Now, RecordWrite, RequestId, Scheduler, SchedulerInput, SchedulerOutput,
-    StorageLimitError, StoredRecord, storage_quota::validate_write,
+    StorageLimitError, StoredRecord, activity::Activity, storage_quota::validate_write,
 };
 use batch::CommitBatch;
 pub(crate) use batch::redo_commits_if_oversized;
@@ -54,6 +54,10 @@ pub struct Journal<S: Scheduler> {
     /// Steps whose commit has not started, in batches that each fill at most one commit.
     pending: VecDeque<CommitBatch<S>>,
     pending_steps: usize,
+    /// Steps in the batch whose commit started last.
+    in_flight_steps: usize,
+    /// Steps in this leader term.
+    steps: u64,
     /// Batches that nothing waits on are not committed before this time.
     delay_until: Instant,
     poisoned: Option<Poisoned>,
@@ -130,6 +134,8 @@ impl<S: Scheduler> Journal<S> {
             },
             pending: VecDeque::new(),
             pending_steps: 0,
+            in_flight_steps: 0,
+            steps: 0,
             delay_until: now.monotonic,
             poisoned: None,
         };
@@ -147,6 +153,29 @@ impl<S: Scheduler> Journal<S> {
     /// Returns the state machine for read-only queries.
     pub fn machine(&self) -> &S {
         &self.machine
+    }
+
+    /// Returns the number of steps so far, which is also the number of the last one.
+    pub fn steps(&self) -> u64 {
+        self.steps
+    }
+
+    /// Returns the number of steps whose writes are durable. They are always the earliest ones.
+    pub fn durable_steps(&self) -> u64 {
+        let in_flight = match self.in_flight.commits.is_empty() {
+            true => 0,
+            false => self.in_flight_steps,
+        };
+        self.steps - (self.pending_steps + in_flight) as u64
+    }
+
+    /// Takes the last step's events for the cluster's history. A step that cannot be stored has
+    /// none.
+    pub fn take_activity(&mut self) -> Vec<Activity> {
+        match self.poisoned {
+            Some(_) => Vec::new(),
+            None => self.machine.take_activity(),
+        }
     }
 
     /// Returns when the journal or its state machine next needs a [`SchedulerInput::Tick`], unless
@@ -235,6 +264,7 @@ impl<S: Scheduler> Journal<S> {
         self.machine.storage_quota().apply_writes(&output.writes);
         let step = CommitBatch::new(output, self.machine.view(), is_awaited);
         self.pending_steps += 1;
+        self.steps += 1;
         let step = match self.pending.back_mut() {
             Some(last) => last.try_merge(step),
             None => Some(step),
@@ -295,6 +325,7 @@ impl<S: Scheduler> Journal<S> {
             && let Some(batch) = self.pending.pop_front()
         {
             self.pending_steps -= batch.steps;
+            self.in_flight_steps = batch.steps;
             let (commits, release_at_remaining, batch_effects) = batch.into_commits();
             if commits.is_empty() {
                 effects.append(batch_effects);

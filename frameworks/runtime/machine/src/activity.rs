@@ -1,0 +1,324 @@
+//! What a scheduler reports to the cluster's event history, such as deployments and job runs.
+//!
+//! A step produces [`Activity`] records. The [`ActivityOutbox`] holds them until the step is
+//! durable, limits their rate, and hands them out for the state variable `NAME/events`, from whose
+//! writes every master derives the events.
+
+use serde::Serialize;
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
+use tepui_model::{
+    time::Instant,
+    truncate::{MAX_NAME, truncate_str},
+};
+
+/// The period of the rate limits, and the longest time that a coalesced event is held.
+const WINDOW: Duration = Duration::from_secs(60);
+/// Events of one type that are reported individually per window, unless they recur.
+const MAX_EVENTS_PER_WINDOW: usize = 500;
+/// Jobs whose recurring failures are reported individually per window.
+const MAX_FAILING_JOBS_PER_WINDOW: usize = 100;
+/// Jobs whose routine starts, or successes, are reported individually per window.
+const MAX_ROUTINE_JOBS_PER_WINDOW: usize = 20;
+/// Events that wait to be written. The rate limits allow fewer than this in one window.
+const MAX_READY_EVENTS: usize = 8000;
+const MAX_TEXT_BYTES: usize = 1000;
+
+/// The type of an event. It is serialized as the event's name in the history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum ActivityKind {
+    /// A service was created, or its definition changed.
+    ServiceDeployed,
+    /// Only a service's instance count changed.
+    ServiceScaled,
+    /// A service's instances are replaced without a change.
+    ServiceRestarted,
+    /// A service returned to an earlier definition.
+    ServiceRolledBack,
+    /// A service was deleted.
+    ServiceDestroyed,
+    /// A deployment completed.
+    DeploymentSucceeded,
+    /// A deployment failed or was canceled.
+    DeploymentFailed,
+    /// A job was created.
+    JobCreated,
+    /// A job was changed, disabled or enabled.
+    JobChanged,
+    /// A job was deleted.
+    JobDeleted,
+    /// A run was requested, or was launched automatically.
+    JobRunStarted,
+    /// A run succeeded.
+    JobRunSucceeded,
+    /// A run failed after all retries, or was killed.
+    JobRunFailed,
+}
+
+impl ActivityKind {
+    /// Returns what happened to several subjects, after "N more".
+    fn plural_phrase(self) -> &'static str {
+        match self {
+            ActivityKind::ServiceDeployed => "services were deployed",
+            ActivityKind::ServiceScaled => "services were scaled",
+            ActivityKind::ServiceRestarted => "services were restarted",
+            ActivityKind::ServiceRolledBack => "services were rolled back",
+            ActivityKind::ServiceDestroyed => "services were destroyed",
+            ActivityKind::DeploymentSucceeded => "deployments succeeded",
+            ActivityKind::DeploymentFailed => "deployments failed",
+            ActivityKind::JobCreated => "jobs were created",
+            ActivityKind::JobChanged => "jobs were changed",
+            ActivityKind::JobDeleted => "jobs were deleted",
+            ActivityKind::JobRunStarted => "runs started",
+            ActivityKind::JobRunSucceeded => "runs succeeded",
+            ActivityKind::JobRunFailed => "runs failed",
+        }
+    }
+}
+
+/// What led to an event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ActivityCause {
+    /// The step's command asked for it, so the event names the command's principal.
+    Client,
+    /// The scheduler decided or observed it.
+    Scheduler,
+    /// It recurs without a request, like a scheduled run. Repeats are coalesced.
+    Recurring,
+}
+
+/// One event for the history.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Activity {
+    /// The type.
+    #[serde(rename = "event")]
+    pub kind: ActivityKind,
+    /// What led to it.
+    #[serde(skip)]
+    pub cause: ActivityCause,
+    /// The service's ID or the job's name. Empty in a summary of several.
+    pub subject: String,
+    /// A sentence for people.
+    pub text: String,
+    /// Who asked for it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub principal: Option<String>,
+    /// The version of the service that the deployment leads to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<crate::Timestamp>,
+    /// The number of events that this one stands for, if more than one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub count: Option<u32>,
+}
+
+impl Activity {
+    /// Creates an event. Long strings are truncated.
+    pub fn new(kind: ActivityKind, cause: ActivityCause, subject: &str, text: &str) -> Activity {
+        Activity {
+            kind,
+            cause,
+            subject: truncate_str(subject, MAX_NAME).into_owned(),
+            text: truncate_str(text, MAX_TEXT_BYTES).into_owned(),
+            principal: None,
+            version: None,
+            count: None,
+        }
+    }
+}
+
+/// Events that were withheld in the current window.
+#[derive(Debug, Default)]
+struct Withheld {
+    count: u32,
+    latest: Option<Activity>,
+}
+
+impl Withheld {
+    fn add(&mut self, activity: Activity) {
+        self.count = self.count.saturating_add(1);
+        self.latest = Some(activity);
+    }
+
+    /// Returns one event that stands for all withheld ones, if there are any.
+    fn take_summary(&mut self, keeps_subject: bool) -> Option<Activity> {
+        let Withheld { count, latest } = std::mem::take(self);
+        let mut summary = latest?;
+        if count > 1 {
+            let (phrase, latest) = (summary.kind.plural_phrase(), &summary.text);
+            summary.text = format!("{count} more {phrase} within a minute; latest: {latest}");
+            summary.count = Some(count);
+            if !keeps_subject {
+                summary.subject.clear();
+                summary.version = None;
+            }
+        }
+        Some(summary)
+    }
+}
+
+/// The events of one leader term, on their way from the state machine to the masters.
+#[derive(Debug, Default)]
+pub struct ActivityOutbox {
+    /// Events whose step is not durable yet, with the step's number. The journal's backpressure
+    /// bounds the number of such steps.
+    held: VecDeque<(u64, Activity)>,
+    window_ends_at: Option<Instant>,
+    /// How many events of each type were reported individually in this window, apart for recurring
+    /// ones.
+    reported: BTreeMap<(ActivityKind, bool), usize>,
+    /// Repeats of the recurring events that were reported, by subject.
+    repeats: BTreeMap<(ActivityKind, String), Withheld>,
+    /// Events beyond the rate limits, by principal.
+    excess: BTreeMap<(ActivityKind, Option<String>), Withheld>,
+    ready: VecDeque<Activity>,
+}
+
+impl ActivityOutbox {
+    /// Holds the events of the step with this [number](crate::Journal::steps). `principal` sent the
+    /// step's command.
+    pub fn hold(&mut self, step: u64, events: Vec<Activity>, principal: Option<&str>) {
+        for mut activity in events {
+            let principal = principal.filter(|_| activity.cause == ActivityCause::Client);
+            activity.principal = principal.map(|it| truncate_str(it, MAX_NAME).into_owned());
+            self.held.push_back((step, activity));
+        }
+    }
+
+    /// Releases the events of the [durable steps](crate::Journal::durable_steps), and the summaries
+    /// that are due.
+    pub fn release(&mut self, durable_steps: u64, now: Instant) {
+        if self.window_ends_at.take_if(|it| *it <= now).is_some() {
+            self.end_window(now);
+        }
+        while let Some((_, activity)) = self.held.pop_front_if(|it| it.0 <= durable_steps) {
+            self.window_ends_at.get_or_insert(now + WINDOW);
+            self.admit(activity);
+        }
+        let overflow = self.ready.len().saturating_sub(MAX_READY_EVENTS);
+        self.ready.drain(..overflow);
+    }
+
+    /// Returns when [`ActivityOutbox::release`] must be called again.
+    pub fn next_deadline(&self) -> Option<Instant> {
+        self.window_ends_at
+    }
+
+    /// Removes the oldest released event.
+    pub fn pop(&mut self) -> Option<Activity> {
+        self.ready.pop_front()
+    }
+
+    fn admit(&mut self, activity: Activity) {
+        let (kind, recurs) = (activity.kind, activity.cause == ActivityCause::Recurring);
+        let key = (kind, activity.subject.clone());
+        if recurs && let Some(repeats) = self.repeats.get_mut(&key) {
+            return repeats.add(activity);
+        }
+        let limit = match (recurs, kind) {
+            (false, _) => MAX_EVENTS_PER_WINDOW,
+            (true, ActivityKind::JobRunFailed) => MAX_FAILING_JOBS_PER_WINDOW,
+            (true, _) => MAX_ROUTINE_JOBS_PER_WINDOW,
+        };
+        let reported = self.reported.entry((kind, recurs)).or_default();
+        if *reported >= limit {
+            let excess = self.excess.entry((kind, activity.principal.clone()));
+            return excess.or_default().add(activity);
+        }
+        *reported += 1;
+        if recurs {
+            self.repeats.insert(key, Withheld::default());
+        }
+        self.ready.push_back(activity);
+    }
+
+    /// Reports what was withheld. An event that has repeated stays coalesced in the next window.
+    fn end_window(&mut self, now: Instant) {
+        self.reported.clear();
+        self.repeats.retain(|(kind, _), repeats| {
+            let Some(summary) = repeats.take_summary(true) else {
+                return false;
+            };
+            self.ready.push_back(summary);
+            *self.reported.entry((*kind, true)).or_default() += 1;
+            true
+        });
+        let excess = std::mem::take(&mut self.excess).into_values();
+        self.ready
+            .extend(excess.filter_map(|mut it| it.take_summary(false)));
+        self.window_ends_at = (!self.repeats.is_empty()).then_some(now + WINDOW);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ActivityCause::*, ActivityKind::*, *};
+
+    /// Passes one durable event through the outbox at `second`, and returns what is released.
+    fn pass(outbox: &mut ActivityOutbox, second: u64, event: Option<Activity>) -> Vec<Activity> {
+        outbox.hold(0, Vec::from_iter(event), Some("ana"));
+        outbox.release(0, Instant::ZERO + Duration::from_secs(second));
+        std::iter::from_fn(|| outbox.pop()).collect()
+    }
+
+    fn event(kind: ActivityKind, cause: ActivityCause, subject: &str) -> Option<Activity> {
+        Some(Activity::new(kind, cause, subject, "text"))
+    }
+
+    #[test]
+    fn events_wait_for_their_step_and_name_only_who_asked() {
+        let mut outbox = ActivityOutbox::default();
+        let scaled = event(ServiceScaled, Client, "/a");
+        let events = scaled
+            .into_iter()
+            .chain(event(DeploymentFailed, Scheduler, "/b"));
+        outbox.hold(7, events.collect(), Some("ana"));
+        outbox.release(6, Instant::ZERO);
+        assert_eq!(outbox.pop(), None);
+        outbox.release(7, Instant::ZERO);
+        assert_eq!(outbox.pop().unwrap().principal.as_deref(), Some("ana"));
+        assert_eq!(outbox.pop().unwrap().principal, None);
+    }
+
+    #[test]
+    fn job_that_runs_every_second_has_one_event_per_minute() {
+        let (mut outbox, mut events) = (ActivityOutbox::default(), Vec::new());
+        for second in 0..180 {
+            let success = event(JobRunSucceeded, Recurring, "tick");
+            events.extend(pass(&mut outbox, second, success));
+        }
+        // Neither a manual run nor the first failure waits.
+        for (kind, cause) in [(JobRunSucceeded, Scheduler), (JobRunFailed, Recurring)] {
+            assert_eq!(pass(&mut outbox, 179, event(kind, cause, "tick")).len(), 1);
+        }
+        events.extend(pass(&mut outbox, 180, None));
+        let counts: Vec<_> = events.iter().map(|it| it.count).collect();
+        assert_eq!(counts, [None, Some(59), Some(60), Some(60)]);
+        assert!(events.iter().all(|it| it.subject == "tick"));
+        assert_eq!(pass(&mut outbox, 240, None), []);
+        assert_eq!(outbox.next_deadline(), None);
+    }
+
+    #[test]
+    fn events_beyond_the_rate_limits_are_counted() {
+        for (kind, cause, limit, principal) in [
+            (JobRunStarted, Recurring, MAX_ROUTINE_JOBS_PER_WINDOW, None),
+            (JobRunFailed, Recurring, MAX_FAILING_JOBS_PER_WINDOW, None),
+            (JobCreated, Client, MAX_EVENTS_PER_WINDOW, Some("ana")),
+        ] {
+            let mut outbox = ActivityOutbox::default();
+            let pass_job = |it: u32| pass(&mut outbox, 0, event(kind, cause, &it.to_string()));
+            assert_eq!((0..1000).flat_map(pass_job).count(), limit);
+            let [summary] = &pass(&mut outbox, 60, None)[..] else {
+                panic!("expected one summary of {kind:?}");
+            };
+            assert_eq!(summary.count, Some(1000 - limit as u32));
+            assert_eq!(summary.principal.as_deref(), principal);
+            assert_eq!(summary.subject, "");
+        }
+    }
+}

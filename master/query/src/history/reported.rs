@@ -1,0 +1,102 @@
+//! Events that a scheduler reports by writing the state variable `NAME/events`: deployments and job
+//! runs. Any client can write such a variable, so nothing in it is trusted.
+
+use super::event::{EventLevel, HistoryEvent};
+use crate::records;
+use serde::Deserialize;
+use std::sync::Arc;
+use tepui_master_machine::model::{
+    log,
+    truncate::{MAX_NAME, truncate_str},
+};
+use tepui_state::ClusterState;
+
+/// A larger value is ignored.
+const MAX_VALUE_BYTES: usize = 32 << 10;
+/// Further events of one value are ignored.
+const MAX_EVENTS: usize = 100;
+const MAX_TEXT_BYTES: usize = 2 << 10;
+
+/// The event types that a scheduler may report. Those that start with `job_` are about a job, and
+/// the others about a service.
+const EVENT_TYPES: [(&str, EventLevel); 13] = [
+    ("service_deployed", EventLevel::Info),
+    ("service_scaled", EventLevel::Info),
+    ("service_restarted", EventLevel::Info),
+    ("service_rolled_back", EventLevel::Warning),
+    ("service_destroyed", EventLevel::Info),
+    ("deployment_succeeded", EventLevel::Info),
+    ("deployment_failed", EventLevel::Error),
+    ("job_created", EventLevel::Info),
+    ("job_changed", EventLevel::Info),
+    ("job_deleted", EventLevel::Info),
+    ("job_run_started", EventLevel::Info),
+    ("job_run_succeeded", EventLevel::Info),
+    ("job_run_failed", EventLevel::Error),
+];
+
+#[derive(Deserialize)]
+struct ReportedBatch {
+    events: Vec<ReportedEvent>,
+}
+
+#[derive(Deserialize)]
+struct ReportedEvent {
+    event: String,
+    subject: String,
+    text: String,
+    principal: Option<String>,
+    version: Option<String>,
+    count: Option<u32>,
+}
+
+/// Returns the framework whose events `variable` holds: the one named NAME, whose ID is in
+/// `NAME/framework`. The variable must belong to the framework's principal, or to the empty one,
+/// which all clients share if frameworks are not authenticated and none can write otherwise.
+pub(super) fn reporting_framework(
+    state: &ClusterState,
+    variable: &log::Variable,
+) -> Option<Arc<log::Framework>> {
+    let name = variable.name.strip_suffix("/events")?;
+    let id_variable = format!("{name}/framework");
+    let id = state.variable(&variable.principal, &id_variable)?;
+    let framework = state.framework_by_str(str::from_utf8(&id.value).ok()?)?;
+    let is_owner = variable.principal == framework.principal || variable.principal.is_empty();
+    let is_valid = is_owner
+        && variable.value.len() <= MAX_VALUE_BYTES
+        && records::decode_framework_info(framework).name == name;
+    is_valid.then(|| framework.clone())
+}
+
+/// Returns the events in `value`. They take their time, position and framework from `base`.
+pub(super) fn parse_events(value: &[u8], base: &HistoryEvent) -> Vec<HistoryEvent> {
+    let Ok(batch) = serde_json::from_slice::<ReportedBatch>(value) else {
+        return Vec::new();
+    };
+    let events = batch.events.into_iter().take(MAX_EVENTS);
+    let events = events.filter_map(|reported| {
+        let (name, level) = EVENT_TYPES.into_iter().find(|it| it.0 == reported.event)?;
+        let mut event = HistoryEvent {
+            event: name.into(),
+            level,
+            text: sanitize(&reported.text, MAX_TEXT_BYTES),
+            principal: sanitize(&reported.principal.unwrap_or_default(), MAX_NAME),
+            version: sanitize(&reported.version.unwrap_or_default(), MAX_NAME),
+            count: reported.count.filter(|it| *it > 1),
+            ..base.clone()
+        };
+        let subject = sanitize(&reported.subject, MAX_NAME);
+        match name.starts_with("job_") {
+            true => event.job = subject,
+            false => event.service = subject,
+        }
+        Some(event)
+    });
+    events.collect()
+}
+
+/// Truncates a string and replaces its control characters, which a terminal would interpret.
+fn sanitize(text: &str, max_bytes: usize) -> Box<str> {
+    let text = truncate_str(text, max_bytes);
+    text.replace(char::is_control, " ").into()
+}
