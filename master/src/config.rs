@@ -263,6 +263,11 @@ fn build_machine_config(flags: &MasterFlags) -> MachineConfig {
 }
 
 impl MasterSettings {
+    /// Returns the principals that are operators.
+    pub(crate) fn operators(&self) -> OperatorSet {
+        operator_set(&self.flags, &self.auth_config)
+    }
+
     /// Validates the flags and their combinations. An invalid value is recorded in `errors` and
     /// replaced by a default, so that all errors are reported together. If there are errors, the
     /// result must not be used to start a master.

@@ -1,7 +1,11 @@
 //! Parsers for the flag value types that only the master uses.
 
 use anyhow::{Context, Result, bail, ensure};
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    time::Duration,
+};
 use tepui_master_machine::{
     config::{MachineConfig, PreemptionConfig, RolePriority, StateQuota},
     model::{Quantities, Scalar, role},
@@ -80,6 +84,67 @@ impl FlagValue for AllowedRoles {
             role::validate(name).with_context(|| format!("role {name:?}"))?;
         }
         Ok(AllowedRoles(split_list(text).map(str::to_owned).collect()))
+    }
+}
+
+/// The value of `--gateway_services`: the principal that may serve each name.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ServicePins(pub(crate) BTreeMap<String, String>);
+
+impl FlagValue for ServicePins {
+    const KIND: ValueKind = ValueKind::List;
+
+    fn parse(text: &str) -> Result<ServicePins, FlagValueError> {
+        let mut pins = BTreeMap::new();
+        for entry in split_list(text) {
+            let (name, principal) = entry.split_once('=').unwrap_or_default();
+            let (name, principal) = (name.trim(), principal.trim());
+            if name.is_empty() || principal.is_empty() {
+                return Err(format!("invalid entry {entry:?}: expected NAME=PRINCIPAL").into());
+            }
+            if pins.insert(name.to_owned(), principal.to_owned()).is_some() {
+                return Err(format!("duplicate name {name:?}: list each name only once").into());
+            }
+        }
+        Ok(ServicePins(pins))
+    }
+}
+
+/// The value of `--gateway_networks`: addresses with prefix lengths.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Networks(pub(crate) Vec<(IpAddr, u32)>);
+
+impl Networks {
+    /// Returns whether one of the networks contains `address`. An IPv4-mapped address counts as
+    /// IPv4.
+    pub(crate) fn contains(&self, address: IpAddr) -> bool {
+        self.0.iter().any(|(network, length)| {
+            let common_bits = match (network, address.to_canonical()) {
+                (IpAddr::V4(a), IpAddr::V4(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros(),
+                (IpAddr::V6(a), IpAddr::V6(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros(),
+                _ => return false,
+            };
+            common_bits >= *length
+        })
+    }
+}
+
+impl FlagValue for Networks {
+    const KIND: ValueKind = ValueKind::List;
+
+    fn parse(text: &str) -> Result<Networks, FlagValueError> {
+        let parse = |entry: &str| {
+            let (address, length) = entry.split_once('/')?;
+            let (address, length): (IpAddr, u32) = (address.parse().ok()?, length.parse().ok()?);
+            let max_length = if address.is_ipv4() { 32 } else { 128 };
+            (length <= max_length).then_some((address, length))
+        };
+        let networks = split_list(text).map(|entry| {
+            parse(entry).ok_or_else(|| {
+                format!("invalid network {entry:?}: expected ADDRESS/LENGTH, such as 10.0.0.0/8")
+            })
+        });
+        Ok(Networks(networks.collect::<Result<_, String>>()?))
     }
 }
 
@@ -252,6 +317,27 @@ fn reject_unknown_keys(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn gateway_flags_are_validated() {
+        let networks = Networks::parse("10.1.0.0/16,::/1").unwrap();
+        for (address, expected) in [
+            ("10.1.255.1", true),
+            ("::ffff:10.1.0.1", true),
+            ("2001:db8::1", true),
+            ("10.0.255.1", false),
+            ("::ffff:127.0.0.1", false),
+        ] {
+            let actual = networks.contains(address.parse().unwrap());
+            assert_eq!(actual, expected, "{address}");
+        }
+        for text in ["10.0.0.0", "10.0.0.0/33", "example/8"] {
+            assert!(Networks::parse(text).is_err(), "{text}");
+        }
+        for text in ["marathon", "marathon=", "a=b,a=c"] {
+            assert!(ServicePins::parse(text).is_err(), "{text}");
+        }
+    }
 
     #[test]
     fn state_quota_can_be_overridden_per_principal() {

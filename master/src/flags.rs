@@ -2,8 +2,8 @@
 //! apply.
 
 use crate::flag_values::{
-    AllowedRoles, JoinTarget, MinAllocatableResources, PeerAddresses, PreemptionPriorities,
-    RaftAddress, RoleWeights, StateQuotas,
+    AllowedRoles, JoinTarget, MinAllocatableResources, Networks, PeerAddresses,
+    PreemptionPriorities, RaftAddress, RoleWeights, ServicePins, StateQuotas,
 };
 use std::{net::IpAddr, path::PathBuf, time::Duration};
 use tepui_service::{
@@ -55,6 +55,12 @@ flags! {
         pub fair_sharing_excluded_resource_names: Vec<String>,
         /// Offer agents with GPUs only to frameworks that have the GPU_RESOURCES capability.
         pub filter_gpu_resources: bool = "true",
+        /// Comma-separated networks, such as 10.0.0.0/8, in which /service/NAME/ may reach the
+        /// webui_url of a framework that is not a built-in scheduler. By default it reaches none.
+        pub gateway_networks: Networks,
+        /// Comma-separated NAME=PRINCIPAL pairs: only a framework of that principal is served at
+        /// /service/NAME/. Any other name belongs to the framework that registered first.
+        pub gateway_services: ServicePins,
         /// Retention period of the event history (`/tepui/v1/history`).
         pub history_keep: Duration = "1weeks" from "1mins",
         /// Maximum disk space for the event history. The oldest events are deleted first.

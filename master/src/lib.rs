@@ -262,6 +262,7 @@ async fn start_with_settings(mut settings: MasterSettings) -> Result<MasterHandl
         cookies: SessionCookies::default(),
         role_rate_limiter: RoleRateLimiter::default(),
         forwarder: LeaderForwarder::default(),
+        gateway: api::gateway::Gateway::new(address.port()),
         state_service_accounts: Default::default(),
         files,
         stop: stop.clone(),

@@ -314,6 +314,32 @@ impl Api {
                 .header("sec-websocket-version", "13")
                 .header("sec-websocket-key", key))
         };
+        self.switch_protocols(request).await
+    }
+
+    /// Asks the leading master to upgrade a connection to `protocol`, and returns the connection.
+    ///
+    /// # Errors
+    /// [`Error::Refused`], with the response body, if the status is not 101.
+    pub async fn upgrade(
+        &self,
+        path: &str,
+        query: &[(&str, &str)],
+        protocol: &str,
+    ) -> Result<reqwest::Upgraded> {
+        let request = |master: &str| {
+            let request = self.http.get(self.url(master, path, query)?);
+            Ok(request
+                .header("connection", "upgrade")
+                .header("upgrade", protocol))
+        };
+        self.switch_protocols(request).await
+    }
+
+    async fn switch_protocols(
+        &self,
+        request: impl Fn(&str) -> Result<RequestBuilder>,
+    ) -> Result<reqwest::Upgraded> {
         let response = self.send_to_masters(request).await?;
         match response.status() {
             StatusCode::SWITCHING_PROTOCOLS => Ok(response.upgrade().await?),

@@ -25,6 +25,7 @@ pub mod reload;
 pub mod security;
 pub mod startup;
 pub mod startup_errors;
+pub mod tunnel;
 pub mod web_ui;
 
 pub use tepui_auth as auth;

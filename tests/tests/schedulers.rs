@@ -1,6 +1,9 @@
 //! Tests the runtime shared by all built-in schedulers, using `count`, the minimal example of
 //! `tepui-framework-runtime`.
 
+#[path = "schedulers/gateway.rs"]
+mod gateway;
+
 use anyhow::{Context, Result, ensure};
 use std::{
     fs::File,

@@ -1,5 +1,5 @@
 //! `/tepui/v1/agents/ID/PATH`: proxies a GET request for PATH to an agent, for clients that cannot
-//! reach the agent directly.
+//! reach the agent directly. `GET /slave/ID/PATH` and `GET /agent/ID/PATH` are aliases.
 //!
 //! The agent responds as it would on its own port to the principal that the master names. Its ACLs
 //! may differ from the master's, so both must permit the request. A sandbox is authorized by the
@@ -25,7 +25,7 @@ use tepui_service::{
     proto::tepui::agent::v1::{AnswerHead, Fetch, Header},
     security::{
         access::{ClientIdentity, authorize, authorize_all, deny},
-        accounts,
+        accounts, csrf,
     },
 };
 
@@ -64,24 +64,32 @@ enum AgentEndpointKind {
     Containers,
     Flags,
     Metrics,
+    /// The agent serves it to every client.
+    Public,
     /// The frameworks, tasks and executors of all users.
     State,
 }
 
+/// The one proxied endpoint where GET has an effect: it consumes a task's output.
+const READER_PATH: &str = "tepui/v1/output/reader";
+
 /// The allowlist of agent endpoints that are proxied.
-const PROXIED_ENDPOINTS: [(&str, AgentEndpointKind); 12] = [
+const PROXIED_ENDPOINTS: [(&str, AgentEndpointKind); 15] = [
     ("containers", AgentEndpointKind::Containers),
     ("files/browse", AgentEndpointKind::File),
     ("files/download", AgentEndpointKind::File),
     ("files/read", AgentEndpointKind::File),
     ("flags", AgentEndpointKind::Flags),
+    ("health", AgentEndpointKind::Public),
     ("metrics/snapshot", AgentEndpointKind::Metrics),
     ("monitor/statistics", AgentEndpointKind::Containers),
     ("state", AgentEndpointKind::State),
     ("tepui/v1/output", AgentEndpointKind::Output),
     ("tepui/v1/output/at", AgentEndpointKind::Output),
+    (READER_PATH, AgentEndpointKind::Output),
     ("tepui/v1/output/search", AgentEndpointKind::Output),
     ("tepui/v1/runs", AgentEndpointKind::Output),
+    ("version", AgentEndpointKind::Public),
 ];
 
 /// Proxies a GET request to an agent.
@@ -103,6 +111,9 @@ pub(crate) async fn handle_proxy(
         let message = format!("expected /tepui/v1/agents/ID/PATH, where PATH is one of {paths}\n");
         return Err(ApiError::new(StatusCode::NOT_FOUND, message).into());
     };
+    if path == READER_PATH {
+        csrf::reject_cross_site_navigation(&parts.headers)?;
+    }
     let query = parts.uri.query();
     authorize_read(&app, &client, path, *kind, query).await?;
     // The agent may require authentication for reads even if the master does not.
@@ -169,8 +180,9 @@ fn force_download_if_unsafe(headers: &mut HeaderMap) {
     let content_type = content_type
         .and_then(|it| it.to_str().ok())
         .unwrap_or_default();
-    let content_type = content_type.split(';').next().unwrap_or_default().trim();
-    if !SAFE_CONTENT_TYPES.contains(&content_type) {
+    let essence = content_type.split(';').next().unwrap_or_default().trim();
+    // Of a comma-separated list, browsers use the last type.
+    if !SAFE_CONTENT_TYPES.contains(&essence) || content_type.contains(',') {
         let octet_stream = HeaderValue::from_static("application/octet-stream");
         headers.insert(header::CONTENT_TYPE, octet_stream);
         let attachment = HeaderValue::from_static("attachment");
@@ -206,6 +218,7 @@ async fn authorize_read(
             authorize_every_object(Action::ViewExecutors)?;
             return authorize_every_object(Action::ViewTasks);
         }
+        AgentEndpointKind::Public => return Ok(()),
         AgentEndpointKind::Flags => (Action::ViewFlags, None),
         AgentEndpointKind::Metrics => (Action::GetEndpoints, Some("/metrics/snapshot".to_owned())),
         AgentEndpointKind::Containers => (Action::ViewContainers, None),
@@ -308,6 +321,7 @@ mod tests {
     fn executable_content_types_are_downloaded() {
         for (content_type, expected) in [
             ("text/html", "application/octet-stream"),
+            ("text/plain;,text/html", "application/octet-stream"),
             ("image/svg+xml", "application/octet-stream"),
             ("text/javascript", "application/octet-stream"),
             ("text/plain; charset=utf-8", "text/plain; charset=utf-8"),

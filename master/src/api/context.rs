@@ -10,6 +10,7 @@ use crate::{
     api::{
         audit_names,
         forward::LeaderForwarder,
+        gateway::Gateway,
         metrics,
         stale::{StaleReadCache, StaleSnapshot},
         state_service::PrincipalQueues,
@@ -113,6 +114,8 @@ pub(crate) struct AppContext {
     pub(crate) cookies: SessionCookies,
     /// The connection on which requests are forwarded to the leader.
     pub(crate) forwarder: LeaderForwarder,
+    /// The connections to frameworks, for `/service/NAME/`.
+    pub(crate) gateway: Gateway,
     /// The per-principal state of the state service's clients.
     pub(crate) state_service_accounts: PrincipalQueues,
     /// Rate limit for frameworks with very many roles.

@@ -13,10 +13,11 @@
 //! client certificate has no effect at the leader.
 //!
 //! While there is no leader, or the leader does not respond, reads are served from local state and
-//! marked as stale, and writes are rejected.
+//! marked as stale, and writes are rejected. A request under one of the gateway's prefixes is
+//! forwarded for every client, and gets the leader's response or an error ([`LeaderOnly`]).
 
 use crate::{
-    api::context::{AppContext, LeaderLocation, STALE_HEADER, no_leader_response},
+    api::context::{AppContext, LeaderLocation, STALE_HEADER, WAIT_HEADER, no_leader_response},
     shell::peers::channel::{ConnectionPurpose, MAX_FORWARDED_REQUESTS, PeerConnection},
 };
 use axum::{Router, body::Body, extract::ConnectInfo, response::Response};
@@ -66,15 +67,15 @@ const REDIRECTED_PATHS: [&str; 4] = [
     "tepui/v1/masters",
     "tepui/v1/panic",
 ];
-/// Endpoints outside `tepui/v1/` that are forwarded for every client.
-const AGENT_CALL_PATHS: [&str; 2] = ["agent", "slave"];
-/// Endpoints that every master serves locally, for every client.
-const LOCAL_PATHS: [&str; 7] = [
+/// Endpoints that every master handles locally, for every client. Some of the handlers forward
+/// requests themselves.
+const LOCAL_PATHS: [&str; 8] = [
     "",
-    "health",
     "redirect",
+    "service",
     "tepui/v1/exec",
     "tepui/v1/session",
+    tepui_service::tunnel::ROUTE,
     "tepui/v1/whoami",
     "ui",
 ];
@@ -83,6 +84,19 @@ const LOCAL_PATHS: [&str; 7] = [
 /// port never have it.
 #[derive(Debug, Clone)]
 struct ForwardedMarker;
+
+/// A request extension for a request that only the leader may respond to: it is never redirected,
+/// and never served from stale state.
+#[derive(Debug, Clone)]
+pub(super) struct LeaderOnly;
+
+/// The context of an error after which the leader certainly did not get the request.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot connect")]
+pub(super) struct NotSent;
+
+/// How long a request to the gateway waits for an election.
+const ELECTION_WAIT: Duration = Duration::from_secs(5);
 
 /// Caches the connection to the leader, keyed by the leader's Raft address.
 #[derive(Debug, Default)]
@@ -117,13 +131,27 @@ pub(super) fn is_forwarded(parts: &Parts) -> bool {
     parts.extensions.get::<ForwardedMarker>().is_some()
 }
 
+fn is_leader_only(parts: &Parts) -> bool {
+    parts.extensions.get::<LeaderOnly>().is_some()
+}
+
+/// Makes a request wait for an election, unless the client set its own limit.
+pub(super) fn wait_for_elections(parts: &mut Parts) {
+    let wait = HeaderValue::from(ELECTION_WAIT.as_secs());
+    parts.headers.entry(WAIT_HEADER).or_insert(wait);
+}
+
 /// Returns whether a follower should forward this request to the leader.
 fn should_forward(path: &str, parts: &Parts) -> bool {
+    if is_leader_only(parts) {
+        return !LOCAL_PATHS.contains(&path);
+    }
     let is_forwarded_path =
         path.starts_with("tepui/v1/") && !REDIRECTED_PATHS.iter().any(|it| path.starts_with(it));
     let wants_stale_read = parts.headers.contains_key(STALE_HEADER)
         || query_param(parts.uri.query(), "stale").is_some_and(|it| it == "true");
-    (is_forwarded_path || AGENT_CALL_PATHS.contains(&path) || is_ui_request(&parts.headers))
+    (is_forwarded_path || is_ui_request(&parts.headers))
+        && path != "health"
         && !LOCAL_PATHS.contains(&path)
         && !wants_stale_read
 }
@@ -131,16 +159,24 @@ fn should_forward(path: &str, parts: &Parts) -> bool {
 /// Handles an admitted request locally, or forwards it to the leader.
 pub(crate) async fn handle_or_forward(
     app: Arc<AppContext>,
-    admitted: AdmittedRequest<'_, AppContext>,
+    mut admitted: AdmittedRequest<'_, AppContext>,
 ) -> Response {
-    let parts = &admitted.request.parts;
-    let is_forwarded = is_forwarded(parts);
-    if !should_forward(admitted.path(), parts) {
-        admitted.run_handler(app).await
-    } else if matches!(parts.method, Method::GET | Method::HEAD) {
-        forward_read(app, admitted, is_forwarded).await
-    } else {
-        forward_write(app, admitted, is_forwarded).await
+    if !should_forward(admitted.path(), &admitted.request.parts) {
+        return admitted.run_handler(app).await;
+    }
+    let parts = &mut admitted.request.parts;
+    let (is_forwarded, is_leader_only) = (is_forwarded(parts), is_leader_only(parts));
+    if is_leader_only {
+        wait_for_elections(parts);
+    }
+    let response = match parts.method {
+        Method::GET | Method::HEAD => forward_read(app, admitted, is_forwarded).await,
+        _ => forward_write(app, admitted, is_forwarded).await,
+    };
+    match response.status() {
+        // The leader was deposed before its handler ran.
+        StatusCode::TEMPORARY_REDIRECT if is_leader_only => no_leader_response(),
+        _ => response,
     }
 }
 
@@ -168,7 +204,10 @@ async fn forward_read(
                     error = format!("{error:#}"),
                     "failed to forward a read to the leader"
                 );
-                return respond_from_stale_state(app, admitted).await;
+                let is_leader_only = is_leader_only(&admitted.request.parts);
+                if !(is_leader_only && leader_changes_soon(&app, &leader).await) {
+                    return respond_from_stale_state(app, admitted).await;
+                }
             }
         }
     }
@@ -197,8 +236,14 @@ async fn forward_write(
     respond::text(StatusCode::SERVICE_UNAVAILABLE, reason)
 }
 
+/// Waits for an election to replace an unreachable leader. Returns whether one did.
+pub(super) async fn leader_changes_soon(app: &AppContext, leader: &str) -> bool {
+    let changed = wait_for_leader_change(app, leader);
+    tokio::time::timeout(ELECTION_WAIT, changed).await.is_ok()
+}
+
 /// Waits until `leader` has lost leadership.
-async fn wait_for_leader_change(app: &AppContext, leader: &str) {
+pub(super) async fn wait_for_leader_change(app: &AppContext, leader: &str) {
     let mut leadership = app.leadership.clone();
     let changed = leadership.wait_for(|it| it.leader.as_deref() != Some(leader));
     if changed.await.is_err() {
@@ -211,6 +256,9 @@ async fn respond_from_stale_state(
     app: Arc<AppContext>,
     mut admitted: AdmittedRequest<'_, AppContext>,
 ) -> Response {
+    if is_leader_only(&admitted.request.parts) {
+        return no_leader_response();
+    }
     let headers = &mut admitted.request.parts.headers;
     headers.insert(STALE_HEADER, HeaderValue::from_static("true"));
     let response = admitted.run_handler(app).await;
@@ -226,7 +274,8 @@ pub(super) async fn send_to_leader(
     app: &AppContext,
     request: RoutedRequest,
 ) -> anyhow::Result<Response> {
-    let channel = app.forwarder.leader_channel(app).await?;
+    let channel = app.forwarder.leader_channel(app).await;
+    let channel = channel.map_err(|error| error.context(NotSent))?;
     let RoutedRequest {
         parts,
         body,
@@ -262,7 +311,14 @@ pub(super) async fn send_to_leader(
     *forwarded.uri_mut() = path.parse()?;
     *forwarded.headers_mut() = headers;
     let response = channel.oneshot(forwarded).await;
-    let response = response.map_err(|error| anyhow::anyhow!(tepui_errors::chain(&error)))?;
+    let response = response.map_err(|error| {
+        let message = anyhow::anyhow!(tepui_errors::chain(&error));
+        let error = anyhow::Error::new(error);
+        match error.chain().any(|it| it.is::<tonic::ConnectError>()) {
+            true => message.context(NotSent),
+            false => message,
+        }
+    })?;
     Ok(response.map(Body::new))
 }
 

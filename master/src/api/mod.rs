@@ -9,12 +9,14 @@ mod agent_proxy;
 mod alerts;
 mod audit_names;
 pub(crate) mod context;
+mod dcos;
 mod drain;
 pub(crate) mod endpoint_hub;
 mod endpoints;
 mod exec;
 mod explain;
 pub(crate) mod forward;
+pub(crate) mod gateway;
 mod get_handlers;
 pub(crate) mod grpc;
 mod listing;
@@ -23,6 +25,7 @@ mod metrics;
 mod operator;
 mod operator_stream;
 mod post_handlers;
+mod routes;
 mod scheduler_grpc;
 mod scheduler_http;
 pub(crate) mod stale;
@@ -72,6 +75,7 @@ const AGENT_PROXY_ACTIONS: RequiredPermission = PerObject(&[
 ]);
 /// `agent_call_acls` authorizes each call separately.
 const AGENT_CALL_ACCESS: RouteAccess = Restricted(ReadWrite, PerObject(&[]));
+const GATEWAY_ACCESS: RouteAccess = Restricted(ReadOnly, PerObject(&[ViewFrameworks]));
 const MAINTENANCE_SCHEDULE_ACTIONS: RequiredPermission =
     PerObject(&[GetMaintenanceSchedules, UpdateMaintenanceSchedules]);
 const MANAGE_MASTERS_ACCESS: RouteAccess = Restricted(ReadWrite, Global(ManageMasters));
@@ -80,6 +84,7 @@ const MANAGE_MASTERS_ACCESS: RouteAccess = Restricted(ReadWrite, Global(ManageMa
 fn routes() -> RouteTable<AppContext> {
     let mut routes = common_endpoints::routes();
     routes.extend(tepui_service::web_ui::routes());
+    routes.extend(dcos::routes());
     routes.extend([
         Route::call("agent", AGENT_CALL_ACCESS, agent_calls::handle_call),
         Route::read(
@@ -154,6 +159,7 @@ fn routes() -> RouteTable<AppContext> {
             Restricted(ReadOnly, PerObject(&[ViewRoles])),
             get_handlers::roles,
         ),
+        Route::call("service", GATEWAY_ACCESS, gateway::handle_service),
         Route::call("slave", AGENT_CALL_ACCESS, agent_calls::handle_call),
         Route::read(
             "slaves",
@@ -216,6 +222,7 @@ fn routes() -> RouteTable<AppContext> {
             Restricted(ReadOnly, Nothing),
             listing::handle_fit,
         ),
+        Route::call("tepui/v1/gateway", GATEWAY_ACCESS, gateway::handle_list),
         Route::call(
             "tepui/v1/history",
             Restricted(ReadOnly, STATE_VIEW_ACTIONS),
@@ -267,6 +274,11 @@ fn routes() -> RouteTable<AppContext> {
             post_handlers::inject_panic,
         ),
         Route::call(
+            "tepui/v1/routes",
+            Restricted(ReadOnly, STATE_VIEW_ACTIONS),
+            routes::handle,
+        ),
+        Route::call(
             "tepui/v1/search",
             Restricted(ReadOnly, STATE_VIEW_ACTIONS),
             listing::handle_search,
@@ -281,10 +293,21 @@ fn routes() -> RouteTable<AppContext> {
             Restricted(ReadOnly, Nothing),
             usage::handle_series,
         ),
+        // Only the framework's own principal may open its tunnel.
+        Route::call(
+            tepui_service::tunnel::ROUTE,
+            Restricted(Frameworks, Nothing),
+            gateway::tunnels::handle_open,
+        ),
         Route::call(
             "tepui/v1/usage",
             Restricted(ReadOnly, STATE_VIEW_ACTIONS),
             usage::handle_usage,
+        ),
+        Route::call(
+            "tepui/v1/usage/series",
+            Restricted(ReadOnly, STATE_VIEW_ACTIONS),
+            usage::handle_usage_series,
         ),
         Route::call(
             "unreserve",
@@ -326,14 +349,24 @@ pub(crate) fn router(app: Arc<AppContext>, grpc: Router) -> Router {
 async fn handle_http_request(
     app: Arc<AppContext>,
     routes: &RouteTable<AppContext>,
-    request: Request,
+    mut request: Request,
 ) -> Response {
+    if let Some(uri) = gateway::paths::resolve_alias(request.method(), request.uri()) {
+        *request.uri_mut() = uri;
+        request.extensions_mut().insert(forward::LeaderOnly);
+    }
+    let is_for_service = gateway::paths::is_service_path(request.uri().path());
     let admitted = routes.admit(&app, request).and_then(|admitted| {
         web_ui::check_request_allowed(&app, admitted.path(), &admitted.request.parts)?;
         Ok(admitted)
     });
     match admitted {
         Ok(admitted) => forward::handle_or_forward(app, admitted).await,
-        Err(rejection) => *rejection,
+        Err(mut rejection) => {
+            if is_for_service {
+                gateway::mark_denied(&mut rejection);
+            }
+            *rejection
+        }
     }
 }

@@ -28,7 +28,7 @@ const ALLOWED_AGENT_PATHS: [&str; 7] = [
 /// The master endpoint that lists agents.
 const AGENT_LIST_PATH: &str = "list/agents";
 /// The master endpoint that lists endpoints. It is limited to this scheduler's framework.
-const ENDPOINTS_PATH: &str = "endpoints";
+pub(super) const ENDPOINTS_PATH: &str = "endpoints";
 /// Response headers that are relayed to the client, in addition to those that start with `tepui-`.
 const RELAYED_HEADERS: [HeaderName; 3] = [
     header::CONTENT_TYPE,

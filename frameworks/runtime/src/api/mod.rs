@@ -20,6 +20,7 @@
 pub mod change_stream;
 pub mod cluster_proxy;
 mod forwarded_auth;
+pub(crate) mod gateway;
 pub mod response;
 pub mod web_ui;
 
@@ -43,6 +44,7 @@ use tepui_service::{
         accounts::{self, VERIFIED_PRINCIPAL},
         audit,
     },
+    tunnel::Caller,
 };
 use tepui_tls::Client as Tls;
 
@@ -169,6 +171,11 @@ impl<S: SendScheduler> SchedulerApi<S> {
         &self,
         mut request: Request,
     ) -> Result<AuthenticatedRequest, HttpRejection> {
+        // The master authenticated a request from the gateway, and the tunnel admitted it.
+        if let Some(caller) = request.extensions_mut().remove::<Caller>() {
+            let client = caller.identity;
+            return Ok(AuthenticatedRequest { client, request });
+        }
         let forwarded_client =
             forwarded_auth::take_forwarded_client(self.handle.own_record(), request.headers_mut());
         let forwarded_client = forwarded_client.map_err(|forwarded_auth::WrongLeaderSecret| {

@@ -10,7 +10,7 @@ pub use config::{ProcessConfig, ProcessFlags};
 
 use crate::{
     RuntimeOptions, SendScheduler,
-    api::{self, SchedulerApi},
+    api::{self, SchedulerApi, gateway::GatewayClient},
 };
 use anyhow::{Context as _, Result};
 use axum::Router;
@@ -153,15 +153,22 @@ async fn start_program<P: SchedulerProgram>(program: P) -> Result<RunningSchedul
     let listener = listener
         .with_host_name(hostname)
         .with_tls(config.tls)
-        .with_authority(config.authority);
+        .with_authority(config.authority.clone());
     let router = program.build_router(ServerContext {
         address,
         node,
         url,
         api: scheduler_api,
-        cluster,
+        cluster: cluster.clone(),
         stop: stop.clone(),
     })?;
+    let gateway = GatewayClient {
+        handle: scheduler.clone(),
+        cluster,
+        authority: config.authority,
+        router: router.clone(),
+    };
+    tokio::spawn(gateway.run(stop.clone()));
     tokio::spawn(config.reload.run(stop.clone()));
     let server = tokio::spawn(listener.serve(router, stop.clone()));
     Ok(RunningScheduler {

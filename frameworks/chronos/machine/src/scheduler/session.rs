@@ -3,7 +3,7 @@
 use super::{ChronosScheduler, timers::ChronosTimer};
 use crate::{ChronosSettings, runs::Run};
 use std::collections::BTreeSet;
-use tepui_framework_machine::call;
+use tepui_framework_machine::{call, gateway_labels};
 use tepui_model::wire::{
     self, FrameworkInfo, framework_info::Capability, scheduler::call::reconcile,
 };
@@ -137,6 +137,7 @@ pub(super) fn framework_info(settings: &ChronosSettings) -> FrameworkInfo {
         checkpoint: Some(true),
         principal: settings.principal.clone(),
         webui_url: Some(settings.webui_url.clone()),
+        labels: Some(gateway_labels("jobs")),
         capabilities: capabilities
             .map(|it| Capability {
                 r#type: Some(it as i32),

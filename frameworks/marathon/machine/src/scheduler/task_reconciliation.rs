@@ -5,7 +5,7 @@ use crate::{Instance, Settings, instance::Condition, state::ReceivedOffer};
 use imbl::OrdMap;
 use prost::Message;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
-use tepui_framework_machine::{Timestamp, call};
+use tepui_framework_machine::{Timestamp, call, gateway_labels};
 use tepui_model::time::Instant;
 use tepui_model::wire::{
     self, FrameworkInfo, framework_info::Capability, scheduler::call::reconcile,
@@ -177,6 +177,7 @@ pub(super) fn framework_info(settings: &Settings) -> FrameworkInfo {
         checkpoint: Some(true),
         principal: settings.principal.clone(),
         webui_url: Some(settings.webui_url.clone()),
+        labels: Some(gateway_labels("services")),
         capabilities: capabilities
             .map(|(it, _)| Capability {
                 r#type: Some(it as i32),
