@@ -243,7 +243,7 @@ impl<S: SendScheduler> LeaderLoop<S> {
                     } = &**event
                 {
                     self.shared.master.send_replace(master.clone());
-                    let framework_id = Some(framework_id.clone());
+                    let framework_id = Some(framework_id.value.clone());
                     self.shared.framework_id.send_replace(framework_id);
                     self.activity.is_subscribed = true;
                 }

@@ -70,7 +70,7 @@ enum AgentEndpointKind {
     State,
 }
 
-/// The one proxied endpoint where GET has an effect: it consumes a task's output.
+/// The one proxied endpoint where GET has a side effect: it can block the task.
 const READER_PATH: &str = "tepui/v1/output/reader";
 
 /// The allowlist of agent endpoints that are proxied.
