@@ -1,7 +1,10 @@
 //! The DC/OS endpoints that its CLI needs besides the gateway's: cluster metadata, capabilities,
 //! master addresses and login. Package management and the system APIs are refused.
 
-use crate::api::context::{AppContext, no_leader_response};
+use crate::api::{
+    context::{AppContext, no_leader_response},
+    forward::{LeaderOnly, is_forwarded},
+};
 use axum::response::Response;
 use http::{HeaderValue, StatusCode, header, request::Parts};
 use serde_json::{Value, json};
@@ -16,7 +19,7 @@ use tepui_service::{
     },
     observability::version,
     security::access::{Authenticator, RouteAccess::Public},
-    web_ui::{WebUiService, handle_token_login},
+    web_ui::{TOKEN_LOGIN_PATH, WebUiService, handle_token_login, is_ui_request},
 };
 
 type Outcome = Result<Response, HttpRejection>;
@@ -92,7 +95,10 @@ fn cluster_id(app: &AppContext) -> Option<&str> {
 /// Returns the name to report for a cluster without `--cluster`, on DC/OS paths only:
 /// `dcos cluster setup` fails if `/mesos/state-summary` has none.
 pub(super) fn default_cluster_name(app: &AppContext, parts: &Parts) -> Option<String> {
-    let id = cluster_id(app).filter(|_| parts.uri.path().starts_with("/mesos/"));
+    // A follower forwards this endpoint only below `/mesos/`, and for the web UI.
+    let is_dcos_path = parts.extensions.get::<LeaderOnly>().is_some()
+        || is_forwarded(parts) && !is_ui_request(&parts.headers);
+    let id = cluster_id(app).filter(|_| is_dcos_path);
     id.map(str::to_owned)
 }
 
@@ -121,7 +127,7 @@ fn login_providers(app: &AppContext, request: &RoutedRequest) -> Outcome {
             "authentication-type": "dcos-uid-password",
             "client-method": "dcos-usercredential-post-receive-authtoken",
             "description": "The accounts of the masters",
-            "config": { "start_flow_url": tepui_service::web_ui::TOKEN_LOGIN_PATH },
+            "config": { "start_flow_url": TOKEN_LOGIN_PATH },
         });
     }
     Ok(json_response(request, &providers))
