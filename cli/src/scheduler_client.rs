@@ -60,6 +60,9 @@ pub(crate) struct SchedulerClient {
     name: String,
     profile: &'static SchedulerProfile,
     context: Context,
+    /// The gateway, if it normally serves the scheduler but had no connection to it, as after a
+    /// failover. It is used if the scheduler's own port requires a password.
+    reconnecting_gateway: Option<Box<SchedulerClient>>,
 }
 
 impl SchedulerClient {
@@ -103,12 +106,23 @@ impl SchedulerClient {
         };
         let service = select_service(&services, profile);
         let name = service.map_or(profile.framework_name, |it| text(it, "name"));
-        if !service.is_some_and(|it| it["available"] == true) {
-            return Self::discover_direct(context, profile, name).await;
-        }
         // The copy keeps the connection to the master that responded.
-        let api = masters.service(name);
-        Ok(Some(Self::new(context, profile, name, Route::Gateway, api)))
+        let gateway = Self::new(
+            context,
+            profile,
+            name,
+            Route::Gateway,
+            masters.service(name),
+        );
+        let gateway = match service.filter(|it| it["kind"] == profile.workload) {
+            Some(service) if service["available"] == true => return Ok(Some(gateway)),
+            service => service.map(|_| Box::new(gateway)),
+        };
+        let direct = Self::discover_direct(context, profile, name).await?;
+        Ok(direct.map(|direct| SchedulerClient {
+            reconnecting_gateway: gateway,
+            ..direct
+        }))
     }
 
     async fn discover_direct(
@@ -154,6 +168,7 @@ impl SchedulerClient {
             name: name.to_owned(),
             profile,
             context: context.clone(),
+            reconnecting_gateway: None,
         }
     }
 
@@ -191,9 +206,16 @@ impl SchedulerClient {
         request: impl Fn(Api) -> F,
     ) -> Result<T, RequestError> {
         let denial = match request(self.api.clone()).await {
-            Err(error) if self.route == Route::Gateway && error.is_unauthorized() => error,
+            Err(error) if error.is_unauthorized() => error,
             result => return result.map_err(|it| self.describe(it)),
         };
+        if let Some(gateway) = &self.reconnecting_gateway {
+            let result = request(gateway.api.clone()).await;
+            return result.map_err(|it| gateway.describe(it));
+        }
+        if self.route != Route::Gateway {
+            return Err(self.describe(denial));
+        }
         let direct = Self::discover_direct(&self.context, self.profile, &self.name).await;
         let Ok(Some(direct)) = direct else {
             return Err(self.describe(denial));
@@ -228,6 +250,13 @@ impl SchedulerClient {
             ..
         } = self.profile;
         let error = match (error, &self.route) {
+            (
+                Error::Refused {
+                    status: StatusCode::BAD_GATEWAY,
+                    said,
+                },
+                Route::Gateway,
+            ) => FailureKind::NoMaster.error(said),
             (Error::Refused { status, said: body }, _) => {
                 rejection_error(status, &body, self.profile.conflict_hint)
             }

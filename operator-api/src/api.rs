@@ -28,6 +28,8 @@ const WAIT_HEADER: &str = "tepui-wait";
 const ELECTION_WAIT_SECONDS: &str = "5";
 /// Response header: the master has no leader and responded from its last known state.
 const STALE_HEADER: &str = "tepui-stale";
+/// Response header of the gateway. It is `forwarded` if the response is the scheduler's.
+const GATEWAY_HEADER: &str = "tepui-gateway";
 
 /// A client for the cluster's HTTP endpoints. It follows a follower's redirect to the leader.
 #[derive(Clone)]
@@ -234,13 +236,26 @@ impl Api {
                         .await;
                 }
                 Ok(response) => {
+                    let gateway = response.headers().get(GATEWAY_HEADER);
+                    let is_from_scheduler = gateway.is_some_and(|it| it == "forwarded");
                     let body = error_body(response).await;
                     unavailable_reason.get_or_insert(format!("{host}: {body}"));
+                    // Every master would deliver the request to the same scheduler again.
+                    if is_from_scheduler {
+                        break;
+                    }
                 }
                 Err(error) if tepui_tls::is_clear_text(&error) => {
                     return Err(Error::ClearText(host.to_owned()));
                 }
-                Err(error) => connection_error = Some(error.without_url()),
+                Err(error) => {
+                    let may_be_delivered = !self.path_prefix.is_empty() && !error.is_connect();
+                    connection_error = Some(error.without_url());
+                    // A write to a scheduler, such as starting a run, must not take effect twice.
+                    if may_be_delivered && !request(master)?.build()?.method().is_safe() {
+                        break;
+                    }
+                }
             }
         }
         if let Some((response, host)) = stale_response {
@@ -589,6 +604,22 @@ mod tests {
         assert!(matches!(error, Error::NoLeader(_)), "{error}");
         let request = request.join().unwrap();
         assert!(request.starts_with("GET /service/a%20b%2Fc%2B/v2/apps "));
+    }
+
+    #[tokio::test]
+    async fn service_writes_are_repeated_only_if_they_were_not_delivered() {
+        let unavailable = |it| format!("HTTP/1.1 503 No\r\ntepui-gateway: {it}\r\n\r\n");
+        for (response, is_repeated) in [
+            (unavailable("unavailable"), true),
+            (unavailable("forwarded"), false),
+            (String::new(), false),
+        ] {
+            let masters = [response.clone(), "HTTP/1.1 200 OK\r\n\r\n".into()];
+            let api = Api::new(masters.map(|it| serve_once(it).0)).unwrap();
+            let api = api.service("jobs");
+            let result = api.request("DELETE", "/job", &[], &Value::Null).await;
+            assert_eq!(result.is_ok(), is_repeated, "{response}");
+        }
     }
 
     #[tokio::test]

@@ -284,6 +284,8 @@ async fn start_cluster(options: &LocalOptions, containerizers: &str) -> Result<L
             format!("--containerizers={containerizers}"),
             format!("--resources={}", agent_resources(options.agents, index)),
             format!("--attributes=local:agent-{index}"),
+            // With the default, the first usage graph would take a minute to appear.
+            "--usage_interval=5secs".to_owned(),
         ];
         flags.extend(task_dns.map(discovery::container_dns_flag));
         let agent = tepui_agent::start(&flags)
