@@ -80,7 +80,11 @@
     validate: "{{ check if component_is_server | bool and not tepui_in_container | bool else omit }}"
   diff: false
   vars:
-    check: sh -c 'set -a; . "$0"; exec /usr/bin/{{ component_unit }} --check' %s
+    # The running server's own ports are the only errors that may remain.
+    check: >-
+      sh -c 'set -a; . "$0"; set +a; report=$(/usr/bin/{{ component_unit }} --check 2>&1) && exit;
+      echo "$report" >&2; echo "$report" | awk "/configuration error/ { listed = 1; next }
+      listed && !/in use .* by {{ component_unit }} / { others = 1 } END { exit !listed || others }"' %s
 
 - name: Write the container's unit {{ component_unit }}
   ansible.builtin.template:
