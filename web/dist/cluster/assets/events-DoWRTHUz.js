@@ -1,1 +1,0 @@
-import{t as e}from"./events-iUhQCX4I.js";import{t}from"./preact-DVK9yuL2.js";function n(){return t(`div`,{class:`page full`,children:[t(`h1`,{class:`unseen`,children:`Events`}),t(e,{})]})}export{n as default};
