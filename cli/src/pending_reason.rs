@@ -73,7 +73,10 @@ fn describe_capacity(agents: &[Value], requirements: &TaskRequirements) -> Strin
             .map(|(name, it)| format!("{name}={it}"));
         let required: Vec<String> = required.collect();
         return match agent_count {
-            0 if !required.is_empty() => format!("no agent matches {}", required.join(" and ")),
+            0 if !required.is_empty() => format!(
+                "the task fits on no agent: none matches {}",
+                required.join(" and ")
+            ),
             0 => "no agents are registered".to_owned(),
             1 => {
                 "the only agent is not accepting tasks: it is disconnected, drained or deactivated"
@@ -179,7 +182,7 @@ mod tests {
         };
         assert_eq!(
             describe_capacity(&[], &requirements),
-            "no agent matches rack=b"
+            "the task fits on no agent: none matches rack=b"
         );
     }
 }
