@@ -55,8 +55,11 @@
       credentials: "{{ component_dir }}/accounts.json"
       operators: "{{ mesos_operators | sort | join(',') }}"
       # An earlier release ignores this flag's environment variable.
-      gateway_services: >-
-        {{ marathon_framework_name | default('marathon') }}=marathon,{{ chronos_framework_name | default('chronos') }}=chronos
+      gateway_services: "{{ gateway_pins.items() | map('join', '=') | join(',') }}"
+    # Clients prefer the default names, so those are pinned in any case.
+    gateway_pins: >-
+      {{ {'marathon': 'marathon', 'chronos': 'chronos'}
+         | combine({marathon_framework_name | default('marathon'): 'marathon', chronos_framework_name | default('chronos'): 'chronos'}) }}
     raft_key_flags:
       cluster_key_file: "{{ component_dir }}/cluster.key"
     raft_tls_flags:
