@@ -263,7 +263,7 @@ impl ListingTables {
             let completed = self.index.tasks.range(first..=last).map(|(_, it)| it);
             completed
                 .filter(|it| it.record.task_id.as_str() == id)
-                .last()
+                .max_by_key(|it| it.record.ring_sequence)
         })
     }
 
