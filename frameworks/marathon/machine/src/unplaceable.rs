@@ -83,11 +83,17 @@ fn without_instance_claim(mut resource: wire::Resource) -> wire::Resource {
         labels.any(|it| it.key == "instance_id")
     };
     if resource.reservations.pop_if(is_claim).is_some() {
-        (resource.role, resource.reservation) = (None, None);
+        // The master also sends the reservation in its legacy form.
+        #[allow(deprecated)]
+        {
+            (resource.role, resource.reservation) = (None, None);
+        }
         let source = resource.disk.take().and_then(|it| it.source);
-        resource.disk = source.map(|source| wire::resource::DiskInfo {
-            source: Some(source),
-            ..Default::default()
+        resource.disk = source.map(|source| {
+            Box::new(wire::resource::DiskInfo {
+                source: Some(source),
+                ..Default::default()
+            })
         });
     }
     resource

@@ -108,6 +108,9 @@ pub struct Activity {
     /// Who asked for it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub principal: Option<String>,
+    /// The user that the subject's tasks run as, if not the framework's. ACLs match on it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
     /// The version of the service that the deployment leads to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<crate::Timestamp>,
@@ -125,9 +128,18 @@ impl Activity {
             subject: truncate_str(subject, MAX_NAME).into_owned(),
             text: truncate_str(text, MAX_TEXT_BYTES).into_owned(),
             principal: None,
+            user: None,
             version: None,
             count: None,
         }
+    }
+
+    /// Sets the user of the subject's tasks. An empty one stands for the framework's.
+    #[must_use]
+    pub fn with_user(self, user: Option<&str>) -> Activity {
+        let user = user.filter(|it| !it.is_empty());
+        let user = user.map(|it| truncate_str(it, MAX_NAME).into_owned());
+        Activity { user, ..self }
     }
 }
 
@@ -149,13 +161,15 @@ impl Withheld {
         let Withheld { count, latest } = std::mem::take(self);
         let mut summary = latest?;
         if count > 1 {
-            let (phrase, latest) = (summary.kind.plural_phrase(), &summary.text);
-            summary.text = format!("{count} more {phrase} within a minute; latest: {latest}");
-            summary.count = Some(count);
-            if !keeps_subject {
+            let phrase = summary.kind.plural_phrase();
+            let mut text = format!("{count} more {phrase} within a minute");
+            if keeps_subject {
+                text += &format!("; latest: {}", summary.text);
+            } else {
                 summary.subject.clear();
-                summary.version = None;
+                (summary.user, summary.version) = (None, None);
             }
+            (summary.text, summary.count) = (text, Some(count));
         }
         Some(summary)
     }

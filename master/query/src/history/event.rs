@@ -82,7 +82,8 @@ pub struct HistoryEvent {
     /// The number of coalesced events that this one represents, if more than one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub count: Option<u32>,
-    /// The user that the framework's tasks run as; `task_user` is set if the task overrides it.
+    /// The user that the framework's tasks run as; `task_user` is set if the task overrides it,
+    /// and in every event of a service or job, which is visible only if its tasks are.
     /// They are stored because ACLs match on users, and the records may be deleted before the event
     /// is read.
     #[serde(skip_serializing_if = "Option::is_none")]

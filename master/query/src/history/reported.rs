@@ -47,6 +47,8 @@ struct ReportedEvent {
     text: String,
     principal: Option<String>,
     version: Option<String>,
+    /// The user that the subject's tasks run as, if not the framework's.
+    user: Option<String>,
     count: Option<u32>,
 }
 
@@ -76,7 +78,9 @@ pub(super) fn parse_events(value: &[u8], base: &HistoryEvent) -> Vec<HistoryEven
     let events = batch.events.into_iter().take(MAX_EVENTS);
     let events = events.filter_map(|reported| {
         let (name, level) = EVENT_TYPES.into_iter().find(|it| it.0 == reported.event)?;
+        let user = reported.user.map(|it| sanitize(&it, MAX_NAME));
         let mut event = HistoryEvent {
+            task_user: user.or_else(|| base.framework_user.clone()),
             event: name.into(),
             level,
             text: sanitize(&reported.text, MAX_TEXT_BYTES),

@@ -242,7 +242,7 @@ fn entries_reapplied_after_restart_are_recorded_once() {
 }
 
 fn put_variable(principal: &str, name: &str, value: impl ToString) -> Kind {
-    Kind::PutVariable(log::PutVariable {
+    Kind::PutVariable(Box::new(log::PutVariable {
         variable: Some(log::Variable {
             principal: principal.into(),
             name: name.into(),
@@ -251,7 +251,7 @@ fn put_variable(principal: &str, name: &str, value: impl ToString) -> Kind {
             lease_id: 0,
         }),
         ..Default::default()
-    })
+    }))
 }
 
 /// Returns the events after framework `shop` of principal `owner` has subscribed, and `principal`
@@ -272,7 +272,7 @@ fn report(principal: &str, name: &str, value: impl ToString) -> Vec<HistoryEvent
 fn scheduler_reports_become_events_of_its_framework() {
     let batch = json!({"events": [
         {"event": "service_scaled", "subject": "/web", "text": "scaled", "principal": "ana"},
-        {"event": "job_run_failed", "subject": "backup", "text": "failed", "count": 3},
+        {"event": "job_run_failed", "subject": "backup", "text": "failed", "count": 3, "user": "db"},
     ]});
     let events = report("owner", "shop", &batch);
     assert_eq!(event_types(&events), ["service_scaled", "job_run_failed"]);
@@ -281,6 +281,9 @@ fn scheduler_reports_become_events_of_its_framework() {
     assert_eq!((&*failed.job, failed.count), ("backup", Some(3)));
     assert_eq!(failed.level, EventLevel::Error);
     assert_eq!(failed.framework_user.as_deref(), Some("alice"));
+    // `view_tasks` applies to the user of the subject's tasks.
+    assert_eq!(scaled.task_user.as_deref(), Some("alice"));
+    assert_eq!(failed.task_user.as_deref(), Some("db"));
     assert!(scaled.place < failed.place);
     // Without authentication, all variables belong to the empty principal.
     assert_eq!(report("", "shop", &batch).len(), 2);

@@ -56,8 +56,9 @@ impl ListRow for Arc<HistoryEvent> {
         }
         if let Some(user) = &self.framework_user {
             let task_user = self.task_user.as_ref().unwrap_or(user);
+            let concerns_tasks = !self.task.is_empty() || self.task_user.is_some();
             return approver.can_view_framework(user)
-                && (self.task.is_empty() || approver.can_view_task(task_user));
+                && (!concerns_tasks || approver.can_view_task(task_user));
         }
         match &*self.event {
             "quota_changed" => {

@@ -5,11 +5,18 @@ use crate::runs::{Run, RunCause, RunOutcome, StopReason};
 use tepui_framework_machine::activity::{Activity, ActivityCause, ActivityKind};
 
 impl ChronosScheduler {
+    /// Reports an event of a job that exists.
+    fn report(&mut self, activity: Activity) {
+        let job = self.state.jobs.get(&*activity.subject);
+        let user = job.map(|it| &*it.run_as_user);
+        self.reports.push(activity.with_user(user));
+    }
+
     /// Reports what a client has done to a job. `what` follows "JOB was".
     pub(super) fn report_request(&mut self, kind: ActivityKind, job: &str, what: &str) {
         let text = format!("{job} was {what}");
         let activity = Activity::new(kind, ActivityCause::Client, job, &text);
-        self.reports.push(activity);
+        self.report(activity);
     }
 
     /// Reports the first launch of a run. A manual run was already reported when it was requested.
@@ -24,7 +31,7 @@ impl ChronosScheduler {
         };
         let kind = ActivityKind::JobRunStarted;
         let activity = Activity::new(kind, ActivityCause::Recurring, job, &text);
-        self.reports.push(activity);
+        self.report(activity);
     }
 
     /// Reports the end of a run, unless it never started.
@@ -43,7 +50,7 @@ impl ChronosScheduler {
             true => ActivityCause::Scheduler,
             false => ActivityCause::Recurring,
         };
-        self.reports.push(Activity::new(kind, cause, job, &text));
+        self.report(Activity::new(kind, cause, job, &text));
     }
 }
 

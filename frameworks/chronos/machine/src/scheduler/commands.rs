@@ -206,9 +206,6 @@ impl ChronosScheduler {
             }
             Some(_) => None,
         };
-        if let Some((kind, what)) = change {
-            self.report_request(kind, &name, what);
-        }
         job.version = match &old {
             Some(old) if old.has_same_definition(&job) => old.version,
             Some(old) => {
@@ -220,6 +217,9 @@ impl ChronosScheduler {
         self.demands.remove(&name);
         let skipped = old.map_or_else(Vec::new, |old| self.resume_schedule(&mut job, &old));
         self.put_job(job);
+        if let Some((kind, what)) = change {
+            self.report_request(kind, &name, what);
+        }
         self.record_skips(&name, skipped);
         Ok(ChronosReply::Done)
     }
@@ -380,8 +380,8 @@ impl ChronosScheduler {
                 _ => self.remove_run(&run.id),
             }
         }
-        self.remove_job(name);
         self.report_request(ActivityKind::JobDeleted, name, "deleted");
+        self.remove_job(name);
         self.queue_notification(OwnerNotification::new(NotificationEvent::Removed, &job));
         Ok(ChronosReply::Done)
     }

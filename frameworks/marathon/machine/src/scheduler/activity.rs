@@ -4,6 +4,7 @@ use super::{MarathonScheduler, cancel::CANCELED_REASON, commands::DeployOptions}
 use crate::{
     App, Deployment, Version,
     command::RequestedChange,
+    state::ValueChange,
     update::diff::{AppChangeKind, classify_change},
 };
 use tepui_framework_machine::activity::{Activity, ActivityCause, ActivityKind};
@@ -70,7 +71,11 @@ impl MarathonScheduler {
                 },
             };
             let text = format!("{id} was {what}");
-            self.report(deployment, Activity::new(kind, cause, id.as_str(), &text));
+            self.report(
+                deployment,
+                change,
+                Activity::new(kind, cause, id.as_str(), &text),
+            );
         }
     }
 
@@ -102,14 +107,30 @@ impl MarathonScheduler {
                 let message = last.message.lines().next().unwrap_or(&last.state);
                 text += &format!("; last task failure: {message}");
             }
-            self.report(deployment, Activity::new(kind, cause, id.as_str(), &text));
+            self.report(
+                deployment,
+                change,
+                Activity::new(kind, cause, id.as_str(), &text),
+            );
         }
     }
 
-    fn report(&mut self, deployment: &Deployment, mut activity: Activity) {
+    fn report(&mut self, deployment: &Deployment, change: &ValueChange<App>, activity: Activity) {
+        let app = change.to.as_ref().or(change.from.as_ref());
+        let mut activity = activity.with_user(app.and_then(|it| task_user(it)));
         activity.version = Some(deployment.version);
         self.activity.push(activity);
     }
+}
+
+/// Returns the user that an app's tasks run as. For a pod, it is the first one that a container
+/// names, or else the pod's.
+fn task_user(app: &App) -> Option<&str> {
+    let Some(pod) = &app.pod else {
+        return app.user.as_deref();
+    };
+    let container_user = pod.containers.iter().find_map(|it| it.user.as_deref());
+    container_user.or(app.user.as_deref())
 }
 
 /// Returns the desired number of instances, in words.
