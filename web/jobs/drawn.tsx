@@ -43,7 +43,7 @@ export function Drawn({ jobs, chosen }: { jobs: Linked[]; chosen?: string }) {
   const links = JSON.stringify(jobs.map((it) => [it.name, it.parents]));
   const { nodes, edges, width, height } = useMemo(() => draw(jobs), [links]);
   return (
-    <figure class="graph" aria-label={chosen ? `Dependency graph of ${chosen}` : `${jobs[0]!.name} and ${counted(jobs.length - 1, 'other job')}`}>
+    <figure class="panel graph" aria-label={chosen ? `Dependency graph of ${chosen}` : `${jobs[0]!.name} and ${counted(jobs.length - 1, 'other job')}`}>
       <div style={{ width: `${width}px`, height: `${height}px` }}>
         <svg width={width} height={height} aria-hidden="true">
           {edges.map((it) => (

@@ -126,7 +126,7 @@ export function Lanes({ names }: { names: string[] }) {
   const lanes = last.current;
   const move = (by: number) => change({ at: Math.round(middle + (by * length) / 2) });
   return (
-    <section class="timeline" aria-label="Timeline">
+    <section class="panel timeline" aria-label="Timeline">
       <div class="tools">
         <span class="quick" role="group" aria-label="Time range">
           {Object.keys(SPANS).map((it) => (

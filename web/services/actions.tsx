@@ -294,6 +294,8 @@ export function undo(deployment: string, what: string, difference?: ComponentChi
   return {
     title: `Roll back the deployment of ${what}?`,
     verb: 'Roll back',
+    // With a diff, an earlier version of the service exists to return to.
+    isHarmless: difference !== undefined,
     dismiss: 'Keep deploying',
     children: (
       <>

@@ -28,27 +28,29 @@ export function Configuration({ app }: { app: object }) {
   const checks = texts(it.healthChecks).map((one) => `${one.protocol} ${one.path ?? read(one, ['command', 'value']) ?? ''}`);
   return (
     <section class="block configuration" aria-label="Configuration">
-      <Facts
-        of={[
-          ['Command', it.cmd && <code>{String(it.cmd)}</code>],
-          ['Arguments', texts(it.args).length > 0 && <code>{texts(it.args).join(' ')}</code>],
-          ['Image', read(it, ['container', 'docker', 'image']) as string],
-          ['CPUs', count(Number(it.cpus))],
-          ['Memory', megabytes(Number(it.mem))],
-          ['Disk', Number(it.disk) > 0 && megabytes(Number(it.disk))],
-          ['GPUs', Number(it.gpus) > 0 && count(Number(it.gpus))],
-          ['Ports', ports(it)],
-          ['Volumes', texts(read(it, ['container', 'volumes'])).map((one) => one.containerPath).join(', ')],
-          ['Fetched files', texts(it.fetch).map((one) => one.uri).join(', ')],
-          ['Health checks', checks.join(', ')],
-          ['Constraints', texts(it.constraints).map((one) => Object.values(one).join(' ')).join(', ')],
-          ['Depends on', texts(it.dependencies).join(', ')],
-          ['Role', it.role !== '*' && (it.role as string)],
-          ['User', it.user as string],
-          ['Environment', isFull(env) && <Pairs of={env} />],
-          ['Labels', isFull(labels) && <Pairs of={labels} />],
-        ]}
-      />
+      <div class="panel">
+        <Facts
+          of={[
+            ['Command', it.cmd && <code>{String(it.cmd)}</code>],
+            ['Arguments', texts(it.args).length > 0 && <code>{texts(it.args).join(' ')}</code>],
+            ['Image', read(it, ['container', 'docker', 'image']) as string],
+            ['CPUs', count(Number(it.cpus))],
+            ['Memory', megabytes(Number(it.mem))],
+            ['Disk', Number(it.disk) > 0 && megabytes(Number(it.disk))],
+            ['GPUs', Number(it.gpus) > 0 && count(Number(it.gpus))],
+            ['Ports', ports(it)],
+            ['Volumes', texts(read(it, ['container', 'volumes'])).map((one) => one.containerPath).join(', ')],
+            ['Fetched files', texts(it.fetch).map((one) => one.uri).join(', ')],
+            ['Health checks', checks.join(', ')],
+            ['Constraints', texts(it.constraints).map((one) => Object.values(one).join(' ')).join(', ')],
+            ['Depends on', texts(it.dependencies).join(', ')],
+            ['Role', it.role !== '*' && (it.role as string)],
+            ['User', it.user as string],
+            ['Environment', isFull(env) && <Pairs of={env} />],
+            ['Labels', isFull(labels) && <Pairs of={labels} />],
+          ]}
+        />
+      </div>
       <h2>JSON</h2>
       <pre class="log definition" tabIndex={0} aria-label="JSON definition" role="region">
         {written(plain(app))}

@@ -98,7 +98,7 @@ export function Volumes({ draft }: { draft: Draft }): JSX.Element {
         show={(at, volume) => <Volume draft={draft} at={at} volume={volume} />}
       />
       {volumesOf(draft.value).some((it) => typeOf(it) === 'persistent') && (
-        <Text draft={draft} at={['role']} label="Role" hint="Persistent volumes are reserved for a role other than *." />
+        <Text draft={draft} at={['role']} label="Role" hint="Persistent volumes need a role other than *. Use the top-level group, such as shop for /shop/db, or the scheduler's --mesos_role." />
       )}
     </Part>
   );

@@ -44,29 +44,28 @@ const pages = () => [
   `instances/${task.id}?agent=${task.slaveId}&tab=files`,
 ];
 
-for (const colorScheme of ['light', 'dark']) {
-  test(`no page of services keeps anybody out, ${colorScheme}`, async () => {
-    const [, address] = cluster.services;
-    const page = await open(browser, address, { colorScheme });
-    await logIn(page, address);
-    const found = [];
-    for (const path of pages()) {
-      await page.goto(`http://${address}/ui/${path}`);
-      await page.getByRole('main').getByRole('heading').first().waitFor();
-      for (const it of await violations(page)) found.push(`${path}: ${it}`);
-    }
-    await page.goto(`http://${address}/ui/apps/huge`);
-    for (const verb of ['Scale', 'Delete']) {
-      await page.getByRole('button', { name: verb, exact: true }).click();
-      await page.getByRole('dialog').waitFor();
-      for (const it of await violations(page)) found.push(`${verb}: ${it}`);
-      await page.keyboard.press('Escape');
-    }
-    assert.deepEqual(found, []);
-    assert.deepEqual(page.wrong, []);
-    await page.context().close();
-  });
-}
+// The console's tests check the same pages in both themes.
+test('no page of services keeps anybody out', async () => {
+  const [, address] = cluster.services;
+  const page = await open(browser, address, { colorScheme: 'dark' });
+  await logIn(page, address);
+  const found = [];
+  for (const path of pages()) {
+    await page.goto(`http://${address}/ui/${path}`);
+    await page.getByRole('main').getByRole('heading').first().waitFor();
+    for (const it of await violations(page)) found.push(`${path}: ${it}`);
+  }
+  await page.goto(`http://${address}/ui/apps/huge`);
+  for (const verb of ['Scale', 'Delete']) {
+    await page.getByRole('button', { name: verb, exact: true }).click();
+    await page.getByRole('dialog').waitFor();
+    for (const it of await violations(page)) found.push(`${verb}: ${it}`);
+    await page.keyboard.press('Escape');
+  }
+  assert.deepEqual(found, []);
+  assert.deepEqual(page.wrong, []);
+  await page.context().close();
+});
 
 test('no page of services is wider than a small phone', async () => {
   const [address] = cluster.services;

@@ -74,6 +74,7 @@ test('a web server, from nothing to its page', async () => {
 
 test('the endpoints of an app are listed with their state', async () => {
   await link('/shop/web').click();
+  assert.equal(await link('Console').getAttribute('href'), `http://${cluster.masters[0]}/ui/services/`);
   await link('Endpoints', true).click();
   const table = page.getByRole('table', { name: 'Endpoints' });
   for (const task of (await app('/shop/web')).tasks) {
@@ -273,7 +274,7 @@ test('the form sets volumes, secrets and fetched files', async () => {
     await confirm('Create secret');
   };
   await button('Create service').click();
-  await label('ID').fill('/store');
+  await label('ID').fill('/data/store');
   await label('Command').fill('true');
   await label('Instances').fill('0');
   await button('Create secret').click();
@@ -306,13 +307,14 @@ test('the form sets volumes, secrets and fetched files', async () => {
   await button('Form').click();
   await field('Volume type', 'Volume 2').selectOption('persistent');
   await field('Size (MB)', 'Volume 2').fill('64');
+  await label('Role').fill('data');
   await button('Add file').click();
   await label('URI').fill('file:///etc/hostname');
   await label('Extract archive').uncheck();
   assert.deepEqual(await violations(page), []);
   await button('Create service').click();
-  await heading('/store').waitFor();
-  const created = await app('/store');
+  await heading('/data/store').waitFor();
+  const created = await app('/data/store');
   assert.deepEqual(created.env, { DB: 'orders', DB_PASSWORD: { secret: 'secret0' } });
   assert.deepEqual(created.secrets, { secret0: { source: 'shop/db' } });
   const [file, host, persistent] = created.container.volumes;
@@ -321,13 +323,13 @@ test('the form sets volumes, secrets and fetched files', async () => {
   assert.equal(persistent.persistent.size, 64);
   assert.deepEqual(created.fetch.map((it) => [it.uri, it.extract]), [['file:///etc/hostname', false]]);
 
-  await settled('/store', 0);
+  await settled('/data/store', 0);
   await button('Edit').click();
   await button('Remove secret variable 1').click();
   await button('Remove secret file 1').click();
   await button('Save changes').click();
-  await heading('/store').waitFor();
-  const changed = await app('/store');
+  await heading('/data/store').waitFor();
+  const changed = await app('/data/store');
   assert.deepEqual([changed.env, changed.secrets, changed.container.volumes], [{ DB: 'orders' }, {}, [host, persistent]]);
 });
 

@@ -93,21 +93,23 @@ function Configuration({ name }: { name: string }) {
   const { image } = (job.container ?? {}) as { image?: string };
   return (
     <section class="block configuration" aria-label="Definition">
-      <Facts
-        of={[
-          ['Description', text('description')],
-          ['Command', job.command && <code>{String(job.command)}</code>],
-          ['Arguments', Array.isArray(job.arguments) && job.arguments.length > 0 && <code>{job.arguments.join(' ')}</code>],
-          ['Image', image],
-          ['Notification email', text('owner')],
-          ['Retries', text('retries')],
-          ['CPUs', text('cpus')],
-          ['Memory', megabytes(Number(job.mem))],
-          ['User', text('runAsUser')],
-          ['Succeeded', counted(Number(job.successCount), 'time')],
-          ['Failed', counted(Number(job.errorCount), 'time')],
-        ]}
-      />
+      <div class="panel">
+        <Facts
+          of={[
+            ['Description', text('description')],
+            ['Command', job.command && <code>{String(job.command)}</code>],
+            ['Arguments', Array.isArray(job.arguments) && job.arguments.length > 0 && <code>{job.arguments.join(' ')}</code>],
+            ['Image', image],
+            ['Notification email', text('owner')],
+            ['Retries', text('retries')],
+            ['CPUs', text('cpus')],
+            ['Memory', megabytes(Number(job.mem))],
+            ['User', text('runAsUser')],
+            ['Succeeded', counted(Number(job.successCount), 'time')],
+            ['Failed', counted(Number(job.errorCount), 'time')],
+          ]}
+        />
+      </div>
       <h2>JSON</h2>
       <pre class="log definition" tabIndex={0} aria-label="JSON definition" role="region">
         {written(plain(job))}

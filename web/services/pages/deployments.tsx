@@ -38,9 +38,11 @@ function Progress({ of, app }: { of: Action; app: App | undefined }) {
       ? [`${count(app.running + app.staged)} remaining`]
       : [
           `${count(Math.max(0, fresh))} of ${count(app.instances)} running`,
-          app.checked && `${count(app.healthy)} healthy`,
+          // The count includes outdated instances.
+          app.checked && app.old === 0 && `${count(app.healthy)} healthy`,
           app.old > 0 && `${count(app.old)} outdated`,
           app.waiting > 0 && `${count(app.waiting)} waiting`,
+          app.unplaceable,
         ];
   return <span class="muted">: {parts.filter(Boolean).join(', ')}</span>;
 }
