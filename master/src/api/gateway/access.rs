@@ -32,14 +32,15 @@ impl Policy {
 
     pub(super) fn caller(&self, identity: &ClientIdentity, service: &Service<'_>) -> Caller {
         let principal = identity.principal.as_ref();
+        let may_register = self.check_registration(principal, service).is_ok();
         Caller {
             identity: identity.clone(),
             is_operator: principal.is_some_and(|it| match &self.operators {
-                // Every account is an operator only if operators authenticate at all.
-                OperatorSet::All => self.authenticator.requires(Realm::ReadWrite),
+                // Nobody named these operators, so the ACLs still restrict them.
+                OperatorSet::All => may_register && self.authenticator.requires(Realm::ReadWrite),
                 OperatorSet::Named(names) => names.contains(it.as_str()),
             }),
-            may_register: self.check_registration(principal, service).is_ok(),
+            may_register,
         }
     }
 
@@ -148,6 +149,12 @@ mod tests {
             let principal = caller.map(Principal::from);
             let result = policy.check_registration(principal.as_ref(), &Service::new(&record));
             assert_eq!(result.is_ok(), expected, "{owner} {caller:?}: {result:?}");
+            let identity = ClientIdentity {
+                principal,
+                address: None,
+            };
+            let caller = policy.caller(&identity, &Service::new(&record));
+            assert_eq!(caller.is_operator, expected, "{caller:?}");
         }
     }
 }

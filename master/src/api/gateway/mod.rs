@@ -163,8 +163,10 @@ impl ServiceRequest {
     /// Builds the request that a follower sends to the leader.
     fn for_leader(&self) -> Result<RoutedRequest, Refusal> {
         let mut parts = self.parts.clone();
-        let name = percent_encode(&self.name);
-        parts.uri = parse_uri(format!("/service/{name}{}", self.target))?;
+        if !paths::is_service_path(parts.uri.path()) {
+            let name = percent_encode(&self.name);
+            parts.uri = parse_uri(format!("/service/{name}{}", self.target))?;
+        }
         // The body has been decompressed.
         parts.headers.remove(header::CONTENT_ENCODING);
         parts.headers.remove(header::CONTENT_LENGTH);
@@ -202,7 +204,7 @@ pub(super) async fn handle_list(
         };
         json!({
             "name": service.name,
-            "kind": kind.as_str(),
+            "kind": service.listed_kind(&flags.gateway_services).as_str(),
             "framework": id,
             "available": is_available,
         })
@@ -325,6 +327,15 @@ async fn serve(
     {
         return Ok(respond::redirect(&page));
     }
+    let prefix = format!("/service/{}", percent_encode(name));
+    let (path, query) = (request.parts.uri.path(), request.target.strip_prefix('/'));
+    if let Some(query) = query.filter(|it| it.is_empty() || it.starts_with('?'))
+        && !path.ends_with('/')
+        && is_browser_navigation(&request.parts)
+    {
+        // Without the slash, a page's relative links would leave the prefix.
+        return Ok(respond::redirect(&format!("{prefix}/{query}")));
+    }
     let policy = access::Policy::current(app);
     let caller = policy.caller(identity, &service);
     let (upstream, base) = match kind {
@@ -346,8 +357,8 @@ async fn serve(
             (sent, base)
         }
     };
-    let prefix = format!("/service/{}", percent_encode(name));
-    Ok(client_response(upstream, kind, &base, &prefix))
+    let rewrite = |it: &str| paths::rewrite_location(it, &base, &prefix, &request.target);
+    Ok(client_response(upstream, kind, rewrite))
 }
 
 fn is_browser_navigation(parts: &Parts) -> bool {
@@ -357,7 +368,11 @@ fn is_browser_navigation(parts: &Parts) -> bool {
 }
 
 /// Converts a framework's response into one that is safe to serve from the master's origin.
-fn client_response(upstream: Upstream, kind: Kind, base: &Uri, prefix: &str) -> Response {
+fn client_response(
+    upstream: Upstream,
+    kind: Kind,
+    rewrite_location: impl Fn(&str) -> Option<String>,
+) -> Response {
     let (upstream, permit) = upstream;
     let (parts, body) = upstream.into_parts();
     let chunks = Body::new(body).into_data_stream().inspect(move |_| {
@@ -373,7 +388,7 @@ fn client_response(upstream: Upstream, kind: Kind, base: &Uri, prefix: &str) -> 
     };
     *response.headers_mut() = headers::for_client(&parts.headers, kind == Kind::Other);
     let location = parts.headers.get(header::LOCATION);
-    let location = location.and_then(|it| paths::rewrite_location(it.to_str().ok()?, base, prefix));
+    let location = location.and_then(|it| rewrite_location(it.to_str().ok()?));
     if let Some(location) = location.and_then(|it| HeaderValue::try_from(it).ok()) {
         response.headers_mut().insert(header::LOCATION, location);
     }

@@ -73,6 +73,20 @@ impl<'a> Service<'a> {
         }
     }
 
+    /// Returns the kind that clients are told. Any framework can set the label, and clients choose
+    /// a scheduler by its kind. If a kind's default name is pinned, only pinned principals have it.
+    pub(super) fn listed_kind(&self, pins: &ServicePins) -> Kind {
+        let kind = self.kind();
+        let default_name = match kind {
+            Kind::Jobs => DEFAULT_JOBS_NAME,
+            _ => DEFAULT_SERVICES_NAME,
+        };
+        match self.may_serve(default_name, pins) || pins.0.contains_key(self.name) {
+            true => kind,
+            false => Kind::Other,
+        }
+    }
+
     pub(super) fn user(&self) -> String {
         user_of_framework(self.record)
     }
@@ -202,6 +216,14 @@ pub(super) mod tests {
             let found = resolve(frameworks.iter(), &ServicePins::parse(pins).unwrap(), name);
             let found = found.map(|(it, path)| (it.record.wall_registered, path));
             assert_eq!(found, expected, "{pins} {name}");
+        }
+        for (pins, expected) in [
+            ("", Kind::Jobs),
+            ("chronos=late", Kind::Other),
+            ("chronos=late,batch=early", Kind::Jobs),
+        ] {
+            let pins = ServicePins::parse(pins).unwrap();
+            assert_eq!(Service::new(&frameworks[1]).listed_kind(&pins), expected);
         }
         let owners = owners(frameworks.iter(), &ServicePins::default());
         let names: Vec<_> = owners.iter().map(|it| it.name).collect();

@@ -90,8 +90,14 @@ pub(super) fn console_page(uri: &Uri, section: &str, target: &str) -> Option<Str
 }
 
 /// Returns a `Location` from the server at `base` as the client must see it, or `None` if it leads
-/// elsewhere. `prefix` is the gateway's path for `base`.
-pub(super) fn rewrite_location(location: &str, base: &Uri, prefix: &str) -> Option<String> {
+/// elsewhere. `prefix` is the gateway's path for `base`, and `target` what was requested
+/// below it.
+pub(super) fn rewrite_location(
+    location: &str,
+    base: &Uri,
+    prefix: &str,
+    target: &str,
+) -> Option<String> {
     // Browsers ignore whitespace in a URL, and read a backslash as a slash.
     let is_plain = location
         .bytes()
@@ -107,7 +113,12 @@ pub(super) fn rewrite_location(location: &str, base: &Uri, prefix: &str) -> Opti
     } else if location.starts_with('/') {
         location
     } else {
-        return Some(location.to_owned());
+        let requested = target.split('?').next().unwrap_or_default();
+        let end = match first_segment.is_empty() {
+            true => requested.len(),
+            false => requested.rfind('/')? + 1,
+        };
+        return Some(format!("{prefix}{}{location}", &requested[..end]));
     };
     let below = path.strip_prefix(base.path().trim_end_matches('/'))?;
     (below.is_empty() || below.starts_with(['/', '?', '#'])).then(|| format!("{prefix}{below}"))
@@ -154,7 +165,8 @@ mod tests {
         for (location, expected) in [
             ("/app/x?y", Some("/service/s/x?y")),
             ("http://host:80/app", Some("/service/s")),
-            ("next/", Some("next/")),
+            ("next/", Some("/service/s/a/next/")),
+            ("?page=2", Some("/service/s/a/b?page=2")),
             ("/apple", None),
             ("/app/%2e%2e/%2e%2e/teardown", None),
             ("http://host:80.example/app", None),
@@ -163,7 +175,7 @@ mod tests {
             (".\t./x", None),
             ("javascript:x", None),
         ] {
-            let actual = rewrite_location(location, &base, "/service/s");
+            let actual = rewrite_location(location, &base, "/service/s", "/a/b?c=/");
             assert_eq!(actual.as_deref(), expected, "{location}");
         }
     }

@@ -157,6 +157,7 @@ pub(super) async fn send(
         }
     }
     Err(Refusal::Unavailable(format!(
-        "the scheduler {name:?} is not connected to the leading master: start it, or check its log"
+        "the scheduler {name:?} (framework {id}) is not connected to the leading master: start it, \
+         or check its log; if it now runs under another framework ID, tear down this framework"
     )))
 }
