@@ -133,6 +133,10 @@ class OpenCluster(unittest.TestCase):
         assert result.returncode == status and "Traceback" not in output, f"dcos {line}: {result.returncode}\n{output}"
         return output
 
+    def submit(self, line, value, status=0):
+        """Runs a command whose last argument is a JSON file."""
+        return self.dcos(f"{line} {self.write('input.json', json.dumps(value))}", status=status)
+
     def dcos_json(self, line):
         return json.loads(self.dcos(line))
 
@@ -197,8 +201,8 @@ class OpenCluster(unittest.TestCase):
 
     def test_jobs(self):
         job = {"id": "report", "run": {"cmd": "echo reported", "cpus": 0.1, "mem": 32}}
-        self.assertIn("/labels", self.dcos("job add", {**job, "labels": {"a": "b"}}, status=1))
-        self.dcos("job add", job)
+        self.assertIn("/labels", self.submit("job add", {**job, "labels": {"a": "b"}}, status=1))
+        self.submit("job add", job)
         self.assertRegex(self.dcos("job list"), r"report +Unscheduled +N/A")
         self.assertIn("report", self.tepui("job list"))
         run = self.dcos_json("job run report --json")["id"]
@@ -209,7 +213,7 @@ class OpenCluster(unittest.TestCase):
 
         job = self.dcos_json("job show report")
         job["run"]["cmd"] = "sleep 1000"
-        self.dcos("job update", job)
+        self.submit("job update", job)
         run = self.dcos_json("job run report --json")["id"]
         self.assertIn(run, self.dcos("job show runs report"))
         wait_for("the task", lambda: self.get(f"service/metronome/v1/jobs/report/runs/{run}")["status"] == "ACTIVE")
@@ -223,13 +227,13 @@ class OpenCluster(unittest.TestCase):
 
     def test_schedules(self):
         schedule = {"id": "yearly", "cron": "0 0 1 1 *", "timezone": "Europe/Rome"}
-        self.dcos("job add", {"id": "clean", "run": {"cmd": "true", "cpus": 0.1, "mem": 32}, "schedules": [schedule]})
+        self.submit("job add", {"id": "clean", "run": {"cmd": "true", "cpus": 0.1, "mem": 32}, "schedules": [schedule]})
         self.assertRegex(self.dcos("job schedule show clean"), r"yearly +0 0 1 1 \* +True +ALLOW")
-        self.dcos("job schedule update clean", {**schedule, "enabled": False})
+        self.submit("job schedule update clean", {**schedule, "enabled": False})
         self.assertFalse(self.dcos_json("job schedule show clean --json")[0]["enabled"])
         self.dcos("job schedule remove clean yearly")
         self.assertRegex(self.dcos("job list"), r"clean +Unscheduled")
-        self.dcos("job schedule add clean", schedule)
+        self.submit("job schedule add clean", schedule)
         self.tepui("job create native --schedule=@yearly -- true")
         self.assertRegex(self.dcos("job list"), r"clean +Scheduled.*\n *native +Scheduled")
 
@@ -240,6 +244,7 @@ class ClusterWithAccounts(OpenCluster):
     def test_login(self):
         self.assertIn("dcos-users", self.dcos("auth list-providers"))
         self.dcos("auth logout")
+        self.addCleanup(self.dcos, "auth login --username=ops --password=secret")
         for line in ["task", "job list", "marathon app list"]:
             self.assertIn("dcos auth login", self.dcos(line, status=1))
         self.assertIn("Authentication failed", self.dcos("auth login --username=ops --password=wrong", status=1))

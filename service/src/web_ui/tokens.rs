@@ -60,7 +60,8 @@ pub async fn handle_token_login<A: WebUiService>(
     };
     respond::check_method(&parts.method, "POST")?;
     let limited = http_body_util::Limited::new(request.body, MAX_LOGIN_BYTES);
-    let body = body::read(&parts.headers, axum::body::Body::new(limited)).await?;
+    // Without the request's headers the body is not decompressed, which would defeat the limit.
+    let body = body::read(&HeaderMap::new(), axum::body::Body::new(limited)).await?;
     let body: Value = serde_json::from_slice(&body).unwrap_or_default();
     let (Some(uid), Some(password)) = (body["uid"].as_str(), body["password"].as_str()) else {
         let reason = "expected a JSON object with the strings uid and password; service keys and \

@@ -89,13 +89,21 @@ fn job_is_translated_field_by_field() {
 }
 
 #[test]
-fn command_that_starts_with_http_is_not_downloaded() {
+fn command_is_downloaded_only_if_it_is_a_url() {
     let mut harness = harness_with_job(&json!({ "cmd": "httpd -t" }));
     assert_eq!(harness.get_json("job/a")["command"], " httpd -t");
     assert_eq!(
         call(&mut harness, "GET /a", None, 200)["run"]["cmd"],
         "httpd -t"
     );
+    let url = "https://example.org/run.sh --all";
+    call(
+        &mut harness,
+        "PUT /a",
+        Some(&job(&json!({ "cmd": url }))),
+        200,
+    );
+    assert_eq!(harness.get_json("job/a")["command"], url);
     let in_docker = json!({ "cmd": null, "args": ["httpd"], "docker": { "image": "httpd" } });
     call(&mut harness, "PUT /a", Some(&job(&in_docker)), 200);
     assert_fields(

@@ -386,9 +386,15 @@ fn container(run: &Field<'_>, previous: &Value) -> Result<Value> {
 }
 
 /// Sets the command. Chronos downloads a command that starts with `http` or `ftp`, so a program
-/// such as `httpd` must not come first in `command`.
+/// such as `httpd` must not come first in `command`. A real URL is still downloaded.
 fn set_command(definition: &mut Value, run: &Field<'_>) -> Result<()> {
-    let looks_like_uri = |it: &str| it.starts_with("http") || it.starts_with("ftp");
+    let looks_like_uri = |it: &str| {
+        let is_url = it
+            .split_whitespace()
+            .next()
+            .is_some_and(|it| it.contains("://"));
+        (it.starts_with("http") || it.starts_with("ftp")) && !is_url
+    };
     let cmd = run.get("cmd").optional::<String>()?;
     let mut args = run
         .get("args")
