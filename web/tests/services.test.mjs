@@ -253,6 +253,15 @@ test('a failing release shows why, and is rolled back from its page', async () =
   await settled('/chatty', 2);
   assert.deepEqual((await app('/chatty')).tasks.map((it) => it.id), serving);
 
+  // After two bad releases, the way back skips the first.
+  const { cmd } = await app('/chatty');
+  for (const status of [5, 6]) await cluster.serviceAsk('v2/apps/chatty?force=true', 'PUT', { cmd: `exit ${status}`, backoffSeconds: 60 });
+  await deployment.getByText('exited with status 6').waitFor();
+  await deployment.getByRole('button', { name: 'Roll back' }).click();
+  await confirm('Roll back');
+  await until('the good version', async () => (await app('/chatty')).cmd === cmd);
+  await settled('/chatty', 2);
+
   await cluster.serviceAsk('v2/apps/chatty', 'PUT', { cmd: 'exit 2', upgradeStrategy: { minimumHealthCapacity: 1, maximumOverCapacity: 1, maxFailures: 0 } });
   await deployment.getByText('The last release was rolled back').waitFor();
   await deployment.getByText('exited with status 2').waitFor();
