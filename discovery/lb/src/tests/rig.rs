@@ -190,9 +190,14 @@ impl Rig {
         get(self.options.stats_port, path, "Host: lb").await
     }
 
+    /// The current worker's PID. HAProxy's master does not answer while it reloads.
     pub async fn worker(&self) -> String {
-        let response = self.status("/_haproxy_getpids").await;
-        has(&response, " 200 ");
+        let mut response = String::new();
+        until("HAProxy's master", async || {
+            response = self.status("/_haproxy_getpids").await;
+            response.contains(" 200 ")
+        })
+        .await;
         let pids = response.split_once("\r\n\r\n").unwrap().1;
         pids.split_whitespace().next().unwrap().to_owned()
     }
