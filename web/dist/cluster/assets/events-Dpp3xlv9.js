@@ -1,1 +1,0 @@
-import{M as e}from"./index-D8VXJPJg.js";import{Events as t}from"./events-B5HUUfOP.js";import{t as n}from"./preact-DvbPBA2G.js";function r(){return n(`div`,{class:`page full`,children:[n(e,{title:`Events`}),n(t,{})]})}export{r as default};
