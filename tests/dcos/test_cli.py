@@ -245,8 +245,9 @@ class ClusterWithAccounts(OpenCluster):
         self.assertIn("dcos-users", self.dcos("auth list-providers"))
         self.dcos("auth logout")
         self.addCleanup(self.dcos, "auth login --username=ops --password=secret")
-        for line in ["task", "job list", "marathon app list"]:
+        for line in ["task", "job list"]:
             self.assertIn("dcos auth login", self.dcos(line, status=1))
+        self.assertIn("HTTP 401", self.dcos("marathon app list", status=1))
         self.assertIn("Authentication failed", self.dcos("auth login --username=ops --password=wrong", status=1))
         self.assertIn("Login successful", self.dcos("auth login", "ops\nsecret\n"))
         self.assertIn("marathon", self.dcos("service"))

@@ -110,18 +110,24 @@ pub(super) const METRONOME_ROUTES: &[Route] = &[
             on("DELETE", metronome::delete_schedule),
         ],
     ),
-    bodyless_route(
-        "jobs/{name}/runs",
-        &[
-            on("GET", metronome::list_runs),
-            on("POST", metronome::start_run),
-        ],
-    ),
+    Route {
+        content_policy: ContentPolicy::OptionalBody,
+        ..route(
+            "jobs/{name}/runs",
+            &[
+                on("GET", metronome::list_runs),
+                on("POST", metronome::start_run),
+            ],
+        )
+    },
     route("jobs/{name}/runs/{run}", &[on("GET", metronome::get_run)]),
-    bodyless_route(
-        "jobs/{name}/runs/{run}/actions/stop",
-        &[on("POST", metronome::stop_run)],
-    ),
+    Route {
+        content_policy: ContentPolicy::OptionalBody,
+        ..route(
+            "jobs/{name}/runs/{run}/actions/stop",
+            &[on("POST", metronome::stop_run)],
+        )
+    },
 ];
 
 /// Routes of the Chronos API. The first match wins.

@@ -108,7 +108,7 @@ fn automatic_rollback_says_why() {
 fn only_apps_that_fit_on_no_empty_agent_are_unplaceable() {
     let agent = Agent {
         agent_info: wire::AgentInfo {
-            hostname: "a".into(),
+            hostname: "a.host".into(),
             ..Default::default()
         },
         total_resources: Resources::parse(TOTAL, "*").unwrap().to_wire(),
