@@ -233,8 +233,12 @@ impl MultiMasterCluster {
     /// Returns the master that is currently serving as leader, if any.
     pub fn current_leader(&self) -> Option<usize> {
         let is_serving = |index: &usize| {
-            let response = http::send(self.address(*index), "GET", "/weights", &[], b"");
-            response.is_ok_and(|it| it.status == 200)
+            let get = |path| http::send(self.address(*index), "GET", path, &[], b"");
+            match get("/weights").map(|it| it.status) {
+                // Writes need an account.
+                Ok(401) => get("/roles").is_ok_and(|it| it.status == 200),
+                status => matches!(status, Ok(200)),
+            }
         };
         let running = |index: &usize| self.masters[*index].process.is_some();
         (0..self.masters.len()).filter(running).find(is_serving)

@@ -226,7 +226,7 @@ fn agent_can_be_drained_and_reactivated() -> Result<()> {
     stdout_of(&cluster, "agent reactivate S0")?;
     stdout_of(
         &cluster,
-        "run -d --name=shop_db.instance-1._app.1 -- sleep 1000",
+        "run -d --name=shop_db.instance-7b1c0e52-1111-4222-8333-444455556666._app.1 -- sleep 1000",
     )?;
     wait_for("the instance to be listed", DEFAULT_TIMEOUT, || {
         Ok(stdout_of(&cluster, "ps")?.contains("shop_db").then_some(()))
