@@ -36,7 +36,7 @@ export const agentColumns: Choice<Agent>[] = [
   resource('cpus', 'CPUs'),
   resource('mem', 'Memory'),
   { ...resource('disk', 'Disk'), line: undefined, isSpare: true },
-  { name: 'tasks', title: 'Tasks', sort: '-tasks', isNumber: true, line: 2, show: (it) => some(it.tasks) },
+  { name: 'tasks', title: 'Tasks', sort: '-tasks', isNumber: true, show: (it) => some(it.tasks) },
   { name: 'attributes', isSpare: true, title: 'Attributes', width: 180, show: (it) => <Pairs of={it.attributes} /> },
   { name: 'version', title: 'Version', width: 70, sort: 'version', isExtra: true, show: (it) => it.version },
   { name: 'since', title: 'In state', sort: '-since', isExtra: true, show: (it) => <Ago at={it.since} /> },

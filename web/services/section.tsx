@@ -11,8 +11,8 @@ import Apps from './pages/apps';
 import './services.css';
 
 function alertOf({ id, state, waiting, unplaceable }: App): SummaryRow['alert'] {
-  if (unplaceable) return { level: 'error', text: `Service ${id}: ${unplaceable}` };
-  return state === 'waiting' ? { level: 'warning', text: `Service ${id} has ${counted(waiting, 'instance')} waiting for resources` } : undefined;
+  if (unplaceable) return { level: 'error', text: `${id} ${unplaceable}` };
+  return state === 'waiting' ? { level: 'warning', text: `${id} has ${counted(waiting, 'instance')} waiting for resources` } : undefined;
 }
 
 function summaryOf(app: App): SummaryRow {

@@ -48,8 +48,9 @@ const deployed = () => until('the end of the deployment', async () => (await app
 async function search(words) {
   await page.keyboard.press('Control+k');
   await page.getByRole('combobox', { name: /Service, job, route/ }).fill(words);
-  await page.getByRole('option').first().waitFor();
-  return page.getByRole('option');
+  const options = page.getByRole('dialog', { name: 'Search' }).getByRole('option');
+  await options.first().waitFor();
+  return options;
 }
 
 test('one login opens every section', async () => {

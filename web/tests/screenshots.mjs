@@ -22,7 +22,7 @@ import http.server, os, random, sys, threading, time
 held = b'x' * (int(sys.argv[1]) << 20)
 def work():
     while True:
-        sum(range(random.randrange(400000)))
+        sum(range(random.randrange(5000000)))
         time.sleep(1)
 threading.Thread(target=work, daemon=True).start()
 print('listening on port', os.environ['PORT0'], flush=True)

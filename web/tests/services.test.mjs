@@ -339,7 +339,7 @@ test('the form sets volumes, secrets and fetched files', async () => {
   await button('Save changes').click();
   await heading('/data/store').waitFor();
   const changed = await app('/data/store');
-  assert.deepEqual([changed.env, changed.secrets, changed.container.volumes], [{ DB: 'orders' }, {}, [host, persistent]]);
+  assert.deepEqual([changed.env, changed.secrets, changed.container.volumes], [{ DB: 'orders' }, undefined, [host, persistent]]);
 });
 
 test('a deployment that hangs is taken back', async () => {

@@ -97,7 +97,8 @@ impl Client {
             let list = self.get("/tepui/v1/gateway")?.json()?;
             let services = list["services"].as_array().context("services")?;
             let available = services.iter().filter(|it| it["available"] == true);
-            Ok((available.count() == count).then(|| services.clone()))
+            ensure!(available.count() == count, "expected {count}: {list}");
+            Ok(Some(services.clone()))
         })
     }
 }

@@ -63,7 +63,7 @@ const columns: Choice<Role>[] = [
     title: 'Quota',
     fields: ['forbidden', 'weight', ...['cpus', 'mem', 'disk', 'gpus'].flatMap((it) => [`${it}_guarantee`, `${it}_limit`])],
     line: 1,
-    width: 66,
+    width: 76,
     show: (it) => (
       <Act needs="update_quotas" deed={`update the quota of ${it.name}`} to={it} question={() => edit(it)}>
         Edit<span class="unseen"> {it.name}</span>

@@ -122,7 +122,7 @@ export default function Page(): JSX.Element {
         example="shop, state=down"
         columns={columns}
         always={[]}
-        sort="url,name"
+        sort="name,url"
         quick={[
           ['load balanced', 'url~://'],
           ['not ready', 'state=degraded,down,disabled'],

@@ -82,7 +82,7 @@ function One({ job, at }: { job: string; at: string }) {
           {attempt && <Attempts all={attempts} chosen={attempt} />}
           {attempt ? <Output job={job} at={at} attempt={attempt} /> : <NoLogs />}
         </div>
-        <aside aria-label="Run details">
+        <aside class="panel" aria-label="Run details">
           <Facts
             of={[
               ['Job', <JobLink name={job} />],

@@ -71,7 +71,7 @@ function One({ wanted }: { wanted: string }) {
             ]}
           />
         </div>
-        <aside aria-label="Instance details">
+        <aside class="panel" aria-label="Instance details">
           <Facts
             of={[
               ['Service', <AppLink id={path} />],

@@ -65,6 +65,8 @@ impl FailureCoalescer {
                 return false;
             };
             if window.suppressed > 1 {
+                let names = [&*event.service, &*event.job, &**name];
+                let name = names.iter().find(|it| !it.is_empty()).unwrap_or(&"a task");
                 let text = format!(
                     "{name} failed {} more times within a minute; latest: {}",
                     window.suppressed, event.text

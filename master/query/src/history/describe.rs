@@ -262,7 +262,11 @@ fn describe_task_failure(
         Ok(TaskState::TaskGone | TaskState::TaskGoneByOperator) => ("task_gone", "is gone"),
         _ => ("task_failed", "failed"),
     };
-    let mut text = format!("{} {verb}", event.task);
+    let mut text = match (&*event.service, &*event.job) {
+        ("", "") => format!("{} {verb}", event.task),
+        ("", job) => format!("a task of {job} {verb}"),
+        (service, _) => format!("an instance of {service} {verb}"),
+    };
     if !event.host.is_empty() {
         text += &format!(" on {}", event.host);
     }

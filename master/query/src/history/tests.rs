@@ -339,6 +339,12 @@ fn task_failures_name_their_service_or_job() {
     let events = master.replay_from(0);
     assert_eq!((&*events[2].service, &*events[2].job), ("/shop/web", ""));
     assert_eq!((&*events[3].service, &*events[3].job), ("", "backup"));
+    assert!(
+        events[2]
+            .text
+            .starts_with("an instance of /shop/web failed")
+    );
+    assert!(events[3].text.starts_with("a task of backup failed"));
 }
 
 #[test]

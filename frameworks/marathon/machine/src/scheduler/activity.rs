@@ -19,6 +19,14 @@ pub(super) fn restored_version(change: &RequestedChange) -> Option<Version> {
     }
 }
 
+/// Classifies a change as its author meant it: any update makes a check's default port explicit.
+fn classify_intent(from: &App, to: &App) -> AppChangeKind {
+    let (mut from, mut to) = (from.clone(), to.clone());
+    from.default_health_check_ports();
+    to.default_health_check_ports();
+    classify_change(&from, &to)
+}
+
 impl MarathonScheduler {
     /// Returns the earlier version of a pod that `to` repeats. Pods have no rollback request, so
     /// clients send the earlier definition again.
@@ -55,7 +63,7 @@ impl MarathonScheduler {
                 (_, None, _) => (ServiceDestroyed, "destroyed".to_owned()),
                 (_, Some(_), Some(version)) => restored(version),
                 (None, Some(to), _) => (ServiceDeployed, format!("created with {}", size(to))),
-                (Some(from), Some(to), _) => match classify_change(from, to) {
+                (Some(from), Some(to), _) => match classify_intent(from, to) {
                     AppChangeKind::None => (ServiceRestarted, "restarted".to_owned()),
                     AppChangeKind::Scale => {
                         let what = format!("scaled from {} to {}", from.instances, size(to));

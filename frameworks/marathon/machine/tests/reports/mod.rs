@@ -61,6 +61,17 @@ fn each_change_of_an_app_is_reported_with_its_outcome() {
 }
 
 #[test]
+fn scaling_an_app_with_a_health_check_is_not_an_update() {
+    let mut world = one_agent();
+    let app = json!({"cmd": "one", "instances": 0, "healthChecks": [{"protocol": "MESOS_HTTP"}]});
+    world.put_app("/web", app, "");
+    events(&mut world);
+    world.put_app("/web", json!({"instances": 1}), "");
+    let scaled = "ServiceScaled Client: /web was scaled from 0 to 1 instance";
+    assert_eq!(events(&mut world)[0], scaled);
+}
+
+#[test]
 fn pod_that_repeats_an_earlier_definition_is_rolled_back() {
     let mut world = one_agent();
     let kinds = ["one", "two", "one"].map(|command| {

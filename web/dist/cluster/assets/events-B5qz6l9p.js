@@ -1,1 +1,0 @@
-import{M as e}from"./index-C72GTGeS.js";import{Events as t}from"./events-RrLuCsTN.js";import{t as n}from"./preact-DvbPBA2G.js";function r(){return n(`div`,{class:`page full`,children:[n(e,{title:`Events`}),n(t,{})]})}export{r as default};
