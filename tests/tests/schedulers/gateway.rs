@@ -202,7 +202,13 @@ fn followers_forward_with_the_callers_identity_across_failovers() -> Result<()> 
     let leader = masters.wait_for_leader()?;
     let follower = masters.address((leader + 1) % 3);
     let alice = Client(follower, "alice");
-    let services = alice.wait_for_services(2)?;
+    let logs = || {
+        let read = |name| fs::read_to_string(dir.join(format!("tepui-{name}.log")));
+        ["marathon", "chronos"]
+            .map(|it| read(it).unwrap_or_default())
+            .concat()
+    };
+    let services = alice.wait_for_services(2).with_context(logs)?;
     ensure!(services[0]["name"] == "marathon" && services[0]["kind"] == "services");
     ensure!(services[1]["name"] == "chronos" && services[1]["kind"] == "jobs");
     let standby = start_scheduler(&dir, &addresses, "marathon", &[&accounts])?;
@@ -234,7 +240,7 @@ fn followers_forward_with_the_callers_identity_across_failovers() -> Result<()> 
     expect(alice.create_app("/second")?, 201, "forwarded", "/second")?;
 
     drop(standby);
-    let services = alice.wait_for_services(1)?;
+    let services = alice.wait_for_services(1).with_context(logs)?;
     ensure!(services[0]["kind"] == "services" && services[0]["available"] == false);
     expect(alice.create_app("/third")?, 503, "unavailable", "start it")?;
     Ok(())
