@@ -262,6 +262,7 @@ async fn start_with_settings(mut settings: MasterSettings) -> Result<MasterHandl
         cookies: SessionCookies::default(),
         role_rate_limiter: RoleRateLimiter::default(),
         forwarder: LeaderForwarder::default(),
+        gateway: api::gateway::Gateway::new(address.port()),
         state_service_accounts: Default::default(),
         files,
         stop: stop.clone(),
@@ -662,6 +663,7 @@ pub fn main(arguments: Vec<String>) -> ExitCode {
 }
 
 /// Like [`main`], on the caller's runtime and with the arguments of this process.
+#[deprecated(note = "use `main`, or `start` on an existing runtime")]
 pub async fn run() -> ExitCode {
     let arguments = std::env::args_os().skip(1);
     run_with(

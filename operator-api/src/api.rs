@@ -28,6 +28,8 @@ const WAIT_HEADER: &str = "tepui-wait";
 const ELECTION_WAIT_SECONDS: &str = "5";
 /// Response header: the master has no leader and responded from its last known state.
 const STALE_HEADER: &str = "tepui-stale";
+/// Response header of the gateway. It is `forwarded` if the response is the scheduler's.
+const GATEWAY_HEADER: &str = "tepui-gateway";
 
 /// A client for the cluster's HTTP endpoints. It follows a follower's redirect to the leader.
 #[derive(Clone)]
@@ -40,6 +42,8 @@ pub struct Api {
     /// wait for an unreachable master.
     preferred_index: Arc<AtomicUsize>,
     credentials: Option<BasicCredentials>,
+    /// Precedes the path of every request. Empty unless set by [`Api::service`].
+    path_prefix: String,
 }
 
 #[derive(Clone)]
@@ -75,6 +79,7 @@ impl Api {
             masters: masters.into_iter().map(Into::into).collect(),
             preferred_index: Arc::default(),
             credentials: None,
+            path_prefix: String::new(),
         })
     }
 
@@ -96,6 +101,16 @@ impl Api {
         api.masters.insert(0, master);
         api.preferred_index = Arc::default();
         api
+    }
+
+    /// Returns a client for the scheduler with the framework name `name`, through the masters'
+    /// gateway: a request for `/PATH` goes to `/service/NAME/PATH`. It follows no redirect.
+    pub fn service(&self, name: &str) -> Self {
+        let name: String = url::form_urlencoded::byte_serialize(name.as_bytes()).collect();
+        Self {
+            path_prefix: format!("/service/{}", name.replace('+', "%20")),
+            ..self.clone()
+        }
     }
 
     /// Enables TLS for connections to masters and agents.
@@ -200,6 +215,8 @@ impl Api {
             };
             let mut response = self.send(build_request(master)?).await;
             let redirected_to = response.as_ref().ok().and_then(redirect_target);
+            // A scheduler behind the gateway must not choose where the credentials go.
+            let redirected_to = redirected_to.filter(|_| self.path_prefix.is_empty());
             let host = redirected_to.as_deref().unwrap_or(master);
             if redirected_to.is_some() {
                 response = self.send(build_request(host)?).await;
@@ -219,13 +236,26 @@ impl Api {
                         .await;
                 }
                 Ok(response) => {
+                    let gateway = response.headers().get(GATEWAY_HEADER);
+                    let is_from_scheduler = gateway.is_some_and(|it| it == "forwarded");
                     let body = error_body(response).await;
                     unavailable_reason.get_or_insert(format!("{host}: {body}"));
+                    // Every master would deliver the request to the same scheduler again.
+                    if is_from_scheduler {
+                        break;
+                    }
                 }
                 Err(error) if tepui_tls::is_clear_text(&error) => {
                     return Err(Error::ClearText(host.to_owned()));
                 }
-                Err(error) => connection_error = Some(error.without_url()),
+                Err(error) => {
+                    let may_be_delivered = !self.path_prefix.is_empty() && !error.is_connect();
+                    connection_error = Some(error.without_url());
+                    // A write to a scheduler, such as starting a run, must not take effect twice.
+                    if may_be_delivered && !request(master)?.build()?.method().is_safe() {
+                        break;
+                    }
+                }
             }
         }
         if let Some((response, host)) = stale_response {
@@ -299,6 +329,32 @@ impl Api {
                 .header("sec-websocket-version", "13")
                 .header("sec-websocket-key", key))
         };
+        self.switch_protocols(request).await
+    }
+
+    /// Asks the leading master to upgrade a connection to `protocol`, and returns the connection.
+    ///
+    /// # Errors
+    /// [`Error::Refused`], with the response body, if the status is not 101.
+    pub async fn upgrade(
+        &self,
+        path: &str,
+        query: &[(&str, &str)],
+        protocol: &str,
+    ) -> Result<reqwest::Upgraded> {
+        let request = |master: &str| {
+            let request = self.http.get(self.url(master, path, query)?);
+            Ok(request
+                .header("connection", "upgrade")
+                .header("upgrade", protocol))
+        };
+        self.switch_protocols(request).await
+    }
+
+    async fn switch_protocols(
+        &self,
+        request: impl Fn(&str) -> Result<RequestBuilder>,
+    ) -> Result<reqwest::Upgraded> {
         let response = self.send_to_masters(request).await?;
         match response.status() {
             StatusCode::SWITCHING_PROTOCOLS => Ok(response.upgrade().await?),
@@ -395,11 +451,16 @@ impl Api {
     }
 
     fn url(&self, address: &str, path: &str, query: &[(&str, &str)]) -> Result<Url> {
-        let url = Url::parse(&format!("{}://{address}{path}", self.scheme));
+        let prefix = &self.path_prefix;
+        let url = Url::parse(&format!("{}://{address}{prefix}{path}", self.scheme));
         let mut url = url.map_err(|source| Error::InvalidAddress {
             address: address.to_owned(),
             source,
         })?;
+        // Parsing resolves `..`, which would turn a scheduler's path into one of the master.
+        if !prefix.is_empty() && !url.path().starts_with(&format!("{prefix}/")) {
+            return Err(Error::InvalidPath(format!("{prefix}{path}")));
+        }
         if !query.is_empty() {
             url.query_pairs_mut().extend_pairs(query);
         }
@@ -527,6 +588,38 @@ mod tests {
         let request = request.join().unwrap().to_ascii_lowercase();
         assert!(request.contains("authorization: basic "), "{request}");
         assert!(!format!("{api:?}").contains("secret"));
+    }
+
+    #[tokio::test]
+    async fn service_requests_stay_below_their_prefix() {
+        let redirect = "HTTP/1.1 307 Moved\r\nlocation: //127.0.0.1:1/\r\n\r\n";
+        let (master, request) = serve_once(redirect.into());
+        let api = Api::new([&master]).unwrap().service("a b/c+");
+        for path in ["/v2/apps/../../../../teardown", "/%2e%2E/other/v2/apps"] {
+            let error = api.master(path, &[]).await.unwrap_err();
+            assert!(matches!(error, Error::InvalidPath(_)), "{error}");
+        }
+        // Following the redirect would end in a connection error.
+        let error = api.master("/v2/apps", &[]).await.unwrap_err();
+        assert!(matches!(error, Error::NoLeader(_)), "{error}");
+        let request = request.join().unwrap();
+        assert!(request.starts_with("GET /service/a%20b%2Fc%2B/v2/apps "));
+    }
+
+    #[tokio::test]
+    async fn service_writes_are_repeated_only_if_they_were_not_delivered() {
+        let unavailable = |it| format!("HTTP/1.1 503 No\r\ntepui-gateway: {it}\r\n\r\n");
+        for (response, is_repeated) in [
+            (unavailable("unavailable"), true),
+            (unavailable("forwarded"), false),
+            (String::new(), false),
+        ] {
+            let masters = [response.clone(), "HTTP/1.1 200 OK\r\n\r\n".into()];
+            let api = Api::new(masters.map(|it| serve_once(it).0)).unwrap();
+            let api = api.service("jobs");
+            let result = api.request("DELETE", "/job", &[], &Value::Null).await;
+            assert_eq!(result.is_ok(), is_repeated, "{response}");
+        }
     }
 
     #[tokio::test]

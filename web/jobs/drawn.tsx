@@ -1,11 +1,11 @@
 //! Who runs after whom, as a picture whose jobs lead to their pages.
 
 import { useMemo } from 'preact/hooks';
-import { to } from '../kit/address';
 import { counted } from '../kit/format';
 import { Shape, Until } from '../kit/small';
 import { draw, SIZE, type Linked } from './graph';
 import { jobPage, MARKS } from './jobs';
+import { to } from './links';
 import { jobOf } from './live';
 
 function Node({ name, isChosen, x, y }: { name: string; isChosen: boolean; x: number; y: number }) {
@@ -43,7 +43,7 @@ export function Drawn({ jobs, chosen }: { jobs: Linked[]; chosen?: string }) {
   const links = JSON.stringify(jobs.map((it) => [it.name, it.parents]));
   const { nodes, edges, width, height } = useMemo(() => draw(jobs), [links]);
   return (
-    <figure class="graph" aria-label={chosen ? `Dependency graph of ${chosen}` : `${jobs[0]!.name} and ${counted(jobs.length - 1, 'other job')}`}>
+    <figure class="panel graph" aria-label={chosen ? `Dependency graph of ${chosen}` : `${jobs[0]!.name} and ${counted(jobs.length - 1, 'other job')}`}>
       <div style={{ width: `${width}px`, height: `${height}px` }}>
         <svg width={width} height={height} aria-hidden="true">
           {edges.map((it) => (

@@ -4,10 +4,11 @@
 
 import { useComputed } from '@preact/signals';
 import { useRef } from 'preact/hooks';
-import { call, to as page, usePlace } from '../kit/address';
+import { usePlace } from '../kit/address';
 import { now } from '../kit/connection';
-import { clock, counted, duration, months } from '../kit/format';
+import { clock, counted, duration, months, offset } from '../kit/format';
 import { Loading, Problem } from '../kit/notice';
+import { call, to as page } from './links';
 import { jobOf, useFollowed } from './live';
 import { MARKS, runPage } from './jobs';
 import { JobLink } from './small';
@@ -125,7 +126,7 @@ export function Lanes({ names }: { names: string[] }) {
   const lanes = last.current;
   const move = (by: number) => change({ at: Math.round(middle + (by * length) / 2) });
   return (
-    <section class="timeline" aria-label="Timeline">
+    <section class="panel timeline" aria-label="Timeline">
       <div class="tools">
         <span class="quick" role="group" aria-label="Time range">
           {Object.keys(SPANS).map((it) => (
@@ -146,7 +147,7 @@ export function Lanes({ names }: { names: string[] }) {
           </button>
         </span>
         <span class="muted">
-          {edge(span.from)} to {edge(span.to)}
+          {edge(span.from)} to {edge(span.to)} ({offset()})
         </span>
       </div>
       {!lanes && (answer.problem.value ? <Problem of={answer.problem.value} again={answer.again} /> : <Loading />)}

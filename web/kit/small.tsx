@@ -2,18 +2,18 @@
 
 import type { ComponentChildren, JSX } from 'preact';
 import { now } from './connection';
-import { clock, duration, megabytes, count, utc } from './format';
+import { clock, dateTime, duration, megabytes, count, utc } from './format';
 
 /** How a state is drawn: its colour, and a shape for who does not see colours. */
 export type Mark = 'running' | 'changing' | 'failed' | 'ended';
 
 const MARKS: Record<Mark, string[]> = {
-  running: ['running', 'active', 'leader', 'voter', 'connected', 'up', 'true'],
+  running: ['running', 'active', 'leader', 'voter', 'connected', 'up', 'true', 'healthy', 'detached'],
   changing: [
     ...['staging', 'starting', 'killing', 'unreachable', 'disconnected', 'recovering', 'deactivated'],
     ...['draining', 'drained', 'inactive', 'learner', 'warning', 'false'],
   ],
-  failed: ['failed', 'lost', 'error', 'gone', 'gone_by_operator', 'dropped', 'down'],
+  failed: ['failed', 'lost', 'error', 'gone', 'gone_by_operator', 'dropped', 'down', 'unhealthy'],
   ended: ['finished', 'killed', 'completed', 'info'],
 };
 
@@ -57,7 +57,7 @@ export function Ago({ at }: { at: number | undefined }) {
   if (!at) return null;
   const time = new Date(at * 1000);
   return (
-    <time dateTime={time.toISOString()} title={`${clock(at)}, ${utc(at)}`}>
+    <time dateTime={time.toISOString()} title={dateTime(at)}>
       {duration(now.value - at)}
     </time>
   );
@@ -68,7 +68,7 @@ export function Until({ at }: { at: number | undefined }) {
   if (!at) return null;
   const left = at - now.value;
   return (
-    <time dateTime={new Date(at * 1000).toISOString()} title={`${clock(at)}, ${utc(at)}`}>
+    <time dateTime={new Date(at * 1000).toISOString()} title={dateTime(at)}>
       {left < 1 ? 'now' : `in ${duration(left)}`}
     </time>
   );
@@ -78,8 +78,18 @@ export function Until({ at }: { at: number | undefined }) {
 export function Clock({ at }: { at: number | undefined }) {
   if (!at) return null;
   return (
-    <time dateTime={new Date(at * 1000).toISOString()} title={utc(at)}>
+    <time dateTime={new Date(at * 1000).toISOString()} title={dateTime(at)}>
       {clock(at)}
+    </time>
+  );
+}
+
+/** A time with its year and zone. */
+export function DateTime({ at, zone }: { at: number | undefined; zone?: string | undefined }) {
+  if (!at) return null;
+  return (
+    <time dateTime={new Date(at * 1000).toISOString()} title={zone ? dateTime(at) : utc(at)}>
+      {dateTime(at, zone)}
     </time>
   );
 }
@@ -92,14 +102,14 @@ export interface Share {
 }
 
 /** How much of something is used, offered and reserved. */
-export function Bar({ used, reserved = 0, offered = 0, total }: Share) {
+export function Bar({ used, reserved = 0, offered = 0, total, kind = 'used' }: Share & { kind?: 'used' | 'actual' }) {
   const part = (amount: number) => `${Math.min(100, total > 0 ? (amount / total) * 100 : 0)}%`;
   // What is reserved and lies idle is seen behind what is used.
   return (
     <span class="bar" aria-hidden="true">
       <i class="reserved" style={{ width: part(Math.max(reserved, used)) }} />
       <i class="offered" style={{ width: part(used + offered) }} />
-      <i class="used" style={{ width: part(used) }} />
+      <i class={kind} style={{ width: part(used) }} />
     </span>
   );
 }

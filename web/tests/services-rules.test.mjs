@@ -39,34 +39,33 @@ async function logIn(page, address) {
 
 const pages = () => [
   ...['', 'groups/shop', 'deployments', 'create', 'create?as=json', 'edit/shop/web', 'apps/huge?tab=explain', 'apps/broken'],
-  ...['instances', 'endpoints', 'configuration', 'versions', 'explain', 'events'].map((it) => `apps/shop/web?tab=${it}`),
+  ...['overview', 'logs', 'endpoints', 'configuration', 'versions', 'explain', 'events'].map((it) => `apps/shop/web?tab=${it}`),
   `instances/${task.id}?agent=${task.slaveId}`,
   `instances/${task.id}?agent=${task.slaveId}&tab=files`,
 ];
 
-for (const colorScheme of ['light', 'dark']) {
-  test(`no page of services keeps anybody out, ${colorScheme}`, async () => {
-    const [, address] = cluster.services;
-    const page = await open(browser, address, { colorScheme });
-    await logIn(page, address);
-    const found = [];
-    for (const path of pages()) {
-      await page.goto(`http://${address}/ui/${path}`);
-      await page.getByRole('main').getByRole('heading').first().waitFor();
-      for (const it of await violations(page)) found.push(`${path}: ${it}`);
-    }
-    await page.goto(`http://${address}/ui/apps/huge`);
-    for (const verb of ['Scale', 'Delete']) {
-      await page.getByRole('button', { name: verb, exact: true }).click();
-      await page.getByRole('dialog').waitFor();
-      for (const it of await violations(page)) found.push(`${verb}: ${it}`);
-      await page.keyboard.press('Escape');
-    }
-    assert.deepEqual(found, []);
-    assert.deepEqual(page.wrong, []);
-    await page.context().close();
-  });
-}
+// The console's tests check the same pages in both themes.
+test('no page of services keeps anybody out', async () => {
+  const [, address] = cluster.services;
+  const page = await open(browser, address, { colorScheme: 'dark' });
+  await logIn(page, address);
+  const found = [];
+  for (const path of pages()) {
+    await page.goto(`http://${address}/ui/${path}`);
+    await page.getByRole('main').getByRole('heading').first().waitFor();
+    for (const it of await violations(page)) found.push(`${path}: ${it}`);
+  }
+  await page.goto(`http://${address}/ui/apps/huge`);
+  for (const verb of ['Scale', 'Delete']) {
+    await page.getByRole('button', { name: verb, exact: true }).click();
+    await page.getByRole('dialog').waitFor();
+    for (const it of await violations(page)) found.push(`${verb}: ${it}`);
+    await page.keyboard.press('Escape');
+  }
+  assert.deepEqual(found, []);
+  assert.deepEqual(page.wrong, []);
+  await page.context().close();
+});
 
 test('no page of services is wider than a small phone', async () => {
   const [address] = cluster.services;
@@ -97,7 +96,7 @@ test('who has logged in reads on when the leader dies', async () => {
   await logIn(page, other);
   await page.goto(`http://${other}/ui/instances/${task.id}?agent=${task.slaveId}`);
   await page.getByRole('log').getByText('up').waitFor();
-  await page.getByRole('link', { name: 'Apps', exact: true }).click();
+  await page.getByRole('link', { name: 'Services', exact: true }).click();
   cluster.kill(leader);
   await until('another leader', async () => (await cluster.serviceAsk('v2/leader')).leader === other);
   await cluster.serviceAsk('v2/apps', 'POST', { id: '/later', cmd: 'sleep 1000', cpus: 0.1, mem: 16 });

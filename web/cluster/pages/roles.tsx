@@ -6,6 +6,7 @@ import { Act } from '../../kit/dialog';
 import { count, megabytes } from '../../kit/format';
 import { quoted } from '../../kit/known';
 import { Notice } from '../../kit/notice';
+import { Head } from '../../kit/parts';
 import { Bar } from '../../kit/small';
 import { edit } from '../quota';
 import type { Role } from '../rows';
@@ -62,7 +63,7 @@ const columns: Choice<Role>[] = [
     title: 'Quota',
     fields: ['forbidden', 'weight', ...['cpus', 'mem', 'disk', 'gpus'].flatMap((it) => [`${it}_guarantee`, `${it}_limit`])],
     line: 1,
-    width: 66,
+    width: 76,
     show: (it) => (
       <Act needs="update_quotas" deed={`update the quota of ${it.name}`} to={it} question={() => edit(it)}>
         Edit<span class="unseen"> {it.name}</span>
@@ -74,7 +75,7 @@ const columns: Choice<Role>[] = [
 export default function Page() {
   return (
     <div class="page full">
-      <h1 class="unseen">Roles</h1>
+      <Head title="Roles" />
       <Browse<Role>
         title="Roles"
         list="list/roles"

@@ -25,10 +25,13 @@ impl ListRow for Arc<HistoryEvent> {
         }),
         ListField::searchable("task", |_, it| FieldValue::text(&it.task)),
         ListField::searchable("name", |_, it| FieldValue::text(&it.name)),
+        ListField::searchable("service", |_, it| FieldValue::text(&it.service)),
+        ListField::searchable("job", |_, it| FieldValue::text(&it.job)),
         ListField::searchable("agent", |_, it| FieldValue::text(&it.agent)),
         ListField::searchable("host", |_, it| FieldValue::text(&it.host)),
         ListField::searchable("role", |_, it| FieldValue::text(&it.role)),
         ListField::searchable("principal", |_, it| FieldValue::text(&it.principal)),
+        ListField::new("version", Text, |_, it| FieldValue::text(&it.version)),
         ListField::new("count", Number, |_, it| {
             it.count
                 .map_or(FieldValue::Null, |it| FieldValue::Number(it.into()))
@@ -53,8 +56,9 @@ impl ListRow for Arc<HistoryEvent> {
         }
         if let Some(user) = &self.framework_user {
             let task_user = self.task_user.as_ref().unwrap_or(user);
+            let concerns_tasks = !self.task.is_empty() || self.task_user.is_some();
             return approver.can_view_framework(user)
-                && (self.task.is_empty() || approver.can_view_task(task_user));
+                && (!concerns_tasks || approver.can_view_task(task_user));
         }
         match &*self.event {
             "quota_changed" => {
