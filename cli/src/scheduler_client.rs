@@ -290,7 +290,10 @@ impl SchedulerClient {
 
 /// Selects a scheduler from the gateway's list: the one with the default name, even while it is
 /// unavailable, or else the only one of its kind.
-fn select_service<'a>(services: &'a [Value], profile: &SchedulerProfile) -> Option<&'a Value> {
+pub(crate) fn select_service<'a>(
+    services: &'a [Value],
+    profile: &SchedulerProfile,
+) -> Option<&'a Value> {
     let mut named = services.iter();
     let named = named.find(|it| it["name"] == profile.framework_name);
     let mut of_kind = services.iter().filter(|it| it["kind"] == profile.workload);

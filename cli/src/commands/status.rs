@@ -2,7 +2,8 @@
 //! named object.
 
 use crate::{
-    Context, commands,
+    Context,
+    commands::{self, service::client::MARATHON_PROFILE},
     exit_code::FailureKind,
     ids,
     lists::{
@@ -10,11 +11,16 @@ use crate::{
         pages::get_json,
     },
     output::{self, TableColumn},
+    scheduler_client::select_service,
 };
 use anyhow::Result;
-use serde_json::Value;
-use std::process::ExitCode;
+use serde_json::{Value, json};
+use std::{process::ExitCode, time::Duration};
 use tepui_operator_api::{Api, list, text};
+use tokio::time::timeout;
+
+/// How long the summary waits for the service scheduler's alerts.
+const SCHEDULER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Options of `tepui status`.
 #[derive(Debug, clap::Args)]
@@ -51,7 +57,10 @@ pub(crate) async fn run(context: &Context, options: StatusOptions) -> Result<Exi
         let overview = get_json(&api, "overview", &[]).await?;
         match context.json {
             true => output::print_line(format_args!("{overview:#}"))?,
-            false => print_overview(&overview)?,
+            false => {
+                let unplaceable = timeout(SCHEDULER_TIMEOUT, unplaceable_services(&api)).await;
+                print_overview(&overview, unplaceable.ok().flatten().unwrap_or_default())?;
+            }
         }
         return Ok(ExitCode::SUCCESS);
     };
@@ -184,9 +193,28 @@ pub(crate) fn alerts(overview: &Value) -> Vec<(String, String, String)> {
     rows.collect()
 }
 
-fn print_overview(overview: &Value) -> Result<()> {
+/// Returns alerts for the services that fit on no agent, which only their scheduler knows. Returns
+/// `None` if the gateway does not reach the scheduler for this user.
+async fn unplaceable_services(api: &Api) -> Option<Vec<Value>> {
+    let gateway = get_json(api, "gateway", &[]).await.ok()?;
+    let scheduler = select_service(gateway["services"].as_array()?, &MARATHON_PROFILE)?;
+    if scheduler["available"] != true || scheduler["kind"] != MARATHON_PROFILE.workload {
+        return None;
+    }
+    let scheduler = api.service(text(scheduler, "name"));
+    let summary = get_json(&scheduler, "services", &[]).await.ok()?;
+    let alerts = summary["apps"].as_array()?.iter().filter_map(|app| {
+        let (id, reason) = (text(app, "id"), app["unplaceable"].as_str()?);
+        let message = format!("{id} {reason}");
+        Some(json!({ "level": "error", "about": "services", "service": id, "text": message }))
+    });
+    Some(alerts.collect())
+}
+
+fn print_overview(overview: &Value, service_alerts: Vec<Value>) -> Result<()> {
     output::print_fields(&summary_fields(overview))?;
-    let alert_rows = alerts(overview);
+    let mut alert_rows = alerts(&json!({ "attention": service_alerts }));
+    alert_rows.extend(alerts(overview));
     output::print_line(format_args!(""))?;
     if alert_rows.is_empty() {
         return Ok(output::print_line(format_args!("no alerts"))?);
@@ -201,7 +229,6 @@ fn print_overview(overview: &Value) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     #[test]
     fn summary_compares_allocated_with_actual_use() {

@@ -61,6 +61,13 @@ fn one_account_reaches_schedulers_and_agents() -> Result<()> {
         .output()?;
     ensure!(String::from_utf8(tasks.stdout)?.contains(" /shop/web"));
 
+    let huge = file("huge.json", r#"{"id": "/huge", "cmd": "true", "cpus": 64}"#)?;
+    stdout_of(&format!("service apply -f {huge}"))?;
+    wait_for("an alert", DEFAULT_TIMEOUT, || {
+        let status = stdout_of("status")?;
+        Ok(status.contains("/huge fits on no agent").then_some(()))
+    })?;
+
     // An explicit address is used directly, where this password is wrong.
     let direct = tepui(&format!("service list --services={}", services.address))?;
     ensure!(String::from_utf8(direct.stderr)?.contains("rejected the credentials"));
