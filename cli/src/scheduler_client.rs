@@ -86,18 +86,29 @@ impl SchedulerClient {
                 context.api_for(hosts)?,
             ));
         }
-        match Self::discover(context, profile).await? {
+        // After a failover, the masters know the scheduler's URL only once it has subscribed again.
+        let (client, reconnecting_gateway) = Self::find_routes(context, profile).await?;
+        match client.or(reconnecting_gateway) {
             Some(client) => Ok(client),
             None => Self::anonymous(context, profile, name, profile.default_address.to_owned()),
         }
     }
 
     /// Creates a client that uses the masters' gateway or, if that does not serve the scheduler,
-    /// the URL that the framework advertises. Returns `None` if the masters know no such framework.
+    /// the URL that the framework advertises. Returns `None` if no such framework is active.
     pub(crate) async fn discover(
         context: &Context,
         profile: &'static SchedulerProfile,
     ) -> Result<Option<SchedulerClient>> {
+        Ok(Self::find_routes(context, profile).await?.0)
+    }
+
+    /// Returns the result of [`Self::discover`]. If that is `None`, also returns the gateway if it
+    /// is waiting for the scheduler to reconnect.
+    async fn find_routes(
+        context: &Context,
+        profile: &'static SchedulerProfile,
+    ) -> Result<(Option<SchedulerClient>, Option<SchedulerClient>)> {
         let masters = context.api()?;
         let services = match masters.master("/tepui/v1/gateway", &[]).await {
             // Mesos and earlier releases have no gateway.
@@ -115,14 +126,14 @@ impl SchedulerClient {
             masters.service(name),
         );
         let gateway = match service.filter(|it| it["kind"] == profile.workload) {
-            Some(service) if service["available"] == true => return Ok(Some(gateway)),
-            service => service.map(|_| Box::new(gateway)),
+            Some(service) if service["available"] == true => return Ok((Some(gateway), None)),
+            service => service.map(|_| gateway),
         };
-        let direct = Self::discover_direct(context, profile, name).await?;
-        Ok(direct.map(|direct| SchedulerClient {
-            reconnecting_gateway: gateway,
-            ..direct
-        }))
+        let Some(mut direct) = Self::discover_direct(context, profile, name).await? else {
+            return Ok((None, gateway));
+        };
+        direct.reconnecting_gateway = gateway.map(Box::new);
+        Ok((Some(direct), None))
     }
 
     async fn discover_direct(

@@ -101,5 +101,17 @@ fn one_account_reaches_schedulers_and_agents() -> Result<()> {
         !warnings.contains("framework_disconnected") && !warnings.contains("framework_removed"),
         "{warnings}"
     );
+
+    // While the scheduler is disconnected, as in a failover, the gateway waits for it.
+    drop(services);
+    wait_for("the scheduler to disconnect", DEFAULT_TIMEOUT, || {
+        let rows = stdout_of("framework list --where=name=apps")?;
+        Ok(rows.contains("disconnected").then_some(()))
+    })?;
+    let error = String::from_utf8(tepui("service list")?.stderr)?;
+    ensure!(
+        error.contains("not connected to the leading master"),
+        "{error}"
+    );
     Ok(())
 }
