@@ -35,7 +35,7 @@
       - --vip_priority={{ keepalived_priority }}
       - --vip_router_id={{ keepalived_router_id }}
       - "{{ '--vip_interface=' ~ keepalived_interface if keepalived_interface else '' }}"
-      - "{{ '--vip_peers=' ~ load_balancers_list | join(',') if keepalived_unicast | bool else '' }}"
+      - "{{ '--vip_peers=' ~ load_balancers_list | join(',') if keepalived_unicast | bool and load_balancers_list | length > 1 else '' }}"
 
 - name: Hand the address over without failed requests
   ansible.builtin.import_tasks: handover.yml
