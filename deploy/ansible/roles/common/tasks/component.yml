@@ -80,9 +80,12 @@
     validate: "{{ check if component_is_server | bool and not tepui_in_container | bool else omit }}"
   diff: false
   vars:
+    # A server ignores unknown variables, so their names are first checked as flags.
     # The running server's own ports are the only errors that may remain.
     check: >-
-      sh -c 'set -a; . "$0"; set +a; report=$(/usr/bin/{{ component_unit }} --check 2>&1) && exit;
+      sh -c 'names=$(sed -n "s/^TEPUI_\([A-Z0-9_]*\)=.*/--\1=/p" "$0" | tr A-Z a-z);
+      /usr/bin/{{ component_unit }} --check $names 2>&1 | grep "unknown flag" >&2 && exit 1;
+      set -a; . "$0"; set +a; report=$(/usr/bin/{{ component_unit }} --check 2>&1) && exit;
       echo "$report" >&2; echo "$report" | awk "/configuration error/ { listed = 1; next }
       listed && !/in use .* by {{ component_unit }} / { others = 1 } END { exit !listed || others }"' %s
 

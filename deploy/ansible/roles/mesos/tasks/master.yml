@@ -54,7 +54,6 @@
       offer_timeout: "{{ mesos_master_offer_timeout }}"
       credentials: "{{ component_dir }}/accounts.json"
       operators: "{{ mesos_operators | sort | join(',') }}"
-      # An earlier release ignores this flag's environment variable.
       gateway_services: "{{ gateway_pins.items() | map('join', '=') | join(',') }}"
     # Clients prefer the default names, so those are pinned in any case.
     gateway_pins: >-
