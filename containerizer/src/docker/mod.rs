@@ -136,6 +136,9 @@ impl DockerBackend {
             // Twice the memory limit is Docker's default for memory plus swap.
             update.memory_swap = Some(memory * 2);
         }
+        if self.slice.is_some() {
+            placement::repeat_memory_limits(&mut update, &host);
+        }
         let updated = self.client.call("update", async |docker| {
             docker.update_container(&name, update.clone()).await
         });

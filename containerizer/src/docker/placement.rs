@@ -2,7 +2,9 @@
 
 use super::{DockerBackend, create_request::CreateRequest, engine::EngineClient};
 use crate::cgroups::{self, slice::SLICE};
-use bollard::models::{ContainerUpdateBody, SystemInfoCgroupDriverEnum as CgroupDriver};
+use bollard::models::{
+    ContainerUpdateBody, HostConfig, SystemInfoCgroupDriverEnum as CgroupDriver,
+};
 
 /// Makes the slice the container's parent, unless the task names another. If the engine does not
 /// tell its cgroup driver, the container stays in the engine's default parent.
@@ -24,6 +26,14 @@ fn set_parent(request: &mut CreateRequest, driver: Option<CgroupDriver>) {
     host.memory_reservation = host.memory_reservation.or(host.memory);
 }
 
+/// Repeats the memory limits in an update that leaves them alone. Docker 20.10 would pass a limit
+/// of 0, which newer releases of runc refuse on cgroup v2 because the container has a swap limit.
+pub(super) fn repeat_memory_limits(update: &mut ContainerUpdateBody, host: &HostConfig) {
+    if update.memory.is_none() {
+        (update.memory, update.memory_swap) = (host.memory, host.memory_swap);
+    }
+}
+
 impl DockerBackend {
     /// Gives a running container in the slice the CPU weight of a process task with these shares.
     /// The API takes only shares, and does not tell how the runtime converts them.
@@ -34,10 +44,13 @@ impl DockerBackend {
             return;
         };
         // Through the engine, because systemd would undo a write to `cpu.weight`.
-        let update = ContainerUpdateBody {
+        let mut update = ContainerUpdateBody {
             cpu_shares: Some(shares as i64),
             ..Default::default()
         };
+        if let Ok(inspect) = self.client.inspect(name).await {
+            repeat_memory_limits(&mut update, &inspect.host_config.unwrap_or_default());
+        }
         let updated = self.client.call("update", async |docker| {
             docker.update_container(name, update).await
         });
