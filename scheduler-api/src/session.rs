@@ -20,6 +20,8 @@ use tokio::sync::{mpsc, oneshot};
 
 /// Timeout for the master's response to a subscription or call.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long [`Driver::teardown`] waits for the master to end the session.
+const TEARDOWN_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Options for [`Session::start`].
 #[derive(Debug, Clone)]
@@ -272,10 +274,16 @@ impl Driver {
 
     /// Removes the framework. Its tasks are killed, and its id cannot be used again.
     ///
+    /// Waits up to 5 s for the master to end the session, so the process may exit afterwards.
+    ///
     /// # Errors
     /// See [`Driver::call`].
     pub async fn teardown(&self) -> Result<()> {
-        self.call(call::teardown()).await
+        self.call(call::teardown()).await?;
+        // Over gRPC the call may still be in this process' buffers. The wait is bounded because a
+        // session whose events are not consumed does not see the end of its stream.
+        let _ = tokio::time::timeout(TEARDOWN_CONFIRMATION_TIMEOUT, self.calls.closed()).await;
+        Ok(())
     }
 }
 
