@@ -150,8 +150,26 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "tepui-autoscaler-machine",
+        &["tepui-model", "tepui-framework-machine"],
+    ),
+    (
+        "tepui-autoscaler",
+        &[
+            "tepui-autoscaler-machine",
+            "tepui-framework-machine",
+            "tepui-model",
+            "tepui-operator-api",
+            "tepui-proto",
+            "tepui-scheduler-api",
+            "tepui-service",
+            "tepui-tls",
+        ],
+    ),
+    (
         "tepui-sim",
         &[
+            "tepui-autoscaler-machine",
             "tepui-endpoints",
             "tepui-model",
             "tepui-allocator",
@@ -183,6 +201,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-cli",
         &[
+            "tepui-autoscaler",
+            "tepui-framework-machine",
             "tepui-tosca",
             "tepui-spec-file",
             "tepui-endpoints",
@@ -235,6 +255,7 @@ const PURE_CRATES: &[(&str, &str)] = &[
     ("tepui-framework-machine", "frameworks/runtime/machine"),
     ("tepui-marathon-machine", "frameworks/marathon/machine"),
     ("tepui-chronos-machine", "frameworks/chronos/machine"),
+    ("tepui-autoscaler-machine", "autoscaler/machine"),
     // The simulator's runner (arguments, threads, clock) is outside `src`.
     ("tepui-sim", "sim"),
 ];

@@ -15,6 +15,7 @@
 //! - [`task_outcome`]: classification of task statuses;
 //! - [`health`]: aggregation of health check results;
 //! - [`activity`]: events for the cluster's history;
+//! - [`demand`]: what a scheduler reports to the cluster autoscaler;
 //! - [`kill_queue`]: KILL calls, retried until the task terminates.
 //!
 //! # Invariants
@@ -28,6 +29,7 @@
 
 pub mod activity;
 pub mod constraint;
+pub mod demand;
 pub mod format;
 pub mod health;
 pub mod journal;
