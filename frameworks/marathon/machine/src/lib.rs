@@ -25,6 +25,7 @@ pub mod api;
 pub mod body;
 pub mod command;
 pub mod definition;
+pub mod demand;
 pub mod deployment;
 pub mod event;
 #[doc(hidden)]

@@ -4,7 +4,7 @@
 //! unaffected by later changes.
 
 use crate::{
-    App, Deployment, DeploymentId, PathId, Version,
+    App, Deployment, DeploymentId, PathId, Settings, Version,
     command::SecretValue,
     instance::{Instance, TaskFailure},
     update::ServicePorts,
@@ -172,6 +172,8 @@ pub struct SchedulerView {
     pub secrets: OrdMap<String, SecretValue>,
     /// The framework ID assigned by the master.
     pub framework_id: Option<String>,
+    /// The scheduler's settings.
+    pub settings: Arc<Settings>,
 }
 
 /// A launch queue entry: the instances of one app that wait to be launched.

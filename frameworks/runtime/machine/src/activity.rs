@@ -57,6 +57,8 @@ pub enum ActivityKind {
     JobRunSucceeded,
     /// A run failed after all retries, or was killed.
     JobRunFailed,
+    /// The scheduler changed the instance count of a service with `autoscale`.
+    ServiceAutoscaled,
 }
 
 impl ActivityKind {
@@ -65,6 +67,7 @@ impl ActivityKind {
         match self {
             ActivityKind::ServiceDeployed => "services were deployed",
             ActivityKind::ServiceScaled => "services were scaled",
+            ActivityKind::ServiceAutoscaled => "services were autoscaled",
             ActivityKind::ServiceRestarted => "services were restarted",
             ActivityKind::ServiceRolledBack => "services were rolled back",
             ActivityKind::ServiceDestroyed => "services were destroyed",

@@ -185,6 +185,11 @@ pub(super) fn get(ctx: &RequestContext<'_>) -> HandlerResult {
     Ok(response::ok(&SingleKey("queue", Vec::from_iter(item))).into())
 }
 
+/// Reports the placed and pending instances to the cluster autoscaler.
+pub(super) fn demand(ctx: &RequestContext<'_>) -> HandlerResult {
+    Ok(response::ok(&crate::demand::report(ctx.view, ctx.now)).into())
+}
+
 /// Resets an app's restart backoff, so that its queued instances launch with the next offer.
 pub(super) fn reset_delay(ctx: &RequestContext<'_>) -> HandlerResult {
     if !ctx.view.queue.contains_key(&ctx.id) {

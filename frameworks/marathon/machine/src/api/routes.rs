@@ -166,6 +166,7 @@ pub(super) const ROUTES: &[Route] = &[
         "/tepui/v1/definitions",
         &[("POST", apply::create), ("PUT", apply::replace)],
     ),
+    json_route("/tepui/v1/demand", &[("GET", queue::demand)]),
     json_route("/tepui/v1/pods", &[("GET", pods_as_apps::list)]),
     json_route("/tepui/v1/pods/{id}", &[("GET", pods_as_apps::get)]),
     json_route("/tepui/v1/queue/{id}", &[("GET", queue::get)]),

@@ -342,7 +342,7 @@ impl Instance {
     }
 
     /// Returns where the instance's task runs, if it has one and its agent is reachable.
-    pub(super) fn reachable_location(&self) -> Option<&TaskLocation> {
+    pub(crate) fn reachable_location(&self) -> Option<&TaskLocation> {
         let has_reachable_task = self.condition.has_task() && !self.condition.is_unreachable();
         self.location.as_deref().filter(|_| has_reachable_task)
     }

@@ -101,7 +101,7 @@ const MAX_CONCURRENT_KILLS: usize = 1000;
 
 /// The state machine that schedules all Marathon apps. See the module documentation.
 pub struct MarathonScheduler {
-    settings: Settings,
+    settings: Arc<Settings>,
     state: State,
     /// Working state of each app that is defined, has instances or is affected by a deployment.
     app_states: BTreeMap<PathId, AppState>,
@@ -245,6 +245,7 @@ impl Scheduler for MarathonScheduler {
             launch_blocker: self.storage_quota.launch_blocker(0),
             secrets: self.secrets.clone(),
             framework_id: self.session.framework_id.clone(),
+            settings: self.settings.clone(),
         }
     }
 

@@ -111,7 +111,7 @@ pub(super) fn recover(
         offer_demand: OfferDemand::new(revive_interval, decline_duration),
         kills: KillQueue::new(super::MAX_CONCURRENT_KILLS, settings.kill_retry_timeout),
         secrets: secrets.collect(),
-        settings,
+        settings: Arc::new(settings),
         state,
         app_states: BTreeMap::new(),
         dirty_apps: BTreeSet::new(),
