@@ -6,7 +6,7 @@
 //! [`ChronosScheduler`] is the state machine. It creates a [run](runs::Run) for each due time,
 //! launches it on a matching offer, and starts dependent jobs ([`graph`]). [`api`] implements
 //! Chronos' REST API: it turns requests into [commands](command::ChronosCommand) and stored state
-//! into responses.
+//! into responses. [`demand`] tells the cluster autoscaler what the runs need.
 //!
 //! # Invariants
 //! - Each due time either starts one run or is recorded as skipped, and the schedule then advances
@@ -17,6 +17,7 @@
 
 pub mod api;
 pub mod command;
+pub mod demand;
 pub mod fuzzing;
 pub mod graph;
 pub mod job;

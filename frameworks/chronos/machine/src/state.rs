@@ -95,6 +95,8 @@ pub struct ChronosView {
     pub state: ChronosState,
     /// Run counts of the jobs that have unfinished runs.
     pub activity: OrdMap<JobName, JobActivity>,
+    /// The number of runs of each job that wait only for an offer.
+    pub ready_runs: OrdMap<JobName, u32>,
     /// The resources that queued runs need, and why offers did not match.
     pub demand: DemandCache,
     /// Job roles that the master has rejected, with the reason.

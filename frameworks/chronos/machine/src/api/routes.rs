@@ -61,6 +61,7 @@ const fn bodyless_route(path: &'static str, methods: &'static [MethodHandler]) -
 /// Routes under `/tepui/v1`.
 pub(super) const UI_ROUTES: &[Route] = &[
     route("coming/{name}", &[on("GET", ui_handlers::next_runs)]),
+    route("demand", &[on("GET", runs::demand)]),
     route("timeline", &[on("GET", ui_handlers::timeline)]),
     route("preview", &[on("POST", ui_handlers::preview)]),
     route("job", &[on("POST", ui_handlers::create)]),

@@ -205,3 +205,16 @@ pub(super) fn report_async_result(request: &ApiRequest<'_>) -> HandlerResult {
         is_success: status == 0,
     })
 }
+
+/// `GET /tepui/v1/demand`. Without a leader, the last known demand could be arbitrarily old.
+pub(super) fn demand(request: &ApiRequest<'_>) -> HandlerResult {
+    if request.snapshot.leader.is_none() {
+        let (status, message) = (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "no leader is currently elected",
+        );
+        return Err(ChronosApiError::WithMessage(status, message.into()));
+    }
+    let report = crate::demand::report(request.view(), &request.snapshot.settings);
+    Ok(response::ok(&report).into())
+}

@@ -46,7 +46,9 @@ impl ChronosScheduler {
             tasks,
             "the task index does not match the active runs"
         );
+        let mut ready_runs: OrdMap<_, u32> = OrdMap::new();
         for id in self.launch_queue.iter() {
+            *ready_runs.entry(id.job.clone()).or_default() += 1;
             let run = self.state.runs.get(id);
             let is_waiting = run.is_some_and(|it| matches!(it.state, RunState::Waiting { .. }));
             assert!(
@@ -58,6 +60,11 @@ impl ChronosScheduler {
             let has_demand = self.demands.get(&id.job).is_some() || is_dirty;
             assert!(has_demand, "queued run {id} has no resource demand");
         }
+        assert_eq!(
+            *self.launch_queue.runs_per_job(),
+            ready_runs,
+            "the counts of ready runs do not match the launch queue"
+        );
     }
 
     fn check_task(&self, run: &Run) {

@@ -229,6 +229,7 @@ impl Scheduler for ChronosScheduler {
         ChronosView {
             state: self.state.clone(),
             activity: self.activity.clone(),
+            ready_runs: self.launch_queue.runs_per_job().clone(),
             demand: self.demands.clone(),
             rejected_roles: self.offer_demand.rejected_roles().clone(),
             launch_blocker: self.quota.launch_blocker(0),

@@ -2,7 +2,8 @@
 //! because an offer that does not match one run of a group matches none.
 
 use super::demand::{DemandKey, RunDemand};
-use crate::runs::RunId;
+use crate::{graph::JobName, runs::RunId};
+use imbl::OrdMap;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -17,6 +18,8 @@ pub(super) struct RunQueue {
     positions: BTreeMap<RunId, (RunPriority, Arc<RunDemand>)>,
     /// Number of queued runs per role.
     runs_per_role: BTreeMap<String, usize>,
+    /// Number of queued runs per job. The read view shares it.
+    runs_per_job: OrdMap<JobName, u32>,
 }
 
 /// Queued runs with the same demand.
@@ -61,6 +64,7 @@ impl RunQueue {
             .insert(id.clone(), (priority, demand.clone()));
         let role = self.runs_per_role.entry(demand.key.role.clone());
         *role.or_default() += 1;
+        *self.runs_per_job.entry(id.job.clone()).or_default() += 1;
         true
     }
 
@@ -75,6 +79,10 @@ impl RunQueue {
                 self.groups.remove(&demand.key);
             }
         }
+        match self.runs_per_job.get_mut(&id.job) {
+            Some(count @ 2..) => *count -= 1,
+            _ => drop(self.runs_per_job.remove(&id.job)),
+        }
         let role = &demand.key.role;
         if let Some(count) = self.runs_per_role.get_mut(role) {
             *count -= 1;
@@ -87,6 +95,11 @@ impl RunQueue {
     /// Returns whether any queued run needs offers for `role`.
     pub fn has_runs_for_role(&self, role: &str) -> bool {
         self.runs_per_role.contains_key(role)
+    }
+
+    /// Returns the number of queued runs of each job that has some.
+    pub fn runs_per_job(&self) -> &OrdMap<JobName, u32> {
+        &self.runs_per_job
     }
 
     /// Returns the roles that have queued runs.

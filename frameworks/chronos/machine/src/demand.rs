@@ -1,0 +1,70 @@
+//! What the jobs run and wait for, as reported to the cluster autoscaler.
+
+use crate::{ChronosSettings, Job, graph::JobName, launch, runs::RunState, state::ChronosView};
+use tepui_framework_machine::{
+    demand::{DemandReport, DrainOutcome, WorkloadDemand},
+    offer_matching::PortRequest,
+};
+
+/// Returns a workload for each job that has a task, or a run that waits only for an offer. The cost
+/// does not depend on the number of idle jobs.
+pub fn report(view: &ChronosView, settings: &ChronosSettings) -> DemandReport {
+    let workloads = view.activity.iter().filter_map(|(name, activity)| {
+        let ready = view.ready_runs.get(name).copied();
+        let ready = ready.filter(|_| view.blocked_reason(name).is_none());
+        let (pending, placed) = (ready.unwrap_or(0), agents_of(view, name, activity.running));
+        if pending == 0 && placed.is_empty() {
+            return None;
+        }
+        // The last tasks of a deleted job have no definition.
+        let job = view.state.jobs.get(name);
+        Some(WorkloadDemand {
+            name: name.to_string(),
+            pending,
+            placed,
+            on_drain: DrainOutcome::Finishes,
+            ..job.map(|it| shape_of(it, settings)).unwrap_or_default()
+        })
+    });
+    DemandReport {
+        workloads: workloads.collect(),
+    }
+}
+
+/// Returns the agent of each task of a job that holds resources. `running` is its number of active
+/// and reporting runs, which ends the search before the job's finished runs.
+fn agents_of(view: &ChronosView, job: &JobName, running: u32) -> Vec<String> {
+    let runs = view.state.runs_of(job).rev();
+    let runs = runs.filter(|it| matches!(it.state, RunState::Active | RunState::Reporting));
+    let runs = runs.take(running as usize).filter(|it| it.has_task());
+    let attempts = runs.filter_map(|it| it.last_attempt());
+    let attempts = attempts.filter(|it| !it.is_lost());
+    attempts.map(|it| it.agent_id.clone()).collect()
+}
+
+/// Returns what one run of the job needs of an agent.
+fn shape_of(job: &Job, settings: &ChronosSettings) -> WorkloadDemand {
+    let (needs, constraints) = launch::requirements(job, settings);
+    let mut ports = Vec::new();
+    for request in needs.ports {
+        match request {
+            PortRequest::Any => ports.push(0),
+            // A port may be listed for both TCP and UDP.
+            PortRequest::Exactly(port) if !ports.contains(&port) => ports.push(port),
+            PortRequest::Exactly(_) | PortRequest::None => {}
+        }
+    }
+    let constraints = constraints.iter();
+    let constraints = constraints.map(|it| it.parts().map(str::to_owned).collect());
+    WorkloadDemand {
+        role: needs.role.to_string(),
+        cpus: needs.cpus.as_f64(),
+        mem: needs.mem.as_f64(),
+        disk: needs.disk.as_f64(),
+        gpus: needs.gpus.as_f64(),
+        ports,
+        may_use_gpu_agents: needs.may_waste_gpus,
+        constraints: constraints.collect(),
+        ..WorkloadDemand::default()
+    }
+}

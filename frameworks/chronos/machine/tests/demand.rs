@@ -1,0 +1,99 @@
+//! Tests the demand that jobs report to the cluster autoscaler.
+
+mod support;
+
+use serde_json::{Value, json};
+use std::time::Duration;
+use support::ChronosHarness;
+use tepui_chronos_machine::demand;
+use tepui_framework_machine::{
+    Scheduler as _,
+    demand::{DemandReport, DrainOutcome, WorkloadDemand},
+};
+use tepui_model::wire::TaskState::*;
+
+/// Creates a job that is never due, with the given fields, and requests `runs` runs of it.
+fn start_runs(harness: &mut ChronosHarness, name: &str, mut job: Value, runs: usize) {
+    job["name"] = name.into();
+    job["command"] = "true".into();
+    job["schedule"] = "R/2030-01-01T00:00:00Z/P1D".into();
+    harness.post_job(job);
+    for run in 0..runs {
+        // Requests with equal arguments would be merged.
+        let body = json!({ "arguments": [run.to_string()] });
+        let request_line = format!("POST /v1/scheduler/job/{name}/runs");
+        let (status, text) = harness.request(&request_line, Some(&body));
+        assert!(status < 300, "{text}");
+    }
+}
+
+fn workloads(harness: &mut ChronosHarness) -> Vec<WorkloadDemand> {
+    let (status, text) = harness.request("GET /tepui/v1/demand", None);
+    assert_eq!(status, 200, "{text}");
+    let report: DemandReport = serde_json::from_str(&text).expect("a report");
+    report.workloads
+}
+
+/// Returns the pending and placed runs of each workload.
+fn counts(harness: &mut ChronosHarness) -> Vec<(u32, usize)> {
+    let workloads = workloads(harness).into_iter();
+    workloads.map(|it| (it.pending, it.placed.len())).collect()
+}
+
+#[test]
+fn reports_shape_of_pending_and_placed_runs() {
+    let mut harness = ChronosHarness::new();
+    start_runs(&mut harness, "idle", json!({}), 0);
+    let job = json!({
+        "cpus": 3, "mem": 100, "disk": 10, "concurrent": true,
+        "constraints": [["rack", "EQUALS", "a"]],
+    });
+    start_runs(&mut harness, "big", job, 5);
+    assert_eq!(counts(&mut harness), [(5, 0)]);
+    harness.launch_pending();
+    let agent = harness.runs("big")[0].attempts[0].agent_id.clone();
+    let expected = WorkloadDemand {
+        name: "big".into(),
+        role: "*".into(),
+        cpus: 3.0,
+        mem: 100.0,
+        disk: 10.0,
+        constraints: vec![["rack", "CLUSTER", "a"].map(String::from).into()],
+        pending: 3,
+        placed: vec![agent; 2],
+        on_drain: DrainOutcome::Finishes,
+        ..WorkloadDemand::default()
+    };
+    assert_eq!(workloads(&mut harness), [expected]);
+    harness.fail_over();
+    harness.advance(Duration::from_millis(1));
+    assert_eq!(counts(&mut harness), [(3, 2)]);
+    // The tasks of a deleted job hold resources until they are killed.
+    assert_eq!(harness.request("DELETE /v1/scheduler/job/big", None).0, 204);
+    assert_eq!(counts(&mut harness), [(0, 2)]);
+    harness.end_tasks("big", TaskKilled);
+    assert_eq!(counts(&mut harness), []);
+}
+
+#[test]
+fn runs_that_wait_for_another_run_or_a_retry_are_not_pending() {
+    let mut harness = ChronosHarness::new();
+    start_runs(&mut harness, "serial", json!({ "retries": 1 }), 3);
+    assert_eq!(counts(&mut harness), [(1, 0)]);
+    harness.launch_pending();
+    assert_eq!(counts(&mut harness), [(0, 1)]);
+    harness.end_tasks("serial", TaskFailed);
+    assert_eq!(counts(&mut harness), []);
+    harness.advance(harness.settings.failure_retry_delay);
+    assert_eq!(counts(&mut harness), [(1, 0)]);
+}
+
+#[test]
+fn runs_that_cannot_launch_are_not_pending() {
+    let mut harness = ChronosHarness::new();
+    start_runs(&mut harness, "a", json!({}), 1);
+    let mut view = harness.scheduler.view();
+    assert_eq!(demand::report(&view, &harness.settings).workloads.len(), 1);
+    view.launch_blocker = Some("the storage quota is exhausted");
+    assert_eq!(demand::report(&view, &harness.settings).workloads, []);
+}
