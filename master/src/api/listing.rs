@@ -52,7 +52,13 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 pub(super) async fn current_tables(
     app: &AppContext,
 ) -> Result<(Arc<ListingTables>, bool), ApiError> {
-    let (view, is_stale) = match app.snapshot().await {
+    let (view, is_stale) = current_view(app).await?;
+    Ok((app.tables_cache.get_or_build(view).await, is_stale))
+}
+
+/// Like [`current_tables`], but returns the view.
+pub(super) async fn current_view(app: &AppContext) -> Result<(Arc<View>, bool), ApiError> {
+    Ok(match app.snapshot().await {
         Ok(view) => (view, false),
         Err(no_leader_error) => match app.replica.get().cloned() {
             Some(replica) => {
@@ -62,8 +68,7 @@ pub(super) async fn current_tables(
             }
             None => return Err(no_leader_error),
         },
-    };
-    Ok((app.tables_cache.get_or_build(view).await, is_stale))
+    })
 }
 
 pub(super) fn mark_if_stale(response: Response, is_stale: bool) -> Response {

@@ -8,6 +8,7 @@ mod agent_links;
 mod agent_proxy;
 mod alerts;
 mod audit_names;
+mod autoscaler;
 pub(crate) mod context;
 mod dcos;
 mod drain;
@@ -190,6 +191,11 @@ fn routes() -> RouteTable<AppContext> {
             "tepui/v1/agents",
             Restricted(ReadOnly, AGENT_PROXY_ACTIONS),
             agent_proxy::handle_proxy,
+        ),
+        Route::call(
+            "tepui/v1/autoscaler",
+            Restricted(ReadOnly, PerObject(&[ViewFrameworks, ViewTasks])),
+            autoscaler::handle,
         ),
         Route::call(
             "tepui/v1/backup",

@@ -429,8 +429,9 @@ pub(crate) fn start(
         store.applied(),
         state.is_formed(),
     );
+    let (work_dir, acls) = (&settings.work_dir, settings.authorizer.clone());
     let (event_collector, writer) =
-        match history.open(&settings.work_dir, &cluster, retention, applied, is_formed) {
+        match history.open(work_dir, &cluster, retention, applied, is_formed, acls) {
             Ok((event_collector, writer)) => (Some(event_collector), Some(writer)),
             Err(error) => {
                 // The cluster can run without the event history.

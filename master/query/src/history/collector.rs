@@ -5,7 +5,7 @@
 //! thousands of times per second, and are skipped after a check of their type.
 
 use super::{event::LogPosition, reported};
-use crate::records;
+use crate::{autoscaler, records};
 use std::sync::Arc;
 use tepui_master_machine::model::{
     id::{AgentId, FrameworkId},
@@ -13,7 +13,7 @@ use tepui_master_machine::model::{
     log::{self, command, operation::Kind},
     wire::{DrainState, TaskState, task_status::Reason},
 };
-use tepui_service::observability::system;
+use tepui_service::{auth::acls::Authorizer, observability::system, reload::Reloadable};
 use tepui_state::{
     AgentRecord, ClusterState, REMOVAL_IN_PROGRESS, TaskRecord, is_being_removed, is_terminal,
 };
@@ -64,6 +64,8 @@ pub(super) enum RawEventKind {
     SessionOpened(Option<String>),
     /// A scheduler wrote this value to its variable `NAME/events`.
     Reported(bytes::Bytes),
+    /// A client wrote the autoscaler's events to this variable.
+    AutoscalerReported(Box<log::Variable>),
     WeightChanged(log::Weight),
     QuotaChanged(Box<tepui_master_machine::model::wire::quota::QuotaConfig>),
     /// The maintenance state before and after the change.
@@ -122,16 +124,21 @@ pub struct EventCollector {
     pub(super) queue: flume::Sender<RawEventBatch>,
     dropped: usize,
     last_position: LogPosition,
+    authorizer: Reloadable<Authorizer>,
 }
 
 impl EventCollector {
     /// Creates a collector for a master that has applied the log up to `applied`.
-    pub(super) fn new(applied: u64) -> (EventCollector, flume::Receiver<RawEventBatch>) {
+    pub(super) fn new(
+        applied: u64,
+        authorizer: Reloadable<Authorizer>,
+    ) -> (EventCollector, flume::Receiver<RawEventBatch>) {
         let (queue, batches) = flume::bounded(QUEUE_CAPACITY);
         let collector = EventCollector {
             queue,
             dropped: 0,
             last_position: LogPosition(applied, OUT_OF_BAND_SEQUENCE_BASE),
+            authorizer,
         };
         (collector, batches)
     }
@@ -154,7 +161,13 @@ impl EventCollector {
     }
 
     /// Queues the events of an entry for the writer. Never blocks.
-    pub fn submit(&mut self, entry_events: EntryEvents) {
+    pub fn submit(&mut self, mut entry_events: EntryEvents) {
+        entry_events.events.retain(|it| match &it.kind {
+            RawEventKind::AutoscalerReported(variable) => {
+                autoscaler::is_trusted(&self.authorizer.current(), &variable.principal)
+            }
+            _ => true,
+        });
         if entry_events.events.is_empty() {
             return;
         }
@@ -373,9 +386,11 @@ impl EntryEvents {
                 );
             }
             Kind::PutVariable(it) => {
-                if let Some(variable) = &it.variable
-                    && let Some(framework) = reported::reporting_framework(state, variable)
-                {
+                let Some(variable) = &it.variable else { return };
+                if reported::is_autoscaler_report(variable) {
+                    let event_kind = RawEventKind::AutoscalerReported(Box::new(variable.clone()));
+                    self.push(operation_index, event_kind);
+                } else if let Some(framework) = reported::reporting_framework(state, variable) {
                     let event_kind = RawEventKind::Reported(variable.value.clone());
                     self.push(operation_index, event_kind).framework = Some(framework);
                 }

@@ -27,7 +27,7 @@ fn truncate_name<T: for<'a> From<&'a str>>(text: &str) -> T {
 }
 
 /// Builds the history events, including all the fields that queries can filter on. There is exactly
-/// one, except in a scheduler's report.
+/// one, except in the report of a scheduler or the autoscaler.
 pub(super) fn to_history_events(raw_event: RawEvent) -> Vec<HistoryEvent> {
     let RawEvent {
         position,
@@ -62,6 +62,9 @@ pub(super) fn to_history_events(raw_event: RawEvent) -> Vec<HistoryEvent> {
     }
     let (kind, level, text) = match &raw_kind {
         RawEventKind::Reported(value) => return reported::parse_events(value, &event),
+        RawEventKind::AutoscalerReported(it) => {
+            return reported::parse_autoscaler_events(it, &event);
+        }
         _ => describe_kind(&raw_kind, &mut event),
     };
     event.event = kind.into();
@@ -88,7 +91,9 @@ fn describe_kind(
     use EventLevel::{Error, Info, Warning};
     let (host, framework) = (&*event.host, &*event.framework_name);
     match kind {
-        RawEventKind::Reported(_) => unreachable!("a report describes its own events"),
+        RawEventKind::Reported(_) | RawEventKind::AutoscalerReported(_) => {
+            unreachable!("a report describes its own events")
+        }
         RawEventKind::ClusterFormed => (
             "cluster_formed",
             Info,

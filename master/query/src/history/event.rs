@@ -73,6 +73,9 @@ pub struct HistoryEvent {
     pub host: Box<str>,
     #[serde(skip_serializing_if = "str::is_empty")]
     pub(crate) role: Box<str>,
+    /// The node pool, in the events of the cluster autoscaler and in no others.
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub(crate) pool: Box<str>,
     /// The principal that requested the change.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub(crate) principal: Box<str>,

@@ -5,7 +5,8 @@
 //! changes. A dedicated thread formats them (`describe`), merges repeated failures (`coalesce`)
 //! and writes them to disk (`segments`), under `history` in the work directory. Each cluster
 //! incarnation has its own subdirectory, because a restored cluster numbers its entries anew.
-//! Deployments and job runs reach the log as writes of a state variable (`reported`).
+//! Deployments, job runs and scaling decisions reach the log as writes of a state variable
+//! (`reported`).
 //!
 //! Entries that are reapplied after a restart are deduplicated by log position. A master that
 //! joined later, or lagged so far that it received a snapshot, has only the events since then, and
@@ -37,8 +38,12 @@ use std::{
     thread::JoinHandle,
     time::{Duration, SystemTime},
 };
+use tepui_master_machine::auth::acls::Authorizer;
 use tepui_safe_fs::ensure_private_dir;
-use tepui_service::observability::{log_throttle::LogThrottle, system};
+use tepui_service::{
+    observability::{log_throttle::LogThrottle, system},
+    reload::Reloadable,
+};
 use tepui_state::{ClusterState, TaskRecord};
 use tokio::sync::watch;
 
@@ -83,7 +88,7 @@ impl EventHistory {
     /// exits when the collector is dropped.
     ///
     /// If `is_existing_cluster` is set and no history is stored, a `history_missing` event is
-    /// recorded.
+    /// recorded. `authorizer` decides which principals may report the autoscaler's events.
     ///
     /// # Errors
     /// An I/O error occurs or the thread cannot be spawned. Also fails if the history has an
@@ -95,6 +100,7 @@ impl EventHistory {
         limits: RetentionLimits,
         applied: u64,
         is_existing_cluster: bool,
+        authorizer: Reloadable<Authorizer>,
     ) -> io::Result<(EventCollector, JoinHandle<()>)> {
         let history_root = work_dir.join("history");
         ensure_private_dir(&history_root)?;
@@ -105,7 +111,7 @@ impl EventHistory {
         format::write_version_marker(&directory)?;
         remove_expired_other_clusters(&history_root, cluster, limits.max_age)?;
         let segments = SegmentStore::open(directory, limits)?;
-        let (mut collector, batches) = EventCollector::new(applied);
+        let (mut collector, batches) = EventCollector::new(applied, authorizer);
         if is_existing_cluster && segments.segments().is_empty() {
             collector.record_missing_history();
         }

@@ -1,8 +1,8 @@
-//! Events that a scheduler reports by writing the state variable `NAME/events`: deployments and job
-//! runs. Any client can write such a variable, so nothing in it is trusted.
+//! Events that a scheduler or the cluster autoscaler reports by writing the state variable
+//! `NAME/events`. Any client can write such a variable, so nothing in it is trusted.
 
 use super::event::{EventLevel, HistoryEvent};
-use crate::records;
+use crate::{autoscaler, records};
 use serde::Deserialize;
 use std::sync::Arc;
 use tepui_master_machine::model::{
@@ -19,9 +19,10 @@ const MAX_TEXT_BYTES: usize = 2 << 10;
 
 /// The event types that a scheduler may report. Those that start with `job_` are about a job, and
 /// the others about a service.
-const EVENT_TYPES: [(&str, EventLevel); 13] = [
+const EVENT_TYPES: [(&str, EventLevel); 14] = [
     ("service_deployed", EventLevel::Info),
     ("service_scaled", EventLevel::Info),
+    ("service_autoscaled", EventLevel::Info),
     ("service_restarted", EventLevel::Info),
     ("service_rolled_back", EventLevel::Warning),
     ("service_destroyed", EventLevel::Info),
@@ -33,6 +34,17 @@ const EVENT_TYPES: [(&str, EventLevel); 13] = [
     ("job_run_started", EventLevel::Info),
     ("job_run_succeeded", EventLevel::Info),
     ("job_run_failed", EventLevel::Error),
+];
+
+/// The event types that the autoscaler may report. Their subject is a pool.
+const AUTOSCALER_EVENT_TYPES: [(&str, EventLevel); 7] = [
+    ("node_requested", EventLevel::Info),
+    ("node_joined", EventLevel::Info),
+    ("node_draining", EventLevel::Info),
+    ("node_resumed", EventLevel::Info),
+    ("node_removed", EventLevel::Info),
+    ("node_failed", EventLevel::Warning),
+    ("provider_failed", EventLevel::Error),
 ];
 
 #[derive(Deserialize)]
@@ -72,11 +84,7 @@ pub(super) fn reporting_framework(
 
 /// Returns the events in `value`. They take their time, position and framework from `base`.
 pub(super) fn parse_events(value: &[u8], base: &HistoryEvent) -> Vec<HistoryEvent> {
-    let Ok(batch) = serde_json::from_slice::<ReportedBatch>(value) else {
-        return Vec::new();
-    };
-    let events = batch.events.into_iter().take(MAX_EVENTS);
-    let events = events.filter_map(|reported| {
+    let events = parse_batch(value).filter_map(|reported| {
         let (name, level) = EVENT_TYPES.into_iter().find(|it| it.0 == reported.event)?;
         let user = reported.user.map(|it| sanitize(&it, MAX_NAME));
         let mut event = HistoryEvent {
@@ -97,6 +105,38 @@ pub(super) fn parse_events(value: &[u8], base: &HistoryEvent) -> Vec<HistoryEven
         Some(event)
     });
     events.collect()
+}
+
+/// Returns whether `variable` has the name and size of a report of the autoscaler.
+pub(super) fn is_autoscaler_report(variable: &log::Variable) -> bool {
+    variable.name == autoscaler::EVENTS_VARIABLE && variable.value.len() <= MAX_VALUE_BYTES
+}
+
+/// Returns the autoscaler's events in `variable`. They take their time and position from `base`.
+pub(super) fn parse_autoscaler_events(
+    variable: &log::Variable,
+    base: &HistoryEvent,
+) -> Vec<HistoryEvent> {
+    // The pool is what restricts an event's visibility.
+    let events = parse_batch(&variable.value).filter(|it| !it.subject.is_empty());
+    let events = events.filter_map(|reported| {
+        let mut types = AUTOSCALER_EVENT_TYPES.into_iter();
+        let (name, level) = types.find(|it| it.0 == reported.event)?;
+        Some(HistoryEvent {
+            event: name.into(),
+            level,
+            text: sanitize(&reported.text, MAX_TEXT_BYTES),
+            pool: sanitize(&reported.subject, MAX_NAME),
+            principal: variable.principal.as_str().into(),
+            ..base.clone()
+        })
+    });
+    events.collect()
+}
+
+fn parse_batch(value: &[u8]) -> impl Iterator<Item = ReportedEvent> {
+    let batch = serde_json::from_slice::<ReportedBatch>(value);
+    batch.into_iter().flat_map(|it| it.events).take(MAX_EVENTS)
 }
 
 /// Truncates a string and replaces its control characters, which a terminal would interpret.

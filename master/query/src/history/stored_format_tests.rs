@@ -32,7 +32,8 @@ fn store_samples(work_dir: &Path, cluster: &str, samples: &[Sample]) -> PathBuf 
 /// Starts and stops the history, and returns its events, oldest first.
 fn load_events(work_dir: &Path, limits: RetentionLimits) -> io::Result<Vec<Arc<HistoryEvent>>> {
     let history = Arc::<EventHistory>::default();
-    let (collector, thread) = history.open(work_dir, CLUSTER, limits, 0, false)?;
+    let authorizer = Reloadable::fixed(Authorizer::default());
+    let (collector, thread) = history.open(work_dir, CLUSTER, limits, 0, false, authorizer)?;
     drop(collector);
     thread.join().unwrap();
     let mut events = history.query_range(0.0, f64::INFINITY, usize::MAX);

@@ -1,9 +1,15 @@
 //! Tests that log entries produce the right history events, including across restarts.
 
 use super::*;
+use crate::{
+    autoscaler,
+    listing::{ListingTables, PageQuery, build_history_page},
+    view::authorization::Approver,
+};
 use prost::Message as _;
 use serde_json::json;
 use tepui_master_machine::{
+    auth::acls::{Acls, OperatorSet},
     leader::committed_state::CommittedState,
     model::{
         log::{self, operation::Kind},
@@ -16,6 +22,28 @@ const LIMITS: RetentionLimits = RetentionLimits {
     max_age: Duration::from_secs(3600),
     max_bytes: 1 << 20,
 };
+
+/// Only `ops` may drain agents, and view the frameworks of one user.
+fn authorizer() -> Authorizer {
+    let acls = json!({
+        "drain_agents": [
+            {"principals": {"values": ["ops"]}, "agents": {"type": "ANY"}},
+            {"principals": {"type": "ANY"}, "agents": {"type": "NONE"}},
+        ],
+        "view_frameworks": [
+            {"principals": {"values": ["ops"]}, "users": {"type": "ANY"}},
+            {"principals": {"type": "NONE"}, "users": {"values": ["hidden"]}},
+        ],
+    });
+    Authorizer::new(
+        Some(Acls::parse(&acls.to_string()).unwrap().0),
+        OperatorSet::All,
+    )
+}
+
+fn approver(principal: &str) -> Approver {
+    Approver::new(Arc::new(authorizer()), Some(principal.into()))
+}
 
 /// A master's committed log entries and the state that they are applied to.
 struct TestMaster {
@@ -37,7 +65,8 @@ impl TestMaster {
     /// events, oldest first.
     fn replay_from(&mut self, from: usize) -> Vec<HistoryEvent> {
         let history = Arc::<EventHistory>::default();
-        let opened = history.open(self.work_dir.path(), "c.1", LIMITS, from as u64, from > 0);
+        let (work_dir, authorizer) = (self.work_dir.path(), Reloadable::fixed(authorizer()));
+        let opened = history.open(work_dir, "c.1", LIMITS, from as u64, from > 0, authorizer);
         let (mut collector, thread) = opened.unwrap();
         for (index, entry) in self.entries.iter().enumerate().skip(from) {
             let (bytes, index) = (entry.encode_to_vec(), index as u64 + 1);
@@ -289,6 +318,59 @@ fn scheduler_reports_become_events_of_its_framework() {
     assert_eq!(report("", "shop", &batch).len(), 2);
     assert_eq!(report("stranger", "shop", &batch), []);
     assert_eq!(report("owner", "other", &batch), []);
+}
+
+#[test]
+fn autoscaler_events_need_a_trusted_writer_and_an_unrestricted_reader() {
+    let batch = json!({"events": [
+        {"event": "provider_failed", "subject": "workers", "text": "no\nquota", "principal": "ana"},
+        {"event": "node_requested", "subject": "", "text": "has no pool"},
+        {"event": "service_scaled", "subject": "/web", "text": "not the autoscaler's"},
+    ]});
+    let mut master = TestMaster::new();
+    let write = |principal| put_variable(principal, "tepui/autoscaler/events", &batch);
+    master.commit(["guest", "ops"].map(write), None);
+    let events = master.replay_from(0);
+    assert_eq!(event_types(&events), ["provider_failed"]);
+    let event = &events[0];
+    assert_eq!((&*event.pool, &*event.principal), ("workers", "ops"));
+    assert_eq!((&*event.text, event.level), ("no quota", EventLevel::Error));
+    let tables = ListingTables::from_events(events.into_iter().map(Arc::new).collect());
+    let query = PageQuery::parse(Some("where=pool=workers")).unwrap();
+    for (reader, rows) in [("ops", 1), ("guest", 0)] {
+        let page = build_history_page(&tables, &approver(reader), &query).unwrap();
+        assert_eq!(page.matched, rows, "{reader}");
+    }
+}
+
+#[test]
+fn autoscaler_status_needs_a_trusted_writer_and_is_redacted_for_restricted_readers() {
+    let render = |writer, status: &str, reader| {
+        let mut master = TestMaster::new();
+        let leader = put_variable(writer, "tepui/autoscaler/leader", "a:4500");
+        let status = put_variable(writer, "tepui/autoscaler/status", status);
+        master.commit([leader, status], None);
+        master.replay_from(0);
+        autoscaler::render(&master.state.state, &authorizer(), &approver(reader))
+    };
+    let status = json!({
+        "pools": [{"name": "workers", "nodes": [{"name": "w1", "reason": "runs /secret"}, 7]}, 7],
+        "demand": [{"name": "/secret"}], "waiting": 2, "unmet": 0, "warnings": ["secret is down"],
+    });
+    let text = status.to_string();
+    assert_eq!(render("guest", &text, "ops"), json!({"running": false}));
+    assert_eq!(
+        render("ops", &text, "ops"),
+        json!({"running": true, "leader": "a:4500", "principal": "ops", "status": status})
+    );
+    let redacted = render("", &text, "guest");
+    assert!(!redacted.to_string().contains("secret"), "{redacted}");
+    assert_eq!(redacted["redacted"], true);
+    assert_eq!(redacted["status"]["pools"][0]["nodes"][0]["name"], "w1");
+    for invalid in ["", "[]", "7", r#"{"pools": 7}"#] {
+        let status = &render("ops", invalid, "ops")["status"];
+        assert!(status["warnings"][0].is_string() && status["pools"] == json!([]));
+    }
 }
 
 #[test]

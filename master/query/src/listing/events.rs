@@ -30,6 +30,7 @@ impl ListRow for Arc<HistoryEvent> {
         ListField::searchable("agent", |_, it| FieldValue::text(&it.agent)),
         ListField::searchable("host", |_, it| FieldValue::text(&it.host)),
         ListField::searchable("role", |_, it| FieldValue::text(&it.role)),
+        ListField::searchable("pool", |_, it| FieldValue::text(&it.pool)),
         ListField::searchable("principal", |_, it| FieldValue::text(&it.principal)),
         ListField::new("version", Text, |_, it| FieldValue::text(&it.version)),
         ListField::new("count", Number, |_, it| {
@@ -53,6 +54,10 @@ impl ListRow for Arc<HistoryEvent> {
     fn is_visible(&self, _: &ListingTables, approver: &Approver) -> bool {
         if approver.restricted_principal().is_none() {
             return true;
+        }
+        // The autoscaler's events can name any workload.
+        if !self.pool.is_empty() {
+            return approver.can_view_all_workloads();
         }
         if let Some(user) = &self.framework_user {
             let task_user = self.task_user.as_ref().unwrap_or(user);

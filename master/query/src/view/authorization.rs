@@ -130,6 +130,18 @@ impl Approver {
         self.is_allowed_for(Action::ViewTasks, effective_user(user))
     }
 
+    /// Returns whether the client may view all frameworks and tasks, whatever their users.
+    pub(crate) fn can_view_all_workloads(&self) -> bool {
+        self.read_access.as_ref().is_none_or(|it| {
+            let is_allowed = |action| {
+                it.authorizer
+                    .authorize_all(it.principal.as_ref(), action)
+                    .is_ok()
+            };
+            is_allowed(Action::ViewFrameworks) && is_allowed(Action::ViewTasks)
+        })
+    }
+
     /// Returns whether the client may view executors that run as `user`.
     fn can_view_executor(&self, user: &str) -> bool {
         self.is_allowed_for(Action::ViewExecutors, effective_user(user))
