@@ -1,10 +1,14 @@
 //! Agent settings, derived from the flags and validated once at startup.
 
 use crate::{
-    flag_values::ReconfigurationPolicy, flags::AgentFlags, resources,
+    first_start,
+    flag_values::ReconfigurationPolicy,
+    flags::AgentFlags,
+    own_cgroup::{OwnCgroup, ResourceLimits, TaskPlacement},
+    resources,
     shell::detector::MasterDetector,
 };
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use std::{
     collections::BTreeSet,
@@ -15,9 +19,9 @@ use std::{
     time::Duration,
 };
 use tepui_agent_machine::{
-    AgentOptions,
+    AgentOptions, DeparturePolicy,
     input::AgentTimeouts,
-    model::{Resources, wire},
+    model::{Resources, link, time::WallTime, wire},
 };
 use tepui_containerizer::{
     self as containerizer,
@@ -87,6 +91,8 @@ pub(crate) struct AgentSettings {
     pub(crate) authorizer: Reloadable<Authorizer>,
     /// Total resources at startup.
     pub(crate) resources: Resources,
+    /// Whether process tasks stay in the agent's own cgroup.
+    inherits_cgroup: bool,
     /// Interval between oversubscription estimates.
     pub(crate) estimate_interval: Duration,
     /// Interval between disk usage checks.
@@ -149,6 +155,26 @@ fn resolve_work_dir(flag_value: Option<&Path>, check_only: bool) -> Result<PathB
         .with_context(|| format!("--work_dir: {display_path}"))
 }
 
+/// Resolves `--cgroups_inherit`, and rejects the flags that need a cgroup for each task.
+fn inherits_cgroup(flags: &AgentFlags) -> Result<bool> {
+    let has_root = flags.cgroups_root.is_some();
+    let is_slurm_job = || OwnCgroup::read(&flags.cgroups_hierarchy).is_slurm_job();
+    let inherits = flags.cgroups_inherit;
+    let inherits = inherits.unwrap_or_else(|| !has_root && is_slurm_job());
+    for (flag, is_set) in [
+        ("cgroups_root", &has_root),
+        named!(flags.cgroups_enable_cfs),
+        named!(flags.cgroups_limit_swap),
+    ] {
+        ensure!(
+            !(inherits && flags.containerizers.process && *is_set),
+            "--{flag}: tasks have no cgroups of their own with --cgroups_inherit, the default in a \
+             Slurm job; remove the flag, or set --cgroups_inherit=false"
+        );
+    }
+    Ok(inherits)
+}
+
 impl AgentSettings {
     /// Validates the flags and creates the work directory. Invalid values are recorded in `errors`
     /// and replaced by placeholders, so that all errors are reported at once. If there are errors,
@@ -178,7 +204,16 @@ impl AgentSettings {
             Some(&flags.resources.0),
             &flags.default_role,
             disk.unwrap_or(Path::new("/")),
+            ResourceLimits::default(),
         );
+        for (flag, value) in [named!(flags.idle_timeout), named!(flags.lifetime)] {
+            if value.is_some_and(|it| it < Duration::from_secs(1)) {
+                errors.check(Err(anyhow!(
+                    "--{flag}: must be at least 1secs; omit the flag to disable it"
+                )));
+            }
+        }
+        let inherits_cgroup = errors.unwrap_or(inherits_cgroup(&flags), false);
         let auth_config = AuthConfig::new(
             named!(flags.http_credentials),
             &[
@@ -221,6 +256,7 @@ impl AgentSettings {
             authorizer: errors.unwrap_or(authorizer, Reloadable::fixed(Authorizer::default())),
             reload,
             resources: errors.unwrap_or(resources, Resources::default()),
+            inherits_cgroup,
             // A zero interval would busy-loop.
             estimate_interval: flags
                 .oversubscribed_resources_interval
@@ -231,6 +267,48 @@ impl AgentSettings {
             flags,
             startup_info,
         }
+    }
+
+    /// Lowers the detected resources to the limits of the agent's cgroup. `records` are the agent's
+    /// checkpoints.
+    ///
+    /// # Errors
+    /// Fails if the limits cannot be saved or loaded.
+    pub(crate) fn apply_cgroup_limits(&mut self, records: &[link::Record]) -> Result<()> {
+        let flags = &self.flags;
+        let can_use_docker = rustix::fs::access(&flags.docker_socket, rustix::fs::Access::WRITE_OK);
+        let placement = match self.inherits_cgroup {
+            true => TaskPlacement::default(),
+            false => TaskPlacement {
+                docker: flags.containerizers.docker && can_use_docker.is_ok(),
+                own_cgroups: containerizer::users::is_root(),
+            },
+        };
+        let detect = || OwnCgroup::read(&flags.cgroups_hierarchy).limits(placement);
+        let limits = first_start::resource_limits(&self.work_dir, records, detect)?;
+        if limits != ResourceLimits::default() {
+            tracing::info!(
+                cpus = limits.cpus,
+                mem = limits.memory_mb,
+                "detecting resources within the limits of the agent's cgroup; --resources \
+                 overrides them"
+            );
+            let (text, role) = (Some(flags.resources.0.as_str()), &flags.default_role);
+            self.resources = resources::total_resources(text, role, &self.work_dir, limits)?;
+        }
+        Ok(())
+    }
+
+    /// Returns when the agent leaves on its own. A new lifetime starts `now`.
+    ///
+    /// # Errors
+    /// Fails if the lifetime cannot be saved or loaded.
+    pub(crate) fn departure_policy(&self, now: WallTime) -> Result<DeparturePolicy> {
+        Ok(DeparturePolicy {
+            lifetime: first_start::lifetime(&self.work_dir, self.flags.lifetime, now)?,
+            idle_timeout: self.flags.idle_timeout,
+            ephemeral: self.flags.ephemeral,
+        })
     }
 
     /// Returns the IP address to advertise. Masters treat an agent that returns with another
@@ -382,7 +460,7 @@ impl AgentSettings {
         let mut config = containerizer::ContainerizerConfig::new(runtime_dir, owner);
         config.legacy_owner = containerizer::ownership_label::read_legacy(&self.work_dir)?;
         config.use_tmpfs = in_memory;
-        if flags.cgroups_root.is_none() {
+        if flags.cgroups_root.is_none() && !self.inherits_cgroup {
             config.slice_hierarchy = Some(flags.cgroups_hierarchy.clone());
         }
         config.hostname = Some(identity.hostname.clone());
@@ -429,7 +507,7 @@ impl AgentSettings {
         let defaults = containerizer::ProcessConfig::default();
         config.process = shim.map(|shim| containerizer::ProcessConfig {
             shim,
-            cgroups_hierarchy: Some(flags.cgroups_hierarchy.clone()),
+            cgroups_hierarchy: (!self.inherits_cgroup).then(|| flags.cgroups_hierarchy.clone()),
             cgroups_root: flags.cgroups_root.clone().unwrap_or(defaults.cgroups_root),
             enable_cfs,
             limit_swap: flags.cgroups_limit_swap,
@@ -647,6 +725,13 @@ mod tests {
     }
 
     #[test]
+    fn inherited_cgroup_excludes_limits_for_each_task() {
+        let flags = ["--master=h", "--cgroups_inherit", "--cgroups_enable_cfs"];
+        let error = parse_settings(&flags).unwrap_err();
+        assert!(error.contains("--cgroups_inherit=false"), "{error}");
+    }
+
+    #[test]
     fn errors_name_the_invalid_flag() {
         for (flag, name) in [
             ("--master=zk://x", "--master"),
@@ -660,6 +745,9 @@ mod tests {
             ("--reconfiguration_policy=x", "--reconfiguration_policy"),
             ("--gc_disk_headroom=2", "--gc_disk_headroom"),
             ("--domain={", "--domain"),
+            ("--lifetime=0secs", "--lifetime"),
+            ("--lifetime=10", "--lifetime"),
+            ("--idle_timeout=10ms", "--idle_timeout"),
             (
                 "--executor_environment_variables=[]",
                 "--executor_environment_variables",

@@ -43,6 +43,9 @@ flags! {
         pub cgroups_enable_cfs: bool = "false",
         /// Mount point of the cgroup hierarchy.
         pub cgroups_hierarchy: PathBuf = "/sys/fs/cgroup",
+        /// Leave process tasks in the agent's own cgroup instead of creating one for each. This is
+        /// the default in a Slurm job, unless --cgroups_root is set.
+        pub cgroups_inherit: Option<bool>,
         /// Apply the memory limit to swap as well.
         pub cgroups_limit_swap: bool = "false",
         /// Name of the parent cgroup of process tasks. Unless it is set, a host with systemd and
@@ -75,6 +78,8 @@ flags! {
         pub domain: Option<DomainInfo>,
         /// Kill tasks that exceed their disk allocation.
         pub enforce_container_disk_quota: bool = "false",
+        /// On SIGTERM or SIGINT, kill all tasks and leave the cluster permanently.
+        pub ephemeral: bool = "false",
         /// Environment variables to set for every task, as a JSON object.
         pub executor_environment_variables: EnvironmentVariables,
         /// How long to wait for a custom executor to subscribe after it starts.
@@ -98,10 +103,15 @@ flags! {
         /// File with HTTP credentials, as JSON or one `principal secret` per line. If no
         /// --authenticate_http_* flag is set, all clients must authenticate.
         pub http_credentials: Option<PathBuf>,
+        /// Leave the cluster permanently after this long without tasks, executors or persistent
+        /// volumes.
+        pub idle_timeout: Option<Duration>,
         /// IP address to listen on; 0.0.0.0 for all interfaces.
         pub ip: IpAddr = "127.0.0.1",
         /// Directory that contains tepui-shim. Defaults to the directory of this executable.
         pub launcher_dir: Option<PathBuf>,
+        /// Drain and leave the cluster permanently within this time of the agent's first start.
+        pub lifetime: Option<Duration>,
         /// Comma-separated list of masters as host:port (default port 5050); required. A host name
         /// expands to all its addresses, file://PATH to the file's contents, and
         /// zk://HOST:PORT,.../PATH to the leader published in ZooKeeper. One master is enough to

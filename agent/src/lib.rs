@@ -17,11 +17,13 @@ mod checkpoint;
 mod config;
 mod container_dns;
 mod entries;
+mod first_start;
 mod flag_values;
 mod flags;
 #[doc(hidden)]
 pub mod fuzzing;
 mod nested;
+mod own_cgroup;
 mod render;
 mod resources;
 mod shell;
@@ -41,7 +43,7 @@ use crate::{
         estimator,
         executors::ExecutorRegistry,
         gc::SandboxCollector,
-        machine_thread::{self, MachineInbox, OutputSinks},
+        machine_thread::{self, AgentExit, MachineInbox, OutputSinks},
         master_links::MasterLinks,
         usage_history::UsageHistory,
         usage_reporter::UsageReporter,
@@ -78,6 +80,12 @@ use tokio::{
 
 /// How long to wait for killed tasks to exit, including their grace period.
 const TASK_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
+/// The same for an agent that has left the cluster. What is left then is destroyed, because there
+/// will be no next start.
+const DEPARTURE_GRACE_PERIOD: Duration = Duration::from_secs(10);
+/// The time from a signal until an ephemeral agent exits, whatever is unfinished. Batch systems
+/// typically send SIGKILL after 30 seconds.
+const EPHEMERAL_EXIT_TIMEOUT: Duration = Duration::from_secs(25);
 /// How long to wait at shutdown for queued messages to be sent to the masters.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -169,6 +177,7 @@ async fn serve(settings: AgentSettings) -> Result<ExitCode> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut leave = signal(SignalKind::user_defined1())?;
     settings.reload.reload_on_sighup()?;
+    let is_ephemeral = settings.flags.ephemeral;
     let accounts = settings.auth_config.clone();
     let scheme = tls::scheme(settings.tls.as_ref());
     let Some(agent) = start_with_settings(settings).await? else {
@@ -187,23 +196,36 @@ async fn serve(settings: AgentSettings) -> Result<ExitCode> {
     tepui_systemd::notify_ready();
     let mut leaving = false;
     loop {
-        tokio::select! {
-            _ = terminate.recv() => break,
-            _ = interrupt.recv() => break,
-            _ = leave.recv() => {
-                leaving = true;
-                agent.unregister().await;
-            }
+        let should_leave = tokio::select! {
+            _ = terminate.recv() => is_ephemeral,
+            _ = interrupt.recv() => is_ephemeral,
+            _ = leave.recv() => true,
             reason = agent.exited() => {
                 startup::print_line(&format!("tepui-agent is exiting: {reason}"));
+                let is_planned = leaving || agent.has_left();
                 agent.finish().await;
-                return Ok(if leaving { ExitCode::SUCCESS } else { ExitCode::FAILURE });
+                return Ok(if is_planned { ExitCode::SUCCESS } else { ExitCode::FAILURE });
             }
+        };
+        if !should_leave {
+            break;
         }
+        if is_ephemeral && !leaving {
+            std::thread::spawn(exit_after_timeout);
+        }
+        leaving = true;
+        agent.unregister().await;
     }
     // Tasks keep running.
     agent.shutdown().await;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Ends the process even if the disk or the Docker engine hangs.
+fn exit_after_timeout() {
+    std::thread::sleep(EPHEMERAL_EXIT_TIMEOUT);
+    startup::print_line("tepui-agent timed out while leaving the cluster");
+    std::process::exit(1);
 }
 
 /// Starts an agent with parsed settings. With `--recover=cleanup`, it only destroys the containers
@@ -211,8 +233,9 @@ async fn serve(settings: AgentSettings) -> Result<ExitCode> {
 ///
 /// # Errors
 /// See [`start`].
-async fn start_with_settings(settings: AgentSettings) -> Result<Option<AgentHandle>> {
+async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<AgentHandle>> {
     let clock = AgentClock::start();
+    let started_at = clock.wall();
     let (mut log, records) = CheckpointLog::open(&settings.work_dir)?;
     let listener = Listener::bind(settings.listen)
         .await
@@ -232,10 +255,12 @@ async fn start_with_settings(settings: AgentSettings) -> Result<Option<AgentHand
         .with_host_name(&identity.hostname)
         .with_tls(settings.tls.clone())
         .with_authority(settings.authenticator.clone());
+    settings.apply_cgroup_limits(&records)?;
     let options = settings.machine_options(&identity);
     let (machine, initial_output) =
         Machine::recover(records, options, clock.now(), clock.wall(), rand::random())
             .map_err(anyhow::Error::msg)?;
+    let machine = machine.with_departure_policy(settings.departure_policy(started_at)?);
     for flag in machine.misread_flags() {
         tracing::warn!(
             "--{flag}: an earlier release misread the file, and the agent keeps the value that it \
@@ -439,7 +464,7 @@ pub struct AgentHandle {
     links: Arc<MasterLinks>,
     containers: Arc<ContainerManager>,
     nested: Arc<NestedContainers>,
-    exited: watch::Receiver<Option<String>>,
+    exited: watch::Receiver<Option<AgentExit>>,
     thread: std::thread::JoinHandle<()>,
     tasks: Vec<AbortHandle>,
     server: JoinHandle<()>,
@@ -465,21 +490,28 @@ impl AgentHandle {
         self.inbox.send(AgentInput::Unregister).await;
     }
 
-    /// Waits until the agent has to exit and returns the reason: a master removed it, or it was
-    /// asked to unregister. Call [`finish`](AgentHandle::finish) afterwards.
+    /// Waits until the agent has to exit and returns the reason: a master removed it, or it
+    /// unregistered. Call [`finish`](AgentHandle::finish) afterwards.
     pub async fn exited(&self) -> String {
         let mut exited = self.exited.clone();
         let reason = exited.wait_for(Option::is_some).await;
         let reason = reason.ok().and_then(|it| it.clone());
-        reason.unwrap_or_else(|| {
+        reason.map(|it| it.reason).unwrap_or_else(|| {
             "the state machine thread exited unexpectedly; this is a bug".to_owned()
         })
+    }
+
+    fn has_left(&self) -> bool {
+        self.exited.borrow().as_ref().is_some_and(|it| it.has_left)
     }
 
     /// Shuts the agent down after [`exited`](AgentHandle::exited). First waits for killed tasks to
     /// exit and for queued messages to be sent to the masters.
     pub async fn finish(self) {
-        if !self.containers.await_killed(TASK_SHUTDOWN_TIMEOUT).await {
+        if self.has_left() {
+            self.containers.await_killed(DEPARTURE_GRACE_PERIOD).await;
+            self.containers.destroy_all(DEPARTURE_GRACE_PERIOD).await;
+        } else if !self.containers.await_killed(TASK_SHUTDOWN_TIMEOUT).await {
             tracing::warn!(
                 "timed out waiting for tasks to exit; the agent will kill them at its next start"
             );

@@ -1,12 +1,15 @@
 //! The agent's total resources: `--resources`, completed by detecting the host's cpus, memory,
-//! disk, ports and GPUs.
+//! disk, ports and GPUs, within the limits of the agent's cgroup.
 
+use crate::own_cgroup::ResourceLimits;
 use anyhow::{Context, Result};
 use std::path::Path;
 use tepui_agent_machine::model::{Resources, role};
 
 /// Megabytes per gigabyte. Memory and disk are measured in megabytes.
 const GB: u64 = 1024;
+/// Megabytes of a cgroup's memory limit that are kept for the agent and its shims.
+const AGENT_MEMORY_MB: u64 = 64;
 
 /// Parses `--resources` and adds the detected amounts of the resources that it omits.
 ///
@@ -16,6 +19,7 @@ pub(crate) fn total_resources(
     text: Option<&str>,
     default_role: &str,
     work_dir: &Path,
+    limits: ResourceLimits,
 ) -> Result<Resources> {
     if default_role != "*" {
         role::validate(default_role).context("--default_role")?;
@@ -28,13 +32,14 @@ pub(crate) fn total_resources(
         |name: &str| !named.iter().any(|it| it == name) && !listed.iter().any(|it| it == name);
     let mut detected = Vec::new();
     if is_omitted("cpus") {
-        detected.push(format!("cpus:{}", detect_cpus()));
+        let cpus = limits.cpus.unwrap_or_else(|| detect_cpus() as f64);
+        detected.push(format!("cpus:{cpus}"));
     }
     if is_omitted("mem") {
-        detected.push(format!(
-            "mem:{}",
-            subtract_host_reserve(detect_memory_mb(), 2 * GB, GB)
-        ));
+        let host = subtract_host_reserve(detect_memory_mb(), 2 * GB, GB);
+        let limit = limits.memory_mb.unwrap_or(u64::MAX);
+        let limit = subtract_host_reserve(limit, 2 * AGENT_MEMORY_MB, AGENT_MEMORY_MB);
+        detected.push(format!("mem:{}", host.min(limit)));
     }
     if is_omitted("disk") {
         detected.push(format!(
@@ -126,7 +131,21 @@ mod tests {
     use super::*;
 
     fn parse_total(text: &str) -> Resources {
-        total_resources(Some(text), "*", Path::new("/")).unwrap()
+        total_resources(Some(text), "*", Path::new("/"), ResourceLimits::default()).unwrap()
+    }
+
+    #[test]
+    fn limits_apply_only_to_detected_resources() {
+        let limits = ResourceLimits {
+            cpus: Some(0.5),
+            memory_mb: Some(200),
+        };
+        let amounts = |text| {
+            let all = total_resources(Some(text), "*", Path::new("/"), limits).unwrap();
+            (all.cpus().unwrap().as_f64(), all.mem().unwrap().as_f64())
+        };
+        assert_eq!(amounts(""), (0.5, 136.0));
+        assert_eq!(amounts("cpus:8;mem:999"), (8.0, 999.0));
     }
 
     #[test]
@@ -165,7 +184,8 @@ mod tests {
 
     #[test]
     fn parse_error_names_the_flag() {
-        let error = total_resources(Some("cpus"), "*", Path::new("/")).unwrap_err();
+        let limits = ResourceLimits::default();
+        let error = total_resources(Some("cpus"), "*", Path::new("/"), limits).unwrap_err();
         assert!(format!("{error:#}").contains("--resources"), "{error:#}");
     }
 }

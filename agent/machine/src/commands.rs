@@ -129,6 +129,9 @@ impl Machine {
             Some((Reason::FrameworkRemoved, message.to_owned()))
         } else if self.state.draining.is_some() {
             Some((Reason::AgentDraining, "the agent is draining".to_owned()))
+        } else if self.is_leaving() {
+            let message = "the agent is leaving the cluster";
+            Some((Reason::AgentDraining, message.to_owned()))
         } else if !self.writable {
             let message = "the disk that holds the agent's work directory is full";
             Some((Reason::GcError, message.to_owned()))
@@ -414,7 +417,7 @@ impl Machine {
 
     /// Starts or cancels draining. Draining kills every task, with its grace period capped at the
     /// command's maximum.
-    fn drain(&mut self, drain: log::Drain) {
+    pub(crate) fn drain(&mut self, drain: log::Drain) {
         let max_grace = drain.max_grace_period_ns;
         self.record(Kind::Draining(link::Draining {
             draining: !drain.cancel,

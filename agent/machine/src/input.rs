@@ -87,7 +87,7 @@ pub enum AgentInput {
     /// The resource estimator's latest estimate of oversubscribed resources, all revocable.
     /// Replaces the previous estimate.
     Estimate(Resources),
-    /// SIGUSR1: unregister from the cluster, kill all tasks and exit.
+    /// SIGUSR1, or SIGTERM with `--ephemeral`: unregister, kill all tasks and exit.
     Unregister,
 }
 

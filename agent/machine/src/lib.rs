@@ -25,6 +25,7 @@ mod checks;
 mod commands;
 mod containers;
 mod custom_executors;
+mod departure;
 mod executors;
 pub mod gc;
 pub mod input;
@@ -41,6 +42,7 @@ mod task_summary;
 mod view;
 
 pub use custom_executors::ExecutorStatus;
+pub use departure::{DeparturePolicy, Lifetime};
 pub use executors::{is_group_member, parent_container_id, wire_container_id};
 pub use machine::{AgentOptions, Machine};
 pub use status_update_manager::drop_oversized_data;

@@ -79,6 +79,8 @@ pub struct Machine {
     pub(crate) oversubscribed: Resources,
     /// Host users that tasks have run as since the agent started.
     pub(crate) known_users: BTreeSet<String>,
+    /// `None` for an agent that never leaves on its own.
+    pub(crate) departure: Option<crate::departure::Departure>,
     /// Whether container recovery has finished.
     pub(crate) recovered: bool,
     pub(crate) writable: bool,
@@ -149,6 +151,7 @@ impl Machine {
             executor_deadlines: BTreeMap::new(),
             changed_groups: BTreeSet::new(),
             oversubscribed: Resources::new(),
+            departure: None,
             recovered: false,
             writable: true,
             now,
@@ -229,6 +232,7 @@ impl Machine {
         self.register_if_due();
         self.retry_due_updates();
         self.expire_executor_timeouts();
+        self.depart_if_due();
         self.reconcile_groups();
     }
 
@@ -238,6 +242,7 @@ impl Machine {
             .into_iter()
             .chain(self.retry_deadline())
             .chain(self.ping_deadline())
+            .chain(self.departure_deadline())
             .chain(self.executor_deadlines.values().map(|(at, _)| *at))
             .min()
     }

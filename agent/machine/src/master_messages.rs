@@ -64,7 +64,7 @@ impl Machine {
             }
             // Read-only, so the I/O shell handles it.
             From::Fetch(_) => {}
-            From::Shutdown(it) => self.shut_down(it.message),
+            From::Shutdown(it) => self.handle_removal(it.message),
             From::Leader(_) | From::Refused(_) | From::RegisterAgain(_) => {}
         }
     }

@@ -130,6 +130,10 @@ impl Machine {
     }
 
     pub(crate) fn send_full_registration(&mut self, to: LinkId) {
+        // It would register as a new agent while it waits for its tasks to exit.
+        if self.has_left() {
+            return;
+        }
         let register = link::Register {
             term: self.term_of(to),
             ..self.register_message()
@@ -279,6 +283,9 @@ impl Machine {
     }
 
     pub(crate) fn handle_registration_rejected(&mut self, from: LinkId, rejection: link::Refused) {
+        if rejection.shutdown && self.is_leaving() {
+            return self.handle_removal(rejection.message);
+        }
         if rejection.shutdown {
             self.shut_down(rejection.message);
             return;
@@ -297,6 +304,9 @@ impl Machine {
     }
 
     pub(crate) fn handle_registered(&mut self, from: LinkId, registered: link::Registered) {
+        if self.has_left() {
+            return self.unregister_if_leaving(from);
+        }
         let current_id = &self.state.identity.agent_id;
         if !current_id.is_empty() && *current_id != registered.agent_id {
             // A new ID means that the master has forgotten the old agent and considers its tasks
@@ -327,6 +337,7 @@ impl Machine {
         self.resend_all_updates();
         self.send_pending_executor_exits();
         self.resend_oversubscribed();
+        self.unregister_if_leaving(from);
     }
 
     pub(crate) fn handle_ping(&mut self, from: LinkId, connected: bool) {
@@ -344,21 +355,30 @@ impl Machine {
         }
     }
 
-    /// Handles SIGUSR1: asks the master to remove the agent, then shuts down.
+    /// Handles SIGUSR1: asks the master to remove the agent, then shuts down. An agent with a
+    /// departure policy first waits for the master's confirmation.
     pub(crate) fn unregister(&mut self) {
+        if self.departure.is_some() {
+            return self.leave("the agent was asked to leave");
+        }
         if let Some(link) = self.registered_link {
             self.send_to_master(link, agent_message::Kind::Unregister(link::Unregister {}));
         }
         self.shut_down("the agent was asked to unregister (SIGUSR1)".to_owned());
     }
 
-    /// Kills all tasks and executors, and exits. The agent ID is not reused.
-    pub(crate) fn shut_down(&mut self, reason: String) {
+    /// Kills all tasks and executors without sending status updates.
+    pub(crate) fn kill_everything(&mut self) {
         self.kill_all_executors();
         let tasks: Vec<_> = self.state.tasks.keys().cloned().collect();
         for key in tasks {
             self.kill_task_silently(&key);
         }
+    }
+
+    /// Kills all tasks and executors, and exits. The agent ID is not reused.
+    pub(crate) fn shut_down(&mut self, reason: String) {
+        self.kill_everything();
         self.set_identity(link::Identity::default());
         self.push_process_command(ProcessCommand::Exit(reason));
     }

@@ -6,7 +6,7 @@
 use prost::Message;
 use std::{fmt::Write, path::Path, time::Duration};
 use tepui_agent_machine::{
-    AgentOptions, Machine,
+    AgentOptions, DeparturePolicy, Lifetime, Machine,
     input::{
         AgentInput, AgentTimeouts, ContainerEvent, ContainerExit, ExceededLimit, ExecutorCall,
         LaunchFailureCause, LinkId, RecoveredState, SubscriptionId,
@@ -32,6 +32,7 @@ struct TestAgent {
     /// The link that scenario commands apply to.
     link: LinkId,
     resources: String,
+    departure: DeparturePolicy,
 }
 
 fn options(boot_id: &str, resources: &str) -> AgentOptions {
@@ -73,6 +74,7 @@ impl TestAgent {
             term: 1,
             link: LinkId(1),
             resources,
+            departure: DeparturePolicy::default(),
         };
         let trace = agent.persist_and_trace(output);
         (agent, trace)
@@ -127,7 +129,7 @@ impl TestAgent {
         let options = options(&self.boot_id, &self.resources);
         match Machine::recover(self.disk.clone(), options, Instant(self.now), wall, 7) {
             Ok((machine, output)) => {
-                self.machine = machine;
+                self.machine = machine.with_departure_policy(self.departure);
                 self.persist_and_trace(output)
             }
             Err(error) => format!("> refuses to start: {error}\n"),
@@ -217,6 +219,9 @@ impl TestAgent {
             "refused" => self.send_from_master(master_message::Kind::Refused(link::Refused {
                 message: "refused".into(),
                 shutdown: words.get(1) == Some(&"shutdown"),
+            })),
+            "shutdown" => self.send_from_master(master_message::Kind::Shutdown(link::Shutdown {
+                message: "Agent unregistered".into(),
             })),
             "ping" => self.send_from_master(master_message::Kind::Ping(link::Ping {
                 connected: words[1] == "connected",
@@ -469,6 +474,31 @@ impl TestAgent {
                 self.step(AgentInput::Estimate(revocable.collect()))
             }
             "unregister" => self.step(AgentInput::Unregister),
+            // These restart the agent with a flag. A lifetime starts at time zero.
+            "lifetime" => {
+                self.departure.lifetime = Some(Lifetime {
+                    start: WallTime(0.0),
+                    length: Duration::from_secs(number(1)),
+                });
+                self.restart()
+            }
+            "idle-timeout" => {
+                self.departure.idle_timeout = Some(Duration::from_secs(number(1)));
+                self.restart()
+            }
+            "ephemeral" => {
+                self.departure.ephemeral = true;
+                self.restart()
+            }
+            // Advances to the state machine's next deadline.
+            "next-deadline" => match self.machine.next_deadline() {
+                Some(deadline) => {
+                    self.now = deadline.0;
+                    let time = Duration::from_nanos(self.now);
+                    format!("> at {time:?}\n{}", self.step(AgentInput::Tick))
+                }
+                None => "> no deadline\n".to_owned(),
+            },
             "crash" => self.restart(),
             "checkpoint" => {
                 self.disk = load_checkpoint(words[1]);

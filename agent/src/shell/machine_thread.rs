@@ -6,6 +6,7 @@
 
 use crate::{
     checkpoint::CheckpointLog,
+    first_start,
     shell::{
         clock::AgentClock, containers::ContainerManager, counters::AgentCounters,
         executors::ExecutorRegistry, master_links::MasterLinks, volumes::VolumeManager,
@@ -81,13 +82,21 @@ impl MachineInbox {
     }
 }
 
+/// Why the agent has to exit.
+#[derive(Clone)]
+pub(crate) struct AgentExit {
+    pub(crate) reason: String,
+    /// See [`tepui_agent_machine::Machine::has_left`].
+    pub(crate) has_left: bool,
+}
+
 /// Destinations of the state machine's outputs.
 pub(crate) struct OutputSinks {
     pub(crate) links: Arc<MasterLinks>,
     pub(crate) executors: Arc<ExecutorRegistry>,
     pub(crate) containers: Arc<ContainerManager>,
     /// Receives the reason when the agent has to exit.
-    pub(crate) exit: watch::Sender<Option<String>>,
+    pub(crate) exit: watch::Sender<Option<AgentExit>>,
     /// Volume commands run on this thread, because they must complete before their records are
     /// written.
     pub(crate) volumes: Arc<VolumeManager>,
@@ -322,9 +331,13 @@ impl MachineLoop {
                 ProcessCommand::Exit(reason) => {
                     // A new link would only register it again, as a new agent.
                     self.sinks.links.stop_connecting();
+                    let has_left = self.barrier.machine().has_left();
+                    if has_left {
+                        first_start::remove_lifetime(self.log.work_dir());
+                    }
                     self.sinks.exit.send_if_modified(|it| {
                         let first = it.is_none();
-                        it.get_or_insert(reason);
+                        it.get_or_insert(AgentExit { reason, has_left });
                         first
                     });
                 }

@@ -58,6 +58,8 @@ pub struct Machine {
     pub(crate) inverse_offers: InverseOfferTable,
     /// When each graceful drain starts to kill tasks.
     pub(crate) drain_deadlines: Timers<AgentId>,
+    /// When each agent with a lifetime starts its final drain.
+    pub(crate) lifetime_drains: Timers<AgentId>,
     pub(crate) leases: LeaseTimers,
     pub(crate) update_buffer: UpdateBuffer,
     pub(crate) watches: Watches,
@@ -145,6 +147,7 @@ impl Machine {
             offers: OfferTable::default(),
             inverse_offers: InverseOfferTable::default(),
             drain_deadlines: Timers::new(),
+            lifetime_drains: Timers::new(),
             leases: LeaseTimers::new(),
             update_buffer: UpdateBuffer::default(),
             watches: Watches::default(),
@@ -228,6 +231,7 @@ impl Machine {
             self.offers.next_deadline(),
             self.inverse_offers.next_deadline(),
             self.drain_deadlines.next_deadline(),
+            self.lifetime_drains.next_deadline(),
             self.leases.next_deadline(),
             self.allocation_schedule.next_deadline(),
             self.allocator.next_deadline(),

@@ -206,6 +206,12 @@ impl Machine {
 
     fn reactivate_agent(&mut self, agent_id: &AgentId) -> Result<(), OperatorRejection> {
         let record = self.admitted_agent_record(agent_id)?;
+        if self.is_lifetime_ending(agent_id) {
+            return Err(OperatorRejection::new(
+                ResponseStatus::BadRequest,
+                format!("agent '{agent_id}' is at the end of its --lifetime: start a new agent"),
+            ));
+        }
         if record
             .drain
             .is_some_and(|drain| drain.state == DrainState::Draining as i32)

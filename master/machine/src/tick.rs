@@ -19,6 +19,7 @@ impl Machine {
         self.continue_incremental_removal();
         self.expire_offers();
         self.expire_leases();
+        self.start_lifetime_drains();
         self.expire_graceful_drains();
         if self.inverse_offers.expire_filters(self.now) {
             self.make_inverse_offers();

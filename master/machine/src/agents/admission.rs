@@ -364,6 +364,7 @@ impl Machine {
         self.send_registered(agent_id, is_reregistration);
         self.sync_agent_to_allocator(agent_id);
         self.publish_agent_status(agent_id);
+        self.schedule_lifetime_drain(agent_id);
     }
 
     /// Sends the registration response with the agent's ID and total, then its pending commands and

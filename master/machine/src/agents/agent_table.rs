@@ -11,6 +11,7 @@ use tepui_model::id::AgentId;
 use tepui_model::resources::Resources;
 use tepui_model::time::Instant;
 
+use crate::agents::lifetime::AgentLifetime;
 use crate::input::ConnectionId;
 use crate::timers::Timers;
 
@@ -74,7 +75,7 @@ impl AgentAddr {
     }
 }
 
-/// Capabilities named in an agent's registration. Two Tepui-specific ones extend those of Mesos, so
+/// Capabilities named in an agent's registration. Tepui-specific ones extend those of Mesos, so
 /// that masters and agents can be upgraded separately.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct AgentFeatures {
@@ -83,6 +84,8 @@ pub(crate) struct AgentFeatures {
     pub(crate) custom_executor: bool,
     /// `TEPUI_DEFAULT_EXECUTOR`: the agent can run task groups on the default executor.
     pub(crate) task_group: bool,
+    /// `TEPUI_LIFETIME`: the agent will leave the cluster.
+    pub(crate) lifetime: Option<AgentLifetime>,
 }
 
 impl AgentFeatures {
@@ -92,6 +95,9 @@ impl AgentFeatures {
             mesos: AgentCapabilities::from_names(names),
             custom_executor: has("TEPUI_CUSTOM_EXECUTOR"),
             task_group: has("TEPUI_DEFAULT_EXECUTOR"),
+            lifetime: names
+                .iter()
+                .find_map(|it| AgentLifetime::from_capability(it)),
         }
     }
 }

@@ -97,6 +97,7 @@ impl Machine {
             .mark_connected(agent_id, connection, self.now, interval);
         self.reactivate_agent_in_allocator(agent_id);
         self.publish_agent_status(agent_id);
+        self.schedule_lifetime_drain(agent_id);
     }
 
     /// Returns whether the replicated state matches the agent's digest.

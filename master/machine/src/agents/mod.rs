@@ -8,6 +8,7 @@ pub(crate) mod agent_reconcile;
 pub(crate) mod agent_table;
 pub(crate) mod drain;
 pub(crate) mod fast_reregistration;
+pub(crate) mod lifetime;
 pub(crate) mod maintenance;
 pub(crate) mod registration;
 pub(crate) mod unreachable;

@@ -217,6 +217,7 @@ impl Machine {
     }
 
     fn announce_agent_removal(&mut self, agent_id: &AgentId) {
+        self.lifetime_drains.clear(agent_id);
         self.broadcast_event(Event::Failure {
             agent_id: Some(agent_id.clone()),
             executor_id: None,

@@ -529,7 +529,7 @@ impl Machine {
             executor_ids,
             role: role.clone(),
             domain: agent.host.domain.clone(),
-            unavailability: self.scheduled_unavailability(&agent.host.hostname, &agent.address.ip),
+            unavailability: self.offer_unavailability(agent),
         });
         let outstanding = OutstandingOffer {
             id: offer.id.clone(),

@@ -364,10 +364,10 @@ fn format_event(event: &Event) -> String {
         Event::Offers(offers) => {
             let mut text = "OFFERS".to_owned();
             for offer in offers {
-                let maintenance = if offer.unavailability.is_some() {
-                    " unavailable"
-                } else {
-                    ""
+                let maintenance = match offer.unavailability.map(|it| it.start.nanoseconds) {
+                    None => String::new(),
+                    Some(0) => " unavailable".to_owned(),
+                    Some(start) => format!(" unavailable from {}s", start / 1_000_000_000),
                 };
                 let _ = write!(
                     text,
