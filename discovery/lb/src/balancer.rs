@@ -5,11 +5,13 @@ use crate::{
     plan::{Catalog, Plan},
     probes::Prober,
     process::Process,
+    rates::RateMeter,
     report::Reporter,
     servers::{InFlight, Servers},
 };
 use anyhow::{Result, ensure};
 use std::{
+    collections::BTreeMap,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -31,6 +33,7 @@ pub(crate) struct Balancer {
     loader: Loader,
     reporter: Reporter,
     prober: Prober,
+    rate_meter: RateMeter,
     process: Option<Process>,
     started_at: Instant,
     /// The last table that was applied.
@@ -70,6 +73,7 @@ impl Balancer {
             loader,
             reporter,
             prober: Prober::default(),
+            rate_meter: RateMeter::default(),
             table: None,
             catalog: Catalog::default(),
             plan,
@@ -310,6 +314,11 @@ impl Balancer {
         self.needs_plan |= self.loader.inspect_host(&self.catalog, running).await;
         let result = self.tidy_haproxy().await;
         self.repair_after(result);
+        if let Err(error) = self.measure_requests().await {
+            tracing::debug!("cannot count the requests: {error:#}");
+        }
+        let rates = self.rate_meter.rates(Instant::now());
+        self.reporter.set_rates(rates);
         if let Some(since) = self.unsaved_since
             && since.elapsed() >= SAVE_INTERVAL_PER_SERVER * self.servers.count() as u32
         {
@@ -318,6 +327,29 @@ impl Balancer {
                 Err(error) => tracing::warn!("{error:#}"),
             }
         }
+    }
+
+    /// Reads the request counters of the services that autoscale on them.
+    async fn measure_requests(&mut self) -> Result<()> {
+        let (Some(process), Some(table)) = (self.in_step(), &self.table) else {
+            return Ok(());
+        };
+        let worker = process.known.worker;
+        if !self.rate_meter.is_due(worker, Instant::now()) {
+            return Ok(());
+        }
+        let mut services = BTreeMap::<_, Vec<_>>::new();
+        for (name, backend) in &self.plan.backends {
+            for key in &backend.source.services {
+                if (table.services.get(key)).is_some_and(|it| it.needs_request_rate) {
+                    services.entry(key.clone()).or_default().push(name.clone());
+                }
+            }
+        }
+        let backends = services.values().flatten();
+        let counters = process.runtime.request_counters(backends).await?;
+        (self.rate_meter).record(&services, counters, worker, Instant::now());
+        Ok(())
     }
 
     /// Notices a reload by someone else, and deletes the servers of ended tasks.

@@ -15,6 +15,7 @@ mod plan;
 mod pool;
 mod probes;
 mod process;
+mod rates;
 mod report;
 mod runtime;
 mod sections;

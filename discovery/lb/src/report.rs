@@ -3,7 +3,7 @@
 use anyhow::{Result, bail};
 use std::{convert::Infallible, sync::Arc, time::Duration};
 use tepui_discovery::Tables;
-use tepui_endpoints::balancer::{self, Ack, LEASE_TTL, Routes, Urls};
+use tepui_endpoints::balancer::{self, Ack, LEASE_TTL, Rates, Routes, Urls};
 use tepui_scheduler_api::state::{self, Commit, Lease, State};
 use tokio::{
     sync::watch,
@@ -21,6 +21,7 @@ pub(crate) struct Report {
     pub routes: Arc<Routes>,
     pub urls: Arc<Urls>,
     pub ack: Ack,
+    pub rates: Rates,
 }
 
 /// The balancer's end of the connection to the [`Writer`].
@@ -67,6 +68,11 @@ impl Reporter {
     pub fn set_urls(&self, urls: &Arc<Urls>) {
         self.report
             .send_if_modified(|it| std::mem::replace(&mut it.urls, urls.clone()) != *urls);
+    }
+
+    pub fn set_rates(&self, rates: Rates) {
+        self.report
+            .send_if_modified(|it| std::mem::replace(&mut it.rates, rates) != it.rates);
     }
 
     /// Waits briefly until the masters have the routes, so that no scheduler stops a task of a new
@@ -145,9 +151,14 @@ impl Writer {
     ) -> Result<Infallible> {
         let state = State::with(options)?;
         let lease = &*lease.insert(state.lease(LEASE_TTL).await?);
-        let (mut written, mut written_urls) = (None, None);
+        let (mut written, mut written_urls, mut written_rates) = (None, None, None);
         loop {
-            let Report { routes, urls, ack } = self.report.borrow_and_update().clone();
+            let Report {
+                routes,
+                urls,
+                ack,
+                rates,
+            } = self.report.borrow_and_update().clone();
             let ack = serde_json::to_vec(&ack)?;
             let mut commit = Commit::new().set_leased(balancer::ack_variable(name), ack, lease);
             if written.as_ref() != Some(&routes) {
@@ -161,9 +172,13 @@ impl Writer {
                 let urls = serde_json::to_vec(&*urls)?;
                 commit = commit.set_leased(balancer::urls_variable(name), urls, lease);
             }
+            if written_rates.as_ref() != Some(&rates) {
+                let rates = serde_json::to_vec(&rates)?;
+                commit = commit.set_leased(balancer::rates_variable(name), rates, lease);
+            }
             // It has no preconditions that could fail.
             _ = state.commit(commit).await?;
-            (written, written_urls) = (Some(routes), Some(urls));
+            (written, written_urls, written_rates) = (Some(routes), Some(urls), Some(rates));
             self.published.send_replace(written.clone());
             tokio::select! {
                 Ok(()) = self.report.changed() => {}

@@ -1,6 +1,6 @@
 //! The client of HAProxy's runtime socket and master socket, which report errors only as text.
 
-use crate::{config::RUNTIME_SOCKET, work_dir::WorkDir};
+use crate::{config::RUNTIME_SOCKET, rates::Counters, work_dir::WorkDir};
 use anyhow::{Context as _, Result, bail, ensure};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::{
@@ -107,6 +107,22 @@ impl Runtime {
             (fields[2] == "0" && fields[4] == "0").then(|| (fields[0].into(), id))
         };
         Ok(replies.lines().filter_map(idle).collect())
+    }
+
+    /// Returns how many requests, or in TCP mode connections, the current worker has sent to each
+    /// of the backends.
+    pub async fn request_counters(
+        &self,
+        backends: impl Iterator<Item = &Arc<str>>,
+    ) -> Result<Counters> {
+        let queries = Vec::from_iter(backends.map(|it| format!("show stat {it} 2 -1")));
+        let counter = |row: &str| {
+            // The columns pxname and stot.
+            let mut fields = row.split(',');
+            Some((fields.next()?.into(), fields.nth(6)?.parse().ok()?))
+        };
+        let replies = self.ask(&queries).await?;
+        Ok(replies.lines().filter_map(counter).collect())
     }
 
     /// Returns the names, without a suffix, of the servers on which an old worker has requests.

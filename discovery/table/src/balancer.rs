@@ -2,7 +2,7 @@
 //!
 //! A balancer keeps two variables in the state service, both attached to a lease, so that they
 //! survive a master failover and disappear when the balancer dies: its [`Routes`] and its [`Ack`]. It
-//! may add its [`Urls`], which are only displayed.
+//! may add its [`Urls`], which are only displayed, and its [`Rates`], which drive autoscaling.
 
 use crate::Version;
 use serde::{Deserialize, Serialize};
@@ -32,6 +32,15 @@ pub fn ack_variable(balancer: &str) -> String {
 pub fn urls_variable(balancer: &str) -> String {
     format!("{PREFIX}{balancer}/urls")
 }
+
+/// Returns the name of the variable that holds a balancer's [`Rates`] as JSON.
+pub fn rates_variable(balancer: &str) -> String {
+    format!("{PREFIX}{balancer}/rates")
+}
+
+/// The current requests a second at a balancer, by service key. It covers the services with
+/// [`needs_request_rate`](crate::Service::needs_request_rate).
+pub type Rates = BTreeMap<Arc<str>, f64>;
 
 /// The URLs at which a balancer offers each service, by service key.
 pub type Urls = BTreeMap<Arc<str>, Vec<String>>;

@@ -218,6 +218,7 @@ impl<'a> Records<'a> {
         service.ports = ports.into_iter().map(ServicePort::from).collect();
         service.labels = app.labels;
         service.health_checks = app.health_checks;
+        service.needs_request_rate = exists && app.autoscale["requestsPerSecond"].is_number();
         service.version = app.version.filter(|_| exists);
         service.definition = exists.then(|| text.into());
         if let Some(user) = app.user {
@@ -230,6 +231,7 @@ impl<'a> Records<'a> {
 #[serde(default, rename_all = "camelCase")]
 struct Definition {
     instances: u32,
+    autoscale: Value,
     labels: Labels,
     user: Option<String>,
     version: Option<String>,

@@ -26,6 +26,7 @@ pub(crate) fn as_app(pod: &Value) -> Value {
     let checks = containers.filter_map(|it| health_check(&it["healthCheck"], &endpoints));
     json!({
         "instances": pod["scaling"]["instances"],
+        "autoscale": pod["autoscale"],
         "labels": labels,
         "user": pod["user"],
         "version": pod["version"],

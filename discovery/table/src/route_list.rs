@@ -2,13 +2,13 @@
 
 use crate::{
     EndpointState, Selection, Service, Table,
-    balancer::{PREFIX, Routes, Urls},
+    balancer::{PREFIX, Rates, Routes, Urls},
 };
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// What each live balancer reports, by name.
-type Reports<'a> = BTreeMap<&'a str, (Routes, Urls)>;
+type Reports<'a> = BTreeMap<&'a str, (Routes, Urls, Rates)>;
 
 fn parse_reports<'a>(variables: impl Iterator<Item = (&'a str, &'a [u8])>) -> Reports<'a> {
     let mut reports = Reports::new();
@@ -24,6 +24,10 @@ fn parse_reports<'a>(variables: impl Iterator<Item = (&'a str, &'a [u8])>) -> Re
             }
             Some((name, "urls")) => {
                 reports.entry(name).or_default().1 =
+                    serde_json::from_slice(value).unwrap_or_default();
+            }
+            Some((name, "rates")) => {
+                reports.entry(name).or_default().2 =
                     serde_json::from_slice(value).unwrap_or_default();
             }
             _ => {}
@@ -57,10 +61,18 @@ fn dns_name(table: &Table, service: &Service) -> Option<String> {
     name.split('.').all(is_label).then_some(name)
 }
 
+/// Returns the requests a second at all of the service's balancers, if each has reported them.
+fn request_rate(reports: &Reports<'_>, service: &Service) -> Option<f64> {
+    let rate = |name: &String| reports.get(name.as_str())?.2.get(&service.key).copied();
+    let total: Option<f64> = service.balancers.iter().map(rate).sum();
+    total.filter(|it| !service.balancers.is_empty() && *it >= 0.0)
+}
+
 struct Row<'a> {
     service: &'a Service,
     urls: Vec<&'a String>,
     dns: Option<String>,
+    request_rate: Option<f64>,
 }
 
 impl Row<'_> {
@@ -90,6 +102,9 @@ impl Row<'_> {
         }
         if let Some(dns) = &self.dns {
             json["dns"] = json!(dns);
+        }
+        if let Some(rate) = self.request_rate {
+            json["requests_per_second"] = json!(rate);
         }
         json
     }
@@ -133,6 +148,7 @@ pub fn render<'a>(
             service,
             urls,
             dns: dns_name(table, service),
+            request_rate: request_rate(&reports, service),
         }
     });
     let text = text.trim().to_lowercase();
@@ -153,7 +169,7 @@ pub fn render<'a>(
             &service.name,
         )
     });
-    let balancers = reports.iter().map(|(name, (routes, _))| {
+    let balancers = reports.iter().map(|(name, (routes, ..))| {
         let routed = services.iter().filter(|it| routes.services.contains(&it.key));
         let failed = services.iter().filter(|it| routes.errors.contains_key(&it.key));
         json!({ "name": name, "address": routes.address, "services": routed.count(), "errors": failed.count() })
@@ -181,6 +197,25 @@ mod tests {
     impl Selection for Visible {
         fn has_service(&self, service: &Service) -> bool {
             service.name != "/secret"
+        }
+    }
+
+    #[test]
+    fn request_rate_needs_a_report_of_every_balancer() {
+        let variables = [
+            ("tepui/balancers/a/rates", r#"{"/web":1.5}"#),
+            ("tepui/balancers/b/rates", r#"{"/web":2}"#),
+            ("tepui/balancers/c/rates", "{}"),
+        ];
+        let reports = parse_reports(variables.into_iter().map(|it| (it.0, it.1.as_bytes())));
+        for (balancers, expected) in [("a b", Some(3.5)), ("a c", None), ("a d", None), ("", None)]
+        {
+            let service = Service {
+                key: "/web".into(),
+                balancers: balancers.split_whitespace().map(str::to_owned).collect(),
+                ..Service::default()
+            };
+            assert_eq!(request_rate(&reports, &service), expected, "{balancers}");
         }
     }
 

@@ -41,6 +41,9 @@ pub struct Service {
     /// The app's health checks, in Marathon's format.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub health_checks: Vec<Value>,
+    /// Whether the app autoscales on requests, so that its balancers should report their rates.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub needs_request_rate: bool,
     /// The app's current version, a timestamp. `None` once the app is deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
