@@ -18,6 +18,8 @@ flags! {
     pub(crate) struct Flags {
         /// Resources that apps without acceptedResourceRoles may use: any, or unreserved.
         pub accepted_resource_roles_default_behavior: AcceptedRolesDefault = "any",
+        /// Time in seconds between evaluations of the services that have `autoscale`; at least 1.
+        pub autoscale_interval: Seconds = "5",
         /// Marathon version to follow where versions differ: 1.11, or 1.8, which lets an app name
         /// roles other than its own.
         pub compatibility: Compatibility = "1.11",

@@ -4,9 +4,9 @@ use super::{
     TEXTS,
     Type::{self, Boolean, Integer, List, Map, Megabytes, Number, Object, Text, Unsupported},
     service::{
-        CHECK_COMMAND, ENV_VALUE, EXECUTOR_RESOURCES, EXTERNAL_VOLUME, FETCH, LINUX_INFO, NETWORK,
-        PERSISTENT_VOLUME, RESOURCE_LIMITS, SECRET_REFERENCE, SECRETS, TEXT_MAP,
-        UNREACHABLE_STRATEGY, UPGRADE_STRATEGY,
+        AUTOSCALE, CHECK_COMMAND, ENV_VALUE, EXECUTOR_RESOURCES, EXTERNAL_VOLUME, FETCH,
+        LINUX_INFO, NETWORK, PERSISTENT_VOLUME, RESOURCE_LIMITS, SECRET_REFERENCE, SECRETS,
+        TEXT_MAP, UNREACHABLE_STRATEGY, UPGRADE_STRATEGY,
     },
 };
 
@@ -17,6 +17,7 @@ pub(super) const POD: Type = Object(&[
     ("user", Text),
     ("role", Text),
     ("daemon", Boolean),
+    ("autoscale", AUTOSCALE),
     ("legacySharedCgroups", Boolean),
     ("environment", Map(&ENV_VALUE)),
     ("labels", TEXT_MAP),

@@ -54,6 +54,7 @@ const SERVICE: Type = Object(&[
     ("mem", Megabytes),
     ("disk", Megabytes),
     ("daemon", Boolean),
+    ("autoscale", AUTOSCALE),
     ("requirePorts", Boolean),
     ("tty", Boolean),
     ("env", Map(&ENV_VALUE)),
@@ -280,6 +281,18 @@ const HTTP_CHECK: Type = Object(&[
 ]);
 
 pub(super) const CHECK_COMMAND: Type = Object(&[("shell", Command), ("argv", TEXTS)]);
+
+pub(super) const AUTOSCALE: Type = Object(&[
+    ("min", Integer),
+    ("max", Integer),
+    ("cpuPercent", Number),
+    ("memPercent", Number),
+    ("requestsPerSecond", Number),
+    ("metric", URL_METRIC),
+    ("stabilizationSeconds", Integer),
+]);
+
+const URL_METRIC: Type = Object(&[("url", Text), ("jsonPointer", Text), ("target", Number)]);
 
 pub(super) const UPGRADE_STRATEGY: Type = Object(&[
     ("minimumHealthCapacity", Number),

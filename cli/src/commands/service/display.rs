@@ -151,6 +151,12 @@ pub(super) async fn show(context: &Context, client: &MarathonClient, mut app: Va
     if let Some(routing) = routing::fetch(client, Some(&id)).await.remove(&id) {
         routing.add_to(&mut app);
     }
+    if app["autoscale"].is_object() {
+        let path = format!("/tepui/v1/autoscale{id}");
+        // The field may have been removed in the meantime.
+        let status = client.request("GET", &path, &[], &Value::Null).await;
+        app["autoscale_status"] = status.unwrap_or_default();
+    }
     let tasks = elements(&app, "tasks").iter().map(|task| {
         let mut row = task.clone();
         row["health"] = instance::health(&app, task).into();
@@ -207,6 +213,8 @@ pub(super) async fn show(context: &Context, client: &MarathonClient, mut app: Va
                 u64_field(&app, "instances")
             ),
         ),
+        ("autoscaling", autoscaling_summary(&app["autoscale_status"])),
+        ("last autoscaled", last_decision(&app["autoscale_status"])),
         ("health", health_summary(&app)),
         ("image/command", image_or_command(&app)),
         ("resources", amounts.collect::<Vec<_>>().join(", ")),
@@ -229,6 +237,21 @@ pub(super) async fn show(context: &Context, client: &MarathonClient, mut app: Va
         output::print_table(context, &tasks, TASK_COLUMNS)?;
     }
     Ok(())
+}
+
+fn autoscaling_summary(status: &Value) -> String {
+    match text(status, "reason") {
+        "" => String::new(),
+        reason => format!("{} to {} instances; {reason}", status["min"], status["max"]),
+    }
+}
+
+fn last_decision(status: &Value) -> String {
+    let last = elements(status, "decisions").last();
+    last.map_or_else(String::new, |it| {
+        let age = output::format_age(it["at"].as_f64());
+        format!("from {} to {}, {age} ago", it["from"], it["to"])
+    })
 }
 
 /// Describes a container of a pod: its name, image and command.

@@ -127,7 +127,7 @@ async fn last_working_version(
         Some(version) => client.fetch_version(app, version).await.ok(),
         None => None,
     };
-    let current = definition::without_status_fields(app);
+    let current = restored_fields(app);
     for (index, version) in earlier.iter().enumerate() {
         let candidate = client.fetch_version(app, version).await?;
         let has_failed = failed.contains(version)
@@ -135,8 +135,7 @@ async fn last_working_version(
                 .as_ref()
                 .is_some_and(|it| was_never_completed(&candidate, it));
         // A restart in progress is undone although it does not change the definition.
-        let is_different =
-            is_deploying && index == 0 || definition::without_status_fields(&candidate) != current;
+        let is_different = is_deploying && index == 0 || restored_fields(&candidate) != current;
         if is_different && !has_failed {
             return Ok((*version).clone());
         }
@@ -145,6 +144,15 @@ async fn last_working_version(
         "{id} has no earlier working version to roll back to; apply a corrected definition, name a \
          version that `tepui service show {id}` lists, or delete the service"
     )))
+}
+
+/// Returns the fields that a rollback restores. An autoscaled service keeps its instance count.
+fn restored_fields(app: &Value) -> Value {
+    let mut app = definition::without_status_fields(app);
+    if app["autoscale"].is_object() {
+        (app["instances"], app["scaling"]) = (Value::Null, Value::Null);
+    }
+    app
 }
 
 /// Returns whether the deployment of `candidate` should have replaced the instances of `surviving`,
@@ -161,6 +169,7 @@ fn launch_settings(app: &Value) -> Value {
     let mut app = definition::without_status_fields(app);
     app["instances"] = Value::Null;
     app["scaling"] = Value::Null;
+    app["autoscale"] = Value::Null;
     app["executorResources"] = Value::Null;
     // Any update makes the default port of a health check explicit.
     let checks = app.get_mut("healthChecks").and_then(Value::as_array_mut);

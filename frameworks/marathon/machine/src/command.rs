@@ -4,8 +4,8 @@
 //! other apps, deployments or instances run in the state machine, in arrival order.
 
 use crate::{
-    App, DeploymentId, OrderedJson, PathId, Version, deployment::DeploymentStep,
-    instance::InstanceId,
+    App, DeploymentId, OrderedJson, PathId, Version, autoscale::Measurements,
+    deployment::DeploymentStep, instance::InstanceId,
 };
 use bytes::Bytes;
 use std::{fmt, sync::Arc};
@@ -79,6 +79,8 @@ pub enum RequestedChange {
         /// The IDs of the tasks that all their balancers have released.
         drained: Vec<String>,
     },
+    /// The load of an app with `autoscale`. It does not come from a client.
+    ReportMeasurements(Measurements),
     /// `DELETE /v2/apps/ID`
     DeleteApp(PathId),
     /// `POST /v2/apps/ID/restart`

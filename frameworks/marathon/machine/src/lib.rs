@@ -19,9 +19,11 @@
 //!   converges.
 //! - The scheduler's own actions never take an app's healthy instances below the minimum of its
 //!   upgrade strategy, or its total instances above the maximum.
-//! - A version of a definition is immutable.
+//! - A version of a definition is immutable, except that autoscaling sets the instance count of the
+//!   current one.
 
 pub mod api;
+pub mod autoscale;
 pub mod body;
 pub mod command;
 pub mod definition;

@@ -5,6 +5,7 @@
 
 use crate::{
     App, Deployment, DeploymentId, PathId, Settings, Version,
+    autoscale::AutoscaleState,
     command::SecretValue,
     instance::{Instance, TaskFailure},
     update::ServicePorts,
@@ -174,6 +175,10 @@ pub struct SchedulerView {
     pub framework_id: Option<String>,
     /// The scheduler's settings.
     pub settings: Arc<Settings>,
+    /// The last evaluation and recent decisions of each app with `autoscale`.
+    pub autoscaling: OrdMap<PathId, Arc<AutoscaleState>>,
+    /// The number of autoscaling decisions in this leader term.
+    pub autoscale_decisions: u64,
 }
 
 /// A launch queue entry: the instances of one app that wait to be launched.

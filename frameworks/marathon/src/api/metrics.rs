@@ -114,6 +114,8 @@ impl MarathonMetrics {
         counters.extend(term.counts.clone());
         counters.entry("deployments.counter".into()).or_default();
         counters.entry("tasks.launched.counter".into()).or_default();
+        let decisions = view.autoscale_decisions;
+        counters.insert("autoscale.decisions.counter".to_owned(), decisions);
         let event_stream_bytes = self.event_stream_bytes.load(Ordering::Relaxed);
         let name = "http.responses.event-stream.size.counter.bytes";
         counters.insert(name.to_owned(), event_stream_bytes);

@@ -4,10 +4,12 @@
 //! Every process serves the web UI itself. The UI's additional endpoints are under `/tepui/v1/`: a
 //! live stream of all apps ([`ui_stream`]), and a proxy to masters and agents.
 
+mod autoscale;
 mod drain_status;
 mod events;
 mod metrics;
 mod unplaceable;
+mod url_metric;
 
 use crate::config::MarathonConfig;
 use axum::{Router, body::HttpBody as _, extract::Request, response::Response};
@@ -68,6 +70,7 @@ const DEFAULT_HEADERS: [(HeaderName, &str); 4] = [
 ];
 /// Delay before the leader resigns, so that the response to `DELETE /v2/leader` is sent first.
 const ABDICATION_DELAY: Duration = Duration::from_millis(200);
+const MIN_AUTOSCALE_INTERVAL: Duration = Duration::from_secs(1);
 /// Duration of a log level change that specifies none: in effect, until the process restarts.
 const UNTIL_RESTART: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
@@ -120,9 +123,12 @@ pub(crate) fn router(config: &MarathonConfig, context: ServerContext<MarathonSch
     });
     let follow = drain_status::follow(state.handle().clone(), state.operator_client.clone());
     let background = state.clone();
+    let interval = flags.autoscale_interval.0.max(MIN_AUTOSCALE_INTERVAL);
     tokio::spawn(async move {
+        let (handle, api) = (background.handle(), &background.operator_client);
         tokio::select! {
             () = follow => {}
+            () = autoscale::follow(handle, api, interval) => {}
             () = unplaceable::follow(&background) => {}
             () = background.shutdown.stopped() => {}
         }

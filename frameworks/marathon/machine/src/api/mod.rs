@@ -10,6 +10,7 @@
 
 mod apply;
 mod apps;
+mod autoscale;
 mod deployments;
 mod embed;
 mod error;

@@ -1,7 +1,7 @@
 //! The route table: paths, methods and handlers.
 
 use super::{
-    apply, apps, deployments, groups, pods, pods_as_apps, queue, request::HandlerResult,
+    apply, apps, autoscale, deployments, groups, pods, pods_as_apps, queue, request::HandlerResult,
     request::RequestContext, secrets, server, tasks, versions,
 };
 use crate::PathId;
@@ -166,6 +166,7 @@ pub(super) const ROUTES: &[Route] = &[
         "/tepui/v1/definitions",
         &[("POST", apply::create), ("PUT", apply::replace)],
     ),
+    json_route("/tepui/v1/autoscale/{id}", &[("GET", autoscale::get)]),
     json_route("/tepui/v1/demand", &[("GET", queue::demand)]),
     json_route("/tepui/v1/pods", &[("GET", pods_as_apps::list)]),
     json_route("/tepui/v1/pods/{id}", &[("GET", pods_as_apps::get)]),

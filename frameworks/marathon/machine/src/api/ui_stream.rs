@@ -80,11 +80,19 @@ struct AppRow<'a> {
     resident: bool,
     #[serde(skip_serializing_if = "is_false")]
     pod: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    autoscale: Option<InstanceBounds>,
     cpus: f64,
     mem: f64,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     labels: &'a BTreeMap<String, String>,
     changed: f64,
+}
+
+#[derive(Serialize)]
+struct InstanceBounds {
+    min: u32,
+    max: u32,
 }
 
 /// Deployment details that `/v2/deployments` does not provide.
@@ -110,7 +118,7 @@ fn is_false(flag: &bool) -> bool {
 }
 
 /// Converts a timestamp to seconds since the Unix epoch.
-fn epoch_seconds(at: Timestamp) -> f64 {
+pub(super) fn epoch_seconds(at: Timestamp) -> f64 {
     // The cast is exact for a few hundred thousand years.
     at.0 as f64 / 1000.0
 }
@@ -238,6 +246,10 @@ impl<'a> AppRow<'a> {
             daemon: app.daemon,
             resident: app.is_resident(),
             pod: app.is_pod(),
+            autoscale: (app.autoscale.as_ref()).map(|it| InstanceBounds {
+                min: it.min,
+                max: it.max,
+            }),
             cpus: app.cpus,
             mem: app.mem,
             labels: &app.labels,

@@ -1,9 +1,9 @@
 //! The app definition.
 
 use super::{
-    Check, Container, ExternalVolume, HealthCheck, HealthProtocol, KillSelection, Network, Pod,
-    PortDefinition, ReadinessCheck, UnhealthyStrategy, UnreachableStrategy, UpgradeStrategy,
-    VolumeKind,
+    Autoscale, Check, Container, ExternalVolume, HealthCheck, HealthProtocol, KillSelection,
+    Network, Pod, PortDefinition, ReadinessCheck, UnhealthyStrategy, UnreachableStrategy,
+    UpgradeStrategy, VolumeKind,
 };
 use crate::{PathId, Version};
 use std::{collections::BTreeMap, sync::Arc};
@@ -27,6 +27,8 @@ pub struct App {
     /// Tepui-specific: runs one instance on every agent that satisfies the constraints. `instances`
     /// is ignored unless it is 0.
     pub daemon: bool,
+    /// Tepui-specific: lets the scheduler set `instances` according to the load.
+    pub autoscale: Option<Autoscale>,
     /// CPU cores; may be fractional.
     pub cpus: f64,
     /// Memory in megabytes.

@@ -67,6 +67,7 @@ pub(crate) fn build_app(
         env: draft.env.unwrap_or_default(),
         instances: draft.instances.unwrap_or(1),
         daemon: draft.daemon.unwrap_or_default(),
+        autoscale: draft.autoscale,
         cpus: draft.cpus.unwrap_or(DEFAULT_CPUS),
         mem: draft.mem.unwrap_or(DEFAULT_MEM),
         disk: draft.disk.unwrap_or_default(),

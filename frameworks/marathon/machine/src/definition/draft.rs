@@ -5,10 +5,10 @@
 //! checks them, and `build` turns them into apps.
 
 use super::{
-    CheckCommand, ContainerEngine, EnvValue, ExecutorResources, FetchUri, KillSelection, LinuxInfo,
-    Network, PersistentDiskType, PodBackoff, PodContainer, PortDefinition, PortMapping, PortRef,
-    ReadinessCheck, ResourceLimit, UnhealthyStrategy, UnreachableStrategy, UpgradeStrategy,
-    VersionInfo,
+    Autoscale, CheckCommand, ContainerEngine, EnvValue, ExecutorResources, FetchUri, KillSelection,
+    LinuxInfo, Network, PersistentDiskType, PodBackoff, PodContainer, PortDefinition, PortMapping,
+    PortRef, ReadinessCheck, ResourceLimit, UnhealthyStrategy, UnreachableStrategy,
+    UpgradeStrategy, VersionInfo,
 };
 use crate::Version;
 use std::collections::BTreeMap;
@@ -39,6 +39,7 @@ draft! {
     env: BTreeMap<String, EnvValue>,
     instances: u32,
     daemon: bool,
+    autoscale: Autoscale,
     cpus: f64,
     mem: f64,
     disk: f64,

@@ -12,6 +12,7 @@
 //! order as in Marathon (`scala_hash_order`).
 
 mod app;
+mod autoscale;
 mod build;
 mod build_pod;
 mod checks;
@@ -35,6 +36,7 @@ pub use app::{
     App, EnvValue, ExecutorResources, FetchUri, LaunchBackoffConfig, ResourceLimit, ResourceLimits,
     SINGLE_INSTANCE_LABEL, VersionInfo,
 };
+pub use autoscale::{Autoscale, UrlMetric, is_forbidden_metric_address};
 pub use checks::{
     Check, CheckCommand, CheckKind, HealthCheck, HealthProtocol, HttpScheme, PortRef,
     ReadinessCheck,

@@ -2,7 +2,7 @@
 //! JSON, or reports all errors.
 
 use super::{
-    App, NetworkMode, build, build_pod,
+    App, NetworkMode, autoscale, build, build_pod,
     draft::{AppDraft, ContainerDraft, PodDraft},
     json, legacy, parse,
     roles::RoleSettings,
@@ -145,6 +145,7 @@ pub(crate) fn validate_built_app(app: &App, roles: &RoleSettings) -> Result<(), 
         true => validate::validate_pod(app, roles)?,
         false => validate::validate_app(app, roles)?,
     }
+    autoscale::validate(app)?;
     // The next leader must be able to read the stored record.
     let round_trip = from_record(&to_record(app));
     round_trip.map(drop).map_err(|error| {

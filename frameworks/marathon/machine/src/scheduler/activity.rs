@@ -33,7 +33,10 @@ impl MarathonScheduler {
     fn repeated_pod_version(&self, to: &App) -> Option<Version> {
         let versions = self.state.history.apps.get(&to.id)?.values().rev();
         let mut earlier = versions.filter(|it| to.is_pod() && it.version < to.version);
-        let same = earlier.find(|it| classify_change(it, to) == AppChangeKind::None);
+        let same = earlier.find(|it| match classify_change(it, to) {
+            AppChangeKind::Scale => to.autoscale.is_some(),
+            kind => kind == AppChangeKind::None,
+        });
         same.map(|it| it.version)
     }
 
@@ -133,7 +136,7 @@ impl MarathonScheduler {
 
 /// Returns the user that an app's tasks run as. For a pod, it is the first one that a container
 /// names, or else the pod's.
-fn task_user(app: &App) -> Option<&str> {
+pub(super) fn task_user(app: &App) -> Option<&str> {
     let Some(pod) = &app.pod else {
         return app.user.as_deref();
     };

@@ -67,6 +67,10 @@ impl MarathonScheduler {
                 self.handle_drain_status(balanced.as_deref(), drained);
                 CommandReply::Done
             }
+            RequestedChange::ReportMeasurements(measurements) => {
+                self.autoscale(measurements);
+                CommandReply::Done
+            }
             _ => self.apply_definition_change(command, options),
         }
     }
@@ -203,6 +207,7 @@ impl MarathonScheduler {
         self.state.apps = next.tree.apps;
         self.state.version = next.version;
         self.record_version(next.version, &deployment.changes);
+        self.prune_autoscaling(&deployment.changes);
         self.register_deployment(&deployment);
         if options.force {
             // Abort the newest first, so that aborting one does not start another that is queued

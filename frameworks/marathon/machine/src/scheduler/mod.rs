@@ -16,6 +16,7 @@
 //! | `app_state`, `instance_index` | the target of each app, and its instances by stage |
 //! | `reconcile_instances`, `rollout` | starting, stopping and replacing instances |
 //! | `connection_draining` | holding kills until load balancers have drained the tasks |
+//! | `autoscale` | setting instance counts according to the load |
 //! | `warm_up` | `minReadySeconds`: when a replacement without checks counts as up |
 //! | `departing_agents`, `migration` | inverse offers, and moving instances off their agents |
 //! | `offers`, `placement` | matching offers and launching waiting instances |
@@ -31,6 +32,7 @@
 
 mod activity;
 mod app_state;
+mod autoscale;
 mod cancel;
 mod commands;
 mod connection_draining;
@@ -69,6 +71,7 @@ mod warm_up;
 use crate::{
     CommandReply, DeploymentId, Instance, MarathonCommand, PathId, Settings, State,
     TimestampedEvent, Version,
+    autoscale::AutoscaleState,
     command::SecretValue,
     event::MarathonEvent,
     state::{LaunchQueueEntry, SchedulerView},
@@ -113,6 +116,8 @@ pub struct MarathonScheduler {
     completed_steps: BTreeSet<DeploymentId>,
     queued_apps: OrdMap<PathId, Arc<LaunchQueueEntry>>,
     secrets: OrdMap<String, SecretValue>,
+    autoscaling: OrdMap<PathId, Arc<AutoscaleState>>,
+    autoscale_decisions: u64,
     /// Reservations of deleted instances that still have to be released.
     orphaned_reservations: orphaned_reservations::OrphanedReservations,
     departing_agents: departing_agents::DepartingAgents,
@@ -246,6 +251,8 @@ impl Scheduler for MarathonScheduler {
             secrets: self.secrets.clone(),
             framework_id: self.session.framework_id.clone(),
             settings: self.settings.clone(),
+            autoscaling: self.autoscaling.clone(),
+            autoscale_decisions: self.autoscale_decisions,
         }
     }
 

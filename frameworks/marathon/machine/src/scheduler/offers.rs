@@ -308,6 +308,7 @@ pub(super) fn with_reservation(
 pub(super) fn is_same_task(a: &App, b: &App) -> bool {
     let normalize = |app: &App| App {
         instances: 0,
+        autoscale: None,
         version: Version::default(),
         version_info: VersionInfo::default(),
         ..app.clone()

@@ -118,6 +118,8 @@ pub(super) fn recover(
         deployment_progress: BTreeMap::new(),
         completed_steps: BTreeSet::new(),
         queued_apps: imbl::OrdMap::new(),
+        autoscaling: imbl::OrdMap::new(),
+        autoscale_decisions: 0,
         orphaned_reservations: super::orphaned_reservations::OrphanedReservations::default(),
         draining: super::connection_draining::ConnectionDraining::default(),
         departing_agents: super::departing_agents::DepartingAgents::default(),

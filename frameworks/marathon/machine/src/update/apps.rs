@@ -55,6 +55,11 @@ enum AppUpdate {
 }
 
 impl AppUpdate {
+    /// Returns whether the update sets the instance count, and is not a definition with `autoscale`.
+    fn is_scaling(&self) -> bool {
+        matches!(self, AppUpdate::Partial(it) if it.instances.is_some() && it.autoscale.is_none())
+    }
+
     /// Parses a partial update or a rollback.
     ///
     /// # Errors
@@ -103,6 +108,7 @@ pub(super) fn update(
         txn.put_app(app);
         return Ok(());
     }
+    txn.scaled.extend(update.is_scaling().then(|| id.clone()));
     let app = build_updated_app(txn, id, update, &roles)?;
     txn.set_event_group(id.parent());
     if txn.created && !create {
@@ -167,6 +173,7 @@ pub(super) fn update_all(
             AppUpdate::Replace(draft) => draft.executor_resources,
             _ => None,
         };
+        txn.scaled.extend(update.is_scaling().then(|| id.clone()));
         let mut app = build_updated_app(txn, &id, update, &roles)?;
         app.executor_resources = app.executor_resources.or(executor_resources);
         pipeline::validate_built_app(&app, &roles)?;
@@ -280,7 +287,7 @@ pub(super) fn scale_down(
             continue;
         }
         app.instances = app.instances.saturating_sub(count);
-        txn.put_app(app);
+        txn.put_scaled_app(app);
     }
     Ok(())
 }

@@ -38,6 +38,7 @@ pub(crate) fn classify_change(from: &App, to: &App) -> AppChangeKind {
     to.default_health_check_ports();
     // As in Marathon, changed executor resources apply only to instances launched later.
     (from.executor_resources, to.executor_resources) = (None, None);
+    (from.autoscale, to.autoscale) = (None, None);
     match from == to
         || to.upgrade.in_place && without_in_place_fields(&from) == without_in_place_fields(&to)
     {

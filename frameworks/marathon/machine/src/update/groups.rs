@@ -108,8 +108,9 @@ fn scale_app(txn: &mut TreeTransaction, app: &App, factor: f64) {
     // Saturate at `i32::MAX`.
     #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
     let instances = instances.min(i32::MAX.into()) as u32;
-    txn.put_app(App {
-        instances,
+    let bounds = app.autoscale.as_ref().filter(|_| instances > 0);
+    txn.put_scaled_app(App {
+        instances: bounds.map_or(instances, |it| it.bound(instances)),
         ..app.clone()
     });
 }

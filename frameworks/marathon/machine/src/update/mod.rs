@@ -9,6 +9,7 @@
 
 mod apply;
 mod apps;
+mod autoscale;
 pub(crate) mod diff;
 pub mod graph;
 mod group_body;
@@ -130,6 +131,7 @@ fn apply_change(
         | RequestedChange::CancelDeployment(_)
         | RequestedChange::ResetDelay(_)
         | RequestedChange::ReportDrained { .. }
+        | RequestedChange::ReportMeasurements(_)
         | RequestedChange::SetSecret(..) => Err(CommandRejection::Malformed(
             "this command does not change any app or group definition".into(),
         )),
@@ -149,9 +151,10 @@ pub fn compute_rollback(
 ) -> Result<RootGroupUpdate, CommandRejection> {
     let mut txn = TreeTransaction::new(state, settings, version, true);
     for (id, change) in &changes.apps {
-        match &change.from {
-            Some(app) => txn.put_app(App::clone(app)),
-            None => txn.remove_app(id),
+        match (&change.from, &change.to) {
+            (Some(app), Some(to)) if app.instances == to.instances => txn.put_app(App::clone(app)),
+            (Some(app), _) => txn.put_scaled_app(App::clone(app)),
+            (None, _) => txn.remove_app(id),
         }
     }
     for (id, change) in &changes.groups {

@@ -66,7 +66,7 @@ pub(super) fn scale(
     let mut pod = target(txn, id)?;
     pod.instances = instances;
     pipeline::validate_built_app(&pod, &group_roles::roles_for_app(txn, id))?;
-    txn.put_app(pod);
+    txn.put_scaled_app(pod);
     Ok(())
 }
 

@@ -1,6 +1,6 @@
 //! A working copy of the group tree, to which a change is applied before it is validated.
 
-use super::{RootGroupUpdate, ServicePorts, diff, validate_root};
+use super::{RootGroupUpdate, ServicePorts, autoscale, diff, validate_root};
 use crate::{
     App, PathId, Settings, State, Version,
     command::CommandRejection,
@@ -27,6 +27,8 @@ pub(super) struct TreeTransaction<'a> {
     touched_groups: BTreeSet<PathId>,
     /// Apps to restart even if their definitions are unchanged.
     pub restarted: BTreeSet<PathId>,
+    /// Apps whose instance count applies even if they have `autoscale`.
+    pub scaled: BTreeSet<PathId>,
     /// The group that the change targets. Set once the request has passed the checks that do not
     /// depend on the current state.
     pub event_group: Option<PathId>,
@@ -48,6 +50,7 @@ impl<'a> TreeTransaction<'a> {
             touched_apps: Vec::new(),
             touched_groups: BTreeSet::new(),
             restarted: BTreeSet::new(),
+            scaled: BTreeSet::new(),
             event_group: None,
             created_app: None,
             created: false,
@@ -152,6 +155,12 @@ impl<'a> TreeTransaction<'a> {
         self.tree.apps.insert(app.id.clone(), Arc::new(app));
     }
 
+    /// Like [`Self::put_app`], for a change that sets the instance count on purpose.
+    pub fn put_scaled_app(&mut self, app: App) {
+        self.scaled.insert(app.id.clone());
+        self.put_app(app);
+    }
+
     pub fn remove_app(&mut self, id: &PathId) {
         self.touch(id);
         self.tree.apps.remove(id);
@@ -165,7 +174,10 @@ impl<'a> TreeTransaction<'a> {
     pub fn finish(mut self) -> Result<RootGroupUpdate, CommandRejection> {
         let touched = dedup_keep_last(std::mem::take(&mut self.touched_apps));
         let ports = self.assign_ports(&touched)?;
-        touched.iter().for_each(|it| self.assign_version(it));
+        for id in &touched {
+            self.assign_instance_count(id)?;
+            self.assign_version(id);
+        }
         let groups = std::mem::take(&mut self.touched_groups).into_iter();
         let apps = touched.into_iter();
         let changes = RootGroupChanges {
@@ -217,6 +229,22 @@ impl<'a> TreeTransaction<'a> {
         let before = touched.iter().filter_map(|it| self.state.apps.get(it));
         before.for_each(|it| ports.release(it));
         Ok(ports)
+    }
+
+    /// Keeps the instance count of an autoscaled app.
+    fn assign_instance_count(&mut self, id: &PathId) -> Result<(), CommandRejection> {
+        let Some(app) = self.tree.apps.get_mut(id) else {
+            return Ok(());
+        };
+        let before = self.state.apps.get(id).map(|it| &**it);
+        let count = autoscale::instance_count(before, app, self.scaled.contains(id))?;
+        if count != app.instances {
+            Arc::make_mut(app).instances = count;
+            if let Some(created) = self.created_app.as_mut().filter(|it| it.id == *id) {
+                Arc::make_mut(created).instances = count;
+            }
+        }
+        Ok(())
     }
 
     /// Sets an app's version if it has changed.

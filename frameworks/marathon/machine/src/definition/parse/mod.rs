@@ -3,6 +3,7 @@
 //!
 //! All errors are reported at once. Consistency between fields is checked later, in `validate`.
 
+mod autoscale;
 mod checks;
 mod container;
 mod pod;
@@ -79,6 +80,8 @@ struct ParseLimits {
     /// Skips the validation of fetch URIs and network names, which the deprecated fields did not
     /// restrict.
     allow_any_name: bool,
+    /// Ignores unknown keys in `autoscale`, which a later release may have stored.
+    allow_unknown_fields: bool,
 }
 
 /// The maximum number of ports in a client's definition.
@@ -93,6 +96,7 @@ const REQUEST_LIMITS: ParseLimits = ParseLimits {
     max_health_checks: 50,
     max_containers: 50,
     allow_any_name: false,
+    allow_unknown_fields: false,
 };
 
 /// Limits for stored apps. Port numbers may exceed 65535, because Marathon accepts such values in
@@ -105,6 +109,7 @@ const STORED_LIMITS: ParseLimits = ParseLimits {
     max_health_checks: usize::MAX,
     max_containers: usize::MAX,
     allow_any_name: true,
+    allow_unknown_fields: true,
 };
 
 fn parse_app_fields(
@@ -120,6 +125,7 @@ fn parse_app_fields(
         env: fields.optional("env", map_of(parse_env_value)),
         instances: fields.optional("instances", non_negative_int),
         daemon: fields.optional("daemon", boolean),
+        autoscale: fields.optional("autoscale", |it| autoscale::parse_autoscale(it, limits)),
         cpus: fields.optional("cpus", number(0.0)),
         mem: fields.optional("mem", number(0.0)),
         disk: fields.optional("disk", number(0.0)),

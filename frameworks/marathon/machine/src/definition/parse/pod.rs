@@ -3,6 +3,7 @@
 
 use super::{
     KILL_SELECTIONS, ParseLimits, REQUEST_LIMITS, SCHEMES, STORED_LIMITS, UNHEALTHY_STRATEGIES,
+    autoscale::parse_autoscale,
     container::{parse_dvdi_volume, parse_linux_info, parse_persistent},
     fetch_parser, is_dns_label, network_parser, parse_env_value, parse_executor_resources,
     parse_limit, parse_path, parse_port, parse_secret, parse_unreachable_strategy,
@@ -59,6 +60,7 @@ fn parse_pod(value: &OrderedJson, limits: &ParseLimits) -> ParseResult<PodDraft>
             executor_resources: fields.optional("executorResources", parse_executor_resources),
             role: fields.optional("role", non_empty_string),
             daemon: fields.optional("daemon", boolean),
+            autoscale: fields.optional("autoscale", |it| parse_autoscale(it, limits)),
             ..scheduling
         },
         containers: fields.required("containers", |value| match containers(value)? {

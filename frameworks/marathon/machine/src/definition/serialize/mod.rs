@@ -103,7 +103,7 @@ impl App {
         if self.daemon {
             map.serialize_entry("daemon", &true)?;
         }
-        Ok(())
+        serialize_if_some(map, "autoscale", &self.autoscale)
     }
 }
 

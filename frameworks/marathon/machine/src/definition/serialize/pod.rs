@@ -36,6 +36,7 @@ pub(super) fn serialize_pod<M: SerializeMap>(
     map.serialize_entry("role", &app.role)?;
     serialize_if_some(map, "linuxInfo", &pod.linux_info)?;
     serialize_if_some(map, "legacySharedCgroups", &pod.legacy_shared_cgroups)?;
+    serialize_if_some(map, "autoscale", &app.autoscale)?;
     serialize_if_some(map, "daemon", &app.daemon.then_some(true))
 }
 

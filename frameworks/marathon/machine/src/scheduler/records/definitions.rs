@@ -62,6 +62,23 @@ pub fn changes_record_name(version: Version) -> String {
     format!("{CHANGES}{version}")
 }
 
+/// Returns the writes that change the instance count of an app's current version. The version
+/// record is repeated, because the masters' endpoint table rereads the definition only then.
+pub fn writes_for_instance_count(app: &App) -> [RecordWrite; 2] {
+    let (id, version) = (&app.id, app.version);
+    let put = |name, value| RecordWrite::Put(StoredRecord { name, value });
+    [
+        put(
+            definition_record_name(id, version),
+            definition::to_record(app).into(),
+        ),
+        put(
+            format!("{APPS}{id}"),
+            to_json(&CurrentVersionRecord { version }),
+        ),
+    ]
+}
+
 /// Returns the writes that store a new version of the root group.
 pub fn writes_for_changes(version: Version, changes: &RootGroupChanges) -> Vec<RecordWrite> {
     let mut writes = Vec::with_capacity(changes.apps.len() * 2 + changes.groups.len() + 1);

@@ -3,7 +3,7 @@
 //!
 //! | name | value |
 //! |---|---|
-//! | `definitions/shop/web@VERSION` | one version of an app; immutable |
+//! | `definitions/shop/web@VERSION` | one version of an app; only autoscaling rewrites it |
 //! | `apps/shop/web` | the app's current version |
 //! | `groups/shop` | a group |
 //! | `changes/VERSION` | the changes made by one version of the root group |
@@ -19,7 +19,7 @@ mod instances;
 
 pub(super) use definitions::{
     ChangesRecord, CurrentVersionRecord, GroupRecord, changes_record_name, definition_record_name,
-    writes_for_changes,
+    writes_for_changes, writes_for_instance_count,
 };
 pub(super) use deployments::{DeploymentRecord, writes_for_deployment};
 pub(super) use instances::{
