@@ -16,7 +16,7 @@ const columns = (): Choice<Event>[] => [
   {
     name: 'text',
     title: 'Message',
-    fields: ['text', 'level', 'event', 'task', 'framework', 'agent', 'role', 'service', 'job'],
+    fields: ['text', 'level', 'event', 'task', 'framework', 'agent', 'role', 'service', 'job', 'pool'],
     line: 2,
     isWide: true,
     isLong: true,
@@ -34,6 +34,7 @@ const columns = (): Choice<Event>[] => [
   { name: 'framework', title: 'Framework', width: 200, isExtra: true, fields: ['framework', 'framework_name'], show: (it) => <FrameworkLink id={it.framework} name={it.framework_name} /> },
   { name: 'event', title: 'Type', width: 150, isExtra: true, show: (it) => it.event?.replaceAll('_', ' ') },
   { name: 'role', title: 'Role', width: 120, isExtra: true, show: (it) => it.role },
+  { name: 'pool', title: 'Pool', width: 120, isExtra: true, show: (it) => it.pool },
 ];
 
 /** A bound of the time that is shown, as people write it. */

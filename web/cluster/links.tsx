@@ -74,6 +74,7 @@ function subjectOf(it: Event): string {
   if (workload) return workload;
   if (it.agent) return to(['agents', it.agent]);
   if (it.framework) return to(['frameworks', it.framework]);
+  if (it.pool) return to(['autoscaler']);
   if (it.role) return to(['roles'], { where: `name=${quoted(it.role)}` });
   return to([it.event === 'maintenance_changed' ? 'maintenance' : 'masters']);
 }

@@ -27,7 +27,16 @@ const TABS: Tab[] = [
       { title: 'Explain', path: 'explain', key: 'x' },
     ],
   },
-  { title: 'Agents', path: 'agents', key: 'a', icon: 'agents', subtabs: [{ title: 'Maintenance', path: 'maintenance', key: 'm' }] },
+  {
+    title: 'Agents',
+    path: 'agents',
+    key: 'a',
+    icon: 'agents',
+    subtabs: [
+      { title: 'Autoscaler', path: 'autoscaler', key: 'n' },
+      { title: 'Maintenance', path: 'maintenance', key: 'm' },
+    ],
+  },
   { title: 'Frameworks', path: 'frameworks', key: 'f', icon: 'frameworks' },
   { title: 'Roles', path: 'roles', key: 'r', icon: 'roles' },
   { title: 'Events', path: 'events', key: 'e', icon: 'events' },
@@ -66,6 +75,7 @@ const PAGES: Record<string, unknown> = {
   roles: page(() => import('./pages/roles')),
   explain: page(() => import('./pages/explain')),
   events: page(() => import('./pages/events')),
+  autoscaler: page(() => import('./pages/autoscaler')),
   maintenance: page(() => import('./pages/maintenance')),
   masters: page(() => import('./pages/masters')),
 };

@@ -144,6 +144,7 @@ export interface Event extends Row {
   agent?: string;
   host?: string;
   role?: string;
+  pool?: string;
   principal?: string;
 }
 

@@ -15,6 +15,15 @@ export interface Figure {
   isFilled?: boolean;
 }
 
+/** An event on the time axis. Screen readers skip the plot, so the page must also list the events. */
+export interface Marker {
+  at: number;
+  /** A few characters beside the line. */
+  label: string;
+  /** The tooltip. */
+  text: string;
+}
+
 export interface ChartProps {
   title: string;
   /** Seconds since the epoch, one for each value. */
@@ -22,6 +31,7 @@ export interface ChartProps {
   figures: Figure[];
   /** What each figure is at this moment, where that is known; otherwise its last point is named. */
   newest?: (number | undefined)[];
+  markers?: Marker[] | undefined;
   write(value: number): string;
   /** What round numbers are, unless it is anything. */
   unit?: keyof typeof STEPS | undefined;
@@ -43,7 +53,28 @@ const TIME_STEPS = [10, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10_800, 21
 const HEIGHT = 120;
 const DARK = matchMedia('(prefers-color-scheme: dark)');
 
-export default function Chart({ title, times, figures, newest = [], write, unit = 'fraction' }: ChartProps) {
+/** Pixels that a marker's label takes for each character. */
+const LABEL_CHARACTER_WIDTH = 8;
+
+/** Returns a line for each marker. A label is left out where it would overlap that of a newer marker. */
+function markerLines(plot: uPlot, markers: Marker[]): HTMLElement[] {
+  let occupiedFrom = Infinity;
+  return markers
+    .toSorted((a, b) => b.at - a.at)
+    .map(({ at, label, text }) => {
+      const left = plot.valToPos(at, 'x');
+      const line = Object.assign(document.createElement('div'), { className: 'marker', title: `${clock(at)} ${text}` });
+      line.style.left = `${left}px`;
+      const half = (label.length * LABEL_CHARACTER_WIDTH) / 2 + 2;
+      if (label && left + half < occupiedFrom) {
+        line.append(Object.assign(document.createElement('span'), { textContent: label }));
+        occupiedFrom = left - half;
+      }
+      return line;
+    });
+}
+
+export default function Chart({ title, times, figures, newest = [], markers, write, unit = 'fraction' }: ChartProps) {
   const [hovered, setHovered] = useState<number>();
   const [isDark, setDark] = useState(DARK.matches);
   useEffect(() => {
@@ -63,16 +94,21 @@ export default function Chart({ title, times, figures, newest = [], write, unit 
       return found;
     };
     const axis = { stroke: colour('--muted'), font: `11px ${style.fontFamily}`, grid: { stroke: colour('--line'), width: 1 }, ticks: { show: false } };
+    const markerLayer = document.createElement('div');
+    const marked = markers?.map((it) => it.at) ?? [];
     const plot = new uPlot(
       {
         width: element.clientWidth,
         height: HEIGHT,
         legend: { show: false },
         cursor: { y: false, drag: { x: false } },
-        padding: [8, 24, 0, 0],
-        hooks: { setCursor: [(it) => setHovered(it.cursor.idx ?? undefined)] },
+        padding: [marked.length > 0 ? 20 : 8, 24, 0, 0],
+        hooks: {
+          setCursor: [(it) => setHovered(it.cursor.idx ?? undefined)],
+          draw: [(it) => markerLayer.replaceChildren(...markerLines(it, markers ?? []))],
+        },
         scales: {
-          x: { range: () => [Math.min(times[0]!, times.at(-1)! - 60), times.at(-1)!] },
+          x: { range: () => [Math.min(times[0]!, times.at(-1)! - 60, ...marked), Math.max(times.at(-1)!, ...marked)] },
           y: { range: (_, __, most) => [0, Math.max(most * 1.1, 2 * STEPS[unit][0]!)] },
         },
         axes: [
@@ -94,13 +130,14 @@ export default function Chart({ title, times, figures, newest = [], write, unit 
       [times, ...figures.map((it) => it.values)],
       element,
     );
+    plot.over.append(markerLayer);
     const observer = new ResizeObserver(() => plot.setSize({ width: element.clientWidth, height: HEIGHT }));
     observer.observe(element);
     return () => {
       observer.disconnect();
       plot.destroy();
     };
-  }, [times, figures, theme.value, isDark]);
+  }, [times, figures, markers, theme.value, isDark]);
   const last = (it: Figure) => it.values.findLast((value) => value !== null);
   return (
     <figure class="chart">

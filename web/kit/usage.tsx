@@ -4,7 +4,7 @@ import type { JSX } from 'preact';
 import { useMemo } from 'preact/hooks';
 import { call } from './address';
 import { useAnswer } from './ask';
-import type { ChartProps } from './chart';
+import type { ChartProps, Marker } from './chart';
 import { count, megabytes } from './format';
 import { page } from './load';
 import { Problem } from './notice';
@@ -35,7 +35,7 @@ function chartsOf({ from, step, series }: UsageSeries): ChartProps[] {
 }
 
 /** Only masters have the series, so this works only in the console. */
-export function UsageCharts({ of }: { of: { service: string } | { framework: string; task: string } }): JSX.Element | null {
+export function UsageCharts({ of, markers }: { of: { service: string } | { framework: string; task: string }; markers?: Marker[] }): JSX.Element | null {
   const { value, problem } = useAnswer<UsageSeries>(call('tepui/v1/usage/series', of), POLL_SECONDS);
   const charts = useMemo(() => value.value && chartsOf(value.value), [value.value]);
   if (!charts && problem.value?.status !== 404) return problem.value ? <Problem of={problem.value} /> : null;
@@ -43,7 +43,7 @@ export function UsageCharts({ of }: { of: { service: string } | { framework: str
   return (
     <div class="charts">
       {charts.map((it) => (
-        <Chart key={it.title} {...it} />
+        <Chart key={it.title} {...it} markers={markers} />
       ))}
     </div>
   );

@@ -172,10 +172,47 @@ function Constraints({ draft }: { draft: Draft }) {
   );
 }
 
+function Autoscale({ draft: whole }: { draft: Draft }) {
+  const isEnabled = Boolean(whole.value.autoscale);
+  const enable = (isChecked: boolean) => put(whole, [['autoscale'], isChecked ? { min: 1, max: Math.max(10, Number(whole.value.instances) || 0), cpuPercent: 70, stabilizationSeconds: 300 } : undefined]);
+  const metric = ['autoscale', 'metric'];
+  // The metric is removed with its last field.
+  const draft: Draft = { ...whole, put: (value) => (Object.keys(read(value, metric) ?? {}).length > 0 ? whole.put(value) : put({ ...whole, value }, [metric, undefined])) };
+  return (
+    <Part title="Autoscaling" hint="Adds and removes instances to keep the load of each near the targets. Set at least one target.">
+      <label class="check">
+        <input type="checkbox" name="autoscale" checked={isEnabled} onChange={(event) => enable(event.currentTarget.checked)} />
+        Scale automatically
+      </label>
+      {isEnabled && (
+        <>
+          <div class="amounts">
+            <Amount draft={draft} at={['autoscale', 'min']} label="Minimum instances" whole />
+            <Amount draft={draft} at={['autoscale', 'max']} label="Maximum instances" whole />
+            <Amount draft={draft} at={['autoscale', 'stabilizationSeconds']} label="Stabilization (seconds)" whole />
+          </div>
+          <div class="amounts">
+            <Amount draft={draft} at={['autoscale', 'cpuPercent']} label="CPU target (%)" />
+            <Amount draft={draft} at={['autoscale', 'memPercent']} label="Memory target (%)" />
+            <Amount draft={draft} at={['autoscale', 'requestsPerSecond']} label="Requests per second" />
+          </div>
+          <Text draft={draft} at={[...metric, 'url']} label="Metric URL" hint="Returns a number for the whole service, such as the length of a queue." />
+          {read(whole.value, metric) && (
+            <div class="amounts">
+              <Text draft={draft} at={[...metric, 'jsonPointer']} label="JSON pointer" />
+              <Amount draft={draft} at={[...metric, 'target']} label="Metric target" />
+            </div>
+          )}
+        </>
+      )}
+    </Part>
+  );
+}
+
 /** What the form shows. */
 const SHOWN = [
   ...['id', 'cmd', 'container', 'instances', 'cpus', 'mem', 'disk', 'env', 'labels', 'networks', 'portDefinitions'],
-  ...['healthChecks', 'constraints', 'upgradeStrategy', 'secrets', 'fetch'],
+  ...['healthChecks', 'constraints', 'upgradeStrategy', 'secrets', 'fetch', 'autoscale'],
 ];
 
 export function Form({ draft, isNew }: { draft: Draft; isNew: boolean }) {
@@ -187,12 +224,13 @@ export function Form({ draft, isNew }: { draft: Draft; isNew: boolean }) {
         <Text draft={draft} at={['cmd']} label="Command" lines={2} />
         <Image draft={draft} />
         <div class="amounts">
-          <Amount draft={draft} at={['instances']} label="Instances" whole />
+          <Amount draft={draft} at={['instances']} label="Instances" whole {...(draft.value.autoscale ? { hint: 'Adjusted by autoscaling.' } : {})} />
           <Amount draft={draft} at={['cpus']} label="CPUs" />
           <Amount draft={draft} at={['mem']} label="Memory (MB)" />
           <Amount draft={draft} at={['disk']} label="Disk (MB)" />
         </div>
       </Part>
+      <Autoscale draft={draft} />
       <Ports draft={draft} />
       <Environment draft={draft} />
       <Volumes draft={draft} />

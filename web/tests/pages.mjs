@@ -30,6 +30,7 @@ export async function allPages(cluster, service, job) {
     explain: `explain?cpus=64&framework=${task.framework}`,
     agents: 'agents',
     agent: `agents/${task.agent}`,
+    autoscaler: 'autoscaler',
     maintenance: 'maintenance',
     frameworks: 'frameworks',
     framework: `frameworks/${task.framework}`,

@@ -12,8 +12,10 @@ import { Shape, State } from '../../kit/small';
 import { UsageCharts } from '../../kit/usage';
 import { destroy, restart, resume, scale, suspend } from '../actions';
 import { appPage, editPage, groupPage, parentOf } from '../apps';
+import { Autoscaling } from '../autoscaling';
 import { Configuration } from '../configuration';
 import { Containers } from '../containers';
+import { plain } from '../definition';
 import { Endpoints, routeErrorsOf, useEndpoints, type EndpointTable } from '../endpoints';
 import { Explain, reasonOf } from '../explain';
 import { Happened } from '../happened';
@@ -61,7 +63,7 @@ function Overview({ app, row, endpoints }: { app: Whole; row: App | undefined; e
         {row && <Rollout app={app} row={row} />}
         <Urls app={app} table={endpoints} />
       </div>
-      {isConsole && <UsageCharts of={{ service: app.id }} />}
+      {plain(app).autoscale ? <Autoscaling service={app.id} /> : isConsole && <UsageCharts of={{ service: app.id }} />}
       <h2>Instances</h2>
       <Instances app={app} row={row} />
     </>

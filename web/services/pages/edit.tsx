@@ -5,7 +5,7 @@ import { useLocation } from 'preact-iso';
 import { usePlace } from '../../kit/address';
 import { ask } from '../../kit/api';
 import { useAnswer } from '../../kit/ask';
-import type { Definition } from '../../kit/definition';
+import { without, written, type Definition } from '../../kit/definition';
 import { say } from '../../kit/dialog';
 import { Diff } from '../../kit/diff';
 import { Editor } from '../../kit/editor';
@@ -42,6 +42,12 @@ function tidy({ cmd, ...rest }: Definition): Definition {
   return cmd === '' || cmd === undefined ? rest : { ...rest, cmd };
 }
 
+/** Whether autoscaling alone can have made the difference: it changes only the instance count. */
+function isOnlyAutoscaled(before: Definition, after: Definition): boolean {
+  const rest = (it: Definition) => written(without(it, ['instances', 'scaling']));
+  return Boolean(before.autoscale) && rest(before) === rest(after);
+}
+
 function One({ id, version, first, back }: OneProps) {
   const { route } = useLocation();
   const way = useMemo(newWay, []);
@@ -58,7 +64,7 @@ function One({ id, version, first, back }: OneProps) {
   const checkVersion = async () => {
     if (!id) return;
     const { app } = await ask<{ app: { version: string } }>(call(statusPathOf(id)));
-    if (app.version !== version) throw new Error(`This ${kind} was modified while you were editing it. Reload the page to see the latest version; your unsaved changes will be lost.`);
+    if (app.version !== version && !isOnlyAutoscaled(first, plain(app))) throw new Error(`This ${kind} was modified while you were editing it. Reload the page to see the latest version; your unsaved changes will be lost.`);
   };
   return (
     <Editor

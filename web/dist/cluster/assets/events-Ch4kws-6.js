@@ -1,1 +1,0 @@
-import{M as e}from"./index-uor-pMpg.js";import{Events as t}from"./events-DMnznU7m.js";import{t as n}from"./preact-DvbPBA2G.js";function r(){return n(`div`,{class:`page full`,children:[n(e,{title:`Events`}),n(t,{})]})}export{r as default};
