@@ -1,0 +1,225 @@
+//! Advances a node through its phases, according to what the masters report about its agents.
+//!
+//! ```text
+//! Starting ──▶ Running ──▶ Draining ──▶ Removing ──▶ (no longer listed)
+//!                 ▲            │
+//!                 └─ Resuming ◀┘
+//! ```
+//!
+//! A node that fails to start or is lost goes to `Removing` directly. A node normally has one
+//! agent, and more if its agent has registered again under a new ID.
+
+use crate::{
+    Action, Agent, AgentState, EventKind, NodePhase, Output,
+    node::{Deletion, Node, PoolState, ProviderCall, format_duration},
+};
+use std::time::Duration;
+use tepui_framework_machine::{Now, constraint::AgentFields};
+
+/// How long a call to the masters has to show its effect before it is repeated.
+const MASTER_RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Updates the phase of `node`, whose agents, including gone ones, are `all_agents`.
+pub(crate) fn advance(
+    node: &mut Node,
+    pool: &mut PoolState,
+    all_agents: &[&Agent],
+    now: Now,
+    out: &mut Output,
+) {
+    let agents = all_agents.iter().filter(|it| it.state != AgentState::Gone);
+    let agents: Vec<&Agent> = agents.copied().collect();
+    remember_agents(node, &agents, out);
+    let is_reachable = agents.iter().any(|it| it.state != AgentState::Unreachable);
+    node.lost_since = match is_reachable || node.phase() == NodePhase::Starting {
+        true => None,
+        false => node.lost_since.or(Some(now.monotonic)),
+    };
+    let is_gone = agents.is_empty() && !all_agents.is_empty();
+    let mut reachable = agents
+        .iter()
+        .filter(|it| it.state != AgentState::Unreachable);
+
+    match node.phase() {
+        NodePhase::Starting => match agents.first() {
+            Some(agent) => join(node, pool, agent, now, out),
+            None if is_gone => fail_start(node, pool, "its agent left at once", now, out),
+            None if !node.is_being_created
+                && node.time_in_phase(now) >= pool.config.join_timeout =>
+            {
+                let timeout = format_duration(pool.config.join_timeout);
+                let why = format!("no agent registered within {timeout}");
+                fail_start(node, pool, &why, now, out);
+            }
+            None => {}
+        },
+        NodePhase::Removing => {
+            let is_doomed = matches!(
+                node.deletion,
+                Deletion::InFlight
+                    | Deletion::Ended {
+                        succeeded: true,
+                        ..
+                    }
+            );
+            let is_used = agents.iter().any(|it| it.has_reservations)
+                || reachable.any(|it| !it.allocated.is_zero());
+            if is_used && !is_doomed {
+                node.resume(now, "its agent is in use", out);
+            }
+        }
+        _ if is_gone => node.enter(NodePhase::Removing, now, "its agent left for good", out),
+        _ if !is_reachable => handle_lost(node, pool, !agents.is_empty(), now, out),
+        NodePhase::Draining if node.record.has_reservations => {
+            node.resume(now, "it has persistent volumes or reservations", out);
+        }
+        NodePhase::Draining if reachable.all(|it| it.state == AgentState::Drained) => {
+            let reason = node.reason.clone();
+            node.enter(NodePhase::Removing, now, &reason, out);
+        }
+        NodePhase::Resuming if reachable.all(|it| it.state == AgentState::Active) => {
+            node.enter(NodePhase::Running, now, "", out);
+        }
+        NodePhase::Running | NodePhase::Draining | NodePhase::Resuming => {}
+    }
+}
+
+/// Stores what must be known about the agents when they are no longer connected.
+fn remember_agents(node: &mut Node, agents: &[&Agent], out: &mut Output) {
+    if agents.is_empty() {
+        return;
+    }
+    let is_silent =
+        |it: &&Agent| matches!(it.state, AgentState::Disconnected | AgentState::Unreachable);
+    let has_reservations = agents.iter().any(|it| it.has_reservations)
+        || (node.record.has_reservations && agents.iter().any(is_silent));
+    let mut ids: Vec<&String> = agents.iter().map(|it| &it.id).collect();
+    ids.sort_unstable();
+    let record = &mut node.record;
+    if has_reservations != record.has_reservations || !record.agents.iter().eq(ids.iter().copied())
+    {
+        record.agents = ids.into_iter().cloned().collect();
+        record.has_reservations = has_reservations;
+        node.store(out);
+    }
+}
+
+fn join(node: &mut Node, pool: &mut PoolState, agent: &Agent, now: Now, out: &mut Output) {
+    node.enter(NodePhase::Running, now, "", out);
+    let what = format!("joined as agent {} on {}", agent.id, agent.fields.hostname);
+    node.report(EventKind::NodeJoined, &what, out);
+    pool.record_success(ProviderCall::Create);
+    if agent.state != AgentState::Active {
+        return;
+    }
+    // Planning with a shape that nodes do not have would add useless nodes up to the maximum.
+    let promised = pool.config.resources.sum();
+    let difference = match agent.total.covers(promised) {
+        true => first_missing_field(&pool.promised_fields(), &agent.fields),
+        false => Some(format!("has only {} instead of {promised}", agent.total)),
+    };
+    if let Some(difference) = &difference
+        && pool.actual_shape.is_none()
+    {
+        let what = format!("{difference}; correct the pool or its provider");
+        node.report(EventKind::NodeFailed, &what, out);
+    }
+    pool.actual_shape = difference.map(|_| (agent.total, agent.fields.clone()));
+}
+
+fn first_missing_field(promised: &AgentFields, actual: &AgentFields) -> Option<String> {
+    let names = promised.attributes.keys().map(String::as_str);
+    names.chain(["@region", "@zone"]).find_map(|name| {
+        let value = promised.get(name)?;
+        (actual.get(name) != Some(value)).then(|| format!("lacks the attribute {name}:{value}"))
+    })
+}
+
+fn fail_start(node: &mut Node, pool: &mut PoolState, why: &str, now: Now, out: &mut Output) {
+    pool.back_off(now, &format!("node {} failed to start: {why}", node.name));
+    node.release(now, why, out);
+}
+
+/// Handles a node whose agent is unreachable or, if not `is_known`, unknown to the masters.
+fn handle_lost(node: &mut Node, pool: &PoolState, is_known: bool, now: Now, out: &mut Output) {
+    let has_vanished = !is_known && !node.is_listed;
+    let has_expired = has_expired(node, pool, now);
+    let can_release = match node.record.has_reservations {
+        true => has_vanished && has_expired,
+        false => has_vanished || has_expired,
+    };
+    let state = if is_known { "unreachable" } else { "missing" };
+    if can_release && has_vanished {
+        let why = "its agent left, and the provider no longer lists it";
+        node.enter(NodePhase::Removing, now, why, out);
+    } else if can_release {
+        let timeout = format_duration(pool.config.lost_timeout);
+        node.release(now, &format!("its agent was {state} for {timeout}"), out);
+    } else if node.record.has_reservations {
+        node.reason = format!("its agent is {state}, and had persistent volumes or reservations");
+    } else {
+        node.reason = format!("its agent is {state}");
+    }
+}
+
+fn has_expired(node: &Node, pool: &PoolState, now: Now) -> bool {
+    let lost_for = node.lost_since.map(|it| now.monotonic - it);
+    lost_for.is_some_and(|it| it >= pool.config.lost_timeout)
+}
+
+/// Emits the calls that bring the agents and the provider into line with the node's phase.
+/// `deletions` counts those of the pool that are in flight.
+pub(crate) fn act(
+    node: &mut Node,
+    pool: &PoolState,
+    agents: &[&Agent],
+    deletions: &mut u32,
+    now: Now,
+    out: &mut Output,
+) {
+    use {AgentState::*, NodePhase as Phase};
+    let is_reachable = |it: &&Agent| !matches!(it.state, Unreachable | Gone);
+    let have_left = agents
+        .iter()
+        .all(|it| !is_reachable(it) || it.state == Drained);
+    // An unreachable agent beside a drained one is that agent's former identity.
+    let may_mark_gone = have_left
+        && !agents
+            .iter()
+            .any(|it| it.state != Gone && it.has_reservations)
+        && (agents.iter().any(is_reachable) || has_expired(node, pool, now));
+    if now.monotonic >= node.next_master_call {
+        for it in agents {
+            let agent = || it.id.clone();
+            out.actions.push(match (node.phase(), it.state) {
+                (Phase::Draining | Phase::Removing, Active | Deactivated) => {
+                    Action::Drain { agent: agent() }
+                }
+                (Phase::Resuming, Deactivated | Draining | Drained) => {
+                    Action::Reactivate { agent: agent() }
+                }
+                (Phase::Removing, Drained | Unreachable) if may_mark_gone => {
+                    Action::MarkGone { agent: agent() }
+                }
+                _ => continue,
+            });
+            node.next_master_call = now.monotonic + MASTER_RETRY_INTERVAL;
+        }
+    }
+    let is_due = match node.deletion {
+        Deletion::NotStarted => true,
+        Deletion::InFlight => false,
+        Deletion::Ended { retry_at, .. } => now.monotonic >= retry_at,
+    };
+    if node.phase() == Phase::Removing
+        && is_due
+        && !node.is_being_created
+        && agents.iter().all(|it| it.state == Gone)
+        && *deletions < pool.config.parallelism
+    {
+        *deletions += 1;
+        node.deletion = Deletion::InFlight;
+        let (pool, node) = (pool.config.name.clone(), node.name.clone());
+        out.actions.push(Action::Delete { pool, node });
+    }
+}
