@@ -10,7 +10,7 @@ use std::{
 };
 use tepui_tests::{
     cluster::{Cluster, binary, free_port, wait_for},
-    http::DEFAULT_TIMEOUT,
+    http::{self, DEFAULT_TIMEOUT},
 };
 
 const AGENT_FLAGS: &[&str] = &[
@@ -261,6 +261,66 @@ fn spawn_with_stderr_lines(
         .spawn()?;
     let stderr = run.stderr.take().context("stderr")?;
     Ok((run, BufReader::new(stderr).lines()))
+}
+
+#[test]
+fn run_reports_its_pending_tasks_to_the_autoscaler() -> Result<()> {
+    let mut cluster = Cluster::start(&[])?;
+    let master = cluster.master.address;
+    let wait_for_pending = |count: u32| {
+        wait_for("the demand label", DEFAULT_TIMEOUT, || {
+            let frameworks = http::get(master, "/frameworks")?;
+            let labels = frameworks["frameworks"][0]["labels"].as_array();
+            let mut labels = labels.into_iter().flatten();
+            let label = labels.find(|it| it["key"] == "tepui.demand");
+            let text = label.and_then(|it| it["value"].as_str());
+            let demand: serde_json::Value = serde_json::from_str(text.context("no label")?)?;
+            Ok((demand["pending"] == count).then_some(demand))
+        })
+    };
+    let line = "run --detach --name=batch --patience=0 --instances=7 --cpus=1 -- sleep 60";
+    let args: Vec<_> = line.split(' ').collect();
+    let (mut run, _stderr) = spawn_with_stderr_lines(&cluster, &args)?;
+    let demand = wait_for_pending(7)?;
+    ensure!(demand["name"] == "batch" && demand["cpus"] == 1.0);
+    cluster.add_agent(AGENT_FLAGS)?;
+    wait_for("four tasks", DEFAULT_TIMEOUT, || {
+        let tasks = http::get(master, "/tepui/v1/list/tasks")?;
+        Ok((tasks["matched"] == 4).then_some(()))
+    })?;
+    wait_for_pending(3)?;
+    cluster.add_agent(AGENT_FLAGS)?;
+    ensure!(run.wait()?.success());
+    wait_for_pending(0)?;
+    let framework = wait_for("the detached state", DEFAULT_TIMEOUT, || {
+        let list = http::get(master, "/tepui/v1/list/frameworks?where=state=detached")?;
+        Ok(list["rows"][0]["id"].as_str().map(str::to_owned))
+    })?;
+    // Updates of the label are not events.
+    let path = format!("/tepui/v1/history?where=framework={framework}");
+    wait_for("only framework_subscribed", DEFAULT_TIMEOUT, || {
+        Ok((http::get(master, &path)?["matched"] == 1).then_some(()))
+    })?;
+    let body = format!("frameworkId={framework}");
+    let form = [("Content-Type", "application/x-www-form-urlencoded")];
+    http::send(master, "POST", "/teardown", &form, body.as_bytes())?;
+    wait_for("the end of the tasks", DEFAULT_TIMEOUT, || {
+        let tasks = http::get(master, "/tepui/v1/list/tasks?where=over=false")?;
+        Ok((tasks["matched"] == 0).then_some(()))
+    })
+}
+
+#[test]
+fn run_mentions_a_running_autoscaler_when_it_gives_up() -> Result<()> {
+    let cluster = Cluster::start(&[])?;
+    let set = ["state", "set", "tepui/autoscaler/leader", "127.0.0.1:4500"];
+    ensure!(run_cli(&cluster, &set)?.status.success());
+    let output = run_cli(&cluster, &["run", "--patience=1", "--", "true"])?;
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.code() == Some(124), "{output:?}");
+    ensure!(stderr.contains("1 s; the autoscaler adds"), "{stderr}");
+    ensure!(stderr.contains("use --patience=0"), "{stderr}");
+    Ok(())
 }
 
 #[test]

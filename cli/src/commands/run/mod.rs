@@ -5,12 +5,15 @@
 //! status ([`exit_status`]). Ctrl-C kills the tasks. A second Ctrl-C exits immediately, and so does
 //! the first if no task has been launched.
 //!
+//! While tasks wait, the cluster autoscaler is told what they need ([`demand`]).
+//!
 //! With `-i` or `-t` the command attaches to the task once it is running ([`attach`]).
 //!
 //! With `--detach` the command exits once the tasks are running. The master recognizes such
 //! frameworks by a label and acknowledges their status updates itself.
 
 mod attach;
+mod demand;
 mod exit_status;
 mod spec;
 mod stream_output;
@@ -23,6 +26,7 @@ use crate::{
     session::{Outcome, terminal},
 };
 use anyhow::{Context as _, Result};
+use demand::DemandReporter;
 use futures_util::future::{Fuse, FusedFuture as _, FutureExt as _};
 use serde_json::json;
 pub(crate) use spec::RunOptions;
@@ -126,7 +130,14 @@ async fn run_tasks(
 
     let ids = options.task_ids();
     let name = options.name.as_deref().unwrap_or(&ids[0]);
-    let session = Session::start(context.scheduler_options(framework_info(options, name)))?;
+    let session_options = context.scheduler_options(framework_info(options, name));
+    let framework = session_options.framework.clone();
+    let session = Session::start(session_options)?;
+    let demand = DemandReporter::new(
+        session.driver.clone(),
+        framework,
+        spec.demand(options, name),
+    );
     // Each task has two streams, and each stream can report one read error and one write error.
     let (error_sender, error_receiver) = mpsc::channel(4 * ids.len());
     let mut runner = TaskRunner {
@@ -134,6 +145,7 @@ async fn run_tasks(
         tasks: ids.into_iter().map(RunTask::new).collect(),
         options,
         spec,
+        demand,
         driver: session.driver,
         events: session.events,
         json: context.json,
@@ -245,6 +257,7 @@ struct TaskRunner<'a> {
     tasks: Vec<RunTask>,
     options: &'a RunOptions,
     spec: TaskSpec,
+    demand: DemandReporter,
     driver: Driver,
     events: Events,
     json: bool,
@@ -262,8 +275,9 @@ struct TaskRunner<'a> {
 }
 
 impl TaskRunner<'_> {
-    fn has_pending_tasks(&self) -> bool {
-        self.tasks.iter().any(|it| it.agent.is_none())
+    fn pending_tasks(&self) -> u32 {
+        let tasks = self.tasks.iter();
+        tasks.map(|it| u32::from(it.agent.is_none())).sum()
     }
 
     /// Returns whether every task has ended or, with `--detach`, has reached `TASK_RUNNING`.
@@ -297,7 +311,8 @@ impl TaskRunner<'_> {
                     attach::attach(self.api.clone(), framework, task, interactive, tty).fuse(),
                 );
             }
-            let has_pending = self.has_pending_tasks();
+            let pending = self.pending_tasks();
+            let has_pending = pending > 0;
             tokio::select! {
                 outcome = &mut attachment => {
                     match outcome.context(FailureKind::CannotRun.with_message("the attachment to the task failed"))? {
@@ -314,15 +329,17 @@ impl TaskRunner<'_> {
                     self.handle_event(event.map_err(session_error)?).await?;
                 }
                 Some(error) = self.error_receiver.recv() => return Err(error),
+                () = sleep_until_deadline(self.demand.due()) => self.demand.report(pending).await,
                 () = &mut explain_timer, if has_pending && !explained => {
                     explained = true;
                     self.explain_pending();
                 }
                 () = sleep_until_deadline(deadline), if has_pending => {
                     let RunOptions { cpus, mem, patience: deadline, .. } = self.options;
+                    let hint = demand::autoscaler_hint(&self.api, *deadline).await;
+                    let hint = hint.as_deref().unwrap_or("run `tepui agents` to see the available resources");
                     return Err(FailureKind::TimedOut.error(format!(
-                        "no agent offered {cpus} cpus and {mem} MB within {deadline} s; run \
-                         `tepui agents` to see the available resources"
+                        "no agent offered {cpus} cpus and {mem} MB within {deadline} s; {hint}"
                     )));
                 }
                 Ok(()) = interrupted.changed() => self.kill_tasks(),
@@ -338,7 +355,9 @@ impl TaskRunner<'_> {
                 again,
                 ..
             } => {
-                self.framework_id = framework_id.value;
+                self.framework_id.clone_from(&framework_id.value);
+                let pending = self.pending_tasks();
+                self.demand.subscribed(framework_id, pending).await;
                 self.progress.send_modify(|it| it.connected = true);
                 if again {
                     self.reconcile_tasks();
@@ -367,6 +386,7 @@ impl TaskRunner<'_> {
             }
             Event::Disconnected { cause } => {
                 self.progress.send_modify(|it| it.connected = false);
+                self.demand.disconnected();
                 eprintln!("tepui: reconnecting to the master: {cause}");
             }
             _ => {}
@@ -440,12 +460,14 @@ impl TaskRunner<'_> {
             self.spec.requirements(self.options),
             self.options.role.clone(),
         );
-        let mut tasks_done = self.tasks_done.subscribe();
+        let (mut tasks_done, patience) = (self.tasks_done.subscribe(), self.options.patience);
         tokio::spawn(async move {
             let reasons = pending_reason::explain_pending(&api, &framework, &role, requirements);
-            let lines = tokio::select! {
-                // If the query fails, print nothing.
-                lines = reasons => lines.unwrap_or_default(),
+            let queries =
+                futures_util::future::join(reasons, demand::autoscaler_hint(&api, patience));
+            let lines: Vec<String> = tokio::select! {
+                // A query that fails prints nothing.
+                (reasons, hint) = queries => reasons.into_iter().flatten().chain(hint).collect(),
                 _ = tasks_done.changed() => return,
             };
             for (index, line) in lines.iter().enumerate() {
@@ -504,6 +526,7 @@ impl TaskRunner<'_> {
         let filters = (self.tasks.len() > 1).then_some(v1::Filters {
             refuse_seconds: Some(0.0),
         });
+        self.demand.before_launch(self.pending_tasks() - 1).await;
         self.driver.launch(offer, vec![task], filters).await?;
         let prefix = (self.tasks.len() > 1).then(|| format!("{id} | "));
         let output = reads_sandbox

@@ -4,8 +4,13 @@
 use crate::{exit_code::FailureKind, pending_reason::TaskRequirements, session::terminal, sizes};
 use anyhow::{Result, ensure};
 use serde_json::Value;
+use std::ops::RangeInclusive;
+use tepui_framework_machine::demand::WorkloadDemand;
 use tepui_operator_api::{Api, list};
 use tepui_scheduler_api::{task, v1};
+
+/// The ports that an agent manages unless its `--resources` lists others.
+const DEFAULT_AGENT_PORTS: RangeInclusive<u16> = 31000..=32000;
 
 /// Options of `tepui run`.
 #[derive(Debug, clap::Args)]
@@ -235,6 +240,30 @@ impl TaskSpec {
             cpus: options.cpus,
             mem: options.mem,
             attributes: self.attributes.clone(),
+        }
+    }
+
+    /// Returns what one task needs of a new node, for the cluster autoscaler.
+    pub(super) fn demand(&self, options: &RunOptions, name: &str) -> WorkloadDemand {
+        let ports = self.ports.iter().map(|it| it.host_port.unwrap_or(0));
+        let ports = ports.filter_map(|it| u16::try_from(it).ok());
+        let constraints = self.attributes.iter().map(|(attribute, value)| {
+            // Constraints compare numbers in their shortest form.
+            let number = value.parse::<f64>().ok().filter(|it| it.is_finite());
+            let value = number.map_or_else(|| value.clone(), |it| it.to_string());
+            vec![attribute.clone(), "CLUSTER".to_owned(), value]
+        });
+        WorkloadDemand {
+            name: name.to_owned(),
+            role: options.role.clone(),
+            cpus: self.cpus,
+            mem: self.mem,
+            // A port that an agent does not manage is assumed to be free, as in `fits`.
+            ports: ports
+                .filter(|it| *it == 0 || DEFAULT_AGENT_PORTS.contains(it))
+                .collect(),
+            constraints: constraints.collect(),
+            ..WorkloadDemand::default()
         }
     }
 
@@ -601,6 +630,17 @@ mod tests {
         ] {
             assert!(parse_spec(line).is_err(), "{line}");
         }
+        Ok(())
+    }
+
+    #[test]
+    fn demand_has_managed_ports_and_attributes() -> Result<()> {
+        let line = "-p 8080:80 -p 81 -p 31000:82 --attribute rack=b --attribute cores=8.0 web";
+        let (options, spec) = parse_spec(line)?;
+        let demand = spec.demand(&options, "a");
+        assert_eq!(demand.ports, [0, 31000]);
+        let expected = [["rack", "CLUSTER", "b"], ["cores", "CLUSTER", "8"]];
+        assert_eq!(demand.constraints, expected);
         Ok(())
     }
 

@@ -1,0 +1,107 @@
+//! Tells the cluster autoscaler how many tasks of a run wait, through a framework label.
+//!
+//! A run that is placed at once reports nothing. The label never counts a launched task: it is
+//! lowered before a launch, by half so that a burst of launches needs few updates, and is made exact
+//! again shortly afterwards.
+
+use std::time::Duration;
+use tepui_framework_machine::demand::{DEMAND_LABEL, WorkloadDemand};
+use tepui_operator_api::Api;
+use tepui_scheduler_api::{Driver, call, v1};
+use tokio::time::Instant;
+
+/// How long the label may be lower than the number of pending tasks.
+const REPORT_DELAY: Duration = Duration::from_millis(200);
+/// Timeout for asking whether an autoscaler runs.
+const HINT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Keeps the label [`DEMAND_LABEL`] of a run's framework current.
+pub(super) struct DemandReporter {
+    driver: Driver,
+    /// The framework's info, without the label.
+    framework: v1::FrameworkInfo,
+    /// The value of the label. Its `pending` is what was sent last.
+    demand: WorkloadDemand,
+    has_reported: bool,
+    /// When the exact count must be reported.
+    due: Option<Instant>,
+}
+
+impl DemandReporter {
+    pub(super) fn new(
+        driver: Driver,
+        framework: v1::FrameworkInfo,
+        demand: WorkloadDemand,
+    ) -> Self {
+        DemandReporter {
+            driver,
+            framework,
+            demand,
+            has_reported: false,
+            due: None,
+        }
+    }
+
+    /// Returns when [`Self::report`] must be called.
+    pub(super) fn due(&self) -> Option<Instant> {
+        self.due
+    }
+
+    /// Handles a subscription. An update may have been lost with the previous connection.
+    pub(super) async fn subscribed(&mut self, id: v1::FrameworkId, pending: u32) {
+        self.framework.id = Some(id);
+        match self.has_reported {
+            true => self.report(pending).await,
+            false => self.schedule(pending),
+        }
+    }
+
+    /// Pauses reports until the next subscription.
+    pub(super) fn disconnected(&mut self) {
+        self.due = None;
+    }
+
+    /// Prepares for a launch that leaves `pending` tasks waiting.
+    pub(super) async fn before_launch(&mut self, pending: u32) {
+        if self.demand.pending > pending {
+            self.report(pending / 2).await;
+        }
+        self.schedule(pending);
+    }
+
+    fn schedule(&mut self, pending: u32) {
+        let due = self.due.unwrap_or_else(|| Instant::now() + REPORT_DELAY);
+        self.due = (self.demand.pending != pending).then_some(due);
+    }
+
+    /// Queues an update of the label, ahead of all later calls. The response is ignored, because
+    /// the run does not depend on it.
+    pub(super) async fn report(&mut self, pending: u32) {
+        (self.demand.pending, self.has_reported, self.due) = (pending, true, None);
+        let mut framework = self.framework.clone();
+        let labels = &mut framework.labels.get_or_insert_default().labels;
+        labels.push(v1::Label {
+            key: DEMAND_LABEL.to_owned(),
+            value: serde_json::to_string(&self.demand).ok(),
+        });
+        if let Ok(permit) = self.driver.reserve().await {
+            permit.call(call::update_framework(framework, Vec::new()));
+        }
+    }
+}
+
+/// Returns advice for a waiting run, if the cluster has an autoscaler.
+pub(super) async fn autoscaler_hint(api: &Api, patience: u64) -> Option<String> {
+    let response = tokio::time::timeout(HINT_TIMEOUT, api.master("/tepui/v1/autoscaler", &[]));
+    let is_running = response.await.ok()?.ok()?["running"] == true;
+    let advice = match patience {
+        0 => String::new(),
+        seconds => format!("; to wait longer than {seconds} s, use --patience=0"),
+    };
+    is_running.then(|| {
+        format!(
+            "the autoscaler adds a node if a pool fits, which can take minutes (see `tepui \
+             autoscaler status`){advice}"
+        )
+    })
+}
