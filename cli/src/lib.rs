@@ -13,8 +13,8 @@
 //!
 //! # Invariants
 //!
-//! - Commands use only the public HTTP and gRPC APIs. Only `server` and `local` start masters and
-//!   agents, and `local` also talks to them over their sockets. `master restore` and
+//! - Commands use only the public HTTP and gRPC APIs. Only `server`, `local` and `autoscaler` start
+//!   masters or agents, and `local` also talks to them over their sockets. `master restore` and
 //!   `master recover` operate on the work directory of a stopped master.
 //! - The exit status is 0 on success and 1 on failure, with the reason on stderr. `exit_code`
 //!   defines the more specific statuses. `run` exits with the status of its task.
@@ -139,6 +139,8 @@ enum Command {
     Consul(Box<DaemonOptions<tepui_consul::Options>>),
     /// Run HAProxy as a load balancer for the cluster's services (replaces marathon-lb)
     Lb(Box<DaemonOptions<tepui_lb::Options>>),
+    /// Run the autoscaler, which adds and removes nodes with demand, or show its status
+    Autoscaler(Box<DaemonOptions<commands::autoscaler::AutoscalerOptions>>),
     /// Manage contexts (saved cluster connections)
     Context(commands::context::ContextOptions),
     /// Generate a shell completion script
@@ -179,7 +181,9 @@ pub fn main() -> ExitCode {
         }
     };
     let mut builder = tokio::runtime::Builder::new_multi_thread();
-    if let Command::Dns(_) | Command::Consul(_) | Command::Lb(_) = cli.command {
+    if let Command::Dns(_) | Command::Consul(_) | Command::Lb(_) | Command::Autoscaler(_) =
+        cli.command
+    {
         tepui_service::observability::system::disable_transparent_huge_pages();
         builder.worker_threads(daemon::WORKER_THREADS);
     }
@@ -220,6 +224,7 @@ async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Dns(options) => daemon::run_dns(global, *options).await,
         Command::Consul(options) => daemon::run(global, *options, tepui_consul::run).await,
         Command::Lb(options) => daemon::run(global, *options, tepui_lb::run).await,
+        Command::Autoscaler(options) => commands::autoscaler::run(global, *options).await,
         Command::Context(options) => commands::context::run(global, options),
         Command::Completions { shell } => commands::completions::print_script(shell),
         Command::Complete { words } => commands::completions::print_candidates(&words).await,
@@ -274,6 +279,7 @@ async fn dispatch(context: &Context, command: Command) -> anyhow::Result<ExitCod
         | Command::Dns(_)
         | Command::Consul(_)
         | Command::Lb(_)
+        | Command::Autoscaler(_)
         | Command::Context(_)
         | Command::Completions { .. }
         | Command::Complete { .. }

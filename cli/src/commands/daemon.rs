@@ -1,5 +1,5 @@
-//! `tepui dns`, `tepui consul` and `tepui lb`: the logging, signal handling and master lookup that
-//! these long-running commands share.
+//! `tepui dns`, `tepui consul`, `tepui lb` and `tepui autoscaler`: the logging, signal handling and
+//! master lookup that these long-running commands share.
 
 use crate::{Context, context::GlobalOptions, exit_code::FailureKind};
 use anyhow::Result;
@@ -24,7 +24,7 @@ type Shutdown = Pin<Box<dyn Future<Output = ()> + Send>>;
 #[derive(Debug, clap::Args)]
 pub(crate) struct DaemonOptions<T: clap::Args> {
     #[command(flatten)]
-    own: T,
+    pub(super) own: T,
     /// Least severe level that is logged to standard error
     #[arg(long = "logging_level", alias = "log-level", value_name = "LEVEL")]
     #[arg(default_value = "INFO", ignore_case = true, value_parser = [

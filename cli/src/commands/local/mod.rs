@@ -4,6 +4,7 @@
 //! workload over loopback sockets. Tasks are children of shims or of the Docker engine, as in
 //! production, so shutdown has to kill them explicitly.
 
+mod autoscaler;
 mod discovery;
 mod ports;
 
@@ -14,6 +15,7 @@ use crate::{
     output::{self, format_count, try_println},
 };
 use anyhow::{Context as _, Result, bail};
+use autoscaler::LocalAutoscaler;
 use discovery::{Discovery, DiscoveryOptions};
 use ports::{PortAssignment, acquire_startup_lock, is_port_free, loopback};
 use std::{
@@ -46,6 +48,10 @@ pub(crate) struct LocalOptions {
     /// Number of agents
     #[arg(long, default_value_t = 2)]
     agents: u16,
+    /// Start an autoscaler, which adds agents on demand until there are N in all, and removes them
+    /// after a minute without tasks
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1000))]
+    max_agents: Option<u16>,
     /// Port of the first master (default: 5050 or the next free port); other components use the
     /// free ports after it
     #[arg(long)]
@@ -75,6 +81,7 @@ struct LocalCluster {
     services: tepui_marathon::MarathonHandle,
     jobs: tepui_chronos::ChronosHandle,
     discovery: Discovery,
+    autoscaler: Option<LocalAutoscaler>,
     /// Removed on drop. `None` if `--work-dir` was given.
     _temp_dir: Option<TempDir>,
 }
@@ -83,6 +90,13 @@ struct LocalCluster {
 pub(crate) async fn run(context: &Context, options: LocalOptions) -> Result<ExitCode> {
     tepui_safe_fs::set_private_umask();
     use std::io::IsTerminal;
+    if options.max_agents.is_some_and(|it| it <= options.agents) {
+        let message = format!(
+            "--max-agents must exceed --agents, which is {}",
+            options.agents
+        );
+        return Err(FailureKind::Usage.error(message));
+    }
     let has_docker = is_docker_available();
     let containerizers = match (&options.containerizers, has_docker) {
         (Some(chosen), _) => chosen.clone(),
@@ -132,6 +146,9 @@ pub(crate) async fn run(context: &Context, options: LocalOptions) -> Result<Exit
         let jobs = cluster.jobs.address();
         try_println!("    jobs     http://{jobs}  (Chronos API)");
         output::print_lines(&cluster.discovery.summary)?;
+        if let Some(max) = options.max_agents {
+            try_println!("    the autoscaler adds agents on demand, up to {max} in all");
+        }
         let mut demo_url = None;
         if options.demo {
             code = demo::run(&context, options.demo_image.as_deref()).await?;
@@ -147,6 +164,9 @@ pub(crate) async fn run(context: &Context, options: LocalOptions) -> Result<Exit
             try_println!("    tepui --master={master} agents");
             try_println!("    tepui --master={master} service list");
             try_println!("    tepui --master={master} job list");
+            if options.max_agents.is_some() {
+                try_println!("    tepui --master={master} autoscaler status");
+            }
             if let Some(dns) = cluster.discovery.dns {
                 let (ip, port) = (dns.ip(), dns.port());
                 try_println!("    dig @{ip} -p {port} +short leader.mesos");
@@ -176,6 +196,9 @@ pub(crate) async fn run(context: &Context, options: LocalOptions) -> Result<Exit
     // Stop the schedulers first, or they would relaunch the killed tasks.
     cluster.services.shutdown().await;
     cluster.jobs.shutdown().await;
+    if let Some(autoscaler) = cluster.autoscaler {
+        autoscaler.shutdown().await;
+    }
     for agent in cluster.agents {
         agent.shutdown_and_kill_tasks().await;
     }
@@ -271,6 +294,13 @@ async fn start_cluster(options: &LocalOptions, containerizers: &str) -> Result<L
         .map(|(port, _)| loopback(*port).to_string())
         .collect();
     let task_dns = options.discovery.choose_task_dns()?;
+    let mut common_flags = vec![
+        format!("--containerizers={containerizers}"),
+        // With the default, the first usage graph would take a minute to appear.
+        "--usage_interval=5secs".to_owned(),
+    ];
+    common_flags.extend(task_dns.map(discovery::container_dns_flag));
+    let most_agents = options.max_agents.unwrap_or(options.agents);
     let mut agents = Vec::new();
     for (index, port) in (0..options.agents).zip(chosen.agents) {
         let mut flags = vec![
@@ -281,13 +311,10 @@ async fn start_cluster(options: &LocalOptions, containerizers: &str) -> Result<L
             format!("--master={}", master_addresses.join(",")),
             format!("--ip={}", agent_ip(index)),
             format!("--port={port}"),
-            format!("--containerizers={containerizers}"),
-            format!("--resources={}", agent_resources(options.agents, index)),
+            format!("--resources={}", agent_resources(most_agents, index)),
             format!("--attributes=local:agent-{index}"),
-            // With the default, the first usage graph would take a minute to appear.
-            "--usage_interval=5secs".to_owned(),
         ];
-        flags.extend(task_dns.map(discovery::container_dns_flag));
+        flags.extend_from_slice(&common_flags);
         let agent = tepui_agent::start(&flags)
             .await
             .with_context(|| format!("failed to start agent {index}"))?;
@@ -314,12 +341,21 @@ async fn start_cluster(options: &LocalOptions, containerizers: &str) -> Result<L
     let first_port = options.port.map(|_| chosen.jobs);
     let discovery =
         Discovery::start(&options.discovery, &context, &dir, first_port, task_dns).await;
+    let autoscaler = match options.max_agents {
+        Some(max) => {
+            let counts = (options.agents, max);
+            let started = LocalAutoscaler::start(&context, &dir, counts, common_flags).await;
+            Some(started.context("failed to start the autoscaler")?)
+        }
+        None => None,
+    };
     Ok(LocalCluster {
         masters,
         agents,
         services,
         jobs,
         discovery,
+        autoscaler,
         _temp_dir: temp_dir,
     })
 }
@@ -362,17 +398,21 @@ async fn start_masters(
     Ok(masters)
 }
 
-/// Returns the `--resources` of one agent: an equal share of the host's cores, fixed memory and
-/// disk, and a port range of its own. Each agent advertises at least two CPUs, so that first
-/// experiments also work on a small host.
-fn agent_resources(agents: u16, index: u16) -> String {
+/// Returns an equal share of the host's cores, and fixed memory and disk. Each agent advertises at
+/// least two CPUs, so that first experiments also work on a small host.
+fn resources_without_ports(agents: u16) -> String {
     let cores = std::thread::available_parallelism().map_or(2, usize::from);
     let cpus = (cores / usize::from(agents.max(1))).max(2);
-    let begin = 31000 + 1000 * u32::from(index);
-    format!(
-        "cpus:{cpus};mem:2048;disk:4096;ports:[{begin}-{}]",
-        begin + 999
-    )
+    format!("cpus:{cpus};mem:2048;disk:4096")
+}
+
+/// Returns the `--resources` of one agent, with a port range of its own.
+fn agent_resources(agents: u16, index: u16) -> String {
+    let (others, begin) = (
+        resources_without_ports(agents),
+        31000 + 1000 * u32::from(index),
+    );
+    format!("{others};ports:[{begin}-{}]", begin + 999)
 }
 
 /// Returns a distinct loopback address for each agent, so that the agents appear as separate hosts.

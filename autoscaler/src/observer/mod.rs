@@ -1,0 +1,70 @@
+//! Reads an [`Observation`] from the masters and the schedulers.
+
+mod agents;
+mod workloads;
+
+pub(crate) use agents::capacity;
+pub(crate) use workloads::{read_workloads, validate_demand};
+
+use anyhow::{Context as _, Result, ensure};
+use serde::{Deserialize, de::DeserializeOwned};
+use std::{collections::BTreeMap, time::Duration};
+use tepui_autoscaler_machine::{Amounts, Observation, Quota};
+use tepui_operator_api::{Api, error_for_status, is_stale};
+
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Returns an observation without workloads. [`read_workloads`] adds them.
+pub(crate) async fn read_agents_and_quotas(api: &Api) -> Result<Observation> {
+    let (agents, quotas) = tokio::try_join!(agents::read_agents(api), read_quotas(api))?;
+    Ok(Observation {
+        agents,
+        quotas,
+        ..Observation::default()
+    })
+}
+
+/// Reads a JSON endpoint, and rejects the response of a master that has no leader.
+async fn get<T: DeserializeOwned>(api: &Api, path: &str, query: &[(&str, &str)]) -> Result<T> {
+    let response = api.read(path, query, "application/json", READ_TIMEOUT);
+    let response = response.await?;
+    ensure!(!is_stale(&response), "the masters have no leader");
+    let context = format!("{path} returned {}", response.status());
+    let body = error_for_status(response).await.context(context)?.bytes();
+    serde_json::from_slice(&body.await?).with_context(|| format!("invalid response of {path}"))
+}
+
+async fn read_quotas(api: &Api) -> Result<Vec<Quota>> {
+    #[derive(Deserialize)]
+    struct Roles {
+        roles: Vec<Role>,
+    }
+    #[derive(Deserialize)]
+    struct Role {
+        name: String,
+        quota: RoleQuota,
+    }
+    #[derive(Deserialize)]
+    struct RoleQuota {
+        guarantee: BTreeMap<String, f64>,
+        limit: BTreeMap<String, f64>,
+        consumed: BTreeMap<String, f64>,
+    }
+    let amounts = |values: &BTreeMap<String, f64>, default: f64| {
+        amounts_by_name(|name| values.get(name).copied().unwrap_or(default))
+    };
+    let mut roles = get::<Roles>(api, "/roles", &[]).await?.roles;
+    roles.retain(|it| !it.quota.guarantee.is_empty() || !it.quota.limit.is_empty());
+    let quotas = roles.into_iter().map(|Role { name, quota }| Quota {
+        role: name,
+        guarantee: amounts(&quota.guarantee, 0.0),
+        limit: amounts(&quota.limit, f64::INFINITY),
+        consumed: amounts(&quota.consumed, 0.0),
+    });
+    Ok(quotas.collect())
+}
+
+fn amounts_by_name(amount: impl Fn(&str) -> f64) -> Amounts {
+    let [cpus, mem, disk, gpus] = Amounts::NAMES.map(amount);
+    Amounts::new(cpus, mem, disk, gpus)
+}
