@@ -4,8 +4,14 @@ Each node has its own workspace, and so its own state and lock. Calls can theref
 """
 
 import json
+import os
+import subprocess
+import sys
+import tempfile
 
-from protocol import Request, parameter, run, serve, user_data
+from protocol import Request, parameter, serve, user_data
+
+CHANGE_FLAGS = ["-input=false", "-auto-approve", "-lock-timeout=10m"]
 
 
 def terraform(request: Request, workspace: str, arguments: list[str], script: str = "") -> str:
@@ -13,7 +19,15 @@ def terraform(request: Request, workspace: str, arguments: list[str], script: st
     variables = {f"TF_VAR_{name}": it if isinstance(it, str) else json.dumps(it) for name, it in inputs.items()}
     # `terraform workspace select` would change a file that all calls share.
     variables |= {"TF_WORKSPACE": workspace, "TF_CLI_ARGS": "-no-color", "CHECKPOINT_DISABLE": "1"}
-    return run(["terraform", f"-chdir={parameter(request, 'directory')}", *arguments], variables=variables)
+    argv = ["terraform", f"-chdir={parameter(request, 'directory')}", *arguments]
+    # If it were killed with this script, Terraform could forget a server. So it gets its own session, and no pipe.
+    with tempfile.TemporaryFile("w+") as log:
+        process = subprocess.Popen(argv, env=os.environ | variables, stdout=log, stderr=log, start_new_session=True)
+        process.wait()
+        log.seek(0)
+        if process.returncode != 0:
+            sys.exit(log.read())
+        return log.read()
 
 
 def names(request: Request) -> list[str]:
@@ -21,12 +35,12 @@ def names(request: Request) -> list[str]:
 
 
 def create(request: Request) -> None:
-    terraform(request, request["node"], ["apply", "-input=false", "-auto-approve"], user_data(request))
+    terraform(request, request["node"], ["apply", *CHANGE_FLAGS], user_data(request))
 
 
 def delete(request: Request) -> None:
     if request["node"] in names(request):
-        terraform(request, request["node"], ["destroy", "-input=false", "-auto-approve"])
+        terraform(request, request["node"], ["destroy", *CHANGE_FLAGS])
         terraform(request, "default", ["workspace", "delete", request["node"]])
 
 
