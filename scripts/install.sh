@@ -53,6 +53,8 @@ mkdir -p "$share/bash-completion/completions" "$share/zsh/site-functions" "$shar
 "$built/tepui" completions fish >"$share/fish/vendor_completions.d/tepui.fish"
 "$built/tepui" manual "$share/man/man1"
 install -D -m 644 LICENSE "$share/doc/tepui/LICENSE"
+install -D -m 644 -t "$share/tepui/autoscaler" deploy/autoscaler/*.py deploy/autoscaler/*.toml deploy/autoscaler/README.md
+install -D -m 644 -t "$share/tepui/autoscaler/terraform" deploy/autoscaler/terraform/main.tf
 
 for unit in packaging/*.service; do
     configure 644 "${unit#*/}" "lib/systemd/system/${unit#*/}"
@@ -60,7 +62,7 @@ done
 configure 644 sysusers.conf lib/sysusers.d/tepui.conf
 configure 755 create-users lib/tepui/create-users
 
-echo "installed in $root: bin/tepui, tepui-master, tepui-agent, tepui-shim, tepui-marathon, tepui-chronos; completions; manual pages; systemd units"
+echo "installed in $root: bin/tepui, tepui-master, tepui-agent, tepui-shim, tepui-marathon, tepui-chronos; completions; manual pages; systemd units; example providers"
 case ":$PATH:${DESTDIR:+:$prefix/bin:}" in
 *":$prefix/bin:"*) ;;
 *) echo "$prefix/bin is not in your PATH; add it with: export PATH=$prefix/bin:\$PATH" ;;

@@ -4,7 +4,7 @@ set -eu
 cd /opt/test
 [ -f /.dockerenv ] || { echo "on-host.sh replaces the host's installation; run run.sh instead" >&2 && exit 1; }
 daemons="tepui-master tepui-agent tepui-marathon tepui-chronos"
-units="$daemons tepui-dns tepui-consul tepui-lb"
+units="$daemons tepui-dns tepui-consul tepui-lb tepui-autoscaler"
 
 stop() {
     journalctl --no-pager --lines=60 --unit='tepui-*' >&2 || true
@@ -117,6 +117,9 @@ access=$(printf 'TEPUI_PRINCIPAL=admin\nTEPUI_SECRET_FILE=/root/secrets/password
 private /etc/default/tepui-consul "$access"
 private /etc/default/tepui-dns "$access--listen=127.0.0.1"
 private /etc/default/tepui-lb "$access\"--vip=192.0.2.100/24 --ssl_certs /root/certs\""
+install -D -m 644 /usr/share/tepui/autoscaler/openstack.toml /etc/tepui/autoscaler/autoscaler.toml
+install -g tepui-autoscaler -m 640 /root/secrets/password /etc/tepui/autoscaler/password
+private /etc/default/tepui-autoscaler "$(printf 'TEPUI_PRINCIPAL=admin\nTEPUI_SECRET_FILE=/etc/tepui/autoscaler/password')"
 # shellcheck disable=SC2086
 start $units
 keeps_state
