@@ -1,16 +1,17 @@
 ---
 # Sets up one host of a cluster with the roles of tepui.cluster. The TOSCA types and the Heat template both run it.
-# Most inputs are variables of the roles. The others are node_role, enable_chronos, enable_consul_sd, role_variables and
-# master_secret.
+# Most inputs are variables of the roles. The others are node_role, enable_chronos, enable_consul_sd, role_variables,
+# master_secret, and those of the autoscaler that start with elastic_.
 - name: Set up a Tepui host
   hosts: localhost
   connection: local
   become: true
   vars:
     node_roles:
-      master: [mesos, marathon, chronos, dns]
-      agent: [mesos]
-      balancer: [load_balancer, keepalived]
+      master: [consul, mesos, marathon, chronos, dns]
+      agent: [consul, mesos]
+      balancer: [consul, load_balancer, keepalived]
+      autoscaler: [autoscaler]
     node_role_is_off:
       consul: "{{ not enable_consul_sd | bool }}"
       chronos: "{{ not enable_chronos | default(true) | bool }}"
@@ -46,6 +47,56 @@
       when: node_role == 'master'
       no_log: true
 
+    - name: Derive the autoscaler's secret
+      ansible.builtin.set_fact:
+        tepui_autoscaler_secret: "{{ ('autoscaler_secret:' ~ master_secret) | hash('sha256') }}"
+      when: node_role in ['master', 'autoscaler']
+      no_log: true
+
+    - name: Describe a pool of OpenStack servers, each of which runs this playbook as an agent
+      ansible.builtin.set_fact:
+        autoscaler_packages: [python3-openstackclient]
+        autoscaler_spare: "{{ elastic_spare }}"
+        # One expression, because Ansible before 2.19 turns a templated number into a string.
+        autoscaler_pools: >-
+          {{ [{'name': 'workers', 'resources': elastic_resources, 'min': elastic_min | int, 'max': elastic_max | int, 'provider': provider}] }}
+        autoscaler_files:
+          clouds.yaml: "{{ {'clouds': {'openstack': elastic_cloud}} | to_nice_yaml }}"
+          setup.sh: |
+            export HOME=/root LC_ALL=C.UTF-8 DEBIAN_FRONTEND=noninteractive
+            apt-get update
+            apt-get install -y --no-install-recommends ansible-core curl python3-apt
+            cd "$(mktemp -d)"
+            curl -fsSL --retry 5 -o node.yml {{ elastic_playbook_url | quote }}
+            ansible-galaxy collection install {{ elastic_collection_url | quote }}
+            echo {{ agent_inputs | to_json | b64encode }} | base64 -d >inputs.json
+            ansible-playbook --extra-vars @inputs.json node.yml
+      vars:
+        provider:
+          type: command
+          create: &script [python3, /usr/share/tepui/autoscaler/openstack_servers.py]
+          delete: *script
+          list: *script
+          timeout: 10m
+          parameters:
+            clouds_file: /etc/tepui/autoscaler/clouds.yaml
+            cloud: openstack
+            create_flags: "{{ elastic_server_flags }}"
+            setup: /etc/tepui/autoscaler/setup.sh
+        agent_inputs:
+          node_role: agent
+          tepui_package: "{{ tepui_package }}"
+          tepui_ca_certificate: "{{ tepui_ca_certificate }}"
+          tepui_ca_key: "{{ tepui_ca_key }}"
+          tepui_gossip_secret: "{{ tepui_gossip_secret }}"
+          tepui_agent_secret: "{{ tepui_agent_secret }}"
+          enable_consul_sd: "{{ enable_consul_sd }}"
+          mesos_masters_list: "{{ mesos_masters_list }}"
+          mesos_username: "{{ mesos_username }}"
+          role_variables: "{{ role_variables | dict2items | rejectattr('key', 'match', 'autoscaler_') | items2dict }}"
+      when: node_role == 'autoscaler'
+      no_log: true
+
     # An agent needs an operator's name for `tepui exec`. Only the masters check the password.
     - name: Give the agent's port an account without the operator's password
       ansible.builtin.set_fact:
@@ -70,7 +121,7 @@
     - name: Apply the roles
       ansible.builtin.include_role:
         name: tepui.cluster.{{ node_next_role }}
-      loop: "{{ ['consul'] + node_roles[node_role] }}"
+      loop: "{{ node_roles[node_role] }}"
       loop_control:
         loop_var: node_next_role
       when: not node_role_is_off[node_next_role] | default(false) | bool

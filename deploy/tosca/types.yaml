@@ -130,3 +130,40 @@ node_types:
             node_role: balancer
             mesos_masters_list: {get_property: [SELF, master_ips]}
             tepui_lb_secret: {get_property: [SELF, balancer_secret]}
+
+  tosca.nodes.tepui.Autoscaler:
+    derived_from: tosca.nodes.tepui.Node
+    description: The cluster autoscaler, on the masters' servers. It creates agents as OpenStack servers with Debian or Ubuntu.
+    properties:
+      master_ips: *addresses
+      mesos_username: *username
+      master_secret: *secret
+      agent_secret: *secret
+      playbook_url: {type: string, description: The URL of node.yml.}
+      collection_url: {type: string, description: The URL of the collection's archive.}
+      cloud: {type: map, description: An entry of OpenStack's clouds.yaml.}
+      server_flags: {type: list, entry_schema: {type: string}, description: "Flags of `openstack server create`."}
+      resources: {type: string, description: "What each agent offers, as in its flag --resources."}
+      min_instances: {type: integer, default: 0, constraints: [greater_or_equal: 0]}
+      max_instances: {type: integer, constraints: [greater_or_equal: 1]}
+      spare: {type: list, default: [], description: "The capacity to keep free, as in the autoscaler's configuration."}
+    artifacts: *artifacts
+    interfaces:
+      Standard:
+        configure:
+          implementation: node.yml
+          inputs:
+            <<: *common_inputs
+            node_role: autoscaler
+            mesos_masters_list: {get_property: [SELF, master_ips]}
+            mesos_username: {get_property: [SELF, mesos_username]}
+            master_secret: {get_property: [SELF, master_secret]}
+            tepui_agent_secret: {get_property: [SELF, agent_secret]}
+            elastic_playbook_url: {get_property: [SELF, playbook_url]}
+            elastic_collection_url: {get_property: [SELF, collection_url]}
+            elastic_cloud: {get_property: [SELF, cloud]}
+            elastic_server_flags: {get_property: [SELF, server_flags]}
+            elastic_resources: {get_property: [SELF, resources]}
+            elastic_min: {get_property: [SELF, min_instances]}
+            elastic_max: {get_property: [SELF, max_instances]}
+            elastic_spare: {get_property: [SELF, spare]}

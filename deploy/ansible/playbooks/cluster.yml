@@ -84,3 +84,10 @@
               Several balancers hold {{ address }}, so they do not hear each other. Let VRRP (IP protocol 112) through their
               firewalls, and set keepalived_unicast=true if the network drops multicast.
           when: ansible_play_batch | map('extract', hostvars, ['virtual_ip_on_host', 'stdout']) | select | list | length > 1
+
+- name: Run the autoscalers
+  hosts: "{{ 'autoscalers' if 'autoscalers' in groups else '!all' }}"
+  become: true
+  gather_facts: false
+  roles:
+    - role: tepui.cluster.autoscaler

@@ -71,7 +71,7 @@
       ansible.builtin.import_tasks: tasks/agent_registered.yml
 
 # Their roles restart one host at a time, and wait until it is ready.
-- name: Upgrade the Consul bridges, the schedulers, DNS and the balancers
+- name: Upgrade the Consul bridges, the schedulers, DNS, the balancers and the autoscalers
   ansible.builtin.import_playbook: cluster.yml
 
 - name: Enable the features of the new release

@@ -21,6 +21,13 @@ from toscaparser.tosca_template import ToscaTemplate
 DEPLOY = Path(__file__).resolve().parents[3] / "deploy"
 TOSCA_GROUPS = {"mesos_master_server": "master", "mesos_slave_server": "agent", "mesos_lb_server": "balancer"}
 HEAT_GROUPS = {"mesos_masters": "master", "mesos_slaves": "agent", "loadbalancers": "balancer"}
+ELASTIC_INPUTS = {
+    "playbook_url": "https://files.invalid/node.yml",
+    "collection_url": "https://files.invalid/collection.tar.gz",
+    "cloud": {"auth": {"auth_url": "https://cloud.invalid/v3", "application_credential_secret": "CLOUD_SECRET"}},
+    "slave_flags": ["--image=debian-12", "--flavor=m1.large", "--network=cluster"],
+    "slave_resources": "cpus:4;mem:7168;disk:30000",
+}
 
 logging.disable(logging.WARNING)
 cfg.CONF([], project="heat", default_config_files=[], default_config_dirs=[])
@@ -29,9 +36,9 @@ resources.initialise()
 mock.patch.object(resource.Resource, "is_service_available", return_value=(True, None)).start()
 
 
-def tosca_steps(inputs, addresses):
-    inputs = {f"{name}_secret": secrets.token_hex(32) for name in ["master", "agent", "balancer", "gossip"]} | inputs
-    parsed = ToscaTemplate(str(DEPLOY / "tosca/cluster.yaml"), parsed_params=inputs)
+def tosca_steps(inputs, addresses, name="cluster.yaml"):
+    inputs = {f"{it}_secret": secrets.token_hex(32) for it in ["master", "agent", "balancer", "gossip"]} | inputs
+    parsed = ToscaTemplate(str(DEPLOY / "tosca" / name), parsed_params=inputs)
 
     def resolve(value, node):
         value = functions.get_function(parsed.topology_template, node, value)
@@ -125,6 +132,16 @@ class Templates(unittest.TestCase):
                 for shared in [secret, "tepui_gossip_secret"]:
                     self.assertEqual(nodes[group][shared], nodes["master"][shared])
                 self.assertNotRegex(str(nodes[group]), f"PASSWORD|{nodes['master']['master_secret']}")
+
+    def test_elastic_steps(self):
+        steps = list(tosca_steps(self.inputs | ELASTIC_INPUTS, self.addresses, "elastic-cluster.yaml"))
+        roles = [(group, variables["node_role"]) for group, _, variables in steps]
+        self.assertEqual(roles, [("master", "master"), ("master", "autoscaler"), ("balancer", "balancer")])
+        master, (_, playbook, autoscaler) = steps[0][2], steps[1]
+        for shared in ["master_secret", "tepui_agent_secret", "tepui_gossip_secret", "mesos_masters_list"]:
+            self.assertEqual(autoscaler[shared], master[shared])
+        self.assertEqual(set(re.findall(r"elastic_\w+", playbook)), {it for it in autoscaler if "elastic_" in it})
+        self.assertEqual((autoscaler["elastic_max"], autoscaler["elastic_cloud"]), (10, ELASTIC_INPUTS["cloud"]))
 
     def test_passwords_have_no_default(self):
         for name in ["mesos_password", "marathon_password", "chronos_password"]:

@@ -10,7 +10,7 @@ set_aside() {
     [ ! -e "$entry" ] || mv "$entry" "$entry.removed-$(date +%s)"
 }
 
-for unit in tepui-lb tepui-marathon tepui-chronos tepui-dns tepui-consul tepui-agent tepui-master consul; do
+for unit in tepui-autoscaler tepui-lb tepui-marathon tepui-chronos tepui-dns tepui-consul tepui-agent tepui-master consul; do
     systemctl is-enabled --quiet "$unit" 2>/dev/null || systemctl is-active --quiet "$unit" || continue
     if [ "$unit" = consul ]; then
         # Only the one that the role installed.
@@ -23,7 +23,7 @@ done
 set_aside tepui-master replica
 set_aside tepui-agent meta
 rm -rf /root/.config/tepui/operator.secret /var/lib/tepui-ansible
-for name in master agent marathon chronos dns consul consul-agent lb spark; do
+for name in master agent marathon chronos dns consul consul-agent lb autoscaler spark; do
     rm -rf "/etc/tepui/${name:?}"
 done
 rm -f /etc/tepui/ca.pem

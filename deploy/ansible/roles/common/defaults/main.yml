@@ -37,7 +37,7 @@ chronos_https_port: 4443
 # Whether to apply the docker role. From packages, masters and balancers need no Docker.
 tepui_manage_docker: >-
   {{ tepui_install_method == 'container' or 'mesos_slaves' in group_names
-     or group_names | intersect(['mesos_masters', 'load_balancers']) | length == 0 }}
+     or group_names | intersect(['mesos_masters', 'load_balancers', 'autoscalers']) | length == 0 }}
 # Whether to run dnsmasq, and to point the host and its containers at it for the consul and mesos domains.
 tepui_manage_resolver: true
 
@@ -55,6 +55,7 @@ tepui_chronos_secret: "{{ lookup('password', tepui_generated % 'chronos') if tep
 tepui_dns_secret: "{{ lookup('password', tepui_generated % 'dns') if tepui_secrets_dir else '' }}"
 tepui_consul_secret: "{{ lookup('password', tepui_generated % 'consul') if tepui_secrets_dir else '' }}"
 tepui_lb_secret: "{{ lookup('password', tepui_generated % 'lb') if tepui_secrets_dir else '' }}"
+tepui_autoscaler_secret: "{{ lookup('password', tepui_generated % 'autoscaler') if tepui_secrets_dir else '' }}"
 tepui_spark_secret: "{{ lookup('password', tepui_generated % 'spark') if tepui_secrets_dir else '' }}"
 # Every host with Consul. Any text; the gossip key is derived from it.
 tepui_gossip_secret: "{{ lookup('password', tepui_generated % 'gossip') if tepui_secrets_dir else '' }}"

@@ -22,7 +22,7 @@ tepui_virtual_ips: >-
      | map('regex_replace', '/.*', '') | unique | list }}
 
 # A role describes its component to component.yml with these variables:
-#   component               master, agent, marathon, chronos, dns, consul or lb
+#   component               master, agent, marathon, chronos, dns, consul, lb or autoscaler
 #   component_required      {VARIABLE: VALUE} for the secrets that must not be empty
 #   component_flags         {NAME: VALUE}
 #   component_files         {NAME: TEXT}, written to component_dir

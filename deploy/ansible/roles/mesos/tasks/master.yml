@@ -53,7 +53,8 @@
       work_dir: "{{ mesos_master_work_dir }}"
       offer_timeout: "{{ mesos_master_offer_timeout }}"
       credentials: "{{ component_dir }}/accounts.json"
-      operators: "{{ mesos_operators | sort | join(',') }}"
+      # The autoscaler drains agents and marks them gone.
+      operators: "{{ (mesos_operators | sort + (['autoscaler'] if tepui_autoscaler_secret else [])) | join(',') }}"
       gateway_services: "{{ gateway_pins.items() | map('join', '=') | join(',') }}"
     # Clients prefer the default names, so those are pinned in any case.
     gateway_pins: >-

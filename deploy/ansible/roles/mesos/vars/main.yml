@@ -8,6 +8,7 @@ mesos_component_accounts:
   dns: "{{ tepui_dns_secret }}"
   consul: "{{ tepui_consul_secret }}"
   lb: "{{ tepui_lb_secret }}"
+  autoscaler: "{{ tepui_autoscaler_secret }}"
   spark: "{{ tepui_spark_secret }}"
 mesos_shared_flags:
   ip: "{{ tepui_address }}"
