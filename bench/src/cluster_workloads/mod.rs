@@ -8,6 +8,7 @@
 mod client;
 mod cluster;
 pub(crate) mod discovery;
+mod elasticity;
 mod hostile;
 mod jobs;
 mod latency;
@@ -17,6 +18,7 @@ mod launch_scaling;
 mod load;
 mod marathon;
 mod offers;
+mod parts;
 mod pods;
 mod raw_http;
 mod readers;
@@ -24,6 +26,7 @@ mod scale;
 mod services;
 mod tasks;
 mod trace;
+mod wait;
 
 use crate::harness::workload::Workload;
 
@@ -42,4 +45,5 @@ pub(crate) static ALL: &[&Workload] = &[
     &jobs::WORKLOAD,
     &discovery::WORKLOAD,
     &pods::WORKLOAD,
+    &elasticity::WORKLOAD,
 ];

@@ -40,6 +40,22 @@ pub(crate) const NO_LIMIT: f64 = f64::MAX;
 /// Size range of a goal that applies to all sizes.
 pub(crate) const ALL_SIZES: (u64, u64) = (0, u64::MAX);
 
+/// Defines a goal that applies to all sizes.
+pub(crate) const fn goal(
+    metric: &'static str,
+    statistic: GoalStatistic,
+    must: f64,
+    aim: f64,
+) -> PerformanceGoal {
+    PerformanceGoal {
+        metric,
+        statistic,
+        must,
+        aim,
+        sizes: ALL_SIZES,
+    }
+}
+
 /// The definition of a workload.
 pub(crate) struct Workload {
     /// The name used in `run NAME`.

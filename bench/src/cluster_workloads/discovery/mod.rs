@@ -10,39 +10,22 @@ mod vip;
 
 pub(crate) use upgrade::{WebAppOptions, run_web_app};
 
-use super::cluster::{self, MASTERS};
+use super::{
+    cluster::{self, MASTERS},
+    parts,
+    wait::{WAIT_TIMEOUT, wait_for, wait_until},
+};
 use crate::harness::{
-    interrupt,
     measurement::Measurement,
     parameters::{number, text},
     workload::{
-        ALL_SIZES,
-        GoalStatistic::{self, Median, MedianRatio},
-        PerformanceGoal, Workload,
+        GoalStatistic::{Median, MedianRatio},
+        PerformanceGoal, Workload, goal,
     },
 };
-use anyhow::{Result, bail, ensure};
-use std::time::{Duration, Instant};
+use anyhow::Result;
 
 const PARTS: [&str; 5] = ["latency", "scale", "dns", "upgrade", "vip"];
-
-/// Timeout for every wait. Consul needs longest, to store a large table.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
-
-const fn goal(
-    metric: &'static str,
-    statistic: GoalStatistic,
-    must: f64,
-    aim: f64,
-) -> PerformanceGoal {
-    PerformanceGoal {
-        metric,
-        statistic,
-        must,
-        aim,
-        sizes: ALL_SIZES,
-    }
-}
 
 /// A goal for a cost that must not grow with the table, which by default grows a hundredfold.
 const fn flat(large: &'static str, small: &'static str) -> PerformanceGoal {
@@ -129,84 +112,16 @@ pub(super) static WORKLOAD: Workload = Workload {
     run: |measure| cluster::block_on(run(measure)),
 };
 
-/// Runs the selected parts. One that fails does not stop the others, but fails the run.
 async fn run(measure: &mut Measurement) -> Result<()> {
-    let parts = select_parts(measure.values.text("parts"))?;
-    let mut failures = Vec::new();
-    for part in &parts {
-        let outcome = match *part {
-            // `scale` begins with the same measurement.
-            "latency" if parts.contains(&"scale") => continue,
-            "latency" => changes::run(measure, false).await,
-            "scale" => changes::run(measure, true).await,
-            "dns" => dns::run(measure).await,
-            "upgrade" => upgrade::run(measure).await,
-            _ => vip::run(measure),
-        };
-        if interrupt::is_requested() {
-            break;
-        }
-        if let Err(error) = outcome {
-            measure.add_note(format!("part {part} failed: {error:#}"));
-            failures.push(format!("part {part}: {error:#}"));
-        }
-    }
-    ensure!(failures.is_empty(), "{}", failures.join("\n"));
-    Ok(())
-}
-
-fn select_parts(list: &str) -> Result<Vec<&'static str>> {
-    let names: Vec<&str> = list.split_terminator(',').map(str::trim).collect();
-    if let Some(name) = names.iter().find(|it| !PARTS.contains(it)) {
-        bail!(
-            "invalid value {name:?} for parts: expected any of {}",
-            PARTS.join(", ")
-        );
-    }
-    let is_selected = |it: &&str| names.is_empty() || names.contains(it);
-    Ok(PARTS.into_iter().filter(is_selected).collect())
-}
-
-/// Polls until `condition` is true, and returns when that was. An error counts as false.
-async fn wait_until(
-    what: &str,
-    interval: Duration,
-    mut condition: impl AsyncFnMut() -> Result<bool>,
-) -> Result<Instant> {
-    let start = Instant::now();
-    loop {
-        let outcome = condition().await;
-        if let Ok(true) = outcome {
-            return Ok(Instant::now());
-        }
-        ensure!(!interrupt::is_requested(), "interrupted");
-        if start.elapsed() > WAIT_TIMEOUT {
-            let cause = outcome.err().map(|it| format!(": {it:#}"));
-            bail!("timed out waiting for {what}{}", cause.unwrap_or_default());
-        }
-        tokio::time::sleep(interval).await;
-    }
-}
-
-/// Like [`wait_until`], for a wait whose duration is not measured.
-async fn wait_for(what: &str, condition: impl AsyncFnMut() -> Result<bool>) -> Result<()> {
-    wait_until(what, Duration::from_millis(20), condition)
-        .await
-        .map(drop)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn parts_are_selected_by_name() {
-        assert_eq!(select_parts("").unwrap(), PARTS);
-        assert_eq!(select_parts("vip, dns").unwrap(), ["dns", "vip"]);
-        let error = select_parts("dns,vi").unwrap_err().to_string();
-        assert!(
-            error.contains("\"vi\"") && error.contains("upgrade"),
-            "{error}"
-        );
-    }
+    let selected = parts::select(&PARTS, measure.values.text("parts"))?;
+    parts::run(measure, &selected, async |measure, part| match part {
+        // `scale` begins with the same measurement.
+        "latency" if selected.contains(&"scale") => Ok(()),
+        "latency" => changes::run(measure, false).await,
+        "scale" => changes::run(measure, true).await,
+        "dns" => dns::run(measure).await,
+        "upgrade" => upgrade::run(measure).await,
+        _ => vip::run(measure),
+    })
+    .await
 }
