@@ -10,8 +10,8 @@ pub(crate) const USAGE: &str =
     Runs the plan of each seed (random seeds by default). For each failing seed, prints the
     minimized plan and the command that replays it. --first stops at the first
     failure. PROFILE is --large for a larger cluster, --services or --pods for the built-in
-    Marathon scheduler, --jobs for the built-in Chronos scheduler, or --executors for a framework
-    with custom executors and task groups.
+    Marathon scheduler, --jobs for the built-in Chronos scheduler, --executors for a framework
+    with custom executors and task groups, or --autoscaler for the cluster autoscaler.
 tepui-sim replay SEED [PROFILE] [--keep 1,2,... | none]
                       [--length SECONDS | NANOSECONDSns] [--calm] [--thorough] [--quiet]
     Runs one plan, or selected parts of it, and prints the full trace.
@@ -98,6 +98,7 @@ impl SimArguments {
                 "--jobs" => arguments.size = PlanProfile::Jobs,
                 "--pods" => arguments.size = PlanProfile::Pods,
                 "--executors" => arguments.size = PlanProfile::Executors,
+                "--autoscaler" => arguments.size = PlanProfile::Autoscaler,
                 "--no-shrink" => arguments.no_shrink = true,
                 "--first" => arguments.stop_at_first_failure = true,
                 "--verbose" => arguments.verbose = true,
@@ -155,6 +156,7 @@ impl SimArguments {
             PlanProfile::Jobs => " --jobs",
             PlanProfile::Pods => " --pods",
             PlanProfile::Executors => " --executors",
+            PlanProfile::Autoscaler => " --autoscaler",
         }
     }
 }

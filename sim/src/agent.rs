@@ -155,6 +155,10 @@ pub struct SimAgent {
     pub clock: SimClock,
     /// Whether the disk is full. Writes then fit only into the space of the released reserve.
     pub disk_full: bool,
+    /// Whether the agent cannot start, because its host has no node or a broken one.
+    pub is_disabled: bool,
+    /// The attributes that a provider gave the agent.
+    pub extra_attributes: Vec<(&'static str, String)>,
     /// Number of records that still fit into the released reserve.
     free_records: usize,
     reserve: DiskReserve,
@@ -181,6 +185,8 @@ impl SimAgent {
             boot_count: 0,
             clock: SimClock::new(core.now, local, drift),
             disk_full: false,
+            is_disabled: false,
+            extra_attributes: Vec::new(),
             free_records: 0,
             reserve: DiskReserve::Released,
             containers: SimContainers::default(),
@@ -303,7 +309,7 @@ impl SimAgent {
     }
 
     fn start(&mut self, core: &mut SimContext) {
-        if self.process.is_some() {
+        if self.process.is_some() || self.is_disabled {
             return;
         }
         let decode = |it: &Bytes| link::Record::decode(it.clone());
@@ -321,7 +327,7 @@ impl SimAgent {
                 );
             }
         };
-        let options = agent_options(&core.shape, self.number, self.boot_count);
+        let options = agent_options(&core.shape, self);
         let (now, wall) = (self.clock.now(core.now), self.clock.wall(core.now));
         let seed = core.random.next();
         let (machine, initial_output) = match Machine::recover(records, options, now, wall, seed) {
@@ -625,6 +631,8 @@ impl SimAgent {
                 ProcessCommand::FollowLeader(address) => self.follow_leader(core, &address),
                 ProcessCommand::Exit(reason) => {
                     note!(core, self.host(), "exits: {reason}");
+                    let verdict = core.checkers.check_host_removal(self.number);
+                    core.report_if_err("nodes", verdict);
                     core.checkers.tasks.on_agent_exited(self.number);
                     if let Some(process) = &mut self.process {
                         process.stopped = true;

@@ -71,6 +71,7 @@ impl World {
         let verdict = self.core.checkers.registers.check();
         self.core.report_if_err("registers", verdict);
         note!(self.core, "CHECKER", "converged");
+        self.check_steady_demand();
         self.probe_offers();
     }
 
@@ -82,7 +83,7 @@ impl World {
     }
 
     /// Returns why the cluster has not converged, or `None` if it has.
-    fn unconverged(&self) -> Option<String> {
+    pub(crate) fn unconverged(&self) -> Option<String> {
         let Some((leader, state)) = self.leader_state() else {
             return Some("there is no leader".to_owned());
         };
@@ -94,6 +95,7 @@ impl World {
             .or_else(|| self.unconverged_operations(state))
             .or_else(|| self.unconverged_state_clients(state))
             .or_else(|| self.unconverged_schedulers(state))
+            .or_else(|| self.unconverged_nodes(state))
             .or_else(|| {
                 self.core
                     .checkers
@@ -147,7 +149,7 @@ impl World {
     }
 
     fn unconverged_clients(&self, state: &ClusterState) -> Option<String> {
-        for agent in &self.agents {
+        for agent in self.agents.iter().filter(|it| !it.is_disabled) {
             let id = agent.id();
             let record = state.agent(&id.as_str().into());
             let attached = record.is_some_and(|it| it.disconnected_at_ns.is_none());
@@ -243,7 +245,7 @@ impl World {
     }
 
     fn unconverged_agents(&self, state: &ClusterState) -> Option<String> {
-        for agent in &self.agents {
+        for agent in self.agents.iter().filter(|it| !it.is_disabled) {
             let id = agent.id();
             let record = state.agent(&id.as_str().into())?;
             if let Some(message) = agent.describe_unacknowledged() {

@@ -61,6 +61,8 @@ pub enum SimEvent {
     Operator(crate::operator::SimOperatorEvent),
     /// A timer of a state service client.
     StateClient(usize, crate::state_workload::StateWorkloadEvent),
+    /// An event of the cluster autoscaler or its provider.
+    Autoscaler(crate::autoscaler::AutoscalerEvent),
     /// The part of the plan with this index is due.
     PlanStep(usize),
     /// A network partition heals.
@@ -100,6 +102,7 @@ impl SimEvent {
             SimEvent::Resume(..) => 0x8000,
             SimEvent::FaultExpired(number) => 0x9000 ^ *number as u64,
             SimEvent::PeriodicCheck => 0xa000,
+            SimEvent::Autoscaler(_) => 0xc000,
         }
     }
 }

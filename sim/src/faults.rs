@@ -33,7 +33,7 @@ impl World {
             SimHost::Master(number) => Some(&mut self.masters.get_mut(number)?.host.clock),
             SimHost::Agent(number) => Some(&mut self.agents.get_mut(number)?.clock),
             SimHost::Framework(number) => self.frameworks.get_mut(number)?.clock(),
-            SimHost::Operator | SimHost::StateClient(_) => None,
+            SimHost::Operator | SimHost::StateClient(_) | SimHost::Autoscaler => None,
         }
     }
 
@@ -166,7 +166,10 @@ impl World {
                 match host {
                     SimHost::Master(number) => self.masters[number].host.is_disk_full = true,
                     SimHost::Agent(number) => self.agents[number].disk_full = true,
-                    SimHost::Framework(_) | SimHost::Operator | SimHost::StateClient(_) => {}
+                    SimHost::Framework(_)
+                    | SimHost::Operator
+                    | SimHost::StateClient(_)
+                    | SimHost::Autoscaler => {}
                 }
                 self.core
                     .schedule_after(duration, SimEvent::FaultExpired(number));
@@ -208,6 +211,7 @@ impl World {
                     process.thread.panics_on_next_step = true;
                 }
             }
+            Fault::Autoscaler(fault) => self.with_autoscaler(|it, world| it.inject(world, fault)),
             Fault::Backup => self.back_up(),
             Fault::Restore { duration } => self.restore(duration),
             Fault::StepDown => {
@@ -229,7 +233,7 @@ impl World {
                 .chain(agents)
                 .chain(frameworks)
                 .chain(state_clients)
-                .chain([SimHost::Operator])
+                .chain([SimHost::Operator, SimHost::Autoscaler])
                 .collect(),
         }
     }
@@ -291,7 +295,10 @@ impl World {
         match host {
             SimHost::Master(number) => self.masters[number].host.is_disk_full = false,
             SimHost::Agent(number) => self.agents[number].disk_full = false,
-            SimHost::Framework(_) | SimHost::Operator | SimHost::StateClient(_) => {}
+            SimHost::Framework(_)
+            | SimHost::Operator
+            | SimHost::StateClient(_)
+            | SimHost::Autoscaler => {}
         }
     }
 

@@ -7,7 +7,7 @@
 
 mod events;
 mod jobs;
-mod leader;
+pub(crate) mod leader;
 mod native_client;
 mod offers;
 mod services;
@@ -48,6 +48,9 @@ use third_party_client::ThirdPartyClient;
 const REQUEST_TIMEOUT: u64 = 5 * SECOND;
 /// Delay before a scheduler is restarted after its session has ended.
 const RESTART_DELAY: u64 = 100 * MILLI;
+
+/// The CPUs of a daemon instance in an elastic workload, fewer than those of any other task.
+pub(crate) const DAEMON_CPUS: f64 = 0.05;
 
 /// A timer or deferred action inside a scheduler.
 #[derive(Debug)]

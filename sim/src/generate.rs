@@ -1,6 +1,7 @@
 //! Generates plans from a seed: a cluster configuration, faults and operator actions.
 
 use crate::{
+    autoscaler,
     clock::{MILLI, SECOND},
     disk::HUNG_DISK_FACTOR,
     network::{NetworkQuality, SimHost},
@@ -25,6 +26,8 @@ pub enum PlanProfile {
     Pods,
     /// A small cluster with a framework that uses custom executors and task groups.
     Executors,
+    /// A cluster with both built-in schedulers, whose agents the cluster autoscaler creates.
+    Autoscaler,
 }
 
 impl SimPlan {
@@ -32,6 +35,9 @@ impl SimPlan {
     pub fn draw(seed: u64, profile: PlanProfile) -> SimPlan {
         let mut random = SimRng::new(seed, "plan");
         let mut cluster = draw_cluster(seed, profile, &mut random);
+        if profile == PlanProfile::Autoscaler {
+            cluster = autoscaler::plan::draw_cluster(cluster, &mut random);
+        }
         let mut steps = Vec::new();
         // Half of a run's faults come from three kinds, so that rare faults also overlap with
         // themselves.
@@ -66,7 +72,11 @@ impl SimPlan {
             .iter()
             .filter(|(_, it)| matches!(it, PlanStep::Fault(Fault::ClockJump { .. })));
         cluster.clock_jumps = leaps.count() as u64;
-        SimPlan { cluster, steps }
+        let mut plan = SimPlan { cluster, steps };
+        if profile == PlanProfile::Autoscaler {
+            autoscaler::plan::add_faults(&mut plan, &mut random);
+        }
+        plan
     }
 }
 
@@ -102,7 +112,8 @@ fn draw_cluster(seed: u64, profile: PlanProfile, random: &mut SimRng) -> Cluster
         | PlanProfile::Services
         | PlanProfile::Jobs
         | PlanProfile::Pods
-        | PlanProfile::Executors => (
+        | PlanProfile::Executors
+        | PlanProfile::Autoscaler => (
             *random.pick(&[3, 3, 3, 5, 1]),
             random.between(2, 5) as usize,
             random.between(2, 4) as usize,
@@ -123,6 +134,7 @@ fn draw_cluster(seed: u64, profile: PlanProfile, random: &mut SimRng) -> Cluster
             };
             with_other_frameworks(spec, random)
         }
+        PlanProfile::Autoscaler => Vec::new(),
         PlanProfile::Small | PlanProfile::Large => (0..frameworks)
             .map(|number| FrameworkSpec::draw(random, number))
             .collect(),
@@ -162,6 +174,7 @@ fn draw_cluster(seed: u64, profile: PlanProfile, random: &mut SimRng) -> Cluster
                 ..ShellLimits::PRODUCTION
             },
         },
+        autoscaler: None,
     }
 }
 
@@ -222,7 +235,7 @@ fn draw_partition(random: &mut SimRng, all: &[SimHost]) -> (BTreeSet<SimHost>, B
 }
 
 /// Draws a fault's duration: usually short compared with the timeouts, sometimes long.
-fn draw_duration(random: &mut SimRng) -> u64 {
+pub(crate) fn draw_duration(random: &mut SimRng) -> u64 {
     match random.below(10) {
         0..=3 => random.between(50 * MILLI, SECOND),
         4..=7 => random.between(SECOND, 6 * SECOND),

@@ -12,8 +12,8 @@
 //! - [`world`] dispatches events, and [`core`] holds the state that all hosts share. [`network`],
 //!   [`disk`] and [`clock`] model failures; `faults` injects them.
 //! - [`master`], [`agent`] (with [`containers`] and [`executor`]), [`framework`] (with
-//!   [`offer_strategies`], `invalid_requests` and [`workload`]), [`state_workload`] and [`operator`]
-//!   are the hosts.
+//!   [`offer_strategies`], `invalid_requests` and [`workload`]), [`state_workload`], [`autoscaler`]
+//!   and [`operator`] are the hosts.
 //! - [`checkers`] verify invariants; [`shrink`] minimizes a failing plan.
 //!
 //! # Invariants
@@ -25,6 +25,7 @@
 //!   read its state.
 
 pub mod agent;
+pub mod autoscaler;
 pub mod checkers;
 pub mod clock;
 pub mod containers;

@@ -31,6 +31,8 @@ pub enum SimHost {
     Operator,
     /// A client of the state service, by number.
     StateClient(usize),
+    /// The host of the cluster autoscaler's processes.
+    Autoscaler,
 }
 
 impl fmt::Display for SimHost {
@@ -41,6 +43,7 @@ impl fmt::Display for SimHost {
             SimHost::Framework(it) => write!(f, "fw {it}"),
             SimHost::Operator => f.write_str("operator"),
             SimHost::StateClient(it) => write!(f, "client {it}"),
+            SimHost::Autoscaler => f.write_str("autoscaler"),
         }
     }
 }

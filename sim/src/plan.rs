@@ -2,6 +2,7 @@
 //! and is drawn from the seed before the first event. Shrinking removes steps from it.
 
 use crate::{
+    autoscaler::plan::{AutoscalerFault, AutoscalerSpec},
     clock::{MILLI, SECOND},
     network::{NetworkQuality, SimHost},
     workload::FrameworkSpec,
@@ -39,6 +40,8 @@ pub struct ClusterSpec {
     pub timing: ClusterTiming,
     /// Limits of the I/O shells.
     pub limits: ShellLimits,
+    /// The cluster autoscaler, if there is one. An agent then runs only while its host has a node.
+    pub autoscaler: Option<AutoscalerSpec>,
 }
 
 /// Timeouts and intervals of the state machines, which flags set in production.
@@ -329,6 +332,8 @@ pub enum Fault {
         /// The downtime.
         duration: u64,
     },
+    /// The cluster autoscaler or its provider fails.
+    Autoscaler(AutoscalerFault),
 }
 
 /// An action of the simulated operator.
@@ -498,6 +503,7 @@ impl ClusterSpec {
             drift: 0,
             timing: ClusterTiming::QUICK,
             limits: ShellLimits::PRODUCTION,
+            autoscaler: None,
         }
     }
 }

@@ -76,6 +76,8 @@ pub struct FrameworkSpec {
     pub max_ack_delay: u64,
     /// If set, restricts offers to agents in this rack.
     pub rack: Option<usize>,
+    /// Whether the users of a built-in scheduler make its demand rise and fall by whole nodes.
+    pub is_elastic: bool,
 }
 
 impl FrameworkSpec {
@@ -90,6 +92,7 @@ impl FrameworkSpec {
             max_tasks: 12,
             max_ack_delay: 0,
             rack: None,
+            is_elastic: false,
         }
     }
 
@@ -157,6 +160,7 @@ impl FrameworkSpec {
             max_ack_delay: *random.pick(&[0, 0, 50 * MILLI, 3 * SECOND]),
             // A framework that changes its roles would have to resend its offer constraints.
             rack: (kind != WorkloadKind::Rough && random.chance(150)).then(|| random.index(RACKS)),
+            is_elastic: false,
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::{
     agent::{ANY_EPOCH, SimAgent},
+    autoscaler::SimAutoscaler,
     clock::{MILLI, SECOND},
     core::{InvariantCheckMode, SimContext, SimEvent, Violation},
     framework::SimFramework,
@@ -86,6 +87,7 @@ pub struct World {
     pub state_clients: Vec<StateWorkloadClient>,
     /// The operator.
     pub operator: SimOperator,
+    pub(crate) autoscaler: Option<Box<SimAutoscaler>>,
     pub(crate) plan: SimPlan,
     pub(crate) replacements: Vec<crate::faults::MemberReplacement>,
     pub(crate) next_node: u64,
@@ -201,19 +203,24 @@ impl World {
             core.checkers.frameworks.set_fault_free();
         }
         core.schedule_at(SECOND, SimEvent::PeriodicCheck);
-        World {
+        let mut world = World {
             core,
             masters,
             agents,
             frameworks,
             state_clients,
             operator: SimOperator::default(),
+            autoscaler: None,
             plan,
             replacements: Vec::new(),
             next_node: 100,
             backup: None,
             trace_log,
+        };
+        if let Some(spec) = &cluster.autoscaler {
+            world.add_autoscaler(spec);
         }
+        world
     }
 
     /// Runs the plan to its end or to the first violation.
@@ -322,6 +329,9 @@ impl World {
             SimEvent::StateClient(number, event) => {
                 self.state_clients[number].handle(&mut self.core, event)
             }
+            SimEvent::Autoscaler(event) => {
+                self.with_autoscaler(|it, world| it.handle(world, event))
+            }
             SimEvent::PlanStep(number) => self.execute_plan_step(number),
             SimEvent::HealPartition(number) => self.core.heal_partition(number),
             SimEvent::Resume(host, _) => self.resume(host),
@@ -387,6 +397,9 @@ impl World {
                     self.core.report_if_err("orders", verdict);
                 }
             }
+            SimHost::Autoscaler => {
+                self.with_autoscaler(|it, world| it.handle_frame(world, conn, frame))
+            }
             SimHost::StateClient(number) => {
                 self.state_clients[number].handle_frame(&mut self.core, conn, frame)
             }
@@ -444,6 +457,7 @@ impl World {
         let checkers = &mut self.core.checkers;
         let verdict = checkers.updates.check_deferred(&checkers.tasks);
         self.core.report_if_err("updates", verdict);
+        self.sample_agents();
         self.replace_members();
         self.core
             .schedule_after(SECOND / 2, SimEvent::PeriodicCheck);

@@ -42,6 +42,12 @@ fn job_runs_are_not_lost_or_duplicated_for_the_first_seeds() {
 }
 
 #[test]
+fn nodes_follow_the_demand_for_the_first_seeds() {
+    // Seed 1 is a scenario.
+    run_seeds(2..=5, PlanProfile::Autoscaler);
+}
+
+#[test]
 fn a_kill_that_is_answered_with_task_unknown_need_not_take_effect() {
     let outcome = run(SimPlan::draw(8309430, PlanProfile::Small), RunOptions::FAST);
     assert!(outcome.violation.is_none(), "{:?}", outcome.violation);

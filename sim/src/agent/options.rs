@@ -1,6 +1,6 @@
 //! The configuration that a simulated agent starts with.
 
-use super::RESOURCES;
+use super::{RESOURCES, SimAgent};
 use crate::{clock::SECOND, plan::ClusterSpec, workload::RACKS};
 use std::time::Duration;
 use tepui_agent_machine::{
@@ -12,7 +12,8 @@ use tepui_agent_machine::{
 /// Time for a custom executor to subscribe after its start, or after its agent's.
 pub(super) const SUBSCRIPTION_TIMEOUT: u64 = 6 * SECOND;
 
-pub(super) fn agent_options(shape: &ClusterSpec, number: usize, boot_count: u64) -> AgentOptions {
+pub(super) fn agent_options(shape: &ClusterSpec, agent: &SimAgent) -> AgentOptions {
+    let (number, boot_count) = (agent.number, agent.boot_count);
     let (retry_min, retry_max) = shape.timing.update_retry_backoff;
     let duration = Duration::from_nanos;
     let resources = Resources::parse(RESOURCES, "*").unwrap_or_default();
@@ -29,19 +30,22 @@ pub(super) fn agent_options(shape: &ClusterSpec, number: usize, boot_count: u64)
     if shape.frameworks.iter().any(|it| it.kind.launches_groups()) {
         capabilities.push("TEPUI_DEFAULT_EXECUTOR");
     }
+    let rack = ("rack", (number % RACKS).to_string());
+    let attributes = [&rack].into_iter().chain(&agent.extra_attributes);
+    let attributes = attributes.map(|(name, value)| wire::Attribute {
+        name: (*name).to_owned(),
+        r#type: wire::value::Type::Text as i32,
+        text: Some(wire::value::Text {
+            value: value.clone(),
+        }),
+        ..wire::Attribute::default()
+    });
     AgentOptions {
         info: wire::AgentInfo {
             hostname: format!("host{}", number),
             port: Some(5051),
             resources: resources.to_wire(),
-            attributes: vec![wire::Attribute {
-                name: "rack".to_owned(),
-                r#type: wire::value::Type::Text as i32,
-                text: Some(wire::value::Text {
-                    value: (number % RACKS).to_string(),
-                }),
-                ..wire::Attribute::default()
-            }],
+            attributes: attributes.collect(),
             ..wire::AgentInfo::default()
         },
         address: format!("10.1.{}.{}:5051", number / 250, number % 250 + 1),

@@ -206,6 +206,12 @@ impl LaunchOnceChecker {
         self.executions.get(task)
     }
 
+    /// Returns the ID that its agent had when it launched a task that ran.
+    pub fn agent_id(&self, task: &str) -> Option<&str> {
+        let id = self.agent_ids.get(&self.executions.get(task)?.container)?;
+        Some(id)
+    }
+
     /// Returns the tasks running on an agent.
     pub fn running_on(&self, agent: usize) -> impl Iterator<Item = &String> {
         self.running.get(&agent).into_iter().flatten()

@@ -15,6 +15,7 @@ pub mod history;
 pub mod jobs;
 pub mod launch_once;
 pub mod leaders;
+pub mod nodes;
 pub mod offers;
 pub mod operator_requests;
 pub mod outbox;
@@ -71,6 +72,8 @@ pub struct Checkers {
     pub services: services::ServiceChecker,
     /// Job runs that readers have seen survive failover.
     pub jobs: jobs::JobChecker,
+    /// The cluster autoscaler doubles no node and removes none that is in use.
+    pub nodes: nodes::NodeChecker,
 }
 
 impl Checkers {
@@ -97,6 +100,7 @@ impl Checkers {
             single_task: single_task::SingleTaskChecker::default(),
             services: services::ServiceChecker::default(),
             jobs: jobs::JobChecker::default(),
+            nodes: nodes::NodeChecker::default(),
         }
     }
 

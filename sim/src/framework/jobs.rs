@@ -18,7 +18,7 @@ use tepui_chronos_machine::{
     runs::{Run, RunCause},
     state::ChronosView,
 };
-use tepui_framework_machine::Timestamp;
+use tepui_framework_machine::{Timestamp, demand::DemandReport};
 
 /// Maximum delay between a run's due time and its launch when nothing blocks it.
 const MAX_START_DELAY: Duration = Duration::from_secs(2);
@@ -46,10 +46,17 @@ impl SimulatedScheduler for ChronosScheduler {
 
     fn draw_command(
         random: &mut SimRng,
-        _: &FrameworkSpec,
+        spec: &FrameworkSpec,
         view: &ChronosView,
     ) -> Option<ChronosCommand> {
-        users::next_command(random, view)
+        match spec.is_elastic {
+            true => users::next_elastic_command(random, view),
+            false => users::next_command(random, view),
+        }
+    }
+
+    fn demand(view: &ChronosView, settings: &ChronosSettings, _: Timestamp) -> DemandReport {
+        tepui_chronos_machine::demand::report(view, settings)
     }
 
     fn on_reply(_: &mut SimContext, _: usize, _: &ChronosReply) {}

@@ -26,14 +26,16 @@ use std::{
     sync::Arc,
 };
 use tepui_chronos_machine::ChronosScheduler;
-use tepui_framework_machine::{Now, RecordWrite, SchedulerInput, StoredRecord, Timestamp};
+use tepui_framework_machine::{
+    Now, RecordWrite, SchedulerInput, StoredRecord, Timestamp, demand::DemandReport,
+};
 use tepui_marathon_machine::MarathonScheduler;
 use tepui_master_machine::{
     input::{IdempotencyKey, StateRequest, VariableWrite as StateWrite, VersionCondition},
     output::StateResponse,
 };
 use tepui_model::{
-    log::AgentState,
+    log::{self, AgentState},
     wire::{self, TaskInfo, scheduler::Call},
 };
 use tepui_state::ClusterState;
@@ -147,12 +149,7 @@ impl SimFramework {
             agents: BTreeMap::new(),
             wakes_at: u64::MAX,
         }));
-        let writes = vec![StateWrite::Set {
-            name: LEADER_KEY.into(),
-            value: self.epoch.to_string().into(),
-            lease_id: 0,
-        }];
-        self.send_state_request(core, fenced_commit(None, writes));
+        self.send_state_request(core, acquire_request(self.epoch));
         self.schedule_user_command(core);
     }
 
@@ -241,10 +238,7 @@ impl SimFramework {
                     ..
                 }),
             ) => {
-                records.extend(variables.iter().map(|it| StoredRecord {
-                    name: it.name[RECORD_PREFIX.len()..].to_owned(),
-                    value: it.value.clone(),
-                }));
+                records.extend(variables.iter().map(|it| stored_record(it)));
                 match variables.last().filter(|_| has_more) {
                     Some(last) => {
                         self.send_state_request(core, list_request(Some(last.name.as_str().into())))
@@ -397,6 +391,12 @@ impl SimFramework {
         }
     }
 
+    /// Returns the scheduler's demand report, or `None` if it has no leader.
+    pub(crate) fn demand(&self, core: &SimContext) -> Option<DemandReport> {
+        let leader = self.leader.as_ref()?;
+        Some(leader.scheduler()?.demand(&self.style, leader.now(core)))
+    }
+
     /// Returns the clock of the scheduler's host.
     pub(crate) fn clock(&mut self) -> Option<&mut SimClock> {
         self.leader.as_mut().map(|it| &mut it.clock)
@@ -442,16 +442,12 @@ impl SimFramework {
             usable_agents: state.agents().filter(|(_, it)| is_usable(it)).count(),
             now: leader.now(core),
         };
-        if context.usable_agents == 0 {
+        if context.usable_agents == 0 && !self.style.is_elastic {
             return None;
         }
-        let records = state.variables(self.state_principal(), RECORD_PREFIX, None);
-        let records = records.map(|it| StoredRecord {
-            name: it.name[RECORD_PREFIX.len()..].to_owned(),
-            value: it.value.clone(),
-        });
+        let records = stored_records(state, self.state_principal());
         self.unconverged_tasks(core, &scheduler.tracked_tasks())
-            .or_else(|| scheduler.unconverged(&context, &self.style, records.collect()))
+            .or_else(|| scheduler.unconverged(&context, &self.style, records))
     }
 
     /// Checks that the running tasks are exactly those that the scheduler tracks.
@@ -473,7 +469,30 @@ impl SimFramework {
     }
 }
 
-fn list_request(after: Option<Arc<str>>) -> StateRequest {
+pub(crate) fn stored_record(variable: &log::Variable) -> StoredRecord {
+    StoredRecord {
+        name: variable.name[RECORD_PREFIX.len()..].to_owned(),
+        value: variable.value.clone(),
+    }
+}
+
+/// Returns the records that a principal has stored.
+pub(crate) fn stored_records(state: &ClusterState, principal: &str) -> Vec<StoredRecord> {
+    let variables = state.variables(principal, RECORD_PREFIX, None);
+    variables.map(|it| stored_record(it)).collect()
+}
+
+/// Builds the commit that makes a process the leader. Its revision is the fencing token.
+pub(crate) fn acquire_request(process: u64) -> StateRequest {
+    let write = StateWrite::Set {
+        name: LEADER_KEY.into(),
+        value: process.to_string().into(),
+        lease_id: 0,
+    };
+    fenced_commit(None, vec![write])
+}
+
+pub(crate) fn list_request(after: Option<Arc<str>>) -> StateRequest {
     StateRequest::List {
         prefix: RECORD_PREFIX.into(),
         after,
@@ -494,7 +513,7 @@ fn fenced_commit(token: Option<u64>, writes: Vec<StateWrite>) -> StateRequest {
     }
 }
 
-fn persist_request(token: u64, writes: Vec<RecordWrite>) -> StateRequest {
+pub(crate) fn persist_request(token: u64, writes: Vec<RecordWrite>) -> StateRequest {
     let name = |it: &str| format!("{RECORD_PREFIX}{it}").into();
     let writes = writes.into_iter().map(|it| match it {
         RecordWrite::Put(record) => StateWrite::Set {

@@ -1,5 +1,6 @@
 //! The Marathon scheduler in the simulator: settings, user commands and convergence checks.
 
+mod elastic_users;
 mod pod_users;
 mod users;
 
@@ -14,6 +15,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
+use tepui_framework_machine::{Timestamp, demand::DemandReport};
 use tepui_marathon_machine::{
     CommandReply, Instance, InstanceId, MarathonCommand, MarathonScheduler, Settings,
     command::RequestedChange, scheduler::upgrade_invariants, state::SchedulerView,
@@ -52,11 +54,15 @@ impl SimulatedScheduler for MarathonScheduler {
         if spec.kind == WorkloadKind::Pods {
             return pod_users::draw_command(random, view);
         }
-        users::draw_command(
-            random,
-            spec.kind == WorkloadKind::Services { has_volumes: true },
-            view,
-        )
+        let has_volumes = spec.kind == WorkloadKind::Services { has_volumes: true };
+        match spec.is_elastic {
+            true => elastic_users::draw_command(random, has_volumes, view),
+            false => users::draw_command(random, has_volumes, view),
+        }
+    }
+
+    fn demand(view: &SchedulerView, _: &Settings, now: Timestamp) -> DemandReport {
+        tepui_marathon_machine::demand::report(view, now)
     }
 
     fn on_reply(core: &mut SimContext, framework: usize, reply: &CommandReply) {

@@ -2,6 +2,7 @@
 //! and a final check in addition to the continuous checkers.
 
 mod agents;
+mod autoscaler;
 mod clients;
 mod executors;
 mod jobs;
@@ -91,6 +92,9 @@ pub const ALL: &[Scenario] = &[
     executors::AGENTS_OF_EXECUTORS,
     services::PODS,
     services::LEADERS_OF_PODS,
+    autoscaler::AUTOSCALER,
+    autoscaler::AUTOSCALER_FAILOVERS,
+    autoscaler::PROVIDER_FAULTS,
 ];
 
 // ------------------------------------------------------------ final checks

@@ -98,6 +98,34 @@ pub(super) fn next_command(random: &mut SimRng, view: &ChronosView) -> Option<Ch
     })
 }
 
+/// Returns the next user command in a cluster with an autoscaler, if any. Jobs run only on request,
+/// so the demand is steady once the users stop. A run of the long job outlasts a drain.
+pub(super) fn next_elastic_command(
+    random: &mut SimRng,
+    view: &ChronosView,
+) -> Option<ChronosCommand> {
+    let jobs = [
+        ("large", "work", 4.0, 120),
+        (LONG_RUNNING_JOB, ENDLESS_COMMAND, 0.5, 30),
+    ];
+    if let Some(job) = jobs.iter().find(|it| !view.state.jobs.contains_key(it.0)) {
+        let (name, command, cpus, time_limit) = job;
+        return Some(define_job(json!({
+            "name": name, "command": command, "cpus": cpus, "maxCompletionTime": time_limit,
+            "concurrent": true, "retries": 0,
+        })));
+    }
+    let job = match random.below(40) {
+        0..=4 => jobs[0].0,
+        5 => jobs[1].0,
+        _ => return None,
+    };
+    Some(ChronosCommand::StartRun(
+        job.into(),
+        RunOverrides::default(),
+    ))
+}
+
 fn define_job(body: Value) -> ChronosCommand {
     let endpoint = match body.get("parents") {
         Some(_) => JobEndpoint::Dependency,

@@ -6,7 +6,7 @@ use crate::{
 use std::convert::Infallible;
 use tepui_framework_machine::{
     Instant, InvalidRecord, Journal, JournalEffects, JournalOutput, Now, RecordWrite, RequestId,
-    Scheduler, SchedulerInput, StoredRecord,
+    Scheduler, SchedulerInput, StoredRecord, Timestamp, demand::DemandReport,
 };
 use tepui_model::wire::{self, scheduler::Call};
 use tepui_state::ClusterState;
@@ -30,6 +30,9 @@ pub(in super::super) trait SimulatedScheduler:
         spec: &FrameworkSpec,
         view: &Self::View,
     ) -> Option<Self::Command>;
+
+    /// Returns what the scheduler reports to the cluster autoscaler.
+    fn demand(view: &Self::View, settings: &Self::Settings, now: Timestamp) -> DemandReport;
 
     /// Records a reply sent to a client.
     fn on_reply(core: &mut SimContext, framework: usize, reply: &Self::Reply);
@@ -125,6 +128,7 @@ pub(super) trait DynScheduler {
         random: &mut SimRng,
         spec: &FrameworkSpec,
     ) -> Option<StepOutput>;
+    fn demand(&self, spec: &FrameworkSpec, now: Now) -> DemandReport;
     fn tracked_tasks(&self) -> Vec<TrackedTask>;
     fn task_owner(&self, task_id: &str) -> Option<String>;
     /// Returns why the scheduler has not converged, given the stored `records`.
@@ -278,6 +282,11 @@ impl<S: SimulatedScheduler> DynScheduler for JournaledScheduler<S> {
             now,
             SchedulerInput::Command(RequestId(self.last_request_id), command),
         ))
+    }
+
+    fn demand(&self, spec: &FrameworkSpec, now: Now) -> DemandReport {
+        let settings = S::settings(spec, String::new());
+        S::demand(&self.journal.machine().view(), &settings, now.wall)
     }
 
     fn tracked_tasks(&self) -> Vec<TrackedTask> {

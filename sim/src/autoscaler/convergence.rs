@@ -1,0 +1,118 @@
+//! The autoscaler's liveness properties: after all faults no node is leaked or idle, and steady
+//! demand causes no oscillation.
+
+use super::{
+    PRINCIPAL, SimAutoscaler, observation::read_agent, plan::IDLE_TIMEOUT, provider::pool_of,
+    recover,
+};
+use crate::{
+    clock::SECOND,
+    framework::{DAEMON_CPUS, leader::stored_records},
+    trace::note,
+    world::World,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use tepui_autoscaler_machine::{Agent, AgentState, NodePhase, NodeStatus};
+use tepui_state::ClusterState;
+
+/// How long the autoscaler must leave the nodes alone at the end of a run.
+const QUIET_TIME: u64 = 4 * IDLE_TIMEOUT;
+
+impl World {
+    /// Returns why the nodes have not converged, or `None` if they have. The schedulers' own
+    /// conditions ensure that their demand is met.
+    pub(crate) fn unconverged_nodes(&self, state: &ClusterState) -> Option<String> {
+        let autoscaler = self.autoscaler.as_ref()?;
+        autoscaler
+            .unconverged_records(self, state)
+            .or_else(|| autoscaler.unconverged_size(self, state))
+    }
+
+    /// Runs a converged cluster, whose demand no longer changes, until the autoscaler is quiet. It
+    /// may still consolidate nodes, and the node checker limits how often it undoes that.
+    pub(crate) fn check_steady_demand(&mut self) {
+        if self.autoscaler.is_none() {
+            return;
+        }
+        note!(self.core, "CHECKER", "the demand is steady");
+        self.core.checkers.nodes.on_demand_steady();
+        let end = self.core.now + self.plan.cluster.convergence_timeout;
+        let (mut actions, mut quiet_since) = (self.core.checkers.nodes.counts, self.core.now);
+        while self.run_until(self.core.now + SECOND) {
+            if actions != self.core.checkers.nodes.counts {
+                (actions, quiet_since) = (self.core.checkers.nodes.counts, self.core.now);
+            }
+            let problem = match self.core.now - quiet_since < QUIET_TIME {
+                true => Some("the autoscaler keeps acting".to_owned()),
+                false => self.unconverged(),
+            };
+            match problem {
+                None => return,
+                Some(text) if self.core.now >= end => {
+                    let text = format!("under steady demand, {text}");
+                    self.core.report_violation("settle", text);
+                }
+                Some(_) => {}
+            }
+        }
+    }
+}
+
+impl SimAutoscaler {
+    /// Checks that the next leader would find records of exactly the provider's nodes, all running.
+    fn unconverged_records(&self, world: &World, state: &ClusterState) -> Option<String> {
+        let is_calm = self.processes.len() == 1 && self.provider.pending_effects == 0;
+        if !is_calm || self.processes.values().any(|it| it.is_deposed) {
+            return Some("the autoscaler or its provider has unfinished work".to_owned());
+        }
+        let records = stored_records(state, PRINCIPAL);
+        let status = match recover(&world.core, &self.config, records, 0) {
+            Ok(machine) => machine.status(),
+            Err(text) => return Some(text),
+        };
+        let records: Vec<_> = status.pools.iter().flat_map(|it| &it.nodes).collect();
+        let nodes: BTreeSet<String> = self.provider.own_nodes().map(|it| it.1.clone()).collect();
+        let is_running =
+            |it: &&NodeStatus| it.state == NodePhase::Running && nodes.contains(&it.name);
+        (records.len() != nodes.len() || !records.iter().all(is_running))
+            .then(|| format!("the provider has {nodes:?}, but the records are {records:?}"))
+    }
+
+    /// Checks that every node takes tasks, that the minimums and the spare capacity are there, and
+    /// that no other node is idle.
+    fn unconverged_size(&self, world: &World, state: &ClusterState) -> Option<String> {
+        let agents = world.agents.iter().filter_map(|it| {
+            let id = it.id().as_str().into();
+            Some((it.number, read_agent(state, &id, state.agent(&id)?)))
+        });
+        let active = agents.filter(|it| it.1.state == AgentState::Active);
+        let active: BTreeMap<usize, Agent> = active.collect();
+        let nodes = self.provider.own_nodes();
+        if let Some((_, name)) = nodes.clone().find(|it| !active.contains_key(&it.0)) {
+            return Some(format!("node {name} has no active agent"));
+        }
+        let has_spare_without = |host: Option<usize>| {
+            self.config.spare.iter().all(|spare| {
+                let mut others = active.iter().filter(|it| Some(*it.0) != host);
+                others.any(|it| it.1.free.unreserved.to_array()[0] >= spare.cpus)
+            })
+        };
+        if !has_spare_without(None) {
+            return Some("no agent has room for the spare capacity".to_owned());
+        }
+        self.config.pools.iter().find_map(|pool| {
+            let mut nodes = nodes.clone().filter(|it| pool_of(it.0) == pool.name);
+            let count = nodes.clone().count() as u32;
+            if count < pool.min {
+                return Some(format!("pool {} is below its minimum", pool.name));
+            }
+            let (_, idle) = nodes.find(|(host, _)| {
+                let agent = &active[host];
+                let is_idle =
+                    agent.allocated.to_array()[0] <= DAEMON_CPUS && !agent.has_reservations;
+                is_idle && count > pool.min && has_spare_without(Some(*host))
+            })?;
+            Some(format!("node {idle} is idle and not needed"))
+        })
+    }
+}

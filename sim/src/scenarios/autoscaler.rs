@@ -1,0 +1,73 @@
+//! Scenarios for the cluster autoscaler.
+
+use super::{Scenario, check_at_least, cluster_spec, fault, plan};
+use crate::{
+    autoscaler::plan::{AutoscalerFault, AutoscalerSpec, Interruption, ProviderFault},
+    clock::SECOND,
+    generate::PlanProfile,
+    plan::{Fault, SimPlan},
+    random::SimRng,
+    world::World,
+};
+
+/// Random faults of every kind for this seed.
+pub(super) const AUTOSCALER: Scenario = Scenario {
+    name: "autoscaler",
+    invariant: "nodes follow the demand and none is leaked, under any fault",
+    plan: |seed| SimPlan::draw(seed, PlanProfile::Autoscaler),
+    check: |_| Ok(()),
+};
+
+/// The autoscaler crashes or is deposed after any number of a step's writes and actions.
+pub(super) const AUTOSCALER_FAILOVERS: Scenario = Scenario {
+    name: "autoscaler_failovers",
+    invariant: "an autoscaler failover at any moment neither leaks nor doubles a node",
+    plan: |seed| {
+        let mut random = SimRng::new(seed, "autoscaler failovers");
+        let faults = (0..24).map(|it| {
+            let duration = random.between(2 * SECOND, 20 * SECOND);
+            let with = match random.chance(500) {
+                true => Interruption::Crash(duration / 10),
+                false => Interruption::Pause(duration),
+            };
+            let after = random.below(3);
+            (3 * it * SECOND, AutoscalerFault::Interrupt { after, with })
+        });
+        autoscaler_plan(seed, true, faults)
+    },
+    check: check_scaled,
+};
+
+/// The provider has each of its faults in turn, starting with one that the seed selects.
+pub(super) const PROVIDER_FAULTS: Scenario = Scenario {
+    name: "provider_faults",
+    invariant: "a faulty provider causes no leak and no wrong removal",
+    plan: |seed| {
+        let mut faults = ProviderFault::ALL;
+        faults.rotate_left(seed as usize % ProviderFault::ALL.len());
+        let duration = 7 * SECOND;
+        let faults = faults.map(|fault| AutoscalerFault::Provider { fault, duration });
+        autoscaler_plan(seed, false, (0..).map(|it| it * duration).zip(faults))
+    },
+    check: check_scaled,
+};
+
+fn autoscaler_plan(
+    seed: u64,
+    has_volumes: bool,
+    faults: impl Iterator<Item = (u64, AutoscalerFault)>,
+) -> SimPlan {
+    let spec = AutoscalerSpec {
+        has_foreign_node: !has_volumes,
+        ..AutoscalerSpec::default()
+    };
+    let steps = faults.map(|(at, it)| fault(at, Fault::Autoscaler(it)));
+    let cluster = spec.apply_to(cluster_spec(seed, Vec::new()), has_volumes);
+    plan(cluster, steps.collect())
+}
+
+fn check_scaled(world: &World) -> Result<(), String> {
+    let counts = world.core.checkers.nodes.counts;
+    check_at_least(counts.creates, 2, "nodes were created")?;
+    check_at_least(counts.drains + counts.deletes, 1, "nodes were removed")
+}
