@@ -1,5 +1,7 @@
 //! End-to-end tests of a real `tepui-marathon`, from the `tepui service` CLI to running tasks.
 
+#[path = "services/autoscale.rs"]
+mod autoscale;
 #[path = "services/events.rs"]
 mod events;
 

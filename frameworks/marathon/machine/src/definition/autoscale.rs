@@ -2,8 +2,8 @@
 
 use super::{App, ExternalVolume, VolumeKind, validation_errors::ValidationErrors};
 use crate::command::CommandRejection;
+use core::net::{IpAddr, Ipv6Addr};
 use serde::Serialize;
-use std::net::{IpAddr, Ipv6Addr};
 
 /// The bounds of an app's instance count, and the load that one instance should have.
 #[derive(Clone, Debug, PartialEq, Serialize)]
