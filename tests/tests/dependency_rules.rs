@@ -133,6 +133,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "tepui-marathon-machine",
             "tepui-operator-api",
             "tepui-service",
+            "tepui-tls",
         ],
     ),
     (
