@@ -73,7 +73,10 @@ impl Nodes {
             let words = it.cmdline().unwrap_or_default();
             words.iter().any(|it| it.starts_with(&flag))
         });
-        own.filter_map(|it| Pid::from_raw(it.pid)).collect()
+        // A child has its parent's command line until it executes a program.
+        let own: Vec<_> = own.filter_map(|it| it.stat().ok()).collect();
+        let agents = own.iter().filter(|it| own.iter().all(|a| a.pid != it.ppid));
+        agents.filter_map(|it| Pid::from_raw(it.pid)).collect()
     }
 }
 

@@ -27,6 +27,8 @@ pub(super) fn command(program: impl AsRef<OsStr>) -> Command {
         "TEPUI_PRINCIPAL",
         "TEPUI_SECRET",
         "TEPUI_SECRET_FILE",
+        "TEPUI_TLS_CERT_FILE",
+        "TEPUI_TLS_KEY_FILE",
         "NOTIFY_SOCKET",
     ] {
         command.env_remove(name);
