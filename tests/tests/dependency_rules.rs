@@ -341,6 +341,8 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
         "records in the work directory",
     ),
     ("agent/src/resources.rs", "kernel interfaces"),
+    ("agent/src/own_cgroup.rs", "kernel interfaces"),
+    ("agent/src/first_start.rs", "a record in the work directory"),
     ("agent/src/shell/containers.rs", "the root of a volume"),
     (
         "agent/src/shell/executors.rs",

@@ -2,8 +2,8 @@
 //!
 //! The agent list has every agent's exact state, and totals that no ACL filters. `GET_AGENTS` has
 //! the resources in full. It is read second and wins where the two differ, so a state is never
-//! newer than the resources that come with it. The reservations of an agent that it omits are
-//! unknown, and the state machine goes by what it saw last.
+//! newer than the resources that come with it. An agent that it omits may have volumes if
+//! the list shows reserved disk space.
 
 use super::{amounts_by_name, get};
 use anyhow::{Context as _, Result};
@@ -22,7 +22,7 @@ use tepui_model::{
 use tepui_operator_api::Api;
 
 const COLUMNS: &str = "id,host,state,attributes,region,zone,cpus_total,mem_total,disk_total,\
-                       gpus_total,cpus_used,mem_used,disk_used,gpus_used";
+                       gpus_total,cpus_used,mem_used,disk_used,gpus_used,disk_reserved";
 
 #[derive(Deserialize)]
 struct Page {
@@ -155,7 +155,8 @@ fn absent_agent(row: ListedAgent) -> Agent {
             unreserved: total,
             ..Capacity::default()
         },
-        has_reservations: false,
+        // Every persistent volume is on reserved disk space.
+        has_reservations: row.amounts("reserved") != Amounts::ZERO,
         id: row.id,
         fields: AgentFields {
             hostname: row.host.into(),
@@ -252,6 +253,8 @@ mod tests {
         assert!(merged(row.clone(), Some(registered(&reserved, ""))).has_reservations);
         let hidden = merged(row, Some(registered(&resources("cpus:3"), "")));
         assert!(hidden.has_reservations);
+        let unreachable = json!({"state": "unreachable", "disk_reserved": 10});
+        assert!(merged(unreachable, None).has_reservations);
         assert_eq!(hidden.allocated, Amounts::new(1.0, 0.0, 0.0, 0.0));
     }
 

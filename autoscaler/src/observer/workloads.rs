@@ -15,7 +15,7 @@ use tepui_model::{role, truncate::truncate_str};
 use tepui_operator_api::{Api, Error, text};
 
 /// How long one scheduler can delay a decision.
-const SCHEDULER_TIMEOUT: Duration = Duration::from_secs(2);
+const SCHEDULER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Limits on what frameworks can add to the status.
 const MAX_WARNINGS: usize = 20;
 const MAX_WARNING_BYTES: usize = 400;
