@@ -360,7 +360,9 @@ async fn run_viewer(
             bail!("the master closed the task list stream");
         }
         // Each event is written in one piece, so its prefix is not split across reads.
-        let event_starts = buffer[..count].windows(7).filter(|it| it == b"event: ");
+        // Heartbeats are not updates.
+        let windows = buffer[..count].windows(11);
+        let event_starts = windows.filter(|it| matches!(*it, b"event: page" | b"event: chan"));
         reader_counters
             .responses
             .fetch_add(event_starts.count() as u64, Ordering::Relaxed);
