@@ -26,6 +26,9 @@ pub struct Pool {
     pub name: String,
     /// The resources that the agent of a new node offers.
     pub resources: Capacity,
+    /// Whether nodes get different ranges of as many ports as `resources` has, so that no
+    /// particular port can be planned with.
+    pub ports_vary: bool,
     /// The attributes and fault domain of a new node, without [`NODE_ATTRIBUTE`] and
     /// [`POOL_ATTRIBUTE`]. The hostname is ignored.
     pub fields: AgentFields,
@@ -58,6 +61,7 @@ impl Pool {
         Pool {
             name: name.to_owned(),
             resources,
+            ports_vary: false,
             fields: AgentFields::default(),
             min: 0,
             max,

@@ -5,7 +5,8 @@
 //!
 //! - Its pool has not grown, and the other agents could have held all tasks, for the idle timeout.
 //! - Each of its tasks can move or will finish, and fits on another agent that is in use.
-//! - If the demand is exactly what it was at the previous attempt, that attempt saved a node.
+//! - If the demand is exactly what it was at the previous attempt, that attempt saved a node, or
+//!   failed because of another node.
 
 use crate::{
     Amounts, Autoscaler, NodePhase, Output,
@@ -60,6 +61,17 @@ impl ConsolidationHistory {
         self.last_attempt.take_if(|it| now - it.seen_at > retention);
     }
 
+    pub fn attempted_demand(&self) -> Option<Amounts> {
+        self.last_attempt.map(|it| it.demand)
+    }
+
+    /// Lets other nodes be tried after one turned out to be stuck.
+    pub fn allow_another_attempt(&mut self) {
+        if let Some(attempt) = &mut self.last_attempt {
+            attempt.size = usize::MAX;
+        }
+    }
+
     fn peak_since(&self, start: Instant) -> Amounts {
         let recent = self.demand.iter().rev().take_while(|it| it.0 >= start);
         recent.fold(Amounts::ZERO, |peak, it| peak.max(it.1))
@@ -108,7 +120,7 @@ impl Autoscaler {
         {
             return;
         }
-        let candidates = self.candidates(snapshot, &plan, now);
+        let candidates = self.candidates(snapshot, &plan, demand, now);
         if candidates.is_empty() {
             return;
         }
@@ -167,11 +179,20 @@ impl Autoscaler {
     }
 
     /// Returns the underused nodes without tasks that must stay, the emptiest first.
-    fn candidates(&mut self, snapshot: &Snapshot<'_>, plan: &Plan<'_>, now: Now) -> Vec<Candidate> {
+    fn candidates(
+        &mut self,
+        snapshot: &Snapshot<'_>,
+        plan: &Plan<'_>,
+        demand: Amounts,
+        now: Now,
+    ) -> Vec<Candidate> {
         use DrainOutcome::{Daemon, Finishes, Moves};
         let mut candidates = Vec::new();
         for node in self.nodes.values_mut() {
-            if node.phase() != NodePhase::Running || now.monotonic < node.consolidate_after {
+            if node.phase() != NodePhase::Running
+                || now.monotonic < node.consolidate_after
+                || node.stuck_at_demand == Some(demand)
+            {
                 continue;
             }
             node.consolidation_obstacle = None;

@@ -10,7 +10,7 @@
 //! - A node's name contains a random token that is stored once. The autoscaler removes only nodes
 //!   with this token, and takes back any that the provider lists without a record, so none leaks.
 //! - A node with a reachable agent is deleted only after the masters have reported the agent
-//!   drained and without reservations, and have marked it gone.
+//!   drained and without reservations.
 //! - What a provider lists, or fails to list, never causes the removal of a running node.
 
 mod capacity;

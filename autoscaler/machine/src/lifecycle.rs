@@ -1,7 +1,7 @@
 //! Advances a node through its phases, according to what the masters report about its agents.
 //!
 //! ```text
-//! Starting ──▶ Running ──▶ Draining ──▶ Removing ──▶ (no longer listed)
+//! Starting ──▶ Running ──▶ Draining ──▶ Removing ──▶ (deleted, and its agents gone)
 //!                 ▲            │
 //!                 └─ Resuming ◀┘
 //! ```
@@ -11,13 +11,15 @@
 
 use crate::{
     Action, Agent, AgentState, EventKind, NodePhase, Output,
-    node::{Deletion, Node, PoolState, ProviderCall, format_duration},
+    node::{ActualShape, Creation, Deletion, Node, PoolState, ProviderCall, format_duration},
 };
 use std::time::Duration;
 use tepui_framework_machine::{Now, constraint::AgentFields};
 
 /// How long a call to the masters has to show its effect before it is repeated.
 const MASTER_RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a provider's lists must omit a new node before it is given up.
+const LIST_LAG: Duration = Duration::from_secs(90);
 
 /// Updates the phase of `node`, whose agents, including gone ones, are `all_agents`.
 pub(crate) fn advance(
@@ -44,9 +46,17 @@ pub(crate) fn advance(
         NodePhase::Starting => match agents.first() {
             Some(agent) => join(node, pool, agent, now, out),
             None if is_gone => fail_start(node, pool, "its agent left at once", now, out),
-            None if !node.is_being_created
-                && node.time_in_phase(now) >= pool.config.join_timeout =>
+            None if node.creation == Creation::InFlight => {}
+            // A provider's list may lag behind, so one list proves nothing.
+            None if node.creation == Creation::Succeeded
+                && node
+                    .unlisted
+                    .is_some_and(|it| it.latest - it.first >= LIST_LAG) =>
             {
+                let why = "it ended before its agent registered; see the provider's logs";
+                fail_start(node, pool, why, now, out);
+            }
+            None if node.time_in_phase(now) >= pool.config.join_timeout => {
                 let timeout = format_duration(pool.config.join_timeout);
                 let why = format!("no agent registered within {timeout}");
                 fail_start(node, pool, &why, now, out);
@@ -75,6 +85,7 @@ pub(crate) fn advance(
         }
         NodePhase::Draining if reachable.all(|it| it.state == AgentState::Drained) => {
             let reason = node.reason.clone();
+            node.record.is_drained = true;
             node.enter(NodePhase::Removing, now, &reason, out);
         }
         NodePhase::Resuming if reachable.all(|it| it.state == AgentState::Active) => {
@@ -124,7 +135,11 @@ fn join(node: &mut Node, pool: &mut PoolState, agent: &Agent, now: Now, out: &mu
         let what = format!("{difference}; correct the pool or its provider");
         node.report(EventKind::NodeFailed, &what, out);
     }
-    pool.actual_shape = difference.map(|_| (agent.total, agent.fields.clone()));
+    pool.actual_shape = difference.map(|_| ActualShape {
+        total: agent.total,
+        fields: agent.fields.clone(),
+        until: now.monotonic + pool.longest_backoff(),
+    });
 }
 
 fn first_missing_field(promised: &AgentFields, actual: &AgentFields) -> Option<String> {
@@ -142,7 +157,7 @@ fn fail_start(node: &mut Node, pool: &mut PoolState, why: &str, now: Now, out: &
 
 /// Handles a node whose agent is unreachable or, if not `is_known`, unknown to the masters.
 fn handle_lost(node: &mut Node, pool: &PoolState, is_known: bool, now: Now, out: &mut Output) {
-    let has_vanished = !is_known && !node.is_listed;
+    let has_vanished = !is_known && node.unlisted.is_some();
     let has_expired = has_expired(node, pool, now);
     let can_release = match node.record.has_reservations {
         true => has_vanished && has_expired,
@@ -179,15 +194,25 @@ pub(crate) fn act(
 ) {
     use {AgentState::*, NodePhase as Phase};
     let is_reachable = |it: &&Agent| !matches!(it.state, Unreachable | Gone);
-    let have_left = agents
-        .iter()
-        .all(|it| !is_reachable(it) || it.state == Drained);
+    let is_drained = |it: &&Agent| match it.state {
+        Drained | Gone => true,
+        Disconnected | Unreachable => node.record.is_drained && it.allocated.is_zero(),
+        Active | Deactivated | Draining => false,
+    };
     // An unreachable agent beside a drained one is that agent's former identity.
-    let may_mark_gone = have_left
-        && !agents
+    let is_lost = |it: &&Agent| {
+        it.state == Unreachable && (agents.iter().any(is_reachable) || has_expired(node, pool, now))
+    };
+    let is_vacated = node.phase() == Phase::Removing
+        && agents.iter().all(|it| is_drained(it) || is_lost(it))
+        && agents
             .iter()
-            .any(|it| it.state != Gone && it.has_reservations)
-        && (agents.iter().any(is_reachable) || has_expired(node, pool, now));
+            .all(|it| it.state == Gone || !it.has_reservations);
+    // A drained agent is marked gone last, or its host would start a new one that takes tasks.
+    let is_deleted = node.deletion == Deletion::Confirmed;
+    let may_mark_gone =
+        |it: &&Agent| is_vacated && it.state != Gone && (is_deleted || !is_drained(it));
+    let mut next_master_call = node.next_master_call;
     if now.monotonic >= node.next_master_call {
         for it in agents {
             let agent = || it.id.clone();
@@ -198,23 +223,22 @@ pub(crate) fn act(
                 (Phase::Resuming, Deactivated | Draining | Drained) => {
                     Action::Reactivate { agent: agent() }
                 }
-                (Phase::Removing, Drained | Unreachable) if may_mark_gone => {
-                    Action::MarkGone { agent: agent() }
-                }
+                _ if may_mark_gone(it) => Action::MarkGone { agent: agent() },
                 _ => continue,
             });
-            node.next_master_call = now.monotonic + MASTER_RETRY_INTERVAL;
+            next_master_call = now.monotonic + MASTER_RETRY_INTERVAL;
         }
     }
     let is_due = match node.deletion {
         Deletion::NotStarted => true,
-        Deletion::InFlight => false,
+        Deletion::InFlight | Deletion::Confirmed => false,
         Deletion::Ended { retry_at, .. } => now.monotonic >= retry_at,
     };
-    if node.phase() == Phase::Removing
+    let may_delete = is_vacated && agents.iter().all(is_drained);
+    node.next_master_call = next_master_call;
+    if may_delete
         && is_due
-        && !node.is_being_created
-        && agents.iter().all(|it| it.state == Gone)
+        && node.creation != Creation::InFlight
         && *deletions < pool.config.parallelism
     {
         *deletions += 1;

@@ -1,7 +1,8 @@
 //! [`Autoscaler`]: the state, and the order of the steps of a decision.
 
 use crate::{
-    Config, DemandStatus, Input, NodePhase, NodeStatus, Observation, Output, PoolStatus, Status,
+    Agent, AgentState, Config, DemandStatus, EventKind, Input, NodePhase, NodeStatus, Observation,
+    Output, PoolStatus, Status,
     consolidation::ConsolidationHistory,
     lifecycle,
     names::NodeNames,
@@ -87,12 +88,14 @@ impl Autoscaler {
         let spare = self.spare.clone();
         let snapshot = Snapshot::new(&observation, &spare, &self.nodes);
         for pool in &mut self.pools {
+            pool.actual_shape.take_if(|it| now.monotonic >= it.until);
             for node in self.nodes.values_mut() {
                 if node.record.pool == pool.config.name {
                     lifecycle::advance(node, pool, &snapshot.agents_of(&node.name), now, out);
                 }
             }
         }
+        self.forget_removed_nodes(&snapshot, out);
         self.cancel_slow_drains(&snapshot, now, out);
 
         let mut plan = Plan::new(&snapshot, &self.pools, &self.nodes, now);
@@ -115,6 +118,17 @@ impl Autoscaler {
         }
         self.start_lists(now, out);
         self.warnings = observation.warnings;
+    }
+
+    fn forget_removed_nodes(&mut self, snapshot: &Snapshot<'_>, out: &mut Output) {
+        let is_removed = |name: &String, node: &mut Node| {
+            let is_gone = |it: &&Agent| it.state == AgentState::Gone;
+            node.deletion == Deletion::Confirmed && snapshot.agents_of(name).iter().all(is_gone)
+        };
+        for (name, node) in self.nodes.extract_if(.., is_removed) {
+            node.report(EventKind::NodeRemoved, "was removed", out);
+            out.writes.push(records::remove_node(&name));
+        }
     }
 
     /// Returns what the autoscaler is doing and why.

@@ -17,10 +17,10 @@ pub(crate) struct Node {
     pub record: NodeRecord,
     /// The start of the phase's timeout.
     pub entered_at: Instant,
-    pub is_being_created: bool,
+    pub creation: Creation,
     pub deletion: Deletion,
-    /// Whether the provider's last list had it. True until a list says otherwise.
-    pub is_listed: bool,
+    /// The provider's latest lists, if they omit the node.
+    pub unlisted: Option<Unlisted>,
     pub idle_since: Option<Instant>,
     /// Since when it has had no reachable agent.
     pub lost_since: Option<Instant>,
@@ -28,10 +28,28 @@ pub(crate) struct Node {
     pub next_master_call: Instant,
     /// It is not consolidated before this time.
     pub consolidate_after: Instant,
+    /// The cluster's demand when its drain timed out. It is not drained again at that demand.
+    pub stuck_at_demand: Option<Amounts>,
     /// Why the last attempt to consolidate it failed.
     pub consolidation_obstacle: Option<String>,
     /// Why it is kept or removed.
     pub reason: String,
+}
+
+/// The progress of a node's creation by its provider.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Creation {
+    InFlight,
+    Succeeded,
+    /// It failed, or an earlier leader started it.
+    Unknown,
+}
+
+/// When the first and the latest of successive lists without a node ended.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Unlisted {
+    pub first: Instant,
+    pub latest: Instant,
 }
 
 /// The progress of a node's deletion by its provider.
@@ -45,6 +63,8 @@ pub(crate) enum Deletion {
         lists_started: u64,
         retry_at: Instant,
     },
+    /// The provider no longer lists the node. Only its agents are left to remove.
+    Confirmed,
 }
 
 impl Node {
@@ -53,13 +73,14 @@ impl Node {
             name,
             record,
             entered_at: now.monotonic,
-            is_being_created: false,
+            creation: Creation::Unknown,
             deletion: Deletion::NotStarted,
-            is_listed: true,
+            unlisted: None,
             idle_since: None,
             lost_since: None,
             next_master_call: Instant::ZERO,
             consolidate_after: Instant::ZERO,
+            stuck_at_demand: None,
             consolidation_obstacle: None,
             reason: String::new(),
         }
@@ -73,6 +94,7 @@ impl Node {
             since: now.wall,
             agents: Vec::new(),
             has_reservations: false,
+            is_drained: false,
         };
         let mut node = Node::new(name, record, now);
         node.enter(NodePhase::Starting, now, why, out);
@@ -124,6 +146,7 @@ impl Node {
             Deletion::InFlight => Deletion::InFlight,
             _ => Deletion::NotStarted,
         };
+        self.record.is_drained = false;
         self.enter(NodePhase::Resuming, now, reason, out);
         self.report(EventKind::NodeResumed, "is kept", out);
     }
@@ -137,12 +160,21 @@ pub(crate) enum ProviderCall {
     List,
 }
 
+/// What a pool's provider really delivers.
+#[derive(Debug)]
+pub(crate) struct ActualShape {
+    pub total: Amounts,
+    pub fields: AgentFields,
+    /// When the configured shape is trusted again, since the provider may have been corrected.
+    pub until: Instant,
+}
+
 /// A pool, with what the current leader has learned about it.
 #[derive(Debug)]
 pub(crate) struct PoolState {
     pub config: Pool,
-    /// The resources and fields of a new agent, if they fell short of the configured ones.
-    pub actual_shape: Option<(Amounts, AgentFields)>,
+    /// The latest new agent, if it fell short of the configured shape.
+    pub actual_shape: Option<ActualShape>,
     failures: u32,
     pub backoff_until: Instant,
     /// The last failure, until a call of that kind succeeds.
@@ -177,6 +209,12 @@ impl PoolState {
         let (mut fields, name) = (self.config.fields.clone(), self.config.name.clone());
         fields.attributes.insert(POOL_ATTRIBUTE.to_owned(), name);
         fields
+    }
+
+    pub fn longest_backoff(&self) -> Duration {
+        self.config
+            .backoff
+            .saturating_mul(1 << MAX_BACKOFF_DOUBLINGS)
     }
 
     /// Pauses creations. Nodes that were requested together and fail together count once.

@@ -11,6 +11,8 @@ use tepui_framework_machine::{constraint::AgentFields, demand::WorkloadDemand};
 pub struct Observation {
     /// Every agent that the masters know, including unreachable and gone ones.
     pub agents: Vec<Agent>,
+    /// The leading master's region. Work goes to another one only if a constraint asks for it.
+    pub region: Option<String>,
     /// The roles that have a quota.
     pub quotas: Vec<Quota>,
     /// The workloads of all frameworks that responded.

@@ -3,7 +3,7 @@
 use crate::{Amounts, Capacity};
 use std::{borrow::Cow, ops::Range};
 use tepui_framework_machine::{
-    constraint::{AgentFields, Constraint, ConstraintOperator, ConstraintTracker},
+    constraint::{AgentFields, ConstraintOperator, ConstraintTracker},
     demand::WorkloadDemand,
 };
 
@@ -21,20 +21,14 @@ pub(crate) struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    /// Returns the request with no instance placed, or why its constraints are invalid.
-    pub fn new(workload: &'a WorkloadDemand) -> Result<Request<'a>, String> {
-        let constraints = workload.constraints.iter().map(|it| Constraint::parse(it));
-        let constraints: Result<Vec<_>, _> = constraints.collect();
-        let request = constraints.and_then(|constraints| {
-            let mut operators = constraints.iter().map(|it| it.operator);
-            Ok(Request {
-                workload,
-                size: size_of(workload),
-                spreads: operators.any(|it| it == ConstraintOperator::GroupBy),
-                constraints: ConstraintTracker::new(&constraints)?,
-            })
-        });
-        request.map_err(|error| format!("invalid constraint: {error}"))
+    pub fn new(workload: &'a WorkloadDemand, constraints: ConstraintTracker) -> Request<'a> {
+        let mut operators = workload.constraints.iter().filter_map(|it| it.get(1));
+        Request {
+            workload,
+            size: size_of(workload),
+            spreads: operators.any(|it| it.parse() == Ok(ConstraintOperator::GroupBy)),
+            constraints,
+        }
     }
 
     fn accepts_role(&self, role: &str) -> bool {
@@ -61,6 +55,10 @@ pub(crate) struct Bin<'a> {
     pub fields: Cow<'a, AgentFields>,
     pub total: Amounts,
     pub free: Capacity,
+    /// Whether it is outside the masters' region.
+    pub is_remote: bool,
+    /// Whether only the number of its ports is known.
+    pub ports_vary: bool,
     /// Ports that planned instances take, with 0 for any port.
     taken_ports: Vec<u16>,
 }
@@ -71,6 +69,8 @@ impl<'a> Bin<'a> {
             fields,
             total,
             free,
+            is_remote: false,
+            ports_vary: false,
             taken_ports: Vec::new(),
         }
     }
@@ -86,6 +86,9 @@ impl<'a> Bin<'a> {
         if self.total.has_gpus() && !request.size.has_gpus() && !request.workload.may_use_gpu_agents
         {
             return Some(Mismatch::Gpus);
+        }
+        if self.is_remote && !request.constraints.has_fault_domain_constraint() {
+            return Some(Mismatch::Region);
         }
         if request.constraints.first_violated(&self.fields).is_some() {
             return Some(Mismatch::Constraint);
@@ -120,7 +123,9 @@ impl<'a> Bin<'a> {
             |port| ranges().any(|it| it.contains(port)) && !self.taken_ports.contains(port);
         wanted.is_empty()
             || (self.taken_ports.len() + wanted.len() <= ranges().map(|it| it.len()).sum()
-                && wanted.iter().all(|port| *port == 0 || is_free(port)))
+                && wanted
+                    .iter()
+                    .all(|port| *port == 0 || (!self.ports_vary && is_free(port))))
     }
 }
 
@@ -130,6 +135,7 @@ pub(crate) enum Mismatch {
     Size,
     Role,
     Gpus,
+    Region,
     Constraint,
     Ports,
 }

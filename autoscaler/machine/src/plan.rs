@@ -6,7 +6,7 @@ use crate::{
     node::{Node, PoolState},
     packing::{Bin, Bins, Mismatch, Request, size_of},
     quotas::QuotaLedger,
-    snapshot::Snapshot,
+    snapshot::{ConstraintList, Snapshot},
 };
 use std::{borrow::Cow, cmp::Reverse, collections::BTreeMap, time::Duration};
 use tepui_framework_machine::{Now, demand::DrainOutcome};
@@ -65,6 +65,9 @@ pub(crate) struct Plan<'a> {
     /// The demand that the active agents cannot meet.
     pub demand: Vec<DemandStatus>,
     pools: Vec<PoolOption<'a>>,
+    /// For each list of constraints, whether each bin meets it for a first instance. A bin that
+    /// does not, meets it for none.
+    eligible: BTreeMap<&'a ConstraintList, Vec<bool>>,
 }
 
 /// What a pool can contribute.
@@ -92,6 +95,7 @@ impl<'a> Plan<'a> {
             requests: BTreeMap::new(),
             demand: Vec::new(),
             pools: Vec::new(),
+            eligible: BTreeMap::new(),
         };
         for pool in pools {
             let name = pool.config.name.clone();
@@ -171,11 +175,12 @@ impl<'a> Plan<'a> {
 
     fn add_agent(&mut self, snapshot: &Snapshot<'a>, kind: BinKind, index: usize) {
         let agent = snapshot.agent(index);
-        let bin = Bin::new(
+        let mut bin = Bin::new(
             Cow::Borrowed(&agent.fields),
             agent.total,
             agent.free.clone(),
         );
+        bin.is_remote = snapshot.is_remote(&agent.fields);
         self.agent_bins[index] = Some(self.add_bin(bin, kind, None));
     }
 
@@ -215,7 +220,7 @@ impl<'a> Plan<'a> {
                     result = Err(format!("role {role} is at its quota limit"));
                     break;
                 }
-                let Some(bin) = self.find_bin(&request, cursor) else {
+                let Some(bin) = self.find_bin(snapshot, &request, cursor) else {
                     result = Err(self.explain(|it| describe_mismatch(it, &request)));
                     break;
                 };
@@ -241,9 +246,21 @@ impl<'a> Plan<'a> {
     }
 
     /// Finds or adds a bin for an instance. `cursor` is the bin of the previous instance.
-    fn find_bin(&mut self, request: &Request<'a>, cursor: usize) -> Option<usize> {
+    fn find_bin(
+        &mut self,
+        snapshot: &Snapshot<'a>,
+        request: &Request<'a>,
+        cursor: usize,
+    ) -> Option<usize> {
         let (active, all) = (self.active_bins, self.bins.len());
-        let find = |range| self.bins.find(request, range, |_| true);
+        let constraints = request.workload.constraints.as_slice();
+        let eligible = self.eligible.entry(constraints).or_default();
+        if eligible.len() < all {
+            let tracker = snapshot.compile(constraints).ok()?;
+            let fields = (eligible.len()..all).map(|it| &self.bins.get(it).fields);
+            eligible.extend(fields.map(|it| tracker.first_violated(it).is_none()));
+        }
+        let find = |range| self.bins.find(request, range, |it| eligible[it]);
         let found = match request.spreads {
             true => [
                 cursor.min(active)..active,
@@ -338,15 +355,16 @@ fn classify(
 fn template<'a>(pool: &PoolState, snapshot: &Snapshot<'a>) -> Bin<'a> {
     let mut free = pool.config.resources.clone();
     let mut fields = pool.promised_fields();
-    if let Some((total, actual)) = &pool.actual_shape {
-        let mut rest = *total;
+    if let Some(actual) = &pool.actual_shape {
+        let mut rest = actual.total;
         let reserved = free.reserved.iter_mut().map(|it| &mut it.1);
         for amounts in reserved.chain([&mut free.unreserved]) {
             (*amounts, rest) = ((*amounts).min(rest), rest - *amounts);
         }
-        fields = actual.clone();
+        fields = actual.fields.clone();
     }
     let mut bin = Bin::new(Cow::Owned(fields), free.sum(), free);
+    (bin.is_remote, bin.ports_vary) = (snapshot.is_remote(&bin.fields), pool.config.ports_vary);
     name_bin(&mut bin, usize::MAX);
     for (index, workload) in snapshot.workloads.iter().enumerate() {
         if workload.on_drain == DrainOutcome::Daemon
@@ -371,6 +389,9 @@ fn describe_mismatch(bin: &Bin<'_>, request: &Request<'_>) -> Option<String> {
         Mismatch::Size => format!("has only {} free on a new node", bin.free.sum()),
         Mismatch::Role => "has too few resources for the accepted roles".to_owned(),
         Mismatch::Gpus => "has GPUs, which this work does not need".to_owned(),
+        Mismatch::Region => {
+            "is in a remote region, which needs a @region or @zone constraint".to_owned()
+        }
         Mismatch::Ports => "lacks the ports".to_owned(),
         Mismatch::Constraint => {
             let constraint = request.constraints.first_violated(&bin.fields)?;

@@ -2,8 +2,7 @@
 
 use crate::{
     Action, Autoscaler, Event, EventKind, NodePhase, Output,
-    node::{Deletion, Node, PoolState, ProviderCall},
-    records,
+    node::{Creation, Deletion, Node, PoolState, ProviderCall, Unlisted},
 };
 use std::{collections::BTreeSet, time::Duration};
 use tepui_framework_machine::Now;
@@ -45,20 +44,20 @@ impl Autoscaler {
             }
         };
         state.record_success(ProviderCall::List);
-        self.nodes.retain(|name, node| {
-            if node.record.pool != pool {
-                return true;
+        for node in self.nodes.values_mut().filter(|it| it.record.pool == pool) {
+            if listed.contains(&node.name) {
+                node.unlisted = None;
+                continue;
             }
-            node.is_listed = listed.contains(name);
-            let is_deleted = !node.is_listed
-                && node.phase() == NodePhase::Removing
-                && matches!(node.deletion, Deletion::Ended { lists_started, .. } if lists_started < state.lists_started);
-            if is_deleted {
-                node.report(EventKind::NodeRemoved, "was removed", out);
-                out.writes.push(records::remove_node(name));
+            let latest = now.monotonic;
+            let first = node.unlisted.map_or(latest, |it| it.first);
+            node.unlisted = Some(Unlisted { first, latest });
+            if let Deletion::Ended { lists_started, .. } = node.deletion
+                && lists_started < state.lists_started
+            {
+                (node.deletion, node.next_master_call) = (Deletion::Confirmed, now.monotonic);
             }
-            !is_deleted
-        });
+        }
         // A creation can take effect after it has failed, and records can be restored from a backup.
         for name in listed {
             if self.names.is_own(pool, &name) && !self.nodes.contains_key(&name) {
@@ -79,7 +78,11 @@ impl Autoscaler {
         let Some((node, pool)) = self.node_and_pool(name) else {
             return;
         };
-        node.is_being_created = false;
+        node.creation = match result {
+            Ok(()) => Creation::Succeeded,
+            Err(_) => Creation::Unknown,
+        };
+        node.unlisted = None;
         let is_starting = node.phase() == NodePhase::Starting;
         match result {
             Ok(()) if is_starting => node.entered_at = now.monotonic,

@@ -27,6 +27,9 @@ pub(crate) struct NodeRecord {
     pub agents: Vec<String>,
     /// Whether an agent had volumes or reservations when it was last connected.
     pub has_reservations: bool,
+    /// Whether it is being removed after a complete drain, so that its agents get no tasks even if
+    /// they disconnect and return.
+    pub is_drained: bool,
 }
 
 /// The decoded records.

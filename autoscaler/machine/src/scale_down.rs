@@ -19,6 +19,7 @@ impl Autoscaler {
         now: Now,
         out: &mut Output,
     ) {
+        let mut has_timed_out = false;
         for pool in &self.pools {
             let timeout = pool.config.drain_timeout;
             for node in self.nodes.values_mut() {
@@ -32,10 +33,15 @@ impl Autoscaler {
                     let why = format!("its tasks did not move within {}", format_duration(timeout));
                     node.resume(now, &why, out);
                     node.consolidation_obstacle = Some(why);
+                    node.stuck_at_demand = self.consolidation.attempted_demand();
+                    has_timed_out = true;
                     node.consolidate_after =
                         now.monotonic + timeout.saturating_mul(DRAIN_RETRY_FACTOR);
                 }
             }
+        }
+        if has_timed_out {
+            self.consolidation.allow_another_attempt();
         }
     }
 

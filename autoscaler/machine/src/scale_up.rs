@@ -5,7 +5,7 @@
 
 use crate::{
     Action, Autoscaler, NodePhase, Output,
-    node::Node,
+    node::{Creation, Node},
     plan::{BinUse, Plan, QUOTA_DEMAND},
     snapshot::Snapshot,
 };
@@ -30,7 +30,9 @@ impl Autoscaler {
             };
             let usable = nodes().filter(|it| is_usable(it, snapshot, plan)).count();
             let room = (config.max as usize).saturating_sub(nodes().count());
-            let creating = nodes().filter(|it| it.is_being_created).count();
+            let creating = nodes()
+                .filter(|it| it.creation == Creation::InFlight)
+                .count();
             let planned = plan.uses.iter().filter(|it| it.pool == Some(index));
             let planned: Vec<&BinUse> = planned.collect();
 
@@ -52,7 +54,7 @@ impl Autoscaler {
                     name = self.names.generate(&config.name);
                 }
                 let mut node = Node::starting(name.clone(), &config.name, now, &why, out);
-                node.is_being_created = true;
+                node.creation = Creation::InFlight;
                 self.nodes.insert(name.clone(), node);
                 pool.grew_at = now.monotonic;
                 let pool = config.name.clone();

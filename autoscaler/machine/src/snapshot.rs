@@ -5,8 +5,13 @@ use crate::{
     node::Node,
     packing::{Request, size_of},
 };
-use std::collections::BTreeMap;
-use tepui_framework_machine::demand::{DrainOutcome, WorkloadDemand};
+use std::{cell::RefCell, collections::BTreeMap};
+use tepui_framework_machine::{
+    constraint::{AgentFields, Constraint, ConstraintTracker},
+    demand::{DrainOutcome, WorkloadDemand},
+};
+
+pub(crate) type ConstraintList = [Vec<String>];
 
 /// The agents and workloads of the cluster, which refer to each other by index.
 pub(crate) struct Snapshot<'a> {
@@ -17,6 +22,8 @@ pub(crate) struct Snapshot<'a> {
     agents_by_node: BTreeMap<String, Vec<usize>>,
     /// The workload of each instance on each agent.
     instances: Vec<Vec<usize>>,
+    /// Many workloads have the same constraints, and regular expressions are slow to compile.
+    compiled: RefCell<BTreeMap<&'a ConstraintList, Result<ConstraintTracker, String>>>,
 }
 
 impl<'a> Snapshot<'a> {
@@ -54,6 +61,7 @@ impl<'a> Snapshot<'a> {
             agents_by_id,
             agents_by_node,
             instances,
+            compiled: RefCell::default(),
         }
     }
 
@@ -104,10 +112,31 @@ impl<'a> Snapshot<'a> {
         !known.covers(self.agent(agent).allocated)
     }
 
+    pub fn is_remote(&self, fields: &AgentFields) -> bool {
+        let regions = self
+            .observation
+            .region
+            .as_deref()
+            .zip(fields.region.as_deref());
+        regions.is_some_and(|(local, region)| local != region)
+    }
+
+    /// Returns the constraints with no instance placed, or why they are invalid.
+    pub fn compile(&self, constraints: &'a ConstraintList) -> Result<ConstraintTracker, String> {
+        let mut compiled = self.compiled.borrow_mut();
+        let tracker = compiled.entry(constraints).or_insert_with(|| {
+            let parsed: Result<Vec<_>, _> =
+                constraints.iter().map(|it| Constraint::parse(it)).collect();
+            let tracker = parsed.and_then(|it| ConstraintTracker::new(&it));
+            tracker.map_err(|error| format!("invalid constraint: {error}"))
+        });
+        tracker.clone()
+    }
+
     /// Returns the request of a workload, with its placed instances counted by its constraints.
     pub fn request(&self, workload: usize) -> Result<Request<'a>, String> {
         let workload = self.workloads[workload];
-        let mut request = Request::new(workload)?;
+        let mut request = Request::new(workload, self.compile(&workload.constraints)?);
         if !workload.constraints.is_empty() {
             let ids = workload.placed.iter();
             for agent in ids.filter_map(|id| self.agents_by_id.get(id.as_str())) {

@@ -71,7 +71,7 @@ pub enum NodePhase {
     Draining,
     /// Its drain is being canceled.
     Resuming,
-    /// Its agent is being marked gone, and the provider deletes it.
+    /// The provider deletes it, and its agent is marked gone.
     Removing,
 }
 

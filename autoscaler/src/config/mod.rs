@@ -215,6 +215,7 @@ fn build_pool(table: PoolTable, ports: &mut DefaultPorts) -> Result<(Pool, Provi
     if table.provider.shares_hosts() {
         let divided = ports.divide(&resources, max).context("resources")?;
         pool.resources.ports = vec![divided.range(0)];
+        pool.ports_vary = divided.count > 1;
         slots = Some(divided);
     } else if !table
         .resources
@@ -225,12 +226,21 @@ fn build_pool(table: PoolTable, ports: &mut DefaultPorts) -> Result<(Pool, Provi
     }
     let template = NodeTemplate {
         pool: table.name,
-        resources: table.resources,
+        resources: without_implicit_gpus(&table.resources),
         attributes: table.attributes.trim_end_matches([';', ' ']).to_owned(),
         domain,
     };
     let provider = table.provider.build(template, pool.resources.sum(), slots);
     Ok((pool, provider.context("provider")?))
+}
+
+/// Adds `gpus:0` unless `resources` has GPUs. The agent would offer all those of its host, and
+/// work without GPUs would avoid it.
+fn without_implicit_gpus(resources: &str) -> String {
+    match resources.split(';').any(|it| names_resource(it, "gpus")) {
+        true => resources.to_owned(),
+        false => format!("{};gpus:0", resources.trim_end_matches([';', ' '])),
+    }
 }
 
 fn parse_resources(text: &str) -> Result<Resources> {

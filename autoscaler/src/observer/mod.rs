@@ -1,6 +1,7 @@
 //! Reads an [`Observation`] from the masters and the schedulers.
 
 mod agents;
+mod maintenance;
 mod workloads;
 
 pub(crate) use agents::capacity;
@@ -8,17 +9,33 @@ pub(crate) use workloads::{read_workloads, validate_demand};
 
 use anyhow::{Context as _, Result, ensure};
 use serde::{Deserialize, de::DeserializeOwned};
+use serde_json::json;
 use std::{collections::BTreeMap, time::Duration};
-use tepui_autoscaler_machine::{Amounts, Observation, Quota};
+use tepui_autoscaler_machine::{AgentState, Amounts, Observation, Quota};
 use tepui_operator_api::{Api, error_for_status, is_stale};
 
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns an observation without workloads. [`read_workloads`] adds them.
 pub(crate) async fn read_agents_and_quotas(api: &Api) -> Result<Observation> {
-    let (agents, quotas) = tokio::try_join!(agents::read_agents(api), read_quotas(api))?;
+    let hosts = maintenance::read_unavailable_hosts(api);
+    let (mut agents, quotas, hosts, region) = tokio::try_join!(
+        agents::read_agents(api),
+        read_quotas(api),
+        hosts,
+        read_region(api)
+    )?;
+    for agent in agents
+        .iter_mut()
+        .filter(|it| it.state == AgentState::Active)
+    {
+        if hosts.contains(&agent.fields.hostname.to_lowercase()) {
+            agent.state = AgentState::Deactivated;
+        }
+    }
     Ok(Observation {
         agents,
+        region,
         quotas,
         ..Observation::default()
     })
@@ -32,6 +49,14 @@ async fn get<T: DeserializeOwned>(api: &Api, path: &str, query: &[(&str, &str)])
     let context = format!("{path} returned {}", response.status());
     let body = error_for_status(response).await.context(context)?.bytes();
     serde_json::from_slice(&body.await?).with_context(|| format!("invalid response of {path}"))
+}
+
+async fn read_region(api: &Api) -> Result<Option<String>> {
+    let call = json!({"type": "GET_MASTER"});
+    let response = api.request("POST", "/api/v1", &[], &call).await;
+    let domain = &response.context("GET_MASTER")?["get_master"]["master_info"]["domain"];
+    let region = domain["fault_domain"]["region"]["name"].as_str();
+    Ok(region.map(str::to_owned))
 }
 
 async fn read_quotas(api: &Api) -> Result<Vec<Quota>> {

@@ -69,10 +69,6 @@ impl AgentLauncher {
             resources.retain(|it| !names_resource(it, "ports"));
             resources.push(format!("ports:[{begin}-{end}]"));
         }
-        // The agent would offer all GPUs of its host.
-        if !resources.iter().any(|it| names_resource(it, "gpus")) {
-            resources.push("gpus:0".to_owned());
-        }
         let mut arguments = vec![
             "server".to_owned(),
             "agent".to_owned(),

@@ -134,6 +134,7 @@ impl Cluster {
         }
         self.step(Input::Observed(Observation {
             agents: self.agents.clone(),
+            region: Some("home".to_owned()),
             quotas: self.quotas.clone(),
             workloads: self.workloads.clone(),
             warnings: Vec::new(),
@@ -159,7 +160,14 @@ impl Cluster {
         let input = match action {
             Action::Drain { agent } => return set_state(agent, AgentState::Draining),
             Action::Reactivate { agent } => return set_state(agent, AgentState::Active),
-            Action::MarkGone { agent } => return set_state(agent, AgentState::Gone),
+            Action::MarkGone { agent } => {
+                // The host would start a new agent, which could get tasks while it is deleted.
+                let is_up = self.nodes.contains_key(&agent);
+                let agent = self.agents.iter_mut().find(|it| it.id == agent).unwrap();
+                assert!(!is_up || agent.state == AgentState::Unreachable);
+                agent.state = AgentState::Gone;
+                return;
+            }
             Action::List { pool } => {
                 let nodes = self.nodes.iter().filter(|it| *it.1 == pool);
                 let names = nodes.map(|it| it.0.clone()).collect();
@@ -179,8 +187,13 @@ impl Cluster {
                 Input::Created { node, result }
             }
             Action::Delete { node, .. } => {
-                let mut agents = self.agents.iter().filter(|it| it.id == node);
-                assert!(agents.all(|it| it.state == AgentState::Gone));
+                for agent in self.agents.iter_mut().filter(|it| it.id == node) {
+                    if agent.state != AgentState::Gone {
+                        assert_eq!(agent.allocated, Amounts::ZERO);
+                        assert_ne!(agent.state, AgentState::Active);
+                        agent.state = AgentState::Disconnected;
+                    }
+                }
                 self.nodes.remove(&node);
                 Input::Deleted {
                     node,

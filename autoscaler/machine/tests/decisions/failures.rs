@@ -44,6 +44,18 @@ fn a_node_that_does_not_join_is_released_and_its_pool_backs_off() {
 }
 
 #[test]
+fn a_node_that_ends_before_it_joins_is_released_early() {
+    let mut cluster = Cluster::new(vec![pool("p", 4.0, 10)]);
+    cluster.nodes_join = false;
+    cluster.workloads = vec![workload("web", 4.0, 1)];
+    cluster.run(5);
+    cluster.nodes.clear();
+    cluster.run(5 * MINUTE);
+    assert!(cluster.texts(EventKind::NodeFailed)[0].contains("ended before its agent registered"));
+    assert_eq!(cluster.created.len(), 2);
+}
+
+#[test]
 fn failed_creations_back_off_exponentially_and_a_late_node_is_collected() {
     let mut cluster = Cluster::new(vec![pool("p", 4.0, 10)]);
     cluster.create_error = Some("quota exceeded".to_owned());
@@ -119,7 +131,7 @@ fn stored_records_keep_their_meaning() {
             0,
         )
     };
-    let node = r#"{"pool":"p","phase":"draining","since":"2027-01-15T08:00:00.000Z","agents":["a1"],"has_reservations":false}"#;
+    let node = r#"{"pool":"p","phase":"draining","since":"2027-01-15T08:00:00.000Z","agents":["a1"],"has_reservations":false,"is_drained":false}"#;
     let owner = ("owner", r#"{"format":1,"token":"bcdfgh"}"#);
     let status = recover(&[owner, ("nodes/p-bcdfgh123456", node)])
         .unwrap()

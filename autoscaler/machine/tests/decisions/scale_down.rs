@@ -108,7 +108,8 @@ fn a_drain_that_fails_is_canceled_and_not_repeated_under_steady_demand() {
     cluster.place(with_outcome(DrainOutcome::Moves), &[0, 1]);
     cluster.run(240 * MINUTE);
     assert_eq!(cluster.states(), [Active, Active]);
-    assert_eq!(cluster.texts(EventKind::NodeDraining).len(), 1);
+    // Each node is tried once.
+    assert_eq!(cluster.texts(EventKind::NodeDraining).len(), 2);
     assert!(cluster.texts(EventKind::NodeResumed)[0].ends_with("did not move within 10m"));
 }
 

@@ -119,6 +119,24 @@ fn work_goes_to_the_first_pool_that_suits_it() {
 }
 
 #[test]
+fn remote_regions_and_varying_ports_do_not_help_everyone() {
+    let mut pool = pool("p", 4.0, 5);
+    (pool.fields.region, pool.ports_vary) = (Some("far".into()), true);
+    let mut cluster = Cluster::new(vec![pool]);
+    cluster.workloads = vec![workload("web", 1.0, 1)];
+    cluster.run(5);
+    assert!(cluster.unmet_reason().contains("remote region"));
+    cluster.workloads[0].constraints = constraint("@region IS far");
+    cluster.workloads[0].ports = vec![31000];
+    cluster.run(5);
+    assert_eq!(cluster.unmet_reason(), "pool p lacks the ports");
+    assert_eq!(cluster.created.len(), 0);
+    cluster.workloads[0].ports = vec![0];
+    cluster.run(5);
+    assert_eq!(cluster.created.len(), 1);
+}
+
+#[test]
 fn daemons_take_room_on_new_nodes() {
     let mut cluster = Cluster::new(vec![pool("p", 4.0, 10)]);
     let daemon = WorkloadDemand {
@@ -164,4 +182,8 @@ fn a_node_smaller_than_its_shape_does_not_fill_the_pool() {
     cluster.run(30 * MINUTE);
     assert_eq!((cluster.created.len(), cluster.count("p")), (1, 0));
     assert!(cluster.texts(EventKind::NodeFailed)[0].contains("instead of cpus:4;mem:4096"));
+
+    cluster.config.pools = vec![pool("p", 4.0, 10)];
+    cluster.run(5 * MINUTE);
+    assert_eq!((cluster.created.len(), cluster.count("p")), (2, 1));
 }

@@ -49,6 +49,18 @@ pub fn report(view: &SchedulerView, now: Timestamp) -> DemandReport {
         let demands = configurations.into_iter().map(|(_, it)| it);
         workloads.extend(demands.filter(|it| it.pending > 0 || !it.placed.is_empty()));
     }
+    // A daemon takes room on every new agent, even if it has no instance now.
+    let daemons = view
+        .state
+        .apps
+        .values()
+        .filter(|it| it.daemon && it.instances > 0);
+    for app in daemons {
+        let name = app.id.to_string();
+        if !workloads.iter().any(|it: &WorkloadDemand| it.name == name) {
+            workloads.push(workload(app, &view.settings, false));
+        }
+    }
     DemandReport { workloads }
 }
 
