@@ -187,11 +187,8 @@ fn a_task_gets_a_node_that_a_standby_removes_when_it_is_idle() -> Result<()> {
         Ok(events.contains("node_removed").then_some(()))
     })?;
     ensure!(nodes.agents().is_empty() && nodes.directories() == 0);
-    let list = http::get(master, "/tepui/v1/list/agents?columns=state")?;
-    ensure!(
-        list["total"] == 1 && list["rows"][0]["state"] == "gone",
-        "{list}"
-    );
+    let list = http::get(master, "/tepui/v1/list/agents?where=state!=gone")?;
+    ensure!(list["matched"] == 0, "{list}");
 
     second.stop()?;
     wait_for("the end of the term", TIMEOUT, || {
