@@ -6,7 +6,7 @@
 //! The process that started last becomes leader without waiting for a lease.
 
 mod convergence;
-mod observation;
+pub(crate) mod observation;
 pub mod plan;
 mod provider;
 
@@ -20,7 +20,7 @@ use crate::{
     trace::note,
     world::World,
 };
-use plan::{AutoscalerFault, AutoscalerSpec, Interruption};
+use plan::{AutoscalerFault, AutoscalerSpec, Interruption, InterruptionPoint};
 use provider::SimProvider;
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -68,6 +68,20 @@ enum Work {
     Act(Action),
 }
 
+impl Work {
+    fn interruption_point(&self) -> Option<InterruptionPoint> {
+        Some(match self {
+            Work::Commit(_) => InterruptionPoint::Commit,
+            Work::Act(Action::Create { .. }) => InterruptionPoint::Create,
+            Work::Act(Action::Delete { .. }) => InterruptionPoint::Delete,
+            Work::Act(Action::Drain { .. }) => InterruptionPoint::Drain,
+            Work::Act(Action::Reactivate { .. }) => InterruptionPoint::Reactivate,
+            Work::Act(Action::MarkGone { .. }) => InterruptionPoint::MarkGone,
+            Work::Act(Action::List { .. }) => return None,
+        })
+    }
+}
+
 enum Phase {
     Acquiring,
     Loading {
@@ -100,8 +114,10 @@ pub struct SimAutoscaler {
     processes: BTreeMap<u64, Process>,
     /// The number of the process that started last.
     newest: u64,
-    /// An interruption, and the number of writes and actions that precede it.
-    armed: Option<(Interruption, u64)>,
+    /// The interruptions that have yet to happen.
+    armed: Vec<(InterruptionPoint, Interruption)>,
+    /// The agents that a deposed process has drained.
+    stale_drains: Vec<String>,
 }
 
 impl fmt::Debug for SimAutoscaler {
@@ -119,7 +135,8 @@ impl World {
             random: SimRng::new(self.core.shape.seed, "autoscaler"),
             processes: BTreeMap::new(),
             newest: 0,
-            armed: None,
+            armed: Vec::new(),
+            stale_drains: Vec::new(),
         }));
         schedule(&mut self.core, SECOND, AutoscalerEvent::Start);
     }
@@ -137,7 +154,7 @@ impl SimAutoscaler {
     pub(crate) fn inject(&mut self, world: &mut World, fault: AutoscalerFault) {
         match fault {
             AutoscalerFault::Crash { duration } => self.exit(world, self.newest, duration),
-            AutoscalerFault::Interrupt { after, with } => self.armed = Some((with, after)),
+            AutoscalerFault::Interrupt { at, with } => self.armed.push((at, with)),
             AutoscalerFault::Provider { fault, duration } => {
                 self.provider.add_fault(fault, world.core.now + duration)
             }
@@ -267,19 +284,21 @@ impl SimAutoscaler {
             && process.request.is_none()
             && let Phase::Leading { token, .. } = process.phase
         {
-            let is_listing = matches!(process.work.front(), Some(Work::Act(Action::List { .. })));
-            if !process.work.is_empty() && !is_listing && !process.is_deposed {
-                match self.armed.take().filter(|_| !world.core.healed) {
-                    Some((Interruption::Crash(duration), 0)) => {
-                        return self.exit(world, id, duration);
-                    }
-                    Some((Interruption::Pause(duration), 0)) => {
+            if !process.is_deposed
+                && !world.core.healed
+                && let Some(point) = process.work.front().and_then(Work::interruption_point)
+                && let Some(index) = self.armed.iter().position(|it| it.0 == point)
+                // Most steps write several records, and any of them may be the first that is lost.
+                && (point != InterruptionPoint::Commit || self.random.chance(300))
+            {
+                match self.armed.remove(index).1 {
+                    Interruption::Crash(duration) => return self.exit(world, id, duration),
+                    Interruption::Pause(duration) => {
                         note!(world.core, HOST, "process {id} pauses, {:?}", process.work);
                         process.is_deposed = true;
                         schedule(&mut world.core, TAKEOVER_DELAY, AutoscalerEvent::Start);
                         return schedule(&mut world.core, duration, AutoscalerEvent::Resume(id));
                     }
-                    armed => self.armed = armed.map(|(with, after)| (with, after - 1)),
                 }
             }
             match process.work.pop_front() {
@@ -291,6 +310,9 @@ impl SimAutoscaler {
                     let checkers = &mut world.core.checkers;
                     let verdict = checkers.check_autoscaler_action(&action);
                     world.core.report_if_err("nodes", verdict);
+                    if let (Action::Drain { agent }, true) = (&action, process.is_deposed) {
+                        self.stale_drains.push(agent.clone());
+                    }
                     match operator_request(&action) {
                         Some(request) => process.call_masters(world, request),
                         None => self.provider.call(&mut world.core, id, action),

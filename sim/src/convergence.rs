@@ -57,6 +57,7 @@ impl World {
             }
             self.clear_maintenance();
             self.clear_quota_guarantees();
+            self.with_autoscaler(|it, world| it.cancel_stale_drains(world));
             match self.unconverged() {
                 None => break,
                 Some(message) if self.core.now >= end => {

@@ -44,7 +44,22 @@ fn job_runs_are_not_lost_or_duplicated_for_the_first_seeds() {
 #[test]
 fn nodes_follow_the_demand_for_the_first_seeds() {
     // Seed 1 is a scenario.
-    run_seeds(2..=5, PlanProfile::Autoscaler);
+    let (mut drains, mut deletes) = (0, 0);
+    for seed in 2..=5 {
+        let plan = SimPlan::draw(seed, PlanProfile::Autoscaler);
+        let outcome = run_checked(plan, RunOptions::FAST, |world| {
+            drains += world.core.checkers.nodes.counts.drains;
+            deletes += world.core.checkers.nodes.counts.deletes;
+            Ok(())
+        });
+        if let Some(violation) = outcome.violation {
+            panic!("seed {seed}: {violation}\nto replay: tepui-sim replay {seed} --autoscaler");
+        }
+    }
+    assert!(
+        drains > 1 && deletes > 1,
+        "{drains} drains, {deletes} deletes"
+    );
 }
 
 #[test]

@@ -12,7 +12,8 @@ use crate::{
     world::World,
 };
 use std::collections::{BTreeMap, BTreeSet};
-use tepui_autoscaler_machine::{Agent, AgentState, NodePhase, NodeStatus};
+use tepui_autoscaler_machine::{Agent, AgentState, NodePhase, NodeStatus, Status};
+use tepui_master_machine::input::OperatorRequest;
 use tepui_state::ClusterState;
 
 /// How long the autoscaler must leave the nodes alone at the end of a run.
@@ -59,15 +60,39 @@ impl World {
 }
 
 impl SimAutoscaler {
+    /// Has the operator cancel the drains that deposed processes started after their successor had
+    /// decided to keep the node. The autoscaler cannot tell them from an operator's drains.
+    pub(crate) fn cancel_stale_drains(&mut self, world: &mut World) {
+        let Some((_, state)) = world.leader_state().filter(|_| self.processes.len() == 1) else {
+            return;
+        };
+        let Ok(status) = self.stored_status(world, state) else {
+            return;
+        };
+        for agent in std::mem::take(&mut self.stale_drains) {
+            let mut nodes = status.pools.iter().flat_map(|it| &it.nodes);
+            if nodes.any(|it| it.state == NodePhase::Running && it.agent.as_ref() == Some(&agent)) {
+                let agent_id = agent.as_str().into();
+                let request = OperatorRequest::ReactivateAgent { agent_id };
+                world.operator.submit(&mut world.core, request);
+            }
+        }
+    }
+
+    /// Returns the status that the next leader would start with.
+    fn stored_status(&self, world: &World, state: &ClusterState) -> Result<Status, String> {
+        let records = stored_records(state, PRINCIPAL);
+        Ok(recover(&world.core, &self.config, records, 0)?.status())
+    }
+
     /// Checks that the next leader would find records of exactly the provider's nodes, all running.
     fn unconverged_records(&self, world: &World, state: &ClusterState) -> Option<String> {
         let is_calm = self.processes.len() == 1 && self.provider.pending_effects == 0;
         if !is_calm || self.processes.values().any(|it| it.is_deposed) {
             return Some("the autoscaler or its provider has unfinished work".to_owned());
         }
-        let records = stored_records(state, PRINCIPAL);
-        let status = match recover(&world.core, &self.config, records, 0) {
-            Ok(machine) => machine.status(),
+        let status = match self.stored_status(world, state) {
+            Ok(status) => status,
             Err(text) => return Some(text),
         };
         let records: Vec<_> = status.pools.iter().flat_map(|it| &it.nodes).collect();

@@ -58,7 +58,7 @@ pub(super) fn read_demand(world: &World, observation: &mut Observation) {
     }
 }
 
-pub(super) fn read_agent(state: &ClusterState, id: &AgentId, record: &AgentRecord) -> Agent {
+pub(crate) fn read_agent(state: &ClusterState, id: &AgentId, record: &AgentRecord) -> Agent {
     let info = wire::AgentInfo::decode(record.info_payload.clone()).unwrap_or_default();
     let agent = Agent {
         id: id.as_str().to_owned(),

@@ -46,8 +46,8 @@ pub enum AutoscalerFault {
     },
     /// The process is interrupted while it executes the output of a step.
     Interrupt {
-        /// The number of writes and actions that it still executes.
-        after: u64,
+        /// What it is about to do.
+        at: InterruptionPoint,
         /// What happens to it.
         with: Interruption,
     },
@@ -63,6 +63,31 @@ pub enum AutoscalerFault {
         /// The number of the node's agent.
         agent: usize,
     },
+}
+
+/// A part of a step's output.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InterruptionPoint {
+    /// Storing a record.
+    Commit,
+    /// Creating a node.
+    Create,
+    /// Deleting a node.
+    Delete,
+    /// Draining an agent.
+    Drain,
+    /// Canceling a drain.
+    Reactivate,
+    /// Marking an agent gone.
+    MarkGone,
+}
+
+impl InterruptionPoint {
+    /// Draws a point.
+    pub fn draw(random: &mut SimRng) -> InterruptionPoint {
+        use InterruptionPoint::*;
+        *random.pick(&[Commit, Commit, Create, Delete, Drain, Reactivate, MarkGone])
+    }
 }
 
 /// What interrupts an autoscaler process, and for how long.
@@ -230,11 +255,11 @@ fn draw_fault(cluster: &ClusterSpec, random: &mut SimRng) -> Fault {
     Fault::Autoscaler(match random.below(12) {
         0 => AutoscalerFault::Crash { duration },
         1..=3 => AutoscalerFault::Interrupt {
-            after: random.below(3),
+            at: InterruptionPoint::draw(random),
             with: Interruption::Crash(duration),
         },
         4 | 5 => AutoscalerFault::Interrupt {
-            after: random.below(3),
+            at: InterruptionPoint::draw(random),
             with: Interruption::Pause(2 * SECOND + duration),
         },
         6 => AutoscalerFault::LoseNode {

@@ -12,6 +12,7 @@ pub(super) use scheduler::{ClusterInput, ConvergenceContext, SimulatedScheduler,
 
 use super::{FrameworkEvent, RESTART_DELAY, SimFramework, state_client::StateServiceClient};
 use crate::{
+    autoscaler::observation::read_agent,
     clock::{MILLI, SECOND, SimClock},
     core::SimContext,
     network::{ConnId, SimFrame},
@@ -35,6 +36,7 @@ use tepui_master_machine::{
     output::StateResponse,
 };
 use tepui_model::{
+    AgentId,
     log::{self, AgentState},
     wire::{self, TaskInfo, scheduler::Call},
 };
@@ -436,10 +438,17 @@ impl SimFramework {
             let is_attached = it.state() == AgentState::Admitted && it.disconnected_at_ns.is_none();
             is_attached && !it.deactivated && it.drain.is_none()
         };
+        // A full agent gets no daemon instance, and that is no reason to add a node.
+        let has_room = |id: &AgentId, it: &tepui_state::AgentRecord| {
+            !self.style.is_elastic || read_agent(state, id, it).free.unreserved.to_array()[0] > 0.0
+        };
+        let usable = state
+            .agents()
+            .filter(|(id, it)| is_usable(it) && has_room(id, it));
         let context = ConvergenceContext {
             core,
             state,
-            usable_agents: state.agents().filter(|(_, it)| is_usable(it)).count(),
+            usable_agents: usable.count(),
             now: leader.now(core),
         };
         if context.usable_agents == 0 && !self.style.is_elastic {

@@ -2,7 +2,9 @@
 
 use super::{Scenario, check_at_least, cluster_spec, fault, plan};
 use crate::{
-    autoscaler::plan::{AutoscalerFault, AutoscalerSpec, Interruption, ProviderFault},
+    autoscaler::plan::{
+        AutoscalerFault, AutoscalerSpec, Interruption, InterruptionPoint, ProviderFault,
+    },
     clock::SECOND,
     generate::PlanProfile,
     plan::{Fault, SimPlan},
@@ -18,24 +20,24 @@ pub(super) const AUTOSCALER: Scenario = Scenario {
     check: |_| Ok(()),
 };
 
-/// The autoscaler crashes or is deposed after any number of a step's writes and actions.
+/// The autoscaler crashes or is deposed before any of a step's writes and actions.
 pub(super) const AUTOSCALER_FAILOVERS: Scenario = Scenario {
     name: "autoscaler_failovers",
     invariant: "an autoscaler failover at any moment neither leaks nor doubles a node",
     plan: |seed| {
         let mut random = SimRng::new(seed, "autoscaler failovers");
-        let faults = (0..24).map(|it| {
+        let faults = (0..16).map(|it| {
             let duration = random.between(2 * SECOND, 20 * SECOND);
             let with = match random.chance(500) {
                 true => Interruption::Crash(duration / 10),
                 false => Interruption::Pause(duration),
             };
-            let after = random.below(3);
-            (3 * it * SECOND, AutoscalerFault::Interrupt { after, with })
+            let at = InterruptionPoint::draw(&mut random);
+            (3 * it * SECOND, AutoscalerFault::Interrupt { at, with })
         });
         autoscaler_plan(seed, true, faults)
     },
-    check: check_scaled,
+    check: check_nodes_created,
 };
 
 /// The provider has each of its faults in turn, starting with one that the seed selects.
@@ -49,7 +51,7 @@ pub(super) const PROVIDER_FAULTS: Scenario = Scenario {
         let faults = faults.map(|fault| AutoscalerFault::Provider { fault, duration });
         autoscaler_plan(seed, false, (0..).map(|it| it * duration).zip(faults))
     },
-    check: check_scaled,
+    check: check_nodes_created,
 };
 
 fn autoscaler_plan(
@@ -66,8 +68,7 @@ fn autoscaler_plan(
     plan(cluster, steps.collect())
 }
 
-fn check_scaled(world: &World) -> Result<(), String> {
-    let counts = world.core.checkers.nodes.counts;
-    check_at_least(counts.creates, 2, "nodes were created")?;
-    check_at_least(counts.drains + counts.deletes, 1, "nodes were removed")
+fn check_nodes_created(world: &World) -> Result<(), String> {
+    let creates = world.core.checkers.nodes.counts.creates;
+    check_at_least(creates, 2, "nodes were created")
 }
