@@ -47,14 +47,15 @@ struct Attempt {
 }
 
 impl ConsolidationHistory {
-    fn record(&mut self, now: Instant, demand: Amounts, retention: Duration) {
-        while self.demand.pop_back_if(|it| demand.covers(it.1)).is_some() {}
+    /// `total` includes the daemons, and `demand` does not.
+    fn record(&mut self, now: Instant, total: Amounts, demand: Amounts, retention: Duration) {
+        while self.demand.pop_back_if(|it| total.covers(it.1)).is_some() {}
         while self
             .demand
             .pop_front_if(|it| now - it.0 > retention)
             .is_some()
         {}
-        self.demand.push_back((now, demand));
+        self.demand.push_back((now, total));
         if let Some(attempt) = self.last_attempt.as_mut().filter(|it| it.demand == demand) {
             attempt.seen_at = now;
         }
@@ -110,10 +111,13 @@ impl Autoscaler {
         let draining: Vec<usize> = draining.collect();
         let is_leaving = |phase| matches!(phase, NodePhase::Draining | NodePhase::Removing);
         let size = nodes().filter(|it| !is_leaving(it.phase())).count();
-        let demand = total_demand(snapshot, &plan);
+        let total = total_demand(snapshot, &plan);
+        // Daemons come and go with the nodes, so they must not make the demand look changed.
+        let demand = total - daemon_demand(snapshot, &plan);
         let timeouts = self.pools.iter().map(|it| it.config.idle_timeout);
         let history = &mut self.consolidation;
-        history.record(now.monotonic, demand, timeouts.max().unwrap_or_default());
+        let retention = timeouts.max().unwrap_or_default();
+        history.record(now.monotonic, total, demand, retention);
         if history
             .last_attempt
             .is_some_and(|it| it.demand == demand && it.size <= size)
@@ -243,6 +247,13 @@ fn total_demand(snapshot: &Snapshot<'_>, plan: &Plan<'_>) -> Amounts {
     let planned = instances.map(|it| size_of(snapshot.workloads[*it]));
     let headroom = plan.uses.iter().map(|it| it.headroom);
     allocated.chain(planned).chain(headroom).sum()
+}
+
+/// Returns the resources of the daemons on all agents that have a bin.
+fn daemon_demand(snapshot: &Snapshot<'_>, plan: &Plan<'_>) -> Amounts {
+    let agents = (0..plan.agent_bins.len()).filter(|it| plan.agent_bins[*it].is_some());
+    let daemons = agents.flat_map(|it| snapshot.instances_on(it, DrainOutcome::Daemon));
+    daemons.map(|it| size_of(snapshot.workloads[it])).sum()
 }
 
 /// Moves the instances of agents into the bins of others.

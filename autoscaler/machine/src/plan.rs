@@ -65,9 +65,15 @@ pub(crate) struct Plan<'a> {
     /// The demand that the active agents cannot meet.
     pub demand: Vec<DemandStatus>,
     pools: Vec<PoolOption<'a>>,
-    /// For each list of constraints, whether each bin meets it for a first instance. A bin that
-    /// does not, meets it for none.
-    eligible: BTreeMap<&'a ConstraintList, Vec<bool>>,
+    eligible: BTreeMap<&'a ConstraintList, EligibleBins>,
+}
+
+/// The bins that meet a list of constraints for a first instance. The others meet it for none.
+#[derive(Default)]
+struct EligibleBins {
+    by_bin: Vec<bool>,
+    /// The number of ineligible bins at the front.
+    skipped: usize,
 }
 
 /// What a pool can contribute.
@@ -255,12 +261,17 @@ impl<'a> Plan<'a> {
         let (active, all) = (self.active_bins, self.bins.len());
         let constraints = request.workload.constraints.as_slice();
         let eligible = self.eligible.entry(constraints).or_default();
-        if eligible.len() < all {
+        if eligible.by_bin.len() < all {
             let tracker = snapshot.compile(constraints).ok()?;
-            let fields = (eligible.len()..all).map(|it| &self.bins.get(it).fields);
-            eligible.extend(fields.map(|it| tracker.first_violated(it).is_none()));
+            let fields = (eligible.by_bin.len()..all).map(|it| &self.bins.get(it).fields);
+            eligible
+                .by_bin
+                .extend(fields.map(|it| tracker.first_violated(it).is_none()));
+            let rest = eligible.by_bin[eligible.skipped..].iter();
+            eligible.skipped += rest.take_while(|it| !**it).count();
         }
-        let find = |range| self.bins.find(request, range, |it| eligible[it]);
+        let cursor = cursor.max(eligible.skipped);
+        let find = |range| self.bins.find(request, range, |it| eligible.by_bin[it]);
         let found = match request.spreads {
             true => [
                 cursor.min(active)..active,
