@@ -34,10 +34,13 @@ def claim_host(request: Request) -> str:
 
 def playbook(request: Request, name: str, host: str, variables: Request, arguments: list[str]) -> None:
     """Runs a playbook on the cluster's inventory, with `host` among the agents."""
-    with tempfile.NamedTemporaryFile("w", suffix=".json") as addition:
-        json.dump({"mesos_slaves": {"hosts": {host: variables}}}, addition)
-        addition.flush()
-        inventories = [f"--inventory={parameter(request, 'inventory')}", f"--inventory={addition.name}"]
+    inventory = Path(parameter(request, "inventory"))
+    # The roles look for the cluster's secrets in the host's inventory_dir.
+    variables = variables | {"inventory_dir": str(inventory.parent)}
+    with tempfile.TemporaryDirectory() as directory:
+        addition = Path(directory, "inventory.json")
+        addition.write_text(json.dumps({"mesos_slaves": {"hosts": {host: variables}}}))
+        inventories = [f"--inventory={inventory}", f"--inventory={addition}"]
         run(["ansible-playbook", *inventories, *arguments, f"tepui.cluster.{name}"])
 
 

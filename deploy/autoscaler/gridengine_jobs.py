@@ -26,7 +26,7 @@ def jobs() -> dict[str, str]:
 def create(request: Request) -> None:
     node, seconds, log_dir = request["node"], parameter(request, "lifetime_seconds"), parameter(request, "log_dir")
     flags = [f"--{name}={value}" for name, value in agent_flags(request).items()]
-    command = [parameter(request, "program"), "server", "agent", "--ephemeral", f"--lifetime={seconds}secs", *flags]
+    command = [parameter(request, "program"), "server", "agent", f"--lifetime={seconds}secs", *flags]
     # Grid Engine deletes the job's $TMPDIR when the job ends.
     script = JOB.format(command=shlex.join(command) + ' --work_dir="$TMPDIR/agent"')
     # The extra minute covers the agent's start and exit.

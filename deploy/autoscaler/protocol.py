@@ -14,6 +14,13 @@ from typing import Any
 
 Request = dict[str, Any]
 
+# An ephemeral agent exits with status 0 when it is marked gone. If systemd restarted it, it would join as a new agent.
+USER_DATA_START = """\
+#!/bin/sh
+set -e
+mkdir -p /etc/tepui-agent /etc/systemd/system/tepui-agent.service.d
+printf '[Service]\\nRestart=on-failure\\n' >/etc/systemd/system/tepui-agent.service.d/autoscaler.conf"""
+
 
 def serve(
     create: Callable[[Request], None], delete: Callable[[Request], None], names: Callable[[Request], Iterable[str]]
@@ -49,10 +56,8 @@ def run(argv: list[str], stdin: str = "", variables: dict[str, str] | None = Non
 
 def agent_flags(request: Request) -> dict[str, str]:
     """Returns the flags of the new node's agent: those of the request, and the table `agent_flags`."""
-    flags = {
-        **parameter(request, "agent_flags", {}),
-        **{it: request[it] for it in ["master", "resources", "attributes"]},
-    }
+    flags = {"ephemeral": True, **parameter(request, "agent_flags", {})}
+    flags |= {it: request[it] for it in ["master", "resources", "attributes"]}
     if "region" in request:
         flags["domain"] = {"fault_domain": {it: {"name": request[it]} for it in ["region", "zone"]}}
     return {name: value if isinstance(value, str) else json.dumps(value) for name, value in flags.items()}
@@ -60,9 +65,9 @@ def agent_flags(request: Request) -> dict[str, str]:
 
 def user_data(request: Request) -> str:
     """Returns a script for cloud-init that writes the agent's flag files, and runs the script in the file `setup`."""
-    lines = ["#!/bin/sh", "set -e", "mkdir -p /etc/tepui-agent"]
+    lines = [USER_DATA_START]
     for name, value in agent_flags(request).items():
         lines.append(f"printf '%s\\n' {shlex.quote(value)} >/etc/tepui-agent/{shlex.quote(name)}")
     setup = parameter(request, "setup", "")
-    lines.append(Path(setup).read_text() if setup else "systemctl enable --now tepui-agent\n")
+    lines.append(Path(setup).read_text() if setup else "systemctl daemon-reload\nsystemctl enable --now tepui-agent\n")
     return "\n".join(lines)

@@ -62,8 +62,11 @@ import json, os, subprocess, sys
 tools, calls = os.environ["ANSIBLE_BIN"], os.environ["CALLS"]
 hosts = subprocess.check_output([tools + "/ansible-playbook", "--list-hosts", *sys.argv[1:]], text=True)
 inventory = json.loads(subprocess.check_output([tools + "/ansible-inventory", "--list", *sys.argv[1:3]]))
+host = inventory["mesos_slaves"]["hosts"][-1]
+debug = [tools + "/ansible", *sys.argv[1:3], host, "--module-name=debug", "--args=var=inventory_dir"]
+directory = subprocess.check_output(debug, text=True)
 with open(f"{calls}/{sys.argv[-2]}", "w") as record:
-    json.dump({"hosts": hosts, "inventory": inventory, "playbook": sys.argv[-1]}, record)
+    json.dump({"hosts": hosts, "inventory": inventory, "directory": directory, "playbook": sys.argv[-1]}, record)
 """
 
 
@@ -116,7 +119,7 @@ class Examples(unittest.TestCase):
             self.assertEqual(provider.names(), NODES[1:])
 
     def check_flags(self, flags: dict[str, str]) -> None:
-        self.assertLessEqual(AGENT.items(), flags.items())
+        self.assertLessEqual((AGENT | {"ephemeral": "true"}).items(), flags.items())
         self.assertEqual(
             json.loads(flags["domain"]), {"fault_domain": {"region": {"name": "north"}, "zone": {"name": "a"}}}
         )
@@ -124,7 +127,9 @@ class Examples(unittest.TestCase):
     def check_user_data(self, script: str) -> None:
         """Runs the script on a directory that stands for /etc, with a systemctl that only prints."""
         script = 'systemctl() { echo "$@"; }\n' + script.replace("/etc/", f"{self.directory}/etc/")
-        self.assertEqual(run("sh", stdin=script), "enable --now tepui-agent\n")
+        self.assertEqual(run("sh", stdin=script), "daemon-reload\nenable --now tepui-agent\n")
+        [drop_in] = self.directory.glob("etc/systemd/system/tepui-agent.service.d/*.conf")
+        self.assertEqual(drop_in.read_text(), "[Service]\nRestart=on-failure\n")
         self.check_flags(
             {it.name: it.read_text().rstrip("\n") for it in (self.directory / "etc/tepui-agent").iterdir()}
         )
@@ -196,6 +201,7 @@ class Examples(unittest.TestCase):
             self.assertEqual(call["playbook"], "tepui.cluster.add_hosts")
             self.assertEqual({it for it in call["hosts"].split() if it.startswith("10.")}, {host})
             self.assertIn(host, call["inventory"]["mesos_slaves"]["hosts"])
+            self.assertIn(f'"{Path(inventory).parent}"', call["directory"])
             self.check_flags(call["inventory"]["_meta"]["hostvars"][host]["mesos_slave_flags"])
         with self.assertRaisesRegex(AssertionError, "all hosts are in use"):
             provider.create("workers-d3f9a27c1d0e")

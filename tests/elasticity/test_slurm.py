@@ -57,8 +57,7 @@ def setUpModule() -> None:
     (WORK / "munge.key").write_bytes(os.urandom(128))
     run("install", "-d", "-o", "nobody", "agents")
     run("mkdir", "state", "spool")
-    cgroups = set(Path("/sys/fs/cgroup").glob("*/slurm"))
-    unittest.addModuleCleanup(remove_cgroups, cgroups)
+    unittest.addModuleCleanup(remove_cgroups)
     files = [f"--{it}-file={WORK}/munge.{it}" for it in ["key", "pid", "seed"]]
     start("munged", "munged", "--foreground", "--force", f"--socket={WORK}/munge.sock", *files)
     wait_for("munged listens", (WORK / "munge.sock").exists)
@@ -69,8 +68,8 @@ def setUpModule() -> None:
     wait_for("Slurm's node is idle", lambda: subprocess.getoutput("sinfo --noheader --format=%t") == "idle")
 
 
-def remove_cgroups(earlier: set[Path]) -> None:
-    for root in set(Path("/sys/fs/cgroup").glob("*/slurm")) - earlier:
+def remove_cgroups() -> None:
+    for root in Path("/sys/fs/cgroup").glob("*/slurm_testhost"):
         subprocess.run(["find", root, "-depth", "-type", "d", "-delete"], stderr=subprocess.DEVNULL, check=False)
 
 

@@ -1,4 +1,32 @@
 ---
+# Such an agent exits with status 0 when it has left the cluster. After a restart it would join as a new agent.
+- name: Keep an ephemeral agent from restarting after it has left
+  vars:
+    drop_in: /etc/systemd/system/tepui-agent.service.d/ephemeral.conf
+    leaves: >-
+      {{ mesos_slave_flags.ephemeral | default(false, true) | bool
+         or mesos_slave_flags.lifetime | default('') is truthy or mesos_slave_flags.idle_timeout | default('') is truthy }}
+  block:
+    - name: Create the directory of the agent's drop-ins
+      ansible.builtin.file:
+        path: "{{ drop_in | dirname }}"
+        state: directory
+        mode: "0755"
+      when: leaves | bool
+
+    - name: Restart the agent only after a failure
+      ansible.builtin.copy:
+        content: "[Service]\nRestart=on-failure\n"
+        dest: "{{ drop_in }}"
+        mode: "0644"
+      when: leaves | bool
+
+    - name: Always restart any other agent
+      ansible.builtin.file:
+        path: "{{ drop_in }}"
+        state: absent
+      when: not leaves | bool
+
 - name: Run the agent
   ansible.builtin.include_role:
     name: tepui.cluster.common
