@@ -226,9 +226,17 @@ pub(crate) fn add_faults(plan: &mut SimPlan, random: &mut SimRng) {
     }
     let has_volumes = cluster.frameworks[0].kind == WorkloadKind::Services { has_volumes: true };
     plan.steps.retain(|(_, step)| match step {
-        // An instance waits for its volume forever.
+        // An instance waits for its volume forever. A late deletion may hit a node that has joined
+        // since it was decided, and has got a volume.
         PlanStep::Fault(
-            Fault::WipeAgent { .. } | Fault::Autoscaler(AutoscalerFault::LoseNode { .. }),
+            Fault::WipeAgent { .. }
+            | Fault::Autoscaler(
+                AutoscalerFault::LoseNode { .. }
+                | AutoscalerFault::Provider {
+                    fault: ProviderFault::ActsLate,
+                    ..
+                },
+            ),
         )
         | PlanStep::Action(OperatorAction::MarkGone { .. }) => !has_volumes,
         // The node would take no tasks and still count toward its pool's maximum.

@@ -198,6 +198,13 @@ impl Checkers {
             Action::MarkGone { agent } => {
                 let node = self.nodes.own_node_of(agent)?;
                 self.check_node_removal(node, |it| it == agent)?;
+                // A lost agent may return and get tasks before the call arrives.
+                let protected = self.nodes.removals.get(node);
+                if protected.is_some_and(|it| !it.0.contains(agent)) {
+                    for (host, _) in self.nodes.hosts.iter().filter(|it| it.1 == node) {
+                        self.tasks.on_agent_decommissioned(*host);
+                    }
+                }
             }
             Action::Delete { pool, node } => {
                 nodes.counts.deletes += 1;
