@@ -147,6 +147,8 @@ class Slurm(harness.ClusterTest):
         framework = self.start_framework("exec sleep 7043", 1)
         wait_for("a task runs", lambda: framework.count("TASK_RUNNING"))
         [node], [job] = nodes(), queue().values()
+        # A job that ends before the autoscaler has seen its agent counts as a failed start, and the pool backs off.
+        wait_for("the autoscaler sees it", lambda: [it["state"] for it in self.autoscaler_nodes()] == ["running"])
         run("scancel", job)
         wait_for("the framework sees the task end", lambda: not framework.count("TASK_RUNNING"))
         self.assertIn(framework.states["task-0"], ["TASK_KILLED", "TASK_GONE", "TASK_LOST", "TASK_FAILED"])
