@@ -125,6 +125,7 @@ sim: setup ## Simulate clusters under random faults and shrink failures; simulat
 	$(CARGO) build --release -p tepui-sim
 	target/release/tepui-sim scenarios
 	target/release/tepui-sim run $(SEEDS) $(if $(SEEDS),,--minutes $(MINUTES))
+	target/release/tepui-sim run $(or $(SEEDS),1..200) --autoscaler
 	$(CARGO) test --release -p tepui-chronos-machine --test year -- --ignored
 
 coverage: ## Report the state machine, driver and allocator code that no seed or scenario covers

@@ -64,17 +64,9 @@ pub(crate) fn advance(
             None => {}
         },
         NodePhase::Removing => {
-            let is_doomed = matches!(
-                node.deletion,
-                Deletion::InFlight
-                    | Deletion::Ended {
-                        succeeded: true,
-                        ..
-                    }
-            );
             let is_used = agents.iter().any(|it| it.has_reservations)
                 || reachable.any(|it| !it.allocated.is_zero());
-            if is_used && !is_doomed {
+            if is_used && !node.record.is_doomed {
                 node.resume(now, "its agent is in use", out);
             }
         }
@@ -242,7 +234,8 @@ pub(crate) fn act(
         && *deletions < pool.config.parallelism
     {
         *deletions += 1;
-        node.deletion = Deletion::InFlight;
+        (node.deletion, node.record.is_doomed) = (Deletion::InFlight, true);
+        node.store(out);
         let (pool, node) = (pool.config.name.clone(), node.name.clone());
         out.actions.push(Action::Delete { pool, node });
     }

@@ -58,7 +58,6 @@ pub(crate) enum Deletion {
     NotStarted,
     InFlight,
     Ended {
-        succeeded: bool,
         /// The number of lists that the pool had started. Only a later one can confirm the deletion.
         lists_started: u64,
         retry_at: Instant,
@@ -95,6 +94,7 @@ impl Node {
             agents: Vec::new(),
             has_reservations: false,
             is_drained: false,
+            is_doomed: false,
         };
         let mut node = Node::new(name, record, now);
         node.enter(NodePhase::Starting, now, why, out);
@@ -142,10 +142,6 @@ impl Node {
 
     /// Starts to cancel the node's drain.
     pub fn resume(&mut self, now: Now, reason: &str, out: &mut Output) {
-        self.deletion = match self.deletion {
-            Deletion::InFlight => Deletion::InFlight,
-            _ => Deletion::NotStarted,
-        };
         self.record.is_drained = false;
         self.enter(NodePhase::Resuming, now, reason, out);
         self.report(EventKind::NodeResumed, "is kept", out);

@@ -108,13 +108,9 @@ impl Autoscaler {
         let Some((node, pool)) = self.node_and_pool(name) else {
             return;
         };
-        node.deletion = match node.phase() {
-            NodePhase::Removing => Deletion::Ended {
-                succeeded: result.is_ok(),
-                lists_started: pool.lists_started,
-                retry_at: now.monotonic + pool.config.backoff,
-            },
-            _ => Deletion::NotStarted,
+        node.deletion = Deletion::Ended {
+            lists_started: pool.lists_started,
+            retry_at: now.monotonic + pool.config.backoff,
         };
         pool.next_list = now.monotonic;
         match result {

@@ -30,6 +30,8 @@ pub(crate) struct NodeRecord {
     /// Whether it is being removed after a complete drain, so that its agents get no tasks even if
     /// they disconnect and return.
     pub is_drained: bool,
+    /// Whether its provider was asked to delete it. Even a call that failed may take effect later.
+    pub is_doomed: bool,
 }
 
 /// The decoded records.

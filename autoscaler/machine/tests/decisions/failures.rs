@@ -56,6 +56,23 @@ fn a_node_that_ends_before_it_joins_is_released_early() {
 }
 
 #[test]
+fn an_agent_that_joins_after_a_delete_call_gets_no_more_tasks() {
+    let mut cluster = Cluster::new(vec![pool("p", 4.0, 10)]);
+    cluster.nodes_join = false;
+    cluster.workloads = vec![workload("web", 4.0, 1)];
+    cluster.run(5);
+    cluster.workloads.clear();
+    let is_delete = |it: &Action| matches!(it, Action::Delete { .. });
+    assert!((0..20 * MINUTE).any(|_| cluster.observe().iter().any(is_delete)));
+    cluster.restart();
+    cluster.join("p", &cluster.created[0].clone());
+    cluster.place(workload("web", 1.0, 0), &[0]);
+    cluster.run(30 * MINUTE);
+    assert_eq!(cluster.states(), [AgentState::Draining]);
+    assert_eq!(cluster.count("p"), 1);
+}
+
+#[test]
 fn failed_creations_back_off_exponentially_and_a_late_node_is_collected() {
     let mut cluster = Cluster::new(vec![pool("p", 4.0, 10)]);
     cluster.create_error = Some("quota exceeded".to_owned());
@@ -131,7 +148,7 @@ fn stored_records_keep_their_meaning() {
             0,
         )
     };
-    let node = r#"{"pool":"p","phase":"draining","since":"2027-01-15T08:00:00.000Z","agents":["a1"],"has_reservations":false,"is_drained":false}"#;
+    let node = r#"{"pool":"p","phase":"draining","since":"2027-01-15T08:00:00.000Z","agents":["a1"],"has_reservations":false,"is_drained":false,"is_doomed":false}"#;
     let owner = ("owner", r#"{"format":1,"token":"bcdfgh"}"#);
     let status = recover(&[owner, ("nodes/p-bcdfgh123456", node)])
         .unwrap()
