@@ -147,12 +147,15 @@ pub enum LaunchFailureCause {
     Unauthorized,
 }
 
+/// The status that Mesos reports for an executor that never ran, or whose wait status was lost.
+pub const UNKNOWN_WAIT_STATUS: i32 = -1;
+
 /// Details of a container's termination.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ContainerExit {
     /// Whether the exit status was zero.
     pub success: bool,
-    /// The wait status of the main process, or 0 if unknown.
+    /// The wait status of the main process, or [`UNKNOWN_WAIT_STATUS`].
     pub status: i32,
     /// Whether a kill had been requested.
     pub killed: bool,

@@ -24,6 +24,7 @@ pub mod checkpoint_barrier;
 mod checks;
 mod commands;
 mod containers;
+mod counters;
 mod custom_executors;
 mod departure;
 mod executors;
@@ -41,6 +42,7 @@ mod task_groups;
 mod task_summary;
 mod view;
 
+pub use counters::MessageCounters;
 pub use custom_executors::ExecutorStatus;
 pub use departure::{DeparturePolicy, Lifetime};
 pub use executors::{is_group_member, parent_container_id, wire_container_id};

@@ -87,6 +87,7 @@ pub struct Machine {
     pub(crate) now: Instant,
     pub(crate) wall: WallTime,
     pub(crate) out: AgentOutput,
+    pub(crate) counters: crate::MessageCounters,
     misread_flags: Vec<&'static str>,
 }
 
@@ -136,6 +137,7 @@ impl Machine {
             state,
             seed,
             random_counter: 0,
+            counters: crate::MessageCounters::default(),
             links: BTreeMap::new(),
             registered_link: None,
             registration: crate::registration::RegistrationBackoff::default(),
@@ -250,6 +252,11 @@ impl Machine {
     /// Returns a copy of the state for the HTTP endpoints.
     pub fn view(&self) -> AgentView {
         crate::view::build_view(self)
+    }
+
+    /// Returns the counts of forwarded and dropped messages.
+    pub fn counters(&self) -> crate::MessageCounters {
+        self.counters
     }
 
     /// Returns records that rebuild the current state, for log compaction.

@@ -857,6 +857,21 @@ fn scenarios() {
     }
 }
 
+#[test]
+fn messages_and_updates_for_unknown_tasks_are_counted() {
+    let (mut agent, _) = TestAgent::new();
+    let commands = "recovered; up; registered a; run-under 1 e t; starts c-e; resized c-e; \
+                    message e early; listens e 1; says e t=TASK_RUNNING; says e other=TASK_RUNNING; \
+                    message e one; message e two; tells e three; down; tells e late";
+    for command in commands.split("; ") {
+        agent.run_command(command);
+    }
+    let counters = agent.machine.counters();
+    assert_eq!(counters.forwarded_messages, 3);
+    assert_eq!(counters.dropped_messages, 2);
+    assert_eq!(counters.unknown_task_updates, 1);
+}
+
 /// Check results keep changing while the framework acknowledges nothing.
 #[test]
 fn backlogged_stream_keeps_state_changes_and_latest_check_results() {

@@ -8,7 +8,10 @@ use std::{
         atomic::{AtomicU64, Ordering},
     },
 };
-use tepui_agent_machine::model::{link, link::record::Kind, task::is_terminal, wire};
+use tepui_agent_machine::{
+    MessageCounters,
+    model::{link, link::record::Kind, task::is_terminal, wire},
+};
 
 /// Event counters since the agent started.
 #[derive(Debug, Default)]
@@ -18,6 +21,10 @@ pub(crate) struct AgentCounters {
     /// Tasks by terminal state.
     pub(crate) terminal_tasks: Mutex<BTreeMap<i32, u64>>,
     pub(crate) launch_errors: AtomicU64,
+    /// Executors' status updates that failed validation.
+    pub(crate) malformed_status_updates: AtomicU64,
+    /// A copy of the state machine's counters, as of its latest view.
+    pub(crate) messages: Mutex<MessageCounters>,
     /// Duration of the startup recovery, in microseconds.
     pub(crate) recovery_us: AtomicU64,
     /// Registration attempts that were rejected, or whose link closed before a response arrived.
@@ -29,6 +36,14 @@ fn increment(counter: &AtomicU64) {
 }
 
 impl AgentCounters {
+    pub(crate) fn set_message_counters(&self, counters: MessageCounters) {
+        *self.messages.lock().unwrap_or_else(PoisonError::into_inner) = counters;
+    }
+
+    pub(crate) fn count_malformed_status_update(&self) {
+        increment(&self.malformed_status_updates);
+    }
+
     /// Updates the counters from checkpointed records.
     pub(crate) fn observe(&self, records: &[link::Record]) {
         for record in records {

@@ -39,6 +39,7 @@ impl Machine {
             }
             ExecutorCall::Update(status) => self.handle_executor_update(&key, *status),
             ExecutorCall::Message(data) => {
+                self.counters.count_message(self.registered_link.is_some());
                 if let Some(link) = self.registered_link {
                     let message = link::ExecutorMessage {
                         framework_id: key.0,
@@ -136,6 +137,7 @@ impl Machine {
         let tracked = self.state.tasks.get(&task);
         let tracked =
             tracked.filter(|it| it.launched.under_executor && it.launched.executor_id == key.1);
+        self.counters.unknown_task_updates += u64::from(tracked.is_none());
         // Duplicates, and updates for tasks of other executors, are acknowledged but ignored.
         if let Some(tracked) = tracked.filter(|it| !it.recent_update_uuids.contains(&uuid)) {
             let state = TaskState::try_from(status.state);

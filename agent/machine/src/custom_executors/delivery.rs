@@ -86,6 +86,8 @@ impl Machine {
     /// Forwards a framework message to an executor. As in Mesos, it is dropped if the executor is
     /// not subscribed.
     pub(crate) fn forward_framework_message(&mut self, key: &ExecutorKey, data: bytes::Bytes) {
+        let is_subscribed = self.subscriptions.contains_key(key);
+        self.counters.count_message(is_subscribed);
         self.send_executor_event(
             key,
             Event {

@@ -4,7 +4,7 @@ use super::{ExecutorTimeout, executor_info, new_event};
 use crate::{
     containers::LossCause,
     executors::ExecutorKey,
-    input::{ContainerEvent, ContainerExit},
+    input::{ContainerEvent, ContainerExit, UNKNOWN_WAIT_STATUS},
     machine::Machine,
     output::{ContainerCommand, SubscriptionCommand},
     state::TaskKey,
@@ -56,7 +56,7 @@ impl Machine {
                     let message = format!("cannot launch the executor: {message}");
                     self.handle_launch_failure(&task, killed, cause, message);
                 }
-                self.forget_executor(key, 0);
+                self.forget_executor(key, UNKNOWN_WAIT_STATUS);
             }
             ContainerEvent::Exited(exit) => {
                 for task in self.state.active_tasks_of(key) {
@@ -140,7 +140,7 @@ impl Machine {
                 self.report_container_lost(&task, cause);
             }
         }
-        self.forget_executor(key, 0);
+        self.forget_executor(key, UNKNOWN_WAIT_STATUS);
     }
 
     pub(crate) fn forget_executor(&mut self, key: &ExecutorKey, status: i32) {

@@ -14,6 +14,7 @@ mod lifecycle;
 
 use crate::{
     executors::{ExecutorKey, is_default_executor, parent_container_id},
+    input::UNKNOWN_WAIT_STATUS,
     machine::Machine,
     output::{ContainerCommand, LaunchRequest},
 };
@@ -147,7 +148,9 @@ impl Machine {
         }
         match (rejection, is_new) {
             // The master already counts the executor as running, so report that it exited.
-            (Some(_), true) => self.report_executor_exit(&key, container_id.to_owned(), 0),
+            (Some(_), true) => {
+                self.report_executor_exit(&key, container_id.to_owned(), UNKNOWN_WAIT_STATUS);
+            }
             (Some(_), false) => {}
             (None, true) => self.launch_executor(&key),
             (None, false) if is_default => self.launch_group_members(&key, sequence),
