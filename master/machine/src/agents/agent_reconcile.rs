@@ -181,8 +181,8 @@ impl Machine {
             container_id: record.container_id.clone(),
             framework_id: framework_id.as_str().to_owned(),
             executor_id: executor_id.as_str().to_owned(),
-            // The real exit status is lost.
-            status: 0,
+            // The real exit status is lost, which Mesos reports as -1.
+            status: -1,
         });
         for exited in ended.collect::<Vec<_>>() {
             self.handle_executor_exited(agent_id, &exited);
