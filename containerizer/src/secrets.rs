@@ -27,6 +27,10 @@ use tepui_model::wire::{Secret, Volume, volume::Mode};
 /// Maximum size of a secret. Its memory is charged to the agent, not to the task.
 const MAX_SECRET_BYTES: usize = 1 << 20;
 
+/// The error for a reference, which an agent cannot resolve.
+pub(crate) const NEEDS_VALUE: &str = "must be given by value: only the master resolves references, \
+    in LAUNCH and LAUNCH_GROUP";
+
 /// The secret files of an agent's containers.
 pub(crate) struct SecretFiles {
     /// Name of the agent's secrets directory, under any of the tmpfs mount points.
@@ -73,7 +77,7 @@ impl SecretFiles {
                 LaunchError::invalid(format!("volume at {path}: source.secret {it}"))
             };
             let value = secret.value.as_ref();
-            let value = value.ok_or_else(|| invalid("must be given by value".into()))?;
+            let value = value.ok_or_else(|| invalid(NEEDS_VALUE.into()))?;
             if value.data.len() > MAX_SECRET_BYTES {
                 return Err(invalid(format!("is longer than {MAX_SECRET_BYTES} bytes")));
             }

@@ -9,6 +9,8 @@ pub enum ObjectKind {
     Users,
     /// Roles; `a/%` matches all descendants of `a`.
     Roles,
+    /// Names of secrets; `a/%` matches all names below `a`.
+    Secrets,
     /// Endpoint paths, which must be in [`ENDPOINTS`](super::ENDPOINTS).
     Paths,
     /// Objects cannot be named: a rule must use `ANY` or `NONE`.
@@ -37,6 +39,10 @@ pub enum DefaultPolicy {
     /// Only operators are allowed, regardless of `permissive`. The action is Tepui-specific, so
     /// ACLs written for Mesos do not cover it.
     OperatorsOnly,
+    /// Only the owner of the secret store is allowed, regardless of `permissive`. Where frameworks
+    /// do not authenticate there is no owner, and `permissive` decides. See
+    /// [`Authorizer::authorize_secret`](super::Authorizer::authorize_secret).
+    StoreOwnerOnly,
 }
 
 /// The static properties of an [`Action`].
@@ -201,4 +207,6 @@ actions! {
         "`/tepui/v1/backup`: the entire master state, including task secrets";
     ManageMasters: "manage_masters", "masters" AnyOrNone, Master, OperatorsOnly,
         "`/tepui/v1/masters/add`, `remove`, `transfer` and `upgrade`; `/tepui/v1/panic`";
+    UseSecrets: "use_secrets", "secrets" Secrets, Master, StoreOwnerOnly,
+        "LAUNCH and LAUNCH_GROUP, for each secret that a task or its executor refers to";
 }

@@ -121,6 +121,27 @@ impl Authorizer {
         self.evaluate(principal, action, object) == AuthzDecision::Allowed
     }
 
+    /// Authorizes a reference to the secret `name`. `owner` is the principal of the secret store,
+    /// or `None` if frameworks do not authenticate.
+    ///
+    /// # Errors
+    /// Fails if the use is denied.
+    pub fn authorize_secret(
+        &self,
+        principal: Option<&Principal>,
+        name: &str,
+        owner: Option<&Principal>,
+    ) -> Result<(), Forbidden> {
+        let (action, object) = (Action::UseSecrets, Some(name));
+        let subject = principal.map(Principal::as_str);
+        let acls = self.acls.as_ref();
+        let acl_decision = acls
+            .and_then(|it| it.decide(subject, action, object))
+            .or(owner.map(|owner| principal == Some(owner)));
+        let decision = self.decision_or_default(acl_decision, subject, action, object);
+        decision.into_result(principal, action, object)
+    }
+
     /// Authorizes an action on all objects, for requests whose object is unknown. A rule that
     /// denies a single object denies the request.
     ///

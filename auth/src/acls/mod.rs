@@ -55,7 +55,7 @@ enum AclEntity {
     Some(NameSet),
 }
 
-/// Exact names, and role prefixes that match all descendants of a role.
+/// Exact names, and prefixes that match all descendants of a role or all secrets below a path.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct NameSet {
     exact: BTreeSet<String>,

@@ -125,7 +125,9 @@ fn parse_rule(value: &Value, path: &str, info: &ActionInfo) -> Result<AclRule, F
     let objects = parse_field(info.field, info.objects)?;
     validate_objects(&objects, info, &format!("{path}.{}", info.field))?;
     let objects = match (objects, info.objects) {
-        (AclEntity::Some(names), ObjectKind::Roles) => AclEntity::Some(split_role_wildcards(names)),
+        (AclEntity::Some(names), ObjectKind::Roles | ObjectKind::Secrets) => {
+            AclEntity::Some(split_wildcards(names))
+        }
         (objects, _) => objects,
     };
     Ok(AclRule {
@@ -217,12 +219,28 @@ fn validate_objects(objects: &AclEntity, info: &ActionInfo, path: &str) -> Resul
                 )),
             }
         }
+        ObjectKind::Secrets => {
+            let is_mistake = |name: &&String| {
+                let stem = name.strip_suffix("/%").unwrap_or(name);
+                name.starts_with('/') || stem.ends_with(['/', '*', '%'])
+            };
+            match names.exact.iter().find(is_mistake) {
+                None => Ok(()),
+                Some(name) => Err(field_error(
+                    path,
+                    format!(
+                        "{name:?}: expected a name such as db/password or a prefix such as db/%, \
+                         without a leading slash"
+                    ),
+                )),
+            }
+        }
         ObjectKind::Principals | ObjectKind::Users | ObjectKind::Roles => Ok(()),
     }
 }
 
 /// Turns `a/%` wildcards into prefixes. `a/%` matches all descendants of `a`, but not `a` itself.
-fn split_role_wildcards(names: NameSet) -> NameSet {
+fn split_wildcards(names: NameSet) -> NameSet {
     let (prefixes, exact) = names
         .exact
         .into_iter()

@@ -99,6 +99,7 @@ const TEPUI_ACTIONS: &[(&str, &str, bool)] = &[
     ("use_variables", "variables", false),
     ("backup_state", "state", false),
     ("manage_masters", "masters", false),
+    ("use_secrets", "secrets", true),
 ];
 
 #[test]
@@ -329,6 +330,35 @@ fn mesos_acls_do_not_grant_tepui_actions() {
             expected,
             "{action:?}"
         );
+    }
+}
+
+#[test]
+fn secrets_need_a_rule_unless_they_are_the_principals_own() {
+    let may_use = |rules: &Authorizer, principal: &str, name: &str, owner: Option<&str>| {
+        let owner = owner.map(Into::into);
+        let result = rules.authorize_secret(Some(&principal.into()), name, owner.as_ref());
+        result.is_ok()
+    };
+    let owner = Some("marathon");
+    let strict = authorizer(r#"{"permissive": false}"#);
+    for rules in [&Authorizer::default(), &authorizer("{}"), &strict] {
+        assert!(may_use(rules, "marathon", "db", owner));
+        assert!(!may_use(rules, "a", "db", owner));
+        assert_eq!(may_use(rules, "a", "db", None), *rules != strict);
+    }
+    let rule = |name: &str| {
+        let objects = format!(r#""secrets": {{"values": ["{name}"]}}"#);
+        format!(r#"{{"use_secrets": [{{"principals": {{"values": ["a"]}}, {objects}}}]}}"#)
+    };
+    let rules = authorizer(&rule("db/%"));
+    assert!(may_use(&rules, "a", "db/x/y", owner));
+    for (principal, name) in [("a", "db"), ("a", "db2/x"), ("b", "db/x")] {
+        assert!(!may_use(&rules, principal, name, owner), "{name}");
+    }
+    for mistake in ["/db/x", "db/", "db/*", "db%", "%", "/%"] {
+        let error = Acls::parse(&rule(mistake)).unwrap_err().to_string();
+        assert!(error.contains("use_secrets[0].secrets"), "{error}");
     }
 }
 

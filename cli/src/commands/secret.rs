@@ -1,4 +1,5 @@
-//! `tepui secret`: manages the secrets that `tepui-marathon` passes to services.
+//! `tepui secret`: manages the secrets that `tepui-marathon` stores for services, jobs and the
+//! tasks of other frameworks.
 
 use crate::{
     Context,
@@ -52,7 +53,7 @@ enum SecretCommand {
         )]
         file: Option<PathBuf>,
     },
-    /// Delete a secret; services that use it can no longer start instances
+    /// Delete a secret; services, jobs and tasks that use it can no longer start
     #[command(visible_aliases = ["rm", "remove"])]
     Delete {
         /// Name of the secret

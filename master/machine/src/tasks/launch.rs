@@ -24,6 +24,7 @@ use crate::agents::agent_table::AgentFeatures;
 use crate::counters::Counter;
 use crate::machine::Machine;
 use crate::offers::accept::AcceptContext;
+use crate::tasks::secrets::{LaunchPayloads, LaunchRejection, matches_running_executor};
 use crate::tasks::statuses::is_terminal;
 
 /// `TaskInfo` size above which a launch is subject to [`MAX_UNACKNOWLEDGED_BYTES`].
@@ -44,15 +45,13 @@ impl Machine {
             self.recount_unacknowledged_bytes(&accept.framework_id);
         }
         for task in tasks {
-            let validated = match self.authorize_task(accept, task, None) {
-                Ok(()) => self
-                    .validate_task(accept, task)
-                    .map_err(|message| (Reason::TaskInvalid, message)),
-                Err(message) => Err((Reason::TaskUnauthorized, message)),
-            };
-            match validated {
-                Ok(executor) => self.launch_task(accept, task, executor),
-                Err((reason, message)) => {
+            match self.admit_task(accept, task) {
+                Ok((executor, payloads)) => self.launch_task(accept, task, executor, payloads),
+                Err(rejection) => {
+                    let (reason, message) = match rejection {
+                        LaunchRejection::Unauthorized(it) => (Reason::TaskUnauthorized, it),
+                        LaunchRejection::Invalid(it) => (Reason::TaskInvalid, it),
+                    };
                     let framework_id = accept.framework_id.clone();
                     self.reject_task(
                         &framework_id,
@@ -75,26 +74,24 @@ impl Machine {
         if tasks.iter().map(|it| it.payload.len()).sum::<usize>() > LARGE_TASK_INFO_BYTES {
             self.recount_unacknowledged_bytes(&accept.framework_id);
         }
-        let permitted = tasks
-            .iter()
-            .try_for_each(|task| self.authorize_task(accept, task, Some(executor)));
-        let validated = match permitted {
-            Ok(()) => self
-                .validate_task_group(accept, executor, tasks)
-                .map_err(|message| (Reason::TaskGroupInvalid, message)),
-            Err(message) => Err((Reason::TaskGroupUnauthorized, message)),
+        let payloads = match self.admit_task_group(accept, executor, tasks) {
+            Ok(payloads) => payloads,
+            Err(rejection) => {
+                let (reason, message) = match rejection {
+                    LaunchRejection::Unauthorized(it) => (Reason::TaskGroupUnauthorized, it),
+                    LaunchRejection::Invalid(it) => (Reason::TaskGroupInvalid, it),
+                };
+                let framework_id = accept.framework_id.clone();
+                self.reject_launch(
+                    &framework_id,
+                    operation,
+                    TaskState::TaskError,
+                    reason,
+                    &message,
+                );
+                return;
+            }
         };
-        if let Err((reason, message)) = validated {
-            let framework_id = accept.framework_id.clone();
-            self.reject_launch(
-                &framework_id,
-                operation,
-                TaskState::TaskError,
-                reason,
-                &message,
-            );
-            return;
-        }
         self.count_operation(&accept.framework_id, Type::LaunchGroup);
         let executor = Arc::clone(executor);
         let is_new_executor = self.is_new_executor(accept, &executor);
@@ -106,7 +103,7 @@ impl Machine {
             executor_record = Some(self.build_executor_record(accept, &executor));
         }
         let parent = self.executor_container_id(accept, &executor, executor_record.as_ref());
-        for (index, task) in tasks.iter().enumerate() {
+        for (index, (task, payloads)) in tasks.iter().zip(payloads).enumerate() {
             let container_id = match executor.kind {
                 // The task gets its own container, nested in the executor's. The agent learns the
                 // executor's container ID from this one.
@@ -117,7 +114,7 @@ impl Machine {
             // Only the first task carries the `ExecutorInfo`, which may be a thousand times the
             // size of a task.
             let task_executor = (index == 0).then_some((&*executor, is_new_executor));
-            runs.push(self.build_run_task(accept, task, task_executor, &container_id));
+            runs.push(self.build_run_task(accept, task, task_executor, payloads, &container_id));
             records.push(self.build_task_record(accept, task, Some(&executor), container_id));
         }
         let group = log::RunTaskGroup {
@@ -147,6 +144,7 @@ impl Machine {
         accept: &mut AcceptContext,
         task: &TaskInfo,
         executor: Option<ExecutorInfo>,
+        payloads: LaunchPayloads,
     ) {
         consume_resources(accept, &task.resources);
         let mut executor_record = None;
@@ -163,7 +161,7 @@ impl Machine {
             }
         };
         let task_executor = executor.as_ref().map(|it| (it, executor_record.is_some()));
-        let run = self.build_run_task(accept, task, task_executor, &container_id);
+        let run = self.build_run_task(accept, task, task_executor, payloads, &container_id);
         let record = self.build_task_record(accept, task, executor.as_ref(), container_id);
         let command = self.next_command(&accept.agent_id, log::command::Kind::RunTask(run));
         self.counters.increment(Counter::TasksLaunched);
@@ -177,6 +175,42 @@ impl Machine {
     }
 
     // ------------------------------------------------------------ validation
+
+    /// Authorizes and validates a task, and resolves its secrets. Returns its executor, if any, and
+    /// the payloads for the agent.
+    fn admit_task(
+        &mut self,
+        accept: &mut AcceptContext,
+        task: &TaskInfo,
+    ) -> Result<(Option<ExecutorInfo>, LaunchPayloads), LaunchRejection> {
+        self.authorize_task(accept, task, None)
+            .map_err(LaunchRejection::Unauthorized)?;
+        let executor = self
+            .validate_task(accept, task)
+            .map_err(LaunchRejection::Invalid)?;
+        let payloads = self.resolve_secrets(accept, task, executor.as_ref())?;
+        Ok((executor, payloads))
+    }
+
+    /// Like [`Machine::admit_task`], for a group. Only the first task's payloads have the executor.
+    fn admit_task_group(
+        &mut self,
+        accept: &mut AcceptContext,
+        executor: &ExecutorInfo,
+        tasks: &[Arc<TaskInfo>],
+    ) -> Result<Vec<LaunchPayloads>, LaunchRejection> {
+        for task in tasks {
+            self.authorize_task(accept, task, Some(executor))
+                .map_err(LaunchRejection::Unauthorized)?;
+        }
+        self.validate_task_group(accept, executor, tasks)
+            .map_err(LaunchRejection::Invalid)?;
+        let mut executor = Some(executor);
+        tasks
+            .iter()
+            .map(|task| self.resolve_secrets(accept, task, executor.take()))
+            .collect()
+    }
 
     /// Authorizes a task. Runs before any other validation.
     fn authorize_task(
@@ -321,7 +355,7 @@ impl Machine {
         );
         if let Some(known) = known {
             let known = ExecutorInfo::from_payload(known.executor_info_payload.clone());
-            if !known.is_same_executor(executor) {
+            if !matches_running_executor(&known, executor) {
                 return Err(format!(
                     "ExecutorInfo is not compatible with that of executor '{}' on agent '{}'",
                     executor.executor_id, accept.agent_id
@@ -403,6 +437,7 @@ impl Machine {
         accept: &AcceptContext,
         task: &TaskInfo,
         executor: Option<(&ExecutorInfo, bool)>,
+        payloads: LaunchPayloads,
         container_id: &str,
     ) -> log::RunTask {
         let executor_runs = executor.is_some_and(|(_, is_new)| !is_new);
@@ -411,10 +446,10 @@ impl Machine {
             framework_id: accept.framework_id.as_str().to_owned(),
             // Filled in when the command is sent, so that the log does not hold a copy per task.
             framework_info_payload: Bytes::new(),
-            task_info_payload: task.payload.clone(),
+            task_info_payload: payloads.task,
             resources: task.resources.to_wire(),
             container_id: container_id.to_owned(),
-            executor_info_payload: executor.map(|it| it.payload.clone()).unwrap_or_default(),
+            executor_info_payload: payloads.executor,
             executor_resources: executor
                 .map(|it| it.resources.to_wire())
                 .unwrap_or_default(),

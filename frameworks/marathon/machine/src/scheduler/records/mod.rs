@@ -11,7 +11,7 @@
 //! | `deployments/UUID`, `progress/UUID` | a deployment and its progress |
 //! | `failures/shop/web` | the app's last task failure |
 //! | `released/shop_web.instance-UUID` | a reservation that has yet to be released |
-//! | `secrets/NAME` | the raw value of a secret |
+//! | `secrets/NAME` | the raw value of a secret; masters read it to resolve references |
 
 mod definitions;
 mod deployments;
