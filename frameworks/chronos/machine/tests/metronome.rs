@@ -39,6 +39,36 @@ fn assert_fields(actual: &Value, expected: &Value) {
 }
 
 #[test]
+fn secret_is_launched_as_a_reference() {
+    let mut harness = harness_with_job(&json!({
+        "env": { "PASSWORD": { "secret": "s" } },
+        "secrets": { "s": { "source": "db/password" } },
+    }));
+    harness.fail_over();
+    let shown = json!({
+        "env": { "PASSWORD": { "secret": "PASSWORD" } },
+        "secrets": { "PASSWORD": { "source": "db/password" } },
+    });
+    assert_fields(&call(&mut harness, "GET /a", None, 200)["run"], &shown);
+    let mut stored = harness.get_json("job/a");
+    let overrides = json!({ "environmentVariables": stored["environmentVariables"] });
+    let (status, body) = harness.request("POST /v1/scheduler/job/a/runs", Some(&overrides));
+    assert!(status == 400 && body.to_string().contains("cannot add a secret"));
+    stored["environmentVariables"][0]["value"] = "x".into();
+    let (status, body) = harness.request("POST /v1/scheduler/iso8601", Some(&stored));
+    assert!(status >= 400 && body.to_string().contains("cannot be combined with secret"));
+
+    call(&mut harness, "POST /a/runs", None, 201);
+    harness.launch_pending();
+    let task = harness.tasks_of("a").remove(0);
+    let command = harness.cluster.tasks[&task].info.command.clone().unwrap();
+    let variables = command.environment.unwrap().variables;
+    let variable = variables.into_iter().find(|it| it.name == "PASSWORD");
+    let reference = variable.and_then(|it| it.secret?.reference);
+    assert_eq!(reference.unwrap().name, "db/password");
+}
+
+#[test]
 fn job_is_translated_field_by_field() {
     let run = json!({
         "cmd": null,
@@ -128,10 +158,7 @@ fn unsupported_and_invalid_fields_are_refused_by_path() {
         (json!({ "args": ["a"] }), "/run/args"),
         (json!({ "cmd": null, "args": ["ftp"] }), "/run/args"),
         (json!({ "env": { "A": { "secret": "s" } } }), "/run/env/A"),
-        (
-            json!({ "secrets": { "s": { "source": "x" } } }),
-            "/run/secrets",
-        ),
+        (json!({ "secrets": { "s": {} } }), "/run/secrets/s/source"),
         (json!({ "maxLaunchDelay": 60 }), "/run/maxLaunchDelay"),
         (
             json!({ "taskKillGracePeriodSeconds": 5 }),

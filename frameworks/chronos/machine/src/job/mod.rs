@@ -236,8 +236,11 @@ pub struct FetchUri {
 pub struct EnvironmentVariable {
     /// The variable's name.
     pub name: String,
-    /// The variable's value.
+    /// The variable's value; empty if it has a secret.
     pub value: String,
+    /// The name of the secret that the master sets as the value at launch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret: Option<String>,
 }
 
 /// The resources that a run needs from an offer.

@@ -3,7 +3,12 @@
 use super::RunLaunch;
 use crate::job::ContainerEngine;
 use std::{collections::BTreeMap, iter};
-use tepui_model::wire::{CommandInfo, Environment, command_info::Uri, environment::Variable};
+use tepui_model::wire::{
+    CommandInfo, Environment, Secret,
+    command_info::Uri,
+    environment::{Variable, variable},
+    secret,
+};
 
 /// Builds the command of a task.
 pub(super) fn build_command_info(launch: &RunLaunch<'_>) -> CommandInfo {
@@ -88,16 +93,10 @@ pub(super) fn base_command_info(launch: &RunLaunch<'_>) -> CommandInfo {
     let uris = from_uris
         .chain(from_fetch)
         .filter(|it| !it.value.is_empty());
-    let variables = environment_variables(launch).into_iter();
-    let variables = variables.map(|(name, value)| Variable {
-        name,
-        value: Some(value),
-        ..Variable::default()
-    });
     CommandInfo {
         uris: uris.collect(),
         environment: Some(Environment {
-            variables: variables.collect(),
+            variables: environment_variables(launch),
         }),
         user: Some(job.run_as_user.clone()).filter(|it| !it.is_empty()),
         ..CommandInfo::default()
@@ -106,13 +105,19 @@ pub(super) fn base_command_info(launch: &RunLaunch<'_>) -> CommandInfo {
 
 /// Returns the job's variables, the run's overrides and the built-in variables that identify the
 /// run. Later ones take precedence.
-fn environment_variables(launch: &RunLaunch<'_>) -> BTreeMap<String, String> {
+fn environment_variables(launch: &RunLaunch<'_>) -> Vec<Variable> {
     let job = launch.job;
     let resources = job.resources(&launch.settings.defaults);
     let overrides = &launch.overrides.environment_variables;
     let user_defined = job.environment.iter().chain(overrides);
-    let user_defined = user_defined.map(|it| (it.name.clone(), it.value.clone()));
-    let mut variables: BTreeMap<String, String> = user_defined.collect();
+    let user_defined = user_defined.map(|it| {
+        let variable = match &it.secret {
+            Some(secret_name) => secret_variable(&it.name, secret_name),
+            None => plain_variable(&it.name, it.value.clone()),
+        };
+        (it.name.as_str(), variable)
+    });
+    let mut variables: BTreeMap<&str, Variable> = user_defined.collect();
     for (name, value) in [
         ("mesos_task_id", launch.task_id.to_owned()),
         ("MESOS_TASK_ID", launch.task_id.to_owned()),
@@ -126,7 +131,32 @@ fn environment_variables(launch: &RunLaunch<'_>) -> BTreeMap<String, String> {
         ("CHRONOS_JOB_RUN_TIME", launch.task_timestamp.0.to_string()),
         ("CHRONOS_JOB_RUN_ATTEMPT", launch.attempt_number.to_string()),
     ] {
-        variables.insert(name.to_owned(), value);
+        variables.insert(name, plain_variable(name, value));
     }
-    variables
+    variables.into_values().collect()
+}
+
+fn plain_variable(name: &str, value: String) -> Variable {
+    Variable {
+        name: name.to_owned(),
+        value: Some(value),
+        ..Variable::default()
+    }
+}
+
+/// Returns a variable whose value the master fills in.
+fn secret_variable(name: &str, secret_name: &str) -> Variable {
+    Variable {
+        name: name.to_owned(),
+        r#type: Some(variable::Type::Secret as i32),
+        value: None,
+        secret: Some(Secret {
+            r#type: Some(secret::Type::Reference as i32),
+            reference: Some(secret::Reference {
+                name: secret_name.to_owned(),
+                key: None,
+            }),
+            value: None,
+        }),
+    }
 }

@@ -437,6 +437,11 @@ impl ChronosScheduler {
     ) -> ChronosCommandResult {
         self.require_job(name)?;
         self.require_handed_over(name)?;
+        let variables = &overrides.environment_variables;
+        if variables.iter().any(|it| it.secret.is_some()) {
+            let message = "environmentVariables: a run cannot add a secret; set it in the job";
+            return Err(invalid(message));
+        }
         let bytes = overrides.encoded_len();
         if bytes > MAX_OVERRIDES_BYTES {
             let message = format!(

@@ -18,10 +18,19 @@ fn time(at: Timestamp) -> String {
 
 /// Returns the fields of a job that Metronome also has.
 pub(super) fn job(job: &Job) -> Value {
-    let variables = job.environment.iter();
-    let env: Map<String, Value> = variables
-        .map(|it| (it.name.clone(), json!(it.value)))
-        .collect();
+    let (mut env, mut secrets) = (Map::new(), Map::new());
+    for variable in &job.environment {
+        let name = &variable.name;
+        let value = match &variable.secret {
+            // Jobs do not store the names in `run.secrets`, so each has that of its variable.
+            Some(source) => {
+                secrets.insert(name.clone(), json!({ "source": source }));
+                json!({ "secret": name })
+            }
+            None => json!(variable.value),
+        };
+        env.insert(name.clone(), value);
+    }
     let constraints = job.constraints.iter().map(|it| {
         let operator = match it.operator {
             JobConstraintOperator::Equals => "EQ",
@@ -56,6 +65,9 @@ pub(super) fn job(job: &Job) -> Value {
     match job.shell && program.is_some() {
         true => run["cmd"] = words.join(" ").trim_start().into(),
         false => run["args"] = words.into(),
+    }
+    if !secrets.is_empty() {
+        run["secrets"] = secrets.into();
     }
     if !job.run_as_user.is_empty() {
         run["user"] = json!(job.run_as_user);

@@ -175,8 +175,8 @@ pub(super) fn job(body: &Value, existing: Option<&Job>, now: Timestamp) -> Resul
         None if is_changed(&["user"]) => remove(&mut definition, &["runAsUser"]),
         None => {}
     }
-    if is_changed(&["env"]) {
-        definition["environmentVariables"] = environment(&run.get("env"))?;
+    if is_changed(&["env", "secrets"]) {
+        definition["environmentVariables"] = environment(&run.get("env"), &run.get("secrets"))?;
     }
     if is_changed(&["placement"]) {
         definition["constraints"] = constraints(&run.get("placement"))?;
@@ -250,7 +250,6 @@ fn check_supported(body: &Field<'_>, run: &Field<'_>) -> Result<()> {
             run.get("networks"),
             "set container.networkInfos with `tepui job apply`",
         ),
-        (run.get("secrets"), "use run.env or a volume"),
         (run.get("taskKillGracePeriodSeconds"), "remove it"),
     ] {
         field.check_unused(remedy)?;
@@ -264,10 +263,25 @@ fn check_supported(body: &Field<'_>, run: &Field<'_>) -> Result<()> {
     }
 }
 
-fn environment(env: &Field<'_>) -> Result<Value> {
+fn environment(env: &Field<'_>, secrets: &Field<'_>) -> Result<Value> {
+    let mut sources = BTreeMap::new();
+    for name in secrets.names()? {
+        let secret = secrets.get(name);
+        secret.check_fields(&["source"])?;
+        sources.insert(name, secret.get("source").required::<String>()?);
+    }
     let to_variable = |name| match env.get(name) {
         field if field.value.is_string() => Ok(json!({ "name": name, "value": field.value })),
-        field => field.reject("must be a string; secrets are not supported"),
+        field => {
+            let Some(secret) = field.value["secret"].as_str() else {
+                return field.reject(r#"must be a string or {"secret": NAME}"#);
+            };
+            field.check_fields(&["secret"])?;
+            match sources.get(secret) {
+                Some(source) => Ok(json!({ "name": name, "secret": source })),
+                None => field.reject("refers to an undeclared secret; add it to run.secrets"),
+            }
+        }
     };
     env.names()?.into_iter().map(to_variable).collect()
 }

@@ -209,10 +209,7 @@ fn parse_job_fields(
         run_as_user: fields.string("runAsUser", &defaults.user),
         uris,
         fetch,
-        environment: fields.objects("environmentVariables", |fields| EnvironmentVariable {
-            name: fields.required_string("name"),
-            value: fields.required_string("value"),
-        }),
+        environment: fields.objects("environmentVariables", parse_variable),
         constraints: constraints::parse_constraints(fields),
         container: container::parse_container(fields),
         misfire: parse_misfire(fields),
@@ -347,6 +344,26 @@ fn parse_uris_and_fetch(
         );
     }
     (uris, fetch)
+}
+
+fn parse_variable(fields: &mut FieldReader<'_, '_>) -> EnvironmentVariable {
+    let name = fields.required_string("name");
+    let secret = fields.strict_string("secret");
+    let value = match secret {
+        Some(_) => fields.string("value", ""),
+        None => fields.required_string("value"),
+    };
+    if secret.is_some() && !value.is_empty() {
+        fields.reject(
+            "value",
+            "cannot be combined with secret; remove one of them",
+        );
+    }
+    EnvironmentVariable {
+        name,
+        value,
+        secret,
+    }
 }
 
 fn parse_retry_policy(fields: &mut FieldReader<'_, '_>) -> RetryPolicy {
