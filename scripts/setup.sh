@@ -79,6 +79,11 @@ if [ "${1:-build}" = test ] || [ "${1:-build}" = discovery ]; then
     program haproxy haproxy haproxy haproxy haproxy
     program dig bind9-dnsutils bind-utils bind bind-tools
 fi
+if [ "${1:-build}" = test ]; then
+    # The FTP server of the fetcher's tests.
+    /usr/bin/python3 -c 'import pyftpdlib' 2>/dev/null ||
+        need pyftpdlib python3-pyftpdlib python3-pyftpdlib python-pyftpdlib py3-pyftpdlib
+fi
 if [ "${1:-build}" = discovery ]; then
     program keepalived keepalived keepalived keepalived keepalived
     # The baseline of the DNS benchmark. This package has no service.

@@ -1,5 +1,9 @@
-//! Tests of fetching URIs over HTTP into the sandbox of a real task.
+//! Tests of fetching URIs into the sandbox of a real task.
 
+#[path = "fetch/cache.rs"]
+mod cache;
+#[path = "fetch/clients.rs"]
+mod clients;
 mod common;
 
 use axum::{
@@ -10,9 +14,59 @@ use axum::{
     routing::get,
 };
 use common::{TestEnv, read};
-use std::{io::Write, time::Duration};
-use tepui_containerizer::{ContainerEvent, ContainerizerKind, FailureClass};
+use std::{cell::Cell, io::Write, path::PathBuf, time::Duration};
+use tepui_containerizer::{
+    ContainerEvent, ContainerizerKind, FailureClass,
+    fetcher::{Fetcher, FetcherConfig},
+    sandbox, users,
+};
 use tepui_model::wire::command_info::Uri;
+
+/// A fetcher without a containerizer.
+struct Fixture {
+    dir: tempfile::TempDir,
+    fetcher: Fetcher,
+    sandbox_count: Cell<u32>,
+}
+
+impl Fixture {
+    fn new(configure: impl FnOnce(&mut FetcherConfig)) -> Fixture {
+        let dir = tempfile::tempdir().expect("create temp dir");
+        let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
+        std::fs::set_permissions(dir.path(), mode).expect("chmod");
+        let mut config = FetcherConfig {
+            cache_dir: dir.path().join("cache"),
+            ..FetcherConfig::default()
+        };
+        configure(&mut config);
+        Fixture {
+            dir,
+            fetcher: Fetcher::new(config),
+            sandbox_count: Cell::new(0),
+        }
+    }
+
+    /// Fetches a URI into a new sandbox, and returns the sandbox.
+    async fn fetch(&self, uri: Uri, user: &str) -> Result<PathBuf, String> {
+        let id = self.sandbox_count.replace(self.sandbox_count.get() + 1);
+        let path = sandbox::path(self.dir.path(), "S0", "F0", "t", &id.to_string());
+        let user = users::find(user).expect("users").expect(user);
+        sandbox::create(&path, Some(&user)).expect("create");
+        self.fetcher.fetch(&[uri], &path, Some(&user)).await?;
+        Ok(path)
+    }
+
+    /// Fetches a URI as `nobody`, and returns its content.
+    async fn read(&self, mut uri: Uri) -> String {
+        uri.output_file = Some("file".into());
+        read(self.fetch(uri, "nobody").await.expect("fetch").join("file"))
+    }
+
+    fn metric(&self, name: &str) -> f64 {
+        let mut metrics = self.fetcher.metrics().into_iter();
+        metrics.find(|it| it.0.ends_with(name)).expect(name).1
+    }
+}
 
 fn archive() -> Vec<u8> {
     let mut tar = tar::Builder::new(Vec::new());
@@ -57,6 +111,10 @@ async fn serve() -> String {
                 Body::from_stream(futures_util::stream::pending::<Result<&str, std::io::Error>>())
             }),
         );
+    listen(routes).await
+}
+
+async fn listen(routes: Router) -> String {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0")
         .await
         .expect("bind");
@@ -69,6 +127,13 @@ fn uri(value: String) -> Uri {
     Uri {
         value,
         ..Uri::default()
+    }
+}
+
+fn cached(value: String) -> Uri {
+    Uri {
+        cache: Some(true),
+        ..uri(value)
     }
 }
 
@@ -148,7 +213,8 @@ async fn file_name_includes_the_query_string() {
 async fn fetch_failure_fails_the_launch_and_names_the_uri() {
     let server = serve().await;
     let mut env =
-        TestEnv::with_config(|it| it.fetch.stall_timeout = Duration::from_millis(200)).await;
+        TestEnv::with_config(|it| it.fetcher.limits.stall_timeout = Duration::from_millis(200))
+            .await;
     let secret = env.work_dir.path().join("secret");
     std::fs::write(&secret, "for root only").expect("write");
     let mode = std::os::unix::fs::PermissionsExt::from_mode(0o600);
@@ -211,7 +277,7 @@ async fn credentials_reach_neither_redirect_targets_nor_messages() {
         (format!("{with_password}/none?token=hunter2"), "404"),
         (format!("{with_password}/onward"), "redirect"),
         (format!("{server}/broken.tgz?token=hunter2"), "extract"),
-        (format!("{with_password}/a").replace("http", "ftp"), "ftp"),
+        (format!("{with_password}/a").replace("http", "-"), "scheme"),
     ]
     .into_iter()
     .enumerate()
