@@ -1,10 +1,10 @@
-//! Setup of the task's main process between fork and exec: cgroups, mounts, stdio, rlimits and
-//! user.
+//! Setup of the task's main process between fork and exec: cgroups, mounts, stdio, rlimits, user
+//! and restrictions.
 
 use crate::{
     network,
     protocol::{BindMount, ShimSpec},
-    sys,
+    restrictions, sys,
 };
 use libc::{c_char, pid_t};
 use std::{
@@ -195,6 +195,11 @@ fn setup_and_exec(
     let cwd_to_verify = spec.cwd.filter(|_| !spec.binds.is_empty());
     let working_dir = cwd_to_verify.map(WorkingDir::resolve).transpose()?;
     network::enter_namespaces(spec)?;
+    if let Some(path) = spec.ipc_namespace {
+        let namespace = sys::openat(libc::AT_FDCWD, path, libc::O_RDONLY, 0);
+        let entered = namespace.and_then(|it| sys::setns(&it, libc::CLONE_NEWIPC));
+        entered.map_err(failed_step("cannot join the IPC namespace"))?;
+    }
     if spec.mount_namespace {
         setup_mounts(spec)?;
     }
@@ -228,6 +233,7 @@ fn setup_and_exec(
         sys::check_errno(unsafe { libc::setrlimit(limit.resource as _, &value) })
             .map_err(|error| rlimit_error(limit.resource, error))?;
     }
+    restrictions::before_user_switch(spec)?;
     if let Some((uid, gid)) = spec.user {
         // SAFETY: the slice is valid for its length. Groups are set first, because `setuid` drops
         // the privilege to do so.
@@ -264,6 +270,7 @@ fn setup_and_exec(
         ));
     }
     sys::unblock_signals();
+    restrictions::before_exec(spec)?;
     Err(exec_program(spec))
 }
 
@@ -390,6 +397,10 @@ fn setup_mounts(spec: &ShimSpec<'_>) -> Result<(), (String, io::Error)> {
     }
     // Before the volumes, so that the task's own file takes precedence.
     network::mount_files(spec)?;
+    if let Some(dir) = spec.shm {
+        bind_mount(dir, c"/dev/shm")
+            .map_err(|error| ("cannot mount /dev/shm".to_owned(), error))?;
+    }
     if !spec.binds.is_empty() {
         // Done first because a volume may hide `/proc`, and files that the task puts there must not
         // redirect the remaining mounts.

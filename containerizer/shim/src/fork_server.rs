@@ -11,9 +11,11 @@
 //! start a task.
 //!
 //! A forked shim sets its process title to `tepui-shim run DIR`, by which the agent finds it if the
-//! directory is gone. The fork server exits when the agent does; its shims keep running.
+//! directory is gone. The fork server exits when the agent does, or else with the last shim that it
+//! must [guard](crate::adoption). Its shims keep running.
 
 use crate::{
+    adoption::Children,
     child::move_above_stdio,
     packets,
     supervise::{self, ContainerDir},
@@ -22,7 +24,7 @@ use crate::{
 use std::{
     ffi::CString,
     io,
-    os::fd::{AsRawFd, FromRawFd, IntoRawFd, OwnedFd},
+    os::fd::{AsRawFd, FromRawFd, IntoRawFd, OwnedFd, RawFd},
 };
 
 /// Maximum length of a request: a path of `PATH_MAX` bytes plus the suffix.
@@ -36,17 +38,25 @@ const FORKED_REPLY: &[u8] = b"forked\n";
 
 /// Forks a shim for each request until the agent closes the socket.
 pub fn run() -> i32 {
-    let Ok(requests) = init_server() else {
+    let (Ok(requests), Ok(signals), Ok(mut children)) =
+        (init_server(), sys::signal_fd(), Children::adopt())
+    else {
         return 1;
     };
     let mut title = ProcessTitle::current();
     loop {
+        if !wait_for_request(requests.as_raw_fd(), &signals, &mut children) {
+            continue;
+        }
         let mut path = Vec::new();
         let request = packets::receive(requests.as_raw_fd(), &mut path, MAX_REQUEST_LEN);
-        let Ok(descriptors) = request else { return 1 };
-        if path.is_empty() {
+        let Some(descriptors) = request.ok().filter(|_| !path.is_empty()) else {
+            drop(requests);
+            while children.need_guard() {
+                wait_for_request(-1, &signals, &mut children);
+            }
             return 0;
-        }
+        };
         let is_init = path.ends_with(INIT_SUFFIX);
         if is_init {
             path.truncate(path.len() - INIT_SUFFIX.len());
@@ -62,7 +72,7 @@ pub fn run() -> i32 {
         };
         match forked {
             Ok(0) => {
-                drop(requests);
+                drop((requests, signals));
                 if let Some(title) = &mut title {
                     title.set(path.as_bytes());
                 }
@@ -71,7 +81,7 @@ pub fn run() -> i32 {
                 // time.
                 unsafe { libc::_exit(exit_code) }
             }
-            Ok(_) => {}
+            Ok(pid) => children.add_shim(pid, is_init),
             Err(error) => {
                 let reply = format!("failed fork: {error}\n");
                 let _ = packets::send(agent.as_raw_fd(), reply.as_bytes(), None);
@@ -80,15 +90,25 @@ pub fn run() -> i32 {
     }
 }
 
+/// Waits for the next event and attends to the children. Returns whether the socket is readable.
+fn wait_for_request(requests: RawFd, signals: &OwnedFd, children: &mut Children) -> bool {
+    let mut poll_fds = [requests, signals.as_raw_fd()].map(sys::poll_input);
+    sys::poll(&mut poll_fds, children.timeout_ms());
+    let has_request = poll_fds[0].revents != 0;
+    if !has_request || poll_fds[1].revents != 0 {
+        while sys::next_signal(signals.as_raw_fd()).is_some() {}
+        children.reap();
+    }
+    has_request
+}
+
 /// Moves the request socket off stdin, and sets up the process state that all shims inherit.
 fn init_server() -> io::Result<OwnedFd> {
     sys::block_signals();
     // SAFETY: the calls take no pointers, and stdin has no other owner. The new session shields
-    // shims from signals for the agent's terminal. Shims are never waited for, so ignoring SIGCHLD
-    // avoids zombies.
+    // shims from signals for the agent's terminal.
     let input = unsafe {
         libc::setsid();
-        libc::signal(libc::SIGCHLD, libc::SIG_IGN);
         OwnedFd::from_raw_fd(0)
     };
     let requests = move_above_stdio(input)?;
@@ -100,8 +120,6 @@ fn init_server() -> io::Result<OwnedFd> {
 
 /// Main function of a forked shim: receives the spec and runs the task. Returns the exit code.
 fn run_shim(container_dir: &ContainerDir, agent: OwnedFd) -> i32 {
-    // SAFETY: the call takes no pointers. The default disposition is needed to wait for the task.
-    unsafe { libc::signal(libc::SIGCHLD, libc::SIG_DFL) };
     let pidfd = sys::pidfd_open(sys::getpid());
     let greeting = match &pidfd {
         Ok(_) => FORKED_REPLY.to_owned(),

@@ -23,10 +23,11 @@
 //! - Once `exit` exists, no process of the task is left.
 //! - A task with a pid namespace never outlives the shim, which is the init of that namespace: when
 //!   the shim dies, even by SIGKILL, the kernel kills every process in it. Without a pid namespace
-//!   only the task's main process dies with the shim, and the agent kills the rest.
+//!   only the task's main process dies with the shim, and the fork server kills the rest.
 
 #![allow(unsafe_code)]
 
+mod adoption;
 mod child;
 mod exec;
 mod fork_server;
@@ -41,6 +42,7 @@ mod protocol;
 mod readers;
 mod relay;
 mod requests;
+mod restrictions;
 mod session;
 mod stdio;
 mod supervise;

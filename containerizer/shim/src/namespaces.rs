@@ -41,6 +41,7 @@ impl TaskNamespaces {
         for (name, kind) in [
             ("ns/net", libc::CLONE_NEWNET),
             ("ns/uts", libc::CLONE_NEWUTS),
+            ("ns/ipc", libc::CLONE_NEWIPC),
         ] {
             // Most tasks share these with the agent, which may lack the right to enter its own.
             let namespace = open(name)?;

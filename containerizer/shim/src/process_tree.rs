@@ -26,7 +26,7 @@ impl ProcessTree<'_> {
     fn signal(&self, signals: &[c_int]) {
         match self.is_init {
             true => signals.iter().for_each(|it| sys::kill(-1, *it)),
-            false => descendants().for_each(|it| it.signal(signals)),
+            false => descendants().for_each(|it| _ = it.signal(signals)),
         }
     }
 
@@ -78,7 +78,17 @@ impl ProcessTree<'_> {
 /// Sends SIGKILL to all descendants of this process but one.
 pub fn kill_descendants_except(spared: pid_t) {
     let others = descendants().filter(|it| it.pid != spared);
-    others.for_each(|it| it.signal(&[libc::SIGKILL]));
+    others.for_each(|it| _ = it.signal(&[libc::SIGKILL]));
+}
+
+/// Sends SIGKILL to all descendants of this process, except for the spared ones and their
+/// descendants. Returns whether any process could be signaled.
+pub fn kill_descendants_outside(is_spared: impl Fn(pid_t) -> bool) -> bool {
+    let mut found = false;
+    for process in descendants_outside(is_spared) {
+        found |= process.signal(&[libc::SIGKILL]);
+    }
+    found
 }
 
 /// A snapshot of a process's entry in `/proc`.
@@ -90,27 +100,32 @@ struct ProcessInfo {
 }
 
 impl ProcessInfo {
-    /// Signals this process, unless its pid has been reused.
-    fn signal(&self, signals: &[c_int]) {
+    /// Signals this process, unless its pid has been reused. Returns whether that succeeded.
+    fn signal(&self, signals: &[c_int]) -> bool {
         // Open the pidfd first, so that the start time check applies to the process that it refers
         // to.
         if let Ok(pidfd) = sys::pidfd_open(self.pid)
             && sys::start_time(self.pid) == Some(self.start_time)
         {
-            signals
-                .iter()
-                .for_each(|it| sys::pidfd_send_signal(&pidfd, *it));
+            return signals.iter().all(|it| sys::pidfd_send_signal(&pidfd, *it));
         }
+        false
     }
 }
 
 /// Returns all descendants of this process, from a single scan of `/proc`.
 fn descendants() -> impl Iterator<Item = ProcessInfo> {
+    descendants_outside(|_| false).into_iter()
+}
+
+/// Like [`descendants`], without the subtrees of the spared processes.
+fn descendants_outside(is_spared: impl Fn(pid_t) -> bool) -> Vec<ProcessInfo> {
     let mut remaining: Vec<ProcessInfo> = std::fs::read_dir("/proc")
         .into_iter()
         .flatten()
         .flatten()
         .filter_map(|entry| read_process_info(entry.file_name().to_str()?.parse().ok()?))
+        .filter(|it| !is_spared(it.pid))
         .collect();
     let mut tree = Vec::new();
     let mut parent = sys::getpid();
@@ -121,7 +136,7 @@ fn descendants() -> impl Iterator<Item = ProcessInfo> {
         parent = next.pid;
         index += 1;
     }
-    tree.into_iter()
+    tree
 }
 
 /// Reads the parent pid and start time (fields 4 and 22) from `/proc/<pid>/stat`.

@@ -5,8 +5,8 @@
 //!
 //! A sequence of NUL-terminated records, so that values need no quoting. The first is
 //! `tepui-shim 1` and the last is `end`; a spec without it is truncated and is rejected. The
-//! records in between are `key=value`. Unknown keys are rejected, since agent and shim are
-//! installed together.
+//! records in between are `key=value`. Unknown keys are rejected, so that an older shim never
+//! starts a task without one of its restrictions.
 //!
 //! | key | value |
 //! |---|---|
@@ -29,6 +29,10 @@
 //! | `hosts_file`, `hostname_file` | the same for `/etc/hosts` and, if it exists, `/etc/hostname` |
 //! | `net_namespace` | a pinned network namespace that the task joins; `/sys` then shows its interfaces |
 //! | `hostname` | the task gets its own UTS namespace with this host name |
+//! | `ipc_namespace` | a pinned IPC namespace that the task joins |
+//! | `shm` | a directory that is mounted at `/dev/shm` |
+//! | `bounding_capabilities`, `ambient_capabilities` | the kernel's bit masks, in decimal |
+//! | `seccomp` | a BPF program; 16 hexadecimal digits for each `code`, `jt`, `jf` and `k` |
 //! | `beneath` | repeated: a task-writable directory; bind mounts follow no symlinks below it |
 //! | `harmless` | repeated: a directory that is mounted `nosuid` and `nodev` for non-root tasks |
 //! | `rlimit` | repeated: `resource:soft:hard`, as the kernel's numbers |
@@ -136,6 +140,11 @@ pub struct ShimSpec<'a> {
     pub hostname_file: Option<&'a CStr>,
     pub net_namespace: Option<&'a CStr>,
     pub hostname: Option<&'a CStr>,
+    pub ipc_namespace: Option<&'a CStr>,
+    pub shm: Option<&'a CStr>,
+    pub bounding_capabilities: Option<u64>,
+    pub ambient_capabilities: Option<u64>,
+    pub seccomp: Option<&'a str>,
     pub binds: Vec<BindMount<'a>>,
     pub task_writable_dirs: Vec<&'a CStr>,
     pub nosuid_dirs: Vec<&'a CStr>,
@@ -221,6 +230,11 @@ pub fn parse(bytes: &[u8]) -> Result<ShimSpec<'_>, String> {
             b"hostname_file" => spec.hostname_file = Some(value),
             b"net_namespace" => spec.net_namespace = Some(value),
             b"hostname" => spec.hostname = Some(value),
+            b"ipc_namespace" => spec.ipc_namespace = Some(value),
+            b"shm" => spec.shm = Some(value),
+            b"bounding_capabilities" => spec.bounding_capabilities = Some(parse_value(key, value)?),
+            b"ambient_capabilities" => spec.ambient_capabilities = Some(parse_value(key, value)?),
+            b"seccomp" => spec.seccomp = Some(value_as_str(key, value)?),
             b"open_stdin" => spec.open_stdin = value.to_bytes() == b"1",
             b"other_user" => spec.other_user = value.to_bytes() == b"1",
             b"beneath" => spec.task_writable_dirs.push(value),

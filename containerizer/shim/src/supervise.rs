@@ -208,11 +208,12 @@ fn launch(
             // SAFETY: exits the child without running the parent's exit handlers.
             Some(0) => unsafe { libc::_exit(child_main(true)) },
             Some(pid) => Ok(pid),
-            None if child::runs_as_root(spec) => {
+            None if child::runs_as_root(spec) && spec.seccomp.is_none() => {
                 let argument_count = spec.args.len().max(spec.direct_argv.len());
                 sys::vfork_spawn(argument_count, &mut || child_main(false))
             }
-            // A child that switches to another user must not share the shim's memory.
+            // A child that switches to another user, or that its filter may kill, must not share
+            // the shim's memory.
             None => match sys::fork() {
                 // SAFETY: exits the child without running the parent's exit handlers.
                 Ok(0) => unsafe { libc::_exit(child_main(false)) },

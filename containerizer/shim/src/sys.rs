@@ -379,8 +379,8 @@ pub fn kill(pid: pid_t, signal: c_int) {
     unsafe { libc::kill(pid, signal) };
 }
 
-/// Sends a signal through a pidfd, ignoring errors such as a process that has already exited.
-pub fn pidfd_send_signal(pidfd: &OwnedFd, signal: c_int) {
+/// Sends a signal through a pidfd. Returns `false` if the process is gone or may not be signaled.
+pub fn pidfd_send_signal(pidfd: &OwnedFd, signal: c_int) -> bool {
     let null = ptr::null::<libc::siginfo_t>();
     // SAFETY: the descriptor is open, and the unused argument is NULL.
     unsafe {
@@ -390,8 +390,8 @@ pub fn pidfd_send_signal(pidfd: &OwnedFd, signal: c_int) {
             signal,
             null,
             0,
-        )
-    };
+        ) == 0
+    }
 }
 
 /// Returns whether a child has exited. Does not reap it, so its pid cannot be reused.

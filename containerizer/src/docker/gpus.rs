@@ -7,12 +7,20 @@ use std::{
 };
 
 /// Tracks the GPU indices allocated to each container.
-#[derive(Default)]
 pub(super) struct GpuAllocator {
+    /// The indices that may be allocated; `None` for all.
+    devices: Option<Vec<usize>>,
     allocations: Mutex<BTreeMap<String, Vec<usize>>>,
 }
 
 impl GpuAllocator {
+    pub fn new(devices: Option<Vec<usize>>) -> GpuAllocator {
+        GpuAllocator {
+            devices,
+            allocations: Mutex::default(),
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Vec<usize>>> {
         // No critical section of this lock can panic midway through an update.
         self.allocations
@@ -21,16 +29,29 @@ impl GpuAllocator {
     }
 
     /// Allocates the `count` lowest free indices, replacing the container's previous allocation.
-    /// The agent's resource accounting ensures that enough GPUs exist.
-    pub fn allocate(&self, container: &str, count: usize) -> Vec<String> {
+    /// The agent's resource accounting ensures that enough GPUs exist, except for nested containers.
+    pub fn allocate(&self, container: &str, count: usize) -> Result<Vec<String>, String> {
         let mut allocations = self.lock();
         allocations.remove(container);
         let in_use: Vec<usize> = allocations.values().flatten().copied().collect();
-        let free = (0..).filter(|it| !in_use.contains(it));
-        let indices: Vec<usize> = free.take(count).collect();
+        let is_free = |it: &usize| !in_use.contains(it);
+        let indices: Vec<usize> = match &self.devices {
+            Some(devices) => devices
+                .iter()
+                .copied()
+                .filter(is_free)
+                .take(count)
+                .collect(),
+            None => (0..).filter(is_free).take(count).collect(),
+        };
+        if indices.len() < count {
+            return Err(format!(
+                "fewer than {count} of the GPUs in --nvidia_gpu_devices are free"
+            ));
+        }
         let names = indices.iter().map(usize::to_string).collect();
         allocations.insert(container.to_owned(), indices);
-        names
+        Ok(names)
     }
 
     /// Records the GPUs of a recovered container from the device IDs in its create request,
@@ -66,16 +87,24 @@ mod tests {
 
     #[test]
     fn containers_never_share_a_gpu() {
-        let gpus = GpuAllocator::default();
+        let gpus = GpuAllocator::new(None);
         let known = ["1", "vendor.com/class=a"].map(str::to_owned);
         gpus.recover("earlier", 1, known.iter());
-        assert_eq!(gpus.allocate("a", 2), ["0", "2"]);
-        assert_eq!(gpus.allocate("b", 1), ["3"]);
+        assert_eq!(gpus.allocate("a", 2).expect("free GPUs"), ["0", "2"]);
+        assert_eq!(gpus.allocate("b", 1).expect("free GPUs"), ["3"]);
         gpus.release("a");
         gpus.recover("older", 1, [].iter());
-        assert_eq!(gpus.allocate("c", 1), ["2"]);
+        assert_eq!(gpus.allocate("c", 1).expect("free GPUs"), ["2"]);
         gpus.release("older");
         // A retried create replaces the previous allocation.
-        assert_eq!(gpus.allocate("c", 1), ["0"]);
+        assert_eq!(gpus.allocate("c", 1).expect("free GPUs"), ["0"]);
+    }
+
+    #[test]
+    fn only_listed_gpus_are_allocated() {
+        let gpus = GpuAllocator::new(Some(vec![1, 3]));
+        assert_eq!(gpus.allocate("a", 1).expect("free GPUs"), ["1"]);
+        assert!(gpus.allocate("b", 2).is_err());
+        assert_eq!(gpus.allocate("b", 1).expect("free GPUs"), ["3"]);
     }
 }

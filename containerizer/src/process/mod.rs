@@ -23,6 +23,7 @@ use crate::{
     },
     config::{LogLimits, ProcessConfig},
     event::{Exit, FailureClass, Limitation, StartedContainer, Termination},
+    isolation::{ProcessIsolation, Restrictions},
     network::JoinedNetwork,
     runtime::{ContainerDir, now_ms},
     runtime_dirs::RuntimeDirs,
@@ -255,7 +256,13 @@ impl ProcessLauncher {
         dir: &ContainerDir,
         user: Option<&User>,
         network: Option<&JoinedNetwork>,
+        isolation: &ProcessIsolation,
     ) -> Result<Shim, LaunchError> {
+        self.check_namespaces(spec, isolation)?;
+        isolation
+            .restrictions
+            .store(dir)
+            .map_err(LaunchError::runtime)?;
         let group = self.tree.as_ref().map(|it| it.cgroup(&spec.container_id));
         let is_init = self.uses_pid_namespace(spec);
         let shim_spec = async {
@@ -274,10 +281,35 @@ impl ProcessLauncher {
                     })?;
                 }
             }
-            self.build_shim_spec(spec, user, group.as_ref(), network)
+            self.build_shim_spec(spec, user, group.as_ref(), network, isolation)
                 .await
         };
         Shim::start(&self.fork_client, dir, is_init, shim_spec, group.clone()).await
+    }
+
+    /// Fails if the task would lack a namespace that it must have.
+    fn check_namespaces(
+        &self,
+        spec: &ContainerSpec,
+        isolation: &ProcessIsolation,
+    ) -> Result<(), LaunchError> {
+        if isolation.requires_pid_namespace && !self.uses_pid_namespace(spec) {
+            let cause = match self.pid_namespace {
+                true => "remove container.linux_info.share_pid_namespace",
+                false => "it cannot create PID namespaces",
+            };
+            return Err(LaunchError::invalid(format!(
+                "this agent runs with --disallow_sharing_agent_pid_namespace: {cause}"
+            )));
+        }
+        // Sessions and checks also enter a task's namespaces only if it has this one.
+        if isolation.ipc_namespace.is_some() && !self.mount_namespace {
+            return Err(LaunchError::runtime(
+                "a process task can have an IPC namespace only if the agent can create mount \
+                 namespaces",
+            ));
+        }
+        Ok(())
     }
 
     fn uses_pid_namespace(&self, spec: &ContainerSpec) -> bool {
@@ -326,6 +358,7 @@ impl ProcessLauncher {
         user: Option<&User>,
         group: Option<&Cgroup>,
         network: Option<&JoinedNetwork>,
+        isolation: &ProcessIsolation,
     ) -> Result<Vec<u8>, LaunchError> {
         let mut out = SpecWriter::new();
         command::put_command(&mut out, &spec.command)?;
@@ -354,6 +387,13 @@ impl ProcessLauncher {
             resolv_conf::put_network(&mut out, network);
         } else if let Some(file) = &self.resolv_conf {
             out.put("resolv_conf", file);
+        }
+        isolation.restrictions.put(&mut out, true);
+        if let Some(pin) = &isolation.ipc_namespace {
+            out.put("ipc_namespace", pin);
+        }
+        if let Some(dir) = &isolation.shm {
+            out.put("shm", dir);
         }
         if spec.open_stdin {
             out.put("open_stdin", "1");
@@ -519,6 +559,7 @@ impl ProcessLauncher {
         command::put_command(&mut out, command).map_err(|it| it.message)?;
         command::put_environment(&mut out, spec, command).map_err(|it| it.message)?;
         out.put("cwd", &spec.sandbox);
+        Restrictions::read(dir)?.put(&mut out, true);
         let group = self.find_cgroup(&spec.container_id);
         self.put_user_and_cgroups(&mut out, user.as_ref(), group.as_ref());
         if self.mount_namespace || self.pid_namespace {

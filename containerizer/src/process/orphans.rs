@@ -12,7 +12,7 @@ use super::{
 use crate::runtime_dirs::RuntimeDirs;
 use procfs::process::{Process, Stat, all_processes};
 use rustix::process::{Signal, geteuid};
-use std::{fs, os::unix::fs::MetadataExt, path::Path, time::Duration};
+use std::{ffi::OsStr, fs, os::unix::fs::MetadataExt, path::Path, time::Duration};
 
 /// Interval between attempts to kill the children of a shim that has not exited.
 const KILL_RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -73,6 +73,31 @@ fn container_id_of(process: &Process, runtime_dirs: &RuntimeDirs) -> Option<Stri
         && mode == "run"
         && (is_runtime_dir(parent) || parent.canonicalize().is_ok_and(|it| is_runtime_dir(&it)));
     is_own_shim.then(|| dir.file_name()?.to_str().map(str::to_owned))?
+}
+
+/// Kills the processes whose environment names this sandbox. Without a cgroup, nothing else
+/// identifies a task's processes once both its shim and the fork server have been killed.
+pub(super) fn kill_by_sandbox(sandbox: &Path) {
+    let is_in_task = |process: &Process| {
+        let variables = process.environ().unwrap_or_default();
+        variables
+            .get(OsStr::new("MESOS_SANDBOX"))
+            .is_some_and(|it| it == sandbox.as_os_str())
+    };
+    // A process may fork between a scan and its signal.
+    for _ in 0..MAX_KILL_ATTEMPTS {
+        let processes = all_processes().into_iter().flatten().flatten();
+        let found: Vec<Stat> = processes
+            .filter(is_in_task)
+            .filter_map(|it| it.stat().ok())
+            .collect();
+        if found.is_empty() {
+            return;
+        }
+        for stat in &found {
+            signal_process(identity_of(stat), Signal::KILL);
+        }
+    }
 }
 
 fn identity_of(stat: &Stat) -> ProcessIdentity {

@@ -13,6 +13,7 @@ use crate::{
     containerizer::{ContainerHandle, lock},
     environment::{self, Environment},
     event::Exit,
+    isolation::Restrictions,
     session::{CHUNK_BYTES, CommandInput, InputQueues, SessionOutput, SessionRequest, WindowSize},
     users::{self, User},
 };
@@ -118,6 +119,7 @@ impl ProcessLauncher {
             out.put("env", line);
         }
         out.put("cwd", &spec.sandbox).put("open_stdin", "1");
+        Restrictions::read(&container.container_dir)?.put(&mut out, uid(&task_user) == uid(&user));
         command::put_rlimits(&mut out, spec).map_err(|it| it.message)?;
         let group = self.find_cgroup(&spec.container_id);
         self.put_user_and_cgroups(&mut out, user.as_ref(), group.as_ref());

@@ -151,7 +151,7 @@ impl Shim {
         if let Some(file) = ExitFile::read(&exit)? {
             return Ok(RecoveredShim::Exited(ShimExit::Recorded(file)));
         }
-        kill_remaining_processes(&state, cgroup.as_ref());
+        kill_remaining_processes(dir, &state, cgroup.as_ref());
         Ok(RecoveredShim::Exited(ShimExit::Lost))
     }
 
@@ -163,7 +163,7 @@ impl Shim {
         match ExitFile::read(&self.dir.file("exit")) {
             Ok(Some(file)) => ShimExit::Recorded(file),
             _ => {
-                kill_remaining_processes(&self.state, self.cgroup.as_ref());
+                kill_remaining_processes(&self.dir, &self.state, self.cgroup.as_ref());
                 ShimExit::Lost
             }
         }
@@ -207,12 +207,15 @@ pub(super) fn open_pidfd(pid: i32) -> io::Result<AsyncFd<OwnedFd>> {
 
 /// Cleans up after a shim that was killed before it wrote its exit file. The parent-death signal
 /// kills the task itself; this kills any remaining processes.
-fn kill_remaining_processes(state: &ShimState, cgroup: Option<&Cgroup>) {
+fn kill_remaining_processes(dir: &ContainerDir, state: &ShimState, cgroup: Option<&Cgroup>) {
     for process in [state.init, Some(state.task)].into_iter().flatten() {
         signal_process(process, Signal::KILL);
     }
     if let Some(cgroup) = cgroup {
         cgroup.kill();
+    } else if let Ok(Some(spec)) = dir.read_spec() {
+        // Reading another process's memory can block.
+        tokio::task::spawn_blocking(move || super::orphans::kill_by_sandbox(&spec.sandbox));
     }
 }
 
