@@ -9,7 +9,7 @@ use http::{HeaderValue, StatusCode, header, request::Parts};
 use prost::Message as _;
 use std::{sync::Arc, time::Duration};
 use tepui_agent_machine::{
-    drop_oversized_data,
+    ExecutorStatus, drop_oversized_data,
     input::{AgentInput, ExecutorCall, SubscriptionId},
     model::{
         id, truncate,
@@ -53,59 +53,89 @@ pub(super) async fn handle_call(
     if kind == Type::Heartbeat {
         return Ok(respond::empty(StatusCode::ACCEPTED));
     }
-    let (framework_id, executor_id) = (call.framework_id.value, call.executor_id.value);
-    let executor = app.inbox.executor_status(&framework_id, &executor_id).await;
-    let executor = executor.ok_or_else(|| {
-        let text = "the agent is still recovering; retry later\n";
-        ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text)
-    })?;
-    let executor = executor.ok_or_else(|| {
-        let text = format!(
-            "framework {framework_id:?} has no executor {executor_id:?} on this agent; tasks \
-             without a custom executor are run by the agent itself\n"
-        );
-        ApiError::bad_request(text)
-    })?;
-    if token_container.is_some_and(|it| it != executor.container_id) {
-        let text = "the token belongs to another executor\n";
-        return Err(ApiError::new(StatusCode::FORBIDDEN, text).into());
-    }
-    let to_input = |call| AgentInput::Executor {
-        framework_id: framework_id.clone(),
-        executor_id: executor_id.clone(),
-        call,
-    };
-    if let (Type::Subscribe, Some(subscribe)) = (kind, call.subscribe) {
+    let key = (&call.framework_id.value, &call.executor_id.value);
+    let executor = app.inbox.executor_status(key.0, key.1).await;
+    let executor = check_executor(executor, &call, token_container.as_deref())?;
+    if kind == Type::Subscribe {
         let accept = body::negotiate(&parts.headers)?;
-        let updates = subscribe.unacknowledged_updates.into_iter();
-        let mut updates: Vec<TaskStatus> = updates.map(|it| it.status).collect();
-        for status in &mut updates {
-            validate_status(status, &executor_id)?;
-        }
-        let tasks = subscribe.unacknowledged_tasks.into_iter();
-        let (subscription, events) = app.executors.subscribe();
-        // From here on, dropping the guard reports the end of the subscription.
-        let guard = SubscriptionGuard {
-            app: app.clone(),
-            framework_id: framework_id.clone(),
-            executor_id: executor_id.clone(),
-            subscription,
-        };
-        let call = ExecutorCall::Subscribe {
-            subscription,
-            tasks: tasks.map(|it| it.task_id.value).collect(),
-            updates,
-        };
-        app.inbox.send(to_input(call)).await;
+        let (guard, events, input) = open_subscription(&app, call)?;
+        app.inbox.send(input).await;
         return Ok(event_stream_response(guard, events, accept));
     }
     if !executor.is_subscribed {
         let text = "the executor is not subscribed\n";
         return Err(ApiError::new(StatusCode::FORBIDDEN, text).into());
     }
+    submit_call(&app, call).await?;
+    Ok(respond::empty(StatusCode::ACCEPTED))
+}
+
+/// Checks the result of looking up the executor that a call names, and that a token is its own.
+pub(super) fn check_executor(
+    found: Option<Option<ExecutorStatus>>,
+    call: &Call,
+    token_container: Option<&str>,
+) -> Result<ExecutorStatus, ApiError> {
+    let executor = found.ok_or_else(|| {
+        let text = "the agent is still recovering; retry later\n";
+        ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text)
+    })?;
+    let executor = executor.ok_or_else(|| {
+        ApiError::bad_request(format!(
+            "framework {:?} has no executor {:?} on this agent; tasks without a custom executor \
+             are run by the agent itself\n",
+            call.framework_id.value, call.executor_id.value
+        ))
+    })?;
+    if token_container.is_some_and(|it| it != executor.container_id) {
+        let text = "the token belongs to another executor\n";
+        return Err(ApiError::new(StatusCode::FORBIDDEN, text));
+    }
+    Ok(executor)
+}
+
+/// Opens the subscription for a SUBSCRIBE call. Returns it with the input that the caller must send
+/// to the state machine.
+pub(super) fn open_subscription(
+    app: &Arc<ApiContext>,
+    call: Call,
+) -> Result<(SubscriptionGuard, ExecutorEventReceiver, AgentInput), ApiError> {
+    let (framework_id, executor_id) = (call.framework_id.value, call.executor_id.value);
+    let subscribe = call.subscribe.unwrap_or_default();
+    let updates = subscribe.unacknowledged_updates.into_iter();
+    let mut updates: Vec<TaskStatus> = updates.map(|it| it.status).collect();
+    for status in &mut updates {
+        validate_and_count(app, status, &executor_id)?;
+    }
+    let tasks = subscribe.unacknowledged_tasks.into_iter();
+    let (subscription, events) = app.executors.subscribe(&framework_id, &executor_id);
+    // From here on, dropping the guard reports the end of the subscription.
+    let guard = SubscriptionGuard {
+        app: app.clone(),
+        framework_id: framework_id.clone(),
+        executor_id: executor_id.clone(),
+        subscription,
+    };
+    let call = ExecutorCall::Subscribe {
+        subscription,
+        tasks: tasks.map(|it| it.task_id.value).collect(),
+        updates,
+    };
+    let input = AgentInput::Executor {
+        framework_id,
+        executor_id,
+        call,
+    };
+    Ok((guard, events, input))
+}
+
+/// Sends an UPDATE or MESSAGE call to the state machine.
+pub(super) async fn submit_call(app: &ApiContext, call: Call) -> Result<(), ApiError> {
+    let is_update = call.r#type() == Type::Update;
+    let (framework_id, executor_id) = (call.framework_id.value, call.executor_id.value);
     let call = match (call.update, call.message) {
-        (Some(mut update), _) if kind == Type::Update => {
-            validate_status(&mut update.status, &executor_id)?;
+        (Some(mut update), _) if is_update => {
+            validate_and_count(app, &mut update.status, &executor_id)?;
             ExecutorCall::Update(Box::new(update.status))
         }
         (_, message) => {
@@ -115,13 +145,27 @@ pub(super) async fn handle_call(
                     "message.data has {} bytes: expected at most {MAX_MESSAGE_BYTES}\n",
                     data.len()
                 );
-                return Err(ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, text).into());
+                return Err(ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, text));
             }
             ExecutorCall::Message(data)
         }
     };
-    app.inbox.send(to_input(call)).await;
-    Ok(respond::empty(StatusCode::ACCEPTED))
+    let input = AgentInput::Executor {
+        framework_id,
+        executor_id,
+        call,
+    };
+    app.inbox.send(input).await;
+    Ok(())
+}
+
+fn validate_and_count(
+    app: &ApiContext,
+    status: &mut TaskStatus,
+    executor_id: &str,
+) -> Result<(), ApiError> {
+    let result = validate_status(status, executor_id);
+    result.inspect_err(|_| app.counters.count_malformed_status_update())
 }
 
 /// Returns the call's type after checking that the field for that type is present.
@@ -187,7 +231,7 @@ fn authenticate_executor(app: &ApiContext, parts: &Parts) -> Result<Option<Strin
 }
 
 /// Closes an executor subscription and notifies the state machine when dropped.
-struct SubscriptionGuard {
+pub(super) struct SubscriptionGuard {
     app: Arc<ApiContext>,
     framework_id: String,
     executor_id: String,

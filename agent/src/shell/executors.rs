@@ -14,7 +14,9 @@ use std::{
     },
 };
 use tepui_agent_machine::{
-    input::SubscriptionId, model::wire::executor::Event, output::SubscriptionCommand,
+    input::SubscriptionId,
+    model::wire::executor::{Event, event},
+    output::SubscriptionCommand,
 };
 use tokio::sync::mpsc;
 
@@ -27,6 +29,7 @@ const MAX_QUEUED_MESSAGE_BYTES: usize = 16 << 20;
 /// The token signing key, kept in the work directory so that tokens stay valid across agent
 /// restarts.
 const KEY_FILE: &str = "executors.key";
+const V0_ACTOR_PREFIX: &str = "slave(1)-";
 
 /// The open executor subscriptions, and the key that signs executor tokens.
 #[derive(Debug)]
@@ -39,6 +42,8 @@ pub(crate) struct ExecutorRegistry {
 /// Sending side of an executor's event queue.
 #[derive(Debug)]
 struct ExecutorEventSender {
+    framework_id: String,
+    executor_id: String,
     sender: mpsc::Sender<Event>,
     /// Bytes of framework messages in the queue.
     queued_bytes: Arc<AtomicUsize>,
@@ -94,10 +99,27 @@ impl ExecutorRegistry {
 
     /// Returns the container ID that a token was issued for, or `None` if the token is invalid.
     pub(crate) fn verify_token<'a>(&self, token: &'a str) -> Option<&'a str> {
-        let (container_id, signature) = token.rsplit_once('.')?;
+        self.signed_text(token)
+            .filter(|it| !it.starts_with(V0_ACTOR_PREFIX))
+    }
+
+    /// Returns the actor name under which the v0 executor in a container addresses the agent. It
+    /// takes the place of a token, which v0 drivers cannot send. Drivers may log it, so it is not
+    /// valid as one.
+    pub(crate) fn v0_actor(&self, container_id: &str) -> String {
+        self.token(&format!("{V0_ACTOR_PREFIX}{container_id}"))
+    }
+
+    /// Returns the container ID that an actor name was issued for, or `None` if it is invalid.
+    pub(crate) fn verify_v0_actor<'a>(&self, actor: &'a str) -> Option<&'a str> {
+        self.signed_text(actor)?.strip_prefix(V0_ACTOR_PREFIX)
+    }
+
+    fn signed_text<'a>(&self, token: &'a str) -> Option<&'a str> {
+        let (text, signature) = token.rsplit_once('.')?;
         let tag = BASE64.decode(signature).ok()?;
-        hmac::verify(&self.key, container_id.as_bytes(), &tag).ok()?;
-        Some(container_id)
+        hmac::verify(&self.key, text.as_bytes(), &tag).ok()?;
+        Some(text)
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<SubscriptionId, ExecutorEventSender>> {
@@ -108,11 +130,17 @@ impl ExecutorRegistry {
     }
 
     /// Opens a subscription. Its stream ends when it is replaced or its queue overflows.
-    pub(crate) fn subscribe(&self) -> (SubscriptionId, ExecutorEventReceiver) {
+    pub(crate) fn subscribe(
+        &self,
+        framework_id: &str,
+        executor_id: &str,
+    ) -> (SubscriptionId, ExecutorEventReceiver) {
         let id = SubscriptionId(self.last_id.fetch_add(1, Ordering::Relaxed) + 1);
         let (sender, receiver) = mpsc::channel(MAX_QUEUED_EVENTS);
         let queued_bytes = Arc::<AtomicUsize>::default();
         let subscription = ExecutorEventSender {
+            framework_id: framework_id.to_owned(),
+            executor_id: executor_id.to_owned(),
             sender,
             queued_bytes: queued_bytes.clone(),
         };
@@ -129,6 +157,22 @@ impl ExecutorRegistry {
     /// Removes a subscription whose executor has disconnected.
     pub(crate) fn close(&self, id: SubscriptionId) {
         self.lock().remove(&id);
+    }
+
+    /// Queues a framework message that has bypassed the master. It is dropped if the executor is
+    /// not subscribed.
+    pub(crate) fn send_message(&self, framework_id: &str, executor_id: &str, data: bytes::Bytes) {
+        let newest = self.lock().iter().rev().find_map(|(id, it)| {
+            (it.framework_id == framework_id && it.executor_id == executor_id).then_some(*id)
+        });
+        if let Some(id) = newest {
+            let event = Event {
+                r#type: Some(event::Type::Message.into()),
+                message: Some(event::Message { data }),
+                ..Event::default()
+            };
+            self.send(id, SubscriptionCommand::Event(Box::new(event)));
+        }
     }
 
     /// Applies a command from the state machine to a subscription, without blocking.
@@ -172,7 +216,6 @@ fn generate_key(file: &Path) -> io::Result<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tepui_agent_machine::model::wire::executor::event;
 
     #[test]
     fn token_is_bound_to_its_container_and_survives_restart() {
@@ -184,6 +227,10 @@ mod tests {
         for invalid in [forged.as_str(), "", "x", "c1.", "c1.x"] {
             assert_eq!(restarted.verify_token(invalid), None, "{invalid}");
         }
+        let actor = restarted.v0_actor("c1");
+        assert_eq!(restarted.verify_v0_actor(&actor), Some("c1"));
+        assert_eq!(restarted.verify_token(&actor), None);
+        assert_eq!(restarted.verify_v0_actor(&token), None);
         let other = tempfile::tempdir().unwrap();
         let other = ExecutorRegistry::new(other.path()).unwrap();
         assert_eq!(other.verify_token(&token), None);
@@ -193,7 +240,7 @@ mod tests {
     async fn framework_messages_do_not_crowd_out_other_events() {
         let dir = tempfile::tempdir().unwrap();
         let executors = ExecutorRegistry::new(dir.path()).unwrap();
-        let (id, mut events) = executors.subscribe();
+        let (id, mut events) = executors.subscribe("f", "e");
         let message = event::Message {
             data: vec![0; MAX_QUEUED_MESSAGE_BYTES / 4].into(),
         };
