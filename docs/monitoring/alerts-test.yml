@@ -121,6 +121,19 @@ tests:
             exp_annotations:
               summary: '3 agents are unreachable'
               description: 'The state of their tasks is unknown. Run `tepui agents` to list the agents.'
+  - name: agent removal is paused
+    interval: 1m
+    input_series:
+      - { series: 'tepui_master_agent_removal_paused{instance="a"}', values: '0 0 1x5' }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: TepuiAgentRemovalPaused, exp_alerts: [] }
+      - eval_time: 4m
+        alertname: TepuiAgentRemovalPaused
+        exp_alerts:
+          - exp_labels: { severity: 'critical', instance: 'a' }
+            exp_annotations:
+              summary: 'Too many agents have not reregistered after a leader change'
+              description: 'Their tasks are not replaced until the agents return or are marked gone. See "Agent removal" in docs/safety-limits.md.'
   - name: agent is not registered
     interval: 1m
     input_series:

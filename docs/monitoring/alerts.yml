@@ -60,6 +60,13 @@ groups:
         annotations:
           summary: "{{ $value }} agents are unreachable"
           description: The state of their tasks is unknown. Run `tepui agents` to list the agents.
+      - alert: TepuiAgentRemovalPaused
+        expr: tepui_master_agent_removal_paused == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: Too many agents have not reregistered after a leader change
+          description: Their tasks are not replaced until the agents return or are marked gone. See "Agent removal" in docs/safety-limits.md.
       - alert: TepuiAgentNotRegistered
         expr: tepui_agent_registered == 0
         for: 5m

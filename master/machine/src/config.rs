@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use tepui_allocator::AllocatorOptions;
 use tepui_auth::acls::Authorizer;
+use tepui_model::id::Principal;
 use tepui_model::role::Role;
 use tepui_model::wire;
 
@@ -32,6 +33,14 @@ pub struct MachineConfig {
     /// `--agent_reregister_timeout`: how long a disconnected agent has to re-register. Default: 10
     /// min.
     pub agent_reregister_timeout: Duration,
+    /// `--agent_removal_rate_limit`, as the minimum time between marking two agents unreachable.
+    /// Default: zero.
+    pub agent_removal_interval: Duration,
+    /// `--recovery_agent_removal_limit`: while a higher percentage of the agents has not
+    /// re-registered in this term, none of them is marked unreachable. Default: 100.
+    pub recovery_agent_removal_percent: f64,
+    /// `--max_executors_per_agent`: number of executors at which an agent is no longer offered.
+    pub max_executors_per_agent: Option<usize>,
     /// `--offer_timeout`: age at which an offer is rescinded; `None` means never.
     pub offer_timeout: Option<Duration>,
     /// `--preemption`: which roles may preempt or be preempted. Default: none.
@@ -57,6 +66,18 @@ pub struct MachineConfig {
     pub max_reconcile_tasks: usize,
     /// `--state_quota`: size limit for each principal's variables and leases in the state service.
     pub state_quota: StateQuota,
+    /// Where secret references are looked up.
+    pub secret_store: SecretStore,
+}
+
+/// The Marathon whose records in the state service are the cluster's secrets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SecretStore {
+    /// `--secret_store_principal`, or `None` if frameworks do not authenticate and so share one
+    /// namespace.
+    pub principal: Option<Principal>,
+    /// `--secret_store_framework`.
+    pub framework_name: String,
 }
 
 /// Per-principal storage quota of the state service, in bytes.
@@ -142,6 +163,9 @@ impl Default for MachineConfig {
             agent_ping_timeout: Duration::from_secs(15),
             max_agent_ping_timeouts: 5,
             agent_reregister_timeout: Duration::from_secs(600),
+            agent_removal_interval: Duration::ZERO,
+            recovery_agent_removal_percent: 100.0,
+            max_executors_per_agent: None,
             offer_timeout: None,
             preemption: PreemptionConfig::default(),
             root_submissions: true,
@@ -155,6 +179,10 @@ impl Default for MachineConfig {
             // Enough for both built-in schedulers plus other clients when all are unauthenticated
             // and share one quota.
             state_quota: (192 << 20).into(),
+            secret_store: SecretStore {
+                principal: None,
+                framework_name: "marathon".to_owned(),
+            },
         }
     }
 }

@@ -11,7 +11,14 @@ impl Machine {
     /// time linear in the whole state; tests call it after every step.
     pub fn check_invariants(&self) {
         self.frameworks.check_invariants();
-        self.agents.check_invariants();
+        self.agents
+            .check_invariants(|it| self.pending_removals.contains(it));
+        for agent_id in self.pending_removals.agents() {
+            assert!(
+                self.agents.get(agent_id).is_some(),
+                "{agent_id} waits to be marked unreachable but is not admitted"
+            );
+        }
         self.offers.check_invariants();
         self.inverse_offers.check_invariants();
         self.watches.check_invariants();

@@ -48,5 +48,6 @@ mod tasks;
 mod tick;
 mod timers;
 
+pub use agents::removal_limits::AgentRemovalStatus;
 pub use config::MachineConfig;
 pub use machine::Machine;

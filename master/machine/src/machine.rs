@@ -20,6 +20,7 @@ use tepui_state::{ClusterState, TaskRecord, is_being_removed};
 
 use crate::agents::agent_gc;
 use crate::agents::agent_table::{AgentAddr, AgentFeatures, AgentTable, AgentTableEntry};
+use crate::agents::removal_limits::PendingRemovals;
 use crate::config::MachineConfig;
 use crate::counters::MasterCounters;
 use crate::frameworks::framework_table::FrameworkTable;
@@ -54,6 +55,7 @@ pub struct Machine {
     /// Each framework's `FrameworkInfo`, decoded once from its record because every call needs it.
     pub(crate) framework_infos: BTreeMap<FrameworkId, Arc<FrameworkInfo>>,
     pub(crate) agents: AgentTable,
+    pub(crate) pending_removals: PendingRemovals,
     pub(crate) offers: OfferTable,
     pub(crate) inverse_offers: InverseOfferTable,
     /// When each graceful drain starts to kill tasks.
@@ -144,6 +146,7 @@ impl Machine {
             frameworks: FrameworkTable::new(),
             framework_infos: BTreeMap::new(),
             agents: AgentTable::new(),
+            pending_removals: PendingRemovals::new(now),
             offers: OfferTable::default(),
             inverse_offers: InverseOfferTable::default(),
             drain_deadlines: Timers::new(),
@@ -228,6 +231,7 @@ impl Machine {
         [
             self.frameworks.next_deadline(),
             self.agents.next_deadline(),
+            self.pending_removals.next_deadline(),
             self.offers.next_deadline(),
             self.inverse_offers.next_deadline(),
             self.drain_deadlines.next_deadline(),
@@ -410,6 +414,7 @@ impl Machine {
         let agent_ids = recovered.iter().map(|(id, _, _)| id.clone());
         self.allocation_schedule
             .queue_agents_to_load(agent_ids.collect(), self.now);
+        self.pending_removals.agents_at_recovery = recovered.len();
         self.agents.recover(recovered);
     }
 
@@ -423,6 +428,7 @@ impl Machine {
 
     /// Applies an operation to the state and adds it to this step's log output.
     pub(crate) fn log_operation(&mut self, kind: Kind) {
+        let limited_agent = self.agent_with_executor_change(&kind);
         let mut operation = log::Operation { kind: Some(kind) };
         if let Err(error) = self
             .state
@@ -432,6 +438,9 @@ impl Machine {
             panic!("cannot log an operation: {error}");
         }
         self.output.operations.push(operation);
+        if let Some(agent_id) = limited_agent {
+            self.apply_executor_limit(&agent_id);
+        }
     }
 
     /// Attributes all operations logged so far in this step to `principal`.

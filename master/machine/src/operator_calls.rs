@@ -247,7 +247,7 @@ impl Machine {
         if deactivated {
             self.rescind_agent_offers(agent_id);
             self.allocator.deactivate_agent(agent_id);
-        } else if self.agents.is_connected(agent_id) {
+        } else if self.is_offerable(agent_id) {
             self.allocator.activate_agent(agent_id);
             self.allocation_schedule.trigger(self.now);
         }

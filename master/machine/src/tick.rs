@@ -13,6 +13,7 @@ impl Machine {
         while let Some(framework_id) = self.frameworks.pop_due_heartbeat(self.now, interval) {
             self.send_event(&framework_id, Event::Heartbeat);
         }
+        self.run_pending_removals();
         self.ping_agents();
         self.expire_agents();
         self.expire_frameworks();

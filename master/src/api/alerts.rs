@@ -1,5 +1,5 @@
-//! Alerts that cannot be derived from the listing tables: disconnected or lagging masters, and
-//! flapping agents, which only the event history reveals.
+//! Alerts that cannot be derived from the listing tables: disconnected or lagging masters, paused
+//! agent removal, and flapping agents, which only the event history reveals.
 
 use super::context::AppContext;
 use crate::shell::peers::{PeerContext, member_metadata};
@@ -15,13 +15,14 @@ const FLAPPING_THRESHOLD: usize = 3;
 /// entries in a few seconds.
 const LAG_THRESHOLD_ENTRIES: u64 = 5000;
 
-/// Returns the alerts about leadership, followers and flapping agents, as this master sees them.
+/// Returns the alerts about leadership, followers and agents, as this master sees them.
 pub(super) fn collect_alerts(app: &AppContext) -> Vec<Alert> {
     let mut alerts = follower_alerts(&app.peers);
     if app.leadership.borrow().leader.is_none() {
         let message = "no leader elected: the cluster is read-only until a majority of the masters is available";
         alerts.push(master_alert(AlertLevel::Error, message.to_owned()));
     }
+    alerts.extend(paused_removal_alert(app));
     alerts.extend(flapping_agent_alerts(app));
     alerts
 }
@@ -68,6 +69,25 @@ fn follower_alerts(peers: &PeerContext) -> Vec<Alert> {
         Some(master_alert(AlertLevel::Error, message))
     });
     alerts.collect()
+}
+
+/// Returns an alert while `--recovery_agent_removal_limit` holds back the removal of agents.
+fn paused_removal_alert(app: &AppContext) -> Option<Alert> {
+    let status = app.shared.agent_removals();
+    status.is_paused.then(|| Alert {
+        level: AlertLevel::Error,
+        list: "agents",
+        message: format!(
+            "agent removal is paused: {} of {} agents have not reregistered (limit: {}%); restore \
+             the network, or run `tepui agent gone` for those that will not return",
+            status.missing,
+            status.agents_at_recovery,
+            app.settings.machine.recovery_agent_removal_percent
+        ),
+        filter: "state=recovering".to_owned(),
+        count: status.missing,
+        since: None,
+    })
 }
 
 /// Returns an alert for each agent that recently disconnected several times.

@@ -26,6 +26,7 @@ use std::{
     time::{Duration, Instant as SystemInstant},
 };
 use tepui_master_machine::{
+    AgentRemovalStatus,
     config::MachineConfig,
     counters::{Counter, MasterCounters},
     input::{ConnectionId, MasterInput},
@@ -113,6 +114,8 @@ pub(crate) struct MachineStatus {
     pub(crate) panics: u64,
     /// Number of background invariant checks that failed.
     pub(crate) invariant_violations: u64,
+    /// The effect of the limits on agent removal in this term.
+    pub(crate) agent_removals: AgentRemovalStatus,
 }
 
 impl MachineThreadShared {
@@ -142,6 +145,12 @@ impl MachineThreadShared {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone()
+    }
+
+    /// Returns the effect of the limits on agent removal; none unless this master is the leader.
+    pub(crate) fn agent_removals(&self) -> AgentRemovalStatus {
+        let status = self.status.lock().unwrap_or_else(PoisonError::into_inner);
+        status.agent_removals
     }
 
     /// Returns a copy of the timers.
@@ -438,6 +447,9 @@ impl MachineThread {
             );
         }
         self.filter_count_schedule.1 = false;
+        self.deps
+            .shared
+            .with_status(|status| status.agent_removals = AgentRemovalStatus::default());
         self.deps.shared.is_leading.store(false, Ordering::Release);
         // Clear the fence first, so that a task that finds its stream closed can tell why.
         self.deps.shared.fence.send_replace(None);
@@ -641,13 +653,37 @@ impl MachineThread {
             || self
                 .invariant_checker
                 .check_next_agent(leader_term.machine());
+        let agent_removals = leader_term.machine().agent_removal_status();
+        log_agent_removal_changes(self.deps.shared.agent_removals(), agent_removals);
         self.deps.shared.with_status(|status| {
+            status.agent_removals = agent_removals;
             status.invariant_violations += u64::from(!invariants_hold);
             status.counters = Some(counters);
             if let Some(filter_counts) = filter_counts {
                 status.filter_counts = filter_counts;
             }
         });
+    }
+}
+
+/// Logs when a limit starts or stops delaying the removal of agents.
+fn log_agent_removal_changes(before: AgentRemovalStatus, after: AgentRemovalStatus) {
+    match (before.is_paused, after.is_paused) {
+        (false, true) => tracing::error!(
+            missing = after.missing,
+            agents = after.agents_at_recovery,
+            "agent removal is paused: more agents than --recovery_agent_removal_limit allows have \
+             not reregistered; restore the network, or run `tepui agent gone` for those that will \
+             not return"
+        ),
+        (true, false) => tracing::info!("agent removal has resumed"),
+        _ => {}
+    }
+    if before.queued == 0 && after.queued > 0 {
+        tracing::warn!(
+            queued = after.queued,
+            "--agent_removal_rate_limit delays marking agents unreachable"
+        );
     }
 }
 

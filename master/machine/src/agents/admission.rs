@@ -354,6 +354,7 @@ impl Machine {
             total,
             oversubscribed: None,
         };
+        self.cancel_unreachable(agent_id);
         self.agents.insert_connected(
             agent_id,
             registration.connection,

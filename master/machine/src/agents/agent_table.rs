@@ -171,6 +171,11 @@ impl AgentTable {
         self.recovered_count > 0
     }
 
+    /// Returns the number of admitted agents that have yet to re-register in this term.
+    pub(crate) fn recovered_count(&self) -> usize {
+        self.recovered_count
+    }
+
     pub(crate) fn find_by_connection(&self, connection: ConnectionId) -> Option<&AgentId> {
         self.by_connection.get(&connection)
     }
@@ -349,7 +354,7 @@ impl AgentTable {
         .min()
     }
 
-    pub(crate) fn check_invariants(&self) {
+    pub(crate) fn check_invariants(&self, has_timed_out: impl Fn(&AgentId) -> bool) {
         self.ping_timers.check_invariants();
         self.reregistration_timers.check_invariants();
         let mut connected = 0;
@@ -364,9 +369,9 @@ impl AgentTable {
             );
             assert_eq!(
                 agent.connection.is_none(),
-                self.reregistration_timers.get(agent_id).is_some(),
-                "{agent_id}: a re-registration timer must exist exactly while the agent is \
-                 disconnected"
+                self.reregistration_timers.get(agent_id).is_some() || has_timed_out(agent_id),
+                "{agent_id}: an agent must have a re-registration timer, or have timed out, exactly \
+                 while it is disconnected"
             );
             if let Some(connection) = agent.connection {
                 connected += 1;

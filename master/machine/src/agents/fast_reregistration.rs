@@ -92,6 +92,7 @@ impl Machine {
             }));
         }
         self.counters.increment(Counter::SlaveReregistrations);
+        self.cancel_unreachable(agent_id);
         let interval = self.config.agent_ping_timeout;
         self.agents
             .mark_connected(agent_id, connection, self.now, interval);

@@ -10,6 +10,7 @@ use tepui_model::wire::TaskState;
 use tepui_model::wire::task_status::Reason;
 use tepui_model::{link, log};
 
+use crate::agents::removal_limits::AgentTimeout;
 use crate::counters::Counter;
 use crate::input::ConnectionId;
 use crate::machine::Machine;
@@ -59,28 +60,23 @@ impl Machine {
         self.publish_agent_status(agent_id);
     }
 
-    /// Sends the pings that are due, and marks an agent unreachable after too many unanswered ones.
+    /// Sends the pings that are due, and times out an agent after too many unanswered ones.
     /// Pings to a disconnected agent count as unanswered.
     pub(crate) fn ping_agents(&mut self) {
         let interval = self.config.agent_ping_timeout;
         while let Some((agent_id, unanswered)) = self.agents.pop_due_ping(self.now, interval) {
             if unanswered >= self.config.max_agent_ping_timeouts {
-                self.counters.increment(Counter::SlaveUnreachableScheduled);
-                self.mark_unreachable(&agent_id, "it did not answer pings");
+                self.schedule_unreachable(&agent_id, AgentTimeout::Pings);
             } else {
                 self.send_to_agent(&agent_id, ToAgent::Ping(link::Ping { connected: true }));
             }
         }
     }
 
-    /// Marks agents unreachable that did not re-register within `agent_reregister_timeout`.
+    /// Times out the agents that did not re-register within `agent_reregister_timeout`.
     pub(crate) fn expire_agents(&mut self) {
         while let Some(agent_id) = self.agents.pop_reregistration_timeout(self.now) {
-            self.counters.increment(Counter::SlaveUnreachableScheduled);
-            if self.agents.is_recovered(&agent_id) {
-                self.counters.increment(Counter::RecoverySlaveRemovals);
-            }
-            self.mark_unreachable(&agent_id, "it did not register again in time");
+            self.schedule_unreachable(&agent_id, AgentTimeout::Reregistration);
         }
     }
 
@@ -133,6 +129,7 @@ impl Machine {
         }
         self.rescind_agent_offers(agent_id);
         self.rescind_inverse_offers(agent_id);
+        self.cancel_unreachable(agent_id);
         let link = self.agents.remove(agent_id);
         self.update_buffer.remove_agent(agent_id);
         let (state, reason, message) = match removal_reason {

@@ -198,7 +198,7 @@ impl Machine {
     }
 
     /// Adds an admitted agent to the allocator, or updates it there. Its resources are offered
-    /// while it is connected and not deactivated.
+    /// while [`Machine::is_offerable`] holds.
     pub(crate) fn sync_agent_to_allocator(&mut self, agent_id: &AgentId) {
         let Some(agent) = self.agents.get(agent_id) else {
             return;
@@ -210,7 +210,7 @@ impl Machine {
             capabilities: agent.capabilities.mesos,
             total: agent.offerable_resources(),
         };
-        let active = agent.connection.is_some() && !self.is_deactivated(agent_id);
+        let active = self.is_offerable(agent_id);
         let unavailability = self.scheduled_unavailability(&agent.host.hostname, &agent.address.ip);
         if self
             .allocation_schedule
@@ -235,7 +235,7 @@ impl Machine {
     pub(crate) fn reactivate_agent_in_allocator(&mut self, agent_id: &AgentId) {
         if !self.allocation_schedule.loaded_agents.contains(agent_id) {
             self.sync_agent_to_allocator(agent_id);
-        } else if !self.is_deactivated(agent_id) {
+        } else if self.is_offerable(agent_id) {
             self.allocator.activate_agent(agent_id);
             self.allocation_schedule.trigger(self.now);
         }

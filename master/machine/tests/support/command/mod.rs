@@ -135,6 +135,15 @@ pub fn configure(harness: &mut MasterHarness, args: &CommandArgs<'_>) {
     if let Some(tasks) = args.number("removal_budget") {
         config.task_removals_per_step = tasks;
     }
+    if let Some(interval) = args.get("removal_interval") {
+        config.agent_removal_interval = parse_duration(interval);
+    }
+    if let Some(percent) = args.number("recovery_limit") {
+        config.recovery_agent_removal_percent = percent;
+    }
+    if let Some(limit) = args.number("max_executors") {
+        config.max_executors_per_agent = Some(limit);
+    }
     if let Some(root) = args.number("root_submissions") {
         config.root_submissions = root;
     }
