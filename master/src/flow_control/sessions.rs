@@ -5,7 +5,10 @@
 //! subscription is closed if one of its calls makes the state machine panic. Calls that name no
 //! open subscription share one queue, and the state machine rejects them.
 
-use crate::{flow_control::input_queue::InputSender, shell::machine_thread::ReplicaEvent};
+use crate::{
+    flow_control::{framework_rate_limit::FrameworkThrottle, input_queue::InputSender},
+    shell::machine_thread::ReplicaEvent,
+};
 use std::{
     collections::HashMap,
     sync::{
@@ -25,6 +28,7 @@ use tepui_master_machine::{
 #[derive(Debug)]
 pub(crate) struct SchedulerSession {
     pub(crate) input_sender: Arc<InputSender<ReplicaEvent>>,
+    pub(crate) throttle: FrameworkThrottle,
     /// The principal that subscribed, if it was authenticated.
     principal: Option<Principal>,
     /// Set once SUBSCRIBED has been sent to the framework.
@@ -98,7 +102,11 @@ impl SchedulerSessions {
     pub(crate) fn new(fallback_sender: InputSender<ReplicaEvent>) -> SchedulerSessions {
         SchedulerSessions {
             by_stream_id: Mutex::default(),
-            fallback: new_session(Arc::new(fallback_sender), None),
+            fallback: new_session(
+                Arc::new(fallback_sender),
+                None,
+                FrameworkThrottle::default(),
+            ),
         }
     }
 
@@ -117,8 +125,9 @@ impl SchedulerSessions {
         input_sender: Arc<InputSender<ReplicaEvent>>,
         principal: Option<Principal>,
         framework_bytes: usize,
+        throttle: FrameworkThrottle,
     ) -> Arc<SchedulerSession> {
-        let session = new_session(input_sender, principal);
+        let session = new_session(input_sender, principal, throttle);
         session
             .framework_bytes
             .store(framework_bytes, Ordering::Relaxed);
@@ -141,9 +150,11 @@ impl SchedulerSessions {
 fn new_session(
     input_sender: Arc<InputSender<ReplicaEvent>>,
     principal: Option<Principal>,
+    throttle: FrameworkThrottle,
 ) -> Arc<SchedulerSession> {
     Arc::new(SchedulerSession {
         input_sender,
+        throttle,
         principal,
         framework_id: OnceLock::new(),
         framework_bytes: AtomicUsize::new(0),
@@ -179,7 +190,13 @@ mod tests {
         let input_queue = InputQueue::new();
         let connect = |id| input_queue.connect(ConnectionId(id), ConnectionClass::Client);
         let sessions = SchedulerSessions::new(connect(0));
-        sessions.open("one".into(), Arc::new(connect(1)), None, 1);
+        sessions.open(
+            "one".into(),
+            Arc::new(connect(1)),
+            None,
+            1,
+            FrameworkThrottle::default(),
+        );
         let source = |stream_id| sessions.get_or_fallback(stream_id).input_sender.source();
         assert_eq!(source(Some("one")), ConnectionId(1));
         assert_eq!(source(Some("two")), ConnectionId(0));
@@ -194,7 +211,13 @@ mod tests {
         let connect = |id| input_queue.connect(ConnectionId(id), ConnectionClass::Client);
         let sessions = SchedulerSessions::new(connect(0));
         let alice = Some(Principal::from("alice"));
-        let session = sessions.open("one".into(), Arc::new(connect(1)), alice, 1);
+        let session = sessions.open(
+            "one".into(),
+            Arc::new(connect(1)),
+            alice,
+            1,
+            FrameworkThrottle::default(),
+        );
         let ack = acknowledgement;
         assert!(
             !session.is_own_call(&ack("f", Some("alice"))),

@@ -18,6 +18,7 @@
 
 mod declare;
 mod files;
+mod ip_discovery;
 mod sources;
 pub mod unsupported;
 pub mod value;
@@ -215,6 +216,8 @@ pub struct StartupInfo {
     pub display_values: BTreeMap<String, String>,
     /// Upstream flags that were set but are ignored, each with the reason.
     pub ignored: Vec<String>,
+    /// The values of the upstream flags that are not declared, but were set to an accepted value.
+    pub accepted_values: BTreeMap<&'static str, String>,
     /// Settings that are valid but look like mistakes.
     pub warnings: Vec<String>,
     /// Name of the upstream program.
@@ -323,11 +326,12 @@ impl<F> FlagTable<F> {
                 }
             }
         }
+        ip_discovery::resolve(&mut raw_values);
         let flags = (self.flags.build)(&mut raw_values);
         let common = (CommonFlags::DECLARED.build)(&mut raw_values);
         errors.append(&mut raw_values.errors);
         let leave_out = self.parse_leave_out(&common.leave_out, &mut errors);
-        let mut ignored = Vec::new();
+        let (mut ignored, mut accepted_values) = (Vec::new(), BTreeMap::new());
         for (name, (known, origin, value)) in resolved {
             if let KnownFlag::Unsupported(unsupported) = known {
                 match unsupported.rejection_reason(&value) {
@@ -338,7 +342,12 @@ impl<F> FlagTable<F> {
                             advice,
                         })
                     }
-                    _ => ignored.push(format!("{origin}: {}", unsupported.reason)),
+                    rejection => {
+                        ignored.push(format!("{origin}: {}", unsupported.reason));
+                        if rejection.is_none() {
+                            accepted_values.insert(name, value.clone());
+                        }
+                    }
                 }
             }
         }
@@ -351,6 +360,7 @@ impl<F> FlagTable<F> {
             common,
             display_values: display_values.collect(),
             ignored,
+            accepted_values,
             warnings: Vec::new(),
             upstream_name: self.upstream.name,
         };

@@ -210,7 +210,11 @@ impl FlagValue for v1::DeviceWhitelist {
     }
 }
 
-fn parse_json_message<M: Message + Name + Default>(
+/// Parses a protobuf message from JSON. `name` is its name in error messages.
+///
+/// # Errors
+/// The JSON is invalid, or has an unknown key or enum value.
+pub fn parse_json_message<M: Message + Name + Default>(
     name: &str,
     text: &str,
 ) -> Result<M, FlagValueError> {

@@ -6,6 +6,7 @@ pub(crate) mod body_budget;
 pub mod common_endpoints;
 pub(crate) mod connection_limits;
 pub mod files;
+pub mod firewall;
 pub(crate) mod grpc_limits;
 pub(crate) mod header_timeout;
 pub(crate) mod http_middleware;

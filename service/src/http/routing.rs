@@ -5,12 +5,12 @@
 //! name), and a path with `..` matches no route.
 
 use crate::{
-    http::{body::HttpRejection, respond},
+    http::{api_error::ApiError, body::HttpRejection, firewall::FirewallRules, respond},
     security::access::{self, Authenticator, ClientIdentity, RouteAccess},
 };
 use axum::{body::Body, extract, response::Response};
-use http::request::Parts;
-use std::{pin::Pin, sync::Arc};
+use http::{StatusCode, request::Parts};
+use std::{collections::BTreeSet, pin::Pin, sync::Arc};
 
 /// A request that has been matched to a route.
 #[derive(Debug)]
@@ -109,13 +109,72 @@ pub struct RouteTable<A> {
     /// Names of the actor that owns the routes, both plain and percent-encoded.
     actors: &'static [&'static str],
     routes: Vec<Route<A>>,
+    /// Disabled routes, and disabled paths that name no route, normalized.
+    disabled: BTreeSet<String>,
 }
 
 impl<A> RouteTable<A> {
     /// Creates the route table of an actor. `actors` lists its names, both plain and
     /// percent-encoded.
     pub fn new(actors: &'static [&'static str], routes: Vec<Route<A>>) -> RouteTable<A> {
-        RouteTable { actors, routes }
+        RouteTable {
+            actors,
+            routes,
+            disabled: BTreeSet::new(),
+        }
+    }
+
+    /// Disables the endpoints in `rules`. Each pair in `synonyms` names two routes to one endpoint.
+    #[must_use]
+    pub fn with_firewall(mut self, rules: &FirewallRules, synonyms: &[[&str; 2]]) -> RouteTable<A> {
+        for path in &rules.disabled_paths {
+            let path = percent_decode(path);
+            let name = match self.find(&path) {
+                Some((route, subpath)) if subpath.is_empty() => Some(route.path.to_owned()),
+                _ => normalize_path(&path, self.actors),
+            };
+            self.disabled.extend(name);
+        }
+        for pair in synonyms {
+            if pair.iter().any(|it| self.disabled.contains(*it)) {
+                self.disabled.extend(pair.map(str::to_owned));
+            }
+        }
+        self
+    }
+
+    /// Logs a warning for each disabled path that names no route, since it may be a typo.
+    pub fn warn_about_unknown_disabled_paths(&self) {
+        for path in &self.disabled {
+            if !self.routes.iter().any(|it| it.path == path) {
+                tracing::warn!(
+                    "--firewall_rules: /{path} is not an endpoint; only that exact path is disabled"
+                );
+            }
+        }
+    }
+
+    /// Checks a path against `--firewall_rules`.
+    ///
+    /// # Errors
+    /// 403 if the path is disabled or leads to a disabled route, as it is or percent-decoded.
+    pub fn check_enabled(&self, path: &str) -> Result<(), ApiError> {
+        let disabled_name = |path: &str| {
+            let by_route = self
+                .find(path)
+                .and_then(|(it, _)| self.disabled.get(it.path));
+            by_route.or_else(|| self.disabled.get(&normalize_path(path, self.actors)?))
+        };
+        if self.disabled.is_empty() {
+            return Ok(());
+        }
+        match disabled_name(path).or_else(|| disabled_name(&percent_decode(path))) {
+            None => Ok(()),
+            Some(name) => Err(ApiError::new(
+                StatusCode::FORBIDDEN,
+                format!("Endpoint '/{name}' is disabled by --firewall_rules\n"),
+            )),
+        }
     }
 
     /// Routes a request, checks the client's access and runs the handler.
@@ -132,7 +191,8 @@ impl<A> RouteTable<A> {
     /// Routes a request and checks the client's access, without running the handler.
     ///
     /// # Errors
-    /// 404 if no route matches, or the rejection from the access check.
+    /// 403 if the endpoint is disabled, 404 if no route matches, or the rejection from the access
+    /// check.
     pub fn admit(
         &self,
         app: &A,
@@ -141,6 +201,7 @@ impl<A> RouteTable<A> {
     where
         A: Authenticator,
     {
+        self.check_enabled(request.uri().path())?;
         let found = self.find(request.uri().path());
         let (route, subpath) = found.ok_or_else(|| Box::new(respond::not_found()))?;
         let (parts, body) = request.into_parts();
