@@ -158,7 +158,7 @@ master)
     if [ -n "${SECRET:-}" ] && ! setting credentials "$@" >/dev/null; then
         printf '{"credentials": [%s]}' "$(credential)" | save credentials
         export TEPUI_ELSE_CREDENTIALS="$state.credentials" TEPUI_ELSE_AUTHENTICATE_AGENTS=true
-        export TEPUI_ELSE_AUTHENTICATE_HTTP_FRAMEWORKS=true
+        export TEPUI_ELSE_AUTHENTICATE_HTTP_FRAMEWORKS=true TEPUI_ELSE_SECRET_STORE_PRINCIPAL="${PRINCIPAL:-root}"
     fi
     check_at "$(setting ip "$@" || echo 127.0.0.1)" "$(setting port "$@" || echo 5050)" /health
     if is_root; then choose_master_user "$@"; fi

@@ -4,6 +4,7 @@ use crate::{
     first_start,
     flag_values::ReconfigurationPolicy,
     flags::AgentFlags,
+    isolation_flags,
     own_cgroup::{OwnCgroup, ResourceLimits, TaskPlacement},
     resources,
     shell::detector::MasterDetector,
@@ -93,6 +94,8 @@ pub(crate) struct AgentSettings {
     pub(crate) resources: Resources,
     /// Whether process tasks stay in the agent's own cgroup.
     inherits_cgroup: bool,
+    /// Defaults and limits for the isolation of tasks.
+    isolation: containerizer::IsolationConfig,
     /// Interval between oversubscription estimates.
     pub(crate) estimate_interval: Duration,
     /// Interval between disk usage checks.
@@ -193,6 +196,8 @@ impl AgentSettings {
         }
         // `--strict` is accepted but has no effect.
         let _ = flags.strict;
+        // The flag parser has already run the command and set `flags.ip`.
+        let _ = flags.ip_discovery_command;
         let work_dir = resolve_work_dir(flags.work_dir.as_deref(), startup_info.common.check);
         let work_dir = errors.unwrap_or(work_dir, PathBuf::new());
         let masters = flags.master.as_ref().context("--master is required");
@@ -213,6 +218,12 @@ impl AgentSettings {
                 )));
             }
         }
+        if let (Some(devices), Ok(resources)) = (&flags.nvidia_gpu_devices, &resources) {
+            errors.check(devices.check_count(resources));
+        }
+        let isolators = startup_info.accepted_values.get("isolation");
+        let isolation = isolation_flags::isolation_config(&flags, isolators.map_or("", |it| it));
+        let isolation = errors.unwrap_or(isolation, Default::default());
         let inherits_cgroup = errors.unwrap_or(inherits_cgroup(&flags), false);
         let auth_config = AuthConfig::new(
             named!(flags.http_credentials),
@@ -257,6 +268,7 @@ impl AgentSettings {
             reload,
             resources: errors.unwrap_or(resources, Resources::default()),
             inherits_cgroup,
+            isolation,
             // A zero interval would busy-loop.
             estimate_interval: flags
                 .oversubscribed_resources_interval
@@ -474,6 +486,8 @@ impl AgentSettings {
             config.network.plugins_path.clone_from(path);
         }
         config.network.dns = dns.clone();
+        config.isolation = self.isolation.clone();
+        let gpus = flags.nvidia_gpu_devices.as_ref();
         config.docker = match selection.docker {
             true => Some(containerizer::DockerConfig {
                 socket: flags.docker_socket.clone(),
@@ -482,6 +496,7 @@ impl AgentSettings {
                 login_config_path: std::env::home_dir().map(|it| it.join(".docker/config.json")),
                 enable_cfs,
                 kill_orphans: flags.docker_kill_orphans,
+                gpu_devices: gpus.map(|it| it.0.iter().copied().collect()),
                 dns: dns.clone(),
                 ..Default::default()
             }),
@@ -518,7 +533,17 @@ impl AgentSettings {
             ..defaults
         });
         let home = &flags.frameworks_home;
-        config.frameworks_home = (!home.is_empty()).then(|| home.into());
+        let fetcher = &mut config.fetcher;
+        fetcher.frameworks_home = (!home.is_empty()).then(|| home.into());
+        let path =
+            |flag: &Option<String>| flag.as_ref().filter(|it| !it.is_empty()).map(PathBuf::from);
+        fetcher.hadoop_home = path(&flags.hadoop_home);
+        fetcher.cache_dir = path(&flags.fetcher_cache_dir).unwrap_or(self.work_dir.clone());
+        fetcher.cache_size = flags.fetcher_cache_size.0;
+        fetcher.limits.stall_timeout = match flags.fetcher_stall_timeout {
+            timeout if timeout.is_zero() => fetcher.limits.total_timeout,
+            timeout => timeout,
+        };
         if flags.enforce_container_disk_quota {
             config.disk_watch_interval = Some(flags.container_disk_watch_interval);
         }
@@ -754,7 +779,19 @@ mod tests {
             ),
             ("--credential=/nowhere", "--credential"),
             ("--authenticate_http_readonly", "--http_credentials"),
-            ("--isolation=linux/seccomp", "--isolation"),
+            ("--isolation=disk/xfs", "--isolation"),
+            ("--seccomp_profile_name=p", "--seccomp_config_dir"),
+            ("--seccomp_config_dir=/nowhere", "--seccomp_config_dir"),
+            ("--nvidia_gpu_devices=0,0", "listed twice"),
+            ("--nvidia_gpu_devices=0,1,2,3,4,5,6,7,8", "add gpus:9"),
+            (
+                r#"--allowed_capabilities={"capabilities":["FLY"]}"#,
+                "capabilities",
+            ),
+            (
+                r#"--default_container_info={"type":"DOCKER"}"#,
+                "must be MESOS",
+            ),
         ] {
             let mut all = vec![flag];
             if !flag.starts_with("--master") {

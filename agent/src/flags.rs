@@ -7,15 +7,19 @@ use crate::{
         ContainerizerSelection, EnvironmentVariables, MasterList, ReconfigurationPolicy,
         RecoverMode,
     },
+    isolation_flags::{CapabilitiesFlag, DefaultContainer, GpuDevices},
     shell::estimator::ResourceEstimator,
 };
 use std::{net::IpAddr, path::PathBuf, time::Duration};
+use tepui_libprocess::CallbackNetworks;
 use tepui_service::{
     flags,
     flags::{
         DeclaredFlags, FlagTable, FlagValue, MesosInstallation, RawValues, UnsupportedFlag,
-        UpstreamProgram, value::SecretJson,
+        UpstreamProgram,
+        value::{ByteSize, SecretJson},
     },
+    http::firewall::FirewallRules,
     proto::mesos::v1::{DeviceWhitelist, DomainInfo},
     security::acl_file::AclSource,
 };
@@ -39,6 +43,9 @@ flags! {
         pub authenticate_http_readonly: Option<bool>,
         /// Require authentication for read-write HTTP endpoints.
         pub authenticate_http_readwrite: Option<bool>,
+        /// The most Linux capabilities that a container of type MESOS can have or request, as a
+        /// JSON CapabilityInfo.
+        pub bounding_capabilities: Option<CapabilitiesFlag>,
         /// Enforce a hard CPU limit (CFS quota) equal to each task's cpus.
         pub cgroups_enable_cfs: bool = "false",
         /// Mount point of the cgroup hierarchy.
@@ -61,8 +68,18 @@ flags! {
         /// Name servers, search domains and resolver options of tasks, by container type and
         /// network, as a JSON ContainerDNSInfo.
         pub default_container_dns: ContainerDns,
+        /// Container of tasks and executors that specify none, as a JSON ContainerInfo of type
+        /// MESOS.
+        pub default_container_info: Option<DefaultContainer>,
+        /// Size of /dev/shm in containers with the ipc_mode PRIVATE that set no shm_size.
+        pub default_container_shm_size: Option<ByteSize>,
         /// Role for resources that do not specify one.
         pub default_role: String = "*",
+        /// Keep containers of type MESOS out of the agent's IPC namespace, and fail those that
+        /// request it.
+        pub disallow_sharing_agent_ipc_namespace: bool = "false",
+        /// Fail process tasks that would share the agent's PID namespace.
+        pub disallow_sharing_agent_pid_namespace: bool = "false",
         /// Interval between checks of the overall disk usage.
         pub disk_watch_interval: Duration = "1mins",
         /// Docker config.json with registry credentials. Defaults to that of the user running the
@@ -76,6 +93,11 @@ flags! {
         pub docker_socket: PathBuf = "/var/run/docker.sock",
         /// Fault domain of this agent, as JSON.
         pub domain: Option<DomainInfo>,
+        /// Accept executors that use the v0 (libprocess) protocol, which is not encrypted.
+        pub enable_v0_api: bool = "false",
+        /// Linux capabilities of containers of type MESOS that request none, as a JSON
+        /// CapabilityInfo.
+        pub effective_capabilities | allowed_capabilities: Option<CapabilitiesFlag>,
         /// Kill tasks that exceed their disk allocation.
         pub enforce_container_disk_quota: bool = "false",
         /// On SIGTERM or SIGINT, kill all tasks and leave the cluster permanently.
@@ -89,12 +111,24 @@ flags! {
         /// Time between SIGTERM and SIGKILL for Docker tasks without a kill policy, and how long an
         /// executor has to shut down before it is killed.
         pub executor_shutdown_grace_period: Duration = "5secs",
+        /// HTTP endpoints that respond with 403, as JSON: {"disabled_endpoints": {"paths":
+        /// ["/files/browse"]}}.
+        pub firewall_rules: FirewallRules,
+        /// Directory on the file system that holds the fetcher cache. Defaults to --work_dir.
+        pub fetcher_cache_dir: Option<String>,
+        /// Size of the fetcher cache; 0B disables it.
+        pub fetcher_cache_size: ByteSize = "2GB",
+        /// Abort the download of a task URI after this long without data; 0secs disables this.
+        pub fetcher_stall_timeout: Duration = "1mins",
         /// Base directory for relative task URIs.
         pub frameworks_home: String = "",
         /// How long to keep the sandboxes of terminated tasks.
         pub gc_delay: Duration = "1weeks",
         /// Fraction of the disk to keep free. Sandboxes are deleted sooner as the disk fills.
         pub gc_disk_headroom: f64 = "0.1" from "0.0" to "1.0",
+        /// Hadoop installation whose client fetches task URIs such as hdfs:// and s3a://. By default
+        /// the client is found through HADOOP_HOME or PATH.
+        pub hadoop_home: Option<String>,
         /// Host name advertised to masters and frameworks.
         pub hostname: Option<String>,
         /// If --hostname is not set, use the host's own name, unless it does not resolve to
@@ -108,6 +142,9 @@ flags! {
         pub idle_timeout: Option<Duration>,
         /// IP address to listen on; 0.0.0.0 for all interfaces.
         pub ip: IpAddr = "127.0.0.1",
+        /// Shell command that prints the IP address to listen on. Runs once at startup, and cannot
+        /// be combined with --ip.
+        pub ip_discovery_command: Option<String>,
         /// Directory that contains tepui-shim. Defaults to the directory of this executable.
         pub launcher_dir: Option<PathBuf>,
         /// Drain and leave the cluster permanently within this time of the agent's first start.
@@ -122,6 +159,9 @@ flags! {
         pub network_cni_config_dir: Option<PathBuf>,
         /// Colon-separated directories of CNI plugins. Defaults to /opt/cni/bin:/usr/lib/cni.
         pub network_cni_plugins_dir: Option<String>,
+        /// Comma-separated indexes of the GPUs that tasks get, as nvidia-smi numbers them. The
+        /// agent's gpus resource must equal their number.
+        pub nvidia_gpu_devices: Option<GpuDevices>,
         /// Interval between estimates of oversubscribed resources.
         pub oversubscribed_resources_interval: Duration = "15secs",
         /// Port to listen on.
@@ -145,6 +185,11 @@ flags! {
         pub runtime_dir: Option<PathBuf>,
         /// Mount point of the sandbox in containers that have an image.
         pub sandbox_directory: String = "/mnt/mesos/sandbox",
+        /// Directory of seccomp profiles in Docker's JSON format, which tasks can name.
+        pub seccomp_config_dir: Option<PathBuf>,
+        /// File in --seccomp_config_dir with the profile of containers of type MESOS that name
+        /// none.
+        pub seccomp_profile_name: Option<String>,
         /// Accepted for compatibility. Recovery is always strict: the agent exits if its state is
         /// unreadable.
         pub strict: bool = "true",
@@ -152,6 +197,9 @@ flags! {
         pub switch_user: bool = "true",
         /// Interval between reports of actual task and host usage to the leading master.
         pub usage_interval: Duration = "30secs" from "100ms",
+        /// Comma-separated networks, such as 10.0.0.0/8, in which a v0 executor may ask to be
+        /// contacted. By default, only the address that its connection comes from is allowed.
+        pub v0_callback_networks: CallbackNetworks,
         /// Directory for sandboxes and agent state; required.
         pub work_dir: Option<PathBuf>,
         /// ZooKeeper session timeout for --master=zk://, from 1secs to 1mins.
@@ -159,9 +207,12 @@ flags! {
     }
 }
 
-const MODULES_REASON: &str = "modules are not supported; their functionality has to be built in";
-const ISOLATION_REASON: &str =
-    "tasks are isolated only by namespaces, cgroups and the Docker engine";
+const MODULES_REASON: &str =
+    "Mesos modules are C++ libraries that link against libmesos, and cannot be loaded";
+const NET_CLS_REASON: &str = "obsolete: cgroup v2 has no net_cls controller; match a task's traffic by its cgroup \
+     path, or give it an address on a CNI network";
+const PROVIDERS_REASON: &str =
+    "CSI and resource providers are not supported; Docker volume plugins are";
 const IMAGES_REASON: &str = "images are managed by the Docker engine; use the docker containerizer";
 const PORTS_REASON: &str = "port allocations are not enforced";
 const EXECUTORS_REASON: &str = "the agent runs command tasks directly, without a command executor";
@@ -170,7 +221,6 @@ const TOKENS_REASON: &str =
 const LINK_AUTH_REASON: &str = "credentials are sent with the first request of the agent link";
 const PORT_MAPPING_REASON: &str =
     "applies only to the network/port_mapping isolator; see --isolation";
-const FETCHER_CACHE_REASON: &str = "there is no fetcher cache; URIs are fetched for each task";
 
 /// Mesos agent flags that Tepui does not support. `docs/mesos-flags.md` lists them all.
 const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
@@ -189,13 +239,12 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::allow_only(
         "authenticatee",
         &["crammd5"],
-        "agents authenticate with --credential, sent in an HTTP header of the agent link",
+        "any other value names a Mesos module; agents authenticate with --credential",
     ),
     UnsupportedFlag::ignored("authentication_backoff_factor", LINK_AUTH_REASON),
     UnsupportedFlag::ignored("authentication_timeout_max", LINK_AUTH_REASON),
     UnsupportedFlag::ignored("authentication_timeout_min", LINK_AUTH_REASON),
     UnsupportedFlag::allow_only("authorizer", &["local"], MODULES_REASON),
-    UnsupportedFlag::rejected("bounding_capabilities", ISOLATION_REASON),
     UnsupportedFlag::ignored(
         "cgroups_cpu_enable_pids_and_tids_count",
         "statistics contain only what cgroups measure",
@@ -204,8 +253,8 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
         "cgroups_destroy_timeout",
         "a cgroup is removed once it is empty, without a timeout",
     ),
-    UnsupportedFlag::rejected("cgroups_net_cls_primary_handle", ISOLATION_REASON),
-    UnsupportedFlag::rejected("cgroups_net_cls_secondary_handles", ISOLATION_REASON),
+    UnsupportedFlag::rejected("cgroups_net_cls_primary_handle", NET_CLS_REASON),
+    UnsupportedFlag::rejected("cgroups_net_cls_secondary_handles", NET_CLS_REASON),
     UnsupportedFlag::ignored("check_agent_port_range_only", PORTS_REASON),
     UnsupportedFlag::ignored(
         "container_logger",
@@ -213,32 +262,8 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     ),
     UnsupportedFlag::ignored("container_ports_isolated_range", PORTS_REASON),
     UnsupportedFlag::ignored("container_ports_watch_interval", PORTS_REASON),
-    UnsupportedFlag::rejected(
-        "csi_plugin_config_dir",
-        "resource providers are not supported",
-    ),
-    UnsupportedFlag::rejected(
-        "default_container_info",
-        "set ContainerInfo in the framework's tasks",
-    ),
-    UnsupportedFlag::ignored(
-        "default_container_shm_size",
-        "the Docker engine's default applies",
-    ),
-    UnsupportedFlag::allow_only(
-        "disallow_sharing_agent_ipc_namespace",
-        &["false"],
-        ISOLATION_REASON,
-    ),
-    UnsupportedFlag::allow_only(
-        "disallow_sharing_agent_pid_namespace",
-        &["false"],
-        ISOLATION_REASON,
-    ),
-    UnsupportedFlag::rejected(
-        "disk_profile_adaptor",
-        "resource providers are not supported",
-    ),
+    UnsupportedFlag::rejected("csi_plugin_config_dir", PROVIDERS_REASON),
+    UnsupportedFlag::rejected("disk_profile_adaptor", PROVIDERS_REASON),
     UnsupportedFlag::ignored(
         "docker",
         "the agent uses the Docker API at --docker_socket, not the docker command",
@@ -258,41 +283,30 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::allow_only(
         "docker_volume_chown",
         &["false"],
-        "the ownership of Docker volumes is not changed",
+        "not implemented: an external volume keeps its owner; set it with the volume driver",
     ),
     UnsupportedFlag::ignored("domain_socket_location", EXECUTORS_REASON),
-    UnsupportedFlag::rejected("effective_capabilities", ISOLATION_REASON)
-        .alias("allowed_capabilities"),
     UnsupportedFlag::ignored("egress_burst", PORT_MAPPING_REASON),
     UnsupportedFlag::ignored("egress_ceil_limit", PORT_MAPPING_REASON),
     UnsupportedFlag::ignored("egress_flow_classifier_parent", PORT_MAPPING_REASON),
     UnsupportedFlag::ignored("egress_rate_limit_per_container", PORT_MAPPING_REASON),
     UnsupportedFlag::ignored("egress_rate_per_cpu", PORT_MAPPING_REASON),
     UnsupportedFlag::ignored("egress_unique_flow_per_container", PORT_MAPPING_REASON),
-    UnsupportedFlag::allow_only("enforce_container_ports", &["false"], PORTS_REASON),
+    UnsupportedFlag::allow_only(
+        "enforce_container_ports",
+        &["false"],
+        "not implemented: a task on the host network can listen on any port; use a bridge or \
+         CNI network to confine it",
+    ),
     UnsupportedFlag::ignored("ephemeral_ports_per_container", PORT_MAPPING_REASON),
     UnsupportedFlag::ignored("eth0_name", PORT_MAPPING_REASON),
     UnsupportedFlag::ignored(
         "executor_reregistration_retry_interval",
         "executors reconnect on their own",
     ),
-    UnsupportedFlag::ignored("fetcher_cache_dir", FETCHER_CACHE_REASON),
-    UnsupportedFlag::ignored("fetcher_cache_size", FETCHER_CACHE_REASON),
-    UnsupportedFlag::ignored(
-        "fetcher_stall_timeout",
-        "stalled downloads are aborted after a fixed timeout",
-    ),
-    UnsupportedFlag::rejected(
-        "firewall_rules",
-        "endpoints cannot be disabled; use a reverse proxy",
-    ),
     UnsupportedFlag::ignored(
         "gc_non_executor_container_sandboxes",
         "sandboxes of nested containers are always collected",
-    ),
-    UnsupportedFlag::ignored(
-        "hadoop_home",
-        "hdfs:// URIs are not supported; a task that uses one fails with an error",
     ),
     UnsupportedFlag::rejected("hooks", MODULES_REASON),
     UnsupportedFlag::ignored(
@@ -323,19 +337,21 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
         "ip6_discovery_command",
         "tasks on the host network discover its addresses themselves",
     ),
-    UnsupportedFlag::rejected("ip_discovery_command", "set the address with --ip"),
     UnsupportedFlag::allow_only(
         "isolation",
         &[
             "posix/cpu",
             "posix/mem",
             "posix/disk",
+            "cgroups/all",
             "cgroups/cpu",
+            "cgroups/cpuset",
             "cgroups/mem",
             "cgroups/blkio",
             "cgroups/devices",
             "cgroups/hugetlb",
             "cgroups/net_cls",
+            "cgroups/net_prio",
             "cgroups/perf_event",
             "cgroups/pids",
             "disk/du",
@@ -345,7 +361,11 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
             "environment_secret",
             "filesystem/linux",
             "filesystem/posix",
+            "gpu/nvidia",
             "linux/capabilities",
+            "linux/devices",
+            "linux/seccomp",
+            "namespaces/ipc",
             "namespaces/pid",
             "network/cni",
             "posix/rlimits",
@@ -354,13 +374,22 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
             "volume/sandbox_path",
             "volume/secret",
         ],
-        "tasks are isolated by PID and mount namespaces and by CPU and memory cgroups, where the \
-         kernel allows it; a task that requires more is rejected",
+        "isolation is built in and needs no names; only namespaces/ipc changes a default, by \
+         giving each task its own IPC namespace. Use filesystem/linux for filesystem/shared, \
+         network/cni for network/port_mapping, and disk/du for disk/xfs; linux/nnp, \
+         network/ports and volume/csi are not implemented",
     ),
     UnsupportedFlag::ignored("jwt_secret_key", TOKENS_REASON).alias("executor_secret_key"),
-    UnsupportedFlag::allow_only("launcher", &["linux", "posix"], MODULES_REASON),
+    UnsupportedFlag::allow_only(
+        "launcher",
+        &["linux", "posix"],
+        "Mesos has no other launcher on Linux",
+    ),
     UnsupportedFlag::ignored("lo_name", PORT_MAPPING_REASON),
-    UnsupportedFlag::rejected("master_detector", "specify the masters with --master"),
+    UnsupportedFlag::rejected(
+        "master_detector",
+        "names a Mesos module that replaces ZooKeeper; list the masters in --master",
+    ),
     UnsupportedFlag::ignored(
         "max_completed_executors_per_framework",
         "the number of completed executors retained is fixed",
@@ -393,10 +422,6 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::ignored("network_link_speed", PORT_MAPPING_REASON),
     UnsupportedFlag::ignored("network_rate_statistics_interval", PORT_MAPPING_REASON),
     UnsupportedFlag::ignored("network_rate_statistics_window", PORT_MAPPING_REASON),
-    UnsupportedFlag::rejected(
-        "nvidia_gpu_devices",
-        "set the number of GPUs with --resources=gpus:N",
-    ),
     UnsupportedFlag::ignored("perf_duration", "perf sampling is not supported"),
     UnsupportedFlag::ignored("perf_events", "perf sampling is not supported"),
     UnsupportedFlag::ignored("perf_interval", "perf sampling is not supported"),
@@ -409,12 +434,7 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
         "recovery_timeout",
         "tasks keep running however long the agent is down",
     ),
-    UnsupportedFlag::rejected(
-        "resource_provider_config_dir",
-        "resource providers are not supported",
-    ),
-    UnsupportedFlag::rejected("seccomp_config_dir", ISOLATION_REASON),
-    UnsupportedFlag::rejected("seccomp_profile_name", ISOLATION_REASON),
+    UnsupportedFlag::rejected("resource_provider_config_dir", PROVIDERS_REASON),
     UnsupportedFlag::rejected("secret_resolver", MODULES_REASON),
     UnsupportedFlag::ignored(
         "systemd_enable_support",
@@ -426,7 +446,8 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     ),
     UnsupportedFlag::rejected(
         "volume_gid_range",
-        "the group of shared volumes is not changed",
+        "not implemented: a persistent volume belongs to the user of the last task that \
+         mounted it, so run tasks that share one as the same user",
     ),
     UnsupportedFlag::ignored(
         "xfs_kill_containers",

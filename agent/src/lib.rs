@@ -22,6 +22,7 @@ mod flag_values;
 mod flags;
 #[doc(hidden)]
 pub mod fuzzing;
+mod isolation_flags;
 mod nested;
 mod own_cgroup;
 mod render;

@@ -3,6 +3,7 @@
 use crate::{
     cgroups::devices::DeviceRule,
     dns::{DefaultDns, DnsSettings},
+    isolation::IsolationConfig,
     network::NetworkConfig,
 };
 use std::{path::PathBuf, time::Duration};
@@ -54,6 +55,8 @@ pub struct DockerConfig {
     pub kill_orphans: bool,
     /// `--default_container_dns`.
     pub dns: DefaultDns,
+    /// `--nvidia_gpu_devices`: the indices of the GPUs that containers get; `None` for all.
+    pub gpu_devices: Option<Vec<usize>>,
 }
 
 impl Default for DockerConfig {
@@ -68,6 +71,7 @@ impl Default for DockerConfig {
             enable_cfs: true,
             kill_orphans: true,
             dns: DefaultDns::default(),
+            gpu_devices: None,
         }
     }
 }
@@ -150,15 +154,15 @@ pub struct ContainerizerConfig {
     pub logs: LogLimits,
     /// Host name or address at which clients reach tasks on the host network.
     pub hostname: Option<String>,
-    /// `--frameworks_home`: base directory for relative local URIs.
-    pub frameworks_home: Option<PathBuf>,
-    /// Limits of the fetcher.
-    pub fetch: crate::fetcher::FetchLimits,
+    /// Configuration of the fetcher.
+    pub fetcher: crate::fetcher::FetcherConfig,
     /// Interval between disk usage checks (`--container_disk_watch_interval`); `None` without
     /// `--enforce_container_disk_quota`.
     pub disk_watch_interval: Option<Duration>,
     /// Configuration of container networks.
     pub network: NetworkConfig,
+    /// Defaults and limits for capabilities, seccomp profiles and namespaces.
+    pub isolation: IsolationConfig,
     /// Directory that records the mounts of external volumes. It must survive a reboot.
     pub volume_records_dir: PathBuf,
     /// Directories that hold the sockets and spec files of Docker volume plugins.
@@ -174,6 +178,7 @@ impl ContainerizerConfig {
             volume_records_dir: runtime_dir.join(".volumes"),
             network: NetworkConfig::new(runtime_dir.join(".networks")),
             runtime_dir,
+            isolation: IsolationConfig::default(),
             use_tmpfs: false,
             owner: owner.into(),
             legacy_owner: None,
@@ -182,8 +187,7 @@ impl ContainerizerConfig {
             slice_hierarchy: None,
             logs: LogLimits::default(),
             hostname: None,
-            frameworks_home: None,
-            fetch: crate::fetcher::FetchLimits::default(),
+            fetcher: crate::fetcher::FetcherConfig::default(),
             disk_watch_interval: None,
             volume_plugin_dirs: ["/run", "/etc", "/usr/lib"]
                 .map(|it| PathBuf::from(it).join("docker/plugins"))

@@ -77,17 +77,13 @@ pub(crate) fn command_variables(
                 )));
             }
             let value = if variable.r#type() == Type::Secret {
-                variable
-                    .secret
-                    .as_ref()
-                    .and_then(|it| it.value.as_ref())
-                    .and_then(|it| String::from_utf8(it.data.to_vec()).ok())
-                    .ok_or_else(|| {
-                        LaunchError::invalid(format!(
-                            "environment variable {name}: only UTF-8 secrets given by value are \
-                             supported"
-                        ))
-                    })?
+                let invalid = |why: &str| {
+                    LaunchError::invalid(format!("environment variable {name}: the secret {why}"))
+                };
+                let value = variable.secret.as_ref().and_then(|it| it.value.as_ref());
+                let value = value.ok_or_else(|| invalid(crate::secrets::NEEDS_VALUE))?;
+                String::from_utf8(value.data.to_vec())
+                    .map_err(|_| invalid("is not UTF-8: mount it as a volume"))?
             } else {
                 variable.value.clone().unwrap_or_default()
             };

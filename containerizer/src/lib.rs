@@ -19,6 +19,7 @@
 //! volume_plugins/         external volumes, through Docker volume plugins
 //! network/                CNI networks and pinned network namespaces
 //! cgroups/                cgroups v1 and v2
+//! isolation/              capabilities, seccomp profiles, IPC namespaces
 //! checks/                 health checks, checks and probes
 //! session/                exec and attach sessions
 //! output.rs               reads task output by position
@@ -26,7 +27,7 @@
 //! ownership_label.rs      identifies the agent that owns a container
 //! sandbox.rs              sandbox directory layout
 //! sandbox_paths.rs        resolves sandbox paths through persistent volumes
-//! fetcher.rs              fetches URIs
+//! fetcher/                fetches and caches URIs
 //! archive.rs              extracts archives
 //! secrets.rs              secret files, held in memory
 //! environment.rs          task environment variables
@@ -68,6 +69,7 @@ mod event;
 pub mod fetcher;
 #[doc(hidden)]
 pub mod fuzzing;
+mod isolation;
 pub mod messages;
 mod network;
 pub mod output;
@@ -97,6 +99,7 @@ pub use event::{
     ContainerEvent, Exit, FailureClass, Limitation, RecoveredContainer, RecoveredState,
     StartedContainer, Termination,
 };
+pub use isolation::{CapabilitySet, IsolationConfig};
 pub use network::NetworkConfig;
 pub use readers::OutputReaders;
 pub use session::{

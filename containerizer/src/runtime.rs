@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | `launch.json` | containerizer, before anything else | the parts of the [`ContainerSpec`] that are needed after launch |
 //! | `control` | containerizer | commands for the shim; see its protocol |
+//! | `restrictions` | containerizer | a process task's capabilities and seccomp filter, for its sessions and checks |
 //! | `state`, `exit` | shim | process IDs and exit status |
 //! | `socket` | shim | requests for the task's standard input and environment |
 //! | `session.<marker>` | containerizer | ID of the Docker exec of a running session |

@@ -139,14 +139,14 @@ async fn symlink_race_during_fetch_cannot_escape() {
         uri(&create_archive(&env, "a.tar", &entries), None),
         uri(&create_archive(&env, "b.tar", &[]), Some("d/deep/b.tar")),
     ];
-    let limits = fetcher::FetchLimits::default();
+    let fetcher = fetcher::Fetcher::new(fetcher::FetcherConfig::default());
     let _swapper = SymlinkSwapper::start(&dir, "d", &outside);
     // Repeat until the race has produced both successes and failures.
     let mut outcomes = [0; 2];
     for _ in 0..20_000 {
         for it in &uris {
             let uri = std::slice::from_ref(it);
-            let fetch = fetcher::fetch(uri, &dir, Some(&nobody), None, &limits);
+            let fetch = fetcher.fetch(uri, &dir, Some(&nobody));
             outcomes[usize::from(fetch.await.is_ok())] += 1;
         }
         if outcomes.iter().all(|it| *it > 20) {
@@ -508,11 +508,11 @@ async fn fetcher_rejects_procfs_paths() {
     let nobody = users::find("nobody").expect("users").expect("nobody");
     let dir = sandbox::path(env.work_dir.path(), "S0", "F0", "t", "c");
     sandbox::create(&dir, Some(&nobody)).expect("create");
-    let limits = fetcher::FetchLimits::default();
+    let fetcher = fetcher::Fetcher::new(fetcher::FetcherConfig::default());
     let fd_path = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&file));
     for path in [fd_path.as_str(), "/proc/self/maps", "/proc/version"] {
         let uris = [uri(Path::new(path), Some("got"))];
-        let result = fetcher::fetch(&uris, &dir, Some(&nobody), None, &limits).await;
+        let result = fetcher.fetch(&uris, &dir, Some(&nobody)).await;
         assert!(result.is_err(), "{path}: {:?}", read(dir.join("got")));
     }
 }

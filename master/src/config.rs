@@ -226,6 +226,9 @@ fn operator_set(flags: &MasterFlags, auth_config: &AuthConfig) -> OperatorSet {
         {
             OperatorSet::Named(BTreeSet::new())
         }
+        None if flags.enable_v0_api && flags.credentials.is_some() => {
+            OperatorSet::Named(BTreeSet::new())
+        }
         None => OperatorSet::All,
     }
 }
@@ -236,6 +239,10 @@ fn build_machine_config(flags: &MasterFlags) -> MachineConfig {
         agent_ping_timeout: flags.agent_ping_timeout,
         max_agent_ping_timeouts: u32::try_from(flags.max_agent_ping_timeouts).unwrap_or(u32::MAX),
         agent_reregister_timeout: flags.agent_reregister_timeout,
+        agent_removal_interval: flags.agent_removal_rate_limit.0,
+        recovery_agent_removal_percent: flags.recovery_agent_removal_limit.0,
+        max_executors_per_agent: (flags.max_executors_per_agent)
+            .and_then(|it| usize::try_from(it).ok()),
         offer_timeout: flags.offer_timeout,
         preemption: flags.preemption.0.clone(),
         root_submissions: flags.root_submissions,
@@ -243,6 +250,12 @@ fn build_machine_config(flags: &MasterFlags) -> MachineConfig {
         require_agent_domain: flags.require_agent_domain,
         state_quota: flags.state_quota.0.clone(),
         ..MachineConfig::default()
+    };
+    config.secret_store = tepui_master_machine::config::SecretStore {
+        principal: build_auth_config(flags)
+            .requires_auth(Realm::Frameworks)
+            .then(|| flags.secret_store_principal.as_str().into()),
+        framework_name: flags.secret_store_framework.clone(),
     };
     config.master_info.domain = flags.domain.clone();
     let fault_domain = flags
@@ -283,6 +296,13 @@ impl MasterSettings {
         for error in parse_errors {
             errors.check(Err(error));
         }
+        // The flag parser has already run the command and set `flags.ip`.
+        let _ = flags.ip_discovery_command;
+        if flags.max_executors_per_agent == Some(0) {
+            errors.add(
+                "--max_executors_per_agent=0: no agent would be offered; omit the flag for no limit",
+            );
+        }
         let work_dir = flags.work_dir.clone().ok_or("--work_dir is required");
         let work_dir = errors.unwrap_or(work_dir, PathBuf::new());
         let reloader = Reloader::default();
@@ -299,6 +319,11 @@ impl MasterSettings {
         }
         let is_new = flags.join.is_none() && !RaftStore::exists(&store_dir(&work_dir));
         errors.check(validate_quorum(&flags, is_new));
+        if flags.authenticate_frameworks && flags.credentials.is_none() {
+            errors.add(
+                "--authenticate_frameworks requires --credentials, the path of a credentials file",
+            );
+        }
         let auth_config = build_auth_config(&flags);
         let auth_config = auth_config.with_client_certs(tls::client_cert_mode(&startup.common));
         auth_config.add_effective_flags(&mut startup.display_values);
@@ -530,6 +555,7 @@ mod tests {
                 "--min_allocatable_resources",
             ),
             ("--domain={", "--domain"),
+            ("--max_executors_per_slave=0", "--max_executors_per_agent"),
             ("--agent_ping_timeout=1ms", "--agent_ping_timeout"),
             ("--authenticate_http_readonly", "--credentials"),
             ("--credentials=/nowhere", "--credentials"),

@@ -5,10 +5,16 @@ use crate::flag_values::{
     AllowedRoles, JoinTarget, MinAllocatableResources, Networks, PeerAddresses,
     PreemptionPriorities, RaftAddress, RoleWeights, ServicePins, StateQuotas,
 };
+use crate::{
+    flow_control::framework_rate_limit::RateLimits,
+    removal_limit_flags::{Percentage, RemovalInterval},
+};
 use std::{net::IpAddr, path::PathBuf, time::Duration};
+use tepui_libprocess::CallbackNetworks;
 use tepui_service::{
     flags,
     flags::{FlagTable, MesosInstallation, UnsupportedFlag, UpstreamProgram, value::ByteSize},
+    http::firewall::FirewallRules,
     proto::mesos::v1::DomainInfo,
     security::acl_file::AclSource,
     zookeeper::ZkUrl,
@@ -26,18 +32,25 @@ flags! {
         pub advertise_port: Option<u16>,
         /// Time within which an agent must respond to a ping.
         pub agent_ping_timeout | slave_ping_timeout: Duration = "15secs" from "1secs" to "15mins",
+        /// Maximum rate at which agents are marked unreachable, such as 1/10mins. An agent that
+        /// returns while it waits is spared.
+        pub agent_removal_rate_limit | slave_removal_rate_limit: RemovalInterval,
         /// Time within which a disconnected agent must reregister.
         pub agent_reregister_timeout | slave_reregister_timeout: Duration = "10mins",
         /// Interval between allocation runs.
         pub allocation_interval: Duration = "1secs" from "1ns",
         /// Require agents to authenticate.
         pub authenticate_agents | authenticate_slaves: Option<bool>,
+        /// Require v0 schedulers to authenticate. They always must if the master has accounts.
+        pub authenticate_frameworks | authenticate: bool = "false",
         /// Require frameworks to authenticate.
         pub authenticate_http_frameworks: Option<bool>,
         /// Require authentication for read-only HTTP endpoints.
         pub authenticate_http_readonly: Option<bool>,
         /// Require authentication for read-write HTTP endpoints.
         pub authenticate_http_readwrite | authenticate_http: Option<bool>,
+        /// Time within which a v0 scheduler must complete an authentication attempt.
+        pub authentication_v0_timeout: Duration = "15secs" from "1ms",
         /// Human-readable name of the cluster.
         pub cluster: Option<String>,
         /// File with the shared key that masters use to authenticate each other. Must be the same
@@ -51,10 +64,15 @@ flags! {
         /// Raft election timeout. A follower starts an election after one to two times this
         /// duration without contact from the leader.
         pub election_timeout: Duration = "150ms" from "50ms" to "60secs",
+        /// Accept schedulers that use the v0 (libprocess) protocol, which is not encrypted.
+        pub enable_v0_api: bool = "false",
         /// Comma-separated resource names to exclude from fair sharing.
         pub fair_sharing_excluded_resource_names: Vec<String>,
         /// Offer agents with GPUs only to frameworks that have the GPU_RESOURCES capability.
         pub filter_gpu_resources: bool = "true",
+        /// HTTP endpoints that respond with 403, as JSON: {"disabled_endpoints": {"paths":
+        /// ["/files/browse"]}}.
+        pub firewall_rules: FirewallRules,
         /// Comma-separated networks, such as 10.0.0.0/8, in which /service/NAME/ may reach the
         /// webui_url of a framework that is not a built-in scheduler. By default it reaches none.
         pub gateway_networks: Networks,
@@ -76,11 +94,17 @@ flags! {
         pub insecure_peers: bool = "false",
         /// IP address to listen on; 0.0.0.0 for all interfaces.
         pub ip: IpAddr = "127.0.0.1",
+        /// Shell command that prints the IP address to listen on. Runs once at startup, and cannot
+        /// be combined with --ip.
+        pub ip_discovery_command: Option<String>,
         /// HOST:RAFT_PORT of any master in the cluster to join, or `wait` to wait for
         /// `tepui master add`. Applies only to a master without state.
         pub join: Option<JoinTarget>,
         /// Number of unanswered pings after which an agent is marked unreachable.
         pub max_agent_ping_timeouts | max_slave_ping_timeouts: u64 = "5" from "1",
+        /// Number of custom and default executors at which an agent is no longer offered. Command
+        /// tasks do not count.
+        pub max_executors_per_agent | max_executors_per_slave: Option<u64>,
         /// Maximum number of operator event streams. At the limit, a new subscription closes the
         /// oldest.
         pub max_operator_event_stream_subscribers: u64 = "1000",
@@ -124,15 +148,31 @@ flags! {
         /// Port to listen on for other masters. Defaults to 5052; a single master picks a free port
         /// if that one is in use.
         pub raft_port: Option<u16>,
+        /// Rate limits for scheduler calls by framework principal, as JSON: {"limits":
+        /// [{"principal": "batch", "qps": 50, "capacity": 1000}], "aggregate_default_qps": 200}.
+        /// Unlike in Mesos, they also apply to the v1 API.
+        pub rate_limits: RateLimits,
+        /// While a higher percentage of the agents has not reregistered after a leader change, none
+        /// of them is marked unreachable. The master raises an alert; unlike Mesos, it does not
+        /// exit.
+        pub recovery_agent_removal_limit | recovery_slave_removal_limit: Percentage = "100%",
         /// Reject agents that have no fault domain.
         pub require_agent_domain: bool = "false",
         /// Comma-separated list of the only roles that frameworks may use.
         pub roles: Option<AllowedRoles>,
         /// Allow frameworks to run tasks as root.
         pub root_submissions: bool = "true",
+        /// Framework name of the tepui-marathon whose secrets tasks refer to by name.
+        pub secret_store_framework: String = "marathon",
+        /// Principal of the tepui-marathon whose secrets tasks refer to by name, if frameworks
+        /// authenticate. Other principals need the ACL use_secrets.
+        pub secret_store_principal: String = "marathon",
         /// State service quota per principal, covering its variables and leases, with optional
         /// overrides: 64MB,chronos=1GB.
         pub state_quota: StateQuotas = "192MB",
+        /// Comma-separated networks, such as 10.0.0.0/8, in which a v0 scheduler may ask to be
+        /// contacted. By default, only the address that its connection comes from is allowed.
+        pub v0_callback_networks: CallbackNetworks,
         /// Initial role weights for a new cluster, such as one=2,two=0.5. Use the API to change
         /// them later.
         pub weights: RoleWeights,
@@ -150,25 +190,21 @@ flags! {
     }
 }
 
-const NO_MODULES: &str = "modules are not supported; only built-in implementations are available";
+const NO_MODULES: &str =
+    "Mesos modules are C++ libraries that link against libmesos, and cannot be loaded";
 const BUILT_IN_LOG: &str = "state is always stored in the built-in Raft log";
 const FIXED_RETENTION: &str =
     "completed and unreachable entries are retained up to built-in limits";
-const NO_V0_API: &str = "only the v1 API is supported";
-const RAFT_ELECTION: &str = "masters elect a leader with Raft; list them in --peers";
-const DRF_ONLY: &str = "only the DRF sorter is supported";
+const RAFT_ELECTION: &str = "names a Mesos module that replaces ZooKeeper; masters elect a leader with Raft, so list them in --peers";
+const DRF_ONLY: &str = "DRF is the only sorter; frameworks that leave offers idle lose them and are served \
+     last, so no random order is needed to keep them from starving others";
 
 /// Mesos master flags that Tepui does not support. All are listed in `docs/mesos-flags.md`.
 const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
-    UnsupportedFlag::rejected(
-        "agent_removal_rate_limit",
-        "agent removal is not rate limited; see --agent_reregister_timeout",
-    )
-    .alias("slave_removal_rate_limit"),
     UnsupportedFlag::allow_only(
         "allocator",
         &["hierarchical", "HierarchicalDRF"],
-        "only the hierarchical allocator is supported",
+        NO_MODULES,
     ),
     UnsupportedFlag::ignored(
         "allocator_agent_recovery_factor",
@@ -178,19 +214,8 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
         "allocator_recovery_timeout",
         "a new leader already knows the resource usage of all agents",
     ),
-    UnsupportedFlag::allow_only(
-        "authenticate_frameworks",
-        &["false"],
-        "applies to the v0 API, which is not supported; see --authenticate_http_frameworks",
-    )
-    .alias("authenticate"),
-    UnsupportedFlag::ignored("authentication_v0_timeout", NO_V0_API),
     UnsupportedFlag::allow_only("authenticators", &["crammd5"], NO_MODULES),
     UnsupportedFlag::allow_only("authorizers", &["local"], NO_MODULES),
-    UnsupportedFlag::rejected(
-        "firewall_rules",
-        "endpoints cannot be disabled; use a reverse proxy to block them",
-    ),
     UnsupportedFlag::allow_only("framework_sorter", &["drf"], DRF_ONLY),
     UnsupportedFlag::rejected("hooks", NO_MODULES),
     UnsupportedFlag::allow_only("http_authenticators", &["basic"], NO_MODULES),
@@ -199,17 +224,11 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
         "initialize_driver_logging",
         "the binary contains no scheduler or executor drivers",
     ),
-    UnsupportedFlag::rejected("ip_discovery_command", "set the address directly with --ip"),
     UnsupportedFlag::ignored("log_auto_initialize", BUILT_IN_LOG),
     UnsupportedFlag::rejected("master_contender", RAFT_ELECTION),
     UnsupportedFlag::rejected("master_detector", RAFT_ELECTION),
     UnsupportedFlag::ignored("max_completed_frameworks", FIXED_RETENTION),
     UnsupportedFlag::ignored("max_completed_tasks_per_framework", FIXED_RETENTION),
-    UnsupportedFlag::rejected(
-        "max_executors_per_agent",
-        "the number of tasks per agent is limited only by its resources",
-    )
-    .alias("max_executors_per_slave"),
     UnsupportedFlag::ignored("max_unreachable_tasks_per_framework", FIXED_RETENTION),
     UnsupportedFlag::ignored("memory_profiling", "there is no built-in memory profiler"),
     UnsupportedFlag::rejected("modules", NO_MODULES),
@@ -222,16 +241,6 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
         "offer_constraints_re2_max_program_size",
         "regular expressions have built-in size limits",
     ),
-    UnsupportedFlag::ignored(
-        "rate_limits",
-        "calls are queued fairly, so a busy framework delays only itself",
-    ),
-    UnsupportedFlag::allow_only(
-        "recovery_agent_removal_limit",
-        &["100%"],
-        "the master does not exit when many agents fail to reregister",
-    )
-    .alias("recovery_slave_removal_limit"),
     UnsupportedFlag::ignored("registry", BUILT_IN_LOG),
     UnsupportedFlag::ignored("registry_fetch_timeout", BUILT_IN_LOG),
     UnsupportedFlag::ignored("registry_gc_interval", BUILT_IN_LOG),

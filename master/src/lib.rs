@@ -22,6 +22,7 @@ mod flags;
 mod flow_control;
 pub mod offline;
 mod preflight;
+mod removal_limit_flags;
 mod render;
 mod shell;
 
@@ -36,6 +37,7 @@ use crate::{
     config::MasterSettings,
     flags::FLAG_TABLE,
     flow_control::{
+        framework_rate_limit::FrameworkRateLimiter,
         input_queue::{ConnectionClass, ControlMessage, InputQueue},
         role_rate_limit::RoleRateLimiter,
         sessions::SchedulerSessions,
@@ -244,6 +246,7 @@ async fn start_with_settings(mut settings: MasterSettings) -> Result<MasterHandl
         files.attach("/master/log", log);
     }
     let app = Arc::new(AppContext {
+        framework_rate_limiter: FrameworkRateLimiter::new(&settings.flags.rate_limits),
         settings,
         input_queue: intake.clone(),
         dispatcher,
@@ -268,6 +271,7 @@ async fn start_with_settings(mut settings: MasterSettings) -> Result<MasterHandl
         stop: stop.clone(),
         start_time: machine_thread::wall_now().0,
         subscribers: AtomicUsize::new(0),
+        v0_counters: api::v0_counters::V0Counters::default(),
     });
     let threads = Arc::new(Mutex::new(MasterThreads {
         threads: vec![view_thread],

@@ -48,6 +48,12 @@ pub fn remove_leftovers_of(work_dirs: impl IntoIterator<Item = PathBuf>) {
         for network in networks.into_iter().flatten().flatten() {
             let _ = unmount(network.path().join("ns"), UnmountFlags::DETACH);
         }
+        let namespaces = fs::read_dir(agent.runtime_dir.join(".ipc"));
+        for dir in namespaces.into_iter().flatten().flatten() {
+            for name in ["ns", "shm"] {
+                let _ = unmount(dir.path().join(name), UnmountFlags::DETACH);
+            }
+        }
         for tmpfs_dir in &agent.tmpfs_dirs {
             let _ = fs::remove_dir_all(tmpfs_dir);
         }

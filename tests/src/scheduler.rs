@@ -20,6 +20,8 @@ pub struct TestScheduler {
     /// `Mesos-Stream-Id` of the subscription.
     pub stream_id: String,
     stream: StreamingResponse,
+    /// The `Authorization` header of all calls.
+    authorization: Option<String>,
     /// Events that arrived while waiting for a different one.
     pending: VecDeque<Value>,
     /// All events received so far, in order.
@@ -32,14 +34,27 @@ impl TestScheduler {
     /// # Errors
     /// If the first event is not SUBSCRIBED.
     pub fn subscribe(master: SocketAddr, info: Value) -> Result<TestScheduler> {
+        Self::subscribe_as(master, info, None)
+    }
+
+    /// Subscribes, and sends this and all later calls with the given `Authorization` header.
+    ///
+    /// # Errors
+    /// As for [`TestScheduler::subscribe`].
+    pub fn subscribe_as(
+        master: SocketAddr,
+        info: Value,
+        authorization: Option<&str>,
+    ) -> Result<TestScheduler> {
         let mut call = json!({ "type": "SUBSCRIBE", "subscribe": { "framework_info": info } });
         if let Some(id) = info.get("id") {
             call["framework_id"] = id.clone();
         }
-        let headers = [
+        let mut headers = vec![
             ("Content-Type", "application/json"),
             ("Accept", "application/json"),
         ];
+        headers.extend(authorization.map(|it| ("Authorization", it)));
         let body = call.to_string();
         let request = http::request_bytes("POST", "/api/v1/scheduler", &headers, body.as_bytes());
         let stream = StreamingResponse::open(master, &request)?;
@@ -55,6 +70,7 @@ impl TestScheduler {
             framework_id: String::new(),
             stream_id,
             stream,
+            authorization: authorization.map(str::to_owned),
             pending: VecDeque::new(),
             received: Vec::new(),
         };
@@ -263,7 +279,12 @@ impl TestScheduler {
     /// If there is no response.
     pub fn call(&self, mut call: Value) -> Result<Response> {
         call["framework_id"] = json!({ "value": self.framework_id });
-        let headers = [("Mesos-Stream-Id", self.stream_id.as_str())];
+        let mut headers = vec![("Mesos-Stream-Id", self.stream_id.as_str())];
+        headers.extend(
+            self.authorization
+                .as_deref()
+                .map(|it| ("Authorization", it)),
+        );
         http::post(self.master, "/api/v1/scheduler", &headers, &call)
     }
 }

@@ -43,6 +43,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "tepui-zookeeper",
         ],
     ),
+    ("tepui-libprocess", &["tepui-service"]),
     ("tepui-scheduler-machine", &["tepui-model", "tepui-proto"]),
     (
         "tepui-scheduler-api",
@@ -87,6 +88,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "tepui-endpoints",
             "tepui-safe-fs",
             "tepui-errors",
+            "tepui-libprocess",
             "tepui-master-machine",
             "tepui-master-query",
             "tepui-state",
@@ -102,6 +104,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "tepui-errors",
             "tepui-agent-machine",
             "tepui-containerizer",
+            "tepui-libprocess",
             "tepui-service",
             "tepui-tls",
         ],
@@ -350,6 +353,18 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
     ),
     ("agent/src/shell/gc.rs", "parent directories of sandboxes"),
     ("agent/src/shell/volumes.rs", "volume roots"),
+    (
+        "containerizer/src/isolation/ipc.rs",
+        "the runtime directory",
+    ),
+    (
+        "containerizer/src/isolation/mod.rs",
+        "the operator's seccomp profiles",
+    ),
+    (
+        "containerizer/src/isolation/seccomp.rs",
+        "the operator's seccomp profiles",
+    ),
     ("containerizer/src/trash.rs", "the runtime directory"),
     ("containerizer/src/cgroups/devices.rs", "cgroups, devices"),
     ("containerizer/src/cgroups/mod.rs", "cgroups"),

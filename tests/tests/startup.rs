@@ -108,7 +108,7 @@ fn check_reports_all_errors_without_side_effects() -> Result<()> {
         "--credential=/nowhere",
         "--docker_config=/nowhere",
     ];
-    let environment = [("MESOS_ISOLATION", "cgroups/cpu,linux/seccomp")];
+    let environment = [("MESOS_ISOLATION", "cgroups/cpu,disk/xfs")];
     let output = run("tepui-agent", &bad, &environment)?;
     let parts = [
         "--master is required",
@@ -116,7 +116,7 @@ fn check_reports_all_errors_without_side_effects() -> Result<()> {
         "--work_dir",
         "--credential",
         "--docker_config",
-        "MESOS_ISOLATION is not supported: linux/seccomp",
+        "MESOS_ISOLATION is not supported: disk/xfs",
     ];
     assert_output(&output, 1, &parts)
 }
@@ -131,7 +131,7 @@ fn failed_start_reports_all_errors() -> Result<()> {
         (("MESOS_HOOKS", "x"), "MESOS_HOOKS"),
         (("MESOS_QUORUM", "2"), "--peers=HOST1:5052,HOST2:5052"),
         (("MESOS_MODULES", "{\"libraries\": []}"), "MESOS_MODULES"),
-        (("TEPUI_FIREWALL_RULES", "{}"), "TEPUI_FIREWALL_RULES"),
+        (("TEPUI_FIREWALL_RULES", "[]"), "TEPUI_FIREWALL_RULES"),
     ] {
         let output = run("tepui-master", &[&work_dir, "--zk=x"], &[environment])?;
         assert_output(&output, 1, &[expected_error, "--zk: "])?;

@@ -15,6 +15,7 @@ mod output;
 mod output_interleaved;
 mod process_io;
 mod search;
+mod v0;
 
 use axum::{Router, extract, response::Response};
 use context::ApiContext;
@@ -116,16 +117,30 @@ pub(crate) fn router(app: Arc<ApiContext>) -> Router {
     // Executors have no accounts. The handler decides what their tokens allow.
     let operator_api = Route::call("api/v1", Public, operator::handle_call);
     let executor_api = Route::call("api/v1/executor", Public, executors::handle_call);
-    let token_routes = Arc::new(RouteTable::new(ACTORS, vec![operator_api, executor_api]));
-    let routes = Arc::new(routes());
-    Router::new().fallback(move |request: extract::Request| {
+    let firewall = &app.settings.flags.firewall_rules;
+    let token_routes = RouteTable::new(ACTORS, vec![operator_api, executor_api]);
+    let token_routes = Arc::new(token_routes.with_firewall(firewall, &[]));
+    let routes = Arc::new(routes().with_firewall(firewall, &[]));
+    routes.warn_about_unknown_disabled_paths();
+    let v0 = v0::V0Api::start(app.clone());
+    Router::new().fallback(move |mut request: extract::Request| {
+        let is_v0 = tepui_libprocess::is_message(&request);
+        if !is_v0 {
+            v0.strip_private_actor(request.uri_mut());
+        }
+        let v0 = is_v0.then(|| v0.clone());
         let has_token = container_access::token_container(&app, request.headers()).is_some();
         let routes = match has_token && request.uri().path().contains("api/v1") {
             true => token_routes.clone(),
             false => routes.clone(),
         };
         let app = app.clone();
-        async move { routes.dispatch(app, request).await }
+        async move {
+            match v0 {
+                Some(v0) => v0.handle(request).await,
+                None => routes.dispatch(app, request).await,
+            }
+        }
     })
 }
 

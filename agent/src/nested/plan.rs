@@ -217,10 +217,15 @@ impl NestedContainers {
     fn plan_container(
         &self,
         call: &LaunchCall,
-        task: wire::TaskInfo,
+        mut task: wire::TaskInfo,
         parent: Option<Parent>,
         group_user: Option<String>,
     ) -> Result<LaunchPlan, String> {
+        // `--default_container_info` does not apply.
+        task.container.get_or_insert_with(|| wire::ContainerInfo {
+            r#type: wire::container_info::Type::Mesos as i32,
+            ..Default::default()
+        });
         let mut volumes = task.container.iter().flat_map(|it| &it.volumes);
         let is_in_parent = |it: &wire::Volume| {
             let source = it.source.as_ref().and_then(|it| it.sandbox_path.as_ref());
@@ -281,7 +286,22 @@ impl NestedContainers {
         let volumes = spec.container.iter().flat_map(|it| &it.volumes);
         let mut sources = volumes.filter_map(|it| it.source.as_ref());
         let mut variables = spec.command.environment.iter().flat_map(|it| &it.variables);
+        // These override the agent's defaults, which may confine the parent.
+        #[allow(deprecated)]
+        let overrides_defaults = |it: &wire::LinuxInfo| {
+            let mut sets = it
+                .effective_capabilities
+                .iter()
+                .chain(&it.capability_info)
+                .chain(&it.bounding_capabilities);
+            sets.any(|it| !it.capabilities.is_empty())
+                || it
+                    .seccomp
+                    .iter()
+                    .any(|it| it.unconfined() || it.profile_name.is_some())
+        };
         let needs_root = has_image
+            || linux.is_some_and(overrides_defaults)
             || linux.is_some_and(|it| it.share_pid_namespace())
             || sources.any(|it| it.docker_volume.is_some())
             || variables.any(|it| it.name.starts_with("DVDI_VOLUME_"));

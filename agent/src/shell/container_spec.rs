@@ -2,6 +2,7 @@
 
 use crate::{
     config::AgentSettings,
+    isolation_flags::GpuDevices,
     shell::{executors::ExecutorRegistry, group_members, ignored_fields, task_field_support},
 };
 use std::{
@@ -43,6 +44,10 @@ pub(crate) struct ContainerLaunchContext {
     pub(crate) address: SocketAddr,
     /// `--executor_environment_variables`.
     pub(crate) environment: Vec<(String, String)>,
+    /// `--default_container_info`.
+    pub(crate) default_container: Option<wire::ContainerInfo>,
+    /// `--nvidia_gpu_devices`.
+    pub(crate) gpu_devices: Option<GpuDevices>,
     /// `--executor_shutdown_grace_period`.
     pub(crate) kill_grace: Duration,
     /// `--switch_user`.
@@ -55,6 +60,8 @@ pub(crate) struct ContainerLaunchContext {
     pub(crate) authorizer: Reloadable<Authorizer>,
     /// Environment variables that tell custom executors that the agent requires TLS, as in Mesos.
     pub(crate) tls_environment: Vec<(String, String)>,
+    /// `--enable_v0_api`.
+    pub(crate) enable_v0_api: bool,
     /// Issues authentication tokens for custom executors.
     pub(crate) executors: Arc<ExecutorRegistry>,
     /// The ignored task fields that have been logged.
@@ -80,6 +87,8 @@ impl ContainerLaunchContext {
             work_dir: settings.work_dir.clone(),
             address,
             environment: flags.executor_environment_variables.0.clone(),
+            default_container: flags.default_container_info.clone().map(|it| it.0),
+            gpu_devices: flags.nvidia_gpu_devices.clone(),
             kill_grace: flags.executor_shutdown_grace_period,
             switch_user: flags.switch_user,
             // The Mesos default. The agent does not enforce it, because tasks are unaffected by
@@ -88,6 +97,7 @@ impl ContainerLaunchContext {
             revocable_cpu_low_priority: flags.revocable_cpu_low_priority,
             authorizer: settings.authorizer.clone(),
             tls_environment: tls.into_iter().flatten().flatten().collect(),
+            enable_v0_api: flags.enable_v0_api,
             executors,
             warnings: Arc::default(),
         }
@@ -210,6 +220,16 @@ pub(crate) fn build_spec(
     launch: &LaunchRequest,
     context: &ContainerLaunchContext,
 ) -> Result<ContainerSpec, String> {
+    // As in Mesos, the default applies to executors, and so not to the tasks of a group.
+    let is_member = matches!(launch.group, Some(GroupRole::Member(_)));
+    let default = context.default_container.as_ref();
+    let default = default.filter(|_| launch.task.container.is_none() && !is_member);
+    let with_default = default.map(|container| {
+        let mut launch = launch.clone();
+        launch.task.container = Some(container.clone());
+        launch
+    });
+    let launch = with_default.as_ref().unwrap_or(launch);
     let mut task = launch.task.clone();
     let (agent, framework) = (&launch.agent_id, &launch.framework_id);
     let sandbox_path = |run| context.sandbox_path(agent, framework, &launch.executor_id, run);
@@ -410,7 +430,11 @@ fn build_environment(
         add("MESOS_FRAMEWORK_ID", launch.framework_id.clone());
         add("MESOS_HTTP_COMMAND_EXECUTOR", "0".to_owned());
         add("MESOS_SLAVE_ID", launch.agent_id.clone());
-        add("MESOS_SLAVE_PID", format!("slave(1)@{}", context.address));
+        let actor = match launch.is_executor && context.enable_v0_api {
+            true => context.executors.v0_actor(&launch.container_id),
+            false => tepui_libprocess::executor::AGENT_ACTOR.to_owned(),
+        };
+        add("MESOS_SLAVE_PID", format!("{actor}@{}", context.address));
     }
     if launch.is_executor {
         for (name, value) in &context.tls_environment {
@@ -418,6 +442,12 @@ fn build_environment(
         }
         let token = context.executors.token(&launch.container_id);
         add("MESOS_EXECUTOR_AUTHENTICATION_TOKEN", token);
+    }
+    // The Docker engine exposes only the GPUs that a container is assigned.
+    if containerizer_kind(&launch.task) == ContainerizerKind::Process {
+        for (name, value) in context.gpu_devices.iter().flat_map(GpuDevices::environment) {
+            add(&name, value);
+        }
     }
     let role = resources.iter().find_map(|it| it.allocation_role.as_ref());
     if let Some(role) = role {
@@ -467,12 +497,15 @@ mod tests {
             work_dir: "/w".into(),
             address: "127.0.0.1:5051".parse().unwrap(),
             environment: vec![("FROM_FLAG".into(), "1".into())],
+            default_container: None,
+            gpu_devices: None,
             kill_grace: Duration::from_secs(5),
             switch_user: true,
             recovery_timeout: Duration::from_secs(900),
             revocable_cpu_low_priority: true,
             authorizer: Reloadable::fixed(Authorizer::default()),
             tls_environment: Vec::new(),
+            enable_v0_api: false,
             executors: Arc::new(ExecutorRegistry::new(&std::env::temp_dir()).unwrap()),
             warnings: Arc::default(),
         }

@@ -494,7 +494,7 @@ fn convert_termination(termination: containerizer::Termination) -> ContainerEven
         status: match termination.exit {
             containerizer::Exit::Code(code) => code << 8,
             containerizer::Exit::Signal(signal) => signal,
-            containerizer::Exit::Unknown => 0,
+            containerizer::Exit::Unknown => tepui_agent_machine::input::UNKNOWN_WAIT_STATUS,
         },
         killed: termination.killed,
         limit: termination.limitation.map(|limit| match limit {

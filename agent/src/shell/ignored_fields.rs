@@ -46,17 +46,6 @@ pub(crate) const RULES: &[IgnoredFieldRule] = &[
         },
     },
     IgnoredFieldRule {
-        field: "container.volumes.source.secret.reference",
-        condition: "in a DOCKER container: the volume is not mounted",
-        remove: |container| {
-            remove_docker_volumes(container, |source| {
-                let secret = source.secret.as_ref();
-                source.r#type() == source::Type::Secret
-                    && secret.is_some_and(|it| it.reference.is_some())
-            })
-        },
-    },
-    IgnoredFieldRule {
         field: "container.volumes.source.csi_volume",
         condition: "in a DOCKER container: the volume is not mounted",
         remove: |container| {
@@ -131,10 +120,11 @@ pub(crate) const RULES: &[IgnoredFieldRule] = &[
     },
     IgnoredFieldRule {
         field: "container.linux_info.shm_size",
-        condition: "in a process: the task uses the host's /dev/shm",
+        condition: "in a process, unless its `ipc_mode` is PRIVATE: the task shares /dev/shm",
         remove: |container| {
             let applies = is_process(container);
             let info = container.linux_info.as_mut().filter(|_| applies);
+            let info = info.filter(|it| it.ipc_mode() != wire::linux_info::IpcMode::Private);
             info.and_then(|it| it.shm_size.take()).is_some()
         },
     },
@@ -294,13 +284,6 @@ mod tests {
             (
                 volume(
                     json!({ "type": "SANDBOX_PATH", "sandbox_path": { "type": "PARENT", "path": "p" } }),
-                ),
-                vec![docker(None)],
-                vec![process(), image()],
-            ),
-            (
-                volume(
-                    json!({ "type": "SECRET", "secret": { "type": "REFERENCE", "reference": { "name": "s" } } }),
                 ),
                 vec![docker(None)],
                 vec![process(), image()],

@@ -195,6 +195,8 @@ impl MachineLoop {
                 false => checkpoint_barrier::BarrierInput::Flush,
             });
             for reply in view_requests {
+                let counters = self.barrier.machine().counters();
+                self.sinks.counters.set_message_counters(counters);
                 // The requester may have disconnected.
                 let _ = reply.send(self.barrier.machine().view());
             }

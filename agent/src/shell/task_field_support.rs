@@ -28,10 +28,6 @@ pub(crate) enum TaskFieldSupport {
 /// A field's path in `TaskInfo`, and its support in a process and in a Docker container.
 type FieldEntry = (&'static str, TaskFieldSupport, TaskFieldSupport);
 
-const USE_DOCKER: TaskFieldSupport = Rejected("use a container of type DOCKER");
-const NO_SECRET_RESOLVER: TaskFieldSupport =
-    Rejected("secret references are not supported; pass the secret as a value");
-const NO_FETCHER_CACHE: TaskFieldSupport = Ignored("there is no fetcher cache");
 const OTHER_CONTAINER_TYPE: TaskFieldSupport = Ignored("applies only to the other container type");
 const NO_PARENT: TaskFieldSupport = OnlyValue(
     "SELF",
@@ -57,7 +53,7 @@ const FIELD_TABLE: &[FieldEntry] = &[
     ("command.uris.value", Supported, Supported),
     ("command.uris.executable", Supported, Supported),
     ("command.uris.extract", Supported, Supported),
-    ("command.uris.cache", NO_FETCHER_CACHE, NO_FETCHER_CACHE),
+    ("command.uris.cache", Supported, Supported),
     ("command.uris.output_file", Supported, Supported),
     ("command.environment", Supported, Supported),
     ("command.environment.variables", Supported, Supported),
@@ -72,8 +68,18 @@ const FIELD_TABLE: &[FieldEntry] = &[
     ),
     (
         "command.environment.variables.secret.reference",
-        NO_SECRET_RESOLVER,
-        NO_SECRET_RESOLVER,
+        Supported,
+        Supported,
+    ),
+    (
+        "command.environment.variables.secret.reference.name",
+        Supported,
+        Supported,
+    ),
+    (
+        "command.environment.variables.secret.reference.key",
+        Supported,
+        Supported,
     ),
     (
         "command.environment.variables.secret.value",
@@ -157,8 +163,18 @@ const FIELD_TABLE: &[FieldEntry] = &[
     ("container.volumes.source.secret.type", Supported, Supported),
     (
         "container.volumes.source.secret.reference",
-        NO_SECRET_RESOLVER,
-        NO_SECRET_RESOLVER,
+        Supported,
+        Supported,
+    ),
+    (
+        "container.volumes.source.secret.reference.name",
+        Supported,
+        Supported,
+    ),
+    (
+        "container.volumes.source.secret.reference.key",
+        Supported,
+        Supported,
     ),
     (
         "container.volumes.source.secret.value",
@@ -260,8 +276,18 @@ const FIELD_TABLE: &[FieldEntry] = &[
     ),
     (
         "container.mesos.image.docker.config.reference",
-        NO_SECRET_RESOLVER,
-        NO_SECRET_RESOLVER,
+        Supported,
+        Supported,
+    ),
+    (
+        "container.mesos.image.docker.config.reference.name",
+        Supported,
+        Supported,
+    ),
+    (
+        "container.mesos.image.docker.config.reference.key",
+        Supported,
+        Supported,
     ),
     (
         "container.mesos.image.docker.config.value",
@@ -314,19 +340,15 @@ const FIELD_TABLE: &[FieldEntry] = &[
         Supported,
     ),
     ("container.linux_info", Supported, Supported),
-    (
-        "container.linux_info.capability_info",
-        USE_DOCKER,
-        Supported,
-    ),
+    ("container.linux_info.capability_info", Supported, Supported),
     (
         "container.linux_info.bounding_capabilities",
-        USE_DOCKER,
+        Supported,
         Supported,
     ),
     (
         "container.linux_info.effective_capabilities",
-        USE_DOCKER,
+        Supported,
         Supported,
     ),
     (
@@ -337,24 +359,16 @@ const FIELD_TABLE: &[FieldEntry] = &[
     ("container.linux_info.seccomp", Supported, Supported),
     (
         "container.linux_info.seccomp.profile_name",
-        USE_DOCKER,
+        Supported,
         Rejected("use the parameter `security-opt`"),
     ),
     (
         "container.linux_info.seccomp.unconfined",
-        Ignored("processes have no seccomp filter"),
+        Supported,
         Supported,
     ),
-    (
-        "container.linux_info.ipc_mode",
-        OnlyValue("SHARE_PARENT", "use a container of type DOCKER"),
-        Supported,
-    ),
-    (
-        "container.linux_info.shm_size",
-        Ignored("processes use the host's /dev/shm"),
-        Supported,
-    ),
+    ("container.linux_info.ipc_mode", Supported, Supported),
+    ("container.linux_info.shm_size", Supported, Supported),
     (
         "container.linux_info.share_cgroups",
         Ignored("every task of a group has cgroups of its own"),
@@ -706,18 +720,6 @@ mod tests {
                     ]),
                 ),
                 "container.volumes[1].image",
-            ),
-            (
-                container("linux_info", json!({ "bounding_capabilities": {} })),
-                "container.linux_info.bounding_capabilities",
-            ),
-            (
-                container("linux_info", json!({ "seccomp": { "profile_name": "p" } })),
-                "container.linux_info.seccomp.profile_name",
-            ),
-            (
-                container("linux_info", json!({ "ipc_mode": "PRIVATE" })),
-                "container.linux_info.ipc_mode",
             ),
             (
                 container(

@@ -107,6 +107,7 @@ impl ContainerizerInner {
             || LaunchError::new(FailureClass::Killed, "Killed before the task was launched");
         if spec.kind == ContainerizerKind::Group {
             nesting::create_group_sandbox(handle)?;
+            Box::pin(self.isolation(spec)?.prepare_group()).await?;
             Box::pin(self.join_network(handle)).await?;
             return Ok(RunningContainer::Group);
         }
@@ -142,6 +143,8 @@ impl ContainerizerInner {
         let spec = &*spec;
         match (spec.kind, &self.docker, &self.process) {
             (ContainerizerKind::Docker, Some(engine), _) => {
+                let restricted = self.isolation(spec)?.restrict_image()?;
+                let spec = &*restricted;
                 let kill_state = kill.clone();
                 let is_killed = || kill_state.borrow().is_some();
                 let start = || {
@@ -175,8 +178,15 @@ impl ContainerizerInner {
                 }
             }
             (ContainerizerKind::Process, _, Some(launcher)) => {
+                let isolation = self.isolation(spec)?.prepare_process(user.as_ref()).await?;
                 let shim = launcher
-                    .start(spec, &handle.container_dir, user.as_ref(), network)
+                    .start(
+                        spec,
+                        &handle.container_dir,
+                        user.as_ref(),
+                        network,
+                        &isolation,
+                    )
                     .await?;
                 Ok(RunningContainer::Process(Box::new(shim)))
             }
@@ -210,15 +220,10 @@ impl ContainerizerInner {
             ))
         })?;
         if !spec.command.uris.is_empty() {
-            fetcher::fetch(
-                &spec.command.uris,
-                &spec.sandbox,
-                user.as_ref(),
-                self.config.frameworks_home.as_deref(),
-                &self.config.fetch,
-            )
-            .await
-            .map_err(|message| LaunchError::new(FailureClass::Fetch, message))?;
+            self.fetcher
+                .fetch(&spec.command.uris, &spec.sandbox, user.as_ref())
+                .await
+                .map_err(|message| LaunchError::new(FailureClass::Fetch, message))?;
         }
         Ok(user)
     }
@@ -342,6 +347,7 @@ impl ContainerizerInner {
         self.volume_plugins.release(&id).await;
         // The successor may also need the host ports.
         self.networks.release(&id).await;
+        self.ipc_namespaces.release(&id).await;
         let _ = handle.ended.send_replace(true);
         self.emit(ContainerEvent::Exited {
             container_id: id,
@@ -477,6 +483,7 @@ impl ContainerizerInner {
         let id = &handle.spec.container_id;
         self.readers.remove_container(id);
         self.networks.release(id).await;
+        self.ipc_namespaces.release(id).await;
         self.secrets.remove(&handle.spec);
         match (handle.spec.kind, &self.docker, &self.process) {
             (ContainerizerKind::Docker, Some(engine), _) => {

@@ -7,6 +7,7 @@
 mod description;
 mod driver;
 mod handle;
+mod isolation;
 mod nesting;
 mod networks;
 mod recovery;
@@ -22,6 +23,8 @@ use crate::{
     docker::{DockerBackend, PauseContainers},
     error::ContainerizerError,
     event::{ContainerEvent, Exit},
+    fetcher::Fetcher,
+    isolation::IpcNamespaces,
     network::Networks,
     process::{self, ProcessLauncher},
     readers::OutputReaders,
@@ -36,7 +39,10 @@ use handle::ContainerPhase;
 use std::{
     collections::BTreeMap,
     net::IpAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 use tepui_model::wire;
@@ -66,11 +72,14 @@ pub(crate) struct ContainerizerInner {
     unavailable: BTreeMap<&'static str, String>,
     readers: OutputReaders,
     host_addresses: OnceCell<Vec<IpAddr>>,
+    fetcher: Fetcher,
     secrets: SecretFiles,
     networks: Arc<Networks>,
+    ipc_namespaces: IpcNamespaces,
     volume_plugins: VolumePlugins,
     runtime_dirs: Arc<RuntimeDirs>,
     trash: Trash,
+    failed_removals: AtomicU64,
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -172,7 +181,10 @@ impl Containerizer {
                     &config.volume_records_dir,
                     &config.volume_plugin_dirs,
                 ),
+                fetcher: Fetcher::new(config.fetcher.clone()),
+                ipc_namespaces: IpcNamespaces::new(runtime_dirs.disk()),
                 trash: Trash::new(runtime_dirs.disk()),
+                failed_removals: AtomicU64::new(0),
                 runtime_dirs,
                 config,
                 events,
@@ -195,6 +207,11 @@ impl Containerizer {
     /// they can, or if process tasks are unavailable.
     pub fn no_limits_reason(&self) -> Option<&str> {
         self.inner.process.as_ref()?.cgroups_error()
+    }
+
+    /// Returns the `containerizer/fetcher/*` metrics by name.
+    pub fn fetcher_metrics(&self) -> [(&'static str, f64); 4] {
+        self.inner.fetcher.metrics()
     }
 
     /// Starts launching a container. Success only means that the launch is checkpointed and in
@@ -307,9 +324,23 @@ impl Containerizer {
             // Cannot fail: the sender is owned by `handle`.
             let _ = ended.wait_for(|it| *it).await;
         }
-        self.inner.move_to_trash(&handle).await?;
+        if let Err(error) = self.inner.move_to_trash(&handle).await {
+            self.inner.failed_removals.fetch_add(1, Ordering::Relaxed);
+            return Err(error);
+        }
         lock(&self.inner.containers).remove(id);
         Ok(())
+    }
+
+    /// Returns how many calls of [`remove`](Containerizer::remove) have failed.
+    pub fn failed_removals(&self) -> u64 {
+        self.inner.failed_removals.load(Ordering::Relaxed)
+    }
+
+    /// Returns the durations of the last 1000 successful image pulls, oldest first.
+    pub fn image_pull_times(&self) -> Vec<Duration> {
+        let docker = self.inner.docker.as_ref();
+        docker.map(|it| it.pull_times.samples()).unwrap_or_default()
     }
 
     /// Runs a command inside a running container, as its user and in its namespaces, and waits for

@@ -60,6 +60,7 @@ impl Containerizer {
                 .is_ok_and(|it| it.require_running().is_ok())
         };
         inner.secrets.retain(is_running);
+        inner.ipc_namespaces.retain(is_running).await;
         // A container that ends meanwhile releases its network and volumes itself.
         let volumes = inner.volume_plugins.retain(is_running);
         let _ = timeout_at(

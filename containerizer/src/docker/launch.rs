@@ -113,7 +113,7 @@ impl DockerBackend {
         }
         if request.gpus > 0 {
             let ids = self.gpu_allocator.allocate(id, request.gpus);
-            request.assign_gpus(ids);
+            request.assign_gpus(ids.map_err(invalid)?);
         }
         if request.log_driver.is_none() {
             // A non-default log driver on the engine means that the operator collects all container

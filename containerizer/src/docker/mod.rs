@@ -19,6 +19,7 @@ mod pause;
 mod pause_image;
 mod placement;
 mod pull;
+mod pull_times;
 mod relay;
 mod removal;
 mod session;
@@ -63,6 +64,7 @@ pub(crate) struct DockerBackend {
     volume_pinner: VolumePinner,
     gpu_allocator: GpuAllocator,
     event_task: JoinHandle<()>,
+    pub(crate) pull_times: pull_times::PullTimes,
 }
 
 impl Drop for DockerBackend {
@@ -97,8 +99,9 @@ impl DockerBackend {
             shim,
             slice,
             volume_pinner: VolumePinner::new(runtime_dir, &config.socket),
-            gpu_allocator: GpuAllocator::default(),
+            gpu_allocator: GpuAllocator::new(config.gpu_devices.clone()),
             event_task,
+            pull_times: pull_times::PullTimes::default(),
         }
     }
 

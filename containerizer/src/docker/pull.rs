@@ -77,6 +77,7 @@ impl DockerBackend {
         let timeout = self.config.call_timeout;
         let (credentials, errors) =
             credentials::find_credentials(&sources, registry, timeout).await;
+        let started_at = Instant::now();
         pull_image(
             &self.client,
             image,
@@ -85,6 +86,7 @@ impl DockerBackend {
             self.config.pull_idle_timeout,
         )
         .await
+        .inspect(|()| self.pull_times.record(started_at.elapsed()))
         .map_err(|mut cause| {
             for error in read_errors.iter().chain(&errors) {
                 cause.push_str(&format!("; cannot use credentials from {error}"));
@@ -157,7 +159,7 @@ pub(super) fn inline_docker_config(
     let data = secret
         .value
         .as_ref()
-        .ok_or("image.docker.config: only secrets given by value are supported")?;
+        .ok_or_else(|| format!("image.docker.config {}", crate::secrets::NEEDS_VALUE))?;
     tepui_text_file::decode(&data.data)
         .map(Some)
         .map_err(|error| format!("image.docker.config: {error}"))

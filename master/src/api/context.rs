@@ -17,6 +17,7 @@ use crate::{
     },
     config::MasterSettings,
     flow_control::{
+        framework_rate_limit::FrameworkRateLimiter,
         input_queue::{ConnectionClass, InputQueue, InputSender},
         role_rate_limit::RoleRateLimiter,
         sessions::{SchedulerSession, SchedulerSessions},
@@ -118,6 +119,8 @@ pub(crate) struct AppContext {
     pub(crate) gateway: Gateway,
     /// The per-principal state of the state service's clients.
     pub(crate) state_service_accounts: PrincipalQueues,
+    /// `--rate_limits`.
+    pub(crate) framework_rate_limiter: FrameworkRateLimiter,
     /// Rate limit for frameworks with very many roles.
     pub(crate) role_rate_limiter: RoleRateLimiter,
     pub(crate) files: AttachedFiles,
@@ -126,6 +129,7 @@ pub(crate) struct AppContext {
     pub(crate) start_time: f64,
     /// Number of open operator event streams.
     pub(crate) subscribers: AtomicUsize,
+    pub(crate) v0_counters: super::v0_counters::V0Counters,
 }
 
 /// The message of [`leadership_lost`].
@@ -304,7 +308,7 @@ impl AppContext {
         })
     }
 
-    /// Submits a scheduler call to the state machine, after applying the role rate limit, and waits
+    /// Submits a scheduler call to the state machine, after applying the rate limits, and waits
     /// for the reply.
     pub(crate) async fn submit_call(
         &self,
@@ -316,10 +320,22 @@ impl AppContext {
             StreamRef::Connection(_) => None,
         };
         let session = self.sessions.get_or_fallback(stream_id);
-        self.role_rate_limiter
-            .acquire(client, session.call_cost(&call.call))
-            .await?;
+        self.throttle_call(client, &session, &call.call).await?;
         self.submit_call_in_session(client, &session, call).await
+    }
+
+    /// Waits until the rate limits admit a scheduler call. Every call except SUBSCRIBE passes
+    /// through here, whatever its protocol.
+    pub(crate) async fn throttle_call(
+        &self,
+        client: &ClientIdentity,
+        session: &SchedulerSession,
+        call: &Call,
+    ) -> Result<(), ApiError> {
+        session.throttle.acquire().await?;
+        self.role_rate_limiter
+            .acquire(client, session.call_cost(call))
+            .await
     }
 
     /// Submits a scheduler call that has passed the rate limit, on a known session. Calls that

@@ -119,19 +119,13 @@ const OFFER_OUTCOMES: [(OfferOutcome, &str); 4] = [
     (OfferOutcome::Sent, "sent"),
 ];
 
-/// Mesos metrics with no equivalent. Tepui never shuts down an agent for being disconnected, has no
-/// actor or registrar queues, shares snapshots between readers instead of caching responses, and
-/// does not support the v0 protocol.
-const ALWAYS_ZERO: [&str; 13] = [
+/// Mesos metrics with no equivalent. `docs/monitoring/metrics.md` gives the reasons.
+const ALWAYS_ZERO: [&str; 9] = [
     "allocator/event_queue_dispatches",
     "allocator/mesos/event_queue_dispatches",
-    "master/dropped_messages",
     "master/event_queue_http_requests",
     "master/event_queue_messages",
     "master/http_cache_hits",
-    "master/messages_authenticate",
-    "master/messages_deactivate_framework",
-    "master/messages_update_slave",
     "master/slave_shutdowns_canceled",
     "master/slave_shutdowns_completed",
     "master/slave_shutdowns_scheduled",
@@ -179,6 +173,14 @@ pub(crate) async fn collect(app: &AppContext) -> BTreeMap<String, f64> {
             metrics.insert(format!("tepui/raft/elections/{cause}"), count as f64);
         }
     }
+    app.framework_rate_limiter.export_metrics(&mut metrics);
+    app.v0_counters.export_metrics(&mut metrics);
+    let removals = app.shared.agent_removals();
+    metrics.insert(
+        "tepui/agent_removal/paused".into(),
+        f64::from(removals.is_paused),
+    );
+    metrics.insert("tepui/agent_removal/queued".into(), removals.queued as f64);
     let is_diverged = app.peers.divergence.is_diverged.load(Ordering::Relaxed);
     let replacements = app.peers.divergence.replacements.load(Ordering::Relaxed);
     metrics.insert("tepui/raft/diverged".into(), f64::from(is_diverged));

@@ -34,6 +34,8 @@ mod state_http;
 mod state_service;
 mod state_snapshot;
 pub(crate) mod usage;
+mod v0;
+pub(crate) mod v0_counters;
 mod web_ui;
 
 use axum::{Router, extract::Request, response::Response};
@@ -80,6 +82,15 @@ const GATEWAY_ACCESS: RouteAccess = Restricted(ReadOnly, PerObject(&[ViewFramewo
 const MAINTENANCE_SCHEDULE_ACTIONS: RequiredPermission =
     PerObject(&[GetMaintenanceSchedules, UpdateMaintenanceSchedules]);
 const MANAGE_MASTERS_ACCESS: RouteAccess = Restricted(ReadWrite, Global(ManageMasters));
+
+/// Routes that are the same endpoint, for `--firewall_rules`.
+const SYNONYMS: [[&str; 2]; 2] = [["agent", "slave"], ["agents", "slaves"]];
+/// The gRPC services that `--firewall_rules` disables together with their HTTP endpoint.
+const GRPC_ENDPOINTS: [(&str, &str); 3] = [
+    ("/tepui.operator.v1.Operator/", "/api/v1"),
+    ("/tepui.scheduler.v1.Scheduler/", "/api/v1/scheduler"),
+    ("/tepui.state.v1.State/", "/tepui/v1/state"),
+];
 
 /// Returns the route table: the Mesos endpoints and the Tepui-specific ones.
 fn routes() -> RouteTable<AppContext> {
@@ -331,15 +342,27 @@ fn routes() -> RouteTable<AppContext> {
 
 /// Builds the router for the client port.
 pub(crate) fn router(app: Arc<AppContext>, grpc: Router) -> Router {
-    let routes = Arc::new(routes());
+    let routes = Arc::new(routes().with_firewall(&app.settings.flags.firewall_rules, &SYNONYMS));
+    routes.warn_about_unknown_disabled_paths();
+    let v0 = v0::V0Api::new(app.clone());
     Router::new().fallback(move |request: Request| {
         let (app, grpc, routes) = (app.clone(), grpc.clone(), routes.clone());
+        let v0 = tepui_libprocess::is_message(&request).then(|| v0.clone());
         async move {
+            if let Some(v0) = v0 {
+                return v0.handle(request).await;
+            }
             let is_grpc = request
                 .headers()
                 .get(header::CONTENT_TYPE)
                 .is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"));
             if is_grpc {
+                let path = request.uri().path();
+                if let Some((_, endpoint)) = GRPC_ENDPOINTS.iter().find(|it| path.starts_with(it.0))
+                    && let Err(error) = routes.check_enabled(endpoint)
+                {
+                    return self::grpc::to_grpc_status(error).into_http();
+                }
                 // The router's error type is `Infallible`.
                 return grpc
                     .oneshot(request)

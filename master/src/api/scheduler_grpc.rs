@@ -270,11 +270,10 @@ async fn forward_calls(
             Ok(call) => parse_call(call, stream, client.principal.clone()).await,
             Err(status) => Err(status),
         };
-        if let Ok(SchedulerCall { call, .. }) = &call {
-            let load = subscription.session.call_cost(call);
-            if let Err(error) = app.role_rate_limiter.acquire(client, load).await {
-                return Some(to_grpc_status(error));
-            }
+        if let Ok(SchedulerCall { call, .. }) = &call
+            && let Err(error) = app.throttle_call(client, &subscription.session, call).await
+        {
+            return Some(to_grpc_status(error));
         }
         match call {
             // Wait for the outcome, which the audit log records.

@@ -151,6 +151,10 @@ pub(crate) async fn open_subscription(
     let stream_id: Arc<str> = uuid::Uuid::new_v4().to_string().into();
     let producer = Arc::new(app.input_queue.connect(connection, ConnectionClass::Client));
     let principal = client.principal.clone();
+    let claimed_principal = subscribe.framework_info.principal.as_ref();
+    let throttle = app
+        .framework_rate_limiter
+        .throttle_for(principal.as_ref().or(claimed_principal));
     let sessions = app.sessions.clone();
     let subscription = SchedulerSubscription {
         connection,
@@ -160,6 +164,7 @@ pub(crate) async fn open_subscription(
             producer.clone(),
             principal,
             framework_bytes,
+            throttle,
         ),
         producer,
         destinations: app.dispatcher.clone(),

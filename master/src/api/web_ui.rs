@@ -77,7 +77,10 @@ impl WebUiService for AppContext {
 /// Returns the authentication realm of the endpoints that perform an action.
 fn realm_for_action(action: Action) -> Realm {
     match action {
-        Action::RegisterFrameworks | Action::RunTasks | Action::UseVariables => Realm::Frameworks,
+        Action::RegisterFrameworks
+        | Action::RunTasks
+        | Action::UseSecrets
+        | Action::UseVariables => Realm::Frameworks,
         Action::AccessMesosLogs | Action::AccessSandboxes => Realm::ReadOnly,
         _ if ["view_", "get_"]
             .iter()

@@ -154,7 +154,8 @@ async fn route_throttled(
     mut request: Request<Body>,
     connection: &ConnectionContext,
 ) -> Result<Response, Infallible> {
-    if request.uri().path() == crate::web_ui::TOKEN_LOGIN_PATH {
+    let path = request.uri().path();
+    if path == crate::web_ui::TOKEN_LOGIN_PATH || path == accounts::CRAM_MD5_RESPONSE_PATH {
         // The password is in the body, so the handler applies the throttle.
         let throttle = connection.login_throttle.clone();
         request.extensions_mut().insert(throttle);

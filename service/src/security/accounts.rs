@@ -171,6 +171,31 @@ impl AuthConfig {
     }
 }
 
+/// The path to which a v0 scheduler sends its response to a CRAM-MD5 challenge.
+pub(crate) const CRAM_MD5_RESPONSE_PATH: &str = "/master/mesos.internal.AuthenticationStepMessage";
+
+/// Checks a CRAM-MD5 response with `verify`, and counts a failure like a wrong password. Returns
+/// `None` without checking it if the client is throttled.
+pub fn verify_throttled(
+    extensions: &http::Extensions,
+    peer: std::net::SocketAddr,
+    principal: &str,
+    digest: &str,
+    verify: impl FnOnce() -> bool,
+) -> Option<bool> {
+    let throttle = extensions.get::<std::sync::Arc<super::login_throttle::LoginThrottle>>()?;
+    let attempt = throttle.attempt_with(peer, principal, digest);
+    let now = std::time::Instant::now();
+    if throttle.reject_if_throttled(attempt, now).is_some() {
+        return None;
+    }
+    let is_correct = verify();
+    if !is_correct {
+        throttle.record_failure(attempt, now);
+    }
+    Some(is_correct)
+}
+
 /// Internal header with the principal verified by a client certificate, session cookie or
 /// session token. Only this process sets it.
 pub const VERIFIED_PRINCIPAL: HeaderName = HeaderName::from_static("tepui-certified");

@@ -213,6 +213,11 @@ pub(super) fn plan_changes(
         return plan;
     }
     plan.published = true;
+    // A reelected leader replaces its znode. That is the only way to tell v0 schedulers, whose
+    // subscriptions ended with the previous term, to register again.
+    let is_reelected =
+        is_leader && epoch > fence_epoch && fence.raft_address == master.raft_address;
+    let own_node = own_node.filter(|_| !(is_reelected && foreign_nodes.is_empty()));
     // Delete duplicate znodes of this master. They remain when the response to a transaction is
     // lost, or when its session from before a restart has not expired yet.
     let previous_session = fence.session_of(&master.store_id);
@@ -395,6 +400,17 @@ mod tests {
         assert_eq!(zk.published_masters(), ["c Some(4)", "a None"]);
         assert!(!zk.reconcile(11, &master("a", None)));
         assert_eq!(zk.fence.as_ref().unwrap().masters.len(), 3);
+    }
+
+    #[test]
+    fn reelected_leader_gets_a_new_znode() {
+        let mut zk = FakeZooKeeper::default();
+        zk.reconcile(1, &master("a", Some(1)));
+        zk.reconcile(2, &master("b", None));
+        assert!(zk.reconcile(1, &master("a", Some(2))));
+        assert_eq!(zk.published_masters(), ["a Some(2)"]);
+        assert_eq!(zk.nodes[0].sequence, 3);
+        assert!(!zk.reconcile(1, &master("a", Some(2))));
     }
 
     #[test]

@@ -64,7 +64,7 @@ pub(crate) static JOB: Type = Object(&[
     ("runs", Status),
 ]);
 
-const VARIABLE: Type = Object(&[("name", Text), ("value", PairValue)]);
+const VARIABLE: Type = Object(&[("name", Text), ("value", PairValue), ("secret", Text)]);
 
 const FETCH: Type = Object(&[
     ("uri", Text),

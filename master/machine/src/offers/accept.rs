@@ -28,6 +28,8 @@ pub(crate) struct AcceptContext {
     pub(crate) pool: Resources,
     /// Shared volumes used by the launched tasks, counted once per use.
     pub(crate) shared_volume_uses: Resources,
+    /// Total size of the stored secrets that the tasks so far have referred to.
+    pub(crate) secret_bytes: usize,
 }
 
 impl Machine {
@@ -121,6 +123,7 @@ impl Machine {
             role: offer.role.clone(),
             pool: offered,
             shared_volume_uses: Resources::default(),
+            secret_bytes: 0,
         };
         let accept = self.apply_operations(accept, operations);
         if batch.has_next {

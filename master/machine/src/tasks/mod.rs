@@ -5,6 +5,7 @@ pub(crate) mod launch;
 pub(crate) mod lifecycle;
 pub(crate) mod privileged;
 pub(crate) mod reconcile;
+pub(crate) mod secrets;
 pub(crate) mod statuses;
 pub(crate) mod update_buffer;
 pub(crate) mod updates;

@@ -113,6 +113,7 @@ fn find_privileged_setting(container: &ContainerInfo) -> Option<String> {
         let plugin_mount = || volumes.iter().filter(uses_plugin).find_map(find_host_mount);
         return shares
             .then(|| "linux_info.share_pid_namespace".to_owned())
+            .or_else(|| linux_info.as_ref().and_then(find_process_capability))
             .or_else(plugin_mount);
     }
     docker
@@ -121,6 +122,21 @@ fn find_privileged_setting(container: &ContainerInfo) -> Option<String> {
         .or_else(|| linux_info.as_ref().and_then(find_privileged_linux_setting))
         .or_else(|| network_infos.iter().find_map(find_container_network))
         .or_else(|| volumes.iter().find_map(find_host_mount))
+}
+
+/// Finds a capability that gives a process on the host more than its user's rights, apart from low
+/// ports.
+#[allow(deprecated)] // `capability_info`: agents treat it as `effective_capabilities`.
+fn find_process_capability(info: &LinuxInfo) -> Option<String> {
+    let sets = info
+        .effective_capabilities
+        .iter()
+        .chain(&info.capability_info);
+    let mut names = sets
+        .flat_map(CapabilityInfo::capabilities)
+        .map(|it| it.as_str_name());
+    let name = names.find(|it| *it != "NET_BIND_SERVICE")?;
+    Some(format!("the capability {name}"))
 }
 
 /// Like [`find_privileged_setting`], for a task together with its executor.
@@ -293,6 +309,27 @@ fn truncate_name(value: &str) -> impl std::fmt::Display {
 mod tests {
     use super::*;
     use tepui_model::wire::{Image, Parameter, capability_info::Capability};
+
+    #[test]
+    fn capabilities_make_a_process_privileged() {
+        let find = |capability: Capability| {
+            find_privileged_setting(&ContainerInfo {
+                r#type: Type::Mesos as i32,
+                linux_info: Some(LinuxInfo {
+                    effective_capabilities: Some(CapabilityInfo {
+                        capabilities: vec![capability as i32],
+                    }),
+                    ..LinuxInfo::default()
+                }),
+                ..ContainerInfo::default()
+            })
+        };
+        assert_eq!(find(Capability::NetBindService), None);
+        assert_eq!(
+            find(Capability::Setuid).as_deref(),
+            Some("the capability SETUID")
+        );
+    }
 
     #[test]
     fn plugins_and_the_volumes_of_a_groups_executor_can_mount_the_host() {

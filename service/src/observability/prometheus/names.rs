@@ -384,8 +384,12 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
     ),
     ("master/operations/{state}", None),
     (
-        "master/messages_{message:authenticate|deactivate_framework|update_slave}",
-        None,
+        "master/dropped_messages",
+        metric(
+            Counter,
+            "tepui_master_messages_dropped_total",
+            "v0 messages that this master dropped because it was not the leader.",
+        ),
     ),
     (
         "master/messages_{message}",
@@ -464,7 +468,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         ),
     ),
     (
-        "master/{zero:dropped_messages|event_queue_http_requests|event_queue_messages|http_cache_hits}",
+        "master/{zero:event_queue_http_requests|event_queue_messages|http_cache_hits}",
         None,
     ),
     (
@@ -525,6 +529,38 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         ),
     ),
     (
+        "frameworks/{principal}/messages_received",
+        metric(
+            Counter,
+            "tepui_principal_calls_received_total",
+            "Scheduler calls received from the frameworks of a principal.",
+        ),
+    ),
+    (
+        "frameworks/{principal}/messages_processed",
+        metric(
+            Counter,
+            "tepui_principal_calls_processed_total",
+            "Scheduler calls of a principal that have passed `--rate_limits`.",
+        ),
+    ),
+    (
+        "tepui/agent_removal/paused",
+        metric(
+            Gauge,
+            "tepui_master_agent_removal_paused",
+            "1 while `--recovery_agent_removal_limit` stops agents from being marked unreachable.",
+        ),
+    ),
+    (
+        "tepui/agent_removal/queued",
+        metric(
+            Gauge,
+            "tepui_master_agent_removals_queued",
+            "Agents that wait for `--agent_removal_rate_limit` before they are marked unreachable.",
+        ),
+    ),
+    (
         "tepui/raft/diverged",
         metric(
             Gauge,
@@ -573,7 +609,15 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
             "Frameworks with tasks on this agent.",
         ),
     ),
-    ("slave/executors_{state:terminating|preempted}", None),
+    ("slave/executors_preempted", None),
+    (
+        "slave/executors_terminating",
+        metric(
+            Gauge,
+            "tepui_agent_executors_terminating",
+            "Executors that are shutting down.",
+        ),
+    ),
     (
         "slave/executors_terminated",
         metric(
@@ -628,13 +672,58 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         ),
     ),
     (
-        "slave/{zero:recovery_errors|invalid_status_updates|valid_framework_messages|invalid_framework_messages}",
-        None,
+        "slave/invalid_status_updates",
+        metric(
+            Counter,
+            "tepui_agent_invalid_status_updates_total",
+            "Status updates from executors that are malformed or for an unknown task.",
+        ),
     ),
     (
-        "{zero:containerizer|resource_provider_manager}/{what}",
-        None,
+        "slave/{outcome:valid=forwarded|invalid=dropped}_framework_messages",
+        metric(
+            Counter,
+            "tepui_agent_framework_messages_total",
+            "Messages between frameworks and executors, by outcome.",
+        ),
     ),
+    (
+        "containerizer/mesos/container_destroy_errors",
+        metric(
+            Counter,
+            "tepui_agent_container_removal_errors_total",
+            "Failed attempts to remove a container.",
+        ),
+    ),
+    (
+        "containerizer/docker/image_pull_ms/{percentile:min|p50|p90|p95|p99|p999|p9999|max}",
+        scaled(
+            Gauge,
+            "tepui_agent_image_pull_seconds",
+            MILLISECONDS,
+            "Duration of the last 1000 successful image pulls.",
+        ),
+    ),
+    ("containerizer/docker/image_pull_ms", None),
+    ("containerizer/docker/image_pull_ms/count", None),
+    (
+        "containerizer/fetcher/cache_size_{figure:total=capacity|used}_bytes",
+        metric(
+            Gauge,
+            "tepui_agent_fetcher_cache_{figure}_bytes",
+            "Capacity of the fetcher cache, and the amount in use.",
+        ),
+    ),
+    (
+        "containerizer/fetcher/task_fetches_{outcome}",
+        metric(
+            Counter,
+            "tepui_agent_fetches_total",
+            "Tasks that fetched URIs, by outcome.",
+        ),
+    ),
+    ("slave/recovery_errors", None),
+    ("resource_provider_manager/{what}", None),
     // Host.
     (
         "system/cpus_total",
