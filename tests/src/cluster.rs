@@ -289,8 +289,12 @@ impl Cluster {
             let health = r#"{"type":"GET_HEALTH"}"#;
             let json = [("Content-Type", "application/json")];
             let response = http::send(address, "POST", "/api/v1", &json, health.as_bytes())?;
-            // A master that requires authentication (401) is also serving.
-            Ok([200, 401].contains(&response.status).then_some(()))
+            // A master refuses unauthenticated clients even before it leads.
+            let is_leading = match response.status {
+                401 => http::send(address, "GET", "/redirect", &[], &[])?.status == 307,
+                status => status == 200,
+            };
+            Ok(is_leading.then_some(()))
         })
         .with_context(|| self.master.output())
     }
