@@ -14,7 +14,7 @@ SHIPPED := -p tepui-cli -p tepui-shim --bin tepui --bin tepui-shim
 # Benchmarks and fault injection start the stand-alone binaries.
 PRODUCT := --bin tepui --bin tepui-master --bin tepui-agent --bin tepui-shim --bin tepui-marathon --bin tepui-chronos
 
-.PHONY: run test test-deploy test-ansible test-dcos test-discovery test-elasticity test-images test-packages test-salt test-templates test-zabbix test-cgroup2 test-upgrade install dist fresh exact torture sim coverage fuzz lint lint-deploy bench web test-web jvm test-jvm images setup
+.PHONY: run test test-deploy test-ansible test-dcos test-discovery test-elasticity test-images test-packages test-salt test-templates test-zabbix test-cgroup2 test-upgrade test-v0 install dist fresh exact torture sim coverage fuzz lint lint-deploy bench web test-web jvm test-jvm images setup
 
 run: ## Build, start a cluster on 127.0.0.1, run a small workload, and keep running until Ctrl-C
 	@scripts/setup.sh run
@@ -38,6 +38,10 @@ test-discovery: ## Test DNS, Consul, HAProxy and the virtual IP against the real
 
 test-elasticity: ## Test the autoscaler with Slurm, Grid Engine, HAProxy and the example providers; requires root
 	@tests/elasticity/run.sh $(STAGES)
+
+test-v0: ## Test the v0 protocol with mesos-go and pesos, through a leader kill and an agent restart
+	@scripts/setup.sh test
+	@tests/v0/run.sh
 
 # STAGES="failover upgrade hosts spark" selects what runs after the installation (default: all).
 test-deploy: ## Follow docs/deploy.md on bare test hosts: install, fail over, upgrade; requires root and make dist
