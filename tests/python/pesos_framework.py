@@ -83,10 +83,15 @@ def task_info(command):
     return task
 
 
+def start(driver):
+    """Starts a driver on the thread of its event loop. From another thread, it races with the loop for its sockets."""
+    driver.context.loop.add_callback(driver.start)
+
+
 def run_scheduler(master):
     framework = pb.FrameworkInfo(name="v0", user=getpass.getuser(), checkpoint=True, failover_timeout=600)
     driver = PesosSchedulerDriver(ReportingScheduler(), framework, master)
-    driver.start()
+    start(driver)
     for line in iter(sys.stdin.readline, ""):
         command = json.loads(line)
         if command["call"] == "launch":
@@ -104,6 +109,7 @@ def run_scheduler(master):
 logging.basicConfig(level=logging.INFO)
 os.environ["LIBPROCESS_IP"] = "127.0.0.1"
 if sys.argv[1] == "executor":
-    PesosExecutorDriver(WaitingExecutor()).run()
+    start(PesosExecutorDriver(WaitingExecutor()))
+    threading.Event().wait()
 else:
     run_scheduler(sys.argv[1].partition("=")[2])

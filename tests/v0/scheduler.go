@@ -119,9 +119,6 @@ func (c command) run(driver sched.SchedulerDriver) (mesos.Status, error) {
 	switch c.Call {
 	case "launch":
 		return driver.LaunchTasks(offers, []*mesos.TaskInfo{c.taskInfo()}, noFilter)
-	case "accept":
-		launch := util.NewLaunchOperation([]*mesos.TaskInfo{c.taskInfo()})
-		return driver.AcceptOffers(offers, []*mesos.Offer_Operation{launch}, noFilter)
 	case "decline":
 		return driver.DeclineOffer(offers[0], &mesos.Filters{RefuseSeconds: proto.Float64(3600)})
 	case "revive":

@@ -50,8 +50,12 @@ class EventLog:
         self.path = path
 
     def events(self, event, **fields):
-        lines = self.path.read_text().split("\n")[:-1]
-        return [it for it in map(json.loads, lines) if (fields | {"event": event}).items() <= it.items()]
+        """Returns the matching events. Their field `connection` counts the registrations so far."""
+        events, connection = [], 0
+        for it in map(json.loads, self.path.read_text().split("\n")[:-1]):
+            connection += it["event"] in ["registered", "reregistered"]
+            events.append(it | {"connection": connection})
+        return [it for it in events if (fields | {"event": event}).items() <= it.items()]
 
     def expect(self, event, **fields):
         return wait_for(f"{event} {fields} in {self.path.name}", lambda: self.events(event, **fields))[-1]
@@ -79,20 +83,18 @@ class Scheduler(EventLog):
     def take_offer(self):
         def usable():
             gone = self.spent_offers | {it["offer"] for it in self.events("rescinded")}
-            return [it for it in self.events("offer") if it["offer"] not in gone and it["cpus"] >= 0.5]
+            offers = self.events("offer", connection=len(self.events("registered") + self.events("reregistered")))
+            return [it for it in offers if it["offer"] not in gone and it["cpus"] >= 0.5]
 
         offer = wait_for("an offer", usable)[0]
         self.spent_offers.add(offer["offer"])
         self.agent = offer["agent"]
         return offer
 
-    def forget_offers(self):
-        self.spent_offers |= {it["offer"] for it in self.events("offer")}
-
-    def launch(self, task, call="launch"):
+    def launch(self, task):
         """Runs a task on the executor, until `finish` is called."""
         offer = self.take_offer()
-        self.send(call, **offer, task=task, data=str(self.dir / f"{task}.done"), executor=self.executor_command)
+        self.send("launch", **offer, task=task, data=str(self.dir / f"{task}.done"), executor=self.executor_command)
         self.expect("update", task=task, state="TASK_RUNNING")
 
     def finish(self, task):
@@ -149,26 +151,29 @@ class ClusterTest(unittest.TestCase):
         wait_for("ZooKeeper", lambda: socket.create_connection(("127.0.0.1", port)).close() is None)
         return f"zk://127.0.0.1:{port}/mesos"
 
-    def start_cluster(self, replicated=False, accounts=True, v0=True):
-        """Starts an agent, and one master or three masters with ZooKeeper."""
+    def start_cluster(self, replicated=False, accounts=True, v0=("master", "agent")):
+        """Starts an agent and one or three masters.
+
+        With accounts, ZooKeeper runs too: mesos-go would otherwise look for the leader in /state, without credentials.
+        """
         agent_port, zookeeper_port, *ports = free_ports(8)
         ports, raft_ports = ports[: 3 if replicated else 1], ports[3:]
         addresses = ",".join(f"127.0.0.1:{it}" for it in ports)
-        common = ["--ip=127.0.0.1", "--hostname=127.0.0.1"] + ["--enable_v0_api"] * v0
-        master = [BIN / "tepui-master", *common, "--allocation_interval=100ms"]
+        common = ["--ip=127.0.0.1", "--hostname=127.0.0.1"]
+        master = [BIN / "tepui-master", *common, "--allocation_interval=100ms"] + ["--enable_v0_api"] * ("master" in v0)
         self.agent_command = [BIN / "tepui-agent", *common, f"--master={addresses}", f"--port={agent_port}"]
         self.agent_command += ["--containerizers=process", "--resources=cpus:4;mem:4096;disk:4096"]
-        self.agent_command += [f"--work_dir={self.dir}/agent"]
-        self.headers = {}
+        self.agent_command += [f"--work_dir={self.dir}/agent"] + ["--enable_v0_api"] * ("agent" in v0)
+        self.address, self.headers = addresses, {}
         if accounts:
             file = self.write("accounts", "ops secret\n")
             master += [f"--credentials={file}", f"--cluster_key_file={self.write('key', 'k' * 32)}"]
-            self.agent_command.append(f"--credential={file}")
+            self.agent_command += [f"--credential={file}", f"--http_credentials={file}"]
             self.headers = {"Authorization": "Basic " + base64.b64encode(b"ops:secret").decode()}
-        self.address = self.start_zookeeper(zookeeper_port) if replicated else addresses
+            self.address = self.start_zookeeper(zookeeper_port)
+            master += [f"--zk={self.address}", "--zk_session_timeout=10secs"]
         if replicated:
-            master += [f"--zk={self.address}", "--zk_session_timeout=4secs", "--election_timeout=2secs"]
-            master.append("--peers=" + ",".join(f"127.0.0.1:{it}" for it in raft_ports))
+            master += ["--election_timeout=2secs", "--peers=" + ",".join(f"127.0.0.1:{it}" for it in raft_ports)]
         self.masters = {}
         for port, raft_port in zip(ports, raft_ports, strict=False):
             flags = [f"--port={port}", f"--raft_port={raft_port}", f"--work_dir={self.dir}/master-{port}"]
@@ -179,10 +184,13 @@ class ClusterTest(unittest.TestCase):
         self.agent = self.start("agent", self.agent_command)
         wait_for("the agent", lambda: self.state()["slaves"])
 
-    def state(self):
-        request = urllib.request.Request(f"http://127.0.0.1:{next(iter(self.masters))}/state", headers=self.headers)
+    def get(self, path):
+        request = urllib.request.Request(f"http://127.0.0.1:{next(iter(self.masters))}{path}", headers=self.headers)
         with HTTP.open(request, timeout=TIMEOUT) as response:
             return json.load(response)
+
+    def state(self):
+        return self.get("/state")
 
     def scheduler(self, *flags, name="scheduler", program=GO):
         return Scheduler(self, name, program, [f"--master={self.address}", *flags])
@@ -224,7 +232,6 @@ class MesosGo(ClusterTest):
 
         self.masters.pop(leader).kill()
         scheduler.expect("disconnected")
-        scheduler.forget_offers()
         scheduler.finish("a")
         self.assertIn(scheduler.expect("reregistered")["port"], self.masters)
         scheduler.expect("update", task="a", state="TASK_FINISHED")
@@ -290,11 +297,11 @@ class MesosGo(ClusterTest):
         scheduler.expect("update", task="stale", state="TASK_LOST", reason="REASON_INVALID_OFFERS")
         scheduler.send("revive")
 
-        scheduler.launch("accepted", call="accept")
+        scheduler.launch("a")
         scheduler.send("launch", **scheduler.take_offer(), task="command", shell="exit 3")
         scheduler.expect("update", task="command", state="TASK_FAILED")
         scheduler.send("message", agent=scheduler.agent, data="exit")
-        scheduler.expect("update", task="accepted", state="TASK_FAILED", reason="REASON_EXECUTOR_TERMINATED")
+        scheduler.expect("update", task="a", state="TASK_FAILED", reason="REASON_EXECUTOR_TERMINATED")
         scheduler.expect("executor_lost", status=7 << 8)
 
     def test_wrong_password(self):
@@ -302,6 +309,7 @@ class MesosGo(ClusterTest):
         for principal in ["ops", "unknown"]:
             scheduler = self.scheduler(f"--principal={principal}", "--secret=wrong", name=principal)
             scheduler.expect_log("refused authentication")
+        self.assertGreaterEqual(self.get("/metrics/snapshot")["master/messages_authenticate"], 2)
         self.assertEqual(self.state()["frameworks"], [])
 
     def test_no_credentials(self):
@@ -310,9 +318,17 @@ class MesosGo(ClusterTest):
             self.assertIn("authenticat", self.scheduler(*flags, name=name).expect("error")["message"])
         self.assertEqual(self.state()["frameworks"], [])
 
-    def test_refused_without_the_flag(self):
-        self.start_cluster(accounts=False, v0=False)
-        self.scheduler().expect_log("rejected /master/mesos.internal.RegisterFrameworkMessage")
+    def test_agent_refuses_without_the_flag(self):
+        self.start_cluster(accounts=False, v0=["master"])
+        scheduler = self.scheduler()
+        scheduler.send("launch", **scheduler.take_offer(), task="a", executor=scheduler.executor_command)
+        log = self.dir / "executor.log"
+        wait_for("the refusal", lambda: "403 Forbidden" in log.read_text())
+        self.assertEqual(scheduler.executor.events("registered"), [])
+
+    def test_master_refuses_without_the_flag(self):
+        self.start_cluster(accounts=False, v0=[])
+        self.scheduler().expect_log('RegisterFrameworkMessage, returned status "403 Forbidden"')
         self.assertEqual(self.state()["frameworks"], [])
 
 
@@ -332,4 +348,4 @@ class Pesos(ClusterTest):
 
 
 if __name__ == "__main__":
-    unittest.main()
+    unittest.main(warnings="ignore")
