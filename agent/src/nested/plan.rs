@@ -263,7 +263,9 @@ impl NestedContainers {
             return Err("expecting 'command.value' or an image to be present".to_owned());
         }
         // The other variables describe a task.
-        let is_configured = |it: &(String, String)| self.context.environment.contains(it);
+        let is_configured = |it: &(String, String)| {
+            self.context.environment.contains(it) || it.0.starts_with("CUDA_")
+        };
         spec.environment.retain(is_configured);
         spec.sandbox.clone_from(&sandbox);
         spec.open_stdin = call.is_session;
