@@ -77,6 +77,11 @@ fn executor_survives_agent_restart_and_its_exit_fails_its_tasks() -> Result<()> 
             it["type"] == message
         })?;
     ensure!(response["message"]["data"] == data, "{response}");
+    let metrics = http::get(agent, "/metrics/snapshot")?;
+    ensure!(
+        metrics["slave/valid_framework_messages"] == 2.0,
+        "{metrics}"
+    );
 
     // After an agent crash and restart, the same executor process resubscribes.
     let output = || -> Result<String> {

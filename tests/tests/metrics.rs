@@ -33,6 +33,35 @@ fn metric_names(snapshot: &Value) -> Result<BTreeSet<String>> {
     Ok(metrics.keys().cloned().collect())
 }
 
+/// Returns the first column of the table under a heading of the metrics reference.
+fn documented_patterns(heading: &str) -> Result<Vec<String>> {
+    let page = include_str!("../../docs/monitoring/metrics.md");
+    let (_, section) = page.split_once(heading).context("the heading")?;
+    let lines = section.lines().take_while(|it| !it.starts_with('#'));
+    let mut patterns = Vec::new();
+    for row in lines.filter(|it| it.starts_with("| `")) {
+        let (names, reason) = row[1..].split_once('|').context("two columns")?;
+        ensure!(reason.contains(char::is_alphabetic), "no reason: {row}");
+        patterns.extend(names.split('`').skip(1).step_by(2).map(str::to_owned));
+    }
+    Ok(patterns)
+}
+
+/// Returns whether a documented name covers a metric. A final `*` stands for any text.
+fn covers(pattern: &str, name: &str) -> bool {
+    match pattern.strip_suffix('*') {
+        Some(prefix) => name.starts_with(prefix),
+        None => name == pattern,
+    }
+}
+
+/// Returns whether `name` is an instance of a template in which `<...>` stands for one segment.
+fn is_instance(template: &str, name: &str) -> bool {
+    let mut pairs = template.split('/').zip(name.split('/'));
+    template.matches('/').count() == name.matches('/').count()
+        && pairs.all(|(expected, it)| expected.starts_with('<') || expected == it)
+}
+
 /// Waits until the metrics have the expected values.
 fn wait_for_metrics(address: SocketAddr, expected: &[(String, f64)]) -> Result<()> {
     let mut last = Vec::new();
@@ -67,38 +96,76 @@ fn metric_names_match_mesos() -> Result<()> {
     let filters = "allocator/mesos/offer_filters/roles/*/active".to_owned();
     wait_for_metrics(master, &[(filters, 1.0)])?;
 
-    let known_missing = std::fs::read_to_string(golden::golden_dir().join("metrics-missing.tsv"))?;
+    let not_served = documented_patterns("### Not served")?;
     let servers = [("master", master), ("agent", cluster.agents[0].address)];
     for (server, address) in servers {
-        let rows = known_missing.lines().filter_map(|line| {
-            let mut columns = line.split('\t');
-            (columns.next() == Some(server)).then(|| columns.next())?
-        });
-        let mut rows: BTreeSet<&str> = rows.collect();
-        let recorded: BTreeSet<String> =
-            recorded_metric_names(&format!("3-running-{server}-v0.jsonl"))?
-                .iter()
-                .map(|name| name.replace(RECORDED_FRAMEWORK_ID, &scheduler.framework_id))
-                .collect();
         let actual = metric_names(&http::get(address, "/metrics/snapshot")?)?;
-        let missing: Vec<_> = recorded.difference(&actual).collect();
-        let covers = |row: &str, name: &str| match row.strip_suffix('*') {
-            Some(prefix) => name.starts_with(prefix),
-            None => name == row,
-        };
-        for name in &missing {
+        for name in recorded_metric_names(&format!("3-running-{server}-v0.jsonl"))? {
+            let name = name.replace(RECORDED_FRAMEWORK_ID, &scheduler.framework_id);
             ensure!(
-                rows.iter().any(|row| covers(row, name)),
+                actual.contains(&name) || not_served.iter().any(|it| covers(it, &name)),
                 "{server}: {name} is missing"
             );
         }
-        // Rows of `metrics-missing.tsv` that match no missing metric must be deleted.
-        rows.retain(|row| !missing.iter().any(|name| covers(row, name)));
-        ensure!(
-            rows.is_empty(),
-            "{server}: obsolete rows in metrics-missing.tsv: {rows:?}"
-        );
     }
+    Ok(())
+}
+
+/// Some metrics exist only for a quota, a principal, an offer filter or a task that has failed.
+#[test]
+fn every_mesos_metric_is_served_or_documented() -> Result<()> {
+    let mut cluster = Cluster::start(&[])?;
+    cluster.add_agent(AGENT)?;
+    let master = cluster.master.address;
+    let cpus = json!({ "cpus": { "value": 4 } });
+    let quota = json!({ "role": "web", "guarantees": cpus, "limits": cpus });
+    let call = json!({ "type": "UPDATE_QUOTA", "update_quota": { "quota_configs": [quota] } });
+    let response = http::post(master, "/api/v1", &[], &call)?;
+    ensure!(response.status == 200, "{}", response.text());
+    let info = json!({ "user": "root", "name": "all", "role": "web", "principal": "ops" });
+    let mut scheduler = TestScheduler::subscribe(master, info)?;
+    let offer = scheduler.wait_for_offer(|_| true)?;
+    let tasks = [("runs", 0.1), ("invalid", 1e6)]
+        .map(|(id, cpus)| scheduler::command_task(id, &offer, cpus, 32.0, "sleep 1000"));
+    scheduler.launch(&offer, tasks.to_vec())?;
+    scheduler.wait_for_state("runs", "TASK_RUNNING")?;
+    let rest = scheduler.wait_for_offer(|_| true)?;
+    scheduler.decline(&rest, 1000.0)?;
+    let expected = [
+        "allocator/mesos/offer_filters/roles/web/active",
+        "master/task_error/source_master/reason_task_invalid",
+    ];
+    wait_for_metrics(master, &expected.map(|it| (it.to_owned(), 1.0)))?;
+
+    let (not_served, zero) = (
+        documented_patterns("### Not served")?,
+        documented_patterns("### Always zero")?,
+    );
+    let mut unused: BTreeSet<&String> = not_served.iter().chain(&zero).collect();
+    let list = std::fs::read_to_string(golden::golden_dir().join("mesos-metric-names.tsv"))?;
+    for (server, address) in [("master", master), ("agent", cluster.agents[0].address)] {
+        let snapshot = http::get(address, "/metrics/snapshot")?;
+        let served = metric_names(&snapshot)?;
+        let templates = list.lines().filter_map(|it| it.strip_prefix(server));
+        for template in templates.map(str::trim) {
+            let is_served = served.iter().any(|it| is_instance(template, it));
+            let is_listed = not_served.iter().any(|it| covers(it, template));
+            ensure!(
+                is_served != is_listed,
+                "{server}: {template}: served {is_served}, listed as not served {is_listed}"
+            );
+            if zero.iter().any(|it| covers(it, template)) {
+                ensure!(
+                    snapshot[template] == 0.0,
+                    "{server}: {template} is not zero"
+                );
+            }
+            unused.retain(|it| !covers(it, template));
+        }
+        let text = http::send(address, "GET", "/metrics", &[], b"")?.text();
+        ensure!(text.contains("\ntepui_metrics_unnamed 0\n"), "{text}");
+    }
+    ensure!(unused.is_empty(), "not metrics of Mesos: {unused:?}");
     Ok(())
 }
 

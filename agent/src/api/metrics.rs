@@ -18,7 +18,7 @@ use tepui_agent_machine::{
     model::{Resources, wire::TaskState},
     output::AgentView,
 };
-use tepui_service::observability::system;
+use tepui_service::observability::{metrics::Timer, system};
 
 /// Terminal task states that have their own counter, with the metric name.
 const TERMINAL_STATE_METRICS: &[(TaskState, &str)] = &[
@@ -29,10 +29,24 @@ const TERMINAL_STATE_METRICS: &[(TaskState, &str)] = &[
     (TaskState::TaskLost, "tasks_lost"),
 ];
 
+/// Mesos metrics with no equivalent. `docs/monitoring/metrics.md` gives the reasons.
+const ALWAYS_ZERO: [&str; 5] = [
+    "resource_provider_manager/events/disconnect",
+    "resource_provider_manager/events/subscribe",
+    "resource_provider_manager/subscribed",
+    "slave/executors_preempted",
+    "slave/recovery_errors",
+];
+
 /// Returns all metrics by name.
 pub(crate) fn collect(app: &ApiContext, view: &AgentView) -> BTreeMap<String, f64> {
     let mut metrics = BTreeMap::new();
     system::export_metrics(&mut metrics);
+    let mut pulls = Timer::new();
+    for duration in app.containerizer.image_pull_times() {
+        pulls.record(duration);
+    }
+    pulls.export("containerizer/docker/image_pull", &mut metrics);
     let mut put = |name: &str, value: f64| {
         metrics.insert(name.to_owned(), value);
     };
@@ -43,7 +57,6 @@ pub(crate) fn collect(app: &ApiContext, view: &AgentView) -> BTreeMap<String, f6
         "slave/uptime_secs",
         (system::now() - app.start_time).max(0.0),
     );
-    put("slave/recovery_errors", 0.0);
     put(
         "slave/recovery_time_secs",
         read(&counters.recovery_us) / 1e6,
@@ -85,8 +98,8 @@ pub(crate) fn collect(app: &ApiContext, view: &AgentView) -> BTreeMap<String, f6
         "slave/executors_running",
         count_in_stage(TaskStage::Launched),
     );
-    put("slave/executors_terminating", 0.0);
-    put("slave/executors_preempted", 0.0);
+    let terminating = view.executors.iter().filter(|it| it.ending);
+    put("slave/executors_terminating", terminating.count() as f64);
     {
         let ended = counters
             .terminal_tasks
@@ -110,15 +123,30 @@ pub(crate) fn collect(app: &ApiContext, view: &AgentView) -> BTreeMap<String, f6
         "tepui/registrations_failed",
         read(&counters.failed_registrations),
     );
-    for name in [
+    let messages = *counters
+        .messages
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner);
+    put(
         "slave/invalid_status_updates",
+        read(&counters.malformed_status_updates) + messages.unknown_task_updates as f64,
+    );
+    put(
         "slave/valid_framework_messages",
+        messages.forwarded_messages as f64,
+    );
+    put(
         "slave/invalid_framework_messages",
+        messages.dropped_messages as f64,
+    );
+    put(
         "containerizer/mesos/container_destroy_errors",
-        "resource_provider_manager/subscribed",
-        "resource_provider_manager/events/subscribe",
-        "resource_provider_manager/events/disconnect",
-    ] {
+        app.containerizer.failed_removals() as f64,
+    );
+    for (name, value) in app.containerizer.fetcher_metrics() {
+        put(name, value);
+    }
+    for name in ALWAYS_ZERO {
         put(name, 0.0);
     }
     let collector = &app.collector;

@@ -82,7 +82,7 @@ fn group_shares_a_volume_survives_a_restart_and_ends_with_a_failed_task() -> Res
     let is_failure = |it: &Value| it["type"] == "FAILURE";
     let failure = scheduler.wait_for_event("FAILURE", DEFAULT_TIMEOUT, is_failure)?;
     ensure!(
-        failure["failure"]["executor_id"]["value"] == "pod",
+        failure["failure"]["executor_id"]["value"] == "pod" && failure["failure"]["status"] == 0,
         "{failure}"
     );
     ensure!(http::get(agent, &stdout)?["data"] == "127.0.0.1\n");

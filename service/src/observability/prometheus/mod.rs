@@ -220,9 +220,12 @@ mod tests {
     #[test]
     fn every_mesos_metric_has_a_mapping() {
         let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden");
-        let missing = std::fs::read_to_string(format!("{dir}/metrics-missing.tsv")).unwrap();
-        let missing = missing.lines().filter_map(|it| it.split('\t').nth(1));
-        let missing: Vec<&str> = missing.map(|it| it.trim_end_matches('*')).collect();
+        // Masters and agents do not serve these.
+        let missing = [
+            "registrar/registry_size_bytes",
+            "registrar/state_fetch_ms",
+            "containerizer/mesos/provisioner/",
+        ];
         for file in ["3-running-master-v0.jsonl", "3-running-agent-v0.jsonl"] {
             let text = std::fs::read_to_string(format!("{dir}/{file}")).unwrap();
             let exchanges = text.lines().map(|it| serde_json::from_str(it).unwrap());
