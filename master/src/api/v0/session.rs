@@ -31,7 +31,7 @@ use tokio::sync::mpsc;
 /// How long calls are still accepted after a link has failed. They arrive on another connection, so
 /// the exit of a scheduler can overtake its last call, which is often the teardown.
 const DISCONNECT_GRACE_PERIOD: Duration = Duration::from_millis(500);
-/// Number of schedulers with a failed link that are remembered.
+/// Number of schedulers with an ended session that are remembered.
 const MAX_DISCONNECTED: usize = 1024;
 
 /// A request to subscribe.
@@ -46,7 +46,7 @@ pub(super) struct Registration {
 #[derive(Debug, Default)]
 pub(super) struct Sessions {
     open: Mutex<HashMap<ClientKey, Arc<Session>>>,
-    /// Schedulers whose link has failed, which their drivers do not notice. Oldest first.
+    /// Schedulers whose session has ended, which their drivers do not notice. Oldest first.
     disconnected: Mutex<VecDeque<ClientKey>>,
 }
 
@@ -90,7 +90,7 @@ impl Sessions {
         })
     }
 
-    /// Returns whether a scheduler's link has failed, and forgets that it has.
+    /// Returns whether a scheduler's session has ended, and forgets that it has.
     fn take_disconnected(&self, key: &ClientKey) -> bool {
         let mut disconnected = lock(&self.disconnected);
         let index = disconnected.iter().position(|it| it == key);
@@ -98,19 +98,17 @@ impl Sessions {
     }
 
     /// Removes a session unless another has replaced it.
-    fn remove(&self, key: ClientKey, session: &Arc<Session>, has_link_failed: bool) {
+    fn remove(&self, key: ClientKey, session: &Arc<Session>) {
         let mut open = lock(&self.open);
         if !open.get(&key).is_some_and(|it| Arc::ptr_eq(it, session)) {
             return;
         }
         open.remove(&key);
-        if has_link_failed {
-            let mut disconnected = lock(&self.disconnected);
-            if disconnected.len() >= MAX_DISCONNECTED {
-                disconnected.pop_front();
-            }
-            disconnected.push_back(key);
+        let mut disconnected = lock(&self.disconnected);
+        if disconnected.len() >= MAX_DISCONNECTED {
+            disconnected.pop_front();
         }
+        disconnected.push_back(key);
     }
 }
 
@@ -143,13 +141,12 @@ impl V0Api {
                 session: &session,
                 source: None,
             };
-            let result = task.run(&callback, registration, receiver).await;
-            if let Err(error) = &result {
+            if let Err(error) = task.run(&callback, registration, receiver).await {
                 let problem = format!("{}: {error}", key.0);
                 api.warn("the connection to a v0 scheduler failed", &problem);
                 tokio::time::sleep(DISCONNECT_GRACE_PERIOD).await;
             }
-            api.sessions.remove(key.clone(), &session, result.is_err());
+            api.sessions.remove(key.clone(), &session);
         });
         Ok(())
     }
