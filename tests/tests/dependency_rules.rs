@@ -311,6 +311,10 @@ const IMPURE_PATTERNS: &[&str] = &[
 /// Agent source files that may access files by path, with the paths they access. Anything that a
 /// task can write to must be accessed through `tepui_safe_fs`.
 const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
+    (
+        "agent/src/api/v0/record.rs",
+        "a directory in the work directory that only the agent can access",
+    ),
     ("agent/src/checkpoint.rs", "the checkpoints"),
     ("agent/src/config.rs", "paths given in flags"),
     (

@@ -121,6 +121,19 @@ fn check_reports_all_errors_without_side_effects() -> Result<()> {
     assert_output(&output, 1, &parts)
 }
 
+#[test]
+fn leave_out_still_ignores_flags_that_became_supported() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let work_dir = format!("--work_dir={}", directory.path().display());
+    let environment = [("MESOS_FIREWALL_RULES", "{")];
+    let mut flags = vec!["--check", "--port=0", &work_dir];
+    let output = run("tepui-master", &flags, &environment)?;
+    assert_output(&output, 1, &["MESOS_FIREWALL_RULES"])?;
+    flags.push("--leave_out=hooks,firewall_rules");
+    let output = run("tepui-master", &flags, &environment)?;
+    assert_output(&output, 0, &["listed in --leave_out"])
+}
+
 /// All errors are also reported without `--check`. An environment variable fails the start just as
 /// its flag does.
 #[test]

@@ -18,6 +18,7 @@
 
 mod declare;
 mod files;
+mod formerly_unsupported;
 mod ip_discovery;
 mod sources;
 pub mod unsupported;
@@ -32,6 +33,7 @@ pub use value::{FlagValue, FlagValueError, ValueKind};
 
 use crate::observability::logging::LogFormat;
 use clap::{Arg, ArgAction, Command, builder::StyledStr};
+use formerly_unsupported::FORMERLY_UNSUPPORTED;
 use sources::RawSetting;
 use std::{
     collections::BTreeMap,
@@ -317,6 +319,7 @@ impl<F> FlagTable<F> {
             self.merge(raw, true, &mut resolved, &mut errors);
         }
         resolved.append(&mut overrides);
+        let mut ignored = self.remove_formerly_unsupported(&mut resolved);
         let mut raw_values = RawValues::default();
         for (name, (known, origin, value)) in &resolved {
             if let KnownFlag::Supported(flag) = known {
@@ -331,7 +334,7 @@ impl<F> FlagTable<F> {
         let common = (CommonFlags::DECLARED.build)(&mut raw_values);
         errors.append(&mut raw_values.errors);
         let leave_out = self.parse_leave_out(&common.leave_out, &mut errors);
-        let (mut ignored, mut accepted_values) = (Vec::new(), BTreeMap::new());
+        let mut accepted_values = BTreeMap::new();
         for (name, (known, origin, value)) in resolved {
             if let KnownFlag::Unsupported(unsupported) = known {
                 match unsupported.rejection_reason(&value) {
@@ -385,6 +388,21 @@ impl<F> FlagTable<F> {
             .or(unsupported.map(KnownFlag::Unsupported))
     }
 
+    /// Removes the settings of supported flags that `--leave_out` may name, and describes them.
+    fn remove_formerly_unsupported(&self, resolved: &mut ResolvedFlags) -> Vec<String> {
+        let names = resolved.get("leave_out").map(|(_, _, it)| it.clone());
+        let names = names.iter().flat_map(|it| it.split(','));
+        let removed = names.filter_map(|name| match self.find(name.trim())? {
+            KnownFlag::Supported(it) if FORMERLY_UNSUPPORTED.contains(&it.name) => {
+                resolved.remove(it.name)
+            }
+            _ => None,
+        });
+        let describe =
+            |(_, origin, _)| format!("{origin}: listed in --leave_out, though supported");
+        removed.map(describe).collect()
+    }
+
     /// Resolves the names in `--leave_out`. A name that is not an unsupported upstream flag is an
     /// error.
     fn parse_leave_out(&self, names: &[String], errors: &mut Vec<FlagError>) -> Vec<&'static str> {
@@ -392,6 +410,7 @@ impl<F> FlagTable<F> {
         for name in names {
             match self.find(name) {
                 Some(KnownFlag::Unsupported(unsupported)) => leave_out.push(unsupported.name),
+                Some(KnownFlag::Supported(it)) if FORMERLY_UNSUPPORTED.contains(&it.name) => {}
                 Some(KnownFlag::Supported(_)) => errors.push(FlagError::invalid_value(
                     "--leave_out",
                     format!(
