@@ -214,7 +214,7 @@ pub(super) async fn show(context: &Context, client: &MarathonClient, mut app: Va
             ),
         ),
         ("autoscaling", autoscaling_summary(&app["autoscale_status"])),
-        ("last autoscaled", last_decision(&app["autoscale_status"])),
+        ("autoscaled", last_decision(&app["autoscale_status"])),
         ("health", health_summary(&app)),
         ("image/command", image_or_command(&app)),
         ("resources", amounts.collect::<Vec<_>>().join(", ")),
