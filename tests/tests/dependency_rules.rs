@@ -369,6 +369,7 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
         "containerizer/src/isolation/seccomp.rs",
         "the operator's seccomp profiles",
     ),
+    ("containerizer/src/fetcher/cache.rs", "the cache directory"),
     ("containerizer/src/trash.rs", "the runtime directory"),
     ("containerizer/src/cgroups/devices.rs", "cgroups, devices"),
     ("containerizer/src/cgroups/mod.rs", "cgroups"),

@@ -166,7 +166,10 @@ impl V0Api {
                 return Err(ApiError::new(StatusCode::FORBIDDEN, reason));
             }
         };
-        if is_subscribe {
+        if is_subscribe && !is_reregistration && session.has_subscribed() {
+            // A registration lists no tasks, so a repeated one would make the delivered ones lost.
+            Ok(())
+        } else if is_subscribe {
             session.subscribe(&self.app, call, is_reregistration).await
         } else if session.has_subscribed() {
             executors::submit_call(&self.app, call).await
