@@ -233,8 +233,24 @@ fn operator_set(flags: &MasterFlags, auth_config: &AuthConfig) -> OperatorSet {
     }
 }
 
+/// Returns a warning if accounts apply to v0 frameworks but not to v1 frameworks.
+fn v0_warning(flags: &MasterFlags, auth_config: &AuthConfig) -> Option<String> {
+    let uses_accounts =
+        flags.authenticate_frameworks || (flags.enable_v0_api && flags.credentials.is_some());
+    if !uses_accounts || auth_config.requires_auth(Realm::Frameworks) {
+        return None;
+    }
+    let mut warning = "frameworks that use the v1 API are not authenticated, and any framework can \
+                       use any secret; set --authenticate_http_frameworks"
+        .to_owned();
+    if flags.enable_v0_api && flags.operators.is_none() {
+        warning.push_str(". With --enable_v0_api, no account is an operator; set --operators");
+    }
+    Some(warning)
+}
+
 /// Builds the state machine's configuration, except for the master's address and identity.
-fn build_machine_config(flags: &MasterFlags) -> MachineConfig {
+fn build_machine_config(flags: &MasterFlags, auth_config: &AuthConfig) -> MachineConfig {
     let mut config = MachineConfig {
         agent_ping_timeout: flags.agent_ping_timeout,
         max_agent_ping_timeouts: u32::try_from(flags.max_agent_ping_timeouts).unwrap_or(u32::MAX),
@@ -252,7 +268,7 @@ fn build_machine_config(flags: &MasterFlags) -> MachineConfig {
         ..MachineConfig::default()
     };
     config.secret_store = tepui_master_machine::config::SecretStore {
-        principal: build_auth_config(flags)
+        principal: auth_config
             .requires_auth(Realm::Frameworks)
             .then(|| flags.secret_store_principal.as_str().into()),
         framework_name: flags.secret_store_framework.clone(),
@@ -331,6 +347,7 @@ impl MasterSettings {
             .warnings
             .extend(flags.acls.iter().flat_map(|it| it.warnings()));
         startup.warnings.extend(cluster_key_warning(&flags));
+        startup.warnings.extend(v0_warning(&flags, &auth_config));
         errors.check(check_whitelist_encoding(&flags));
         let tls = tls::listener_config(&startup.common, &reloader);
         let authenticator = auth_config.load_live(&reloader);
@@ -344,7 +361,7 @@ impl MasterSettings {
             join: flags.join.clone().map(|it| it.0),
             peer_security: security,
             work_dir,
-            machine: build_machine_config(&flags),
+            machine: build_machine_config(&flags, &auth_config),
             authenticator: errors.unwrap_or(
                 authenticator,
                 Reloadable::fixed(BasicAuthenticator::disabled()),

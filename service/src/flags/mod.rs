@@ -347,7 +347,7 @@ impl<F> FlagTable<F> {
                     }
                     rejection => {
                         ignored.push(format!("{origin}: {}", unsupported.reason));
-                        if rejection.is_none() {
+                        if rejection.is_none() && !leave_out.contains(&name) {
                             accepted_values.insert(name, value.clone());
                         }
                     }

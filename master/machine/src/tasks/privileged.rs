@@ -116,9 +116,13 @@ fn find_privileged_setting(container: &ContainerInfo) -> Option<String> {
             .or_else(|| linux_info.as_ref().and_then(find_process_capability))
             .or_else(plugin_mount);
     }
+    // An agent ignores `docker` in a container of type MESOS, and runs a process.
+    let is_process = container.r#type() != Type::Docker && !has_image;
+    let process_info = linux_info.as_ref().filter(|_| is_process);
     docker
         .as_ref()
         .and_then(find_privileged_docker_setting)
+        .or_else(|| process_info.and_then(find_process_capability))
         .or_else(|| linux_info.as_ref().and_then(find_privileged_linux_setting))
         .or_else(|| network_infos.iter().find_map(find_container_network))
         .or_else(|| volumes.iter().find_map(find_host_mount))
@@ -312,9 +316,10 @@ mod tests {
 
     #[test]
     fn capabilities_make_a_process_privileged() {
-        let find = |capability: Capability| {
+        let find = |capability: Capability, has_docker: bool| {
             find_privileged_setting(&ContainerInfo {
                 r#type: Type::Mesos as i32,
+                docker: has_docker.then(Default::default),
                 linux_info: Some(LinuxInfo {
                     effective_capabilities: Some(CapabilityInfo {
                         capabilities: vec![capability as i32],
@@ -324,11 +329,13 @@ mod tests {
                 ..ContainerInfo::default()
             })
         };
-        assert_eq!(find(Capability::NetBindService), None);
-        assert_eq!(
-            find(Capability::Setuid).as_deref(),
-            Some("the capability SETUID")
-        );
+        for has_docker in [false, true] {
+            assert_eq!(find(Capability::NetBindService, has_docker), None);
+            assert_eq!(
+                find(Capability::Setuid, has_docker).as_deref(),
+                Some("the capability SETUID")
+            );
+        }
     }
 
     #[test]

@@ -97,13 +97,17 @@ impl Sessions {
         index.and_then(|it| disconnected.remove(it)).is_some()
     }
 
-    /// Removes a session unless another has replaced it.
-    fn remove(&self, key: ClientKey, session: &Arc<Session>) {
+    /// Removes a session unless another has replaced it. Unless its driver `will_register` again,
+    /// its next call gets an error, which aborts it.
+    fn remove(&self, key: ClientKey, session: &Arc<Session>, will_register: bool) {
         let mut open = lock(&self.open);
         if !open.get(&key).is_some_and(|it| Arc::ptr_eq(it, session)) {
             return;
         }
         open.remove(&key);
+        if will_register {
+            return;
+        }
         let mut disconnected = lock(&self.disconnected);
         if disconnected.len() >= MAX_DISCONNECTED {
             disconnected.pop_front();
@@ -134,6 +138,8 @@ impl V0Api {
         });
         open.insert(key.clone(), session.clone());
         let api = self.clone();
+        let fence = self.app.shared.subscribe_fence();
+        let first_fence = fence.borrow().clone();
         tokio::spawn(async move {
             let mut task = SessionTask {
                 api: &api,
@@ -146,7 +152,10 @@ impl V0Api {
                 api.warn("the connection to a v0 scheduler failed", &problem);
                 tokio::time::sleep(DISCONNECT_GRACE_PERIOD).await;
             }
-            api.sessions.remove(key.clone(), &session);
+            // ZooKeeper tells the driver about every new term.
+            let has_term_ended = !api.app.shared.is_leading() || *fence.borrow() != first_fence;
+            let will_register = has_term_ended && api.app.settings.zookeeper.is_some();
+            api.sessions.remove(key.clone(), &session, will_register);
         });
         Ok(())
     }
