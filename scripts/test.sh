@@ -5,7 +5,8 @@ set -eu
 cd "$(dirname "$0")/.."
 cargo=${CARGO:-cargo}
 echo "==> building the binaries"
-$cargo build --workspace --bins --examples
+# With the tests, the dependencies get the same features as below and are built only once.
+$cargo build --workspace --bins --examples --tests
 echo "==> testing"
 if $cargo nextest --version >/dev/null 2>&1; then
     $cargo nextest run --workspace --no-fail-fast "$@"

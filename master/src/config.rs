@@ -240,9 +240,10 @@ fn v0_warning(flags: &MasterFlags, auth_config: &AuthConfig) -> Option<String> {
     if !uses_accounts || auth_config.requires_auth(Realm::Frameworks) {
         return None;
     }
-    let mut warning = "frameworks that use the v1 API are not authenticated, and any framework can \
-                       use any secret; set --authenticate_http_frameworks"
-        .to_owned();
+    let mut warning = String::from(
+        "frameworks that use the v1 API are not authenticated, and any framework can use any \
+         secret; set --authenticate_http_frameworks",
+    );
     if flags.enable_v0_api && flags.operators.is_none() {
         warning.push_str(". With --enable_v0_api, no account is an operator; set --operators");
     }
