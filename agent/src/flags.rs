@@ -364,6 +364,7 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
             "gpu/nvidia",
             "linux/capabilities",
             "linux/devices",
+            "linux/nnp",
             "linux/seccomp",
             "namespaces/ipc",
             "namespaces/pid",
@@ -374,10 +375,10 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
             "volume/sandbox_path",
             "volume/secret",
         ],
-        "isolation is built in and needs no names; only namespaces/ipc changes a default, by \
-         giving each task its own IPC namespace. Use filesystem/linux for filesystem/shared, \
-         network/cni for network/port_mapping, and disk/du for disk/xfs; linux/nnp, \
-         network/ports and volume/csi are not implemented",
+        "isolation is built in and needs no names; only namespaces/ipc and linux/nnp \
+         change a default. Use filesystem/linux for filesystem/shared, network/cni for \
+         network/port_mapping, and disk/du for disk/xfs; network/ports and volume/csi are not \
+         implemented",
     ),
     UnsupportedFlag::ignored("jwt_secret_key", TOKENS_REASON).alias("executor_secret_key"),
     UnsupportedFlag::allow_only(

@@ -115,6 +115,7 @@ pub(crate) fn isolation_config(flags: &AgentFlags, isolators: &str) -> Result<Is
         seccomp_config_dir: dir.transpose().context("--seccomp_config_dir")?,
         seccomp_profile_name: flags.seccomp_profile_name.clone(),
         ipc_namespace_by_default: split_list(isolators).any(|it| it == "namespaces/ipc"),
+        no_new_privs: split_list(isolators).any(|it| it == "linux/nnp"),
         default_shm_size: shm_size.filter(|it| *it > 0),
         disallow_agent_ipc_namespace: flags.disallow_sharing_agent_ipc_namespace,
         disallow_agent_pid_namespace: flags.disallow_sharing_agent_pid_namespace,

@@ -159,6 +159,42 @@ async fn capabilities_follow_the_task_within_the_agents_limit() {
     assert_contains(&text, "SYS_ADMIN must also be in the agent's --bounding_");
 }
 
+/// Turns a process task into a container of type `MESOS` with an image.
+fn with_image(mut spec: ContainerSpec) -> ContainerSpec {
+    let docker = wire::image::Docker {
+        name: common::test_image().into(),
+        ..Default::default()
+    };
+    let container = spec.container.as_mut().expect("set");
+    container.mesos.get_or_insert_default().image = Some(wire::Image {
+        r#type: wire::image::Type::Docker as i32,
+        docker: Some(docker),
+        ..Default::default()
+    });
+    spec.kind = ContainerizerKind::Docker;
+    spec
+}
+
+#[tokio::test]
+async fn no_new_privs_applies_to_mesos_containers_and_their_sessions() {
+    let mut env = start(IsolationConfig {
+        no_new_privs: true,
+        ..IsolationConfig::default()
+    })
+    .await;
+    let line = "grep NoNewPrivs /proc/self/status";
+    let process = || task(&env, "nobody", LinuxInfo::default(), line);
+    let docker = env.spec(ContainerizerKind::Docker, "docker", line);
+    for (spec, expected) in [(process(), 1), (with_image(process()), 1), (docker, 0)] {
+        let text = output(&mut env, spec).await;
+        assert_eq!(text, format!("NoNewPrivs:\t{expected}\n"));
+    }
+    let spec = task(&env, "root", LinuxInfo::default(), "sleep 1000");
+    env.launch(&spec).await;
+    let text = session_output(&env, &spec, shell(line)).await;
+    assert_eq!(text, "NoNewPrivs:\t1\n");
+}
+
 #[tokio::test]
 async fn without_flags_a_task_can_only_lose_capabilities() {
     let mut env = TestEnv::new().await;

@@ -258,7 +258,8 @@ fn setup_and_exec(
         .binds
         .iter()
         .any(|it| !is_in_task_writable_dir(it.to, spec));
-    if !runs_as_root(spec) && (mounts_over_host_path || !spec.mount_namespace) {
+    let could_escalate = !runs_as_root(spec) && (mounts_over_host_path || !spec.mount_namespace);
+    if spec.no_new_privs || could_escalate {
         set_no_new_privs().map_err(failed_step("cannot set no_new_privs"))?;
     }
     // SAFETY: the call takes no pointers. Detects a parent that died before the parent-death signal

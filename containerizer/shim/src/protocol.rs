@@ -33,6 +33,7 @@
 //! | `shm` | a directory that is mounted at `/dev/shm` |
 //! | `bounding_capabilities`, `ambient_capabilities` | the kernel's bit masks, in decimal |
 //! | `seccomp` | a BPF program; 16 hexadecimal digits for each `code`, `jt`, `jf` and `k` |
+//! | `no_new_privs` | `1`: setuid bits and file capabilities have no effect |
 //! | `beneath` | repeated: a task-writable directory; bind mounts follow no symlinks below it |
 //! | `harmless` | repeated: a directory that is mounted `nosuid` and `nodev` for non-root tasks |
 //! | `rlimit` | repeated: `resource:soft:hard`, as the kernel's numbers |
@@ -145,6 +146,7 @@ pub struct ShimSpec<'a> {
     pub bounding_capabilities: Option<u64>,
     pub ambient_capabilities: Option<u64>,
     pub seccomp: Option<&'a str>,
+    pub no_new_privs: bool,
     pub binds: Vec<BindMount<'a>>,
     pub task_writable_dirs: Vec<&'a CStr>,
     pub nosuid_dirs: Vec<&'a CStr>,
@@ -235,6 +237,7 @@ pub fn parse(bytes: &[u8]) -> Result<ShimSpec<'_>, String> {
             b"bounding_capabilities" => spec.bounding_capabilities = Some(parse_value(key, value)?),
             b"ambient_capabilities" => spec.ambient_capabilities = Some(parse_value(key, value)?),
             b"seccomp" => spec.seccomp = Some(value_as_str(key, value)?),
+            b"no_new_privs" => spec.no_new_privs = value.to_bytes() == b"1",
             b"open_stdin" => spec.open_stdin = value.to_bytes() == b"1",
             b"other_user" => spec.other_user = value.to_bytes() == b"1",
             b"beneath" => spec.task_writable_dirs.push(value),

@@ -39,6 +39,8 @@ pub struct IsolationConfig {
     pub seccomp_profile_name: Option<String>,
     /// Whether a top-level container without an `ipc_mode` gets its own IPC namespace.
     pub ipc_namespace_by_default: bool,
+    /// `--isolation=linux/nnp`.
+    pub no_new_privs: bool,
     /// `--default_container_shm_size`, in bytes.
     pub default_shm_size: Option<u64>,
     /// `--disallow_sharing_agent_ipc_namespace`.
@@ -82,6 +84,8 @@ pub(crate) struct Restrictions {
     ambient: Option<CapabilitySet>,
     /// The filter, in the shim's encoding.
     seccomp: Option<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    no_new_privs: bool,
 }
 
 impl Restrictions {
@@ -110,6 +114,9 @@ impl Restrictions {
         }
         if let Some(filter) = &self.seccomp {
             out.put("seccomp", filter);
+        }
+        if self.no_new_privs {
+            out.put("no_new_privs", "1");
         }
     }
 }
@@ -189,6 +196,7 @@ impl<'a> IsolationRequest<'a> {
                 bounding: capabilities.bounding,
                 ambient,
                 seccomp,
+                no_new_privs: self.config.no_new_privs,
             },
             ipc_namespace: owner.map(|it| self.namespaces.pin(&it.container_id)),
             shm: shm_owner.map(|it| self.namespaces.shm(&it.container_id)),
@@ -234,12 +242,10 @@ impl<'a> IsolationRequest<'a> {
             && let Some(path) =
                 seccomp::resolve(config, own, self.inherited()).map_err(field_error)?
         {
-            let container = spec.to_mut().container.get_or_insert_default();
-            let parameters = &mut container.docker.get_or_insert_default().parameters;
-            parameters.push(wire::Parameter {
-                key: "security-opt".to_owned(),
-                value: format!("seccomp={}", path.display()),
-            });
+            add_security_option(&mut spec, format!("seccomp={}", path.display()));
+        }
+        if config.no_new_privs {
+            add_security_option(&mut spec, "no-new-privileges".to_owned());
         }
         Ok(spec)
     }
@@ -294,4 +300,11 @@ fn is_private(spec: &ContainerSpec) -> bool {
 fn linux_info_mut<'a>(spec: &'a mut Cow<'_, ContainerSpec>) -> &'a mut LinuxInfo {
     let container = spec.to_mut().container.get_or_insert_default();
     container.linux_info.get_or_insert_default()
+}
+
+fn add_security_option(spec: &mut Cow<'_, ContainerSpec>, value: String) {
+    let container = spec.to_mut().container.get_or_insert_default();
+    let parameters = &mut container.docker.get_or_insert_default().parameters;
+    let key = "security-opt".to_owned();
+    parameters.push(wire::Parameter { key, value });
 }
