@@ -480,6 +480,7 @@ impl AgentSettings {
         let dns = &flags.default_container_dns.0;
         // Not in `--runtime_dir`, which a reboot may empty.
         config.volume_records_dir = self.work_dir.join("external-volumes");
+        config.chown_external_volumes = flags.docker_volume_chown;
         config.network.state_dir = self.work_dir.join("networks");
         config.network.config_dir = flags.network_cni_config_dir.clone();
         if let Some(path) = &flags.network_cni_plugins_dir {

@@ -91,6 +91,9 @@ flags! {
         pub docker_remove_delay: Duration = "0ns",
         /// Path of the Docker engine's socket.
         pub docker_socket: PathBuf = "/var/run/docker.sock",
+        /// Make the task's user the owner of an external volume's top directory, in containers of
+        /// type MESOS.
+        pub docker_volume_chown: bool = "false",
         /// Fault domain of this agent, as JSON.
         pub domain: Option<DomainInfo>,
         /// Accept executors that use the v0 (libprocess) protocol, which is not encrypted.
@@ -280,11 +283,6 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     ),
     UnsupportedFlag::ignored("docker_store_dir", IMAGES_REASON),
     UnsupportedFlag::ignored("docker_volume_checkpoint_dir", IMAGES_REASON),
-    UnsupportedFlag::allow_only(
-        "docker_volume_chown",
-        &["false"],
-        "not implemented: an external volume keeps its owner; set it with the volume driver",
-    ),
     UnsupportedFlag::ignored("domain_socket_location", EXECUTORS_REASON),
     UnsupportedFlag::ignored("egress_burst", PORT_MAPPING_REASON),
     UnsupportedFlag::ignored("egress_ceil_limit", PORT_MAPPING_REASON),

@@ -167,6 +167,8 @@ pub struct ContainerizerConfig {
     pub volume_records_dir: PathBuf,
     /// Directories that hold the sockets and spec files of Docker volume plugins.
     pub volume_plugin_dirs: Vec<PathBuf>,
+    /// `--docker_volume_chown`.
+    pub chown_external_volumes: bool,
 }
 
 impl ContainerizerConfig {
@@ -189,6 +191,7 @@ impl ContainerizerConfig {
             hostname: None,
             fetcher: crate::fetcher::FetcherConfig::default(),
             disk_watch_interval: None,
+            chown_external_volumes: false,
             volume_plugin_dirs: ["/run", "/etc", "/usr/lib"]
                 .map(|it| PathBuf::from(it).join("docker/plugins"))
                 .into(),

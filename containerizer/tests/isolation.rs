@@ -196,6 +196,46 @@ async fn no_new_privs_applies_to_mesos_containers_and_their_sessions() {
 }
 
 #[tokio::test]
+async fn external_volume_changes_its_owner_only_with_the_flag() {
+    for (chown, has_image, owner) in [(false, false, 0), (true, false, 65534), (true, true, 65534)]
+    {
+        let plugins = tempfile::tempdir().expect("create temp dir");
+        let mut env = TestEnv::with_config(|it| {
+            it.volume_plugin_dirs = vec![plugins.path().into()];
+            it.chown_external_volumes = chown;
+        })
+        .await;
+        let mount_point = env.work_dir.path().join("external");
+        std::fs::create_dir_all(mount_point.join("old")).expect("mkdir");
+        std::fs::set_permissions(&mount_point, PermissionsExt::from_mode(0o755)).expect("chmod");
+        let reply = json!({ "Mountpoint": mount_point }).to_string();
+        let plugin = axum::Router::new().fallback(move || std::future::ready(reply.clone()));
+        let socket = tokio::net::UnixListener::bind(plugins.path().join("mock.sock"));
+        tokio::spawn(axum::serve(socket.expect("bind"), plugin).into_future());
+
+        let line = "stat -c %u data data/old";
+        let mut spec = task(&env, "nobody", LinuxInfo::default(), line);
+        let source = wire::volume::source::DockerVolume {
+            driver: Some("mock".into()),
+            name: "v".into(),
+            driver_options: None,
+        };
+        spec.container.as_mut().expect("set").volumes = vec![wire::Volume {
+            mode: wire::volume::Mode::Rw as i32,
+            container_path: "data".into(),
+            source: Some(wire::volume::Source {
+                r#type: Some(wire::volume::source::Type::DockerVolume as i32),
+                docker_volume: Some(source),
+                ..Default::default()
+            }),
+            ..Default::default()
+        }];
+        let spec = if has_image { with_image(spec) } else { spec };
+        assert_eq!(output(&mut env, spec).await, format!("{owner}\n0\n"));
+    }
+}
+
+#[tokio::test]
 async fn without_flags_a_task_can_only_lose_capabilities() {
     let mut env = TestEnv::new().await;
     let text = run(&mut env, "root", effective(&[Chown]), CAPABILITIES).await;

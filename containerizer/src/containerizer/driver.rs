@@ -135,8 +135,11 @@ impl ContainerizerInner {
             prepared = self.prepare_secrets_and_image(spec, user.as_ref()) => prepared?,
             _ = kill.wait_for(Option::is_some) => return Err(killed_error()),
         };
+        let volume_owner = user
+            .as_ref()
+            .filter(|it| self.config.chown_external_volumes && it.uid != 0);
         // A kill does not abort this: the plugin would mount the volume anyway.
-        let spec = self.volume_plugins.mount(spec).await?;
+        let spec = self.volume_plugins.mount(spec, volume_owner).await?;
         if kill.borrow().is_some() {
             return Err(killed_error());
         }

@@ -7,7 +7,10 @@
 mod client;
 mod request;
 
-use crate::{containerizer::lock, process::LaunchError, runtime::read_json, spec::ContainerSpec};
+use crate::{
+    blocking_io::run_blocking_with_timeout, containerizer::lock, process::LaunchError,
+    runtime::read_json, spec::ContainerSpec, users::User,
+};
 use client::{Plugin, PluginError};
 use request::VolumeRequest;
 use serde::{Deserialize, Serialize};
@@ -81,12 +84,17 @@ impl VolumePlugins {
     }
 
     /// Mounts the container's external volumes, and returns the spec in which host paths replace
-    /// them. Call [`release`](Self::release) afterwards, whether or not this succeeds.
+    /// them. Call [`release`](Self::release) afterwards, whether or not this succeeds. `owner`
+    /// becomes the owner of the mount points.
     pub async fn mount<'a>(
         &self,
         spec: Cow<'a, ContainerSpec>,
+        owner: Option<&User>,
     ) -> Result<Cow<'a, ContainerSpec>, LaunchError> {
-        let requests = request::collect(&spec).map_err(LaunchError::invalid)?;
+        // The engine mounts a volume as the container starts, which is too late to change its owner.
+        let bypasses_engine =
+            |driver: &str| owner.is_some() && Plugin::find(&self.store.plugin_dirs, driver).is_ok();
+        let requests = request::collect(&spec, bypasses_engine).map_err(LaunchError::invalid)?;
         if requests.is_empty() {
             return Ok(spec);
         }
@@ -102,6 +110,14 @@ impl VolumePlugins {
                         request.name, request.driver
                     ))
                 })?;
+                if let Some(owner) = owner {
+                    chown(&mount_point, owner).await.map_err(|error| {
+                        LaunchError::runtime(format!(
+                            "cannot change the owner of volume {:?} for --docker_volume_chown: {error}",
+                            request.name
+                        ))
+                    })?;
+                }
                 entry.insert(mount_point);
             }
             request.bind(&mut spec, &mount_points[&key]);
@@ -157,6 +173,13 @@ impl VolumePlugins {
         ended.retain(|it| !is_running(it));
         futures_util::future::join_all(ended.iter().map(|it| self.release(it))).await;
     }
+}
+
+async fn chown(mount_point: &str, owner: &User) -> Result<(), String> {
+    let (path, uid, gid) = (mount_point.to_owned(), owner.uid, owner.gid);
+    let change = move || std::os::unix::fs::chown(path, Some(uid), Some(gid));
+    let changed = run_blocking_with_timeout(change).await?;
+    changed.map_err(|error| error.to_string())
 }
 
 impl MountStore {

@@ -58,18 +58,21 @@ impl VolumeRequest {
 }
 
 /// Returns the volumes that the agent must mount. The Docker engine mounts the `DOCKER_VOLUME`
-/// sources of its containers itself.
+/// sources of its containers itself, unless `bypasses_engine` holds for the driver that one names.
 ///
 /// # Errors
 /// Names the invalid field or variable.
-pub(super) fn collect(spec: &ContainerSpec) -> Result<Vec<VolumeRequest>, String> {
+pub(super) fn collect(
+    spec: &ContainerSpec,
+    bypasses_engine: impl Fn(&str) -> bool,
+) -> Result<Vec<VolumeRequest>, String> {
     let container = spec.container.as_ref();
     if container.is_some_and(|it| it.r#type() == wire::container_info::Type::Docker) {
         return Ok(Vec::new());
     }
     let is_process = spec.kind == ContainerizerKind::Process;
     let mut requests = from_variables(&spec.command, is_process)?;
-    let volumes = container.filter(|_| is_process).map(|it| &it.volumes);
+    let volumes = container.map(|it| &it.volumes);
     for (index, volume) in volumes.into_iter().flatten().enumerate() {
         let Some(source) = volume
             .source
@@ -78,6 +81,11 @@ pub(super) fn collect(spec: &ContainerSpec) -> Result<Vec<VolumeRequest>, String
         else {
             continue;
         };
+        let driver = source.driver();
+        let names_plugin = !driver.is_empty() && driver_name(Some(driver), "").is_ok();
+        if !(is_process || (names_plugin && bypasses_engine(driver))) {
+            continue;
+        }
         let options = source.driver_options.iter().flat_map(|it| &it.parameter);
         let field = format!("container.volumes[{index}].source.docker_volume");
         requests.push(VolumeRequest {
