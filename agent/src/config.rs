@@ -96,6 +96,8 @@ pub(crate) struct AgentSettings {
     inherits_cgroup: bool,
     /// Defaults and limits for the isolation of tasks.
     isolation: containerizer::IsolationConfig,
+    /// Settings of the `network/ports` isolator, if it is enabled.
+    port_watch: Option<containerizer::PortWatchConfig>,
     /// Interval between oversubscription estimates.
     pub(crate) estimate_interval: Duration,
     /// Interval between disk usage checks.
@@ -222,7 +224,12 @@ impl AgentSettings {
             errors.check(devices.check_count(resources));
         }
         let isolators = startup_info.accepted_values.get("isolation");
-        let isolation = isolation_flags::isolation_config(&flags, isolators.map_or("", |it| it));
+        let isolators = isolators.map_or("", |it| it);
+        let port_watch = resources.as_ref().map_or(Ok(None), |it| {
+            isolation_flags::port_watch_config(&flags, isolators, it)
+        });
+        let port_watch = errors.unwrap_or(port_watch, None);
+        let isolation = isolation_flags::isolation_config(&flags, isolators);
         let isolation = errors.unwrap_or(isolation, Default::default());
         let inherits_cgroup = errors.unwrap_or(inherits_cgroup(&flags), false);
         let auth_config = AuthConfig::new(
@@ -269,6 +276,7 @@ impl AgentSettings {
             resources: errors.unwrap_or(resources, Resources::default()),
             inherits_cgroup,
             isolation,
+            port_watch,
             // A zero interval would busy-loop.
             estimate_interval: flags
                 .oversubscribed_resources_interval
@@ -488,6 +496,7 @@ impl AgentSettings {
         }
         config.network.dns = dns.clone();
         config.isolation = self.isolation.clone();
+        config.port_watch = self.port_watch.clone();
         let gpus = flags.nvidia_gpu_devices.as_ref();
         config.docker = match selection.docker {
             true => Some(containerizer::DockerConfig {
@@ -758,6 +767,25 @@ mod tests {
     }
 
     #[test]
+    fn one_flag_at_most_selects_the_checked_ports() {
+        let checked = |flags: &[&str]| {
+            let common = [
+                "--master=h",
+                "--isolation=network/ports",
+                "--resources=ports:[5-6]",
+            ];
+            let settings = parse_settings(&[&common, flags].concat());
+            settings.map(|it| it.port_watch.unwrap().ranges)
+        };
+        let own = "--check_agent_port_range_only";
+        let listed = "--container_ports_isolated_range=[1-2, 8-9]";
+        assert_eq!(checked(&[]).unwrap(), [0..=65535]);
+        assert_eq!(checked(&[own]).unwrap(), [5..=6]);
+        assert_eq!(checked(&[listed]).unwrap(), [1..=2, 8..=9]);
+        assert!(checked(&[own, listed]).unwrap_err().contains("remove one"));
+    }
+
+    #[test]
     fn errors_name_the_invalid_flag() {
         for (flag, name) in [
             ("--master=zk://x", "--master"),
@@ -781,6 +809,9 @@ mod tests {
             ("--credential=/nowhere", "--credential"),
             ("--authenticate_http_readonly", "--http_credentials"),
             ("--isolation=disk/xfs", "--isolation"),
+            ("--enforce_container_ports", "add network/ports"),
+            ("--container_ports_isolated_range=[1-70000]", "up to 65535"),
+            ("--container_ports_isolated_range=[2-1]", "expected ranges"),
             ("--seccomp_profile_name=p", "--seccomp_config_dir"),
             ("--seccomp_config_dir=/nowhere", "--seccomp_config_dir"),
             ("--nvidia_gpu_devices=0,0", "listed twice"),

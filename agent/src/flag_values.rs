@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result, bail};
 use serde_json::Value as Json;
+use std::{ops::RangeInclusive, str::FromStr};
 use tepui_service::{
     flags::{FlagValue, FlagValueError, ValueKind, value::split_list},
     text_file::JsonFile,
@@ -94,6 +95,29 @@ impl FlagValue for EnvironmentVariables {
             .into_iter();
         let masked = names.map(|(name, _)| (name, "***".into()));
         Json::Object(masked.collect()).to_string()
+    }
+}
+
+/// Inclusive ranges in the syntax of resources, such as `[1-9,20-29]`.
+#[derive(Debug, Clone)]
+pub(crate) struct NumberRanges<N>(pub(crate) Vec<RangeInclusive<N>>);
+
+impl<N: FromStr + PartialOrd> FlagValue for NumberRanges<N> {
+    fn parse(text: &str) -> Result<NumberRanges<N>, FlagValueError> {
+        let parse_range = |text: &str| {
+            let (first, last) = text.split_once('-')?;
+            let range = first.trim().parse::<N>().ok()?..=last.trim().parse().ok()?;
+            (!range.is_empty()).then_some(range)
+        };
+        let list = text
+            .trim()
+            .strip_prefix('[')
+            .and_then(|it| it.strip_suffix(']'));
+        let ranges = list.and_then(|it| it.split(',').map(parse_range).collect());
+        ranges.map(NumberRanges).ok_or_else(|| {
+            let max = u64::MAX >> (64 - 8 * size_of::<N>());
+            format!("expected ranges such as [10000-20000], of numbers up to {max}").into()
+        })
     }
 }
 

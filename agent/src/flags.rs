@@ -4,8 +4,8 @@ use crate::{
     container_dns::ContainerDns,
     entries::{AttributesFlag, ResourcesFlag},
     flag_values::{
-        ContainerizerSelection, EnvironmentVariables, MasterList, ReconfigurationPolicy,
-        RecoverMode,
+        ContainerizerSelection, EnvironmentVariables, MasterList, NumberRanges,
+        ReconfigurationPolicy, RecoverMode,
     },
     isolation_flags::{CapabilitiesFlag, DefaultContainer, GpuDevices},
     shell::estimator::ResourceEstimator,
@@ -58,8 +58,15 @@ flags! {
         /// Name of the parent cgroup of process tasks. Unless it is set, a host with systemd and
         /// cgroup v2 runs all tasks in tepui.slice instead.
         pub cgroups_root: Option<String> = "tepui",
+        /// With --isolation=network/ports, check only the ports in the agent's resources.
+        pub check_agent_port_range_only: bool = "false",
         /// Interval between checks of each task's disk usage.
         pub container_disk_watch_interval: Duration = "15secs",
+        /// With --isolation=network/ports, check only these ports, such as [1-32767].
+        pub container_ports_isolated_range: Option<NumberRanges<u16>>,
+        /// With --isolation=network/ports, the interval between checks of the ports that tasks
+        /// listen on.
+        pub container_ports_watch_interval: Duration = "30secs" from "100ms",
         /// Comma-separated list of containerizers: docker, process (alias mesos). By default,
         /// process is used, and docker too if the Docker engine is reachable.
         pub containerizers: ContainerizerSelection,
@@ -103,6 +110,9 @@ flags! {
         pub effective_capabilities | allowed_capabilities: Option<CapabilitiesFlag>,
         /// Kill tasks that exceed their disk allocation.
         pub enforce_container_disk_quota: bool = "false",
+        /// Kill tasks that listen on a port that they were not allocated, instead of logging them.
+        /// Requires --isolation=network/ports.
+        pub enforce_container_ports: bool = "false",
         /// On SIGTERM or SIGINT, kill all tasks and leave the cluster permanently.
         pub ephemeral: bool = "false",
         /// Environment variables to set for every task, as a JSON object.
@@ -217,7 +227,6 @@ const NET_CLS_REASON: &str = "obsolete: cgroup v2 has no net_cls controller; mat
 const PROVIDERS_REASON: &str =
     "CSI and resource providers are not supported; Docker volume plugins are";
 const IMAGES_REASON: &str = "images are managed by the Docker engine; use the docker containerizer";
-const PORTS_REASON: &str = "port allocations are not enforced";
 const EXECUTORS_REASON: &str = "the agent runs command tasks directly, without a command executor";
 const TOKENS_REASON: &str =
     "executors must authenticate with a token whenever --http_credentials is set";
@@ -258,13 +267,10 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     ),
     UnsupportedFlag::rejected("cgroups_net_cls_primary_handle", NET_CLS_REASON),
     UnsupportedFlag::rejected("cgroups_net_cls_secondary_handles", NET_CLS_REASON),
-    UnsupportedFlag::ignored("check_agent_port_range_only", PORTS_REASON),
     UnsupportedFlag::ignored(
         "container_logger",
         "output is written to size-limited, rotated files in the sandbox",
     ),
-    UnsupportedFlag::ignored("container_ports_isolated_range", PORTS_REASON),
-    UnsupportedFlag::ignored("container_ports_watch_interval", PORTS_REASON),
     UnsupportedFlag::rejected("csi_plugin_config_dir", PROVIDERS_REASON),
     UnsupportedFlag::rejected("disk_profile_adaptor", PROVIDERS_REASON),
     UnsupportedFlag::ignored(
@@ -290,12 +296,6 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::ignored("egress_rate_limit_per_container", PORT_MAPPING_REASON),
     UnsupportedFlag::ignored("egress_rate_per_cpu", PORT_MAPPING_REASON),
     UnsupportedFlag::ignored("egress_unique_flow_per_container", PORT_MAPPING_REASON),
-    UnsupportedFlag::allow_only(
-        "enforce_container_ports",
-        &["false"],
-        "not implemented: a task on the host network can listen on any port; use a bridge or \
-         CNI network to confine it",
-    ),
     UnsupportedFlag::ignored("ephemeral_ports_per_container", PORT_MAPPING_REASON),
     UnsupportedFlag::ignored("eth0_name", PORT_MAPPING_REASON),
     UnsupportedFlag::ignored(
@@ -367,16 +367,16 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
             "namespaces/ipc",
             "namespaces/pid",
             "network/cni",
+            "network/ports",
             "posix/rlimits",
             "volume/host_path",
             "volume/image",
             "volume/sandbox_path",
             "volume/secret",
         ],
-        "isolation is built in and needs no names; only namespaces/ipc and linux/nnp \
-         change a default. Use filesystem/linux for filesystem/shared, network/cni for \
-         network/port_mapping, and disk/du for disk/xfs; network/ports and volume/csi are not \
-         implemented",
+        "isolation is built in and needs no names; only namespaces/ipc, linux/nnp and \
+         network/ports change a default. Use filesystem/linux for filesystem/shared, network/cni \
+         for network/port_mapping, and disk/du for disk/xfs; volume/csi is not implemented",
     ),
     UnsupportedFlag::ignored("jwt_secret_key", TOKENS_REASON).alias("executor_secret_key"),
     UnsupportedFlag::allow_only(

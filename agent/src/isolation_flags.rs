@@ -1,10 +1,12 @@
 //! The flags that isolate tasks: their value types, and their conversion for the containerizer.
 
 use crate::{flags::AgentFlags, shell::task_field_support};
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use std::collections::BTreeSet;
 use tepui_agent_machine::model::{Resources, wire};
-use tepui_containerizer::{CapabilitySet, ContainerizerKind, IsolationConfig, users};
+use tepui_containerizer::{
+    CapabilitySet, ContainerizerKind, IsolationConfig, PortWatchConfig, users,
+};
 use tepui_service::flags::{
     FlagValue, FlagValueError, ValueKind,
     value::{parse_json_message, split_list},
@@ -147,4 +149,44 @@ pub(crate) fn isolation_config(flags: &AgentFlags, isolators: &str) -> Result<Is
         );
     }
     Ok(config)
+}
+
+/// Converts the flags of the `network/ports` isolator. Returns `None` if `isolators` lacks it.
+///
+/// # Errors
+/// The flags contradict each other.
+pub(crate) fn port_watch_config(
+    flags: &AgentFlags,
+    isolators: &str,
+    resources: &Resources,
+) -> Result<Option<PortWatchConfig>> {
+    if !split_list(isolators).any(|it| it == "network/ports") {
+        ensure!(
+            !flags.enforce_container_ports,
+            "--enforce_container_ports: add network/ports to --isolation"
+        );
+        return Ok(None);
+    }
+    let port = |it: u64| u16::try_from(it).unwrap_or(u16::MAX);
+    let offered = resources.ports();
+    let ranges = match (
+        &flags.container_ports_isolated_range,
+        flags.check_agent_port_range_only,
+    ) {
+        (Some(_), true) => bail!(
+            "--container_ports_isolated_range: cannot be combined with \
+             --check_agent_port_range_only; remove one"
+        ),
+        (Some(ranges), false) => ranges.0.clone(),
+        (None, true) => offered
+            .iter()
+            .map(|it| port(it.begin)..=port(it.end))
+            .collect(),
+        (None, false) => vec![0..=u16::MAX],
+    };
+    Ok(Some(PortWatchConfig {
+        interval: flags.container_ports_watch_interval,
+        ranges,
+        enforce: flags.enforce_container_ports,
+    }))
 }

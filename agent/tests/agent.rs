@@ -10,6 +10,7 @@ use std::{
 };
 use support::{AgentProcess, FRAMEWORK_ID, FakeMaster, TIMEOUT, TestTask};
 use tepui_agent_machine::model::{
+    Resources,
     link::{self, agent_message, master_message},
     task::is_terminal,
     wire::{self, TaskState, task_status::Reason, task_status::Source},
@@ -508,4 +509,53 @@ async fn http_api_status_codes_match_mesos() {
     ] {
         assert_eq!(agent.call(&json!({"type": call}).to_string())["type"], call);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn task_that_listens_on_an_unallocated_port_is_killed() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut master = FakeMaster::start().await;
+    let flags = [
+        "--isolation=network/ports,linux/nnp",
+        "--enforce_container_ports",
+        "--container_ports_watch_interval=100ms",
+    ];
+    let _agent = AgentProcess::start_with(dir.path(), &master, &flags);
+    master.accept_registration().await;
+    // A daemon listens on a port that the kernel chooses, and writes it to a file.
+    let listen = |file: &Path| {
+        let script = r#"$s = IO::Socket::INET->new(LocalAddr => "127.0.0.1", Listen => 1, LocalPort => 0);
+            $| = 1; print $s->sockport; sleep 1000"#;
+        let file = file.display();
+        format!("(setsid perl -MIO::Socket::INET -e '{script}' > {file} &); sleep 1000")
+    };
+    let files = ["allowed", "offender"].map(|it| dir.path().join(it));
+    let port = |index: usize| std::fs::read_to_string(&files[index]).unwrap_or_default();
+    let command = listen(&files[0]);
+    let mut allowed = TestTask::new("allowed", &command);
+    allowed.edit = |it| {
+        let resources = Resources::parse("cpus:0.1;mem:32;ports:[1024-65535]", "*");
+        it.resources = resources.unwrap().to_wire();
+    };
+    master.launch(allowed).await;
+    master
+        .wait_for_state("allowed", TaskState::TaskRunning)
+        .await;
+    eventually("the first listener", || !port(0).is_empty()).await;
+
+    master
+        .launch(TestTask::new("offender", &listen(&files[1])))
+        .await;
+    let failed = master
+        .wait_for_state("offender", TaskState::TaskFailed)
+        .await;
+    assert_eq!(failed.reason(), Reason::ContainerLimitation);
+    assert_eq!(failed.source(), Source::Agent);
+    // The task may have been killed before it wrote the port.
+    let expected = format!("listening on unallocated port(s): [{}", port(1));
+    assert!(failed.message().contains(&expected), "{failed:?}");
+    master.kill("allowed").await;
+    master
+        .wait_for_state("allowed", TaskState::TaskKilled)
+        .await;
 }

@@ -6,7 +6,7 @@ use crate::{
     isolation::IsolationConfig,
     network::NetworkConfig,
 };
-use std::{path::PathBuf, time::Duration};
+use std::{ops::RangeInclusive, path::PathBuf, time::Duration};
 
 /// Size limits for one of a task's log files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,6 +125,17 @@ impl Default for ProcessConfig {
     }
 }
 
+/// Configuration of the `network/ports` isolator.
+#[derive(Clone, Debug)]
+pub struct PortWatchConfig {
+    /// `--container_ports_watch_interval`.
+    pub interval: Duration,
+    /// The ports that a container may listen on only if they are allocated to it.
+    pub ranges: Vec<RangeInclusive<u16>>,
+    /// `--enforce_container_ports`: kill offenders instead of only logging them.
+    pub enforce: bool,
+}
+
 /// The complete containerizer configuration.
 #[derive(Clone, Debug)]
 pub struct ContainerizerConfig {
@@ -159,6 +170,8 @@ pub struct ContainerizerConfig {
     /// Interval between disk usage checks (`--container_disk_watch_interval`); `None` without
     /// `--enforce_container_disk_quota`.
     pub disk_watch_interval: Option<Duration>,
+    /// `None` if the ports that containers listen on are not checked.
+    pub port_watch: Option<PortWatchConfig>,
     /// Configuration of container networks.
     pub network: NetworkConfig,
     /// Defaults and limits for capabilities, seccomp profiles and namespaces.
@@ -191,6 +204,7 @@ impl ContainerizerConfig {
             hostname: None,
             fetcher: crate::fetcher::FetcherConfig::default(),
             disk_watch_interval: None,
+            port_watch: None,
             chown_external_volumes: false,
             volume_plugin_dirs: ["/run", "/etc", "/usr/lib"]
                 .map(|it| PathBuf::from(it).join("docker/plugins"))

@@ -42,6 +42,9 @@ pub enum Limitation {
     },
     /// `max_completion_time` elapsed (`REASON_MAX_COMPLETION_TIME_REACHED`).
     CompletionTime,
+    /// The container listened on these ports, which it was not allocated
+    /// (`REASON_CONTAINER_LIMITATION`).
+    Ports(Vec<u16>),
 }
 
 /// How and why a container terminated.
@@ -89,6 +92,9 @@ impl Termination {
             ),
             Some(Limitation::CompletionTime) => {
                 format!("{subject} did not finish within its maximum completion time")
+            }
+            Some(Limitation::Ports(ports)) => {
+                format!("{subject} is listening on unallocated port(s): {ports:?}")
             }
             None => format!("{subject} {}", messages::format_exit(exit, core_dumped)),
         }

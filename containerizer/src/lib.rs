@@ -91,7 +91,7 @@ mod uri_redaction;
 pub mod users;
 mod volume_plugins;
 
-pub use config::{ContainerizerConfig, DockerConfig, LogLimits, ProcessConfig};
+pub use config::{ContainerizerConfig, DockerConfig, LogLimits, PortWatchConfig, ProcessConfig};
 pub use containerizer::{ContainerDescription, Containerizer};
 pub use dns::{DefaultDns, DnsNetwork, DnsSettings};
 pub use error::ContainerizerError;

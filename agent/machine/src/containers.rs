@@ -268,6 +268,7 @@ impl Machine {
                 (Source::Agent, Reason::ContainerLimitationMemory, limitation)
             }
             ExceededLimit::Disk => (Source::Agent, Reason::ContainerLimitationDisk, None),
+            ExceededLimit::Ports => (Source::Agent, Reason::ContainerLimitation, None),
             ExceededLimit::CompletionTime => {
                 (Source::Executor, Reason::MaxCompletionTimeReached, None)
             }

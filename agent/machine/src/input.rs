@@ -176,6 +176,8 @@ pub enum ExceededLimit {
     Disk,
     /// The task's `max_completion_time`.
     CompletionTime,
+    /// The allocated ports: the task listened on another.
+    Ports,
 }
 
 /// The state of a container found during recovery.

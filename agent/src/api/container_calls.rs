@@ -303,6 +303,7 @@ fn wait_answer(kind: Type, outcome: &Outcome) -> Answer {
             Some(Reason::ContainerLimitationMemory)
         }
         Outcome::Exited(_, Some(Limitation::Disk { .. })) => Some(Reason::ContainerLimitationDisk),
+        Outcome::Exited(_, Some(Limitation::Ports(_))) => Some(Reason::ContainerLimitation),
         Outcome::Exited(_, Some(Limitation::CompletionTime)) => {
             Some(Reason::MaxCompletionTimeReached)
         }

@@ -501,6 +501,7 @@ fn convert_termination(termination: containerizer::Termination) -> ContainerEven
             Limitation::Memory { limit_bytes: 0 } => ExceededLimit::Memory(None),
             Limitation::Memory { limit_bytes } => ExceededLimit::Memory(Some(limit_bytes >> 20)),
             Limitation::Disk { .. } => ExceededLimit::Disk,
+            Limitation::Ports(_) => ExceededLimit::Ports,
             Limitation::CompletionTime => ExceededLimit::CompletionTime,
         }),
         message: termination.message,

@@ -229,6 +229,7 @@ impl FakeMaster {
             ..Default::default()
         };
         (task.edit)(&mut info);
+        let resources = Resources::from_wire(&info.resources).unwrap();
         let framework = wire::FrameworkInfo {
             user: String::new(),
             name: "tests".into(),
@@ -353,11 +354,16 @@ fn agent_command(work_dir: &Path, master: SocketAddr) -> Command {
 
 impl AgentProcess {
     pub fn start(work_dir: &Path, master: &FakeMaster) -> AgentProcess {
+        AgentProcess::start_with(work_dir, master, &[])
+    }
+
+    pub fn start_with(work_dir: &Path, master: &FakeMaster, flags: &[&str]) -> AgentProcess {
         // The port is part of the agent's registered identity, so a restarted agent advertises the
         // same one.
         let saved_port = std::fs::read_to_string(work_dir.join("port-of-test"));
         let port = saved_port.ok().and_then(|it| it.parse::<u16>().ok());
         let mut command = agent_command(work_dir, master.address);
+        command.args(flags);
         if let Some(port) = port {
             command.arg(format!("--advertise_port={port}"));
         }

@@ -10,7 +10,10 @@ use crate::{
     spec::{ContainerSpec, ResourceAmounts},
 };
 use std::{
-    sync::{Mutex, OnceLock, atomic::AtomicU64},
+    sync::{
+        Mutex, OnceLock,
+        atomic::{AtomicBool, AtomicU64},
+    },
     time::Duration,
 };
 use tokio::{
@@ -24,6 +27,8 @@ pub(crate) struct ContainerHandle {
     pub spec: ContainerSpec,
     /// Current resource allocation. An executor's grows as it receives tasks.
     pub(super) amounts: Mutex<ResourceAmounts>,
+    /// Whether `amounts` has been set since the launch or the recovery.
+    pub(super) was_resized: AtomicBool,
     /// Disk usage of the sandbox in bytes, as of the last measurement.
     pub(super) disk_used: AtomicU64,
     pub container_dir: ContainerDir,
@@ -60,6 +65,7 @@ impl ContainerHandle {
         ContainerHandle {
             container_dir,
             amounts: Mutex::new(spec.amounts.clone()),
+            was_resized: AtomicBool::new(false),
             disk_used: AtomicU64::new(0),
             spec,
             kill: watch::channel(None).0,

@@ -10,6 +10,7 @@ mod handle;
 mod isolation;
 mod nesting;
 mod networks;
+mod ports;
 mod recovery;
 mod sessions;
 mod usage;
@@ -172,7 +173,7 @@ impl Containerizer {
             .map_err(ContainerizerError::file("read", &config.network.state_dir))?;
         let parents = process.iter().flat_map(ProcessLauncher::protected_parents);
         let memory_protection = MemoryProtection::start(slice, parents.collect());
-        Ok(Containerizer {
+        let containerizer = Containerizer {
             inner: Arc::new(ContainerizerInner {
                 networks,
                 readers: OutputReaders::new(runtime_dirs.clone()),
@@ -195,7 +196,11 @@ impl Containerizer {
                 unavailable,
                 host_addresses: OnceCell::new(),
             }),
-        })
+        };
+        if let Some(config) = containerizer.inner.config.port_watch.clone() {
+            tokio::spawn(ports::watch(Arc::downgrade(&containerizer.inner), config));
+        }
+        Ok(containerizer)
     }
 
     /// Returns why the containerizer of this kind is unavailable, or `None` if it is available.
@@ -286,6 +291,7 @@ impl Containerizer {
         let handle = self.inner.handle(id)?;
         handle.require_running()?;
         *lock(&handle.amounts) = amounts.clone();
+        handle.was_resized.store(true, Ordering::Release);
         let resized = match (handle.spec.kind, &self.inner.docker, &self.inner.process) {
             (ContainerizerKind::Docker, Some(engine), _) => engine
                 .resize(&handle.spec, amounts)
