@@ -809,6 +809,7 @@ mod tests {
             ("--credential=/nowhere", "--credential"),
             ("--authenticate_http_readonly", "--http_credentials"),
             ("--isolation=disk/xfs", "--isolation"),
+            ("--volume_gid_range=[0-9]", "are reserved"),
             ("--enforce_container_ports", "add network/ports"),
             ("--container_ports_isolated_range=[1-70000]", "up to 65535"),
             ("--container_ports_isolated_range=[2-1]", "expected ranges"),

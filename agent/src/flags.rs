@@ -213,6 +213,9 @@ flags! {
         /// Comma-separated networks, such as 10.0.0.0/8, in which a v0 executor may ask to be
         /// contacted. By default, only the address that its connection comes from is allowed.
         pub v0_callback_networks: CallbackNetworks,
+        /// Unused group IDs, such as [10000-20000]. Each shared persistent volume and PARENT volume
+        /// gets one, so that tasks of different users can write to it.
+        pub volume_gid_range: Option<NumberRanges<u32>>,
         /// Directory for sandboxes and agent state; required.
         pub work_dir: Option<PathBuf>,
         /// ZooKeeper session timeout for --master=zk://, from 1secs to 1mins.
@@ -442,11 +445,6 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::ignored(
         "systemd_runtime_directory",
         "shims separate tasks from the agent's systemd unit",
-    ),
-    UnsupportedFlag::rejected(
-        "volume_gid_range",
-        "not implemented: a persistent volume belongs to the user of the last task that \
-         mounted it, so run tasks that share one as the same user",
     ),
     UnsupportedFlag::ignored(
         "xfs_kill_containers",

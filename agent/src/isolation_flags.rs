@@ -123,6 +123,21 @@ pub(crate) fn isolation_config(flags: &AgentFlags, isolators: &str) -> Result<Is
         disallow_agent_pid_namespace: flags.disallow_sharing_agent_pid_namespace,
     };
     config.validate().map_err(|it| anyhow!(it))?;
+    if let Some(gids) = &flags.volume_gid_range {
+        ensure!(
+            !gids
+                .0
+                .iter()
+                .any(|it| it.contains(&0) || it.contains(&u32::MAX)),
+            "--volume_gid_range: 0 and {} are reserved; use unused group IDs such as [10000-20000]",
+            u32::MAX
+        );
+        ensure!(
+            users::is_root(),
+            "--volume_gid_range: only root can assign groups; run the agent as root, or remove the \
+             flag"
+        );
+    }
     for (flag, is_set) in [
         (
             "effective_capabilities",

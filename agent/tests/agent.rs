@@ -559,3 +559,37 @@ async fn task_that_listens_on_an_unallocated_port_is_killed() {
         .wait_for_state("allowed", TaskState::TaskKilled)
         .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tasks_of_different_users_write_to_a_shared_volume() {
+    use std::os::unix::fs::{MetadataExt, PermissionsExt};
+    fn use_volume(task: &mut wire::TaskInfo) {
+        let text = r#"{"name":"disk","type":"SCALAR","scalar":{"value":5},"shared":{},
+            "reservations":[{"type":"STATIC","role":"r"}],
+            "disk":{"persistence":{"id":"v"},"volume":{"mode":"RW","container_path":"data"}}}"#;
+        let volume = tepui_service::proto::json::decode(text.as_bytes());
+        task.resources.push(volume.unwrap());
+        task.command.as_mut().unwrap().user = Some(task.name.clone());
+    }
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::set_permissions(dir.path(), PermissionsExt::from_mode(0o755)).unwrap();
+    let mut master = FakeMaster::start().await;
+    let _agent =
+        AgentProcess::start_with(dir.path(), &master, &["--volume_gid_range=[70000-70009]"]);
+    master.accept_registration().await;
+    let volume = dir.path().join("volumes/roles/r/v");
+    tepui_safe_fs::create_shared_dir(&volume).unwrap();
+    for user in ["nobody", "daemon"] {
+        let mut task = TestTask::new(
+            user,
+            "umask 007; id -un >> data/log && touch data/$(id -un)",
+        );
+        task.edit = use_volume;
+        master.launch(task).await;
+        master.wait_for_state(user, TaskState::TaskFinished).await;
+    }
+    let log = std::fs::read_to_string(volume.join("log")).unwrap();
+    assert_eq!(log, "nobody\ndaemon\n");
+    assert_eq!(volume.join("daemon").metadata().unwrap().gid(), 70_000);
+    assert_eq!(volume.metadata().unwrap().uid(), 65_534);
+}

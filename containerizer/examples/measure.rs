@@ -80,6 +80,7 @@ async fn measure(shim: &std::path::Path, namespaces: bool, cgroups: bool) {
         parent: None,
         has_image_members: false,
         open_stdin: false,
+        volume_gids: Vec::new(),
     };
 
     let (mut started, mut exited) = (Vec::new(), Vec::new());

@@ -129,6 +129,9 @@ pub struct ContainerSpec {
     /// Whether the command's standard input stays open for attached clients, even without a TTY.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub open_stdin: bool,
+    /// Supplementary groups that give access to the volumes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volume_gids: Vec<u32>,
 }
 
 impl ContainerSpec {

@@ -3,7 +3,10 @@
 use crate::{
     config::AgentSettings,
     isolation_flags::GpuDevices,
-    shell::{executors::ExecutorRegistry, group_members, ignored_fields, task_field_support},
+    shell::{
+        executors::ExecutorRegistry, group_members, ignored_fields, task_field_support,
+        volume_gids::VolumeGids,
+    },
 };
 use std::{
     net::SocketAddr,
@@ -48,6 +51,8 @@ pub(crate) struct ContainerLaunchContext {
     pub(crate) default_container: Option<wire::ContainerInfo>,
     /// `--nvidia_gpu_devices`.
     pub(crate) gpu_devices: Option<GpuDevices>,
+    /// `None` without `--volume_gid_range`.
+    pub(super) volume_gids: Option<Arc<VolumeGids>>,
     /// `--executor_shutdown_grace_period`.
     pub(crate) kill_grace: Duration,
     /// `--switch_user`.
@@ -76,6 +81,7 @@ impl ContainerLaunchContext {
         executors: Arc<ExecutorRegistry>,
     ) -> ContainerLaunchContext {
         let flags = &settings.flags;
+        let gid_ranges = flags.volume_gid_range.clone();
         let ca_file = settings.tls_ca_file.as_ref().map(|it| {
             let file = it.to_string_lossy().into_owned();
             ("LIBPROCESS_SSL_CA_FILE".to_owned(), file)
@@ -89,6 +95,7 @@ impl ContainerLaunchContext {
             environment: flags.executor_environment_variables.0.clone(),
             default_container: flags.default_container_info.clone().map(|it| it.0),
             gpu_devices: flags.nvidia_gpu_devices.clone(),
+            volume_gids: gid_ranges.map(|it| Arc::new(VolumeGids::new(&settings.work_dir, it.0))),
             kill_grace: flags.executor_shutdown_grace_period,
             switch_user: flags.switch_user,
             // The Mesos default. The agent does not enforce it, because tasks are unaffected by
@@ -324,6 +331,7 @@ pub(crate) fn build_spec(
         parent,
         has_image_members: launch.group == Some(GroupRole::Executor { has_images: true }),
         open_stdin: label_value(task, STDIN) == Some("true"),
+        volume_gids: Vec::new(),
     })
 }
 
@@ -499,6 +507,7 @@ mod tests {
             environment: vec![("FROM_FLAG".into(), "1".into())],
             default_container: None,
             gpu_devices: None,
+            volume_gids: None,
             kill_grace: Duration::from_secs(5),
             switch_user: true,
             recovery_timeout: Duration::from_secs(900),

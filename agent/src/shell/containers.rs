@@ -23,7 +23,7 @@ use tepui_agent_machine::{
         AgentInput, ContainerEvent, ContainerExit, ExceededLimit, LaunchFailureCause,
         RecoveredState,
     },
-    model::wire,
+    model::{Resources, wire},
     output::{ContainerCommand, LaunchRequest},
 };
 use tepui_containerizer::{
@@ -206,7 +206,7 @@ impl ContainerManager {
         self.context
             .authorize(&launch)
             .map_err(|it| (it, LaunchFailureCause::Unauthorized))?;
-        let spec = container_spec::build_spec(&launch, &self.context).map_err(failed)?;
+        let mut spec = container_spec::build_spec(&launch, &self.context).map_err(failed)?;
         let mut owner = None;
         if let Some(name) = &spec.user {
             let name = name.clone();
@@ -231,19 +231,11 @@ impl ContainerManager {
         }
         if !spec.volumes.is_empty() {
             // Disk operations can be slow or hang.
-            let dirs = spec.volumes.clone();
-            let is_member = spec.parent.is_some();
-            let volumes = self.volumes.clone();
-            let prepare_volumes = move || {
-                let mut dirs = dirs.iter();
-                dirs.try_for_each(|(dir, _, read_only)| {
-                    volumes.wait_until_wiped(dir)?;
-                    // A reader in a group must not take the volume from the task that writes it.
-                    chown_volume(dir, owner.as_ref().filter(|_| !(is_member && *read_only)))
-                })
-            };
-            let result = tokio::task::spawn_blocking(prepare_volumes).await;
-            result
+            let prepare = self
+                .prepare_volumes(&launch, &spec, owner)
+                .map_err(failed)?;
+            let result = tokio::task::spawn_blocking(prepare).await;
+            spec.volume_gids = result
                 .map_err(|it| failed(it.to_string()))?
                 .map_err(failed)?;
         }
@@ -271,6 +263,50 @@ impl ContainerManager {
             Err(error) => return Err(failed(tepui_errors::chain(&error))),
         }
         Ok(())
+    }
+
+    /// Returns the blocking work that gives a task access to its volumes. Its result is the groups
+    /// that the task needs for them.
+    fn prepare_volumes(
+        &self,
+        launch: &LaunchRequest,
+        spec: &ContainerSpec,
+        owner: Option<users::User>,
+    ) -> Result<impl FnOnce() -> Result<Vec<u32>, String> + use<>, String> {
+        let resources = Resources::from_wire(&launch.resources).map_err(|it| it.to_string())?;
+        let exclusive =
+            container_spec::persistent_volumes(&resources.non_shared(), &self.context.work_dir);
+        let (dirs, group) = (spec.volumes.clone(), spec.parent.clone());
+        let group_sandbox = group.as_ref().map(|it| spec.sandbox.with_file_name(it));
+        let (volumes, containerizer) = (self.volumes.clone(), self.containerizer.clone());
+        let volume_gids = self.context.volume_gids.clone();
+        Ok(move || {
+            let mut gids = BTreeSet::new();
+            for (dir, target, read_only) in &dirs {
+                volumes.wait_until_wiped(dir)?;
+                let is_shared = !exclusive.iter().any(|it| it.0 == *dir);
+                let Some(volume_gids) = volume_gids.as_ref().filter(|_| is_shared) else {
+                    // A reader in a group must not take the volume from the task that writes it.
+                    chown_volume(
+                        dir,
+                        owner.as_ref().filter(|_| !(group.is_some() && *read_only)),
+                    )?;
+                    continue;
+                };
+                let uid = owner.as_ref().filter(|_| !read_only).map(|it| it.uid);
+                let is_in_sandbox = group_sandbox.as_ref().is_some_and(|it| dir.starts_with(it));
+                let container = group.as_deref().filter(|_| is_in_sandbox);
+                let is_running = |id: &str| containerizer.has_ended(id) == Some(false);
+                let gid = volume_gids.share(dir, uid, container, is_running);
+                gids.insert(gid.map_err(|error| {
+                    format!(
+                        "volume at {target}: cannot share {}: {error}",
+                        dir.display()
+                    )
+                })?);
+            }
+            Ok(gids.into_iter().collect())
+        })
     }
 
     /// Updates an executor's resource limits. If that fails, the old limits stay in effect.

@@ -19,4 +19,5 @@ pub(crate) mod statistics;
 pub(crate) mod task_field_support;
 pub(crate) mod usage_history;
 pub(crate) mod usage_reporter;
+mod volume_gids;
 pub(crate) mod volumes;

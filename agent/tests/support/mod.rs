@@ -346,7 +346,7 @@ fn agent_command(work_dir: &Path, master: SocketAddr) -> Command {
         .arg(format!("--work_dir={}", work_dir.display()))
         .arg(format!("--master={master}"))
         .arg(format!("--launcher_dir={}", launcher_dir().display()))
-        .args(["--port=0", "--containerizers=process", "--no-switch_user"])
+        .args(["--port=0", "--containerizers=process"])
         .args(["--resources=cpus:4;mem:1024;disk:1000;ports:[31000-31009]"])
         .arg("--registration_backoff_factor=50ms");
     command

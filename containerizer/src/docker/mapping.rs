@@ -85,6 +85,11 @@ pub fn build_create_request(
         request.gpus = spec.amounts.gpus as usize;
     }
     volumes::add_mounts(&mut request, spec, &resolver, config)?;
+    // A container of type `MESOS` gets these among the groups of its user.
+    for gid in spec.volume_gids.iter().filter(|_| !super::is_unified(spec)) {
+        let groups = request.host_config().group_add.get_or_insert_default();
+        groups.push(gid.to_string());
+    }
     apply_network(&mut request, spec, container, docker)?;
     container_info::apply(&mut request, container, spec.open_stdin)?;
     let files = ParameterFiles::new(&resolver, read);

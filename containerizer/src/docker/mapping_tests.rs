@@ -52,6 +52,7 @@ fn spec() -> ContainerSpec {
         parent: None,
         has_image_members: false,
         open_stdin: false,
+        volume_gids: Vec::new(),
     }
 }
 
@@ -59,6 +60,12 @@ fn spec_with(change: impl FnOnce(&mut ContainerSpec)) -> ContainerSpec {
     let mut spec = spec();
     change(&mut spec);
     spec
+}
+
+#[test]
+fn volume_gids_become_supplementary_groups() {
+    let spec = spec_with(|it| it.volume_gids = vec![10_000]);
+    assert_eq!(map(&spec).1.group_add.expect("groups"), ["10000"]);
 }
 
 fn docker(spec: &mut ContainerSpec) -> &mut DockerInfo {

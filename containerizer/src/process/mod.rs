@@ -590,7 +590,10 @@ pub(crate) async fn resolve_user(
         return Ok(None);
     };
     match users::find_async(name).await {
-        Ok(Some(user)) => Ok(Some(user)),
+        Ok(Some(mut user)) => {
+            user.groups.extend(&spec.volume_gids);
+            Ok(Some(user))
+        }
         Ok(None) => Err(LaunchError::invalid(format!(
             "user '{name}' does not exist on this agent"
         ))),

@@ -165,6 +165,7 @@ impl TestEnv {
             parent: None,
             has_image_members: false,
             open_stdin: false,
+            volume_gids: Vec::new(),
         }
     }
 
