@@ -356,6 +356,7 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
         "a key in the work directory",
     ),
     ("agent/src/shell/gc.rs", "parent directories of sandboxes"),
+    ("agent/src/shell/volume_gids.rs", "volume roots, records"),
     ("agent/src/shell/volumes.rs", "volume roots"),
     (
         "containerizer/src/isolation/ipc.rs",
