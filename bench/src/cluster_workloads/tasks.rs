@@ -16,7 +16,7 @@ use crate::{
         measurement::Measurement,
         parameters::{WorkloadParameter, choice, number, text},
         result::MetricUnit,
-        workload::{ALL_SIZES, GoalStatistic, NO_LIMIT, PerformanceGoal, Workload},
+        workload::{GoalStatistic, NO_LIMIT, Workload, goal},
     },
     system_calls::SyscallCounter,
 };
@@ -93,13 +93,15 @@ pub(super) static WORKLOAD: Workload = Workload {
     size: Some("agents"),
     sizes: &[1, 4],
     repeats: 3,
-    goals: &[PerformanceGoal {
-        metric: LAUNCH_LATENCY,
-        statistic: GoalStatistic::Median,
-        must: NO_LIMIT,
-        aim: 5e-3,
-        sizes: ALL_SIZES,
-    }],
+    goals: &[
+        goal(LAUNCH_LATENCY, GoalStatistic::Median, NO_LIMIT, 5e-3),
+        goal(
+            TASK_RATE,
+            GoalStatistic::MedianRatio(ISOLATED_BASELINE_RATE),
+            NO_LIMIT,
+            NO_LIMIT,
+        ),
+    ],
     estimate_memory: |values| (400 << 20) + values.number("agents") * (50 << 20),
     run: |measure| cluster::block_on(run(measure)),
 };

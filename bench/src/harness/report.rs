@@ -2,7 +2,7 @@
 
 use super::{
     format,
-    plot::{distributions, growth_curves},
+    plot::{distributions, goals, growth_curves},
     result::{GoalResult, GoalStatus, RunResults, write_atomically},
     statistics::quantile,
     table::{format_goal_value, status_label},
@@ -170,7 +170,8 @@ fn render_summary(runs: &[RunResults]) -> String {
         })
     });
     let columns = ["workload", "number", "size", "measured", "must", "aim", ""];
-    format!("<h2>Goals</h2>\n{}", render_table(&columns, rows))
+    let table = render_table(&columns, rows);
+    format!("<h2>Goals</h2>\n{}{table}", goals(runs))
 }
 
 fn render_workload(it: &RunResults) -> String {

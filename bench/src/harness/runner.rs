@@ -353,6 +353,7 @@ fn evaluate_goals(goals: &[PerformanceGoal], results: &RunResults) -> Vec<GoalRe
             };
             let standing = match value {
                 None => GoalStatus::Open,
+                Some(_) if goal.aim == NO_LIMIT => GoalStatus::Met,
                 Some(it) if reaches(goal.aim, it) => GoalStatus::Aim,
                 Some(it) if reaches(goal.must, it) => GoalStatus::Met,
                 Some(_) => GoalStatus::Missed,

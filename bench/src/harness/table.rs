@@ -46,6 +46,10 @@ pub(crate) fn format_workloads(workloads: &[&Workload]) -> String {
             output += &format!("   {}\n", line.trim_end());
         }
         for goal in workload.goals {
+            if goal.aim == NO_LIMIT {
+                output += &format!("    ratio: {}\n", goal.name());
+                continue;
+            }
             let must = match goal.must == NO_LIMIT {
                 true => String::new(),
                 false => format!(" must be {},", format::significant_digits(goal.must)),
@@ -197,6 +201,7 @@ fn format_counts(results: &RunResults) -> String {
 pub(crate) fn status_label(verdict: &GoalResult) -> &'static str {
     match verdict.standing {
         GoalStatus::Aim => "aim reached",
+        GoalStatus::Met if verdict.aim == NO_LIMIT => "no aim",
         GoalStatus::Met if verdict.must == NO_LIMIT => "aim not reached",
         GoalStatus::Met => "met",
         GoalStatus::Missed => "MISSED",

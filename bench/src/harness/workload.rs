@@ -34,7 +34,8 @@ pub(crate) enum GoalStatistic {
     GrowthExponent,
 }
 
-/// Value of `must` for a goal that has a target but no requirement.
+/// Value of `must` for a goal that has a target but no requirement. With this `aim` too, the
+/// statistic is only reported.
 pub(crate) const NO_LIMIT: f64 = f64::MAX;
 
 /// Size range of a goal that applies to all sizes.

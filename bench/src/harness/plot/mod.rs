@@ -1,8 +1,10 @@
 //! `plot`: renders results as SVG growth curves, sample distributions or comparisons.
 
 mod chart;
+mod goals;
 mod ratios;
 
+pub(crate) use goals::goals;
 pub(crate) use ratios::comparison;
 
 use super::{
