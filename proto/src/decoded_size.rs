@@ -68,25 +68,28 @@ fn check_limit(message: &Message, bytes: &[u8], limit: usize) -> Result<(), Erro
 
 /// Estimates the heap bytes of the decoded message, excluding its own struct.
 fn estimate_heap_size(message: &Message, bytes: &[u8], depth: usize) -> usize {
-    let known = Records::new(bytes).filter_map(|it| {
-        let (number, raw) = it.ok()?;
-        let index = message.position(number)?;
-        Some((&message.fields[usize::from(index)], raw))
-    });
-    let sizes = known.map(|(field, raw)| match (field.kind, raw) {
-        (Kind::Message(id), Raw::Bytes(payload)) if depth > 0 => {
-            let inner = registry().message_at(id);
-            let is_on_heap = field.is_repeated() || is_boxed(message, field);
-            let struct_bytes = if is_on_heap { inner.decoded_size } else { 0 };
-            struct_bytes + estimate_heap_size(inner, payload, depth - 1)
-        }
-        // A packed field (the next arm) has at most one number per byte.
-        (Kind::String | Kind::Bytes, Raw::Bytes(payload)) => VEC_HEADER_BYTES + payload.len(),
-        (_, Raw::Bytes(payload)) => 8 * payload.len(),
-        _ if field.is_repeated() => 8,
-        _ => 0,
-    });
-    sizes.sum()
+    let mut size = 0;
+    for record in Records::new(bytes) {
+        let Ok((number, raw)) = record else { break };
+        let Some(index) = message.position(number) else {
+            continue;
+        };
+        let field = &message.fields[usize::from(index)];
+        size += match (field.kind, raw) {
+            (Kind::Message(id), Raw::Bytes(payload)) if depth > 0 => {
+                let inner = registry().message_at(id);
+                let is_on_heap = field.is_repeated() || is_boxed(message, field);
+                let struct_bytes = if is_on_heap { inner.decoded_size } else { 0 };
+                struct_bytes + estimate_heap_size(inner, payload, depth - 1)
+            }
+            // A packed field (the next arm) has at most one number per byte.
+            (Kind::String | Kind::Bytes, Raw::Bytes(payload)) => VEC_HEADER_BYTES + payload.len(),
+            (_, Raw::Bytes(payload)) => 8 * payload.len(),
+            _ if field.is_repeated() => 8,
+            _ => 0,
+        };
+    }
+    size
 }
 
 /// Returns whether this is one of the `Resource` fields that `build.rs` boxes. Other boxed fields

@@ -215,6 +215,7 @@ impl Message {
     }
 
     /// Returns the index of the field with this number.
+    #[inline]
     pub(crate) fn position(&self, number: u32) -> Option<u16> {
         if number < DENSE_LIMIT {
             return self
@@ -277,7 +278,6 @@ pub struct Enum {
     pub(crate) name: String,
     /// In declaration order.
     values: Vec<(String, i32)>,
-    by_name: Vec<u16>,
     by_number: Vec<u16>,
 }
 
@@ -306,24 +306,23 @@ impl Enum {
     /// Returns the number of the value with this name.
     #[must_use]
     pub fn number_of(&self, name: &str) -> Option<i32> {
-        let name_at = |index: &u16| self.values[usize::from(*index)].0.as_str();
-        let found = self
-            .by_name
-            .binary_search_by(|index| name_at(index).cmp(name));
-        let index = usize::from(self.by_name[found.ok()?]);
-        Some(self.values[index].1)
+        self.number_of_bytes(name.as_bytes())
+    }
+
+    /// Like [`Self::number_of`]. Enums are short, and few names have the same length, so a linear
+    /// search compares fewer strings than a binary one.
+    pub(crate) fn number_of_bytes(&self, name: &[u8]) -> Option<i32> {
+        let found = self.values.iter().find(|it| it.0.as_bytes() == name);
+        found.map(|it| it.1)
     }
 
     fn new(name: String, values: Vec<(String, i32)>) -> Self {
-        let mut by_name: Vec<u16> = (0..).take(values.len()).collect();
-        let mut by_number = by_name.clone();
-        by_name.sort_by_key(|index| &values[usize::from(*index)].0);
+        let mut by_number: Vec<u16> = (0..).take(values.len()).collect();
         by_number.sort_by_key(|index| values[usize::from(*index)].1);
         by_number.dedup_by_key(|index| values[usize::from(*index)].1);
         Self {
             name,
             values,
-            by_name,
             by_number,
         }
     }

@@ -1,6 +1,6 @@
 //! Entry points shared by the fuzz targets and their corpus tests. Not part of the public API.
 
-use crate::{json, recordio, wire};
+use crate::{descriptor::registry, json, recordio, wire};
 use bytes::Bytes;
 use std::{fs, path::Path};
 
@@ -52,6 +52,7 @@ pub fn json(data: &[u8]) {
     let Some((name, text)) = select_message(data) else {
         return;
     };
+    json_decoders_agree(name, text);
     let Ok(first) = json::decode_wire(name, text) else {
         return;
     };
@@ -63,6 +64,22 @@ pub fn json(data: &[u8]) {
     let mut rewritten = String::new();
     json::encode_wire(name, &second, &mut rewritten).expect("a decoded message can be encoded");
     assert_eq!(written, rewritten);
+}
+
+/// Checks that if the one-pass JSON decoder accepts `text`, the tree decoder does too, with the same
+/// result apart from the order of fields.
+pub fn json_decoders_agree(name: &str, text: &[u8]) {
+    let message = registry().message(name).expect("a known message type");
+    let Some(streamed) = json::stream::read_text(message, text) else {
+        return;
+    };
+    let expected = json::decode_wire(name, text).expect("the tree decoder accepts the text");
+    // The JSON form does not show whether a field is unset or has its default, but the length does.
+    assert_eq!(streamed.len(), expected.len());
+    assert_eq!(
+        json::wire_to_value(name, &streamed),
+        json::wire_to_value(name, &expected)
+    );
 }
 
 /// Decodes protobuf. Accepted input must convert to valid JSON.

@@ -171,7 +171,8 @@ impl<'a> Records<'a> {
         }
     }
 
-    #[inline]
+    // Returning the value through memory would cost more than reading it.
+    #[inline(always)]
     fn read_value(&mut self, number: u32, wire_type: u8) -> Result<Raw<'a>, Malformed> {
         Ok(match wire_type {
             0 => Raw::Varint(self.read_varint()?),
@@ -191,6 +192,7 @@ impl<'a> Records<'a> {
     }
 
     /// Skips past the end of the group `number`, without recursion.
+    #[cold]
     fn skip_group(&mut self, number: u32) -> Result<(), Malformed> {
         let mut open_groups = vec![number];
         while let Some(&innermost) = open_groups.last() {
@@ -217,7 +219,7 @@ impl<'a> Records<'a> {
 impl<'a> Iterator for Records<'a> {
     type Item = Result<(u32, Raw<'a>), Malformed>;
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
         if self.rest.is_empty() {
             return None;

@@ -8,7 +8,7 @@ use serde::{
 };
 use serde_json::Value;
 use std::{collections::BTreeSet, fmt};
-use tepui_proto::json;
+use tepui_proto::{fuzzing, json};
 
 /// A JSON value that preserves key order.
 #[derive(Debug, Clone, PartialEq)]
@@ -185,6 +185,7 @@ fn message_types(file: &str, exchange: &OrderedJson) -> Option<MessageTypes> {
 /// Converts JSON to wire bytes and back.
 fn round_trip(message: &str, text: &str) -> Result<OrderedJson, json::Error> {
     let bytes = json::decode_wire(message, text.as_bytes())?;
+    fuzzing::json_decoders_agree(message, text.as_bytes());
     let mut written = String::new();
     json::encode_wire(message, &bytes, &mut written)?;
     Ok(serde_json::from_str(&written).expect("the encoder writes valid JSON"))
@@ -379,6 +380,7 @@ fn invalid_json_bodies_are_rejected() {
         let headers = request.get("headers");
         let is_json = headers.and_then(|it| it.get_str("Content-Type")) == Some("application/json");
         if let (true, Some(body)) = (is_json, request.get_str("body")) {
+            fuzzing::json_decoders_agree(messages.call, body.as_bytes());
             let outcome = json::decode_wire(messages.call, body.as_bytes());
             assert!(outcome.is_err(), "{file}: {:?}", line.get_str("name"));
             rejected += 1;

@@ -412,6 +412,7 @@ proptest! {
 
         let again = json::decode_wire(message.name(), text.as_bytes())?;
         prop_assert_eq!(&again, &bytes);
+        fuzzing::json_decoders_agree(message.name(), text.as_bytes());
         let read = DynamicMessage::deserialize(
             expected.descriptor(),
             &mut serde_json::Deserializer::from_str(&text),

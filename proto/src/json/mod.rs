@@ -22,9 +22,11 @@
 //! Both directions go through the wire format, so payloads that are stored as bytes are written as
 //! JSON without being decoded first.
 
+mod escape;
 mod read;
 mod sink;
 mod size;
+pub(crate) mod stream;
 mod write;
 
 pub use size::Size;
@@ -131,9 +133,19 @@ fn descriptor(name: &str) -> Result<&'static Descriptor, Error> {
 /// # Ok::<(), json::Error>(())
 /// ```
 pub fn decode<M: Message + Name + Default>(text: &[u8]) -> Result<M, Error> {
-    let wire = decode_wire(&M::full_name(), text)?;
-    decoded_size::check(descriptor(&M::full_name())?, &wire)?;
+    let wire = read_checked(&M::full_name(), text)?;
     M::decode(bytes::Bytes::from(wire)).map_err(|error| wire::Error::Decode(error).into())
+}
+
+/// Converts JSON text to wire bytes, with fields in any order, and checks their decoded size.
+fn read_checked(name: &str, text: &[u8]) -> Result<Vec<u8>, Error> {
+    let message = descriptor(name)?;
+    let wire = match stream::read_text(message, text) {
+        Some(wire) => wire,
+        None => decode_wire(name, text)?,
+    };
+    decoded_size::check(message, &wire)?;
+    Ok(wire)
 }
 
 /// Converts JSON text to the wire bytes of the message type `name`, with fields in number order.

@@ -1,4 +1,4 @@
-//! Converts JSON to wire bytes.
+//! Converts a parsed JSON value to wire bytes.
 
 use super::Error;
 use crate::{
@@ -11,7 +11,7 @@ use base64::{
     alphabet::STANDARD,
     engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig},
 };
-use prost::encoding::{encode_key, encode_varint};
+use prost::encoding::WireType;
 use serde_json::{Number, Value};
 use std::borrow::Cow;
 
@@ -78,7 +78,7 @@ pub(super) fn read_message(
 }
 
 /// Appends one field and returns whether it is now set.
-fn read_field(
+pub(super) fn read_field(
     field: &Field,
     value: &Value,
     depth: usize,
@@ -136,7 +136,7 @@ fn read_map(field: &Field, value: &Value, depth: usize, out: &mut Vec<u8>) -> Re
 
 /// Appends one value, preceded by a field key if `number` is given. Returns `false`, and appends
 /// nothing, for an unknown enum name.
-fn read_value(
+pub(super) fn read_value(
     field: &Field,
     number: Option<u32>,
     value: &Value,
@@ -154,25 +154,23 @@ fn read_value(
     };
     if let Some(number) = number {
         let wire_type = match scalar {
-            WireValue::Varint(_) => prost::encoding::WireType::Varint,
-            WireValue::Fixed64(_) => prost::encoding::WireType::SixtyFourBit,
-            WireValue::Fixed32(_) => prost::encoding::WireType::ThirtyTwoBit,
-            WireValue::String(_) | WireValue::Bytes(_) => {
-                prost::encoding::WireType::LengthDelimited
-            }
+            WireValue::Varint(_) => WireType::Varint,
+            WireValue::Fixed64(_) => WireType::SixtyFourBit,
+            WireValue::Fixed32(_) => WireType::ThirtyTwoBit,
+            WireValue::String(_) | WireValue::Bytes(_) => WireType::LengthDelimited,
         };
-        encode_key(number, wire_type, out);
+        push_key(number, wire_type, out);
     }
     match scalar {
-        WireValue::Varint(bits) => encode_varint(bits, out),
+        WireValue::Varint(bits) => push_varint(bits, out),
         WireValue::Fixed64(bits) => out.extend_from_slice(&bits.to_le_bytes()),
         WireValue::Fixed32(bits) => out.extend_from_slice(&bits.to_le_bytes()),
         WireValue::String(text) => {
-            encode_varint(text.len() as u64, out);
+            push_varint(text.len() as u64, out);
             out.extend_from_slice(text.as_bytes());
         }
         WireValue::Bytes(bytes) => {
-            encode_varint(bytes.len() as u64, out);
+            push_varint(bytes.len() as u64, out);
             out.extend_from_slice(&bytes);
         }
     }
@@ -185,20 +183,46 @@ fn append_length_delimited(
     out: &mut Vec<u8>,
     body: impl FnOnce(&mut Vec<u8>) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    encode_key(number, prost::encoding::WireType::LengthDelimited, out);
-    // Reserve one byte, which is enough for most lengths. A longer varint shifts the payload.
-    let length_offset = out.len();
-    out.push(0);
+    let length_offset = begin_record(number, out);
     body(out)?;
+    end_record(length_offset, out);
+    Ok(())
+}
+
+/// Starts a length-delimited record, and returns the offset to pass to [`end_record`].
+#[inline]
+pub(super) fn begin_record(number: u32, out: &mut Vec<u8>) -> usize {
+    push_key(number, WireType::LengthDelimited, out);
+    // Reserve one byte, which is enough for most lengths. A longer varint shifts the payload.
+    out.push(0);
+    out.len() - 1
+}
+
+/// Writes the length of a record whose payload ends at the end of `out`.
+#[inline]
+pub(super) fn end_record(length_offset: usize, out: &mut Vec<u8>) {
     let length = out.len() - length_offset - 1;
     if let Ok(short @ 0..0x80) = u8::try_from(length) {
         out[length_offset] = short;
     } else {
         let mut prefix = Vec::with_capacity(10);
-        encode_varint(length as u64, &mut prefix);
+        push_varint(length as u64, &mut prefix);
         out.splice(length_offset..=length_offset, prefix);
     }
-    Ok(())
+}
+
+#[inline]
+pub(super) fn push_key(number: u32, wire_type: WireType, out: &mut Vec<u8>) {
+    push_varint(u64::from(number) << 3 | wire_type as u64, out);
+}
+
+#[inline]
+pub(super) fn push_varint(mut value: u64, out: &mut Vec<u8>) {
+    while value >= 0x80 {
+        out.push(value.to_le_bytes()[0] | 0x80);
+        value >>= 7;
+    }
+    out.push(value.to_le_bytes()[0]);
 }
 
 /// A scalar value in its wire representation.
