@@ -1,24 +1,30 @@
 //! Workloads that run a whole cluster over real sockets.
 //!
-//! The masters are the binaries in this executable's directory. Except in `tasks`, `pods` and the upgrades
-//! of `discovery`, the agents are [`crate::noop_agent`]s, which start no processes, so only the
-//! cost of masters, agent links and frameworks is measured. Frameworks use only the public v1
-//! API, so `-p master=HOST:PORT` can measure any Mesos v1 master with its own agents.
+//! The masters are the binaries in this executable's directory. Except in `tasks`, `pods`, `peers`
+//! and the upgrades of `discovery`, the agents are [`crate::noop_agent`]s, which start no processes,
+//! so only the cost of masters, agent links and frameworks is measured. Frameworks use only the
+//! public v1 API, so `-p master=HOST:PORT` can measure any Mesos v1 master with its own agents.
 
 mod client;
 mod cluster;
 pub(crate) mod discovery;
+mod docker_instances;
 mod elasticity;
+mod external;
 mod hostile;
+mod http_framework;
 mod jobs;
 mod latency;
 mod launch;
 pub(crate) mod launch_command;
 mod launch_scaling;
+mod launch_transports;
+mod leader_failover;
 mod load;
 mod marathon;
 mod offers;
 mod parts;
+pub(crate) mod peers;
 mod pods;
 mod raw_http;
 mod readers;
@@ -34,7 +40,9 @@ use crate::harness::workload::Workload;
 pub(crate) static ALL: &[&Workload] = &[
     &offers::WORKLOAD,
     &launch::WORKLOAD,
+    &launch_transports::WORKLOAD,
     &tasks::WORKLOAD,
+    &docker_instances::WORKLOAD,
     &latency::WORKLOAD,
     &launch_scaling::WORKLOAD,
     &readers::WORKLOAD,
@@ -46,4 +54,6 @@ pub(crate) static ALL: &[&Workload] = &[
     &discovery::WORKLOAD,
     &pods::WORKLOAD,
     &elasticity::WORKLOAD,
+    &leader_failover::WORKLOAD,
+    &peers::WORKLOAD,
 ];

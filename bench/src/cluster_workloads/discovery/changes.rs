@@ -6,13 +6,14 @@
 use super::{
     super::cluster::ROUND_TRIP_METRIC,
     dns,
-    programs::{Balancer, Consul, DnsServer, find_program},
+    programs::{Balancer, Consul, DnsServer},
     services::{ServiceCluster, current_table},
     wait_for, wait_until,
 };
 use crate::{
     baseline,
     cluster::ChildProcess,
+    cluster_workloads::external::find_program,
     cpu::{self, CpuStopwatch},
     harness::{measurement::Measurement, result::MetricUnit},
 };

@@ -1,11 +1,12 @@
 //! The part `dns`: queries a second of `tepui dns` and of dnsmasq with the same A records.
 
 use super::{
-    programs::{DnsServer, find_program, http_client, start_dnsmasq},
+    programs::{DnsServer, start_dnsmasq},
     services::ServiceCluster,
     wait_for,
 };
 use crate::{
+    cluster_workloads::external::{find_program, http_client},
     cpu::CpuStopwatch,
     harness::{measurement::Measurement, result::MetricUnit},
 };

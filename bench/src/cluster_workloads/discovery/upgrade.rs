@@ -2,12 +2,13 @@
 
 use super::{
     super::{cluster::local_context, marathon::MarathonBenchClient},
-    programs::{Balancer, BalancerClient, find_program},
+    programs::{Balancer, BalancerClient},
     services::{LOOPBACK_HOSTNAME, current_table, web_app},
     wait_for, wait_until,
 };
 use crate::{
     cluster::{ChildProcess, LocalMasters, start_agent, start_marathon},
+    cluster_workloads::external::find_program,
     harness::{measurement::Measurement, result::MetricUnit},
     http_client::find_leader,
 };

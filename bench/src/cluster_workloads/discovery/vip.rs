@@ -5,7 +5,7 @@
 #[path = "../../../../tests/src/virtual_ip.rs"]
 mod namespaces;
 
-use super::programs::find_program;
+use crate::cluster_workloads::external::find_program;
 use crate::{cluster::binary_path, harness::measurement::Measurement};
 use anyhow::{Context as _, Result, ensure};
 use namespaces::BalancerPair;
