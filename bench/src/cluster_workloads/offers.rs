@@ -7,7 +7,10 @@ use super::{
 use crate::{
     cpu,
     harness::{
-        measurement::Measurement, parameters::number, result::MetricUnit, workload::Workload,
+        measurement::Measurement,
+        parameters::number,
+        result::MetricUnit,
+        workload::{GoalStatistic, NO_LIMIT, Workload, goal},
     },
     noop_agent::{AgentProfile, TaskLifetime},
 };
@@ -21,10 +24,17 @@ use std::{
 };
 use tokio::task::JoinSet;
 
+/// Samples of one transport before the next has its turn. Short turns spread changes in the host's
+/// load over all transports.
+const SAMPLES_PER_TURN: u64 = 2;
+/// Time from subscribing to the first sample of a turn.
+const WARM_UP: Duration = Duration::from_millis(500);
+const SAMPLE_TIME: Duration = Duration::from_secs(1);
+
 pub(super) static WORKLOAD: Workload = Workload {
     name: "offers",
     description: "frameworks decline every offer immediately and receive it again; measures offers \
-         decoded per second for each transport",
+         decoded per second, with the transports taking turns",
     parameters: &[
         cluster::agents(1_000),
         number(
@@ -41,7 +51,12 @@ pub(super) static WORKLOAD: Workload = Workload {
     size: Some("agents"),
     sizes: &[],
     repeats: 10,
-    goals: &[],
+    goals: &[goal(
+        "offers by json",
+        GoalStatistic::MedianRatio("offers by http"),
+        NO_LIMIT,
+        0.6,
+    )],
     estimate_memory: |values| cluster::estimate_memory(values, 0),
     run: |measure| cluster::block_on(run(measure)),
 };
@@ -52,21 +67,31 @@ async fn run(measure: &mut Measurement) -> Result<()> {
     })
     .await?;
     let selected = measure.values.text("transport").to_owned();
-    for transport in TRANSPORTS
-        .iter()
-        .filter(|it| selected == "all" || selected == **it)
-    {
-        if !measure_transport(measure, &cluster, transport).await? {
-            break;
+    let (transports, samples_per_turn) = match selected.as_str() {
+        "all" => (TRANSPORTS.to_vec(), SAMPLES_PER_TURN),
+        transport => (vec![transport], measure.repeats),
+    };
+    measure.begin_phase("offers", measure.repeats * transports.len() as u64);
+    let mut remaining = measure.repeats;
+    while remaining > 0 {
+        let samples = remaining.min(samples_per_turn);
+        remaining -= samples;
+        for transport in &transports {
+            if !measure_turn(measure, &cluster, transport, samples).await? {
+                return Ok(());
+            }
         }
     }
     Ok(())
 }
 
-async fn measure_transport(
+/// Subscribes the frameworks, records `samples` samples and disconnects. Returns `false` if the run
+/// was interrupted.
+async fn measure_turn(
     measure: &mut Measurement,
     cluster: &BenchCluster,
     transport: &str,
+    samples: u64,
 ) -> Result<bool> {
     let offers = Arc::new(AtomicU64::new(0));
     let mut frameworks = JoinSet::new();
@@ -76,17 +101,22 @@ async fn measure_transport(
         frameworks.spawn(decline_all_offers(client, offers.clone()));
     }
     let metric = format!("offers by {transport}");
-    measure.begin_phase(&metric, measure.repeats + 1);
     let mut outcome: Result<bool> = Ok(true);
     let mut before = (0, Vec::new(), Duration::ZERO);
-    for second in 0..=measure.repeats {
+    for sample in 0..=samples {
+        tokio::select! {
+            () = tokio::time::sleep(if sample == 0 { WARM_UP } else { SAMPLE_TIME }) => {}
+            Some(it) = frameworks.join_next() => {
+                outcome = it?.map(|()| false);
+                break;
+            }
+        }
         let now = (
             offers.load(Ordering::Relaxed),
             cluster.master_cpu_times()?,
             cpu::process_cpu_time(std::process::id())?,
         );
-        // The first second is warm-up.
-        if second > 0 {
+        if sample > 0 {
             let count = now.0 - before.0;
             measure.record_sample(&metric, MetricUnit::PerSecond, count as f64);
             let per_offer = |used: Duration| used.as_secs_f64() * 1e6 / (count as f64).max(1.0);
@@ -109,19 +139,12 @@ async fn measure_transport(
                 "us of CPU of agents and frameworks an offer",
                 per_offer(harness_cpu),
             );
-        }
-        before = now;
-        tokio::select! {
-            () = tokio::time::sleep(Duration::from_secs(1)) => {}
-            Some(it) = frameworks.join_next() => {
-                outcome = it?.map(|()| false);
+            if !measure.finish_step() {
+                outcome = Ok(false);
                 break;
             }
         }
-        if !measure.finish_step() {
-            outcome = Ok(false);
-            break;
-        }
+        before = now;
     }
     frameworks.shutdown().await;
     outcome
