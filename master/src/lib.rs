@@ -356,6 +356,7 @@ async fn start_with_settings(mut settings: MasterSettings) -> Result<MasterHandl
     let listener = listener
         .with_host_name(app.settings.machine.master_info.hostname())
         .with_tls(app.settings.tls.clone())
+        .with_links_closed_last(!app.settings.is_standalone())
         .with_authority(app.settings.authenticator.clone());
     let server = tokio::spawn(listener.serve(router, stop.clone()));
     Ok(MasterHandle {

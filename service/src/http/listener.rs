@@ -9,7 +9,7 @@ use crate::{
         port_owner,
         protocol_detect::{self, AsyncStream, DetectedConnection},
     },
-    links::AcceptedUpgrade,
+    links::{AcceptedUpgrade, close_order},
     observability::{log_throttle::LogThrottle, system},
     reload::Reloadable,
     security::{login_throttle::LoginThrottle, tls::ListenerTls},
@@ -74,6 +74,7 @@ pub struct Listener {
     host_name: Arc<str>,
     tls: Option<ListenerTls>,
     authority: Reloadable<BasicAuthenticator>,
+    closes_links_last: bool,
 }
 
 /// Connection limit and timeouts of a listener. Tests use lower values.
@@ -153,6 +154,7 @@ impl Listener {
             host_name: "".into(),
             tls: None,
             authority: Reloadable::fixed(BasicAuthenticator::disabled()),
+            closes_links_last: false,
         })
     }
 
@@ -175,6 +177,14 @@ impl Listener {
     #[must_use]
     pub fn with_authority(mut self, authority: Reloadable<BasicAuthenticator>) -> Listener {
         self.authority = authority;
+        self
+    }
+
+    /// Lets clients learn of a crash before agents do; see [`close_order`]. It slows the start of
+    /// child processes, which copy the descriptor table.
+    #[must_use]
+    pub fn with_links_closed_last(mut self, is_enabled: bool) -> Listener {
+        self.closes_links_last = is_enabled;
         self
     }
 
@@ -208,6 +218,7 @@ impl Listener {
             http: http_builder(),
             tls: self.tls,
             host_name: self.host_name,
+            closes_links_last: self.closes_links_last,
             handshake_timeout: limits.header_timeout,
             stop: stop.clone(),
             login_throttle: Arc::default(),
@@ -256,6 +267,7 @@ struct ListenerContext {
     http: auto::Builder<TokioExecutor>,
     tls: Option<ListenerTls>,
     host_name: Arc<str>,
+    closes_links_last: bool,
     /// Timeout for protocol detection and the TLS handshake, from the first byte.
     handshake_timeout: Duration,
     stop: ShutdownSignal,
@@ -305,6 +317,10 @@ impl ListenerContext {
         let _ = sockopt::set_tcp_user_timeout(&socket, stall_timeout_ms);
         let _ = sockopt::set_tcp_keepidle(&socket, TCP_KEEPALIVE_IDLE);
         let _ = sockopt::set_socket_keepalive(&socket, true);
+        // Released when the connection ends or becomes an agent link.
+        let _high_descriptor = self
+            .closes_links_last
+            .then(|| close_order::close_before_links(&socket));
         let is_loopback = socket.local_addr().is_ok_and(|it| it.ip().is_loopback());
         let opened = async {
             // Start the timeout at the first byte: some clients connect long before they send a

@@ -17,6 +17,7 @@
 //! To the handler this is an ordinary gRPC call, subject to the same authentication and limits.
 
 pub mod chunking;
+pub mod close_order;
 pub mod grpc_framing;
 
 use crate::http::protocol_detect::AsyncStream;

@@ -29,6 +29,7 @@ use tepui_service::{
         listener::ShutdownSignal,
         protocol_detect::{PrefixedStream, read_prefix},
     },
+    links::close_order,
     reload::{Reloadable, Reloader},
 };
 use tepui_tls as tls;
@@ -265,7 +266,7 @@ impl PeerSecurity {
     }
 
     async fn connect_and_authenticate(&self, address: &str) -> Result<PeerConnection> {
-        let mut socket = TcpStream::connect(address).await?;
+        let mut socket = close_order::close_first(TcpStream::connect(address).await?)?;
         configure_socket(&socket);
         match self {
             PeerSecurity::Open => Ok(PeerConnection(Box::new(socket))),
