@@ -42,6 +42,10 @@ const FULL_SCAN_INTERVAL: Duration = Duration::from_secs(60);
 /// under a millisecond.
 const AGENTS_LOADED_PER_STEP: usize = 32;
 
+/// Minimum interval between two such batches. With a batch in every step, the subscriptions and
+/// re-registrations that the first offers need would wait for thousands of other agents.
+const AGENT_LOAD_INTERVAL: Duration = Duration::from_millis(4);
+
 /// Decides when the allocator runs: periodically, and shortly after events that trigger it.
 #[derive(Debug)]
 pub(crate) struct AllocationSchedule {
@@ -57,7 +61,7 @@ pub(crate) struct AllocationSchedule {
     loaded_agents: BTreeSet<AgentId>,
     // Recovered agents that may not have been added to the allocator yet, in reverse order.
     agents_to_load: Vec<AgentId>,
-    // Deadline for loading more of `agents_to_load`; always due.
+    // When the next batch of `agents_to_load` is due.
     load_at: Instant,
     // Parsed resource usage of recently loaded tasks and executors.
     task_usage_cache: ResourceParseCache<u8, ResourcesByRole>,
@@ -266,8 +270,15 @@ impl Machine {
         }
     }
 
-    /// Adds the next batch of recovered agents to the allocator.
+    /// Adds the next batch of recovered agents to the allocator, if it is due.
     fn load_next_agents(&mut self) {
+        if self.now < self.allocation_schedule.load_at {
+            return;
+        }
+        // With quotas there are no offers until all agents are loaded, so a pause gains nothing.
+        if self.state.quotas().len() == 0 {
+            self.allocation_schedule.load_at = self.now + AGENT_LOAD_INTERVAL;
+        }
         for _ in 0..AGENTS_LOADED_PER_STEP {
             let Some(agent_id) = self.allocation_schedule.agents_to_load.pop() else {
                 return;
