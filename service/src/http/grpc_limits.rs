@@ -122,11 +122,8 @@ impl LimitedReader {
             && self.message.received > UNBUDGETED_BYTES
         {
             let (received, declared_len) = (self.message.received, self.message.declared_len);
-            self.reservation = Some(
-                LARGE_BODY_BUDGET
-                    .reserve(received, declared_len, started_at.elapsed())
-                    .await,
-            );
+            let reserve = LARGE_BODY_BUDGET.reserve(received, declared_len, started_at.elapsed());
+            self.reservation = Some(Box::pin(reserve).await);
             // Restart the timeout for the remainder of the message.
             *started_at = Instant::now();
         }
@@ -150,7 +147,8 @@ impl LimitedReader {
                 None => Ok(self.body.frame().await),
             }
         };
-        let result = timeout_at(started_at + self.timeout, read).await;
+        // Boxed, because every idle agent link holds the enclosing future.
+        let result = Box::pin(timeout_at(started_at + self.timeout, read)).await;
         result
             .ok()
             .and_then(Result::ok)
