@@ -72,6 +72,9 @@ enum BenchCommand {
     /// Serve HTTP as a task of the `discovery` workload
     #[command(hide = true)]
     WebApp(discovery::WebAppOptions),
+    /// Run no-op agents for the failover benchmarks
+    #[command(hide = true)]
+    NoopAgents(noop_agent::NoopAgentsOptions),
     /// Any other subcommand is treated as a workload name, as in `run`.
     #[command(external_subcommand)]
     Workload(Vec<String>),
@@ -125,6 +128,10 @@ fn run(arguments: BenchCli) -> anyhow::Result<i32> {
         BenchCommand::Docker(options) => run_json_benchmark(docker::run(options))?,
         BenchCommand::WebApp(options) => {
             discovery::run_web_app(options)?;
+            0
+        }
+        BenchCommand::NoopAgents(options) => {
+            noop_agent::run_agent_process(&options)?;
             0
         }
         BenchCommand::Workload(args) => {

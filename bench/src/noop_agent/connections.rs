@@ -2,16 +2,23 @@
 
 use anyhow::Result;
 use futures_util::stream::BoxStream;
-use std::{net::SocketAddr, time::Duration};
+use std::{
+    net::SocketAddr,
+    time::{Duration, Instant},
+};
 use tepui_proto::tepui::agent::v1::{
     AgentMessage, MasterMessage, agent_link_client::AgentLinkClient,
 };
 use tepui_service::{http::body::MAX_BODY, links::UpgradedLink};
+use tokio::{net::TcpStream, sync::Mutex};
 use tokio_stream::{StreamExt, wrappers::ReceiverStream};
 use tonic::transport::{Channel, Endpoint};
 
 /// Default number of agents that share one connection to a master. A real agent has its own.
 pub(crate) const AGENTS_PER_CONNECTION: usize = 100;
+
+/// Interval at which a master that refuses connections is probed.
+const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Connections to the masters, shared by groups of agents.
 #[derive(Debug)]
@@ -19,6 +26,8 @@ pub(crate) struct ConnectionPool {
     /// Indexed by master, then by agent group.
     channels: Vec<Vec<Channel>>,
     masters: Vec<SocketAddr>,
+    /// When each master last accepted a probe. Locked by the agent that is probing it.
+    listening_at: Vec<Mutex<Instant>>,
     /// Number of agents per group.
     agents_per_connection: usize,
 }
@@ -50,8 +59,23 @@ impl ConnectionPool {
         Ok(ConnectionPool {
             channels,
             masters: masters.to_vec(),
+            listening_at: masters.iter().map(|_| Mutex::new(Instant::now())).collect(),
             agents_per_connection,
         })
+    }
+
+    /// Waits until a master accepts connections. One agent probes it for all: the refused attempts
+    /// of real agents cost only their own hosts and that of the dead master, but here they would
+    /// take the CPU from the masters that are measured.
+    pub(super) async fn wait_until_listening(&self, master: usize) {
+        let since = Instant::now();
+        let mut listening_at = self.listening_at[master].lock().await;
+        while *listening_at < since {
+            match TcpStream::connect(self.masters[master]).await {
+                Ok(_) => *listening_at = Instant::now(),
+                Err(_) => tokio::time::sleep(PROBE_INTERVAL).await,
+            }
+        }
     }
 
     /// Opens an agent's link to a master. An agent with its own connection uses the same upgraded

@@ -9,9 +9,11 @@
 //! its own connection, agents share connections and each link is one gRPC stream.
 
 mod connections;
+mod processes;
 mod task_servers;
 
 pub(crate) use connections::{AGENTS_PER_CONNECTION, ConnectionPool};
+pub(crate) use processes::{AgentCounts, AgentProcesses, NoopAgentsOptions, run_agent_process};
 pub(crate) use task_servers::TaskServers;
 
 use anyhow::{Context, Result};
@@ -244,6 +246,7 @@ impl NoopAgent {
             }
             tokio::time::sleep(backoff.mul_f64(rand::random_range(0.5..1.0))).await;
             backoff = (backoff * 2).min(MAX_BACKOFF);
+            connections.wait_until_listening(master).await;
         }
     }
 
