@@ -9,7 +9,7 @@ use crate::{
     baseline, cpu,
     harness::{
         measurement::Measurement,
-        parameters::number,
+        parameters::{WorkloadParameter, number},
         result::MetricUnit,
         workload::{ALL_SIZES, GoalStatistic, NO_LIMIT, PerformanceGoal, Workload},
     },
@@ -33,6 +33,17 @@ pub(super) const MASTER_MEMORY: &str = "private memory of the largest master";
 /// Seconds of warm-up before the first sample.
 pub(super) const WARM_UP_SECS: u64 = 3;
 
+/// Returns the `connections` parameter.
+pub(super) const fn connections(default: u64) -> WorkloadParameter {
+    number(
+        "connections",
+        default,
+        1,
+        256,
+        "connections on which an HTTP framework acknowledges updates at once; gRPC ignores it",
+    )
+}
+
 pub(super) static WORKLOAD: Workload = Workload {
     name: "launch",
     description: "frameworks fill every offer with no-op tasks that finish immediately; counts \
@@ -55,6 +66,7 @@ pub(super) static WORKLOAD: Workload = Workload {
             "maximum non-terminal tasks per framework",
         ),
         TRANSPORT,
+        connections(1),
         MASTERS,
         MASTER,
     ],
@@ -146,8 +158,15 @@ pub(super) async fn measure_launches(
         };
         let name = format!("load-{index}");
         let transport = measure.values.text("transport");
-        let mut client =
-            FrameworkClient::subscribe(&cluster.context, transport, &name, "*").await?;
+        let (masters, connections) = (&cluster.context, measure.number("connections") as usize);
+        let mut client = FrameworkClient::subscribe_with_connections(
+            masters,
+            transport,
+            connections,
+            &name,
+            "*",
+        )
+        .await?;
         client.allow_reconnect = settings.allow_reconnect;
         frameworks.spawn(load::run_load_framework(
             client,
@@ -190,7 +209,7 @@ pub(super) struct Throughput {
 
 /// All counters at one point in time.
 #[derive(Clone)]
-struct CounterSample {
+pub(super) struct CounterSample {
     at: Instant,
     running: u64,
     launched: u64,
@@ -200,7 +219,7 @@ struct CounterSample {
 }
 
 impl CounterSample {
-    fn take(cluster: &BenchCluster, counts: &LoadCounters) -> Result<CounterSample> {
+    pub(super) fn take(cluster: &BenchCluster, counts: &LoadCounters) -> Result<CounterSample> {
         Ok(CounterSample {
             at: Instant::now(),
             running: counts.running.load(Ordering::Relaxed),
@@ -211,7 +230,7 @@ impl CounterSample {
         })
     }
 
-    fn since(&self, before: &CounterSample) -> Throughput {
+    pub(super) fn since(&self, before: &CounterSample) -> Throughput {
         let masters = self.master_cpu.iter().zip(&before.master_cpu);
         let master_cpu = masters.map(|(after, before)| *after - *before);
         let accepts = (self.accepts - before.accepts).max(1);
