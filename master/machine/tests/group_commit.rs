@@ -6,6 +6,7 @@ use std::time::Duration;
 use support::{MasterHarness, command};
 use tepui_master_machine::input::MasterInput;
 use tepui_master_machine::leader::group_commit::{LeaderTerm, LeaderTermLimits, TermStart};
+use tepui_master_machine::output::ViewChange;
 use tepui_state::{ClusterState, decode_entry};
 
 /// Starts a leader term and commits its first entry.
@@ -162,4 +163,32 @@ fn status_updates_of_a_lagging_framework_are_delayed() {
     assert!(!update(&mut harness, "TASK_STARTING uuid=1"));
     harness.now = harness.now + Duration::from_millis(20);
     assert!(update(&mut harness, "TASK_RUNNING uuid=2"));
+}
+
+#[test]
+fn offers_are_delayed_only_for_a_lagging_framework() {
+    for (ack_latency_ms, can_delay) in [(0, false), (20, true)] {
+        let mut harness = MasterHarness::new();
+        let mut leader = begin_term(&harness);
+        launch(&mut leader, &mut harness);
+        for line in ["TASK_STARTING uuid=1", "TASK_RUNNING uuid=2"] {
+            let update = format!("update a1 m1-0000/t1 {line}");
+            step(&mut leader, &mut harness, &update);
+        }
+        harness.now = harness.now + Duration::from_millis(ack_latency_ms);
+        step(&mut leader, &mut harness, "agent a2 term=1");
+        commit(&mut leader, &harness);
+        let acknowledgement = "acknowledge c1 t1 agent=m1-S0 uuid=2";
+        step(&mut leader, &mut harness, acknowledgement);
+        assert!(leader.can_delay_flush(harness.now));
+
+        harness.now = harness.now + Duration::from_millis(2);
+        leader.step(harness.now, harness.wall(), MasterInput::Tick);
+        let tick = leader.pending_outputs().last().expect("the tick's output");
+        assert!(matches!(
+            tick.view_changes[..],
+            [ViewChange::OfferAdded(_), ..]
+        ));
+        assert_eq!(leader.can_delay_flush(harness.now), can_delay);
+    }
 }

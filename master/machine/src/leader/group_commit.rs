@@ -190,7 +190,8 @@ impl PendingEntry {
 
 // Returns whether a client or agent is waiting for a step's output. These outputs can be delayed:
 // an agent's confirmation of commands; an acknowledgement that no update will follow soon, because
-// the task keeps running or has been removed; and task state changes of a lagging framework.
+// the task keeps running or has been removed; and the task state changes and offers of a lagging
+// framework, which would wait behind its backlog anyway.
 fn is_latency_sensitive(output: &MasterOutput, machine: &Machine) -> bool {
     let is_deferrable = |it: &log::Operation| match &it.kind {
         Some(Kind::ConfirmCommands(_) | Kind::RemoveTask(_)) => true,
@@ -211,12 +212,16 @@ fn is_latency_sensitive(output: &MasterOutput, machine: &Machine) -> bool {
             has_operations && matches!(it.kind, Some(ToAgent::AcknowledgeUpdate(_)))
         }
         MessageBody::Event { event, .. } => {
-            matches!(**event, Event::Update(_)) && machine.is_destination_lagging(it.to)
+            matches!(**event, Event::Update(_) | Event::Offers(_))
+                && machine.is_destination_lagging(it.to)
         }
         _ => false,
     };
-    let has_no_other_effects =
-        output.view_changes.is_empty() && output.denials.is_empty() && !output.needs_timestamp;
+    // A new offer is as urgent as the event that carries it.
+    let is_new_offer = |it: &ViewChange| matches!(it, ViewChange::OfferAdded(_));
+    let has_no_other_effects = output.view_changes.iter().all(is_new_offer)
+        && output.denials.is_empty()
+        && !output.needs_timestamp;
     let is_deferrable = output.operations.iter().all(is_deferrable);
     !(has_no_other_effects && is_deferrable && output.messages.iter().all(can_delay))
 }
