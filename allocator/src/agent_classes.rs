@@ -125,13 +125,21 @@ impl AgentClasses {
         self.clients.is_empty()
     }
 
+    /// Returns whether the client's constraints are known to hold for every agent of the class.
+    pub(crate) fn is_known_match(&self, class: u32, client: u32) -> bool {
+        let class = &self.classes[class as usize];
+        class.version == self.version
+            && self.matched_by_class.contains(client)
+            && !class.mismatched.contains(client)
+    }
+
     /// Returns whether there are so many classes, relative to `agents`, that most must belong to
     /// removed agents.
     pub(crate) fn needs_compaction(&self, agents: usize) -> bool {
         self.by_properties.len() > 2 * agents + 64
     }
 
-    /// Removes all classes. The caller must also reset each agent's cached class.
+    /// Removes all classes. The caller must then classify every agent again.
     pub(crate) fn clear(&mut self) {
         self.by_properties.clear();
         self.classes.clear();

@@ -2,6 +2,7 @@
 
 use crate::{
     agents::AgentEntry,
+    dirty_agents::DirtyAgents,
     index,
     options::{AgentOrder, AllocatorOptions},
     random::mix,
@@ -64,22 +65,22 @@ impl StageOrder {
         }
     }
 
-    /// Builds the visit queue from agents and their ordinals.
-    pub(crate) fn queue<'a>(
-        &self,
-        agents: impl Iterator<Item = (u32, &'a AgentEntry)>,
-    ) -> AgentQueue {
+    /// Builds the visit queue from the pending agents.
+    pub(crate) fn queue(&self, dirty: &DirtyAgents, agents: &[Option<AgentEntry>]) -> AgentQueue {
         match self.kind {
             AgentOrder::Hashed => {
-                let key =
-                    |(at, it): (u32, &AgentEntry)| (mix_sort_key(self.round_hash, it.id_hash), at);
+                let key = |(at, id_hash)| (mix_sort_key(self.round_hash, id_hash), at);
+                let mut keys = Vec::with_capacity(dirty.max_pending());
+                keys.extend(dirty.pending().map(key));
                 AgentQueue::Hashed {
-                    sorted: bucket_sort_descending(agents.map(key).collect()),
+                    sorted: bucket_sort_descending(keys),
                     late: BinaryHeap::new(),
                 }
             }
             AgentOrder::Id => {
-                AgentQueue::ById(agents.map(|(at, it)| (it.id.clone(), at)).collect())
+                let key =
+                    |(at, _): (u32, u64)| Some((agents[at as usize].as_ref()?.id.clone(), at));
+                AgentQueue::ById(dirty.pending().filter_map(key).collect())
             }
         }
     }
@@ -115,6 +116,15 @@ impl AgentQueue {
         }
     }
 
+    /// Iterates over the agents that are likely to be popped next.
+    pub(crate) fn upcoming(&self) -> impl Iterator<Item = u32> {
+        let sorted = match self {
+            AgentQueue::Hashed { sorted, .. } => &sorted[..],
+            AgentQueue::ById(_) => &[],
+        };
+        sorted.iter().rev().map(|(_, agent)| *agent)
+    }
+
     pub(crate) fn push(&mut self, key: AgentSortKey, agent: u32) {
         match (self, key) {
             (AgentQueue::Hashed { late, .. }, AgentSortKey::Hash(key)) => {
@@ -140,13 +150,16 @@ fn mix_sort_key(round_hash: u64, id_hash: u64) -> u64 {
     mix(round_hash ^ id_hash)
 }
 
+/// Longer buckets are not left to the insertion sort, which takes quadratic time.
+const MAX_INSERTION_SORT_LEN: usize = 16;
+
 /// Sorts (key, agent) pairs in descending order with a bucket sort. The keys are uniformly
-/// distributed, so each bucket holds about one.
+/// distributed, so most buckets hold at most one.
 fn bucket_sort_descending(keys: Vec<(u64, u32)>) -> Vec<(u64, u32)> {
     if keys.len() < 2 {
         return keys;
     }
-    let bits = keys.len().ilog2();
+    let bits = keys.len().ilog2() + 1;
     let bucket = |key: u64| (!key >> (64 - bits)) as usize;
     let mut bucket_ends = vec![0_u32; 1 << bits];
     for (key, _) in &keys {
@@ -164,8 +177,18 @@ fn bucket_sort_descending(keys: Vec<(u64, u32)>) -> Vec<(u64, u32)> {
     }
     let mut from = 0;
     for end in bucket_ends {
-        sorted[from..end as usize].sort_unstable_by(|one, other| other.cmp(one));
+        if end as usize - from > MAX_INSERTION_SORT_LEN {
+            sorted[from..end as usize].sort_unstable_by(|one, other| other.cmp(one));
+        }
         from = end as usize;
+    }
+    // One insertion sort finishes all other buckets, with fewer mispredicted branches than a sort
+    // for each.
+    for mut at in 1..sorted.len() {
+        while at > 0 && sorted[at - 1] < sorted[at] {
+            sorted.swap(at - 1, at);
+            at -= 1;
+        }
     }
     sorted
 }

@@ -2,8 +2,11 @@
 //! remainder.
 
 use crate::{
-    amounts::ScalarAmounts, bitset::BitSet, filters::AgentFilters,
+    amounts::{ResourceDimensions, ScalarAmounts},
+    bitset::BitSet,
+    filters::AgentFilters,
     offer_selection::LONG_LIST_THRESHOLD,
+    quota,
 };
 use std::sync::Arc;
 use tepui_model::{
@@ -150,25 +153,36 @@ pub(crate) struct AgentClaim {
 }
 
 /// Precomputed sums of a resource list, often shared between agents with equal resources.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct ResourceSummary {
     /// Amounts of all resources in the list.
     pub(crate) amounts: ScalarAmounts,
-    /// Amounts of the resources that are unreserved, non-revocable and non-shared.
-    pub(crate) headroom: ScalarAmounts,
-    /// Whether no resource is reserved, shared or revocable, so that all are visible to every
-    /// client.
-    pub(crate) is_plain: bool,
+    /// The [headroom](Self::headroom), or `None` if the list is plain.
+    partial_headroom: Option<Box<ScalarAmounts>>,
 }
 
 impl ResourceSummary {
-    /// Returns the summary of an empty list.
-    pub(crate) fn empty() -> ResourceSummary {
+    pub(crate) fn new(dimensions: &mut ResourceDimensions, list: &Resources) -> ResourceSummary {
+        let amounts = dimensions.amounts(list, |_| true);
+        let is_plain = list
+            .iter()
+            .all(|it| it.is_unreserved() && !it.shared && !it.revocable);
+        let headroom = || Box::new(dimensions.amounts(list, quota::is_headroom_resource));
         ResourceSummary {
-            amounts: ScalarAmounts::default(),
-            headroom: ScalarAmounts::default(),
-            is_plain: true,
+            amounts,
+            partial_headroom: (!is_plain).then(headroom),
         }
+    }
+
+    /// Returns whether no resource is reserved, shared or revocable, so that all are visible to
+    /// every client.
+    pub(crate) fn is_plain(&self) -> bool {
+        self.partial_headroom.is_none()
+    }
+
+    /// Returns the amounts of the resources that are unreserved, non-revocable and non-shared.
+    pub(crate) fn headroom(&self) -> &ScalarAmounts {
+        self.partial_headroom.as_deref().unwrap_or(&self.amounts)
     }
 }
 
@@ -187,53 +201,53 @@ fn is_subset(subset: &Arc<Resources>, superset: &Arc<Resources>) -> bool {
     Arc::ptr_eq(subset, superset) || superset.contains(subset)
 }
 
-/// The allocator's state for one agent. Kept small because a cycle accesses agents in random memory
-/// order; rarely used data is boxed.
+/// The allocator's state for one agent. A cycle accesses agents in random memory order, so rarely
+/// used data is boxed, and the fields are ordered to fill whole cache lines with what a visit
+/// reads.
 #[derive(Clone, Debug)]
+#[repr(C, align(64))]
 pub(crate) struct AgentEntry {
     pub(crate) id: AgentId,
     /// Hash of the ID, the agent's input to the pseudorandom visit order.
     pub(crate) id_hash: u64,
-    /// The spec, with its total moved to `total`.
-    pub(crate) spec: Box<AgentSpec>,
-    /// Total resources, shared with other lists that are often equal to it.
-    pub(crate) total: Arc<Resources>,
-    pub(crate) total_summary: Arc<ResourceSummary>,
-    /// The agent's class, computed lazily. See [`crate::agent_classes`].
-    pub(crate) class: Option<u32>,
-    pub(crate) active: bool,
-    pub(crate) whitelisted: bool,
-    pub(crate) unavailability: Option<Box<wire::Unavailability>>,
-    /// Whether the agent is in a different region than the master.
-    pub(crate) is_remote: bool,
-    pub(crate) has_gpus: bool,
-    /// Allocations, sorted by client ordinal; no entry is empty. The allocation role is implied by
-    /// the client.
-    pub(crate) allocated: Vec<(u32, Arc<Resources>)>,
-    /// The allocation of all available resources in the last visit, if nothing has changed since.
-    pub(crate) whole_allocation: Option<WholeAllocation>,
     /// Total minus allocated resources, in the order of the total. Shared volumes stay available
     /// while allocated. Out of date while `stale` is set.
     pub(crate) available: Arc<Resources>,
     /// Summary of `available`.
     pub(crate) available_summary: Arc<ResourceSummary>,
-    pub(crate) stale: bool,
-    /// Clients that can be skipped, given the currently available resources.
-    pub(crate) refusal_cache: RefusalCache,
-    pub(crate) filters: AgentFilters,
-    /// Whether a cycle must visit the agent because a client may be offered something.
-    pub(crate) pending: bool,
-    /// Whether the agent is in the list of possibly pending agents.
-    pub(crate) in_pending_list: bool,
-    /// Whether a quota withheld resources from a client in the last visit.
-    pub(crate) quota_blocked: bool,
-    pub(crate) in_quota_blocked_list: bool,
+    /// Allocations, sorted by client ordinal; no entry is empty. The allocation role is implied by
+    /// the client.
+    pub(crate) allocated: Vec<(u32, Arc<Resources>)>,
+    /// The allocation of all available resources in the last visit, if nothing has changed since.
+    pub(crate) whole_allocation: Option<WholeAllocation>,
+    pub(crate) claim: Option<Box<AgentClaim>>,
     /// The last round with an allocation that a quota trimmed, or 0 if none. An allocation counts
     /// toward the role's guarantee and may therefore make further allocations possible.
     pub(crate) last_trimmed_round: u64,
     /// The last round in which the agent's shared volumes were allocated, or 0 if none.
     pub(crate) last_shared_round: u64,
-    pub(crate) claim: Option<Box<AgentClaim>>,
+    /// The agent's class; see [`crate::agent_classes`].
+    pub(crate) class: u32,
+    /// A copy of the spec's capabilities, so that a visit need not read the spec.
+    pub(crate) capabilities: AgentCapabilities,
+    pub(crate) active: bool,
+    pub(crate) whitelisted: bool,
+    /// Whether the agent is in a different region than the master.
+    pub(crate) is_remote: bool,
+    pub(crate) has_gpus: bool,
+    pub(crate) stale: bool,
+    /// Whether a quota withheld resources from a client in the last visit.
+    pub(crate) quota_blocked: bool,
+    pub(crate) in_quota_blocked_list: bool,
+    /// Clients that can be skipped, given the currently available resources.
+    pub(crate) refusal_cache: RefusalCache,
+    /// The spec, with its total moved to `total`.
+    pub(crate) spec: Box<AgentSpec>,
+    pub(crate) filters: AgentFilters,
+    /// Total resources, shared with other lists that are often equal to it.
+    pub(crate) total: Arc<Resources>,
+    pub(crate) total_summary: Arc<ResourceSummary>,
+    pub(crate) unavailability: Option<Box<wire::Unavailability>>,
 }
 
 impl AgentEntry {
@@ -367,17 +381,18 @@ impl AgentEntry {
         (removed, is_empty)
     }
 
-    /// Records that all available resources were allocated to the client. `resources` must already
-    /// be added with [`AgentEntry::add_allocation`], and `available_summary` must still describe
-    /// them.
-    pub(crate) fn record_whole_allocation(&mut self, client: u32, resources: &Arc<Resources>) {
-        let is_entire_allocation = self
-            .allocated_to(client)
-            .is_some_and(|held| Arc::ptr_eq(held, resources));
-        self.whole_allocation = is_entire_allocation.then(|| WholeAllocation {
+    /// Records that the client's entire allocation is `resources`, which were all that was
+    /// available. They must already be added with [`AgentEntry::add_allocation`].
+    pub(crate) fn record_whole_allocation(
+        &mut self,
+        client: u32,
+        resources: Arc<Resources>,
+        summary: Arc<ResourceSummary>,
+    ) {
+        self.whole_allocation = Some(WholeAllocation {
             client,
-            resources: resources.clone(),
-            summary: self.available_summary.clone(),
+            resources,
+            summary,
             is_recovered: false,
         });
     }
@@ -394,6 +409,34 @@ impl AgentEntry {
             _ => Arc::new(resources.unallocate()),
         }
     }
+}
+
+/// Reads the memory that visits to these agents need, to bring it into the CPU cache.
+///
+/// A visit stalls on each of its cache misses in turn. Here the misses of all agents overlap. That
+/// takes one short loop for each pointer, because a CPU keeps only so many waiting instructions.
+pub(crate) fn prefetch(agents: &[&AgentEntry]) {
+    fn read(agents: &[&AgentEntry], field: impl Fn(&AgentEntry) -> u64) {
+        std::hint::black_box(agents.iter().fold(0, |all, it| all ^ field(it)));
+    }
+    // One field from each cache line.
+    read(agents, |it| {
+        let refusing = it.refusal_cache.refusing_current.word_count();
+        it.id_hash ^ u64::from(it.stale) ^ (refusing ^ it.filters.len()) as u64
+    });
+    read(agents, |it| Arc::strong_count(it.id.as_arc()) as u64);
+    read(agents, |it| {
+        (Arc::strong_count(&it.available) ^ it.available.len()) as u64
+    });
+    read(agents, |it| {
+        let summary = &it.available_summary;
+        summary.amounts.get(0) as u64 ^ u64::from(summary.is_plain())
+    });
+    read(agents, |it| {
+        it.allocated.first().map_or(0, |it| it.0.into())
+    });
+    read(agents, |it| it.refusal_cache.refusing_current.prefetch());
+    read(agents, |it| it.filters.prefetch());
 }
 
 fn differ_in_role_only(left: &Resources, right: &Resources) -> bool {

@@ -1,6 +1,6 @@
 //! Allocation tracking: resources reported by the caller, allocated by a cycle, or recovered.
 
-use crate::{allocator::Allocator, amounts::ScalarAmounts, index, quota};
+use crate::{allocator::Allocator, index, quota};
 use core::time::Duration;
 use std::{collections::BTreeMap, sync::Arc};
 use tepui_model::{AgentId, FrameworkId, Resource, Resources, Role, time::Instant};
@@ -189,46 +189,40 @@ impl Allocator {
 
     /// Records an allocation reported by the caller. `resources` must have no allocation role.
     fn track_existing(&mut self, agent: u32, client: u32, resources: &Arc<Resources>) {
-        self.track_allocation(
-            agent,
-            client,
-            resources,
-            AllocationChange::Reported,
-            PrecomputedAmounts::default(),
-        );
+        self.track_allocation(agent, client, resources, AllocationChange::Reported);
         self.subtract_available(agent, resources);
     }
 
-    /// Records an allocation made by a cycle.
-    pub(crate) fn track_new(
-        &mut self,
-        agent: u32,
-        client: u32,
-        resources: &Arc<Resources>,
-        precomputed: PrecomputedAmounts,
-    ) {
-        self.track_allocation(
-            agent,
-            client,
-            resources,
-            AllocationChange::Allocated,
-            precomputed,
-        );
+    /// Allocates all of the agent's available resources, which must be plain, and returns them.
+    /// Uses their summary, and neither reads nor copies the list.
+    pub(crate) fn allocate_all_available(&mut self, agent: u32, client: u32) -> Arc<Resources> {
+        let entry = self.agents[agent as usize]
+            .as_mut()
+            .expect("agent ordinal should be in use");
+        let resources = std::mem::replace(&mut entry.available, self.empty_resources.clone());
+        let summary = std::mem::replace(&mut entry.available_summary, self.empty_summary.clone());
+        self.tree.charge(client, &summary.amounts, 1, 1);
+        if !self.quotas.is_empty() {
+            // Plain resources all count toward the quota headroom.
+            self.quotas
+                .on_allocated(self.tree.quota_of(client), &summary.amounts);
+        }
+        if entry.add_allocation(client, &resources) {
+            self.tree.adjust_agent_count(client, 1);
+            entry.record_whole_allocation(client, resources.clone(), summary);
+        }
+        resources
     }
 
-    fn track_allocation(
+    /// Adds to the client's allocation, without changing the agent's available resources.
+    pub(crate) fn track_allocation(
         &mut self,
         agent: u32,
         client: u32,
         resources: &Arc<Resources>,
         change: AllocationChange,
-        mut precomputed: PrecomputedAmounts,
     ) {
         let has_shared = resources.iter().any(|it| it.shared);
-        if has_shared {
-            // Shared volumes are charged separately, so the precomputed amounts do not apply.
-            precomputed = PrecomputedAmounts::default();
-        }
         let shared_before = match has_shared {
             true => self.shared_volumes(agent, client),
             false => Vec::new(),
@@ -236,7 +230,7 @@ impl Allocator {
         if self.agent_mut(agent).add_allocation(client, resources) {
             self.tree.adjust_agent_count(client, 1);
         }
-        self.charge(client, resources, change, precomputed);
+        self.charge(client, resources, change);
         if has_shared {
             self.charge_shared_volumes(agent, client, &shared_before);
         }
@@ -254,34 +248,16 @@ impl Allocator {
         if is_empty {
             self.tree.adjust_agent_count(client, -1);
         }
-        self.charge(
-            client,
-            &removed,
-            AllocationChange::Recovered,
-            PrecomputedAmounts::default(),
-        );
+        self.charge(client, &removed, AllocationChange::Recovered);
         if has_shared {
             self.charge_shared_volumes(agent, client, &shared_before);
         }
-        self.mark_stale(agent);
-        if self.agent(agent).is_available_cached() {
-            // Refresh immediately: the result is cached and the agent is already loaded.
-            self.refresh_available(agent);
-        }
+        self.refresh_or_mark_stale(agent);
     }
 
     /// Charges the non-shared resources to the client and to its role's quota.
-    fn charge(
-        &mut self,
-        client: u32,
-        resources: &Resources,
-        change: AllocationChange,
-        precomputed: PrecomputedAmounts,
-    ) {
-        let amounts = match precomputed.amounts {
-            Some(all) => all,
-            None => self.dimensions.amounts(resources, |it| !it.shared),
-        };
+    fn charge(&mut self, client: u32, resources: &Resources, change: AllocationChange) {
+        let amounts = self.dimensions.amounts(resources, |it| !it.shared);
         let (sign, allocation_count) = match change {
             AllocationChange::Reported => (1, 0),
             AllocationChange::Allocated => (1, 1),
@@ -291,18 +267,14 @@ impl Allocator {
         if self.quotas.is_empty() {
             return;
         }
-        let headroom = match precomputed.is_all_headroom {
-            true => amounts,
-            false => self
-                .dimensions
-                .amounts(resources, quota::is_headroom_resource),
-        };
-        if change == AllocationChange::Allocated {
-            self.quotas
-                .adjust_headroom(&headroom, &ScalarAmounts::default());
-        }
+        let headroom = self
+            .dimensions
+            .amounts(resources, quota::is_headroom_resource);
         let quota = self.tree.quota_of(client);
-        self.quotas.consume(quota, &headroom, change);
+        match change {
+            AllocationChange::Allocated => self.quotas.on_allocated(quota, &headroom),
+            _ => self.quotas.consume(quota, &headroom, change),
+        }
     }
 
     /// Returns the shared volumes allocated to the client on the agent.
@@ -330,15 +302,6 @@ impl Allocator {
                 .uncharge_shared_volume(client, agent, volume, dimension);
         }
     }
-}
-
-/// Sums that the caller has already computed for the resources being charged.
-#[derive(Debug, Default)]
-pub(crate) struct PrecomputedAmounts {
-    /// The amounts of all the resources, none of which is shared.
-    pub(crate) amounts: Option<ScalarAmounts>,
-    /// Whether all the resources count toward the quota headroom.
-    pub(crate) is_all_headroom: bool,
 }
 
 /// The cause of a change to a client's allocation.

@@ -18,7 +18,6 @@ use crate::{
         to_min_allocatable,
     },
     index::{self, IdIndex},
-    offer_selection::RemainingResources,
     options::{AllocatorOptions, Quota},
     quota::{self, QuotaTracker},
     share::DEFAULT_WEIGHT,
@@ -67,16 +66,11 @@ pub struct Allocator {
     pub(crate) interrupted_cycle: Option<CycleState>,
     recheck_cursor: usize,
     pub(crate) stats: AllocatorStats,
-    /// Scratch buffers, reused across visits to avoid heap allocations.
-    pub(crate) walk: ClientWalk,
-    pub(crate) candidates: Vec<u32>,
     /// Clients that may have a cached refusal or a filter on some agent.
     pub(crate) refusing_clients: BitSet,
     /// Number of active filters, indexed by client ordinal. Trailing clients that never had a
     /// filter are absent.
     pub(crate) filter_counts: Vec<u32>,
-    pub(crate) remaining: RemainingResources,
-    pub(crate) skipped: BitSet,
     /// An empty resource list and its summary, shared by all agents with nothing available.
     pub(crate) empty_resources: Arc<Resources>,
     pub(crate) empty_summary: Arc<ResourceSummary>,
@@ -116,14 +110,10 @@ impl Allocator {
             interrupted_cycle: None,
             recheck_cursor: 0,
             stats: AllocatorStats::default(),
-            walk: ClientWalk::default(),
-            candidates: Vec::new(),
             refusing_clients: BitSet::default(),
             filter_counts: Vec::new(),
-            remaining: RemainingResources::default(),
-            skipped: BitSet::default(),
             empty_resources: Arc::default(),
-            empty_summary: Arc::new(ResourceSummary::empty()),
+            empty_summary: Arc::default(),
         }
     }
 
@@ -171,7 +161,7 @@ impl Allocator {
     /// Marks the agent for a visit because a client may be offered its resources.
     pub(crate) fn mark_pending(&mut self, agent: u32) {
         let entry = self.agents[agent as usize]
-            .as_mut()
+            .as_ref()
             .expect("agent ordinal should be in use");
         self.dirty_agents
             .mark_pending(agent, entry, self.interrupted_cycle.is_some());
@@ -196,6 +186,18 @@ impl Allocator {
             .expect("agent ordinal should be in use");
         self.dirty_agents.mark_stale(agent, entry);
         self.mark_pending(agent);
+    }
+
+    /// Like [`Self::mark_stale`], but refreshes the available resources immediately if the result
+    /// is cached, while the agent is in the CPU cache.
+    pub(crate) fn refresh_or_mark_stale(&mut self, agent: u32) {
+        let entry = self.agent_mut(agent);
+        if !entry.is_available_cached() {
+            return self.mark_stale(agent);
+        }
+        entry.stale = true;
+        self.mark_pending(agent);
+        self.refresh_available(agent);
     }
 
     /// Marks a rotating subset of the agents as pending and clears their refusal caches.
@@ -407,7 +409,8 @@ impl Allocator {
             id_hash: index::hash(id.as_str()),
             total: self.empty_resources.clone(),
             total_summary: self.empty_summary.clone(),
-            class: None,
+            class: self.classify(&spec),
+            capabilities: spec.capabilities,
             active,
             whitelisted: self.is_whitelisted(&spec.hostname),
             unavailability: None,
@@ -420,8 +423,6 @@ impl Allocator {
             stale: false,
             refusal_cache: RefusalCache::new(&self.empty_resources),
             filters: AgentFilters::default(),
-            pending: false,
-            in_pending_list: false,
             quota_blocked: false,
             in_quota_blocked_list: false,
             last_trimmed_round: 0,
@@ -451,19 +452,32 @@ impl Allocator {
             return;
         };
         let (is_remote, total) = (self.is_remote(&spec), std::mem::take(&mut spec.total));
-        let whitelisted = self.is_whitelisted(&spec.hostname);
+        let (whitelisted, class) = (self.is_whitelisted(&spec.hostname), self.classify(&spec));
         let entry = self.agent_mut(agent);
         let dropped = match entry.spec.attributes != spec.attributes {
             true => std::mem::take(&mut entry.filters),
             false => AgentFilters::default(),
         };
         entry.refusal_cache.invalidate_all();
-        entry.class = None;
+        entry.class = class;
+        entry.capabilities = spec.capabilities;
         entry.is_remote = is_remote;
         entry.whitelisted = whitelisted;
         *entry.spec = spec;
         self.decrement_filter_counts(dropped.clients());
         self.set_total(agent, total);
+    }
+
+    /// Returns the class of an agent that is being added or updated.
+    fn classify(&mut self, spec: &AgentSpec) -> u32 {
+        // Agent churn with ever-changing attributes leaves unused classes behind.
+        if self.classes.needs_compaction(self.agents.len()) {
+            self.classes.clear();
+            for entry in self.agents.iter_mut().flatten() {
+                entry.class = self.classes.class_of(&entry.spec);
+            }
+        }
+        self.classes.class_of(spec)
     }
 
     /// Removes an agent and all allocations on it.
@@ -572,11 +586,7 @@ impl Allocator {
             it.total_summary = summary;
             it.whole_allocation = None;
         }
-        self.mark_stale(agent);
-        if self.agent(agent).is_available_cached() {
-            // Refresh immediately: the result is cached and the agent is already loaded.
-            self.refresh_available(agent);
-        }
+        self.refresh_or_mark_stale(agent);
     }
 
     /// Returns the total and its summary, shared with recent agents that have an equal total.
@@ -598,21 +608,7 @@ impl Allocator {
         if available.is_empty() {
             return self.empty_summary.clone();
         }
-        let amounts = self.dimensions.amounts(available, |_| true);
-        let is_plain = available
-            .iter()
-            .all(|it| it.is_unreserved() && !it.shared && !it.revocable);
-        let headroom = match is_plain {
-            true => amounts.clone(),
-            false => self
-                .dimensions
-                .amounts(available, quota::is_headroom_resource),
-        };
-        Arc::new(ResourceSummary {
-            amounts,
-            headroom,
-            is_plain,
-        })
+        Arc::new(ResourceSummary::new(&mut self.dimensions, available))
     }
 
     /// Sets or clears the agent's planned maintenance. It is reported in subsequent offers and does
@@ -686,7 +682,7 @@ impl Allocator {
             }
             let mut headroom = ScalarAmounts::default();
             for agent in self.agents.iter().flatten() {
-                headroom.add(&agent.available_summary.headroom);
+                headroom.add(agent.available_summary.headroom());
             }
             self.quotas.set_headroom(headroom);
         }

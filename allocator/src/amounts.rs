@@ -117,42 +117,51 @@ impl ScalarAmounts {
     }
 
     pub(crate) fn add(&mut self, other: &ScalarAmounts) {
-        self.add_scaled(other, 1);
+        self.combine(other, |amount, other| *amount += other);
     }
 
     pub(crate) fn subtract(&mut self, other: &ScalarAmounts) {
-        self.add_scaled(other, -1);
+        self.combine(other, |amount, other| *amount -= other);
     }
 
-    /// Adds `other` multiplied by `factor`.
-    pub(crate) fn add_scaled(&mut self, other: &ScalarAmounts, factor: i128) {
+    /// Adds (`sign` 1) or subtracts (`sign` -1) `other`.
+    pub(crate) fn add_signed(&mut self, other: &ScalarAmounts, sign: i128) {
+        match sign > 0 {
+            true => self.add(other),
+            false => self.subtract(other),
+        }
+    }
+
+    fn combine(&mut self, other: &ScalarAmounts, operation: impl Fn(&mut i128, i128)) {
         for (amount, other) in self.inline.iter_mut().zip(&other.inline) {
-            *amount += factor * other;
+            operation(amount, *other);
         }
         if !other.overflow.is_empty() {
             if self.overflow.len() < other.overflow.len() {
                 self.overflow.resize(other.overflow.len(), 0);
             }
             for (amount, other) in self.overflow.iter_mut().zip(&other.overflow) {
-                *amount += factor * other;
+                operation(amount, *other);
             }
         }
     }
 
     /// Iterates over the nonzero dimensions and their amounts.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (usize, i128)> + '_ {
-        let all = self.inline.iter().chain(&self.overflow);
-        all.copied().enumerate().filter(|(_, it)| *it != 0)
+        let all = (0..self.len()).map(|dimension| (dimension, self.get(dimension)));
+        all.filter(|(_, it)| *it != 0)
     }
 
     /// Returns whether every amount is at least the corresponding amount in `other`.
     pub(crate) fn contains(&self, other: &ScalarAmounts) -> bool {
-        let mut amounts = other.iter();
-        amounts.all(|(dimension, it)| self.get(dimension) >= it)
+        let mut inline = self.inline.iter().zip(&other.inline);
+        let mut overflow = (INLINE_DIMENSIONS..).zip(&other.overflow);
+        inline.all(|(amount, other)| amount >= other)
+            && overflow.all(|(dimension, other)| self.get(dimension) >= *other)
     }
 
     pub(crate) fn is_zero(&self) -> bool {
-        self.iter().next().is_none()
+        self.inline == [0; INLINE_DIMENSIONS] && self.overflow.iter().all(|it| *it == 0)
     }
 }
 

@@ -1,4 +1,4 @@
-//! A bit set of client ordinals.
+//! A bit set of ordinals.
 
 /// A growable set of small integers, one bit each.
 #[derive(Clone, Debug, Default)]
@@ -56,8 +56,13 @@ impl BitSet {
         if self.0.len() < included.0.len() {
             self.0.resize(included.0.len(), 0);
         }
-        for (word_index, word) in included.0.iter().enumerate() {
-            self.0[word_index] |= word & !excluded.0.get(word_index).copied().unwrap_or(0);
+        let common = included.0.len().min(excluded.0.len());
+        let (head, tail) = self.0.split_at_mut(common);
+        for ((word, included), excluded) in head.iter_mut().zip(&included.0).zip(&excluded.0) {
+            *word |= included & !excluded;
+        }
+        for (word, included) in tail.iter_mut().zip(&included.0[common..]) {
+            *word |= included;
         }
     }
 
@@ -65,20 +70,13 @@ impl BitSet {
         self.0.iter().all(|it| *it == 0)
     }
 
-    /// Returns whether zero, one or several members are not in `other`.
-    pub(crate) fn difference_size(&self, other: &BitSet) -> DifferenceSize {
-        let mut size = DifferenceSize::None;
-        for (word_index, word) in self.0.iter().enumerate() {
-            let rest = word & !other.0.get(word_index).copied().unwrap_or(0);
-            if rest == 0 {
-                continue;
-            }
-            if !matches!(size, DifferenceSize::None) || rest & (rest - 1) != 0 {
-                return DifferenceSize::Several;
-            }
-            size = DifferenceSize::One(word_index as u32 * 64 + rest.trailing_zeros());
-        }
-        size
+    pub(crate) fn word_count(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Reads both ends of the set; see [`crate::agents::prefetch`].
+    pub(crate) fn prefetch(&self) -> u64 {
+        self.0.first().unwrap_or(&0) ^ self.0.last().unwrap_or(&0)
     }
 
     /// Collects the members that are not in `other`, in ascending order. Returns `false` if there
@@ -89,17 +87,29 @@ impl BitSet {
         limit: usize,
         members: &mut Vec<u32>,
     ) -> bool {
-        members.clear();
+        members.resize(limit + 1, 0);
+        let mut len = 0;
         for (word_index, word) in self.0.iter().enumerate() {
             let mut rest = word & !other.0.get(word_index).copied().unwrap_or(0);
-            if members.len() + rest.count_ones() as usize > limit {
+            // Counting bits is slow without a dedicated instruction, and rarely needed.
+            let has_several = rest & rest.wrapping_sub(1) != 0;
+            if has_several && len + rest.count_ones() as usize > limit {
                 return false;
             }
-            while rest != 0 {
-                members.push(word_index as u32 * 64 + rest.trailing_zeros());
-                rest &= rest - 1;
+            // An empty word is written too, but not counted, which saves an unpredictable branch.
+            loop {
+                members[len] = word_index as u32 * 64 + rest.trailing_zeros();
+                len += usize::from(rest != 0);
+                rest &= rest.wrapping_sub(1);
+                if rest == 0 {
+                    break;
+                }
+            }
+            if len > limit {
+                return false;
             }
         }
+        members.truncate(len);
         true
     }
 
@@ -119,14 +129,6 @@ impl BitSet {
     }
 }
 
-/// The size of a set difference, with the member if there is exactly one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum DifferenceSize {
-    None,
-    One(u32),
-    Several,
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -134,15 +136,12 @@ mod tests {
     #[test]
     fn set_difference_spans_words() {
         let (mut all, mut subset) = (BitSet::default(), BitSet::default());
-        assert_eq!(all.difference_size(&subset), DifferenceSize::None);
         all.insert(3);
         all.insert(70);
-        assert_eq!(all.difference_size(&subset), DifferenceSize::Several);
         subset.insert(3);
-        assert_eq!(all.difference_size(&subset), DifferenceSize::One(70));
         assert_eq!(all.iter_difference(&subset).collect::<Vec<_>>(), [70]);
         subset.insert(70);
-        assert_eq!(all.difference_size(&subset), DifferenceSize::None);
+        assert_eq!(all.iter_difference(&subset).next(), None);
         let mut members = Vec::new();
         assert!(all.collect_small_difference(&BitSet::default(), 2, &mut members));
         assert_eq!(members, [3, 70]);

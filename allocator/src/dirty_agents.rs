@@ -1,13 +1,19 @@
-//! Dirty lists of the agents that a cycle must visit or refresh. The flags on each agent are
-//! authoritative; a list may still contain an agent that has been processed or removed.
+//! Dirty lists of the agents that a cycle must visit or refresh. The flags are authoritative; a
+//! list may still contain an agent that has been processed or removed.
+//!
+//! The pending flags and the ID hashes are kept here and not only with the agents, so that the
+//! start and the end of a cycle need not read every agent's entry.
 
-use crate::agents::AgentEntry;
+use crate::{agents::AgentEntry, bitset::BitSet};
 
 /// Ordinals of the agents marked by calls and visits.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DirtyAgents {
-    /// Agents that may be pending. Each agent's `pending` flag is authoritative.
-    pending: Vec<u32>,
+    /// Agents that a cycle must visit because a client may be offered something.
+    is_pending: BitSet,
+    /// Agents that may be pending, with the hashes of their IDs.
+    pending: Vec<(u32, u64)>,
+    is_in_pending_list: BitSet,
     /// Agents that became pending while a cycle was interrupted.
     pending_mid_cycle: Vec<u32>,
     /// Agents whose available resources must be recomputed.
@@ -28,23 +34,27 @@ pub(crate) struct DirtyAgents {
 
 impl DirtyAgents {
     /// Marks the agent as pending. `is_mid_cycle` is true while a cycle is interrupted.
-    pub(crate) fn mark_pending(
-        &mut self,
-        ordinal: u32,
-        agent: &mut AgentEntry,
-        is_mid_cycle: bool,
-    ) {
+    pub(crate) fn mark_pending(&mut self, ordinal: u32, agent: &AgentEntry, is_mid_cycle: bool) {
         self.changed_mid_cycle |= is_mid_cycle;
-        if agent.pending || (agent.available.is_empty() && !agent.stale) {
+        if self.is_pending(ordinal) || (agent.available.is_empty() && !agent.stale) {
             return;
         }
-        agent.pending = true;
-        if !std::mem::replace(&mut agent.in_pending_list, true) {
-            self.pending.push(ordinal);
+        self.is_pending.insert(ordinal);
+        if !self.is_in_pending_list.contains(ordinal) {
+            self.is_in_pending_list.insert(ordinal);
+            self.pending.push((ordinal, agent.id_hash));
         }
         if is_mid_cycle {
             self.pending_mid_cycle.push(ordinal);
         }
+    }
+
+    pub(crate) fn is_pending(&self, ordinal: u32) -> bool {
+        self.is_pending.contains(ordinal)
+    }
+
+    pub(crate) fn clear_pending(&mut self, ordinal: u32) {
+        self.is_pending.remove(ordinal);
     }
 
     /// Marks the agent's available resources for recomputation.
@@ -54,8 +64,12 @@ impl DirtyAgents {
         }
     }
 
-    /// Adds the agent to the quota-blocked list if the visit set its `quota_blocked` flag.
-    pub(crate) fn on_visited(&mut self, ordinal: u32, agent: &mut AgentEntry) {
+    /// Records a visit. Adds the agent to the quota-blocked list if the visit set its
+    /// `quota_blocked` flag.
+    pub(crate) fn on_visited(&mut self, ordinal: u32, agent: &mut AgentEntry, stays_pending: bool) {
+        if !stays_pending {
+            self.clear_pending(ordinal);
+        }
         if agent.quota_blocked && !std::mem::replace(&mut agent.in_quota_blocked_list, true) {
             self.quota_blocked.push(ordinal);
         }
@@ -63,17 +77,14 @@ impl DirtyAgents {
 
     /// Records that the agent was removed. Its ordinal is reused once no list contains it.
     pub(crate) fn on_removed(&mut self, ordinal: u32) {
+        self.clear_pending(ordinal);
         self.removed.push(ordinal);
     }
 
-    /// Iterates over the pending agents and their ordinals.
-    pub(crate) fn pending<'a>(
-        &self,
-        agents: &'a [Option<AgentEntry>],
-    ) -> impl Iterator<Item = (u32, &'a AgentEntry)> {
-        let agent = |ordinal: &u32| Some((*ordinal, agents[*ordinal as usize].as_ref()?));
-        let live = self.pending.iter().filter_map(agent);
-        live.filter(|(_, agent)| agent.pending)
+    /// Iterates over the ordinals and ID hashes of the pending agents.
+    pub(crate) fn pending(&self) -> impl Iterator<Item = (u32, u64)> {
+        let listed = self.pending.iter().copied();
+        listed.filter(|(ordinal, _)| self.is_pending(*ordinal))
     }
 
     /// Returns an upper bound on the number of pending agents.
@@ -82,10 +93,10 @@ impl DirtyAgents {
     }
 
     /// Returns whether a cycle would have any agent to visit or refresh.
-    pub(crate) fn is_cycle_due(&self, agents: &[Option<AgentEntry>], quotas_version: u64) -> bool {
+    pub(crate) fn is_cycle_due(&self, quotas_version: u64) -> bool {
         !self.stale.is_empty()
             || !self.quota_blocked.is_empty() && self.cycle_quota_version != quotas_version
-            || self.pending(agents).next().is_some()
+            || self.pending().next().is_some()
     }
 
     pub(crate) fn clear_pending_mid_cycle(&mut self) {
@@ -122,16 +133,14 @@ impl DirtyAgents {
     /// agents.
     pub(crate) fn end_cycle(
         &mut self,
-        agents: &mut [Option<AgentEntry>],
+        agents: &[Option<AgentEntry>],
         free_ordinals: &mut Vec<u32>,
     ) {
         self.pending_mid_cycle.clear();
-        self.pending.retain(|ordinal| {
-            let Some(Some(agent)) = agents.get_mut(*ordinal as usize) else {
-                return false;
-            };
-            agent.in_pending_list = agent.pending;
-            agent.pending
+        self.pending.retain(|(ordinal, _)| {
+            let is_pending = self.is_pending.contains(*ordinal);
+            self.is_in_pending_list.assign(*ordinal, is_pending);
+            is_pending
         });
         // Removed agents are out of the pending lists now, but may remain in these two.
         if self.removed.len() > self.quota_blocked.len() / 8 {
@@ -146,13 +155,13 @@ impl DirtyAgents {
     /// stale pending agent need not be in the stale list, because it is refreshed when visited.
     pub(crate) fn check_invariants(&self, ordinal: u32, agent: &AgentEntry, without_quotas: bool) {
         let id = &agent.id;
-        let is_refreshed_on_visit = without_quotas && agent.pending;
+        let is_refreshed_on_visit = without_quotas && self.is_pending(ordinal);
         assert!(
             !agent.stale || is_refreshed_on_visit || self.stale.contains(&ordinal),
             "{id} is stale but not in the stale list"
         );
         assert!(
-            !agent.pending || self.pending.contains(&ordinal),
+            !self.is_pending(ordinal) || self.pending.contains(&(ordinal, agent.id_hash)),
             "{id} is pending but not in the pending list"
         );
     }

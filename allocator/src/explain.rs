@@ -371,9 +371,7 @@ impl Allocator {
     fn is_cycle_due(&self, now: Instant) -> bool {
         self.interrupted_cycle.is_some()
             || self.expiry.next().is_some_and(|it| it <= now)
-            || self
-                .dirty_agents
-                .is_cycle_due(&self.agents, self.quotas.version)
+            || self.dirty_agents.is_cycle_due(self.quotas.version)
     }
 
     /// Returns each client's 1-based position among the clients that want offers.

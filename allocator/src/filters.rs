@@ -213,6 +213,12 @@ impl AgentFilters {
         blocks.map(|it| it.until).max()
     }
 
+    /// Reads the ends of the list, where a lookup starts; see [`crate::agents::prefetch`].
+    pub(crate) fn prefetch(&self) -> u64 {
+        let client = |it: Option<&OfferFilter>| it.map_or(0, |it| u64::from(it.client));
+        client(self.filters.first()) ^ client(self.filters.last())
+    }
+
     /// Removes all filters of the client.
     pub(crate) fn remove(&mut self, client: u32) {
         if self.of_client(client).next().is_some() {

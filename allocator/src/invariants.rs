@@ -28,7 +28,7 @@ impl Allocator {
                 *filters.entry(client).or_default() += 1;
             }
             total.add(&self.sum_amounts(&agent.total));
-            headroom.add(&agent.available_summary.headroom);
+            headroom.add(agent.available_summary.headroom());
             self.check_agent_entry(at as u32, agent);
         }
         for (client, count) in self.filter_counts.iter().enumerate() {
@@ -143,14 +143,14 @@ impl Allocator {
         let headroom = resources.filter(quota::is_headroom_resource);
         assert_eq!(
             self.sum_amounts(&headroom),
-            summary.headroom,
+            *summary.headroom(),
             "{id}: headroom"
         );
         let is_plain =
             |it: &tepui_model::Resource| it.is_unreserved() && !it.shared && !it.revocable;
         assert_eq!(
             resources.iter().all(is_plain),
-            summary.is_plain,
+            summary.is_plain(),
             "{id}: is_plain"
         );
     }

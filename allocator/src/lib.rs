@@ -77,6 +77,7 @@ mod starvation;
 mod stats;
 mod tie_break;
 mod tree;
+mod visit;
 
 pub use agent_order::{AgentSortKey, hashed_sort_key};
 pub use agents::AgentSpec;

@@ -62,13 +62,16 @@ pub(crate) struct ClientView {
     node: Option<u32>,
     /// Indexes into the list of remaining resources.
     entries: Vec<u32>,
-    pub(crate) resources: Arc<Resources>,
-    pub(crate) amounts: ScalarAmounts,
+    resources: Arc<Resources>,
+    amounts: ScalarAmounts,
 }
 
 /// An agent's unallocated resources during a visit.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RemainingResources {
+    /// Whether the agent's available resources are plain and no part was taken from them. Every
+    /// client's view is then the agent's own list, and `list` and `views` are unused.
+    is_whole: bool,
     /// The resources available at the start of the visit, or after the last trimmed allocation.
     list: Arc<Resources>,
     /// Whether all resources are visible to every client.
@@ -93,20 +96,15 @@ impl RemainingResources {
     /// Resets the state for a visit to `agent`.
     pub(crate) fn begin(&mut self, agent: &AgentEntry, round: u64) {
         let shared_withheld = agent.last_shared_round == round;
-        self.begin_with(
-            agent.available.clone(),
-            agent.available_summary.is_plain,
-            shared_withheld,
-        );
-        if self.is_plain && !self.list.is_empty() {
-            self.views.push(ClientView {
-                visibility: ResourceVisibility::ALL,
-                node: None,
-                entries: Vec::new(),
-                resources: self.list.clone(),
-                amounts: agent.available_summary.amounts.clone(),
-            });
+        if !agent.available_summary.is_plain() {
+            return self.begin_with(agent.available.clone(), false, shared_withheld);
         }
+        self.reset(true, shared_withheld);
+        if !self.reserved.is_empty() {
+            self.reserved.clear();
+        }
+        self.is_whole = true;
+        self.remaining_count = agent.available.len();
     }
 
     /// Resets the state for an arbitrary, possibly hypothetical, resource list.
@@ -116,22 +114,20 @@ impl RemainingResources {
         is_plain: bool,
         shared_withheld: bool,
     ) {
+        self.reset(is_plain, shared_withheld);
+        self.set_list(list);
+    }
+
+    fn reset(&mut self, is_plain: bool, shared_withheld: bool) {
         self.shared_withheld = shared_withheld;
         self.shared_allocated = false;
         self.modified = false;
         self.is_plain = is_plain;
         self.refusals.clear();
-        self.set_list(list);
-    }
-
-    /// Drops the references to the agent's resources but keeps the buffers.
-    pub(crate) fn end(&mut self) {
-        self.views.clear();
-        self.reserved.clear();
-        self.list = Arc::default();
     }
 
     fn set_list(&mut self, list: Arc<Resources>) {
+        self.is_whole = false;
         self.list = list;
         self.views.clear();
         self.taken.clear();
@@ -160,9 +156,9 @@ impl RemainingResources {
         self.remaining_count == 0
     }
 
-    /// Returns whether all resources are unreserved, non-shared and non-revocable.
-    pub(crate) fn is_plain(&self) -> bool {
-        self.is_plain
+    /// Returns whether the agent's available resources are plain and no part was taken from them.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.is_whole
     }
 
     /// Returns whether anything was allocated during this visit.
@@ -170,12 +166,20 @@ impl RemainingResources {
         self.modified
     }
 
-    pub(crate) fn view(&self, index: usize) -> &ClientView {
-        &self.views[index]
+    /// Returns the resources in a view of `agent`, and their amounts.
+    pub(crate) fn view<'a>(
+        &'a self,
+        agent: &'a AgentEntry,
+        index: usize,
+    ) -> (&'a Arc<Resources>, &'a ScalarAmounts) {
+        match self.is_whole {
+            true => (&agent.available, &agent.available_summary.amounts),
+            false => (&self.views[index].resources, &self.views[index].amounts),
+        }
     }
 
     /// Returns the remaining resources and whether shared volumes were allocated. `empty` is a
-    /// shared empty list.
+    /// shared empty list. If [`Self::is_whole`], nothing may remain.
     pub(crate) fn remainder(&self, empty: &Arc<Resources>) -> (Arc<Resources>, bool) {
         let rest = match self.remaining_count {
             0 => empty.clone(),
@@ -208,9 +212,12 @@ impl RemainingResources {
         self.views.clear();
     }
 
-    /// Marks `part` of the remaining resources as allocated.
-    pub(crate) fn take_part(&mut self, part: &Resources) {
-        let (rest, _) = self.remainder(&Arc::default());
+    /// Marks `part` of the agent's remaining resources as allocated.
+    pub(crate) fn take_part(&mut self, agent: &AgentEntry, part: &Resources) {
+        let rest = match self.is_whole {
+            true => agent.available.clone(),
+            false => self.to_resources(),
+        };
         self.modified = true;
         if part.iter().any(|it| it.shared) {
             self.shared_allocated = true;
@@ -236,20 +243,19 @@ impl Allocator {
             return OfferDecision::CannotUse;
         }
         let view_index = self.view_for(client, remaining);
-        let view = &remaining.views[view_index];
-        if view.resources.is_empty() {
+        let (resources, amounts) = remaining.view(agent, view_index);
+        if resources.is_empty() {
             reasons.record(|| self.explain_empty_view(client, remaining));
-            return match view.visibility == ResourceVisibility::ALL {
+            return match remaining.is_plain || rules.visibility == ResourceVisibility::ALL {
                 true => OfferDecision::NothingForRole,
                 false => OfferDecision::Refused,
             };
         }
-        if !rules.meets_minimum(&view.amounts) {
-            reasons.record(|| self.explain_too_small(client, &view.amounts));
+        if !rules.meets_minimum(amounts) {
+            reasons.record(|| self.explain_too_small(client, amounts));
             return OfferDecision::Refused;
         }
-        if let Some(until) = agent.filters.blocked_until(client, &view.resources) {
-            let resources = &view.resources;
+        if let Some(until) = agent.filters.blocked_until(client, resources) {
             reasons.record(|| AllocationReason::filtered(resources, until));
             return OfferDecision::Refused;
         }
@@ -278,7 +284,7 @@ impl Allocator {
         reasons: &mut impl ReasonSink,
     ) -> bool {
         let rules = self.rules(client);
-        let capabilities = agent.spec.capabilities;
+        let capabilities = agent.capabilities;
         let missing = if rules.needs_multi_role && !capabilities.is(AgentCan::MultiRole) {
             AllocationReason::AgentLacksCapability("MULTI_ROLE")
         } else if rules.needs_hierarchical_role && !capabilities.is(AgentCan::HierarchicalRole) {
@@ -291,7 +297,8 @@ impl Allocator {
             let Some(constraints) = &rules.constraints else {
                 return true;
             };
-            if constraints.matches(&agent.spec) {
+            if self.classes.is_known_match(agent.class, client) || constraints.matches(&agent.spec)
+            {
                 return true;
             }
             reasons.record(|| {
@@ -308,8 +315,7 @@ impl Allocator {
     /// share a view.
     fn view_for(&self, client: u32, remaining: &mut RemainingResources) -> usize {
         if remaining.is_plain {
-            // After a trimmed allocation, the plain remainder has no view yet.
-            if remaining.views.is_empty() {
+            if !remaining.is_whole && remaining.views.is_empty() {
                 let amounts = self.dimensions.amounts_of_known(&remaining.list, |_| true);
                 remaining.views.push(ClientView {
                     visibility: ResourceVisibility::ALL,
@@ -364,42 +370,43 @@ impl Allocator {
         remaining: &RemainingResources,
         reasons: &mut impl ReasonSink,
     ) -> OfferDecision {
-        let view = &remaining.views[at];
+        let (resources, amounts) = remaining.view(agent, at);
         let quota = self.tree.quota_of(client);
         let untrimmed = OfferDecision::Offer {
             view: at,
             trimmed: None,
         };
-        if !is_guarantee_stage && self.quotas.is_unrestricted(quota) {
-            return untrimmed;
-        }
         if is_guarantee_stage {
-            let Some(claimable) = self.quotas.claimable_amounts(quota) else {
-                return OfferDecision::NotForGuarantee { skip_role: true };
-            };
             let fills_guarantee = |it: &Resource| {
                 let Some(amount) = it.amount() else {
                     return false;
                 };
                 let dimension = self.dimensions.find(&it.name);
-                let claimable_amount = dimension.map_or(0, |it| claimable.get(it));
+                let claimable_amount = dimension.map_or(0, |it| self.quotas.claimable(quota, it));
                 let fits = i128::from(amount.as_millis()) <= claimable_amount;
                 quota::is_headroom_resource(it)
                     && claimable_amount > 0
                     && (fits || it.is_divisible())
             };
-            if !view.resources.iter().any(fills_guarantee) {
+            if !self.quotas.can_claim(quota) {
+                return OfferDecision::NotForGuarantee { skip_role: true };
+            }
+            if !resources.iter().any(fills_guarantee) {
                 // The resources satisfy no guarantee, but the second stage may still offer them.
                 return OfferDecision::NotForGuarantee { skip_role: false };
             }
         }
+        // The headroom resources are part of the view, so they are allowed if all of it is.
+        if self.quotas.allows(quota, amounts) {
+            return untrimmed;
+        }
         let view_headroom;
         let headroom = match remaining.is_plain {
-            true => &view.amounts,
+            true => amounts,
             false => {
                 view_headroom = self
                     .dimensions
-                    .amounts_of_known(&view.resources, quota::is_headroom_resource);
+                    .amounts_of_known(resources, quota::is_headroom_resource);
                 &view_headroom
             }
         };
@@ -417,10 +424,9 @@ impl Allocator {
                 limits.insert(self.dimensions.name(at), Scalar::from_millis(millis));
             }
         }
-        let mut trimmed = view.resources.filter(|it| !quota::is_headroom_resource(it));
+        let mut trimmed = resources.filter(|it| !quota::is_headroom_resource(it));
         trimmed.add(
-            &view
-                .resources
+            &resources
                 .filter(quota::is_headroom_resource)
                 .shrink_to_limits(&limits),
         );

@@ -235,17 +235,15 @@ impl QuotaTracker {
             .iter()
             .any(|(at, _)| after.get(at) > before.get(at));
         self.version += u64::from(has_grown);
-        self.adjust_headroom(before, after);
-    }
-
-    /// Updates the headroom without incrementing the version. Used for allocations, which cannot
-    /// make another allocation possible.
-    pub(crate) fn adjust_headroom(&mut self, before: &ScalarAmounts, after: &ScalarAmounts) {
-        if self.by_role.is_empty() {
-            return;
-        }
         self.headroom.subtract(before);
         self.headroom.add(after);
+    }
+
+    /// Charges a cycle's allocation of headroom resources to the account `nearest`. This cannot
+    /// make another allocation possible, so the version stays the same.
+    pub(crate) fn on_allocated(&mut self, nearest: Option<u32>, allocated: &ScalarAmounts) {
+        self.headroom.subtract(allocated);
+        self.consume(nearest, allocated, AllocationChange::Allocated);
     }
 
     /// Charges (`sign` 1) or refunds (`sign` -1) an agent's reservations to their roles and those
@@ -305,12 +303,21 @@ impl QuotaTracker {
         };
         // Lower consumption leaves more under a limit, and more to claim.
         self.version += u64::from(cause == AllocationChange::Recovered);
-        for (dimension, amount) in used.iter() {
+        let mut next = nearest;
+        while let Some(at) = next {
+            let account = self.account_mut(at);
+            account.consumed.add_signed(used, sign);
+            next = account.parent;
+        }
+        for (dimension, _) in used.iter() {
+            if sign > 0 && self.required.get(dimension) == 0 {
+                // No account requires any, and higher consumption cannot change that.
+                continue;
+            }
             let mut next = nearest;
             let mut delta = 0;
             while let Some(at) = next {
                 let account = self.account_mut(at);
-                account.consumed.add_to(dimension, sign * amount);
                 if delta != 0 {
                     account.required_by_children.add_to(dimension, delta);
                 }
@@ -334,25 +341,17 @@ impl QuotaTracker {
     }
 
     /// Returns how much of the withheld headroom a role may claim in one dimension.
-    fn claimable(&self, nearest: Option<u32>, dimension: usize) -> i128 {
+    pub(crate) fn claimable(&self, nearest: Option<u32>, dimension: usize) -> i128 {
         let own_shortfall = |it: &QuotaAccount| {
             (it.shortfall(dimension) - it.required_by_children.get(dimension)).max(0)
         };
         self.ancestors(nearest).map(own_shortfall).sum()
     }
 
-    /// Returns the amounts that a role under the account `nearest` may claim, or `None` if all are
-    /// zero.
-    pub(crate) fn claimable_amounts(&self, nearest: Option<u32>) -> Option<ScalarAmounts> {
-        nearest?;
-        let mut claims = ScalarAmounts::default();
-        for (dimension, _) in self.required.iter() {
-            let amount = self.claimable(nearest, dimension);
-            if amount != 0 {
-                claims.add_to(dimension, amount);
-            }
-        }
-        (!claims.is_zero()).then_some(claims)
+    /// Returns whether a role under the account `nearest` may claim any withheld headroom.
+    pub(crate) fn can_claim(&self, nearest: Option<u32>) -> bool {
+        let mut required = self.required.iter();
+        required.any(|(dimension, _)| self.claimable(nearest, dimension) > 0)
     }
 
     /// Returns whether the account or an ancestor has a guarantee, satisfied or not.
@@ -360,10 +359,22 @@ impl QuotaTracker {
         self.ancestors(nearest).any(|it| !it.guarantees.is_zero())
     }
 
-    /// Returns whether neither limits nor unsatisfied guarantees restrict a role under the account
-    /// `nearest`.
-    pub(crate) fn is_unrestricted(&self, nearest: Option<u32>) -> bool {
-        self.required.is_zero() && self.ancestors(nearest).all(|it| it.limits.is_empty())
+    /// Returns whether a role under the account `nearest` may be allocated `amounts` without
+    /// claiming withheld headroom. If so, no amount exceeds [`Self::max_allocatable`] in either
+    /// stage.
+    pub(crate) fn allows(&self, nearest: Option<u32>, amounts: &ScalarAmounts) -> bool {
+        let leaves_required = |(dimension, required): (usize, i128)| {
+            self.headroom.get(dimension) - amounts.get(dimension) >= required
+        };
+        let is_within_limits = |account: &QuotaAccount| {
+            let mut limits = account.limits.iter().enumerate();
+            limits.all(|(dimension, limit)| {
+                limit
+                    .is_none_or(|it| account.consumed.get(dimension) + amounts.get(dimension) <= it)
+            })
+        };
+        (self.required.is_zero() || self.required.iter().all(leaves_required))
+            && self.ancestors(nearest).all(is_within_limits)
     }
 
     /// Returns the maximum amount of a dimension that a role may be allocated, or `None` if it is

@@ -10,9 +10,42 @@ pub(crate) const DEFAULT_WEIGHT: u64 = 1_000_000;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ShareBasis {
     /// The cluster's total resources.
-    pub(crate) total: ScalarAmounts,
-    /// Whether each dimension is excluded from fair sharing.
-    pub(crate) excluded: Vec<bool>,
+    total: ScalarAmounts,
+    /// The dimensions that are excluded from fair sharing.
+    excluded: Vec<usize>,
+    /// Each dimension's total, or zero if the dimension is excluded.
+    denominators: Vec<u64>,
+}
+
+impl ShareBasis {
+    pub(crate) fn total(&self) -> &ScalarAmounts {
+        &self.total
+    }
+
+    /// Adjusts the total by the difference between `before` and `after`.
+    pub(crate) fn change_total(&mut self, before: &ScalarAmounts, after: &ScalarAmounts) {
+        self.total.subtract(before);
+        self.total.add(after);
+        self.denominators.resize(self.total.len(), 0);
+        for (dimension, _) in before.iter().chain(after.iter()) {
+            if !self.excluded.contains(&dimension) {
+                self.denominators[dimension] = saturate(self.total.get(dimension));
+            }
+        }
+    }
+
+    /// Excludes the dimension from fair sharing.
+    pub(crate) fn exclude(&mut self, dimension: usize) {
+        self.excluded.push(dimension);
+        if let Some(denominator) = self.denominators.get_mut(dimension) {
+            *denominator = 0;
+        }
+    }
+}
+
+/// Converts an amount to 64 bits. Larger amounts are unrealistic.
+fn saturate(amount: i128) -> u64 {
+    u64::try_from(amount).unwrap_or(if amount < 0 { 0 } else { u64::MAX })
 }
 
 /// A weighted dominant share, `allocated / cluster_total / weight`, with the allocation count that
@@ -34,20 +67,18 @@ impl DominantShare {
         weight: u64,
         allocation_count: u64,
     ) -> DominantShare {
-        // Amounts beyond 64 bits are unrealistic, so saturate.
-        let clamp = |it: i128| u64::try_from(it.max(0)).unwrap_or(u64::MAX);
         let mut share = DominantShare {
             allocated: 0,
             cluster_total: 1,
             weight: weight.max(1),
             allocation_count,
         };
-        for (dimension, amount) in allocated.iter() {
-            let total = clamp(basis.total.get(dimension));
-            if total == 0 || basis.excluded.get(dimension).copied().unwrap_or(false) {
+        let denominators = basis.denominators.iter().take(allocated.len());
+        for (dimension, &total) in denominators.enumerate() {
+            if total == 0 {
                 continue;
             }
-            let amount = clamp(amount);
+            let amount = saturate(allocated.get(dimension));
             let larger = u128::from(amount) * u128::from(share.cluster_total)
                 > u128::from(share.allocated) * u128::from(total);
             if larger {
@@ -62,6 +93,22 @@ impl DominantShare {
     pub(crate) fn compare(&self, other: &DominantShare) -> Ordering {
         self.compare_fractions(other)
             .then(self.allocation_count.cmp(&other.allocation_count))
+    }
+
+    /// Returns whether `self` is before `other`. `ranks` break the ties that [`Self::compare`]
+    /// leaves. For equal weights there are no branches, as the result is hard to predict.
+    #[inline]
+    pub(crate) fn is_before(&self, other: &DominantShare, ranks: (u64, u64)) -> bool {
+        if self.weight != other.weight {
+            return self.compare(other).then(ranks.0.cmp(&ranks.1)).is_lt();
+        }
+        let left = u128::from(self.allocated) * u128::from(other.cluster_total);
+        let right = u128::from(other.allocated) * u128::from(self.cluster_total);
+        let tie_break = |count: u64, rank: u64| u128::from(count) << 64 | u128::from(rank);
+        let wins_tie =
+            tie_break(self.allocation_count, ranks.0) < tie_break(other.allocation_count, ranks.1);
+        // A product of two 64-bit numbers is less than `u128::MAX`.
+        left < right + u128::from(wins_tie)
     }
 
     fn compare_fractions(&self, other: &DominantShare) -> Ordering {
@@ -102,10 +149,8 @@ mod tests {
     }
 
     fn share(cpus: i128, mem: i128, weight: u64) -> DominantShare {
-        let basis = ShareBasis {
-            total: amounts(9, 18),
-            excluded: Vec::new(),
-        };
+        let mut basis = ShareBasis::default();
+        basis.change_total(&ScalarAmounts::default(), &amounts(9, 18));
         DominantShare::compute(&basis, &amounts(cpus, mem), weight, 0)
     }
 
@@ -123,6 +168,16 @@ mod tests {
         assert_eq!(heavy.compare(&light), Ordering::Equal);
         light.allocation_count = 1;
         assert_eq!(heavy.compare(&light), Ordering::Less);
+    }
+
+    #[test]
+    fn rank_breaks_only_ties() {
+        for weight in [1, 2] {
+            let (one, other) = (share(2, 0, 1), share(0, 4 * i128::from(weight), weight));
+            assert!(one.is_before(&other, (1, 2)) && !one.is_before(&other, (2, 1)));
+            assert!(share(1, 0, 1).is_before(&other, (2, 1)));
+            assert!(!other.is_before(&share(1, 0, 1), (1, 2)));
+        }
     }
 
     #[test]

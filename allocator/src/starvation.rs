@@ -118,7 +118,7 @@ impl Allocator {
         self.quotas
             .consume(nearest, &used, AllocationChange::Recovered);
         self.quotas
-            .on_headroom_changed(&before.headroom, &summary.headroom);
+            .on_headroom_changed(before.headroom(), summary.headroom());
         let (mut recipient, mut remaining) = (None, RemainingResources::default());
         for client in starved.clients.iter_difference(&skip) {
             if claimant.is_some_and(|it| it != client) {
@@ -131,7 +131,7 @@ impl Allocator {
             let it = self.agent(agent);
             remaining.begin_with(
                 hypothetical.clone(),
-                summary.is_plain,
+                summary.is_plain(),
                 it.last_shared_round == self.round,
             );
             let decision =
@@ -142,7 +142,7 @@ impl Allocator {
             }
         }
         self.quotas
-            .on_headroom_changed(&summary.headroom, &before.headroom);
+            .on_headroom_changed(summary.headroom(), before.headroom());
         self.quotas
             .consume(nearest, &used, AllocationChange::Reported);
         self.quotas.version = version;

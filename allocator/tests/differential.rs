@@ -14,6 +14,8 @@ use tepui_allocator::random::SplitMix64;
 
 const HISTORIES: u64 = 500;
 const STEPS: usize = 200;
+/// One history in this many starts with [`crowded_cluster_commands`].
+const CROWDED_HISTORY_INTERVAL: u64 = 50;
 
 struct CommandRng(SplitMix64);
 
@@ -190,6 +192,18 @@ fn framework_command(random: &mut CommandRng, framework: &str) -> String {
     line
 }
 
+/// Generates a cluster with so many clients, also under a guarantee, that a cycle walks the role
+/// tree instead of comparing them directly. Two role names differ only after a long prefix.
+fn crowded_cluster_commands(random: &mut CommandRng) -> Vec<String> {
+    let roles = format!("{},long-name-2,long-name-1", ROLES.join(","));
+    let frameworks = (0..7).map(|it| format!("framework C{it} roles={roles}"));
+    let agents = AGENTS
+        .iter()
+        .map(|it| format!("agent {it} {}", random.pick(TOTALS)));
+    let quota = "quota a guarantees=cpus:12;mem:2000".to_owned();
+    frameworks.chain(agents).chain([quota]).collect()
+}
+
 /// Generates a command that sets the quota of one or several roles.
 fn quota_command(random: &mut CommandRng) -> String {
     let mut line = format!("quota {}", random_quota(random));
@@ -322,7 +336,10 @@ fn allocator_matches_oracle_on_random_histories() {
         // Quotas affect every allocation, so a third of the histories start with some.
         let quotas = if random.one_in(3) { 3 } else { 0 };
         let mut commands: Vec<String> = (0..quotas).map(|_| quota_command(&mut random)).collect();
-        commands.extend((quotas..STEPS).map(|_| random_command(&mut random)));
+        if seed % CROWDED_HISTORY_INTERVAL == 0 {
+            commands.extend(crowded_cluster_commands(&mut random));
+        }
+        commands.extend((commands.len()..STEPS).map(|_| random_command(&mut random)));
         match run_history(&options, &commands) {
             Ok(allocations) => allocation_count += allocations,
             Err(value) => {

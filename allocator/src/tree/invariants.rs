@@ -30,7 +30,7 @@ impl RoleTree {
             }
             assert_eq!(sum, it.amounts, "{} in {}", it.framework_id, it.role);
             assert_eq!(it.is_active, self.active.contains(client));
-            let rank = self.shares[client as usize].1;
+            let rank = self.client_keys[client as usize].rank;
             assert_eq!(
                 rank,
                 self.ranks.get(&it.framework_id),
@@ -49,6 +49,12 @@ impl RoleTree {
                 self.guaranteed.contains(client),
                 guaranteed,
                 "guarantee of {}",
+                it.role
+            );
+            let is_marked = |node| self.guaranteed_subtrees.contains(node);
+            assert!(
+                !guaranteed || self.ancestors(it.node).all(is_marked),
+                "guarantee of the ancestors of {}",
                 it.role
             );
             for scope in self.scopes(client) {
@@ -84,7 +90,7 @@ impl RoleTree {
         if !self.needs_full_sort {
             for node in self.nodes.iter().flatten() {
                 let is_before =
-                    |one: &u32, other: &u32| self.compare_siblings(*one, *other).is_lt();
+                    |one: &u32, other: &u32| self.is_sibling_placed_before(*one, *other);
                 assert!(
                     node.active_siblings
                         .iter()
@@ -92,7 +98,7 @@ impl RoleTree {
                     "order of the children of {:?}",
                     node.role
                 );
-                let is_before = |one: &u32, other: &u32| self.compare_clients(*one, *other).is_lt();
+                let is_before = |one: &u32, other: &u32| self.is_client_placed_before(*one, *other);
                 assert!(
                     node.active_clients
                         .iter()

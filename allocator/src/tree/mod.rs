@@ -5,10 +5,11 @@
 //! that competes with the subroles. A client is *active* if it wants offers; only active clients,
 //! and nodes with an active client below them, appear in the sorted lists.
 //!
-//! Changes are charged immediately, but only [`RoleTree::sort`] reorders the lists, so the order is
-//! stable while one agent is allocated.
+//! Changes are charged immediately, but affect the order only after [`RoleTree::update_shares`], so
+//! the order is stable while one agent is allocated.
 
 mod invariants;
+mod order;
 mod volumes;
 mod walk;
 
@@ -19,21 +20,16 @@ use crate::{
     bitset::BitSet,
     index::{self, IdIndex},
     quota::QuotaTracker,
-    share::{DEFAULT_WEIGHT, DominantShare, ShareBasis},
+    share::{DEFAULT_WEIGHT, ShareBasis},
     tie_break::FrameworkRanks,
 };
-use std::{
-    cmp::Ordering,
-    collections::{BTreeMap, VecDeque},
-};
+use order::{ClientKey, ShareTable, name_prefix};
+use std::collections::{BTreeMap, VecDeque};
 use tepui_model::{FrameworkId, Role};
 use volumes::SharedVolumes;
 
 /// The root node, which has no role.
 pub(crate) const ROOT: u32 = 0;
-
-/// Sibling lists up to this length are cheap to search and do not update the insertion hint.
-const SHORT_LIST_LEN: usize = 16;
 
 /// A DRF client: a framework in one of its roles.
 #[derive(Clone, Debug)]
@@ -75,6 +71,8 @@ struct RoleNode {
     /// Byte offset of the last component of the role name.
     name_offset: u32,
     parent: u32,
+    /// Number of steps to the root.
+    depth: u32,
     weight: u64,
     /// Number of child nodes, active or not.
     child_count: u32,
@@ -89,6 +87,10 @@ struct RoleNode {
     active_siblings: VecDeque<u32>,
     /// The active clients in this role itself, in DRF order.
     active_clients: VecDeque<u32>,
+    /// The index to which an entry of each list last moved. When equal entries are served in turn,
+    /// each leaves the front and follows the one before, and so moves to the same index.
+    last_sibling_move: usize,
+    last_client_move: usize,
     dirty: bool,
 }
 
@@ -104,18 +106,20 @@ pub(crate) struct RoleTree {
     free_nodes: Vec<u32>,
     by_role: IdIndex,
     clients: Vec<Option<DrfClient>>,
-    /// Each client's share as of the last sort, and the rank of its framework ID. Stored
-    /// contiguously because they are compared often.
-    shares: Vec<(DominantShare, u64)>,
-    /// Each sibling's share as of the last sort, two per node (subtree and `own`).
-    sibling_shares: [Vec<DominantShare>; 2],
+    /// Indexed by client ordinal.
+    client_shares: ShareTable,
+    client_keys: Vec<ClientKey>,
+    /// Indexed by [`sibling_id`].
+    sibling_shares: ShareTable,
+    /// Each sibling's [`name_prefix`].
+    name_prefixes: Vec<u64>,
     ranks: FrameworkRanks,
     free_clients: Vec<u32>,
     weights: BTreeMap<Role, u64>,
     shared: SharedVolumes,
     share_basis: ShareBasis,
     needs_full_sort: bool,
-    /// Clients and nodes that may be out of order. Entries may have been removed or repositioned
+    /// Clients and nodes whose shares may be out of date. Entries may have been removed or updated
     /// since.
     dirty_clients: Vec<u32>,
     dirty_nodes: Vec<u32>,
@@ -127,6 +131,8 @@ pub(crate) struct RoleTree {
     pub(crate) deprioritized: BitSet,
     /// Clients whose role or an ancestor has a guarantee.
     pub(crate) guaranteed: BitSet,
+    /// A superset of the nodes that have such a client in their subtree.
+    guaranteed_subtrees: BitSet,
     /// Index of the last insertion into a long sibling list. In a bulk insertion the next sibling
     /// usually follows it.
     insert_hint: usize,
@@ -137,22 +143,21 @@ pub(crate) struct RoleTree {
 
 impl RoleTree {
     pub(crate) fn new() -> RoleTree {
-        let share_basis = ShareBasis::default();
-        let root = RoleNode::new(None, ROOT, DEFAULT_WEIGHT);
-        let zero_share =
-            DominantShare::compute(&share_basis, &ScalarAmounts::default(), DEFAULT_WEIGHT, 0);
+        let root = RoleNode::new(None, ROOT, 0, DEFAULT_WEIGHT);
         RoleTree {
             nodes: vec![Some(root)],
             free_nodes: Vec::new(),
             by_role: IdIndex::default(),
             clients: Vec::new(),
-            shares: Vec::new(),
-            sibling_shares: [vec![zero_share], vec![zero_share]],
+            client_shares: ShareTable::default(),
+            client_keys: Vec::new(),
+            sibling_shares: ShareTable::default(),
+            name_prefixes: vec![0; 2],
             ranks: FrameworkRanks::default(),
             free_clients: Vec::new(),
             weights: BTreeMap::new(),
             shared: SharedVolumes::default(),
-            share_basis,
+            share_basis: ShareBasis::default(),
             needs_full_sort: false,
             dirty_clients: Vec::new(),
             dirty_nodes: Vec::new(),
@@ -161,6 +166,7 @@ impl RoleTree {
             deprioritized: BitSet::default(),
             insert_hint: 0,
             guaranteed: BitSet::default(),
+            guaranteed_subtrees: BitSet::default(),
             moves: 0,
             sorts: 0,
         }
@@ -239,19 +245,22 @@ impl RoleTree {
     fn add_node(&mut self, role: &Role, parent: u32, quotas: &QuotaTracker) -> u32 {
         self.node_mut(parent).child_count += 1;
         let weight = self.weights.get(role).copied().unwrap_or(DEFAULT_WEIGHT);
-        let mut node = RoleNode::new(Some(role.clone()), parent, weight);
+        let depth = self.node(parent).depth + 1;
+        let mut node = RoleNode::new(Some(role.clone()), parent, depth, weight);
         node.quota = quotas.account_of(role).or(self.node(parent).quota);
         let ordinal = match self.free_nodes.pop() {
             Some(ordinal) => ordinal,
             None => {
                 self.nodes.push(None);
-                for shares in &mut self.sibling_shares {
-                    shares.push(shares[ROOT as usize]);
-                }
+                self.name_prefixes.extend([0; 2]);
                 self.nodes.len() as u32 - 1
             }
         };
         self.nodes[ordinal as usize] = Some(node);
+        for sibling in [sibling_id(ordinal, false), sibling_id(ordinal, true)] {
+            self.name_prefixes[sibling as usize] = name_prefix(self.sibling_name(sibling));
+        }
+        self.guaranteed_subtrees.remove(ordinal);
         self.by_role.insert(index::hash(role.as_str()), ordinal);
         ordinal
     }
@@ -280,28 +289,36 @@ impl RoleTree {
         };
         let (rank, renumbered) = self.ranks.acquire(id);
         if renumbered {
-            for (it, share) in self.clients.iter().zip(&mut self.shares) {
-                share.1 = it.as_ref().map_or(0, |it| self.ranks.get(&it.framework_id));
+            for (it, key) in self.clients.iter().zip(&mut self.client_keys) {
+                key.rank = it.as_ref().map_or(0, |it| self.ranks.get(&it.framework_id));
             }
         }
-        let share = DominantShare::compute(&self.share_basis, &client.amounts, DEFAULT_WEIGHT, 0);
-        let share = (share, rank);
+        let key = ClientKey { node, rank };
         let ordinal = match self.free_clients.pop() {
             Some(ordinal) => {
                 self.clients[ordinal as usize] = Some(client);
-                self.shares[ordinal as usize] = share;
+                self.client_keys[ordinal as usize] = key;
                 ordinal
             }
             None => {
                 self.clients.push(Some(client));
-                self.shares.push(share);
+                self.client_keys.push(key);
                 self.clients.len() as u32 - 1
             }
         };
         if quotas.has_guarantee(self.node(node).quota) {
-            self.guaranteed.insert(ordinal);
+            self.mark_guaranteed(ordinal);
         }
         ordinal
+    }
+
+    fn mark_guaranteed(&mut self, client: u32) {
+        self.guaranteed.insert(client);
+        let mut at = self.client(client).node;
+        while at != ROOT && !self.guaranteed_subtrees.contains(at) {
+            self.guaranteed_subtrees.insert(at);
+            at = self.node(at).parent;
+        }
     }
 
     /// Removes a client that has no allocations, and subtracts its allocation count from its
@@ -359,11 +376,12 @@ impl RoleTree {
             self.node_mut(at).quota = quota;
         }
         self.guaranteed.clear();
+        self.guaranteed_subtrees.clear();
         for client in 0..self.clients.len() as u32 {
             if let Some(it) = &self.clients[client as usize]
                 && quotas.has_guarantee(self.node(it.node).quota)
             {
-                self.guaranteed.insert(client);
+                self.mark_guaranteed(client);
             }
         }
     }
@@ -393,7 +411,6 @@ impl RoleTree {
             return;
         }
         self.active.insert(client);
-        self.reposition_client(client);
         let entry = self.client_mut(client);
         entry.is_active = true;
         let node = entry.node;
@@ -436,133 +453,6 @@ impl RoleTree {
         }
     }
 
-    fn compare_clients(&self, one: u32, other: u32) -> Ordering {
-        let (one, other) = (&self.shares[one as usize], &self.shares[other as usize]);
-        one.0.compare(&other.0).then(one.1.cmp(&other.1))
-    }
-
-    fn sibling_name(&self, sibling: u32) -> &str {
-        let node = self.node(sibling >> 1);
-        match (sibling & 1, &node.role) {
-            (1, _) => ".",
-            (_, Some(role)) => &role.as_str()[node.name_offset as usize..],
-            (_, None) => "",
-        }
-    }
-
-    fn sibling_share(&self, sibling: u32) -> &DominantShare {
-        &self.sibling_shares[(sibling & 1) as usize][(sibling >> 1) as usize]
-    }
-
-    fn compare_siblings(&self, one: u32, other: u32) -> Ordering {
-        let by_share = self.sibling_share(one).compare(self.sibling_share(other));
-        by_share.then_with(|| self.sibling_name(one).cmp(self.sibling_name(other)))
-    }
-
-    /// Compares two active clients by the order in which a walk reaches them.
-    pub(crate) fn compare(&self, one: u32, other: u32) -> Ordering {
-        let (one_node, other_node) = (self.client(one).node, self.client(other).node);
-        if one_node == other_node {
-            return self.compare_clients(one, other);
-        }
-        // Compare the siblings directly below the clients' lowest common ancestor.
-        let (mut cursors, mut depths) = ([one_node, other_node], [0, 0]);
-        let mut siblings = [sibling_id(one_node, true), sibling_id(other_node, true)];
-        for (depth, node) in depths.iter_mut().zip(cursors) {
-            *depth = self.ancestors(node).count();
-        }
-        let climb = |side: usize, cursors: &mut [u32; 2], siblings: &mut [u32; 2]| {
-            siblings[side] = sibling_id(cursors[side], false);
-            cursors[side] = self.node(cursors[side]).parent;
-        };
-        for side in 0..2 {
-            for _ in depths[1 - side]..depths[side] {
-                climb(side, &mut cursors, &mut siblings);
-            }
-        }
-        while cursors[0] != cursors[1] {
-            climb(0, &mut cursors, &mut siblings);
-            climb(1, &mut cursors, &mut siblings);
-        }
-        self.compare_siblings(siblings[0], siblings[1])
-    }
-
-    fn insert_client(&mut self, client: u32) {
-        let node = self.client(client).node;
-        let mut list = std::mem::take(&mut self.node_mut(node).active_clients);
-        let at = list.partition_point(|it| self.compare_clients(*it, client).is_lt());
-        list.insert(at, client);
-        self.node_mut(node).active_clients = list;
-    }
-
-    fn remove_from_active_clients(&mut self, client: u32) {
-        let node = self.client(client).node;
-        let mut list = std::mem::take(&mut self.node_mut(node).active_clients);
-        let at = position_of(&list, client, |other| self.compare_clients(other, client));
-        remove_at(&mut list, at, client);
-        self.node_mut(node).active_clients = list;
-    }
-
-    fn insert_sibling(&mut self, parent: u32, sibling: u32) {
-        // Shares are not maintained for inactive siblings or for an only child.
-        self.refresh_share(sibling);
-        let order = &self.node(parent).active_siblings;
-        if let (1, Some(only)) = (order.len(), order.front().copied()) {
-            self.refresh_share(only);
-        }
-        let mut order = std::mem::take(&mut self.node_mut(parent).active_siblings);
-        let is_before = |other: &u32| self.compare_siblings(*other, sibling).is_lt();
-        let next = self.insert_hint + 1;
-        let is_next = order.get(self.insert_hint).is_some_and(is_before)
-            && order.get(next).is_none_or(|other| !is_before(other));
-        let at = match is_next {
-            true => next,
-            false => order.partition_point(is_before),
-        };
-        order.insert(at, sibling);
-        if order.len() > SHORT_LIST_LEN {
-            self.insert_hint = at;
-        }
-        self.node_mut(parent).active_siblings = order;
-    }
-
-    /// Computes a sibling's share from its current allocation.
-    fn share_of(&self, sibling: u32) -> DominantShare {
-        let node = self.node(sibling >> 1);
-        let (usage, weight) = match sibling & 1 {
-            1 => (&node.own, DEFAULT_WEIGHT),
-            _ => (&node.subtree, node.weight),
-        };
-        DominantShare::compute(
-            &self.share_basis,
-            &usage.amounts,
-            weight,
-            usage.allocation_count,
-        )
-    }
-
-    fn refresh_share(&mut self, sibling: u32) {
-        self.sibling_shares[(sibling & 1) as usize][(sibling >> 1) as usize] =
-            self.share_of(sibling);
-    }
-
-    fn is_sibling_active(&self, sibling: u32) -> bool {
-        let node = self.node(sibling >> 1);
-        match sibling & 1 {
-            1 => node.own.active_count > 0,
-            _ => node.subtree.active_count > 0,
-        }
-    }
-
-    fn remove_sibling(&mut self, parent: u32, sibling: u32) {
-        let mut order = std::mem::take(&mut self.node_mut(parent).active_siblings);
-        let at = position_of(&order, sibling, |other| {
-            self.compare_siblings(other, sibling)
-        });
-        remove_at(&mut order, at, sibling);
-        self.node_mut(parent).active_siblings = order;
-    }
-
     // ------------------------------------------------------------ allocations
 
     /// Adds (`sign` 1) or subtracts (`sign` -1) `amounts` for the client and its ancestors, and
@@ -575,19 +465,19 @@ impl RoleTree {
         allocation_count: u64,
     ) {
         let entry = self.client_mut(client);
-        entry.amounts.add_scaled(amounts, sign);
+        entry.amounts.add_signed(amounts, sign);
         entry.allocation_count += allocation_count;
         let node = entry.node;
         if !std::mem::replace(&mut entry.dirty, true) {
             self.dirty_clients.push(client);
         }
         let own = &mut self.node_mut(node).own;
-        own.amounts.add_scaled(amounts, sign);
+        own.amounts.add_signed(amounts, sign);
         own.allocation_count += allocation_count;
         let mut at = node;
         while at != ROOT {
             let entry = self.node_mut(at);
-            entry.subtree.amounts.add_scaled(amounts, sign);
+            entry.subtree.amounts.add_signed(amounts, sign);
             entry.subtree.allocation_count += allocation_count;
             let parent = entry.parent;
             self.mark_node_dirty(at);
@@ -601,27 +491,23 @@ impl RoleTree {
         *agents = agents.saturating_add_signed(delta);
     }
 
-    // ------------------------------------------------------------ sorting
+    // ------------------------------------------------------------ totals and weights
 
     /// Adjusts the cluster total by the difference between `before` and `after`.
     pub(crate) fn change_total(&mut self, before: &ScalarAmounts, after: &ScalarAmounts) {
         if before != after {
-            self.share_basis.total.subtract(before);
-            self.share_basis.total.add(after);
+            self.share_basis.change_total(before, after);
             self.needs_full_sort = true;
         }
     }
 
     pub(crate) fn total(&self) -> &ScalarAmounts {
-        &self.share_basis.total
+        self.share_basis.total()
     }
 
     /// Excludes the dimension from fair sharing.
     pub(crate) fn exclude(&mut self, dimension: usize) {
-        if self.share_basis.excluded.len() <= dimension {
-            self.share_basis.excluded.resize(dimension + 1, false);
-        }
-        self.share_basis.excluded[dimension] = true;
+        self.share_basis.exclude(dimension);
         self.needs_full_sort = true;
     }
 
@@ -658,129 +544,16 @@ impl RoleTree {
             self.dirty_nodes.push(node);
         }
     }
-
-    /// Restores the order of all lists. Normally only dirty entries are moved. If the cluster total
-    /// changed, any share may have changed, so all lists are re-sorted.
-    pub(crate) fn sort(&mut self) {
-        if self.needs_full_sort {
-            self.needs_full_sort = false;
-            self.sort_all();
-            return;
-        }
-        while let Some(client) = self.dirty_clients.pop() {
-            if self.clients[client as usize]
-                .as_ref()
-                .is_some_and(|it| it.dirty)
-            {
-                self.reposition_client(client);
-            }
-        }
-        while let Some(node) = self.dirty_nodes.pop() {
-            if self.nodes[node as usize]
-                .as_ref()
-                .is_some_and(|it| it.dirty)
-            {
-                self.reposition_node(node);
-            }
-        }
-    }
-
-    fn reposition_client(&mut self, client: u32) {
-        let entry = self.client(client);
-        let share = DominantShare::compute(
-            &self.share_basis,
-            &entry.amounts,
-            DEFAULT_WEIGHT,
-            entry.allocation_count,
-        );
-        let (is_active, node) = (entry.is_active, entry.node);
-        self.client_mut(client).dirty = false;
-        if !is_active {
-            self.shares[client as usize].0 = share;
-            return;
-        }
-        self.moves += 1;
-        let mut list = std::mem::take(&mut self.node_mut(node).active_clients);
-        let from = position_of(&list, client, |other| self.compare_clients(other, client));
-        self.shares[client as usize].0 = share;
-        move_in_order(&mut list, from, client, |other| {
-            self.compare_clients(other, client)
-        });
-        self.node_mut(node).active_clients = list;
-    }
-
-    fn reposition_node(&mut self, node: u32) {
-        let entry = self.node_mut(node);
-        entry.dirty = false;
-        let parent = entry.parent;
-        self.reposition_sibling(node, sibling_id(node, true));
-        self.reposition_sibling(parent, sibling_id(node, false));
-    }
-
-    fn reposition_sibling(&mut self, parent: u32, sibling: u32) {
-        // The share of an inactive sibling or an only child is never read.
-        if self.node(parent).active_siblings.len() < 2 || !self.is_sibling_active(sibling) {
-            return;
-        }
-        let mut order = std::mem::take(&mut self.node_mut(parent).active_siblings);
-        let from = position_of(&order, sibling, |other| {
-            self.compare_siblings(other, sibling)
-        });
-        self.refresh_share(sibling);
-        self.moves += 1;
-        move_in_order(&mut order, from, sibling, |other| {
-            self.compare_siblings(other, sibling)
-        });
-        self.node_mut(parent).active_siblings = order;
-    }
-
-    fn sort_all(&mut self) {
-        self.sorts += 1;
-        self.dirty_clients.clear();
-        self.dirty_nodes.clear();
-        for (it, share) in self.clients.iter_mut().zip(&mut self.shares) {
-            if let Some(it) = it {
-                share.0 = DominantShare::compute(
-                    &self.share_basis,
-                    &it.amounts,
-                    DEFAULT_WEIGHT,
-                    it.allocation_count,
-                );
-                it.dirty = false;
-            }
-        }
-        for at in 0..self.nodes.len() as u32 {
-            if let Some(it) = &mut self.nodes[at as usize] {
-                it.dirty = false;
-                self.refresh_share(sibling_id(at, false));
-                self.refresh_share(sibling_id(at, true));
-            }
-        }
-        for at in 0..self.nodes.len() {
-            let Some(node) = &mut self.nodes[at] else {
-                continue;
-            };
-            let mut order = std::mem::take(&mut node.active_siblings);
-            let mut active_clients = std::mem::take(&mut node.active_clients);
-            let queue = order.make_contiguous();
-            queue.sort_unstable_by(|one, other| self.compare_siblings(*one, *other));
-            let queue = active_clients.make_contiguous();
-            queue.sort_unstable_by(|one, other| self.compare_clients(*one, *other));
-            if let Some(node) = &mut self.nodes[at] {
-                node.active_siblings = order;
-                node.active_clients = active_clients;
-            }
-        }
-    }
 }
 
 impl RoleNode {
-    fn new(role: Option<Role>, parent: u32, weight: u64) -> RoleNode {
+    fn new(role: Option<Role>, parent: u32, depth: u32, weight: u64) -> RoleNode {
         let last_slash = role.as_ref().and_then(|it| it.as_str().rfind('/'));
         RoleNode {
             role,
             name_offset: last_slash.map_or(0, |it| it as u32 + 1),
             parent,
+            depth,
             weight,
             child_count: 0,
             client_count: 0,
@@ -789,39 +562,9 @@ impl RoleNode {
             own: SiblingUsage::default(),
             active_siblings: VecDeque::new(),
             active_clients: VecDeque::new(),
+            last_sibling_move: 0,
+            last_client_move: 0,
             dirty: false,
         }
     }
-}
-
-/// Returns the index of `item` in the sorted list. Checks the front first, because the changed
-/// entry is usually the one just served.
-fn position_of(list: &VecDeque<u32>, item: u32, compare: impl Fn(u32) -> Ordering) -> usize {
-    match list.front() == Some(&item) {
-        true => 0,
-        false => list.partition_point(|other| compare(*other).is_lt()),
-    }
-}
-
-/// Removes `item` at a known index. Searching for it would make emptying a long list quadratic.
-fn remove_at(list: &mut VecDeque<u32>, at: usize, item: u32) {
-    debug_assert_eq!(list.get(at), Some(&item));
-    list.remove(at);
-}
-
-/// Moves `item` from index `from` to its sorted position; the other entries must be sorted.
-/// `compare` compares another entry to `item`.
-fn move_in_order(
-    list: &mut VecDeque<u32>,
-    from: usize,
-    item: u32,
-    compare: impl Fn(u32) -> Ordering,
-) {
-    remove_at(list, from, item);
-    // A served entry often moves to the very back, so check that first.
-    let to = match list.back() {
-        Some(last) if compare(*last).is_lt() => list.len(),
-        _ => list.partition_point(|other| compare(*other).is_lt()),
-    };
-    list.insert(to, item);
 }

@@ -3,24 +3,33 @@
 use super::{ROOT, RoleTree};
 use crate::bitset::BitSet;
 
-/// A depth-first walk over the active clients in DRF order, omitting skipped clients. The tree's
-/// order must not change during the walk, but allocations may.
+/// A depth-first walk over the active clients in DRF order, omitting skipped clients. The lists
+/// must be sorted ([`RoleTree::reorder`]) and must not change during the walk, but allocations may.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClientWalk {
     stack: Vec<(u32, usize)>,
     clients: Option<(u32, usize)>,
     /// Whether to skip roles without a guarantee entirely.
     only_guaranteed: bool,
+    /// Number of top-level roles at the front that have no guarantee in their subtree.
+    leading_without_guarantee: usize,
     /// Number of skipped clients, for work accounting.
     pub(crate) skipped: u32,
 }
 
 impl ClientWalk {
     /// Restarts the walk at the first client.
+    ///
+    /// Between two walks with `only_guaranteed`, the tree may change only by allocations to clients
+    /// with a guarantee. Those move their roles backward, so the leading roles stay the same.
     pub(crate) fn restart(&mut self, only_guaranteed: bool) {
         self.only_guaranteed = only_guaranteed;
         self.stack.clear();
-        self.stack.push((ROOT, 0));
+        let first = match only_guaranteed {
+            true => self.leading_without_guarantee,
+            false => 0,
+        };
+        self.stack.push((ROOT, first));
         self.clients = None;
         self.skipped = 0;
     }
@@ -47,7 +56,17 @@ impl ClientWalk {
                 self.clients = None;
             }
             let (node, at) = self.stack.last_mut()?;
-            match tree.node(*node).active_siblings.get(*at) {
+            let siblings = &tree.node(*node).active_siblings;
+            if self.only_guaranteed {
+                let has_guarantee = |it: &u32| tree.guaranteed_subtrees.contains(it >> 1);
+                let skipped = siblings.range(*at..).position(has_guarantee);
+                let is_leading = *node == ROOT && *at == self.leading_without_guarantee;
+                *at = skipped.map_or(siblings.len(), |it| *at + it);
+                if is_leading {
+                    self.leading_without_guarantee = *at;
+                }
+            }
+            match siblings.get(*at) {
                 None => {
                     self.stack.pop();
                 }

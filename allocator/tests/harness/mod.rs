@@ -98,8 +98,9 @@ impl AllocatorHarness {
         self.allocator.check_invariants();
         while self.allocator.sync_next_role_batch() {}
         self.allocator.check_invariants();
+        // A copy, because the call sorts the role tree, which the next command must not rely on.
         assert_eq!(
-            self.allocator.client_order(),
+            self.allocator.clone().client_order(),
             self.oracle.client_order(),
             "order of clients"
         );
