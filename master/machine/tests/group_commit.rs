@@ -176,7 +176,8 @@ fn offers_are_delayed_only_for_a_lagging_framework() {
             step(&mut leader, &mut harness, &update);
         }
         harness.now = harness.now + Duration::from_millis(ack_latency_ms);
-        step(&mut leader, &mut harness, "agent a2 term=1");
+        let second_agent = "agent a2 term=1 host=h2 addr=127.0.0.1:5052";
+        step(&mut leader, &mut harness, second_agent);
         commit(&mut leader, &harness);
         let acknowledgement = "acknowledge c1 t1 agent=m1-S0 uuid=2";
         step(&mut leader, &mut harness, acknowledgement);
