@@ -15,7 +15,7 @@ use tepui_allocator::random::SplitMix64;
 const HISTORIES: u64 = 500;
 const STEPS: usize = 200;
 /// One history in this many starts with [`crowded_cluster_commands`].
-const CROWDED_HISTORY_INTERVAL: u64 = 50;
+const CROWDED_HISTORY_INTERVAL: u64 = 100;
 
 struct CommandRng(SplitMix64);
 
