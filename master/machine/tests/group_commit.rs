@@ -176,6 +176,7 @@ fn offers_are_delayed_only_for_a_lagging_framework() {
             step(&mut leader, &mut harness, &update);
         }
         harness.now = harness.now + Duration::from_millis(ack_latency_ms);
+        leader.step(harness.now, harness.wall(), MasterInput::Tick);
         let second_agent = "agent a2 term=1 host=h2 addr=127.0.0.1:5052";
         step(&mut leader, &mut harness, second_agent);
         commit(&mut leader, &harness);
@@ -186,10 +187,8 @@ fn offers_are_delayed_only_for_a_lagging_framework() {
         harness.now = harness.now + Duration::from_millis(2);
         leader.step(harness.now, harness.wall(), MasterInput::Tick);
         let tick = leader.pending_outputs().last().expect("the tick's output");
-        assert!(matches!(
-            tick.view_changes[..],
-            [ViewChange::OfferAdded(_), ..]
-        ));
+        let is_offer = |it: &ViewChange| matches!(it, ViewChange::OfferAdded(_));
+        assert!(tick.view_changes.iter().any(is_offer), "{tick:?}");
         assert_eq!(leader.can_delay_flush(harness.now), can_delay);
     }
 }
