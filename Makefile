@@ -117,7 +117,7 @@ lint: setup ## Check formatting and run clippy and the Python and shell linters,
 lint-deploy: ## Lint and validate the packaging, playbooks, formula and templates, as in CI
 	@set -e; for script in tests/deploy/*/lint.sh; do echo "==> $$script"; $$script; done
 
-bench: setup ## Run five minutes of benchmarks and write a report to target/bench/index.html
+bench: setup ## Run up to 15 minutes of benchmarks and write a report to target/bench/index.html
 	$(CARGO) build --release $(PRODUCT) --bin tepui-bench
 	target/release/tepui-bench tour --out target/bench
 

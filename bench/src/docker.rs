@@ -18,6 +18,10 @@ use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 use tepui_scheduler_api::{Driver, Event, Events, Session, task, v1};
 
+/// The image that `scripts/test-image.sh` builds.
+pub(crate) const DEFAULT_IMAGE: &str = "tepui-test:1";
+pub(crate) const DEFAULT_SOCKET: &str = "/var/run/docker.sock";
+
 /// Options of `tepui-bench docker`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct DockerOptions {
@@ -25,30 +29,16 @@ pub(crate) struct DockerOptions {
     #[arg(long, default_value_t = 20, value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
     launches: usize,
     /// Image to run; it must already be present and contain `sleep`
-    #[arg(long, default_value = "tepui-test:1")]
+    #[arg(long, default_value = DEFAULT_IMAGE)]
     image: String,
     /// Path of the Docker engine's socket
-    #[arg(long, default_value = "/var/run/docker.sock")]
+    #[arg(long, default_value = DEFAULT_SOCKET)]
     docker_socket: String,
 }
 
 /// Runs the benchmark and returns its JSON report.
 pub(crate) async fn run(options: DockerOptions) -> Result<Value> {
-    let docker =
-        Docker::connect_with_unix(&options.docker_socket, 120, bollard::API_DEFAULT_VERSION)?
-            .negotiate_version()
-            .await
-            .context("cannot connect to the Docker engine; start one with scripts/docker.sh")?;
-    docker
-        .inspect_image(&options.image)
-        .await
-        .with_context(|| {
-            format!(
-                "the Docker engine has no image {}; build it with scripts/test-image.sh",
-                options.image
-            )
-        })?;
-
+    let docker = connect(&options.docker_socket, &options.image).await?;
     let dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
     let masters = cluster::LocalMasters::start(dir.path(), 1).await?;
     let master = masters.addresses()[0];
@@ -90,8 +80,36 @@ pub(crate) async fn run(options: DockerOptions) -> Result<Value> {
     }))
 }
 
-async fn launch_direct(docker: &Docker, image: &str, index: usize) -> Result<Duration> {
-    let name = format!("tepui-bench-bare-{}-{index}", std::process::id());
+/// Connects to the engine and checks that it has the image.
+pub(crate) async fn connect(socket: &str, image: &str) -> Result<Docker> {
+    let connected = async {
+        let docker = Docker::connect_with_unix(socket, 120, bollard::API_DEFAULT_VERSION)?;
+        docker.negotiate_version().await
+    };
+    let docker = connected
+        .await
+        .context("cannot connect to the Docker engine; start one with scripts/docker.sh")?;
+    docker.inspect_image(image).await.with_context(|| {
+        format!("the Docker engine has no image {image}; build it with scripts/test-image.sh")
+    })?;
+    Ok(docker)
+}
+
+/// Returns whether the default engine runs and has the default image.
+pub(crate) fn has_default_image() -> bool {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    runtime.is_ok_and(|it| it.block_on(connect(DEFAULT_SOCKET, DEFAULT_IMAGE)).is_ok())
+}
+
+/// Returns the name of a container that is started without an agent.
+pub(crate) fn bare_name(index: usize) -> String {
+    format!("tepui-bench-bare-{}-{index}", std::process::id())
+}
+
+/// Starts a container that sleeps, on the host's network.
+pub(crate) async fn create_and_start(docker: &Docker, image: &str, name: &str) -> Result<()> {
     let body = ContainerCreateBody {
         image: Some(image.to_owned()),
         cmd: Some(vec!["sleep".into(), "1000".into()]),
@@ -101,15 +119,24 @@ async fn launch_direct(docker: &Docker, image: &str, index: usize) -> Result<Dur
         }),
         ..Default::default()
     };
-    let options = CreateContainerOptionsBuilder::default().name(&name).build();
-    let started = Instant::now();
+    let options = CreateContainerOptionsBuilder::default().name(name).build();
     docker.create_container(Some(options), body).await?;
-    docker
-        .start_container(&name, None::<StartContainerOptions>)
-        .await?;
-    let elapsed = started.elapsed();
+    let started = docker.start_container(name, None::<StartContainerOptions>);
+    Ok(started.await?)
+}
+
+/// Kills and removes a container.
+pub(crate) async fn remove(docker: &Docker, name: &str) -> Result<()> {
     let force = RemoveContainerOptionsBuilder::default().force(true).build();
-    docker.remove_container(&name, Some(force)).await?;
+    Ok(docker.remove_container(name, Some(force)).await?)
+}
+
+async fn launch_direct(docker: &Docker, image: &str, index: usize) -> Result<Duration> {
+    let name = bare_name(index);
+    let started = Instant::now();
+    create_and_start(docker, image, &name).await?;
+    let elapsed = started.elapsed();
+    remove(docker, &name).await?;
     Ok(elapsed)
 }
 

@@ -53,7 +53,7 @@ enum BenchCommand {
     Plot(plot::PlotOptions),
     /// Write an HTML report from result files
     Report(page::ReportOptions),
-    /// Run the benchmark suite (takes a few minutes) and write an HTML report
+    /// Run the benchmark suite (takes up to 15 minutes) and write an HTML report
     Tour(suite::SuiteOptions),
     /// Generate a random job trace for the `trace` workload
     GenerateTrace(trace::GenerateTraceOptions),

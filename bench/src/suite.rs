@@ -1,6 +1,10 @@
-//! `tour`: runs a suite of workloads, sized to finish in a few minutes, and writes an HTML report.
+//! `tour`: runs a suite of workloads, sized to finish in about a quarter of an hour, and writes an HTML report.
 
-use crate::harness::{interrupt, report, result::RunResults, runner, table, workload::Workload};
+use crate::{
+    cluster_workloads::peers,
+    docker,
+    harness::{interrupt, report, result::RunResults, runner, table, workload::Workload},
+};
 use anyhow::{Context, Result};
 use std::{path::PathBuf, time::Instant};
 
@@ -10,7 +14,7 @@ pub(crate) struct SuiteOptions {
     /// Output directory for the HTML report and the result files
     #[arg(long, default_value = "target/bench")]
     out: PathBuf,
-    /// Use smaller sizes to preview the report; takes about half a minute
+    /// Use smaller sizes to preview the report
     #[arg(long)]
     quick: bool,
     /// Run only workloads whose name contains one of these strings
@@ -30,7 +34,19 @@ struct SuiteEntry {
 impl SuiteEntry {
     /// Returns whether each sample of this workload takes one second.
     fn samples_take_one_second(&self) -> bool {
-        matches!(self.workload, "offers" | "launch")
+        matches!(self.workload, "offers" | "launch" | "launch-transports")
+    }
+
+    /// Returns what this host lacks for the workload, if anything.
+    fn missing_prerequisite(&self) -> Option<&'static str> {
+        match self.workload {
+            "peers" if !peers::nomad_is_installed() => Some("`nomad` in PATH or in NOMAD"),
+            "peers" if !rustix::process::geteuid().is_root() => Some("root"),
+            "peers" | "docker-instances" if !docker::has_default_image() => {
+                Some("a Docker engine with the image from scripts/test-image.sh")
+            }
+            _ => None,
+        }
     }
 }
 
@@ -126,6 +142,12 @@ const SUITE: &[SuiteEntry] = &[
         quick_sizes: &["20"],
     },
     SuiteEntry {
+        workload: "launch-transports",
+        parameters: &[],
+        sizes: &["1000"],
+        quick_sizes: &["20"],
+    },
+    SuiteEntry {
         workload: "tasks",
         parameters: &[],
         sizes: &["1", "4"],
@@ -155,6 +177,24 @@ const SUITE: &[SuiteEntry] = &[
         sizes: &["200"],
         quick_sizes: &["20"],
     },
+    SuiteEntry {
+        workload: "leader-failover",
+        parameters: &[],
+        sizes: &["5000"],
+        quick_sizes: &["100"],
+    },
+    SuiteEntry {
+        workload: "docker-instances",
+        parameters: &[],
+        sizes: &["20"],
+        quick_sizes: &["2"],
+    },
+    SuiteEntry {
+        workload: "peers",
+        parameters: &[],
+        sizes: &["200"],
+        quick_sizes: &["5"],
+    },
 ];
 
 /// Runs the suite and returns the process exit code.
@@ -168,7 +208,7 @@ pub(crate) fn run(workloads: &[&'static Workload], options: &SuiteOptions) -> Re
         .with_context(|| format!("cannot create {}", out_dir.display()))?;
     let report_path = out_dir.join("index.html");
     let mut all_results: Vec<RunResults> = Vec::new();
-    let mut failures = Vec::new();
+    let (mut failures, mut skipped) = (Vec::new(), Vec::new());
     let is_selected = |name: &str| {
         options.only.is_empty() || options.only.iter().any(|it| name.contains(it.as_str()))
     };
@@ -178,6 +218,11 @@ pub(crate) fn run(workloads: &[&'static Workload], options: &SuiteOptions) -> Re
         let Some(workload) = workloads.iter().find(|it| it.name == entry.workload) else {
             continue;
         };
+        if let Some(missing) = entry.missing_prerequisite() {
+            skipped.push(format!("{} was skipped: it needs {missing}", workload.name));
+            report::write(&report_path, &all_results, &failures, &skipped)?;
+            continue;
+        }
         eprintln!(
             "{:4.0} s  {} of {}: {} {}",
             started.elapsed().as_secs_f64(),
@@ -203,7 +248,7 @@ pub(crate) fn run(workloads: &[&'static Workload], options: &SuiteOptions) -> Re
             }
             Err(error) => failures.push((entry.workload.to_owned(), format!("{error:#}"))),
         }
-        report::write(&report_path, &all_results, &failures)?;
+        report::write(&report_path, &all_results, &failures, &skipped)?;
         if interrupt::is_requested() {
             break;
         }
@@ -211,6 +256,9 @@ pub(crate) fn run(workloads: &[&'static Workload], options: &SuiteOptions) -> Re
     print!("{}", table::format_goal_results(&all_results));
     for (name, error) in &failures {
         println!("{name} failed: {error}");
+    }
+    for note in &skipped {
+        println!("{note}");
     }
     println!("{}", report_path.display());
     Ok(match interrupt::is_requested() {

@@ -34,7 +34,7 @@ pub(crate) fn run(options: &ReportOptions) -> Result<()> {
         .iter()
         .map(|it| RunResults::read(it))
         .collect::<Result<_>>()?;
-    write(&options.out, &runs, &[])
+    write(&options.out, &runs, &[], &[])
 }
 
 const STYLE: &str = "
@@ -51,15 +51,20 @@ td.missed { color: #b03a00; font-weight: 600 } td.open { color: #777 }
 ";
 
 /// Writes the report: a summary of the goals, then one section per result. `failures` lists the
-/// workloads without a result, each with its error.
+/// workloads without a result, each with its error, and `notes` are shown below them.
 ///
 /// # Errors
 /// Fails if the file cannot be written.
-pub(crate) fn write(path: &Path, runs: &[RunResults], failures: &[(String, String)]) -> Result<()> {
-    write_atomically(path, &render_page(runs, failures))
+pub(crate) fn write(
+    path: &Path,
+    runs: &[RunResults],
+    failures: &[(String, String)],
+    notes: &[String],
+) -> Result<()> {
+    write_atomically(path, &render_page(runs, failures, notes))
 }
 
-fn render_page(runs: &[RunResults], failures: &[(String, String)]) -> String {
+fn render_page(runs: &[RunResults], failures: &[(String, String)], notes: &[String]) -> String {
     let mut out = format!(
         "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\n<meta \
          name=\"viewport\" content=\"width=device-width\">\n<title>Tepui benchmark \
@@ -76,6 +81,9 @@ fn render_page(runs: &[RunResults], failures: &[(String, String)]) -> String {
             escape(name),
             escape(error)
         );
+    }
+    for note in notes {
+        let _ = writeln!(out, "<p>{}</p>", escape(note));
     }
     for it in runs {
         out += &render_workload(it);
@@ -270,7 +278,12 @@ mod tests {
             }],
             ..RunResults::default()
         };
-        let page = render_page(&[results], &[("x".into(), "a & b".into())]);
+        let page = render_page(
+            &[results],
+            &[("x".into(), "a & b".into())],
+            &["y <skipped>".into()],
+        );
+        assert!(page.contains("y &lt;skipped&gt;"));
         assert!(page.contains("<svg") && page.ends_with("</html>\n"));
         assert!(page.contains("cycle &lt;1&gt;") && page.contains("a &amp; b"));
         // The only URLs are XML namespaces.

@@ -1,0 +1,143 @@
+//! `docker-instances`: the time until a service's Docker containers run, against the engine alone.
+
+use super::{cluster, marathon::MarathonBenchClient, wait::wait_for};
+use crate::{
+    cluster::{LocalMasters, start_agent, start_marathon},
+    docker::{self, DEFAULT_IMAGE, DEFAULT_SOCKET},
+    harness::{
+        measurement::Measurement,
+        parameters::{number, text},
+        workload::{GoalStatistic, NO_LIMIT, Workload, goal},
+    },
+};
+use anyhow::Result;
+use bollard::{Docker, query_parameters::ListContainersOptionsBuilder};
+use futures_util::future::join_all;
+use reqwest::Method;
+use serde_json::{Value, json};
+use std::{
+    collections::HashMap,
+    time::{Duration, Instant},
+};
+
+const SERVICE: &str = "POST until all instances run";
+const ENGINE: &str = "parallel create and start";
+
+const AGENT_FLAGS: &[&str] = &[
+    "--containerizers=docker",
+    "--docker_remove_delay=0secs",
+    "--resources=cpus:64;mem:65536;disk:65536;ports:[31000-32000]",
+];
+
+pub(super) static WORKLOAD: Workload = Workload {
+    name: "docker-instances",
+    description: "a service starts Docker containers on one agent; the baseline sends as many \
+         create and start calls to the same engine, all at once",
+    parameters: &[
+        number("instances", 20, 1, 200, "containers per sample"),
+        text(
+            "image",
+            "image with `sleep`; must already be present in the engine (default tepui-test:1)",
+        ),
+    ],
+    size: Some("instances"),
+    sizes: &[],
+    repeats: 5,
+    goals: &[goal(
+        SERVICE,
+        GoalStatistic::MedianRatio(ENGINE),
+        NO_LIMIT,
+        1.1,
+    )],
+    estimate_memory: |values| (400 << 20) + values.number("instances") * (15 << 20),
+    run: |measure| cluster::block_on(run(measure)),
+};
+
+/// The containers of one sample, and the two ways to start them.
+struct Containers {
+    engine: Docker,
+    marathon: MarathonBenchClient,
+    image: String,
+    count: u64,
+}
+
+async fn run(measure: &mut Measurement) -> Result<()> {
+    let image = match measure.values.text("image") {
+        "" => DEFAULT_IMAGE,
+        image => image,
+    };
+    let engine = docker::connect(DEFAULT_SOCKET, image).await?;
+    let dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
+    let masters = LocalMasters::start(dir.path(), 1).await?;
+    let _agent = start_agent(dir.path(), masters.addresses()[0], AGENT_FLAGS).await?;
+    let context = cluster::local_context(masters.addresses());
+    let marathon = start_marathon(dir.path(), &context, &[]).await?;
+    let containers = Containers {
+        engine,
+        marathon: MarathonBenchClient::for_process(&marathon)?,
+        image: image.to_owned(),
+        count: measure.number("instances"),
+    };
+    containers.marathon.wait_for_leader().await?;
+    // Warm-up, which also waits for the agent to register.
+    containers.start_as_service().await?;
+    measure.begin_phase(SERVICE, measure.repeats);
+    for _ in 0..measure.repeats {
+        measure.record_duration(ENGINE, containers.start_directly().await?);
+        measure.record_duration(SERVICE, containers.start_as_service().await?);
+        if !measure.finish_step() {
+            break;
+        }
+    }
+    measure.mark_as_baseline(ENGINE);
+    Ok(())
+}
+
+impl Containers {
+    /// Returns the time until the engine has started all containers, and removes them.
+    async fn start_directly(&self) -> Result<Duration> {
+        let names: Vec<String> = (0..self.count as usize).map(docker::bare_name).collect();
+        let start = |name| docker::create_and_start(&self.engine, &self.image, name);
+        let started_at = Instant::now();
+        let started = join_all(names.iter().map(|name| start(name))).await;
+        let elapsed = started_at.elapsed();
+        let removed = join_all(names.iter().map(|it| docker::remove(&self.engine, it))).await;
+        started.into_iter().chain(removed).collect::<Result<()>>()?;
+        Ok(elapsed)
+    }
+
+    /// Returns the time until the scheduler reports all instances as running, and removes them.
+    async fn start_as_service(&self) -> Result<Duration> {
+        let label = format!("tepui-bench-instances={}", std::process::id());
+        let app = json!({
+            "id": "/docker", "args": ["sleep", "1000"], "cpus": 0.1, "mem": 32,
+            "instances": self.count, "portDefinitions": [], "taskKillGracePeriodSeconds": 0,
+            "container": {
+                "type": "DOCKER",
+                "docker": {
+                    "image": self.image,
+                    "parameters": [{ "key": "label", "value": label }],
+                },
+            },
+        });
+        let marathon = &self.marathon;
+        let events = marathon.subscribe_events().await?;
+        let started_at = Instant::now();
+        marathon.request(Method::POST, "/v2/apps", &app).await?;
+        let running = events.wait_for_running(self.count).await;
+        let elapsed = started_at.elapsed();
+
+        let path = "/v2/apps/docker?force=true";
+        marathon.request(Method::DELETE, path, &Value::Null).await?;
+        marathon.wait_for_deployments().await?;
+        let filters = HashMap::from([("label", vec![label.as_str()])]);
+        let options = ListContainersOptionsBuilder::default().all(true);
+        let options = options.filters(&filters).build();
+        wait_for("the agent to remove its containers", async || {
+            let containers = self.engine.list_containers(Some(options.clone()));
+            Ok(containers.await?.is_empty())
+        })
+        .await?;
+        running.map(|_| elapsed)
+    }
+}
