@@ -46,6 +46,10 @@ const AGENTS_LOADED_PER_STEP: usize = 32;
 /// re-registrations that the first offers need would wait for thousands of other agents.
 const AGENT_LOAD_INTERVAL: Duration = Duration::from_millis(4);
 
+/// How long after recovery that interval applies. It is short, because shares omit the tasks of
+/// agents that are not loaded yet.
+const AGENT_LOAD_PACING: Duration = Duration::from_millis(500);
+
 /// Decides when the allocator runs: periodically, and shortly after events that trigger it.
 #[derive(Debug)]
 pub(crate) struct AllocationSchedule {
@@ -63,6 +67,8 @@ pub(crate) struct AllocationSchedule {
     agents_to_load: Vec<AgentId>,
     // When the next batch of `agents_to_load` is due.
     load_at: Instant,
+    // Batches follow each other without a pause from then on.
+    load_pacing_ends_at: Instant,
     // Parsed resource usage of recently loaded tasks and executors.
     task_usage_cache: ResourceParseCache<u8, ResourcesByRole>,
     executor_usage_cache: ResourceParseCache<wire::Resource, ResourcesByRole>,
@@ -118,6 +124,7 @@ impl AllocationSchedule {
             loaded_agents: BTreeSet::new(),
             agents_to_load: Vec::new(),
             load_at: now,
+            load_pacing_ends_at: now,
             task_usage_cache: ResourceParseCache::default(),
             executor_usage_cache: ResourceParseCache::default(),
             task_resources_cache: ResourceParseCache::default(),
@@ -130,6 +137,7 @@ impl AllocationSchedule {
         agents.reverse();
         self.agents_to_load = agents;
         self.load_at = now;
+        self.load_pacing_ends_at = now + AGENT_LOAD_PACING;
     }
 
     /// Schedules a run after a change that may make an offer possible.
@@ -276,7 +284,8 @@ impl Machine {
             return;
         }
         // With quotas there are no offers until all agents are loaded, so a pause gains nothing.
-        if self.state.quotas().len() == 0 {
+        let is_paced = self.now < self.allocation_schedule.load_pacing_ends_at;
+        if is_paced && self.state.quotas().len() == 0 {
             self.allocation_schedule.load_at = self.now + AGENT_LOAD_INTERVAL;
         }
         for _ in 0..AGENTS_LOADED_PER_STEP {
