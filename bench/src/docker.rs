@@ -95,12 +95,12 @@ pub(crate) async fn connect(socket: &str, image: &str) -> Result<Docker> {
     Ok(docker)
 }
 
-/// Returns whether the default engine runs and has the default image.
-pub(crate) fn has_default_image() -> bool {
+/// Fails unless the default engine runs and has the default image.
+pub(crate) fn check_default_image() -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
-        .build();
-    runtime.is_ok_and(|it| it.block_on(connect(DEFAULT_SOCKET, DEFAULT_IMAGE)).is_ok())
+        .build()?;
+    runtime.block_on(async { connect(DEFAULT_SOCKET, DEFAULT_IMAGE).await.map(drop) })
 }
 
 /// Returns the name of a container that is started without an agent.

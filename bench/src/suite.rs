@@ -1,9 +1,9 @@
 //! `tour`: runs a suite of workloads, sized to finish in about a quarter of an hour, and writes an HTML report.
 
 use crate::{
-    cluster_workloads::peers,
+    cluster_workloads::{leader_failover, peers},
     docker,
-    harness::{interrupt, report, result::RunResults, runner, table, workload::Workload},
+    harness::{interrupt, memory, report, result::RunResults, runner, table, workload::Workload},
 };
 use anyhow::{Context, Result};
 use std::{path::PathBuf, time::Instant};
@@ -37,16 +37,15 @@ impl SuiteEntry {
         matches!(self.workload, "offers" | "launch" | "launch-transports")
     }
 
-    /// Returns what this host lacks for the workload, if anything.
-    fn missing_prerequisite(&self) -> Option<&'static str> {
+    /// Fails if this host lacks something that the workload needs at these sizes.
+    fn check_host(&self, workload: &'static Workload, sizes: &[&str]) -> Result<()> {
         match self.workload {
-            "peers" if !peers::nomad_is_installed() => Some("`nomad` in PATH or in NOMAD"),
-            "peers" if !rustix::process::geteuid().is_root() => Some("root"),
-            "peers" | "docker-instances" if !docker::has_default_image() => {
-                Some("a Docker engine with the image from scripts/test-image.sh")
-            }
-            _ => None,
+            "peers" => peers::check_host().and_then(|()| docker::check_default_image())?,
+            "docker-instances" => docker::check_default_image()?,
+            "leader-failover" => leader_failover::check_host(sizes[0].parse()?)?,
+            _ => {}
         }
+        runner::validate_arguments(workload, self.parameters, sizes, memory::available_bytes())
     }
 }
 
@@ -181,7 +180,7 @@ const SUITE: &[SuiteEntry] = &[
         workload: "leader-failover",
         parameters: &[],
         sizes: &["5000"],
-        quick_sizes: &["100"],
+        quick_sizes: &["2000"],
     },
     SuiteEntry {
         workload: "docker-instances",
@@ -218,11 +217,6 @@ pub(crate) fn run(workloads: &[&'static Workload], options: &SuiteOptions) -> Re
         let Some(workload) = workloads.iter().find(|it| it.name == entry.workload) else {
             continue;
         };
-        if let Some(missing) = entry.missing_prerequisite() {
-            skipped.push(format!("{} was skipped: it needs {missing}", workload.name));
-            report::write(&report_path, &all_results, &failures, &skipped)?;
-            continue;
-        }
         eprintln!(
             "{:4.0} s  {} of {}: {} {}",
             started.elapsed().as_secs_f64(),
@@ -236,6 +230,11 @@ pub(crate) fn run(workloads: &[&'static Workload], options: &SuiteOptions) -> Re
         } else {
             entry.sizes
         };
+        if let Err(error) = entry.check_host(workload, sizes) {
+            skipped.push(format!("{} was skipped: {error:#}", workload.name));
+            report::write(&report_path, &all_results, &failures, &skipped)?;
+            continue;
+        }
         let repeats = options
             .quick
             .then_some(3)
@@ -278,7 +277,7 @@ mod tests {
             let found = workloads.iter().find(|it| it.name == entry.workload);
             let workload = found.unwrap_or_else(|| panic!("unknown workload {}", entry.workload));
             for sizes in [entry.sizes, entry.quick_sizes] {
-                let checked = runner::validate_arguments(workload, entry.parameters, sizes);
+                let checked = runner::validate_arguments(workload, entry.parameters, sizes, None);
                 assert!(checked.is_ok(), "{}: {checked:?}", entry.workload);
             }
         }

@@ -1,9 +1,11 @@
 //! `docker-instances`: the time until a service's Docker containers run, against the engine alone.
 
-use super::{cluster, marathon::MarathonBenchClient, wait::wait_for};
+use super::{
+    cluster, containers::LabeledContainers, marathon::MarathonBenchClient, wait::wait_for,
+};
 use crate::{
     cluster::{LocalMasters, start_agent, start_marathon},
-    docker::{self, DEFAULT_IMAGE, DEFAULT_SOCKET},
+    docker::{self, DEFAULT_IMAGE},
     harness::{
         measurement::Measurement,
         parameters::{number, text},
@@ -11,14 +13,10 @@ use crate::{
     },
 };
 use anyhow::Result;
-use bollard::{Docker, query_parameters::ListContainersOptionsBuilder};
 use futures_util::future::join_all;
 use reqwest::Method;
 use serde_json::{Value, json};
-use std::{
-    collections::HashMap,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 const SERVICE: &str = "POST until all instances run";
 const ENGINE: &str = "parallel create and start";
@@ -54,8 +52,8 @@ pub(super) static WORKLOAD: Workload = Workload {
 };
 
 /// The containers of one sample, and the two ways to start them.
-struct Containers {
-    engine: Docker,
+struct Containers<'a> {
+    labeled: &'a LabeledContainers,
     marathon: MarathonBenchClient,
     image: String,
     count: u64,
@@ -65,17 +63,30 @@ async fn run(measure: &mut Measurement) -> Result<()> {
     let image = match measure.values.text("image") {
         "" => DEFAULT_IMAGE,
         image => image,
-    };
-    let engine = docker::connect(DEFAULT_SOCKET, image).await?;
+    }
+    .to_owned();
+    let label_value = format!("instances-{}", std::process::id());
+    let labeled = LabeledContainers::connect(&image, &label_value).await?;
+    let outcome = compare(measure, &labeled, image).await;
+    // After an error or Ctrl-C, the containers outlive the agent.
+    labeled.remove_all().await?;
+    outcome
+}
+
+async fn compare(
+    measure: &mut Measurement,
+    labeled: &LabeledContainers,
+    image: String,
+) -> Result<()> {
     let dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
     let masters = LocalMasters::start(dir.path(), 1).await?;
     let _agent = start_agent(dir.path(), masters.addresses()[0], AGENT_FLAGS).await?;
     let context = cluster::local_context(masters.addresses());
     let marathon = start_marathon(dir.path(), &context, &[]).await?;
     let containers = Containers {
-        engine,
+        labeled,
         marathon: MarathonBenchClient::for_process(&marathon)?,
-        image: image.to_owned(),
+        image,
         count: measure.number("instances"),
     };
     containers.marathon.wait_for_leader().await?;
@@ -93,22 +104,22 @@ async fn run(measure: &mut Measurement) -> Result<()> {
     Ok(())
 }
 
-impl Containers {
+impl Containers<'_> {
     /// Returns the time until the engine has started all containers, and removes them.
     async fn start_directly(&self) -> Result<Duration> {
         let names: Vec<String> = (0..self.count as usize).map(docker::bare_name).collect();
-        let start = |name| docker::create_and_start(&self.engine, &self.image, name);
+        let engine = &self.labeled.docker;
+        let start = |name| docker::create_and_start(engine, &self.image, name);
         let started_at = Instant::now();
         let started = join_all(names.iter().map(|name| start(name))).await;
         let elapsed = started_at.elapsed();
-        let removed = join_all(names.iter().map(|it| docker::remove(&self.engine, it))).await;
+        let removed = join_all(names.iter().map(|it| docker::remove(engine, it))).await;
         started.into_iter().chain(removed).collect::<Result<()>>()?;
         Ok(elapsed)
     }
 
     /// Returns the time until the scheduler reports all instances as running, and removes them.
     async fn start_as_service(&self) -> Result<Duration> {
-        let label = format!("tepui-bench-instances={}", std::process::id());
         let app = json!({
             "id": "/docker", "args": ["sleep", "1000"], "cpus": 0.1, "mem": 32,
             "instances": self.count, "portDefinitions": [], "taskKillGracePeriodSeconds": 0,
@@ -116,7 +127,7 @@ impl Containers {
                 "type": "DOCKER",
                 "docker": {
                     "image": self.image,
-                    "parameters": [{ "key": "label", "value": label }],
+                    "parameters": [{ "key": "label", "value": self.labeled.label }],
                 },
             },
         });
@@ -130,14 +141,8 @@ impl Containers {
         let path = "/v2/apps/docker?force=true";
         marathon.request(Method::DELETE, path, &Value::Null).await?;
         marathon.wait_for_deployments().await?;
-        let filters = HashMap::from([("label", vec![label.as_str()])]);
-        let options = ListContainersOptionsBuilder::default().all(true);
-        let options = options.filters(&filters).build();
-        wait_for("the agent to remove its containers", async || {
-            let containers = self.engine.list_containers(Some(options.clone()));
-            Ok(containers.await?.is_empty())
-        })
-        .await?;
+        let are_removed = async || self.labeled.are_removed().await;
+        wait_for("the agent to remove its containers", are_removed).await?;
         running.map(|_| elapsed)
     }
 }

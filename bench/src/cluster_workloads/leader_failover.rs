@@ -11,7 +11,7 @@ use crate::{
         workload::{GoalStatistic, NO_LIMIT, PerformanceGoal, Workload, goal},
     },
 };
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
 const SMALL_FIRST_OFFER: &str = "first offer, small cluster";
 const DISCONNECTED: &str = "framework disconnected";
@@ -52,13 +52,29 @@ pub(super) static WORKLOAD: Workload = Workload {
     run: |measure| block_on(run(measure)),
 };
 
-async fn run(measure: &mut Measurement) -> Result<()> {
-    let [large, small] = ["agents", "small"].map(|size| ClusterSpec {
+fn cluster_spec(agents: u64, tasks_per_agent: u64) -> ClusterSpec {
+    ClusterSpec {
         masters: 3,
-        agents: measure.number(size) as usize,
+        agents: agents as usize,
         agents_per_connection: 1,
-        tasks_per_agent: measure.number("tasks_per_agent") as usize,
-    });
+        tasks_per_agent: tasks_per_agent as usize,
+    }
+}
+
+/// Fails if this host does not allow a connection for each of so many agents.
+pub(crate) fn check_host(agents: u64) -> Result<()> {
+    cluster_spec(agents, 0).check_open_file_limit()
+}
+
+async fn run(measure: &mut Measurement) -> Result<()> {
+    let [large, small] = ["agents", "small"]
+        .map(|size| cluster_spec(measure.number(size), measure.number("tasks_per_agent")));
+    ensure!(
+        small.agents < large.agents,
+        "small ({}) must be less than agents ({}); lower it with `-p small=`",
+        small.agents,
+        large.agents
+    );
     large.check_open_file_limit()?;
     measure.begin_phase("failovers", 2 * measure.repeats);
 

@@ -1,12 +1,14 @@
 //! Workloads that run a whole cluster over real sockets.
 //!
-//! The masters are the binaries in this executable's directory. Except in `tasks`, `pods`, `peers`
-//! and the upgrades of `discovery`, the agents are [`crate::noop_agent`]s, which start no processes,
-//! so only the cost of masters, agent links and frameworks is measured. Frameworks use only the
-//! public v1 API, so `-p master=HOST:PORT` can measure any Mesos v1 master with its own agents.
+//! The masters are the binaries in this executable's directory. Except in `tasks`, `pods`, `peers`,
+//! `docker-instances` and the upgrades of `discovery`, the agents are [`crate::noop_agent`]s, which
+//! start no processes, so only the cost of masters, agent links and frameworks is measured.
+//! Frameworks use only the public v1 API, so `-p master=HOST:PORT` can measure any Mesos v1
+//! master with its own agents.
 
 mod client;
 mod cluster;
+mod containers;
 pub(crate) mod discovery;
 mod docker_instances;
 mod elasticity;
@@ -19,7 +21,7 @@ mod launch;
 pub(crate) mod launch_command;
 mod launch_scaling;
 mod launch_transports;
-mod leader_failover;
+pub(crate) mod leader_failover;
 mod load;
 mod marathon;
 mod offers;

@@ -134,17 +134,18 @@ fn options_for(
     }
 }
 
-/// Checks that a workload accepts these parameters and sizes, ignoring the memory limit.
-#[cfg(test)]
+/// Checks that a workload accepts these parameters and sizes, and that it fits in the `available`
+/// bytes of memory.
 pub(crate) fn validate_arguments(
     workload: &'static Workload,
     parameters: &[&str],
     sizes: &[&str],
+    available: Option<u64>,
 ) -> Result<()> {
     build_plan(
         &[workload],
         &options_for(workload, parameters, sizes, None),
-        None,
+        available,
     )
     .map(drop)
 }

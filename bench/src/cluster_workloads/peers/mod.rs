@@ -2,7 +2,6 @@
 //! starts its own cluster of three servers and one agent.
 
 mod cgroups;
-mod containers;
 mod failover;
 mod launch;
 mod nomad;
@@ -10,8 +9,6 @@ mod nomad_config;
 mod scope;
 mod system;
 mod tepui;
-
-pub(crate) use nomad::nomad_is_installed;
 
 use super::{cluster, parts};
 use crate::harness::{
@@ -69,13 +66,24 @@ fn estimate_memory(values: &ParameterValues) -> u64 {
     CLUSTER_BYTES + tasks * TASK_BYTES
 }
 
-async fn run(measure: &mut Measurement) -> Result<()> {
-    let selected = parts::select(&PARTS, measure.values.text("parts"))?;
+/// Fails if the workload cannot run on this host.
+pub(crate) fn check_host() -> Result<()> {
     nomad::find_nomad()?;
     ensure!(
         rustix::process::geteuid().is_root(),
         "peers must run as root, so that both systems can create cgroups"
     );
+    ensure!(
+        !nomad::is_running()?,
+        "Nomad is already running on this host, and a second client would share its cgroups; stop \
+         it first"
+    );
+    Ok(())
+}
+
+async fn run(measure: &mut Measurement) -> Result<()> {
+    let selected = parts::select(&PARTS, measure.values.text("parts"))?;
+    check_host()?;
     let outcome = parts::run(measure, &selected, async |measure, part| match part {
         "processes" => compare_launches(measure, TaskKind::Process, measure.number(part)).await,
         "containers" => compare_launches(measure, TaskKind::Docker, measure.number(part)).await,

@@ -1,14 +1,17 @@
 //! Nomad's side: three servers and a client, driven through the HTTP API.
 
 use super::{
-    containers::{IMAGE, LABEL},
     nomad_config::{self, AgentPorts},
     scope::RunScope,
     system::{COMMAND, SERVERS, System, TASK_MEMORY_MB, TaskKind, send},
 };
-use crate::cluster_workloads::{
-    external::{find_program, http_client},
-    wait::wait_for,
+use crate::{
+    cluster_workloads::{
+        containers::LABEL,
+        external::{find_program, http_client},
+        wait::wait_for,
+    },
+    docker::DEFAULT_IMAGE,
 };
 use anyhow::{Context as _, Result, bail, ensure};
 use reqwest::RequestBuilder;
@@ -25,9 +28,13 @@ const GROUP: &str = "main";
 
 static VERSION: OnceLock<String> = OnceLock::new();
 
-/// Returns whether the variable `NOMAD` or `PATH` leads to Nomad.
-pub(crate) fn nomad_is_installed() -> bool {
-    find_nomad().is_ok()
+/// Returns whether a Nomad process runs on this host.
+pub(super) fn is_running() -> Result<bool> {
+    let mut processes = procfs::process::all_processes()?.flatten();
+    Ok(processes.any(|it| {
+        it.stat()
+            .is_ok_and(|it| it.comm == "nomad" && it.state != 'Z')
+    }))
 }
 
 pub(super) fn find_nomad() -> Result<PathBuf> {
@@ -197,7 +204,7 @@ impl System for Nomad {
 fn task(scope: &RunScope, kind: TaskKind) -> Value {
     let mut config = json!({"command": COMMAND[0], "args": COMMAND[1..]});
     if kind == TaskKind::Docker {
-        config["image"] = json!(IMAGE);
+        config["image"] = json!(DEFAULT_IMAGE);
         config["network_mode"] = json!("host");
         config["labels"] = json!([{LABEL: scope.id()}]);
     }

@@ -1,7 +1,8 @@
 //! Generates Nomad's configuration. It keeps Nomad on loopback and away from the images and
 //! containers of others, and leaves its timing at the defaults.
 
-use super::{containers::DOCKER_SOCKET, system::TaskKind};
+use super::system::TaskKind;
+use crate::docker::DEFAULT_SOCKET;
 use anyhow::Result;
 use std::{
     net::{Ipv4Addr, TcpListener},
@@ -93,7 +94,7 @@ plugin "raw_exec" {{
 }}
 plugin "docker" {{
   config {{
-    endpoint = "unix://{DOCKER_SOCKET}"
+    endpoint = "unix://{DEFAULT_SOCKET}"
     gc {{
       image = false
       dangling_containers {{ enabled = false }}
@@ -202,7 +203,7 @@ mod tests {
             assert_has(&config, &[&drivers, gc]);
         }
         // Nomad pulls an image without a tag or with the tag `latest`, even if the engine has it.
-        let tag = super::super::containers::IMAGE.split_once(':');
+        let tag = crate::docker::DEFAULT_IMAGE.split_once(':');
         assert!(tag.is_some_and(|(_, tag)| tag != "latest"));
     }
 }

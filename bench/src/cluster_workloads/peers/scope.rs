@@ -6,10 +6,12 @@
 
 use super::{
     cgroups::CgroupSnapshot,
-    containers::LabeledContainers,
     system::{COMMAND, TaskKind},
 };
-use crate::{cpu, harness::interrupt};
+use crate::{
+    cluster_workloads::containers::LabeledContainers, cpu, docker::DEFAULT_IMAGE,
+    harness::interrupt,
+};
 use anyhow::{Context as _, Result, ensure};
 use procfs::process::{Process, all_processes};
 use rustix::{
@@ -49,7 +51,7 @@ impl RunScope {
             cgroups: CgroupSnapshot::take(&id)?,
             containers: match kind {
                 TaskKind::Process => None,
-                TaskKind::Docker => Some(LabeledContainers::connect(&id).await?),
+                TaskKind::Docker => Some(LabeledContainers::connect(DEFAULT_IMAGE, &id).await?),
             },
             id,
         };

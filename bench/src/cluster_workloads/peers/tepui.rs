@@ -1,13 +1,15 @@
 //! Tepui's side: three masters, an agent and `tepui-marathon`.
 
 use super::{
-    containers::{DOCKER_SOCKET, IMAGE, LABEL},
     scope::RunScope,
     system::{COMMAND, SERVERS, System, TASK_MEMORY_MB, TaskKind, send},
 };
 use crate::{
     cluster::{ChildProcess, LocalMasters, start_agent, start_marathon},
-    cluster_workloads::{cluster::local_context, external::http_client, wait::wait_for},
+    cluster_workloads::{
+        cluster::local_context, containers::LABEL, external::http_client, wait::wait_for,
+    },
+    docker::{DEFAULT_IMAGE, DEFAULT_SOCKET},
     http_client::{fetch_metrics, find_leader, knows_leader},
 };
 use anyhow::{Context as _, Result, ensure};
@@ -37,7 +39,7 @@ impl System for Tepui {
             TaskKind::Process => ("process", Value::Null),
             TaskKind::Docker => {
                 let label = json!({"key": "label", "value": format!("{LABEL}={}", scope.id())});
-                let docker = json!({"image": IMAGE, "parameters": [label]});
+                let docker = json!({"image": DEFAULT_IMAGE, "parameters": [label]});
                 ("docker", json!({"type": "DOCKER", "docker": docker}))
             }
         };
@@ -46,7 +48,7 @@ impl System for Tepui {
         let flags = [
             "--resources=cpus:1000;mem:1000000;disk:1000000;ports:[31000-32000]",
             &format!("--containerizers={containerizer}"),
-            &format!("--docker_socket={DOCKER_SOCKET}"),
+            &format!("--docker_socket={DEFAULT_SOCKET}"),
             &format!("--cgroups_root={}", scope.id()),
         ];
         let tepui = Tepui {

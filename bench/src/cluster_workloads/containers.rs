@@ -1,6 +1,7 @@
 //! Finds and removes the Docker containers of one measurement, by a label whose value is unique.
 
-use anyhow::{Context as _, Result, ensure};
+use crate::docker::{self, DEFAULT_SOCKET};
+use anyhow::{Result, ensure};
 use bollard::{
     Docker,
     query_parameters::{ListContainersOptionsBuilder, RemoveContainerOptionsBuilder},
@@ -11,37 +12,30 @@ use std::{
     time::{Duration, Instant},
 };
 
-pub(super) const DOCKER_SOCKET: &str = "/var/run/docker.sock";
-pub(super) const IMAGE: &str = "tepui-test:1";
 pub(super) const LABEL: &str = "tepui-bench";
 
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) struct LabeledContainers {
-    docker: Docker,
-    label: String,
+    pub(super) docker: Docker,
+    /// The label as `key=value`.
+    pub(super) label: String,
 }
 
 impl LabeledContainers {
-    /// Connects to the engine. Fails if it lacks the image, which both systems would try to pull.
-    pub(super) async fn connect(label_value: &str) -> Result<LabeledContainers> {
-        let connect = async {
-            let docker =
-                Docker::connect_with_unix(DOCKER_SOCKET, 120, bollard::API_DEFAULT_VERSION);
-            docker?.negotiate_version().await
-        };
-        let docker = connect
-            .await
-            .context("cannot connect to the Docker engine; start one with scripts/docker.sh")?;
-        docker.inspect_image(IMAGE).await.with_context(|| {
-            format!("the Docker engine has no image {IMAGE}; build it with scripts/test-image.sh")
-        })?;
+    /// Connects to the engine. Fails if it lacks the image, which an agent would try to pull.
+    pub(super) async fn connect(image: &str, label_value: &str) -> Result<LabeledContainers> {
+        let docker = docker::connect(DEFAULT_SOCKET, image).await?;
         let label = format!("{LABEL}={label_value}");
         Ok(LabeledContainers { docker, label })
     }
 
     pub(super) async fn count_running(&self) -> Result<usize> {
         Ok(self.list(false).await?.len())
+    }
+
+    pub(super) async fn are_removed(&self) -> Result<bool> {
+        Ok(self.list(true).await?.is_empty())
     }
 
     pub(super) async fn remove_all(&self) -> Result<()> {
