@@ -4,6 +4,7 @@
 //! any resource passes. Each agent has its own list, at 16 bytes per filter, and equal declined
 //! resources are stored once. A single heap tracks each agent's next expiry.
 
+use crate::bitset::BitSet;
 use std::{cmp::Reverse, collections::BinaryHeap, sync::Arc};
 use tepui_model::{Resources, time::Instant};
 
@@ -30,6 +31,9 @@ pub(crate) struct AgentFilters {
     /// The first `sorted_len` entries are sorted by client.
     filters: Vec<OfferFilter>,
     sorted_len: u32,
+    /// The clients in `filters`, if `sorted_len` is not 0. Most lookups are for other clients, and
+    /// need not search a long list.
+    clients: BitSet,
     /// Declined resources, each with its reference count. A count of 0 marks a free slot.
     refused: Vec<(Arc<Resources>, u32)>,
     /// Indexes of the free slots in `refused`.
@@ -43,6 +47,7 @@ impl Default for AgentFilters {
         AgentFilters {
             filters: Vec::new(),
             sorted_len: 0,
+            clients: BitSet::default(),
             refused: Vec::new(),
             free_slots: Vec::new(),
             next_expiry: NEVER,
@@ -88,7 +93,10 @@ fn covers(superset: &Arc<Resources>, subset: &Arc<Resources>) -> bool {
 
 impl AgentFilters {
     fn of_client(&self, client: u32) -> impl Iterator<Item = &OfferFilter> {
-        let (sorted, unsorted) = self.filters.split_at(self.sorted_len as usize);
+        let (sorted, unsorted) = match self.sorted_len == 0 || self.clients.contains(client) {
+            true => self.filters.split_at(self.sorted_len as usize),
+            false => Default::default(),
+        };
         let from = lower_bound(sorted, client);
         let sorted = sorted[from..]
             .iter()
@@ -137,7 +145,9 @@ impl AgentFilters {
         });
         if self.filters.len() - self.sorted_len as usize > MAX_UNSORTED_FILTERS {
             self.filters.sort_by_key(|it| it.client);
-            self.sorted_len = self.filters.len() as u32;
+            self.set_sorted_len(self.filters.len() as u32);
+        } else if self.sorted_len > 0 {
+            self.clients.insert(client);
         }
         if until >= self.next_expiry {
             return (true, None);
@@ -191,7 +201,7 @@ impl AgentFilters {
             at += 1;
             is_retained
         });
-        self.sorted_len = sorted_len;
+        self.set_sorted_len(sorted_len);
         if self.filters.is_empty() {
             // Release the buffers.
             let next_expiry = self.next_expiry;
@@ -199,6 +209,17 @@ impl AgentFilters {
                 next_expiry,
                 ..AgentFilters::default()
             };
+        }
+    }
+
+    /// Sets `sorted_len` and recomputes `clients`.
+    fn set_sorted_len(&mut self, sorted_len: u32) {
+        self.sorted_len = sorted_len;
+        self.clients.clear();
+        if sorted_len > 0 {
+            for it in &self.filters {
+                self.clients.insert(it.client);
+            }
         }
     }
 
@@ -213,8 +234,11 @@ impl AgentFilters {
         blocks.map(|it| it.until).max()
     }
 
-    /// Reads the ends of the list, where a lookup starts; see [`crate::agents::prefetch`].
+    /// Reads the memory where a lookup starts; see [`crate::agents::prefetch`].
     pub(crate) fn prefetch(&self) -> u64 {
+        if self.sorted_len > 0 {
+            return self.clients.prefetch();
+        }
         let client = |it: Option<&OfferFilter>| it.map_or(0, |it| u64::from(it.client));
         client(self.filters.first()) ^ client(self.filters.last())
     }
@@ -360,6 +384,31 @@ mod tests {
                         "{client} of {count}"
                     );
                 }
+            }
+        }
+    }
+
+    #[test]
+    fn lookup_finds_filters_as_the_list_grows_and_shrinks() {
+        let cpus = parse_resources("cpus:1");
+        let mut filters = AgentFilters::default();
+        let mut expected = std::collections::BTreeMap::new();
+        for step in 0..600_u32 {
+            let (client, now) = (step * 37 % 211, u64::from(step));
+            if step % 7 == 0 {
+                filters.remove(client);
+                expected.remove(&client);
+            } else {
+                filters.add(client, &cpus, Instant(now + 100));
+                expected.insert(client, Instant(now + 100));
+            }
+            // Leaves a few unsorted filters, or a long list.
+            let cutoff = Instant(now + if step % 150 == 0 { 97 } else { 0 });
+            filters.expire(cutoff);
+            expected.retain(|_, until| *until > cutoff);
+            for client in 0..211 {
+                let until = filters.blocked_until(client, &cpus);
+                assert_eq!(until, expected.get(&client).copied(), "step {step}");
             }
         }
     }
