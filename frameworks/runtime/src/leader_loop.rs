@@ -138,7 +138,7 @@ impl<S: SendScheduler> LeaderLoop<S> {
             .collect();
         let settings = options.settings.clone();
         let recover = || Journal::<S>::recover(settings, records, clock.now(), rand::random());
-        let (journal, mut output) =
+        let (mut journal, mut output) =
             catch_panic(recover)?.map_err(|error| TermEnd::Failed(error.to_string()))?;
         let version = S::FORMAT_VERSION.to_string();
         if marker != Some(version.as_bytes()) {
@@ -152,9 +152,9 @@ impl<S: SendScheduler> LeaderLoop<S> {
         let session = session.map_err(commit_error_to_term_end)?;
         // Publish the view first: requests that wait for a leader read it as soon as the term
         // begins.
-        if let Some(view) = output.effects.view.take() {
-            shared.view.send_replace(Some(view));
-        }
+        output.effects.view = None;
+        let view = journal.restore_framework_id(session.framework_id());
+        shared.view.send_replace(Some(view));
         let mut leader_loop = LeaderLoop {
             commands: shared.begin_term(writer.token),
             journal,

@@ -89,6 +89,10 @@ impl MasterSession {
         })
     }
 
+    pub fn framework_id(&self) -> &str {
+        &self.framework_id
+    }
+
     /// Returns whether so many calls are queued that the state machine should get no further input.
     pub fn is_full(&self) -> bool {
         self.calls.len() >= MAX_QUEUED_CALLS

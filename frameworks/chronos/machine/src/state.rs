@@ -105,7 +105,7 @@ pub struct ChronosView {
     pub launch_blocker: Option<&'static str>,
     /// Jobs that are due but have no run yet because the storage quota is nearly exhausted.
     pub quota_blocked_jobs: OrdSet<JobName>,
-    /// The framework ID assigned by the master.
+    /// The framework ID. It is known before the scheduler has subscribed.
     pub framework_id: Option<String>,
 }
 

@@ -171,7 +171,7 @@ pub struct SchedulerView {
     pub launch_blocker: Option<&'static str>,
     /// Secrets by name. Their values are passed only to tasks and never appear in a response.
     pub secrets: OrdMap<String, SecretValue>,
-    /// The framework ID assigned by the master.
+    /// The framework ID. It is known before the scheduler has subscribed.
     pub framework_id: Option<String>,
     /// The scheduler's settings.
     pub settings: Arc<Settings>,

@@ -138,6 +138,10 @@ impl Scheduler for ChronosScheduler {
         recovery::recover(settings, records, now, seed)
     }
 
+    fn restore_framework_id(&mut self, framework_id: &str) {
+        self.session.framework_id = Some(framework_id.to_owned());
+    }
+
     fn step(
         &mut self,
         now: Now,

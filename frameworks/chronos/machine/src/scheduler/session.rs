@@ -14,7 +14,7 @@ const RECONCILE_BATCH_SIZE: usize = 1000;
 /// The state of the subscription to the master.
 #[derive(Debug, Default)]
 pub(super) struct SubscriptionState {
-    /// The framework ID that the master assigned.
+    /// The stored framework ID, or the one that the master last confirmed.
     pub framework_id: Option<String>,
     /// The master's region.
     pub region: Option<String>,

@@ -164,6 +164,10 @@ impl Scheduler for MarathonScheduler {
         recovery::recover(settings, records, now, seed)
     }
 
+    fn restore_framework_id(&mut self, framework_id: &str) {
+        self.session.framework_id = Some(framework_id.to_owned());
+    }
+
     fn step(
         &mut self,
         now: Now,

@@ -25,7 +25,7 @@ pub(super) const AGENT_REREGISTER_TIMEOUT: Duration = Duration::from_secs(15 * 6
 /// The state of the scheduler's subscription to the master.
 #[derive(Debug, Default)]
 pub(super) struct MasterSubscription {
-    /// The framework ID assigned by the master.
+    /// The stored framework ID, or the one that the master last confirmed.
     pub framework_id: Option<String>,
     /// The master's region.
     pub region: Option<String>,

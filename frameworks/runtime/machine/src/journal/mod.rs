@@ -150,6 +150,13 @@ impl<S: Scheduler> Journal<S> {
         Ok((journal, output))
     }
 
+    /// Calls [`Scheduler::restore_framework_id`]. Returns the view that replaces the one from
+    /// [`Journal::recover`].
+    pub fn restore_framework_id(&mut self, framework_id: &str) -> S::View {
+        self.machine.restore_framework_id(framework_id);
+        self.machine.view()
+    }
+
     /// Returns the state machine for read-only queries.
     pub fn machine(&self) -> &S {
         &self.machine
