@@ -1,6 +1,6 @@
 //! What a new leader of `tepui-marathon` or `tepui-chronos` serves before it has subscribed.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tepui_tests::{
     cluster::{free_port, wait_for},
@@ -66,12 +66,9 @@ fn chronos_serves_the_output_of_earlier_runs() -> Result<()> {
 
     let chronos = restart_unsubscribed(&mut masters, chronos, "tepui-chronos")?;
     let run = get(&chronos, RUNS)?[0].take();
-    let url = run["attempts"][0]["stdout"].as_str().unwrap_or_default();
-    let path = &url[url.find("/tepui/v1/").unwrap_or(url.len())..];
-    ensure!(
-        run["page"].is_string() && !path.is_empty(),
-        "no links in {run}"
-    );
+    ensure!(run["page"].is_string(), "no page in {run}");
+    let url = run["attempts"][0]["stdout"].as_str().context("no stdout")?;
+    let path = &url[url.find("/tepui/v1/").context("not a proxy URL")?..];
     wait_for("the run's output", DEFAULT_TIMEOUT, || {
         let output = http::send(chronos.address, "GET", path, &[], b"")?.text();
         ensure!(output.contains("hello"), "{output}");

@@ -150,10 +150,11 @@ impl<S: SendScheduler> LeaderLoop<S> {
         }
         let session = MasterSession::new(options, writer.clone(), framework_id).await;
         let session = session.map_err(commit_error_to_term_end)?;
-        // Publish the view first: requests that wait for a leader read it as soon as the term
-        // begins.
+        // The view from recovery has no framework ID, so it must not be published.
         output.effects.view = None;
         let view = journal.restore_framework_id(session.framework_id());
+        // Publish the view first: requests that wait for a leader read it as soon as the term
+        // begins.
         shared.view.send_replace(Some(view));
         let mut leader_loop = LeaderLoop {
             commands: shared.begin_term(writer.token),

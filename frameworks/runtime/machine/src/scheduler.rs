@@ -45,9 +45,9 @@ pub trait Scheduler: Sized {
         seed: u64,
     ) -> Result<Self, InvalidRecord>;
 
-    /// Passes in the stored framework ID, after [`Scheduler::recover`] and before the first step,
-    /// so that views have it before [`SchedulerInput::Subscribed`]. The ID changes at that point
-    /// if the master has removed the framework.
+    /// Sets the stored framework ID, so that views have it before the scheduler has subscribed.
+    /// Called once, between [`Scheduler::recover`] and the first step. If the master has removed
+    /// the framework, [`SchedulerInput::Subscribed`] later brings a new ID.
     fn restore_framework_id(&mut self, _framework_id: &str) {}
 
     /// Processes one input. Must not panic: a rejected command is an ordinary reply.
