@@ -44,7 +44,7 @@ test-v0: ## Test the v0 protocol with mesos-go and pesos, through a leader kill 
 	@tests/v0/run.sh
 
 # STAGES="failover upgrade hosts spark" selects what runs after the installation (default: all).
-test-deploy: ## Follow docs/deploy.md on bare test hosts: install, fail over, upgrade; requires root and make dist
+test-deploy: ## Follow docs/operate/deploy.md on bare test hosts: install, fail over, upgrade; requires root and make dist
 	@scripts/docker.sh
 	@tests/deploy/run.sh $(STAGES)
 

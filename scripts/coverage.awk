@@ -1,5 +1,5 @@
 # What no seed reached, from `llvm-cov show --show-line-counts`, behind the list of reasons
-# (sim/unreached.txt). See docs/simulator.md.
+# (sim/unreached.txt). See docs/internals/simulator.md.
 
 # Reasons: a comment says why, and the lines below it begin as the places do that it is for.
 FILENAME == ARGV[1] {

@@ -237,7 +237,7 @@ const LINK_AUTH_REASON: &str = "credentials are sent with the first request of t
 const PORT_MAPPING_REASON: &str =
     "applies only to the network/port_mapping isolator; see --isolation";
 
-/// Mesos agent flags that Tepui does not support. `docs/mesos-flags.md` lists them all.
+/// Mesos agent flags that Tepui does not support. `docs/reference/mesos-flags.md` lists them all.
 const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::ignored(
         "agent_features",
@@ -495,14 +495,20 @@ pub(crate) const FLAG_TABLE: FlagTable<AgentFlags> = FlagTable {
 mod tests {
     use super::FLAG_TABLE;
 
-    /// Every Mesos agent flag is supported, ignored or rejected, and `docs/mesos-flags.md` says
+    /// Every Mesos agent flag is supported, ignored or rejected, and `docs/reference/mesos-flags.md` says
     /// which.
     #[test]
     fn every_mesos_flag_is_classified_and_documented() {
         let mesos = include_str!("../../tests/golden/flags.tsv");
         let rows = FLAG_TABLE.compatibility_table(mesos, "agent").unwrap();
-        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/mesos-flags.md");
+        let page = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../docs/reference/mesos-flags.md"
+        );
         let page = std::fs::read_to_string(page).unwrap();
-        assert!(page.contains(&rows), "docs/mesos-flags.md lacks:\n{rows}");
+        assert!(
+            page.contains(&rows),
+            "docs/reference/mesos-flags.md lacks:\n{rows}"
+        );
     }
 }

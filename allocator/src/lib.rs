@@ -2,7 +2,7 @@
 //!
 //! # Rules
 //!
-//! The rules match Mesos, except for the deviations in `docs/allocator.md`, which also covers
+//! The rules match Mesos, except for the deviations in `docs/internals/allocator.md`, which also covers
 //! tie-breaking, costs and the mapping from Mesos terms. A *client* is one framework in one role.
 //!
 //! - Roles form a tree. A node's share is the largest fraction of any cluster resource allocated to

@@ -205,7 +205,7 @@ fn drf_paper_example() {
 /// of the pool. Tasks are indivisible, which may cost one task.
 ///
 /// With whole-agent offers this holds only in the long run, because one framework may hold offers
-/// for all agents until it responds. See `docs/decisions` on idle offers.
+/// for all agents until it responds. See `docs/internals/decisions` on idle offers.
 #[test]
 fn sharing_incentive() {
     for seed in 0..WORKLOAD_COUNT {

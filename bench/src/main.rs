@@ -2,7 +2,7 @@
 //!
 //! Allocator workloads run in this process; the others drive a cluster over real sockets. Each
 //! workload also measures a host baseline in the same run (bare loops, raw disk, loopback). Ratios
-//! to the baseline are meaningful, whereas absolute numbers depend on the host. `docs/benchmarking.md`
+//! to the baseline are meaningful, whereas absolute numbers depend on the host. `docs/internals/benchmarking.md`
 //! explains how to read the results.
 
 mod allocator;

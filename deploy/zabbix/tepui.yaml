@@ -1,4 +1,4 @@
-# Zabbix 6.0 templates for Tepui. See docs/zabbix.md.
+# Zabbix 6.0 templates for Tepui. See docs/operate/zabbix.md.
 # Zabbix matches objects by UUID when it imports a newer file: never change one.
 zabbix_export:
   version: '6.0'

@@ -50,7 +50,7 @@ tests:
           - exp_labels: { severity: 'warning' }
             exp_annotations:
               summary: 'There were 4 leader elections in 10 minutes'
-              description: 'The masters log the cause of each election. See "The leader changes often" in docs/troubleshooting.md.'
+              description: 'The masters log the cause of each election. See "The leader changes often" in docs/operate/troubleshooting.md.'
   - name: only the commit latency of the leader counts
     interval: 1m
     input_series:
@@ -80,7 +80,7 @@ tests:
           - exp_labels: { severity: 'warning', instance: 'a' }
             exp_annotations:
               summary: 'The state of master a diverged from the leader''s'
-              description: 'The master replaces its state with a snapshot. See "State divergence" in docs/high-availability.md.'
+              description: 'The master replaces its state with a snapshot. See "State divergence" in docs/operate/high-availability.md.'
   - name: master recovers from a panic
     interval: 1m
     input_series:
@@ -133,7 +133,7 @@ tests:
           - exp_labels: { severity: 'critical', instance: 'a' }
             exp_annotations:
               summary: 'Too many agents have not reregistered after a leader change'
-              description: 'Their tasks are not replaced until the agents return or are marked gone. See "Agent removal" in docs/safety-limits.md.'
+              description: 'Their tasks are not replaced until the agents return or are marked gone. See "Agent removal" in docs/operate/safety-limits.md.'
   - name: agent is not registered
     interval: 1m
     input_series:

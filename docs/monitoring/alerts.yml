@@ -1,5 +1,5 @@
 # Prometheus alert rules. Test them with `promtool test rules alerts-test.yml`.
-# They expect the scrape jobs tepui-master and tepui-agent (see docs/monitoring.md).
+# They expect the scrape jobs tepui-master and tepui-agent (see docs/operate/monitoring.md).
 groups:
   - name: tepui-masters
     rules:
@@ -24,7 +24,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: There were {{ $value }} leader elections in 10 minutes
-          description: The masters log the cause of each election. See "The leader changes often" in docs/troubleshooting.md.
+          description: The masters log the cause of each election. See "The leader changes often" in docs/operate/troubleshooting.md.
       - alert: TepuiCommitsSlow
         expr: tepui_log_commit_seconds{percentile="p99"} > 0.5 and on(instance) tepui_master_leader == 1
         for: 10m
@@ -37,7 +37,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The state of master {{ $labels.instance }} diverged from the leader's
-          description: The master replaces its state with a snapshot. See "State divergence" in docs/high-availability.md.
+          description: The master replaces its state with a snapshot. See "State divergence" in docs/operate/high-availability.md.
       - alert: TepuiMasterMistake
         expr: increase(tepui_master_panics_survived_total[1h]) + increase(tepui_master_contradictions_total[1h]) > 0
         labels: { severity: warning }
@@ -66,7 +66,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: Too many agents have not reregistered after a leader change
-          description: Their tasks are not replaced until the agents return or are marked gone. See "Agent removal" in docs/safety-limits.md.
+          description: Their tasks are not replaced until the agents return or are marked gone. See "Agent removal" in docs/operate/safety-limits.md.
       - alert: TepuiAgentNotRegistered
         expr: tepui_agent_registered == 0
         for: 5m

@@ -199,7 +199,7 @@ const RAFT_ELECTION: &str = "names a Mesos module that replaces ZooKeeper; maste
 const DRF_ONLY: &str = "DRF is the only sorter; frameworks that leave offers idle lose them and are served \
      last, so no random order is needed to keep them from starving others";
 
-/// Mesos master flags that Tepui does not support. All are listed in `docs/mesos-flags.md`.
+/// Mesos master flags that Tepui does not support. All are listed in `docs/reference/mesos-flags.md`.
 const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::allow_only(
         "allocator",
@@ -277,7 +277,7 @@ pub(crate) const FLAG_TABLE: FlagTable<MasterFlags> = FlagTable {
 mod tests {
     use super::FLAG_TABLE;
 
-    /// Every Mesos master flag is supported, ignored or rejected, and `docs/mesos-flags.md` is up
+    /// Every Mesos master flag is supported, ignored or rejected, and `docs/reference/mesos-flags.md` is up
     /// to date.
     #[test]
     fn every_mesos_flag_is_classified_and_documented() {
@@ -285,11 +285,14 @@ mod tests {
         let rows = FLAG_TABLE
             .compatibility_table(mesos_flags, "master")
             .unwrap();
-        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/mesos-flags.md");
+        let page = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../docs/reference/mesos-flags.md"
+        );
         let page = std::fs::read_to_string(page).unwrap();
         assert!(
             page.contains(&rows),
-            "docs/mesos-flags.md is out of date; expected these rows:\n{rows}"
+            "docs/reference/mesos-flags.md is out of date; expected these rows:\n{rows}"
         );
     }
 }

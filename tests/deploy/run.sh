@@ -1,5 +1,5 @@
 #!/bin/sh
-# Follows docs/deploy.md on bare test hosts (`make test-deploy`). Needs root and `make dist`.
+# Follows docs/operate/deploy.md on bare test hosts (`make test-deploy`). Needs root and `make dist`.
 # Usage: [KEEP=1] [CONSUL=PROGRAM] tests/deploy/run.sh [failover] [upgrade] [hosts] [spark]     (default: all stages)
 set -eu
 cd "$(dirname "$0")/../.."

@@ -1,4 +1,4 @@
-//! Checks that `docs/chronos-api.md` gives the support status of each Chronos path, parameter,
+//! Checks that `docs/reference/chronos-api.md` gives the support status of each Chronos path, parameter,
 //! field and error.
 
 use anyhow::Result;
@@ -171,7 +171,7 @@ const KINDS: &[(&str, &str)] = &[
 fn chronos_api_support_tables_are_complete() -> Result<()> {
     let page = SupportPage {
         api_inventory: "chronos.tsv",
-        page: "chronos-api.md",
+        page: "reference/chronos-api.md",
         kinds: KINDS,
         rules: RULES,
         // Flags are documented on a separate page.

@@ -1,4 +1,4 @@
-//! Checks that `docs/marathon-api.md` gives the support status of every Marathon path, parameter,
+//! Checks that `docs/reference/marathon-api.md` gives the support status of every Marathon path, parameter,
 //! header, error and event.
 
 use anyhow::Result;
@@ -336,7 +336,7 @@ const KINDS: &[(&str, &str)] = &[
 fn every_marathon_api_item_has_a_support_status() -> Result<()> {
     let page = SupportPage {
         api_inventory: "marathon.tsv",
-        page: "marathon-api.md",
+        page: "reference/marathon-api.md",
         kinds: KINDS,
         rules: RULES,
         // Flags are documented on a separate page, and responses are compared with recordings.

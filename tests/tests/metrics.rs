@@ -35,7 +35,7 @@ fn metric_names(snapshot: &Value) -> Result<BTreeSet<String>> {
 
 /// Returns the first column of the table under a heading of the metrics reference.
 fn documented_patterns(heading: &str) -> Result<Vec<String>> {
-    let page = include_str!("../../docs/monitoring/metrics.md");
+    let page = include_str!("../../docs/reference/metrics.md");
     let (_, section) = page.split_once(heading).context("the heading")?;
     let lines = section.lines().take_while(|it| !it.starts_with('#'));
     let mut patterns = Vec::new();

@@ -341,7 +341,7 @@ fn health_checks_are_reported_and_kill_unhealthy_tasks() -> Result<()> {
     scheduler.call_expecting_accepted(json!({ "type": "TEARDOWN" }))
 }
 
-/// Checks the behavior described in `docs/probes.md`, including probe statuses in reconciliation
+/// Checks the behavior described in `docs/run/probes.md`, including probe statuses in reconciliation
 /// updates.
 #[test]
 fn probe_statuses_are_reported_individually() -> Result<()> {

@@ -1,4 +1,4 @@
-//! The limits in `docs/safety-limits.md`, and `--ip_discovery_command`, with real processes.
+//! The limits in `docs/operate/safety-limits.md`, and `--ip_discovery_command`, with real processes.
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};

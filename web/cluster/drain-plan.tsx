@@ -5,7 +5,7 @@ import { useAnswer } from '../kit/ask';
 import { counted } from '../kit/format';
 import type { Agent } from './rows';
 
-/** Tasks of one service, job or name that have the same outcome; see docs/web-api.md. */
+/** Tasks of one service, job or name that have the same outcome; see docs/reference/web-api.md. */
 interface Workload {
   kind: 'service' | 'job' | 'task';
   name: string;

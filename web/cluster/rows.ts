@@ -1,4 +1,4 @@
-//! Rows of the master's lists, as far as pages use them. docs/web-api.md says what each field means.
+//! Rows of the master's lists, as far as pages use them. docs/reference/web-api.md says what each field means.
 
 import type { Row } from '../kit/list';
 import type { Guarded } from '../kit/who';

@@ -1,4 +1,4 @@
-//! All jobs as the scheduler tells them: one stream for all pages (docs/web-api.md, "Jobs").
+//! All jobs as the scheduler tells them: one stream for all pages (docs/reference/web-api.md, "Jobs").
 
 import { batch, computed, signal, type Signal } from '@preact/signals';
 import type { Refused } from '../kit/api';

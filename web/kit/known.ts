@@ -1,5 +1,5 @@
 //! Lists that are all in the browser, filtered and sorted there by the same words as those of masters
-//! (docs/web-api.md).
+//! (docs/reference/web-api.md).
 
 import { Refused } from './api';
 import type { Row } from './list';

@@ -1,4 +1,4 @@
-//! All apps as the scheduler tells them: one stream for all pages (docs/web-api.md, "Services").
+//! All apps as the scheduler tells them: one stream for all pages (docs/reference/web-api.md, "Services").
 
 import { batch, signal, type Signal } from '@preact/signals';
 import type { Refused } from '../kit/api';

@@ -29,7 +29,7 @@ const TERMINAL_STATE_METRICS: &[(TaskState, &str)] = &[
     (TaskState::TaskLost, "tasks_lost"),
 ];
 
-/// Mesos metrics with no equivalent. `docs/monitoring/metrics.md` gives the reasons.
+/// Mesos metrics with no equivalent. `docs/reference/metrics.md` gives the reasons.
 const ALWAYS_ZERO: [&str; 5] = [
     "resource_provider_manager/events/disconnect",
     "resource_provider_manager/events/subscribe",

@@ -1,5 +1,5 @@
 //! Resource estimator for oversubscription: determines how much can be offered as revocable
-//! resources (`--resource_estimator`, `docs/oversubscription.md`).
+//! resources (`--resource_estimator`, `docs/operate/oversubscription.md`).
 //!
 //! `fixed:cpus:4;mem:1024` reports a constant. `usage` reports allocated but unused cpus: for each
 //! container, its allocation minus its peak usage over the recent intervals. It covers only cpus,

@@ -2,7 +2,7 @@
 //! that the framework could depend on. No requested feature is dropped silently.
 //!
 //! [`validate_task_fields`] applies the table after [`super::ignored_fields`] has removed its
-//! fields from the task. `docs/task-fields.md` is generated from both, and a test fails if a field
+//! fields from the task. `docs/reference/task-fields.md` is generated from both, and a test fails if a field
 //! has no entry.
 
 use TaskFieldSupport::{Ignored, OnlyValue, Rejected, Supported};
@@ -647,7 +647,7 @@ mod tests {
              type `MESOS` with an image runs in the Docker engine, so the Docker column applies \
              to it, except\nfor `container.mesos`. It keeps the Mesos defaults: the task runs as \
              its framework's user, uses the\nhost network unless it names another (see \
-             [Networks](networks.md)), and starts in the sandbox\nunless the image sets a working \
+             [Networks](../run/networks.md)), and starts in the sandbox\nunless the image sets a working \
              directory.\n\nThe rows for `command` and `container` also apply to those of an \
              `executor`. A custom executor reports the status of its tasks\nitself, except for \
              probes: the agent runs those if the executor was started for that task \
@@ -684,7 +684,10 @@ mod tests {
     /// Run with `UPDATE=1` to regenerate the page.
     #[test]
     fn docs_page_matches_the_table() {
-        let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/task-fields.md");
+        let file = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../docs/reference/task-fields.md"
+        );
         if std::env::var_os("UPDATE").is_some() {
             std::fs::write(file, render_page()).expect("write the page");
         }

@@ -454,7 +454,7 @@ fn errors_name_the_location() {
     }
 }
 
-/// `docs/authorization.md` must contain the current action table.
+/// `docs/operate/authorization.md` must contain the current action table.
 #[test]
 fn docs_list_every_action() {
     let rows = Action::ALL.iter().map(|action| {
@@ -474,9 +474,9 @@ fn docs_list_every_action() {
         )
     });
     let rows: String = rows.collect();
-    let page = include_str!("../../../docs/authorization.md");
+    let page = include_str!("../../../docs/operate/authorization.md");
     assert!(
         page.contains(&rows),
-        "docs/authorization.md does not contain:\n{rows}"
+        "docs/operate/authorization.md does not contain:\n{rows}"
     );
 }

@@ -4,7 +4,7 @@ use crate::harness::parameters::{WorkloadParameter, number, text};
 
 pub(crate) const FILE: WorkloadParameter = text(
     "file",
-    "CSV trace with the columns described in docs/benchmarking.md; a synthetic trace is generated if \
+    "CSV trace with the columns described in docs/internals/benchmarking.md; a synthetic trace is generated if \
      empty",
 );
 

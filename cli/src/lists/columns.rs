@@ -328,7 +328,7 @@ mod tests {
 
     #[test]
     fn column_fields_are_documented() {
-        let docs = include_str!("../../../docs/web-api.md");
+        let docs = include_str!("../../../docs/reference/web-api.md");
         for (list, title) in [
             (&TASKS, "tasks"),
             (&NAMED_TASKS, "tasks"),

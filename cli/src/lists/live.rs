@@ -1,4 +1,4 @@
-//! Subscriptions to the server-sent event streams in docs/web-api.md.
+//! Subscriptions to the server-sent event streams in docs/reference/web-api.md.
 //!
 //! A stream ends when its master stops. The subscription then reconnects to the next leader and
 //! receives the whole page again, from which [`LivePage`] works out what changed.

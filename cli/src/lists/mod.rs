@@ -1,4 +1,4 @@
-//! List commands, built on the list API in docs/web-api.md. The master does the filtering, sorting
+//! List commands, built on the list API in docs/reference/web-api.md. The master does the filtering, sorting
 //! and counting.
 //!
 //! [`columns`] defines the columns of each list, [`pages`] fetches rows, and [`live`] streams
@@ -36,7 +36,7 @@ pub(crate) struct ListOptions {
     /// Fields to sort by; prefix a field with "-" for descending order
     #[arg(long, value_name = "FIELD,...", allow_hyphen_values = true)]
     pub(crate) sort: Option<String>,
-    /// Fields to show; valid fields are listed in docs/web-api.md and in the error for an unknown
+    /// Fields to show; valid fields are listed in docs/reference/web-api.md and in the error for an unknown
     /// field
     #[arg(long, value_name = "FIELD,...")]
     pub(crate) columns: Option<String>,

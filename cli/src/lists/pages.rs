@@ -105,7 +105,7 @@ impl Paginator {
     }
 }
 
-/// Sends a GET request to an endpoint in docs/web-api.md and parses the JSON response.
+/// Sends a GET request to an endpoint in docs/reference/web-api.md and parses the JSON response.
 ///
 /// # Errors
 /// No master is reachable, or [`check_response`] fails.

@@ -240,7 +240,7 @@ async fn works_with_an_acl_token_and_mutual_tls() {
         "ca_file": ca, "cert_file": cert, "key_file": key, "primary_datacenter": "dc1",
         "acl": {"enabled": true, "default_policy": "deny", "tokens": {"master": ROOT_TOKEN, "agent": ROOT_TOKEN}},
     })).await;
-    // The policy of docs/consul.md.
+    // The policy of docs/operate/consul.md.
     let rules = r#"
         agent_prefix "" { policy = "read" }
         node_prefix "" { policy = "write" }

@@ -124,7 +124,7 @@ const COMPRESSION_IS_AUTOMATIC: &str = "responses are compressed whenever the cl
 const NO_ZOOKEEPER: &str =
     "the masters provide state storage and leader election; ZooKeeper is not used";
 
-/// Flags of Chronos 2.4 and 3.0 that are not supported. `docs/chronos-flags.md` lists all flags.
+/// Flags of Chronos 2.4 and 3.0 that are not supported. `docs/reference/chronos-flags.md` lists all flags.
 const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::ignored("cassandra_consistency", NO_CASSANDRA),
     UnsupportedFlag::ignored("cassandra_contact_points", NO_CASSANDRA),
@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     /// Checks that every Chronos flag is supported, ignored or rejected, and that
-    /// `docs/chronos-flags.md` says which.
+    /// `docs/reference/chronos-flags.md` says which.
     #[test]
     fn every_chronos_flag_is_classified_and_documented() {
         let api = include_str!("../../../tests/golden/chronos.tsv");
@@ -221,9 +221,15 @@ mod tests {
         let rows = FLAG_TABLE
             .compatibility_table(&flags.collect::<String>(), "chronos")
             .unwrap();
-        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/chronos-flags.md");
+        let page = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../../docs/reference/chronos-flags.md"
+        );
         let page = std::fs::read_to_string(page).unwrap();
-        assert!(page.contains(&rows), "docs/chronos-flags.md lacks:\n{rows}");
+        assert!(
+            page.contains(&rows),
+            "docs/reference/chronos-flags.md lacks:\n{rows}"
+        );
     }
 
     #[test]

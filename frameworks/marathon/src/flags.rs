@@ -152,7 +152,7 @@ const NO_ZOOKEEPER: &str =
     "state is stored by the masters, so there is no ZooKeeper storage to configure";
 const NO_THREAD_POOLS: &str = "there are no configurable thread pools";
 
-/// Flags of Marathon 1.1 to 1.11 that are ignored or rejected. `docs/marathon-flags.md` lists all
+/// Flags of Marathon 1.1 to 1.11 that are ignored or rejected. `docs/reference/marathon-flags.md` lists all
 /// flags.
 const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::rejected(
@@ -421,11 +421,14 @@ mod tests {
         let rows = FLAG_TABLE
             .compatibility_table(&flags.collect::<String>(), "marathon")
             .unwrap();
-        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/marathon-flags.md");
+        let page = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../../docs/reference/marathon-flags.md"
+        );
         let page = std::fs::read_to_string(page).unwrap();
         assert!(
             page.contains(&rows),
-            "docs/marathon-flags.md is out of date; expected table:\n{rows}"
+            "docs/reference/marathon-flags.md is out of date; expected table:\n{rows}"
         );
     }
 }

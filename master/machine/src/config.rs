@@ -110,7 +110,7 @@ impl From<u64> for StateQuota {
 }
 
 /// Which roles may reclaim resources by having other roles' tasks killed; see
-/// `docs/decisions/0008-preemption.md`.
+/// `docs/internals/decisions/0008-preemption.md`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PreemptionConfig {
     /// Settings by role. Sub-roles without their own setting inherit it. Roles without any neither

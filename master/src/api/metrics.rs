@@ -119,7 +119,7 @@ const OFFER_OUTCOMES: [(OfferOutcome, &str); 4] = [
     (OfferOutcome::Sent, "sent"),
 ];
 
-/// Mesos metrics with no equivalent. `docs/monitoring/metrics.md` gives the reasons.
+/// Mesos metrics with no equivalent. `docs/reference/metrics.md` gives the reasons.
 const ALWAYS_ZERO: [&str; 9] = [
     "allocator/event_queue_dispatches",
     "allocator/mesos/event_queue_dispatches",

@@ -1,4 +1,4 @@
 #!/bin/sh
-# Checks that `make test-deploy` runs exactly the commands of docs/deploy.md.
+# Checks that `make test-deploy` runs exactly the commands of docs/operate/deploy.md.
 set -eu
 exec python3 -B "$(dirname "$0")/test_guide.py" --compare

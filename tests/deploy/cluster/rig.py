@@ -1,4 +1,4 @@
-"""Test hosts, and a controller's shell, that stand in for those of docs/deploy.md."""
+"""Test hosts, and a controller's shell, that stand in for those of docs/operate/deploy.md."""
 
 import ipaddress
 import os

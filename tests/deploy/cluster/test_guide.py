@@ -1,4 +1,4 @@
-"""Runs the commands of docs/deploy.md on bare hosts, and checks what the guide says about them. tests/deploy/run.sh starts it."""
+"""Runs the commands of docs/operate/deploy.md on bare hosts, and checks what the guide says about them. tests/deploy/run.sh starts it."""
 
 import json
 import os
@@ -13,7 +13,7 @@ from pathlib import Path
 from rig import CHECKOUT, VIRTUAL_IP, CommandError, Rig, wait_until
 from traffic import requesting
 
-GUIDE = (CHECKOUT / "docs/deploy.md").read_text()
+GUIDE = (CHECKOUT / "docs/operate/deploy.md").read_text()
 INVENTORY, SPARK_INVENTORY = re.findall(r"```ini\n(.*?)```", GUIDE, re.DOTALL)
 MASTERS = ["10.0.0.11", "10.0.0.12", "10.0.0.13"]
 AGENTS = ["10.0.0.21", "10.0.0.22"]

@@ -33,7 +33,7 @@ const SCHEDULER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The outcome of a service that is stopped before it is replaced.
 const EXCLUSIVE: &str = "exclusive";
 
-/// Tasks of one service, job or name that have the same outcome; see docs/web-api.md.
+/// Tasks of one service, job or name that have the same outcome; see docs/reference/web-api.md.
 #[derive(Debug, Default, Deserialize)]
 struct Workload {
     kind: String,

@@ -200,7 +200,7 @@ pub fn find(name: &str) -> Option<&'static ParameterSpec> {
     TABLE.iter().find(|it| it.names.contains(&name))
 }
 
-/// Renders `docs/docker-parameters.md`. A test checks that the file is up to date.
+/// Renders `docs/reference/docker-parameters.md`. A test checks that the file is up to date.
 pub fn render_docs_page() -> String {
     let long_names = |it: &ParameterSpec| {
         let names = it.names.iter().filter(|it| it.len() > 1);

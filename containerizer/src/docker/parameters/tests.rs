@@ -106,14 +106,14 @@ fn table_covers_every_option_of_the_installed_docker() {
 
 #[test]
 fn docs_page_matches_the_table() {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/docker-parameters.md");
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/docker-parameters.md");
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(&file, table::render_docs_page()).expect("write");
     }
     let written = std::fs::read_to_string(&file).expect("read the docs page");
     assert!(
         written == table::render_docs_page(),
-        "docs/docker-parameters.md is out of date: run this test with UPDATE=1"
+        "docs/reference/docker-parameters.md is out of date: run this test with UPDATE=1"
     );
 }
 

@@ -5,7 +5,7 @@
 //! framework would take is rescinded. Its holder becomes **dormant**, which means it is served
 //! after all others, until it responds to an offer or a timeout expires. Frameworks that neither
 //! accept nor decline therefore hold only resources that no other framework wants. See
-//! `docs/decisions/0007-rescind-idle-offers.md`. In contrast, `--offer_timeout` rescinds by age alone,
+//! `docs/internals/decisions/0007-rescind-idle-offers.md`. In contrast, `--offer_timeout` rescinds by age alone,
 //! as in Mesos.
 //!
 //! A newly subscribed framework holds nothing, so DRF puts it first in each of its roles. A client

@@ -10,7 +10,7 @@
 //! Among the agents that a scan examines, the one whose highest-priority victim has the lowest
 //! priority is chosen; ties go to the one with the fewest victims. Offers to preemptible roles are
 //! rescinded before any task is killed. A role is never pushed below its own quota guarantee or
-//! that of an ancestor role. See `docs/decisions/0008-preemption.md`.
+//! that of an ancestor role. See `docs/internals/decisions/0008-preemption.md`.
 
 use core::time::Duration;
 use std::collections::BTreeMap;

@@ -1,5 +1,5 @@
 //! The fields of each list's rows. A field added here can be displayed, filtered and sorted by in
-//! every client. docs/web-api.md documents the fields, and a test checks that it is complete.
+//! every client. docs/reference/web-api.md documents the fields, and a test checks that it is complete.
 
 use super::{
     amounts::ColumnAmounts,
@@ -560,7 +560,7 @@ mod tests {
     use crate::history::HistoryEvent;
 
     fn assert_fields_documented<R: ListRow>(title: &str) {
-        let doc = include_str!("../../../../docs/web-api.md");
+        let doc = include_str!("../../../../docs/reference/web-api.md");
         let start = doc.find(&format!("\n### {title}\n")).expect(title);
         let section = doc[start + 1..].split("\n#").next().unwrap();
         let lines = section.lines().filter_map(|it| it.strip_prefix("| `"));

@@ -71,7 +71,7 @@ impl ListKind {
     }
 }
 
-/// The query parameters of a list request, as documented in docs/web-api.md.
+/// The query parameters of a list request, as documented in docs/reference/web-api.md.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PageQuery {
     pub(crate) filter: String,

@@ -1,4 +1,4 @@
-//! The text messages of the exec WebSocket. `docs/web-api.md` describes them.
+//! The text messages of the exec WebSocket. `docs/reference/web-api.md` describes them.
 
 use http::StatusCode;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};

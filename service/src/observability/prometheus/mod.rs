@@ -2,7 +2,7 @@
 //!
 //! Mesos embeds framework and role names in metric names; here they become labels. Units are
 //! seconds and bytes. The mapping is defined in [`names`] and documented in
-//! `docs/monitoring/metrics.md`. [`encoder`] writes the text format, also for the frameworks.
+//! `docs/reference/metrics.md`. [`encoder`] writes the text format, also for the frameworks.
 
 pub mod encoder;
 mod names;
@@ -253,11 +253,11 @@ mod tests {
             ))
         });
         let rows: String = rows.collect();
-        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/monitoring/metrics.md");
+        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/metrics.md");
         let page = std::fs::read_to_string(page).unwrap_or_default();
         assert!(
             page.contains(&rows),
-            "docs/monitoring/metrics.md must contain:\n{rows}"
+            "docs/reference/metrics.md must contain:\n{rows}"
         );
     }
 }

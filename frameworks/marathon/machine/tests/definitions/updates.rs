@@ -286,7 +286,7 @@ fn external_volume_sharing_follows_the_access_mode() {
 
 #[test]
 fn examples_of_the_docs_are_accepted_and_read_back() {
-    let docs = include_str!("../../../../../docs/marathon-fields.md");
+    let docs = include_str!("../../../../../docs/reference/marathon-fields.md");
     let examples: Vec<&str> = docs
         .split("```")
         .filter_map(|it| it.strip_prefix("json"))
