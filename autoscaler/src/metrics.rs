@@ -1,9 +1,10 @@
 //! Serves `/health` and the Prometheus metrics.
 
 use axum::{Router, http::header, routing::get};
+use parking_lot::{Mutex};
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc,  },
     time::Duration,
 };
 use tepui_autoscaler_machine::{NodePhase, Status};
@@ -38,7 +39,7 @@ pub(crate) struct MetricValues {
 
 impl Metrics {
     pub(crate) fn update<T>(&self, change: impl FnOnce(&mut MetricValues) -> T) -> T {
-        change(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        change(&mut self.0.lock())
     }
 
     pub(crate) async fn serve(self, listener: TcpListener) {

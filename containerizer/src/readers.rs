@@ -12,10 +12,11 @@
 //! writers enforce this, because only they know when they block.
 
 use crate::{output::OutputStream, runtime::write_atomic, runtime_dirs::RuntimeDirs};
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::BTreeMap,
     fs,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc,   },
     time::Duration,
 };
 
@@ -64,7 +65,6 @@ impl OutputReaders {
         // No update can panic midway, so poisoning is harmless.
         self.containers
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Applies `update` to a container's leases and rewrites its `readers` file if they changed.

@@ -11,6 +11,7 @@ use crate::{
     tmpfs::{MOUNT_POINTS, ensure_private_dir, open_private_dir, usable_mount_points},
     users::User,
 };
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     borrow::Cow,
     fs::{self, File, OpenOptions, Permissions},
@@ -20,7 +21,7 @@ use std::{
         unix::fs::{OpenOptionsExt, PermissionsExt, fchown},
     },
     path::{Path, PathBuf},
-    sync::{Mutex, MutexGuard, PoisonError},
+    
 };
 use tepui_model::wire::{Secret, Volume, volume::Mode};
 
@@ -139,7 +140,7 @@ impl SecretFiles {
     }
 
     fn lock_dir(&self) -> MutexGuard<'_, ()> {
-        self.dir_lock.lock().unwrap_or_else(PoisonError::into_inner)
+        self.dir_lock.lock()
     }
 
     /// Creates a container's secrets directory, which keeps the agent's directory from being

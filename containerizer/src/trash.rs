@@ -6,11 +6,12 @@
 //! for a while. Directories left over by one agent run are found by the next.
 
 use crate::runtime::{ContainerDir, TRASH_SUFFIX};
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::VecDeque,
     fs, io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc,   },
     time::Duration,
 };
 use tokio::{sync::Notify, task::AbortHandle, time::Instant};
@@ -110,7 +111,7 @@ impl Drop for Trash {
 impl TrashShared {
     fn lock(&self) -> MutexGuard<'_, TrashState> {
         // No critical section can panic in the middle of an update.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn next_deletion(&self) -> NextDeletion {

@@ -1,10 +1,11 @@
 //! User lookup in the system's user and group databases (NSS), with a short-lived cache.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::BTreeMap,
     ffi::{CStr, CString},
     io,
-    sync::{Mutex, MutexGuard, PoisonError},
+    
     time::{Duration, Instant},
 };
 
@@ -52,7 +53,7 @@ static CACHE: Mutex<BTreeMap<String, (Instant, User)>> = Mutex::new(BTreeMap::ne
 
 fn lock_cache() -> MutexGuard<'static, BTreeMap<String, (Instant, User)>> {
     // No update can panic midway, so poisoning is harmless.
-    CACHE.lock().unwrap_or_else(PoisonError::into_inner)
+    CACHE.lock()
 }
 
 /// Returns a user that [`find`] has looked up recently. Never blocks.

@@ -6,11 +6,12 @@
 use crate::{CallbackNetworks, Message, Pid};
 use http::StatusCode;
 use rustix::net::sockopt;
+use parking_lot::{Mutex};
 use std::{
     collections::HashMap,
     io,
     net::IpAddr,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc,  },
     time::Duration,
 };
 use tepui_service::http::api_error::ApiError;
@@ -49,7 +50,7 @@ impl LinkLimits {
     ) -> Result<Callback, ApiError> {
         let forbidden = |reason| ApiError::new(StatusCode::FORBIDDEN, reason);
         networks.check(peer, to).map_err(forbidden)?;
-        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.0.lock();
         if counts.values().sum::<usize>() >= MAX_LINKS
             || counts
                 .get(&peer)
@@ -100,7 +101,7 @@ impl Callback {
 
 impl Drop for Callback {
     fn drop(&mut self) {
-        let mut counts = self.limits.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.limits.0.lock();
         match counts.get_mut(&self.peer) {
             Some(count) if *count > 1 => *count -= 1,
             _ => drop(counts.remove(&self.peer)),

@@ -58,13 +58,14 @@ use crate::{
 };
 use anyhow::{Context, Result, ensure};
 use futures_util::FutureExt as _;
+use parking_lot::{Mutex};
 use std::{
     io::Write as _,
     net::SocketAddr,
     path::{Path, PathBuf},
     process::ExitCode,
     sync::{
-        Arc, Mutex, OnceLock, PoisonError,
+        Arc,  OnceLock, 
         atomic::{AtomicUsize, Ordering},
     },
     thread::JoinHandle,
@@ -155,7 +156,7 @@ impl MasterHandle {
         self.intake.send_control(ControlMessage::Stop);
         self.view.send(ViewMessage::Stop);
         let (threads, replica, writer) = {
-            let mut running = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut running = self.threads.lock();
             let threads = std::mem::take(&mut running.threads);
             (
                 threads,
@@ -569,7 +570,7 @@ async fn start_replication(app: &Arc<AppContext>, running: &Mutex<MasterThreads>
                 std::process::abort();
             }
         })?;
-    let mut running = running.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut running = running.lock();
     running.threads.push(machine_thread);
     running.replica = Some(replica);
     running.history_writer = writer;

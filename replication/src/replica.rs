@@ -1,11 +1,12 @@
 //! A running replica: [`Replica`] owns the threads, and [`RaftHandle`] is the state machine's
 //! interface to them.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::BTreeMap,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        Arc,   OnceLock, 
         atomic::{AtomicBool, AtomicU64, Ordering},
         mpsc::sync_channel,
     },
@@ -131,11 +132,8 @@ impl SharedReplicaState {
     }
 
     pub(crate) fn proposal_guard(&self) -> MutexGuard<'_, ProposalGuard> {
-        // Poisoning is harmless: the guard holds only numbers, which a panic cannot leave
-        // inconsistent.
         self.proposal_guard
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 

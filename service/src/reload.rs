@@ -25,13 +25,14 @@
 //!   new certificate is not loaded before its key has been written.
 
 use crate::http::listener::ShutdownSignal;
+use parking_lot::{Mutex};
 use std::{
     error::Error,
     fmt, fs,
     io::IsTerminal as _,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc,  },
     time::Duration,
 };
 use tokio::{
@@ -86,7 +87,7 @@ struct ReloaderState {
 impl fmt::Debug for Reloader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let sources = self.0.sources.lock();
-        let sources = sources.unwrap_or_else(PoisonError::into_inner);
+        let sources = sources;
         f.debug_set()
             .entries(sources.iter().map(|it| it.label))
             .finish()
@@ -198,9 +199,9 @@ impl Reloader {
         }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<WatchedFiles>> {
+    fn lock(&self) -> parking_lot::MutexGuard<'_, Vec<WatchedFiles>> {
         let sources = self.0.sources.lock();
-        sources.unwrap_or_else(PoisonError::into_inner)
+        sources
     }
 
     fn poll(&self, forced: bool) {

@@ -6,10 +6,11 @@ mod arguments;
 mod mutations;
 
 use arguments::{SimArguments, SimCommand, USAGE};
+use parking_lot::{Mutex};
 use std::{
     process::ExitCode,
     sync::{
-        Mutex, PoisonError,
+         
         atomic::{AtomicU64, Ordering},
     },
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
@@ -74,7 +75,7 @@ fn run_seeds(arguments: &SimArguments) -> bool {
             scope.spawn(|| {
                 loop {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
-                    let failed = || totals.lock().unwrap_or_else(PoisonError::into_inner).failed;
+                    let failed = || totals.lock().failed;
                     let should_stop = deadline.is_some_and(|it| Instant::now() >= it)
                         || arguments.stop_at_first_failure && failed() > 0;
                     if should_stop || last.is_some_and(|it| seed > it) {
@@ -85,7 +86,7 @@ fn run_seeds(arguments: &SimArguments) -> bool {
             });
         }
     });
-    let totals = totals.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let totals = totals.into_inner();
     let compute_secs = totals.compute_time.as_secs_f64().max(1e-9);
     println!(
         "{} seeds from {first}: {} failed; {:.0} s simulated in {compute_secs:.0} s of run time \
@@ -113,7 +114,7 @@ fn run_seed(arguments: &SimArguments, seed: u64, totals: &Mutex<RunTotals>) {
     let outcome = run(plan.clone(), RunOptions::FAST);
     let elapsed = started_at.elapsed();
     {
-        let mut totals = totals.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut totals = totals.lock();
         totals.seeds += 1;
         totals.failed += u64::from(outcome.violation.is_some());
         totals.simulated_time += Duration::from_nanos(outcome.stats.simulated_ns);

@@ -20,9 +20,10 @@ use crate::{
 };
 use futures_util::{StreamExt, stream};
 use http::{HeaderMap, StatusCode};
+use parking_lot::{Mutex};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc,  },
 };
 use tepui_agent_machine::{
     model::wire::{
@@ -115,14 +116,12 @@ impl ApiContext {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         *self
             .master_hostname
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = Some(host.to_owned());
+            .lock() = Some(host.to_owned());
     }
 
     fn master_hostname(&self) -> Option<String> {
         self.master_hostname
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
             .clone()
     }
 

@@ -10,7 +10,7 @@ use crate::render::{
 use std::{
     collections::BTreeMap,
     sync::{
-        PoisonError,
+        
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -103,8 +103,7 @@ pub(crate) fn collect(app: &ApiContext, view: &AgentView) -> BTreeMap<String, f6
     {
         let ended = counters
             .terminal_tasks
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+            .lock();
         for (state, name) in TERMINAL_STATE_METRICS {
             let count = ended.get(&(*state as i32)).copied().unwrap_or(0);
             put(&format!("slave/{name}"), count as f64);
@@ -125,8 +124,7 @@ pub(crate) fn collect(app: &ApiContext, view: &AgentView) -> BTreeMap<String, f6
     );
     let messages = *counters
         .messages
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner);
+        .lock();
     put(
         "slave/invalid_status_updates",
         read(&counters.malformed_status_updates) + messages.unknown_task_updates as f64,

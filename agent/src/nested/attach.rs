@@ -1,6 +1,6 @@
 //! Connects clients to the input and output of running containers.
 
-use super::{Entry, MAX_ACTIVE, NestedContainers, Phase, Target, lock, not_running};
+use super::{Entry, MAX_ACTIVE, NestedContainers, Phase, Target,  not_running};
 use http::StatusCode;
 use tepui_agent_machine::model::ContainerId;
 use tepui_containerizer::{ContainerizerError, Session, SessionOutput, SessionSender};
@@ -45,7 +45,7 @@ pub(crate) struct InputClaim<'a>(&'a NestedContainers, &'a ContainerId);
 
 impl Drop for InputClaim<'_> {
     fn drop(&mut self) {
-        lock(&self.0.inputs).remove(self.1);
+        self.0.inputs.lock().remove(self.1);
     }
 }
 
@@ -67,7 +67,7 @@ impl Entry {
         &self,
     ) -> (mpsc::Sender<SessionOutput>, mpsc::Receiver<SessionOutput>) {
         let (sender, receiver) = mpsc::channel(READER_QUEUE_CAPACITY);
-        if let Some(readers) = &mut *lock(&self.readers) {
+        if let Some(readers) = &mut *self.readers.lock() {
             readers.retain(|it| !it.is_closed());
             readers.push(sender.clone());
         }
@@ -135,7 +135,7 @@ impl NestedContainers {
         &'a self,
         id: &'a ContainerId,
     ) -> Result<InputClaim<'a>, ApiError> {
-        if !lock(&self.inputs).insert(id.clone()) {
+        if !self.inputs.lock().insert(id.clone()) {
             let message = format!("another connection is attached to the input of '{id}'\n");
             return Err(ApiError::new(StatusCode::CONFLICT, message));
         }

@@ -2,7 +2,7 @@
 
 use super::{
     Entry, LaunchPlan, MAX_ACTIVE, MAX_ENDED, NestedContainers, Outcome, Phase, SESSION_RETENTION,
-    Stdio, lock,
+    Stdio, 
     logs::{LogFiles, run_blocking},
     plan::Runner,
 };
@@ -59,7 +59,7 @@ impl NestedContainers {
 
     /// Adds an entry and drops old results. Returns `false` if its ID is in use.
     fn insert(&self, entry: &Arc<Entry>) -> Result<bool, ApiError> {
-        let mut table = lock(&self.table);
+        let mut table = self.table.lock();
         if table
             .get(&entry.id)
             .is_some_and(|it| it.ended_at().is_none())
@@ -227,7 +227,7 @@ impl NestedContainers {
         }
         let ended = Phase::Ended(outcome, Instant::now());
         entry.phase.send_replace(ended);
-        *lock(&entry.readers) = None;
+        *entry.readers.lock() = None;
         self.stop_matching(|it| it.id.parent.as_deref() == Some(&entry.id));
     }
 }
@@ -246,7 +246,7 @@ async fn relay_output(entry: &Entry, (mut session, mut logs): Relay) -> Outcome 
             };
             logs = written.inspect_err(warn).ok();
         }
-        let readers = lock(&entry.readers).clone();
+        let readers = entry.readers.lock().clone();
         for reader in readers.into_iter().flatten() {
             // Fails if the reader has disconnected.
             let _ = reader.send(message.clone()).await;

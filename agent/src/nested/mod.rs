@@ -20,11 +20,12 @@ pub(crate) use plan::{LaunchCall, LaunchPlan, window_size};
 use crate::shell::{container_spec::ContainerLaunchContext, gc::SandboxCollector};
 use exits::ExitLog;
 use http::StatusCode;
+use parking_lot::{Mutex, };
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,   
         atomic::{AtomicBool, Ordering},
     },
     time::{Duration, Instant},
@@ -96,10 +97,6 @@ enum Target {
     Task(String),
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // No update can panic halfway, so a poisoned lock is safe to use.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// Returns whether a runtime ID belongs to a container that was launched through the API.
 fn is_launched(runtime_id: &str) -> bool {
@@ -197,7 +194,7 @@ impl NestedContainers {
     }
 
     fn stop_matching(&self, matches: impl Fn(&Entry) -> bool) {
-        for entry in lock(&self.table).values().filter(|it| matches(it)) {
+        for entry in self.table.lock().values().filter(|it| matches(it)) {
             entry.stop.notify_one();
         }
     }
@@ -208,7 +205,7 @@ impl NestedContainers {
     }
 
     fn resolve(&self, id: &ContainerId) -> Result<Target, ApiError> {
-        if let Some(entry) = lock(&self.table).get(id) {
+        if let Some(entry) = self.table.lock().get(id) {
             return Ok(Target::Launched(entry.clone()));
         }
         let runtime_id = id.to_string();
@@ -233,7 +230,7 @@ impl NestedContainers {
 
     /// Returns the user of a running standalone container; empty for the agent's user.
     pub(crate) fn standalone_user(&self, id: &ContainerId) -> Option<String> {
-        let entry = lock(&self.table).get(id).cloned()?;
+        let entry = self.table.lock().get(id).cloned()?;
         let container = self.containerizer.describe(&entry.runtime_id)?;
         Some(container.user.unwrap_or_default())
     }
@@ -252,7 +249,7 @@ impl NestedContainers {
     /// Returns the running containers. Those that are containers of their own have a runtime ID.
     pub(crate) fn list(&self) -> Vec<(ContainerId, Option<String>)> {
         let mut containers = Vec::new();
-        for entry in lock(&self.table).values() {
+        for entry in self.table.lock().values() {
             if matches!(*entry.phase.borrow(), Phase::Running(_)) {
                 let runtime_id = entry.exec_dir.is_none().then(|| entry.runtime_id.clone());
                 containers.push((entry.id.clone(), runtime_id));
@@ -345,7 +342,7 @@ impl NestedContainers {
 
     /// Removes an entry, unless a newer container has taken over its ID.
     fn forget(&self, entry: &Arc<Entry>) {
-        let mut table = lock(&self.table);
+        let mut table = self.table.lock();
         if table
             .get(&entry.id)
             .is_some_and(|it| Arc::ptr_eq(it, entry))

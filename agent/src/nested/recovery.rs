@@ -4,7 +4,7 @@
 //! outlives the agent therefore has a record: the file `nested/<runtime ID>` in the work directory,
 //! which holds the container's ID.
 
-use super::{Entry, NestedContainers, Outcome, Phase, is_launched, lock, logs::run_blocking};
+use super::{Entry, NestedContainers, Outcome, Phase, is_launched,  logs::run_blocking};
 use std::{
     fs::{self, File},
     io::{self, Write},
@@ -65,7 +65,7 @@ impl NestedContainers {
             let view = SandboxView::new(&sandbox, &[]).map_err(io::Error::other)?;
             self.collector.register(&view);
             let entry = Entry::new(id.clone(), runtime_id.clone(), sandbox);
-            lock(&self.table).insert(id, Arc::new(entry));
+            self.table.lock().insert(id, Arc::new(entry));
             runtime_ids.push(runtime_id);
         }
         Ok(runtime_ids)
@@ -84,7 +84,7 @@ impl NestedContainers {
             self.exits.record(&container.container_id, outcome);
         }
         recovered.retain(|it| !is_launched(&it.container_id));
-        let entries: Vec<_> = lock(&self.table).values().cloned().collect();
+        let entries: Vec<_> = self.table.lock().values().cloned().collect();
         for entry in entries {
             entry.phase.send_replace(Phase::Running(None));
             let parent = parent_container_id(&entry.runtime_id);

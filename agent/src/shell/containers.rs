@@ -12,10 +12,11 @@ use crate::shell::{
     machine_thread::MachineInbox,
     volumes::VolumeManager,
 };
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc,   },
     time::Duration,
 };
 use tepui_agent_machine::{
@@ -106,7 +107,7 @@ impl ContainerManager {
 
     fn lock_tracked(&self) -> MutexGuard<'_, TrackedContainers> {
         // No update can panic halfway, so a poisoned lock is safe to use.
-        self.tracked.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tracked.lock()
     }
 
     /// Detaches from all containers, which keep running, and prevents further launches.

@@ -1,10 +1,11 @@
 //! Event counters that the shell updates and the metrics endpoints report.
 
 use prost::Message;
+use parking_lot::{Mutex};
 use std::{
     collections::BTreeMap,
     sync::{
-        Mutex, PoisonError,
+         
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -37,7 +38,7 @@ fn increment(counter: &AtomicU64) {
 
 impl AgentCounters {
     pub(crate) fn set_message_counters(&self, counters: MessageCounters) {
-        *self.messages.lock().unwrap_or_else(PoisonError::into_inner) = counters;
+        *self.messages.lock() = counters;
     }
 
     pub(crate) fn count_malformed_status_update(&self) {
@@ -59,7 +60,6 @@ impl AgentCounters {
             *self
                 .terminal_tasks
                 .lock()
-                .unwrap_or_else(PoisonError::into_inner)
                 .entry(status.state)
                 .or_default() += 1;
             if status.reason() == wire::task_status::Reason::ContainerLaunchFailed {

@@ -2,6 +2,7 @@
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD as BASE64};
 use ring::{hmac, rand::SystemRandom};
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::BTreeMap,
     fs, io,
@@ -9,7 +10,7 @@ use std::{
     os::unix::fs::OpenOptionsExt,
     path::Path,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,   
         atomic::{AtomicU64, AtomicUsize, Ordering},
     },
 };
@@ -126,7 +127,6 @@ impl ExecutorRegistry {
         // The map never holds partial entries, so a poisoned lock is safe to use.
         self.subscriptions
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Opens a subscription. Its stream ends when it is replaced or its queue overflows.

@@ -3,12 +3,13 @@
 
 use super::group_members::LINK_DIRS;
 use crate::{config::AgentSettings, resources::disk_usage};
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
     sync::{
-        Mutex, MutexGuard, PoisonError,
+          
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::{Duration, SystemTime, UNIX_EPOCH},
@@ -61,7 +62,7 @@ impl SandboxCollector {
 
     fn lock(&self) -> MutexGuard<'_, GcState> {
         // No update can panic halfway, so a poisoned lock is safe to use.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Finds the sandboxes on disk. Those of `live` containers are kept; the others are scheduled

@@ -5,10 +5,11 @@
 //! [`super::task_field_support::validate_task_fields`] and the containerizer see them. A field
 //! whose loss would weaken the task's isolation does not belong here.
 
+use parking_lot::{Mutex};
 use std::{
     collections::BTreeSet,
     mem::take,
-    sync::{Mutex, PoisonError},
+    
 };
 use tepui_agent_machine::model::wire::{
     self, ContainerInfo, NetworkInfo,
@@ -147,7 +148,7 @@ pub(crate) struct IgnoredFieldWarnings {
 impl IgnoredFieldWarnings {
     /// Logs that a task's field is ignored, unless that was logged for an earlier task.
     pub(crate) fn log_once(&self, rule: &IgnoredFieldRule, framework: &str, task: &str) {
-        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.logged.lock();
         if logged.insert(rule.field) {
             tracing::warn!(
                 framework,

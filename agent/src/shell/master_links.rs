@@ -10,10 +10,11 @@ use crate::shell::{
 };
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream::BoxStream};
 use rand::Rng;
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,   
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
@@ -258,7 +259,7 @@ impl MasterLinks {
 
     fn lock(&self) -> MutexGuard<'_, LinkTable> {
         // No update can panic halfway, so a poisoned lock is safe to use.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Replaces the master addresses (`host:port`) that come from the detector.
@@ -427,8 +428,7 @@ impl LinkControl {
     fn close(&self, retry_delay: Duration) {
         *self
             .close_request
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = Some(retry_delay);
+            .lock() = Some(retry_delay);
         self.notify.notify_one();
     }
 
@@ -437,7 +437,6 @@ impl LinkControl {
             let requested = self
                 .close_request
                 .lock()
-                .unwrap_or_else(PoisonError::into_inner)
                 .take();
             if let Some(retry_delay) = requested {
                 return retry_delay;

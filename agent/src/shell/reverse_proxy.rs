@@ -9,11 +9,12 @@ use axum::{Router, body::Body};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
 use http::{Request, Response, StatusCode};
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::BTreeMap,
     io,
     pin::pin,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Arc,   OnceLock, },
 };
 use tepui_service::{
     auth::Principal,
@@ -98,7 +99,6 @@ impl ReverseProxy {
         // The map never holds partial entries, so a poisoned lock is safe to use.
         self.idle_connections
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn take_connection(&self, links: &MasterLinks, master: &str) -> Result<Channel, String> {

@@ -1,9 +1,10 @@
 //! Keeps the last hour of each container's measured usage in memory, also after it has exited.
 
 use serde_json::{Value, json};
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::{Mutex, MutexGuard, PoisonError},
+    
     time::Duration,
 };
 use tepui_service::proto::tepui::agent::v1::Usage;
@@ -22,8 +23,7 @@ pub(crate) struct UsageHistory(Mutex<BTreeMap<String, VecDeque<Sample>>>);
 
 impl UsageHistory {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, VecDeque<Sample>>> {
-        // Poisoning is harmless: only complete samples are ever stored.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Adds a measurement, and drops the expired ones.

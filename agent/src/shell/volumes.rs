@@ -2,6 +2,7 @@
 //! DESTROY.
 
 use crate::shell::container_spec::volume_path;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::{
     collections::BTreeSet,
     ffi::OsString,
@@ -13,7 +14,7 @@ use std::{
     },
     path::{Path, PathBuf},
     sync::{
-        Arc, Condvar, Mutex, MutexGuard, PoisonError,
+        Arc,    
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
@@ -55,7 +56,7 @@ struct PendingWipes {
 impl PendingWipes {
     fn lock_disks(&self) -> MutexGuard<'_, BTreeSet<PathBuf>> {
         // No update can panic halfway, so a poisoned lock is safe to use.
-        self.disks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.disks.lock()
     }
 
     /// Wipes a disk and removes its marker file, retrying until both succeed.
@@ -126,7 +127,7 @@ impl VolumeManager {
         let disks = self.wipes.lock_disks();
         let changed = &self.wipes.changed;
         let waited = changed.wait_timeout_while(disks, WIPE_WAIT_TIMEOUT, |it| it.contains(path));
-        match waited.unwrap_or_else(PoisonError::into_inner).1.timed_out() {
+        match waited.1.timed_out() {
             true => Err(format!(
                 "the previous contents of the disk {} are still being deleted",
                 path.display()

@@ -17,8 +17,9 @@ use crate::{
     noop_agent::{AgentProfile, TaskLifetime},
 };
 use anyhow::{Result, bail};
+use parking_lot::{Mutex};
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc,  },
     time::Instant,
 };
 use tokio::task::JoinSet;
@@ -130,7 +131,7 @@ pub(super) async fn start_filled_cluster(
     let progress = |running: u64| {
         measure.set_progress(running);
         if running.is_multiple_of(tenth) {
-            let mut intervals = intervals.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut intervals = intervals.lock();
             let elapsed = intervals.1.elapsed().as_secs_f64();
             intervals.0.push(tenth as f64 / elapsed);
             intervals.1 = Instant::now();
@@ -147,7 +148,6 @@ pub(super) async fn start_filled_cluster(
     let elapsed = started_at.elapsed();
     let rates = intervals
         .into_inner()
-        .unwrap_or_else(PoisonError::into_inner)
         .0;
     let rate = median(&rates);
     if rate.is_finite() {

@@ -18,11 +18,12 @@ pub(crate) use task_servers::TaskServers;
 
 use anyhow::{Context, Result};
 use prost::Message;
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::Ipv4Addr,
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        Arc,   OnceLock, 
         atomic::{AtomicU64, Ordering},
     },
     time::{Duration, Instant},
@@ -213,7 +214,7 @@ impl NoopAgent {
     }
 
     fn lock(&self) -> MutexGuard<'_, NoopAgentState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn address(&self) -> String {

@@ -7,15 +7,16 @@
 
 use super::{machine::HealthState, probe::ProbeState};
 use crate::{
-    containerizer::lock,
+    
     runtime::{read_json, write_json},
 };
 use serde::{Deserialize, Serialize};
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     io,
     path::PathBuf,
-    sync::Mutex,
+    
     time::{Duration, Instant},
 };
 use tokio::sync::Notify;
@@ -63,12 +64,12 @@ impl CheckCheckpointer {
 
     /// Returns a copy of the current state, which initially is the recovered one.
     pub fn current(&self) -> CheckCheckpoint {
-        lock(&self.state).checkpoint.clone()
+        self.state.lock().checkpoint.clone()
     }
 
     /// Updates the state. The file is written immediately or within a second.
     pub fn update(&self, change: impl FnOnce(&mut CheckCheckpoint)) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         change(&mut state.checkpoint);
         state.is_flushed = false;
         match state
@@ -82,7 +83,7 @@ impl CheckCheckpointer {
 
     /// Writes any pending changes now.
     pub fn flush(&self) {
-        self.write_if_dirty(&mut lock(&self.state));
+        self.write_if_dirty(&mut self.state.lock());
     }
 
     /// Writes deferred changes in a loop. Never returns.

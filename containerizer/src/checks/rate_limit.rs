@@ -5,9 +5,9 @@
 //! many probes. A task whose results keep changing gets 10 updates per second, and its checks are
 //! delayed accordingly.
 
-use crate::containerizer::lock;
+use parking_lot::Mutex;
 use std::{
-    sync::Mutex,
+    
     time::{Duration, Instant},
 };
 
@@ -34,7 +34,7 @@ impl CheckRateLimiter {
 
     /// Reserves the next slot and returns how long to wait for it.
     fn reserve(&self, now: Instant) -> Duration {
-        let mut reserved_until = lock(&self.reserved_until);
+        let mut reserved_until = self.reserved_until.lock();
         // Unused capacity accumulates, up to the burst size.
         let slot_end = reserved_until.map_or(now, |it| it.max(now)) + INTERVAL;
         *reserved_until = Some(slot_end);

@@ -1,7 +1,7 @@
 //! The per-container driver task: launches the container, watches it until it exits, and emits an
 //! event for both.
 
-use super::{ContainerHandle, ContainerPhase, ContainerizerInner, lock, nesting, networks};
+use super::{ContainerHandle, ContainerPhase, ContainerizerInner,  nesting, networks};
 use crate::{
     cgroups::Cgroup,
     checks,
@@ -64,7 +64,7 @@ impl ContainerizerInner {
                     handle.update_progress(|it| it.started_ms = started.started_ms);
                 }
                 let started = self.with_addresses(&handle.spec, started);
-                *lock(&handle.phase) = ContainerPhase::Running(started.clone());
+                *handle.phase.lock() = ContainerPhase::Running(started.clone());
                 self.remove_spare_pause(&handle.spec);
                 self.refresh_memory_protection();
                 self.emit(ContainerEvent::StartedContainer {
@@ -81,9 +81,9 @@ impl ContainerizerInner {
                 {
                     tracing::warn!(container = id, %error, "failed to write the launch error to the sandbox");
                 }
-                *lock(&handle.phase) = ContainerPhase::Ended;
+                *handle.phase.lock() = ContainerPhase::Ended;
                 match self.delete_container(&handle).await {
-                    Ok(()) => drop(lock(&self.containers).remove(&id)),
+                    Ok(()) => drop(self.containers.lock().remove(&id)),
                     // Keep the entry, so that a later `remove` retries the cleanup.
                     Err(error) => {
                         tracing::warn!(container = id, %error, "failed to clean up after a failed launch");
@@ -344,7 +344,7 @@ impl ContainerizerInner {
         termination.last_output = read_last_output(&handle.spec).await;
         let _ = handle.exit.set(termination.exit);
         self.secrets.remove(&handle.spec);
-        *lock(&handle.phase) = ContainerPhase::Ended;
+        *handle.phase.lock() = ContainerPhase::Ended;
         self.kill_children(&id, &termination).await;
         // Before the exit is reported, because the task's successor may need the volumes.
         self.volume_plugins.release(&id).await;
@@ -609,7 +609,7 @@ async fn enforce_disk_quota(handle: &ContainerHandle, period: Option<Duration>) 
     };
     loop {
         tokio::time::sleep(period).await;
-        let limit_bytes = (lock(&handle.amounts).disk * (1 << 20) as f64) as u64;
+        let limit_bytes = (handle.amounts.lock().disk * (1 << 20) as f64) as u64;
         if limit_bytes == 0 {
             continue;
         }

@@ -1,7 +1,6 @@
 //! Per-container state shared between the driver task and its callers: the lifecycle phase and any
 //! pending kill.
 
-use super::lock;
 use crate::{
     error::ContainerizerError,
     event::{Exit, Limitation, StartedContainer},
@@ -9,9 +8,10 @@ use crate::{
     session::SessionSender,
     spec::{ContainerSpec, ResourceAmounts},
 };
+use parking_lot::Mutex;
 use std::{
     sync::{
-        Mutex, OnceLock,
+         OnceLock,
         atomic::{AtomicBool, AtomicU64},
     },
     time::Duration,
@@ -78,7 +78,7 @@ impl ContainerHandle {
     }
 
     pub(super) fn require_running(&self) -> Result<StartedContainer, ContainerizerError> {
-        match &*lock(&self.phase) {
+        match &*self.phase.lock() {
             ContainerPhase::Running(started) => Ok(started.clone()),
             _ => Err(ContainerizerError::NotRunning(
                 self.spec.container_id.clone(),

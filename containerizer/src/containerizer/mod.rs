@@ -37,11 +37,12 @@ use crate::{
     volume_plugins::VolumePlugins,
 };
 use handle::ContainerPhase;
+use parking_lot::{Mutex, };
 use std::{
     collections::BTreeMap,
     net::IpAddr,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,   
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -83,10 +84,6 @@ pub(crate) struct ContainerizerInner {
     failed_removals: AtomicU64,
 }
 
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // No critical section in this crate can panic in the middle of an update.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 impl Containerizer {
     /// Detects the available features (Docker engine, cgroups, namespaces) and creates the
@@ -241,7 +238,7 @@ impl Containerizer {
         let dir = self.inner.runtime_dirs.choose(&id, spec.kind);
         let handle = Arc::new(ContainerHandle::new(dir, spec));
         {
-            let mut containers = lock(&self.inner.containers);
+            let mut containers = self.inner.containers.lock();
             if containers.contains_key(&id) {
                 return Err(ContainerizerError::Duplicate(id));
             }
@@ -253,7 +250,7 @@ impl Containerizer {
         if let Err(error) = handle.container_dir.create(&handle.spec) {
             // On a full disk, the directory may have been created without its launch record.
             let _ = handle.container_dir.remove();
-            lock(&self.inner.containers).remove(&id);
+            self.inner.containers.lock().remove(&id);
             return Err(error);
         }
         // Rejected launches must not postpone deletion: on a full disk, the trash has to be
@@ -261,7 +258,7 @@ impl Containerizer {
         self.inner.trash.record_launch();
         let inner = self.inner.clone();
         let driver = tokio::spawn(inner.run_container(handle.clone()));
-        *lock(&handle.driver) = Some(driver.abort_handle());
+        *handle.driver.lock() = Some(driver.abort_handle());
         Ok(())
     }
 
@@ -290,7 +287,7 @@ impl Containerizer {
     ) -> Result<(), ContainerizerError> {
         let handle = self.inner.handle(id)?;
         handle.require_running()?;
-        *lock(&handle.amounts) = amounts.clone();
+        *handle.amounts.lock() = amounts.clone();
         handle.was_resized.store(true, Ordering::Release);
         let resized = match (handle.spec.kind, &self.inner.docker, &self.inner.process) {
             (ContainerizerKind::Docker, Some(engine), _) => engine
@@ -334,7 +331,7 @@ impl Containerizer {
             self.inner.failed_removals.fetch_add(1, Ordering::Relaxed);
             return Err(error);
         }
-        lock(&self.inner.containers).remove(id);
+        self.inner.containers.lock().remove(id);
         Ok(())
     }
 
@@ -383,15 +380,15 @@ impl Containerizer {
 
     /// Returns the ids of all containers that have not been removed.
     pub fn containers(&self) -> Vec<String> {
-        lock(&self.inner.containers).keys().cloned().collect()
+        self.inner.containers.lock().keys().cloned().collect()
     }
 
     /// Detaches from all containers and leaves them running, as an agent crash would. No more
     /// events are emitted. Another instance can reattach with [`recover`](Containerizer::recover).
     pub fn detach(&self) {
-        let containers = std::mem::take(&mut *lock(&self.inner.containers));
+        let containers = std::mem::take(&mut *self.inner.containers.lock());
         for handle in containers.values() {
-            if let Some(driver) = lock(&handle.driver).take() {
+            if let Some(driver) = handle.driver.lock().take() {
                 driver.abort();
             }
         }
@@ -412,7 +409,7 @@ fn kind_name(kind: ContainerizerKind) -> &'static str {
 
 impl ContainerizerInner {
     fn handle(&self, id: &str) -> Result<Arc<ContainerHandle>, ContainerizerError> {
-        lock(&self.containers)
+        self.containers.lock()
             .get(id)
             .cloned()
             .ok_or_else(|| ContainerizerError::NotFound(id.to_owned()))

@@ -1,6 +1,6 @@
 //! Nested containers, and the container of a task group, which has no process of its own.
 
-use super::{ContainerHandle, ContainerizerInner, lock};
+use super::{ContainerHandle, ContainerizerInner, };
 use crate::{
     error::ContainerizerError,
     event::{Exit, Termination},
@@ -54,7 +54,7 @@ impl ContainerizerInner {
     /// Returns the containers that are nested directly in this one.
     pub(crate) fn children(&self, id: &str) -> Vec<Arc<ContainerHandle>> {
         let prefix = format!("{id}.");
-        let containers = lock(&self.containers);
+        let containers = self.containers.lock();
         let nested = containers.range(prefix.clone()..);
         let nested = nested.take_while(|(id, _)| id.starts_with(&prefix));
         let children = nested.filter(|(_, it)| it.spec.parent.as_deref() == Some(id));

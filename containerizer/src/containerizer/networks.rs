@@ -1,6 +1,6 @@
 //! Connects containers to their networks: their own, or that of the container they are nested in.
 
-use super::{ContainerHandle, ContainerPhase, ContainerizerInner, lock};
+use super::{ContainerHandle, ContainerPhase, ContainerizerInner, };
 use crate::{
     event::StartedContainer,
     network::{JoinedNetwork, has_own_network},
@@ -73,7 +73,7 @@ impl ContainerizerInner {
     }
 
     fn running_docker_peer(&self, owner: &str) -> Option<String> {
-        let containers = lock(&self.containers);
+        let containers = self.containers.lock();
         let mut peers = containers.values().filter(|it| is_docker_in(it, owner));
         let peer = peers.find(|it| it.require_running().is_ok())?;
         Some(peer.spec.docker_name())
@@ -86,9 +86,9 @@ impl ContainerizerInner {
             && let Ok(Some(owner)) = self.network_owner(spec)
         {
             let id = &owner.container_id;
-            let containers = lock(&self.containers);
+            let containers = self.containers.lock();
             let mut peers = containers.values().filter(|it| is_docker_in(it, id));
-            if !peers.any(|it| matches!(*lock(&it.phase), ContainerPhase::Launching)) {
+            if !peers.any(|it| matches!(*it.phase.lock(), ContainerPhase::Launching)) {
                 self.networks.remove_spare_pause(id);
             }
         }

@@ -1,7 +1,7 @@
 //! The `network/ports` isolator: finds containers of type `MESOS` that listen on TCP ports of the
 //! host that they were not allocated.
 
-use super::{ContainerHandle, ContainerizerInner, lock};
+use super::{ContainerHandle, ContainerizerInner, };
 use crate::{
     config::PortWatchConfig, docker, event::Limitation, process::protocol::ShimState,
     spec::ContainerizerKind,
@@ -26,7 +26,7 @@ pub(super) async fn watch(inner: Weak<ContainerizerInner>, config: PortWatchConf
     loop {
         tokio::time::sleep(config.interval).await;
         let Some(inner) = inner.upgrade() else { return };
-        let handles: Vec<_> = lock(&inner.containers).values().cloned().collect();
+        let handles: Vec<_> = inner.containers.lock().values().cloned().collect();
         let ranges = config.ranges.clone();
         let found = tokio::task::spawn_blocking(move || find_offenders(&handles, &ranges));
         let previous = std::mem::take(&mut reported);
@@ -65,7 +65,7 @@ fn find_offenders(
     let mut read_allocations = || {
         for handle in handles {
             let ports = allocated.entry(top_level_id(handle)).or_default();
-            ports.extend(&lock(&handle.amounts).ports);
+            ports.extend(&handle.amounts.lock().ports);
         }
     };
     read_allocations();

@@ -4,7 +4,7 @@
 use super::{
     ContainerHandle, ContainerPhase, Containerizer, ContainerizerInner,
     driver::{RunningContainer, read_last_output},
-    lock,
+    
 };
 use crate::{
     docker,
@@ -190,16 +190,16 @@ impl ContainerizerInner {
                 termination.last_output = read_last_output(&handle.spec).await;
                 let _ = handle.exit.set(termination.exit);
                 self.trim_launch_record(&container_dir, &handle);
-                *lock(&handle.phase) = ContainerPhase::Ended;
+                *handle.phase.lock() = ContainerPhase::Ended;
                 let _ = handle.ended.send_replace(true);
-                lock(&self.containers).insert(id.clone(), handle.clone());
+                self.containers.lock().insert(id.clone(), handle.clone());
                 RecoveredState::Exited(termination)
             }
             Some(Ok((started, running))) => {
                 let started = self.with_addresses(&handle.spec, started);
                 self.trim_launch_record(&container_dir, &handle);
-                *lock(&handle.phase) = ContainerPhase::Running(started.clone());
-                lock(&self.containers).insert(id.clone(), handle.clone());
+                *handle.phase.lock() = ContainerPhase::Running(started.clone());
+                self.containers.lock().insert(id.clone(), handle.clone());
                 // Resume a pending kill with the rest of its grace period.
                 if progress.killed || progress.limitation.is_some() {
                     let remaining =
@@ -210,7 +210,7 @@ impl ContainerizerInner {
                     handle.kill(grace, progress.limitation.clone());
                 }
                 let driver = tokio::spawn(self.clone().watch(handle.clone(), running));
-                *lock(&handle.driver) = Some(driver.abort_handle());
+                *handle.driver.lock() = Some(driver.abort_handle());
                 RecoveredState::Running(started)
             }
         };
@@ -316,7 +316,7 @@ impl ContainerizerInner {
         }
         for id in container_ids {
             // A container that was launched since recovery began is not an orphan.
-            if expected.contains(&id) || lock(&self.containers).contains_key(&id) {
+            if expected.contains(&id) || self.containers.lock().contains_key(&id) {
                 continue;
             }
             let network_owner = id.strip_suffix(docker::PAUSE_SUFFIX);

@@ -1,6 +1,6 @@
 //! The calls that start [sessions](crate::session) in a container or signal its command.
 
-use super::{ContainerHandle, ContainerPhase, Containerizer, lock};
+use super::{ContainerHandle, ContainerPhase, Containerizer, };
 use crate::{
     blocking_io::run_blocking_with_timeout,
     error::ContainerizerError,
@@ -54,7 +54,7 @@ impl Containerizer {
     /// Fails if the container is unknown or has not started yet.
     pub async fn attach(&self, id: &str, from_start: bool) -> Result<Session, ContainerizerError> {
         let handle = self.inner.handle(id)?;
-        if matches!(*lock(&handle.phase), ContainerPhase::Launching) {
+        if matches!(*handle.phase.lock(), ContainerPhase::Launching) {
             return Err(ContainerizerError::NotRunning(id.to_owned()));
         }
         let sandbox = handle.spec.sandbox.clone();

@@ -1,6 +1,6 @@
 //! Resource usage and network status of running containers.
 
-use super::{Containerizer, ContainerizerInner, lock};
+use super::{Containerizer, ContainerizerInner, };
 use crate::{
     cgroups::Cgroup,
     error::ContainerizerError,
@@ -32,7 +32,7 @@ impl Containerizer {
             ContainerizerKind::Docker => self.inner.docker_cgroup(started.pid).map(|it| it.usage()),
         };
         let usage = usage.unwrap_or_default();
-        let amounts = lock(&handle.amounts).clone();
+        let amounts = handle.amounts.lock().clone();
         let to_bytes = |megabytes: f64| (megabytes * (1 << 20) as f64) as u64;
         let requested = Some(amounts.mem).filter(|it| *it > 0.0).map(to_bytes);
         Ok(wire::ResourceStatistics {

@@ -11,11 +11,12 @@ use bollard::{
 use reqwest::{Method, RequestBuilder, Response};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     future::Future,
     path::PathBuf,
     pin::pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc,   },
     time::{Duration, Instant},
 };
 use tepui_errors::chain;
@@ -159,7 +160,6 @@ impl EngineClient {
         // No critical section of this lock can panic.
         self.connection
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the Bollard client, negotiating the API version on first use.

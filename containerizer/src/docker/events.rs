@@ -13,11 +13,12 @@ use crate::runtime::now_ms;
 use bollard::query_parameters::EventsOptions;
 use futures_util::StreamExt;
 use serde_json::Value;
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::{HashMap, HashSet},
     pin::pin,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,   
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -45,7 +46,7 @@ pub(crate) struct EventHub {
 impl EventHub {
     fn lock(&self) -> MutexGuard<'_, HashMap<String, watch::Sender<u64>>> {
         // No critical section of this lock can panic midway through an update.
-        self.watchers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.watchers.lock()
     }
 
     /// Registers a watcher. The receiver is notified whenever the container's state may have

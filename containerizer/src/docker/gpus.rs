@@ -1,9 +1,10 @@
 //! Assigns GPUs to containers by index. Given only a count, the engine would assign the same first
 //! GPUs to every container.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
+    
 };
 
 /// Tracks the GPU indices allocated to each container.
@@ -25,7 +26,6 @@ impl GpuAllocator {
         // No critical section of this lock can panic midway through an update.
         self.allocations
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Allocates the `count` lowest free indices, replacing the container's previous allocation.

@@ -1,7 +1,7 @@
 //! The durations of recent image pulls, for the agent's metrics.
 
-use crate::containerizer::lock;
-use std::{collections::VecDeque, sync::Mutex, time::Duration};
+use parking_lot::Mutex;
+use std::{collections::VecDeque,  time::Duration};
 
 const MAX_SAMPLES: usize = 1000;
 
@@ -11,7 +11,7 @@ pub(crate) struct PullTimes(Mutex<VecDeque<Duration>>);
 
 impl PullTimes {
     pub(crate) fn record(&self, duration: Duration) {
-        let mut samples = lock(&self.0);
+        let mut samples = self.0.lock();
         if samples.len() == MAX_SAMPLES {
             samples.pop_front();
         }
@@ -20,7 +20,7 @@ impl PullTimes {
 
     /// Returns the durations, oldest first.
     pub(crate) fn samples(&self) -> Vec<Duration> {
-        lock(&self.0).iter().copied().collect()
+        self.0.lock().iter().copied().collect()
     }
 }
 

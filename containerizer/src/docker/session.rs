@@ -6,7 +6,7 @@
 
 use super::{DockerBackend, EngineError, engine::EngineClient, exec::Exec, is_unified};
 use crate::{
-    containerizer::{ContainerHandle, lock},
+    containerizer::{ContainerHandle, },
     event::Exit,
     runtime::ContainerDir,
     session::{
@@ -21,7 +21,8 @@ use bollard::{
     query_parameters::{KillContainerOptions, ResizeContainerTTYOptions, ResizeExecOptions},
 };
 use bytes::Bytes;
-use std::{fs, io, path::PathBuf, sync::Mutex};
+use parking_lot::Mutex;
+use std::{fs, io, path::PathBuf, };
 use tokio::{
     io::{AsyncReadExt, BufReader},
     net::{
@@ -151,7 +152,7 @@ impl SessionCommand {
                 return (!error.is_outcome_unknown()).then_some(Exit::Code(CANNOT_EXECUTE));
             }
         };
-        *lock(&self.stdin) = Some(writer);
+        *self.stdin.lock() = Some(writer);
         let forward = async {
             if let Some(size) = late_size {
                 self.resize(size).await;
@@ -179,7 +180,7 @@ impl CommandInput for SessionCommand {
     type Stdin = OwnedWriteHalf;
 
     async fn open_stdin(&self) -> io::Result<OwnedWriteHalf> {
-        let stdin = lock(&self.stdin).take();
+        let stdin = self.stdin.lock().take();
         stdin.ok_or_else(|| io::ErrorKind::BrokenPipe.into())
     }
 

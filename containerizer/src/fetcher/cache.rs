@@ -12,17 +12,18 @@ use super::{
     source::Source,
     transfer::{FileSizeLimit, Transfer, TransferError},
 };
-use crate::{blocking_io::run_blocking_with_timeout, containerizer::lock, users::User};
+use crate::{blocking_io::run_blocking_with_timeout,  users::User};
 use futures_util::{
     FutureExt,
     future::{BoxFuture, Shared},
 };
+use parking_lot::Mutex;
 use std::{
     fs::File,
     io,
     os::unix::fs::OpenOptionsExt,
     path::Path,
-    sync::{Arc, Mutex},
+    sync::{Arc, },
 };
 use tepui_safe_fs::{SafeDir, create_shared_dir};
 use tokio::task::JoinSet;
@@ -68,7 +69,7 @@ pub(super) struct Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        lock(&self.cache.index).release(self.id);
+        self.cache.index.lock().release(self.id);
     }
 }
 
@@ -81,7 +82,7 @@ impl Cache {
     }
 
     pub fn used_bytes(&self) -> u64 {
-        lock(&self.index).used_bytes()
+        self.index.lock().used_bytes()
     }
 
     /// Returns a transfer from the cached file, which is downloaded first on a miss, or from the
@@ -97,12 +98,12 @@ impl Cache {
             uri: uri.to_owned(),
         };
         let start = |id| self.start_download(id, source.clone(), user.cloned());
-        let (id, download) = lock(&self.index).acquire(key, start);
+        let (id, download) = self.index.lock().acquire(key, start);
         let cache = self.clone();
         let lease = Lease { cache, id };
         let transfer = match download.await? {
             Outcome::Cached { file, mode } => Some(Transfer::File { file, mode }),
-            Outcome::Bypassed(transfer) => lock(&transfer).take(),
+            Outcome::Bypassed(transfer) => transfer.lock().take(),
         };
         match transfer {
             Some(transfer) => Ok((transfer, lease)),
@@ -122,8 +123,8 @@ impl Cache {
         task.spawn(async move {
             let outcome = cache.download(id, &source, user.as_ref()).await;
             match outcome {
-                Ok(Outcome::Cached { .. }) => lock(&cache.index).complete(id),
-                _ => lock(&cache.index).discard(id),
+                Ok(Outcome::Cached { .. }) => cache.index.lock().complete(id),
+                _ => cache.index.lock().discard(id),
             }
             outcome
         });
@@ -147,7 +148,7 @@ impl Cache {
             tracing::info!("bypassing the fetcher cache: the file's size is unknown or too large");
             return Ok(Outcome::bypassed(Some(transfer)));
         };
-        let Some(evicted) = lock(&self.index).reserve(id, size) else {
+        let Some(evicted) = self.index.lock().reserve(id, size) else {
             tracing::info!(size, "bypassing the fetcher cache: the file does not fit");
             return Ok(Outcome::bypassed(Some(transfer)));
         };

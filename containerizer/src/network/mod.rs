@@ -18,7 +18,7 @@ pub(crate) use etc_files::ETC_FILES;
 pub(crate) use plan::{has_own_network, named_networks};
 
 use crate::{
-    containerizer::lock,
+    
     dns::{DefaultDns, DnsSettings},
     docker::PauseContainers,
     event::StartedContainer,
@@ -28,13 +28,14 @@ use crate::{
 use plan::NetworkPlan;
 use plugins::PluginRunner;
 use record::NetworkRecord;
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     fs::{self, DirBuilder},
     io,
     os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::{Arc, },
     time::Duration,
 };
 
@@ -141,12 +142,12 @@ impl Networks {
 
     /// Returns the IDs of the containers that own a network.
     pub fn owners(&self) -> Vec<String> {
-        lock(&self.entries).keys().cloned().collect()
+        self.entries.lock().keys().cloned().collect()
     }
 
     /// Returns the addresses in the network of container `id`, if it owns one.
     pub fn addresses(&self, id: &str) -> Option<Vec<String>> {
-        Some(lock(&self.entries).get(id)?.addresses.clone())
+        Some(self.entries.lock().get(id)?.addresses.clone())
     }
 
     /// Sets up the networks that a container names. Returns false if that is left to the Docker
@@ -206,7 +207,7 @@ impl Networks {
         attachments.try_for_each(|it| plugins.check_installed(it))?;
         let disk_error = |error| format!("cannot write to {}: {error}", dir.display());
         self.create_dir(&dir).map_err(disk_error)?;
-        lock(&self.entries).insert(id.clone(), NetworkEntry::default());
+        self.entries.lock().insert(id.clone(), NetworkEntry::default());
         record.write(&dir).await.map_err(disk_error)?;
         let pin = dir.join(namespace::PIN);
         match self.pause.as_ref().filter(|_| record.has_pause) {
@@ -246,7 +247,7 @@ impl Networks {
             false => record.write(&dir).await,
         }
         .map_err(disk_error)?;
-        lock(&self.entries).insert(id.clone(), (&record).into());
+        self.entries.lock().insert(id.clone(), (&record).into());
         Ok(())
     }
 
@@ -262,7 +263,7 @@ impl Networks {
     /// that nested containers can join it. Does nothing if `id` owns a network already.
     pub fn adopt(&self, id: &str, running: &StartedContainer) -> Result<(), String> {
         // Held throughout, because several nested containers may start at once.
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         if entries.contains_key(id) {
             return Ok(());
         }
@@ -301,7 +302,7 @@ impl Networks {
 
     /// Returns the name of the pause container of `id`'s network, if it is running.
     pub async fn running_pause(&self, id: &str) -> Option<String> {
-        let role = lock(&self.entries).get(id)?.pause;
+        let role = self.entries.lock().get(id)?.pause;
         let pause = self.pause.as_ref().filter(|_| role != PauseRole::Absent)?;
         pause.running_name(id).await
     }
@@ -309,7 +310,7 @@ impl Networks {
     /// Waits until the network of container `id` is disconnected, as by a restart of the Docker
     /// engine. Never returns for other than Docker networks.
     pub async fn wait_for_disconnect(&self, id: &str) {
-        let role = lock(&self.entries).get(id).map(|it| it.pause);
+        let role = self.entries.lock().get(id).map(|it| it.pause);
         match (&self.pause, role) {
             // Boxed, because every running container holds this future.
             (Some(pause), Some(PauseRole::Connection)) => Box::pin(pause.wait_for_exit(id)).await,
@@ -320,7 +321,7 @@ impl Networks {
     /// Removes the pause container of a CNI network in the background, to save its memory. The pin
     /// keeps the namespace.
     pub fn remove_spare_pause(&self, id: &str) {
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         let entry = entries.get_mut(id);
         let entry = entry.filter(|it| it.pause == PauseRole::Spare);
         if let (Some(entry), Some(pause)) = (entry, self.pause.clone()) {

@@ -1,7 +1,7 @@
 //! Releases a network: its pause container, its addresses and port mappings, and its namespace.
 
 use super::{Networks, namespace, record::NetworkRecord};
-use crate::{containerizer::lock, runtime::remove_dir_recursive};
+use crate::{ runtime::remove_dir_recursive};
 use std::{io, sync::Arc, time::Duration};
 use tokio::{
     sync::oneshot,
@@ -20,7 +20,7 @@ impl Networks {
     /// Releases the network of container `id`, if it owns one. If that keeps failing, returns
     /// anyway and retries in the background.
     pub async fn release(self: &Arc<Self>, id: &str) {
-        if lock(&self.entries).remove(id).is_none() {
+        if self.entries.lock().remove(id).is_none() {
             return;
         }
         let (waiter, done) = oneshot::channel();

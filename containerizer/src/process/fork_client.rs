@@ -7,6 +7,7 @@
 use super::packets::{receive_reply, send_message, send_packet, seqpacket_pair};
 use crate::{runtime::MAX_ID_LEN, runtime_dirs::RuntimeDirs};
 use rustix::process::{Pid, Signal, kill_process};
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     io,
     os::{
@@ -15,7 +16,7 @@ use std::{
     },
     path::{Path, PathBuf},
     process::Stdio,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc,   },
     time::Duration,
 };
 use tokio::{
@@ -102,7 +103,7 @@ impl ForkClient {
 
     fn lock(&self) -> MutexGuard<'_, Option<Arc<ForkServer>>> {
         // No update can panic midway, so poisoning is harmless.
-        self.server.lock().unwrap_or_else(PoisonError::into_inner)
+        self.server.lock()
     }
 
     fn get_or_start_server(&self) -> io::Result<Arc<ForkServer>> {

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     blocking_io::run_blocking_with_timeout,
-    containerizer::{ContainerHandle, lock},
+    containerizer::{ContainerHandle, },
     environment::{self, Environment},
     event::Exit,
     isolation::Restrictions,
@@ -19,13 +19,14 @@ use crate::{
 };
 use bytes::Bytes;
 use futures_util::FutureExt;
+use parking_lot::Mutex;
 use std::{
     fs::File,
     io::{self, Read},
     os::fd::OwnedFd,
     pin::pin,
     process::Stdio,
-    sync::{Arc, Mutex},
+    sync::{Arc, },
     time::Duration,
 };
 use tokio::{
@@ -236,7 +237,7 @@ impl CommandInput for SessionCommand {
     type Stdin = pipe::Sender;
 
     async fn open_stdin(&self) -> io::Result<pipe::Sender> {
-        let stdin = lock(&self.stdin).take();
+        let stdin = self.stdin.lock().take();
         pipe::Sender::from_owned_fd_unchecked(stdin.ok_or(io::ErrorKind::BrokenPipe)?)
     }
 

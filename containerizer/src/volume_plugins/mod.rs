@@ -8,19 +8,20 @@ mod client;
 mod request;
 
 use crate::{
-    blocking_io::run_blocking_with_timeout, containerizer::lock, process::LaunchError,
+    blocking_io::run_blocking_with_timeout,  process::LaunchError,
     runtime::read_json, spec::ContainerSpec, users::User,
 };
 use client::{Plugin, PluginError};
 use request::VolumeRequest;
 use serde::{Deserialize, Serialize};
+use parking_lot::Mutex;
 use std::{
     borrow::Cow,
     collections::{BTreeMap, btree_map::Entry},
     fs,
     io::{self, Write},
     path::{Path, PathBuf},
-    sync::Mutex,
+    
     time::Duration,
 };
 
@@ -145,7 +146,7 @@ impl VolumePlugins {
             // Nothing is mounted, and an unmount could take the volume from another task.
             Err(PluginError::Refused(_)) => self.store.delete(&record),
             _ => {
-                let mut mounts = lock(&self.mounts);
+                let mut mounts = self.mounts.lock();
                 mounts
                     .entry(container_id.to_owned())
                     .or_default()
@@ -158,7 +159,7 @@ impl VolumePlugins {
     /// Unmounts the volumes of a container that is not running. Returns after the first attempt; a
     /// failed one is repeated in the background.
     pub async fn release(&self, container_id: &str) {
-        let records = lock(&self.mounts).remove(container_id);
+        let records = self.mounts.lock().remove(container_id);
         let attempts = records.into_iter().flatten().map(|record| {
             let (attempted, first_attempt) = tokio::sync::oneshot::channel();
             tokio::spawn(self.store.clone().unmount(record, attempted));
@@ -169,7 +170,7 @@ impl VolumePlugins {
 
     /// Releases the volumes of all containers that are not running.
     pub async fn retain(&self, is_running: impl Fn(&str) -> bool) {
-        let mut ended: Vec<String> = lock(&self.mounts).keys().cloned().collect();
+        let mut ended: Vec<String> = self.mounts.lock().keys().cloned().collect();
         ended.retain(|it| !is_running(it));
         futures_util::future::join_all(ended.iter().map(|it| self.release(it))).await;
     }
@@ -235,7 +236,7 @@ mod tests {
         fs::write(dir.join("m1"), stored).unwrap();
         fs::write(dir.join("m2"), &stored[..20]).unwrap();
         let plugins = VolumePlugins::new(dir, &[]);
-        let mounts = lock(&plugins.mounts);
+        let mounts = plugins.mounts.lock();
         assert_eq!(mounts.len(), 1);
         assert_eq!(serde_json::to_string(&mounts["c"][0]).unwrap(), stored);
         assert!(!dir.join("m2").exists());

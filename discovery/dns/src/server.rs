@@ -12,11 +12,12 @@ use crate::{
     zone::{self, Changes, Zone},
 };
 use anyhow::{Context as _, Result, anyhow};
+use parking_lot::{RwLock, RwLockReadGuard};
 use std::{
     collections::BTreeSet,
     io::{self, ErrorKind},
     net::{IpAddr, SocketAddr, TcpListener, UdpSocket},
-    sync::{Arc, PoisonError, RwLock, RwLockReadGuard},
+    sync::{Arc,   },
     time::SystemTime,
 };
 use tepui_discovery::Tables;
@@ -33,7 +34,7 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub(crate) fn zone(&self) -> RwLockReadGuard<'_, Option<Zone>> {
-        self.zone.read().unwrap_or_else(PoisonError::into_inner)
+        self.zone.read()
     }
 
     /// Writes the response to `out`, which stays empty if none is due, or returns the query to forward.
@@ -55,7 +56,7 @@ impl Shared {
     }
 
     fn apply(&self, changes: Changes) {
-        let write = || self.zone.write().unwrap_or_else(PoisonError::into_inner);
+        let write = || self.zone.write();
         let apply = |zone: &mut Zone| {
             zone.apply(changes, &self.config);
             // Serial numbers wrap around.

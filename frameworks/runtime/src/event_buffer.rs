@@ -4,11 +4,12 @@
 //! is overwritten, its stream ends. A client that reconnects can resume from the last event ID it
 //! received.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::VecDeque,
     fmt,
     str::FromStr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc,   },
 };
 use tokio::sync::Notify;
 
@@ -67,7 +68,7 @@ struct TermEvents<N> {
 impl<N> TermEvents<N> {
     /// Locks the ring. The guard must not be held across an `await`.
     fn ring(&self) -> MutexGuard<'_, EventRing<N>> {
-        self.ring.lock().unwrap_or_else(PoisonError::into_inner)
+        self.ring.lock()
     }
 }
 
@@ -89,7 +90,6 @@ impl<N> EventBuffer<N> {
     fn current_term(&self) -> MutexGuard<'_, Option<Arc<TermEvents<N>>>> {
         self.current_term
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Starts a new leader term, or none. Streams of the previous term end once its remaining

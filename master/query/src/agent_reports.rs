@@ -5,8 +5,9 @@
 //! report it to a new leader immediately.
 
 use imbl::OrdMap;
+use parking_lot::{Mutex, MutexGuard};
 use std::sync::{
-    Arc, Mutex, MutexGuard, PoisonError,
+    Arc,   
     atomic::{AtomicU64, Ordering},
 };
 use tepui_master_machine::{input::ConnectionId, model::AgentId};
@@ -131,8 +132,7 @@ pub struct AgentReports {
 
 impl AgentReports {
     fn lock(&self) -> MutexGuard<'_, ReportsByAgent> {
-        // Ignores poisoning: a panic cannot leave a partial entry in the map.
-        self.agents.lock().unwrap_or_else(PoisonError::into_inner)
+        self.agents.lock()
     }
 
     /// Records that an agent with this release has registered on `link`.

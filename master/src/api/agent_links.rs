@@ -28,10 +28,11 @@ use crate::{
 };
 use axum::body::Body;
 use futures_util::future::BoxFuture;
+use parking_lot::{Mutex};
 use std::{
     convert::Infallible,
     sync::{
-        Arc, Mutex, OnceLock, PoisonError,
+        Arc,  OnceLock, 
         atomic::{AtomicUsize, Ordering},
     },
     task::{Context, Poll},
@@ -402,14 +403,14 @@ struct SharedLinkState {
 }
 
 impl SharedLinkState {
-    /// Returns the current session. It is always replaced whole, so lock poisoning is ignored.
+    /// Returns the current session.
     fn session(&self) -> Option<Arc<AgentSession>> {
         let session = self.session.lock();
-        session.unwrap_or_else(PoisonError::into_inner).clone()
+        session.clone()
     }
 
     fn set_session(&self, session: Option<Arc<AgentSession>>) {
-        let mut slot = self.session.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.session.lock();
         let old = std::mem::replace(&mut *slot, session);
         // Dropping a session notifies the state machine, so release the lock first.
         drop(slot);

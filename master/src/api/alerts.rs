@@ -3,7 +3,7 @@
 
 use super::context::AppContext;
 use crate::shell::peers::{PeerContext, member_metadata};
-use std::{collections::BTreeMap, sync::PoisonError};
+use std::{collections::BTreeMap, };
 use tepui_master_query::listing::{Alert, AlertLevel};
 use tepui_service::observability::system;
 
@@ -50,7 +50,6 @@ fn follower_alerts(peers: &PeerContext) -> Vec<Alert> {
     let connected = peers
         .inbound_links
         .lock()
-        .unwrap_or_else(PoisonError::into_inner)
         .clone();
     let lag = peers.replication_lag.borrow().clone();
     let members = peers.members.borrow();

@@ -6,10 +6,11 @@
 
 use crate::api::context::AppContext;
 use futures_util::future::join_all;
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     io,
     net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc,   },
     time::{Duration, Instant},
 };
 use tepui_endpoints::{
@@ -55,11 +56,9 @@ pub(crate) struct EndpointHub {
 }
 
 impl EndpointHub {
-    /// Ignores poisoning: the value is replaced whole.
     fn last_used(&self) -> MutexGuard<'_, Option<Instant>> {
         self.last_used
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Follows the table without causing it to be maintained.

@@ -27,9 +27,10 @@ use hyper_util::{
     server::conn::auto,
     service::TowerToHyperService,
 };
+use parking_lot::{Mutex};
 use std::{
     net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc,  },
     time::Duration,
 };
 use tepui_service::{
@@ -108,7 +109,7 @@ impl LeaderForwarder {
     /// # Errors
     /// The leader is unknown or unreachable.
     async fn leader_channel(&self, app: &AppContext) -> anyhow::Result<Channel> {
-        let cached = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let cached = || self.0.lock();
         let leader = app.peers.leader_raft_address();
         let leader = leader.ok_or_else(|| anyhow::anyhow!("no leader elected"))?;
         if let Some((address, channel)) = &*cached()

@@ -17,7 +17,7 @@ use ring::digest::{Context, SHA256};
 use serde_json::{Value, json};
 use std::{
     collections::BTreeMap,
-    sync::{Arc, PoisonError},
+    sync::{Arc, },
     time::{Duration, Instant},
 };
 use tepui_master_machine::input::OperatorRequest;
@@ -188,7 +188,6 @@ async fn describe_members(peers: &PeerContext) -> Result<Value, ApiError> {
     let connected_peers = peers
         .inbound_links
         .lock()
-        .unwrap_or_else(PoisonError::into_inner)
         .clone();
     let members = &status.members;
     let masters = members.ids().into_iter().map(|id| {
@@ -344,8 +343,7 @@ async fn remove_member(peers: &PeerContext, body: &Value) -> Result<Value, ApiEr
     if members.voters.contains(&id) && body["force"] != true {
         let connected_peers = peers
             .inbound_links
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+            .lock();
         let remaining_voters: Vec<NodeId> = members
             .voters
             .iter()
@@ -435,7 +433,6 @@ async fn transfer_leadership(peers: &PeerContext, body: &Value) -> Result<Value,
     let connected_peers = peers
         .inbound_links
         .lock()
-        .unwrap_or_else(PoisonError::into_inner)
         .clone();
     let target = match resolve_member(&status, body, "to")? {
         Some(id) if id == own_id => return Ok(json!({ "leader": own_id })),

@@ -6,9 +6,10 @@
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
 use http::response;
+use parking_lot::{Mutex, };
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc,    Weak},
     time::{Duration, Instant},
 };
 use tepui_service::http::common_endpoints::run_blocking;
@@ -17,9 +18,6 @@ use tokio::sync::OnceCell;
 /// How long a snapshot is reused after it was built.
 const SNAPSHOT_TTL: Duration = Duration::from_secs(1);
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// Caches the snapshot from which stale reads are served. `V` is the view type.
 #[derive(Debug)]
@@ -39,7 +37,7 @@ impl<V> StaleReadCache<V> {
     /// Returns the current snapshot, which may still be under construction. An expired snapshot is
     /// first replaced with an empty one.
     pub(crate) fn current_snapshot(&self) -> Arc<StaleSnapshot<V>> {
-        let mut current = lock(&self.current);
+        let mut current = self.current.lock();
         let created_at = current.view.get().map(|(created_at, _)| *created_at);
         if created_at.is_some_and(|it| it.elapsed() >= SNAPSHOT_TTL) {
             *current = Arc::default();
@@ -87,7 +85,7 @@ impl<V: Send + Sync + 'static> StaleSnapshot<V> {
         render: impl FnOnce() -> Response + Send + 'static,
     ) -> Response {
         let shared = {
-            let mut responses = lock(&self.responses);
+            let mut responses = self.responses.lock();
             responses.retain(|_, it| it.strong_count() > 0);
             match responses.get(&cache_key).and_then(Weak::upgrade) {
                 Some(shared) => shared,
@@ -135,7 +133,7 @@ mod tests {
 
         fn run(&self) {
             self.run_count.fetch_add(1, Ordering::Relaxed);
-            lock(&self.gate).recv().unwrap();
+            self.gate.lock().recv().unwrap();
         }
     }
 
@@ -183,7 +181,7 @@ mod tests {
         assert_eq!(work.run_count.load(Ordering::Relaxed), 1);
         // The response is freed once no request waits for it.
         assert!(
-            lock(&snapshot.responses)
+            snapshot.responses.lock()
                 .values()
                 .all(|it| it.strong_count() == 0)
         );

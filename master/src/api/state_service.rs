@@ -16,9 +16,10 @@ use crate::{
     },
 };
 use bytes::Bytes;
+use parking_lot::{Mutex};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc,  },
     time::Duration,
 };
 use tepui_master_machine::{
@@ -97,9 +98,8 @@ impl StateService {
 
     fn queue_for(&self, principal: Option<&Principal>) -> Arc<PrincipalQueue> {
         let name = principal.map(|it| it.as_str().to_owned());
-        // Entries are inserted whole, so a poisoned lock still guards a valid map.
         let queues = &self.app.state_service_accounts.0;
-        let mut queues = queues.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queues = queues.lock();
         let queue = queues.entry(name).or_insert_with(|| {
             let connection = self.app.dispatcher.new_connection_id();
             Arc::new(PrincipalQueue {

@@ -4,10 +4,11 @@
 //! holds nothing that calls under another limit need.
 
 use http::StatusCode;
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::{BTreeMap, HashMap},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        Arc,    Weak,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -176,7 +177,7 @@ impl FrameworkRateLimiter {
     }
 
     fn lock_counts(&self) -> MutexGuard<'_, HashMap<Principal, Weak<CallCounts>>> {
-        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.counts.lock()
     }
 
     /// Returns the throttle for a new subscription of a framework with this principal.

@@ -5,9 +5,10 @@
 //! subject to backpressure from its own queue. The single consumer is the state machine thread.
 
 use crate::flow_control::fair_queue::{FairQueue, QueueTurn};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::{
     collections::VecDeque,
-    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+    sync::{Arc,    },
     time::Instant,
 };
 use tepui_master_machine::input::{ConnectionId, MasterInput};
@@ -78,9 +79,8 @@ impl<C> InputQueue<C> {
         })
     }
 
-    /// Ignores poisoning: a panic cannot leave a partial input in the queues.
     fn lock(&self) -> MutexGuard<'_, InputQueueState<C>> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     /// Queues a control message ahead of all inputs.
@@ -165,8 +165,7 @@ impl<C> InputQueue<C> {
         let mut guard = match deadline {
             None => self
                 .wakeup
-                .wait(inner)
-                .unwrap_or_else(PoisonError::into_inner),
+                .wait(inner),
             Some(deadline) => {
                 let remaining = deadline.saturating_duration_since(Instant::now());
                 if remaining.is_zero() {
@@ -174,7 +173,7 @@ impl<C> InputQueue<C> {
                     return None;
                 }
                 let guard = self.wakeup.wait_timeout(inner, remaining);
-                guard.unwrap_or_else(PoisonError::into_inner).0
+                guard.0
             }
         };
         guard.waiting_for = WaitingFor::Nothing;

@@ -6,9 +6,10 @@
 //! to the previous one's role count. Typical frameworks have a few roles and are never delayed.
 
 use http::StatusCode;
+use parking_lot::{Mutex};
 use std::{
     collections::HashMap,
-    sync::{Mutex, PoisonError},
+    
     time::{Duration, Instant},
 };
 use tepui_service::{
@@ -71,8 +72,7 @@ impl RoleRateLimiter {
     fn reserve(&self, source: AccountingKey, excess_roles: usize, now: Instant) -> Option<Instant> {
         let mut by_source = self
             .next_admission
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+            .lock();
         by_source.retain(|_, next| *next > now);
         let next = by_source.entry(source).or_insert(now);
         let admit_at = *next;
@@ -87,8 +87,7 @@ impl RoleRateLimiter {
     fn refund(&self, source: &AccountingKey, excess_roles: usize) {
         let mut by_source = self
             .next_admission
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+            .lock();
         if let Some(next) = by_source.get_mut(source) {
             *next = next.checked_sub(delay_for(excess_roles)).unwrap_or(*next);
         }

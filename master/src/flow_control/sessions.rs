@@ -9,10 +9,11 @@ use crate::{
     flow_control::{framework_rate_limit::FrameworkThrottle, input_queue::InputSender},
     shell::machine_thread::ReplicaEvent,
 };
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::HashMap,
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        Arc,   OnceLock, 
         atomic::{AtomicUsize, Ordering},
     },
 };
@@ -110,11 +111,9 @@ impl SchedulerSessions {
         }
     }
 
-    /// Ignores poisoning: a panic cannot leave a partial entry in the map.
     fn lock(&self) -> MutexGuard<'_, HashMap<Arc<str>, Arc<SchedulerSession>>> {
         self.by_stream_id
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Opens a session whose framework ID is not known yet. `framework_bytes` is the result of

@@ -4,11 +4,12 @@
 //! reader is closed, and other clients are unaffected.
 
 use crate::shell::mailbox::{MailboxReceiver, MailboxSendError, MailboxSender, mailbox};
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::HashMap,
     fmt,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,   
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
 };
@@ -215,9 +216,8 @@ impl Dispatcher {
         })
     }
 
-    /// Ignores poisoning: a panic cannot leave a partial entry in the maps.
     fn lock(&self) -> MutexGuard<'_, DispatcherState> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     fn allocate_id(&self) -> u64 {

@@ -14,13 +14,14 @@ use crate::{
         view_thread::{ViewHandle, ViewMessage},
     },
 };
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     any::Any,
     collections::BTreeMap,
     panic::{AssertUnwindSafe, catch_unwind},
     path::PathBuf,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,   
         atomic::{AtomicBool, Ordering},
     },
     time::{Duration, Instant as SystemInstant},
@@ -143,13 +144,12 @@ impl MachineThreadShared {
     pub(crate) fn status(&self) -> MachineStatus {
         self.status
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
             .clone()
     }
 
     /// Returns the effect of the limits on agent removal; none unless this master is the leader.
     pub(crate) fn agent_removals(&self) -> AgentRemovalStatus {
-        let status = self.status.lock().unwrap_or_else(PoisonError::into_inner);
+        let status = self.status.lock();
         status.agent_removals
     }
 
@@ -160,11 +160,11 @@ impl MachineThreadShared {
 
     /// The lock is held only to record one sample or to make one copy.
     fn lock_timers(&self) -> MutexGuard<'_, MachineTimers> {
-        self.timers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.timers.lock()
     }
 
     fn with_status(&self, change: impl FnOnce(&mut MachineStatus)) {
-        change(&mut self.status.lock().unwrap_or_else(PoisonError::into_inner));
+        change(&mut self.status.lock());
     }
 
     /// Returns whether the principal is blocked because it recently caused a panic. Unauthenticated
@@ -175,8 +175,7 @@ impl MachineThreadShared {
         };
         let mut blocked = self
             .blocked_principals
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+            .lock();
         blocked.retain(|(_, until)| *until > SystemInstant::now());
         blocked
             .iter()
@@ -523,7 +522,7 @@ impl MachineThread {
         if let Some(principal) = leader_term.handle_panic(source, input) {
             let until = SystemInstant::now() + PANIC_BLOCK_DURATION;
             let blocked = &self.deps.shared.blocked_principals;
-            let mut blocked = blocked.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut blocked = blocked.lock();
             blocked.push((Some(principal), until));
         }
         self.deps.shared.with_status(|status| status.panics += 1);

@@ -3,10 +3,11 @@
 //! A master has one per agent, and almost all are empty almost all the time. An empty mailbox holds
 //! no buffer, whereas a tokio channel preallocates space for dozens of messages.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::VecDeque,
     future::poll_fn,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc,   },
     task::{Poll, Waker},
 };
 
@@ -34,9 +35,8 @@ struct Mailbox<T> {
 }
 
 impl<T> Mailbox<T> {
-    /// Ignores poisoning: a panic cannot leave a partial message in the queue.
     fn lock(&self) -> MutexGuard<'_, MailboxState<T>> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 }
 

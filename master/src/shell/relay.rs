@@ -7,10 +7,11 @@ use axum::body::Body;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream, stream::BoxStream};
 use http::StatusCode;
+use parking_lot::{Mutex, };
 use std::{
     collections::HashMap,
     io,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc,   },
     time::{Duration, Instant},
 };
 use tepui_master_machine::{
@@ -43,10 +44,6 @@ const RESPONSE_HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for the first part of a response, which the agent sends right after connecting.
 const FIRST_PART_TIMEOUT: Duration = Duration::from_secs(10);
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Ignores poisoning: a panic cannot leave a partial entry in the maps.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// Tracks agent links and the requests relayed over them.
 #[derive(Debug)]
@@ -81,16 +78,16 @@ impl Default for AgentRelay {
 impl AgentRelay {
     /// Records the link on which an agent has registered.
     pub(crate) fn on_agent_connected(&self, agent: &AgentId, connection: ConnectionId) {
-        lock(&self.links).insert(agent.clone(), connection);
+        self.links.lock().insert(agent.clone(), connection);
     }
 
     /// Removes a closed link, unless the agent has already reconnected on another one.
     pub(crate) fn on_agent_disconnected(&self, agent: &AgentId, connection: ConnectionId) {
-        let mut links = lock(&self.links);
-        lock(&self.link_guards).remove(&connection);
+        let mut links = self.links.lock();
+        self.link_guards.lock().remove(&connection);
         if links.get(agent) == Some(&connection) {
             links.remove(agent);
-            lock(&self.last_pongs).remove(agent);
+            self.last_pongs.lock().remove(agent);
         }
     }
 
@@ -104,17 +101,17 @@ impl AgentRelay {
             })),
             condition: SendCondition::Committed,
         };
-        let pings = lock(&self.links).values().map(ping).collect();
+        let pings = self.links.lock().values().map(ping).collect();
         dispatcher.deliver(pings);
     }
 
     pub(crate) fn on_pong(&self, agent: &AgentId) {
-        lock(&self.last_pongs).insert(agent.clone(), Instant::now());
+        self.last_pongs.lock().insert(agent.clone(), Instant::now());
     }
 
     /// Returns when each connected agent last answered a ping.
     pub(crate) fn last_pongs(&self) -> HashMap<AgentId, Instant> {
-        lock(&self.last_pongs).clone()
+        self.last_pongs.lock().clone()
     }
 
     /// Sends a request to an agent and waits for the head of the response. The token in `fetch` is
@@ -137,7 +134,7 @@ impl AgentRelay {
             );
             api_error(StatusCode::SERVICE_UNAVAILABLE, error_message)
         })?;
-        let link = lock(&self.links).get(agent).copied();
+        let link = self.links.lock().get(agent).copied();
         let connection = link.ok_or_else(|| not_connected(agent))?;
         let guard = PendingRequestGuard(self, uuid::Uuid::new_v4().to_string());
         let response = guard.send(dispatcher, connection, fetch);
@@ -178,11 +175,11 @@ impl AgentRelay {
         body: Body,
     ) -> Result<(AnswerHead, Body), ApiError> {
         let (connection, mut link) = {
-            let links = lock(&self.links);
+            let links = self.links.lock();
             let connection = *links.get(agent).ok_or_else(|| not_connected(agent))?;
             (
                 connection,
-                lock(&self.link_guards)
+                self.link_guards.lock()
                     .entry(connection)
                     .or_default()
                     .subscribe(),
@@ -190,7 +187,7 @@ impl AgentRelay {
         };
         let guard = PendingRequestGuard(self, uuid::Uuid::new_v4().to_string());
         let ((opened, parts), (cancel, canceled)) = (oneshot::channel(), oneshot::channel());
-        lock(&self.pending_posts).insert(
+        self.pending_posts.lock().insert(
             guard.1.clone(),
             PendingPost {
                 body,
@@ -240,7 +237,7 @@ impl AgentRelay {
         token: &str,
         response: Streaming<AnswerPart>,
     ) -> Result<BoxStream<'static, Result<RequestPart, Status>>, Status> {
-        let post = lock(&self.pending_posts).remove(token);
+        let post = self.pending_posts.lock().remove(token);
         let post = post.ok_or_else(|| Status::not_found("no pending request has this token"))?;
         // If the client is gone, `canceled` ends the stream.
         let _ = post.opened.send(response);
@@ -275,7 +272,7 @@ impl AgentRelay {
     /// # Errors
     /// Returns `NOT_FOUND` if no such request is pending.
     pub(crate) fn deliver_response(&self, response: RelayedResponse) -> Result<(), Status> {
-        let sender = lock(&self.pending).remove(&response.head.token);
+        let sender = self.pending.lock().remove(&response.head.token);
         let delivered = sender.and_then(|it| it.send(response).ok());
         delivered.ok_or_else(|| Status::not_found("no pending request for this response"))
     }
@@ -327,7 +324,7 @@ impl PendingRequestGuard<'_> {
     ) -> oneshot::Receiver<RelayedResponse> {
         let (sender, response) = oneshot::channel();
         let token = self.1.clone();
-        lock(&self.0.pending).insert(token.clone(), sender);
+        self.0.pending.lock().insert(token.clone(), sender);
         let message = MasterMessage {
             fence: None,
             kind: Some(master_message::Kind::Fetch(Fetch { token, ..fetch })),
@@ -344,8 +341,8 @@ impl PendingRequestGuard<'_> {
 
 impl Drop for PendingRequestGuard<'_> {
     fn drop(&mut self) {
-        lock(&self.0.pending).remove(&self.1);
-        lock(&self.0.pending_posts).remove(&self.1);
+        self.0.pending.lock().remove(&self.1);
+        self.0.pending_posts.lock().remove(&self.1);
     }
 }
 

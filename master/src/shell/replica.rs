@@ -18,9 +18,10 @@ use crate::{
 };
 use anyhow::{Result, ensure};
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     path::Path,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc,   },
     thread::JoinHandle,
 };
 use tepui_master_machine::{
@@ -50,7 +51,7 @@ impl SharedCommittedState {
     }
 
     fn lock(&self) -> MutexGuard<'_, CommittedState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Returns a clone for a state machine or a view, neither of which persists records.
@@ -421,8 +422,7 @@ pub(crate) fn start(
     };
     *peers
         .self_info
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner) = local_info;
+        .lock() = local_info;
     let cluster = format!("{}.{}", identity.cluster_id, identity.incarnation);
     let (retention, applied, is_formed) = (
         settings.history_limits(),

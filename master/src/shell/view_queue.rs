@@ -3,7 +3,8 @@
 //! A leader publishes several thousand entries per second, usually with no reader. Waking the
 //! thread for each would cost both sides more than the entry itself.
 
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use parking_lot::{Condvar, Mutex, MutexGuard};
+use std::sync::{Arc,    };
 
 /// Queue length at which the receiver is woken regardless, to limit the memory that the messages
 /// hold.
@@ -28,9 +29,8 @@ struct ViewQueue<T> {
 }
 
 impl<T> ViewQueue<T> {
-    /// Ignores poisoning: a panic cannot leave a partial message in the queue.
     fn lock(&self) -> MutexGuard<'_, ViewQueueState<T>> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 }
 
@@ -85,7 +85,7 @@ impl<T> ViewQueueReceiver<T> {
         while !inner.should_wake {
             inner.is_receiver_asleep = true;
             let woken = self.0.wakeup.wait(inner);
-            inner = woken.unwrap_or_else(PoisonError::into_inner);
+            inner = woken;
         }
         inner.should_wake = false;
         std::mem::take(&mut inner.messages)

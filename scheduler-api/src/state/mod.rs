@@ -58,9 +58,10 @@ use crate::{
     },
 };
 use bytes::Bytes;
+use parking_lot::{MutexGuard};
 use std::{
     future::Future,
-    sync::{Arc, MutexGuard, PoisonError},
+    sync::{Arc,  },
     time::Duration,
 };
 use tepui_proto::tepui::state::v1::{
@@ -212,7 +213,7 @@ struct StateInner {
     clock: Clock,
     clock_skew_monitor: clock_skew::ClockSkewMonitor,
     /// Never held across an `await`.
-    router: std::sync::Mutex<RequestRouter>,
+    router: parking_lot::Mutex<RequestRouter>,
     /// The current generation and the result of connecting in it. Concurrent requests wait on the
     /// lock and reuse the result instead of connecting again.
     connection: tokio::sync::Mutex<Option<(u64, Result<Channel, String>)>>,
@@ -290,7 +291,7 @@ impl State {
             request_timeout: options.patience,
             clock: Clock::start(),
             clock_skew_monitor: clock_skew::ClockSkewMonitor::default(),
-            router: std::sync::Mutex::new(RequestRouter::new(&options.masters, rand::random())?),
+            router: parking_lot::Mutex::new(RequestRouter::new(&options.masters, rand::random())?),
             connection: tokio::sync::Mutex::default(),
         })))
     }
@@ -425,7 +426,7 @@ impl State {
 
     fn router(&self) -> MutexGuard<'_, RequestRouter> {
         let router = self.0.router.lock();
-        router.unwrap_or_else(PoisonError::into_inner)
+        router
     }
 
     fn now(&self) -> Instant {

@@ -5,9 +5,10 @@
 //! blocks no other client. When the budget is exhausted, the slow body with the most received bytes
 //! is evicted.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc,   },
     time::{Duration, Instant},
 };
 use tokio::sync::Notify;
@@ -80,7 +81,7 @@ impl BodyBudget {
     }
 
     fn lock(&self) -> MutexGuard<'_, ReservationTable> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 
     /// Waits until the budget can admit a body of which `received` bytes have arrived within

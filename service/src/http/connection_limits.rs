@@ -17,12 +17,13 @@ use crate::{
     },
 };
 use http::HeaderMap;
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, HashMap},
     net::SocketAddr,
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        Arc,   OnceLock, 
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
     time::{Duration, Instant},
@@ -143,7 +144,7 @@ impl ConnectionTracker {
     }
 
     fn lock(&self) -> MutexGuard<'_, ConnectionTable> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 
     /// Returns the milliseconds since the tracker was created.

@@ -11,12 +11,13 @@ use bytes::Bytes;
 use http::{HeaderValue, StatusCode, header};
 use rustix::fs::{FileType, Stat};
 use serde_json::{Value, json};
+use parking_lot::{RwLock};
 use std::{
     collections::BTreeMap,
     fs, io,
     io::{Read, Seek, SeekFrom},
     path::{Component, Path, PathBuf},
-    sync::{Arc, PoisonError, RwLock},
+    sync::{Arc,  },
 };
 use tepui_proto::mesos::v1;
 use tepui_safe_fs::SafeDir;
@@ -100,8 +101,7 @@ impl AttachedFiles {
         let path = trim_trailing_slashes(&path.into());
         let mut attached = self
             .attached
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+            .write();
         attached.insert(path, real_path.into());
     }
 
@@ -109,8 +109,7 @@ impl AttachedFiles {
     pub fn detach(&self, path: &str) {
         let mut attached = self
             .attached
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+            .write();
         attached.remove(&trim_trailing_slashes(path));
     }
 
@@ -119,8 +118,7 @@ impl AttachedFiles {
         let prefix = format!("{}/", trim_trailing_slashes(path));
         let mut attached = self
             .attached
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+            .write();
         // Keys with a common prefix are adjacent in the sorted map.
         let descendants: Vec<String> = attached
             .range(prefix.clone()..)
@@ -137,13 +135,12 @@ impl AttachedFiles {
     pub fn attached(&self) -> BTreeMap<String, PathBuf> {
         self.attached
             .read()
-            .unwrap_or_else(PoisonError::into_inner)
             .clone()
     }
 
     /// Returns the real path attached at exactly this virtual path.
     pub fn real_path(&self, path: &str) -> Option<PathBuf> {
-        let attached = self.attached.read().unwrap_or_else(PoisonError::into_inner);
+        let attached = self.attached.read();
         attached.get(&trim_trailing_slashes(path)).cloned()
     }
 
@@ -151,7 +148,7 @@ impl AttachedFiles {
     /// to it.
     fn resolve(&self, path: &str) -> Result<(PathBuf, PathBuf), FilesError> {
         let path = trim_trailing_slashes(path);
-        let attached = self.attached.read().unwrap_or_else(PoisonError::into_inner);
+        let attached = self.attached.read();
         let candidates = attached.iter().filter_map(|(prefix, real_path)| {
             let rest = path.strip_prefix(prefix.as_str())?;
             (rest.is_empty() || rest.starts_with('/') || prefix.is_empty()).then_some((

@@ -19,11 +19,12 @@ use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Version, header};
 use http_body_util::BodyExt;
 use hyper::body::{Body as _, Frame, Incoming, SizeHint};
+use parking_lot::{Mutex};
 use std::{
     convert::Infallible,
     net::SocketAddr,
     pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc,  },
     task::{Context, Poll, ready},
     time::{Duration, Instant},
 };
@@ -133,8 +134,7 @@ pub(crate) async fn handle_request(
         if accepted.is_some() {
             *connection
                 .upgrade
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner) = accepted;
+                .lock() = accepted;
             // Leave the request in flight, so that link traffic is not mistaken for the headers of
             // another request.
             return Ok(response);
@@ -228,7 +228,7 @@ impl hyper::body::Body for RequestBody {
 impl Drop for RequestBody {
     fn drop(&mut self) {
         if let Some(body) = self.body.take().filter(|it| !it.is_end_stream()) {
-            let mut unread = self.unread.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut unread = self.unread.lock();
             *unread = Some((body, self.was_polled));
         }
     }
@@ -237,7 +237,7 @@ impl Drop for RequestBody {
 /// Drains the unread part of the body within the limits. Returns whether the request was fully
 /// consumed.
 async fn drain_body(unread: &UnreadBody, expects_continue: bool) -> bool {
-    let remaining = unread.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let remaining = unread.lock().take();
     let Some((mut body, was_polled)) = remaining else {
         return true;
     };

@@ -25,9 +25,10 @@ use hyper_util::{
     service::TowerToHyperService,
 };
 use rustix::{io::Errno, net::sockopt};
+use parking_lot::{Mutex};
 use std::{
     net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc,  },
     time::Duration,
 };
 use tokio::{
@@ -389,7 +390,7 @@ impl ListenerContext {
             tracing::debug!(%peer, error, "connection closed with an error");
         }
         let link = connection_context.upgrade.lock();
-        link.unwrap_or_else(PoisonError::into_inner).take()
+        link.take()
     }
 }
 

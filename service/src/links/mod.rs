@@ -30,13 +30,14 @@ use hyper::{
     upgrade::OnUpgrade,
 };
 use hyper_util::rt::TokioIo;
+use parking_lot::{Mutex};
 use std::{
     fmt,
     future::poll_fn,
     io,
     mem::MaybeUninit,
     pin::{Pin, pin},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc,  },
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -335,7 +336,7 @@ impl LinkSocket {
         mut operation: impl FnMut(Pin<&mut (dyn AsyncStream + 'static)>, &mut Context<'_>) -> Poll<T>,
     ) -> impl Future<Output = T> {
         poll_fn(move |context| {
-            let mut io = self.io.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut io = self.io.lock();
             operation(Pin::new(&mut *io), context)
         })
     }

@@ -6,12 +6,13 @@
 //! `tepui-master.INFO`, and `mesos-master.INFO` for tools that read Mesos logs.
 
 use crate::{http::files::UserDatabase, observability::system::hostname};
+use parking_lot::{Mutex};
 use std::{
     fs::{self, File},
     io::{self, BufWriter, Write},
     os::unix::fs::{MetadataExt as _, PermissionsExt as _},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc,  },
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 use tracing::{Level, Metadata};
@@ -98,8 +99,8 @@ impl LogFiles {
     }
 }
 
-fn lock(log: &Mutex<RotatingLog>) -> std::sync::MutexGuard<'_, RotatingLog> {
-    log.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(log: &Mutex<RotatingLog>) -> parking_lot::MutexGuard<'_, RotatingLog> {
+    log.lock()
 }
 
 impl RotatingLog {

@@ -1,9 +1,10 @@
 //! Rate limit for repeated log messages: the first occurrence is logged immediately, later ones at
 //! most once a minute with a count.
 
+use parking_lot::{Mutex};
 use std::{
     collections::BTreeMap,
-    sync::{Mutex, PoisonError},
+    
     time::{Duration, Instant},
 };
 
@@ -24,7 +25,7 @@ impl LogThrottle {
     }
 
     fn record_at(&self, key: &str, now: Instant) -> Option<u64> {
-        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.0.lock();
         match entries.get_mut(key) {
             Some((logged_at, count)) => {
                 *count += 1;

@@ -6,11 +6,12 @@ use crate::{
     observability::log_files::{self, LogFiles},
 };
 use serde_json::{Map, Value};
+use parking_lot::{Mutex};
 use std::{
     fmt,
     io::IsTerminal,
     path::PathBuf,
-    sync::{Mutex, OnceLock, PoisonError},
+    sync::{ OnceLock, },
     time::Duration,
 };
 use tracing::{
@@ -226,7 +227,7 @@ pub fn log_file_path(binary: &str, flags: &CommonFlags) -> Option<PathBuf> {
 pub fn level() -> u32 {
     let level_override = VERBOSITY.get().map(|it| &it.level_override);
     level_override.map_or(0, |it| {
-        it.lock().unwrap_or_else(PoisonError::into_inner).level
+        it.lock().level
     })
 }
 
@@ -253,8 +254,7 @@ impl VerbosityControl {
     fn set(&self, level: u32, expected_generation: Option<u64>) -> Option<u64> {
         let mut level_override = self
             .level_override
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+            .lock();
         if expected_generation.is_some_and(|it| it != level_override.generation) {
             return None;
         }

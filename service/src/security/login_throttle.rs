@@ -9,11 +9,12 @@
 use crate::{http::respond, security::access::network_prefix};
 use axum::response::Response;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
+use parking_lot::{Mutex};
 use std::{
     collections::HashMap,
     hash::{BuildHasher, RandomState},
     net::SocketAddr,
-    sync::{Mutex, PoisonError},
+    
     time::Instant,
 };
 use tepui_auth::parse_basic_auth;
@@ -87,7 +88,7 @@ impl LoginThrottle {
         attempt: LoginAttempt,
         now: Instant,
     ) -> Option<Response> {
-        let failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        let failures = self.failures.lock();
         failures
             .get(&attempt.key)
             .filter(|it| it.decayed_count(now) >= BURST)?;
@@ -114,7 +115,7 @@ impl LoginThrottle {
     /// Records a failure regardless of the response. Some public endpoints always succeed, but
     /// reveal whether the password was correct.
     pub(crate) fn record_failure(&self, attempt: LoginAttempt, now: Instant) {
-        let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failures = self.failures.lock();
         if failures.len() >= MAX_ENTRIES && !failures.contains_key(&attempt.key) {
             // Evict the quarter with the fewest failures, so that a client cannot flush a throttled
             // entry by filling the table with made-up accounts.

@@ -13,11 +13,12 @@ use crate::http::common_endpoints::run_blocking;
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD as BASE64};
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use ring::{hmac, pbkdf2};
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::BTreeMap,
     fmt,
     num::NonZeroU32,
-    sync::{Mutex, MutexGuard, PoisonError},
+    
 };
 use tepui_auth::{Credentials, Principal};
 use tokio::sync::Semaphore;
@@ -69,8 +70,7 @@ static KEY_DERIVATION_PERMIT: Semaphore = Semaphore::const_new(1);
 
 impl SessionCookies {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, DerivedKey>> {
-        // Poisoning is harmless: the map only ever holds complete entries.
-        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
+        self.keys.lock()
     }
 
     fn cached_key(&self, id: &str, principal: &str, secret: &str) -> Option<hmac::Key> {

@@ -1,10 +1,11 @@
 //! Records what the frameworks observed, and checks the task invariants against it.
 
 use anyhow::{Result, bail};
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::BTreeMap,
     path::Path,
-    sync::{Mutex, MutexGuard, PoisonError},
+    
     time::{Duration, Instant},
 };
 use tepui_scheduler_api::{task::is_terminal, v1};
@@ -57,7 +58,7 @@ impl WorkloadHistory {
     }
 
     fn lock(&self) -> MutexGuard<'_, WorkloadHistoryState> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     /// Records that a task is about to be launched.

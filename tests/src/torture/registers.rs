@@ -1,9 +1,10 @@
 //! State service clients that contend on a few variables, and a linearizability check of their
 //! histories.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc,   },
     time::{Duration, Instant},
 };
 use tepui_scheduler_api::{
@@ -42,7 +43,6 @@ impl StateCallHistory {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, LinearizabilityChecker>> {
         self.histories
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 
     fn now(&self) -> u64 {

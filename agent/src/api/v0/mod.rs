@@ -9,9 +9,10 @@ use axum::{extract::Request, response::Response};
 use http::{StatusCode, Uri};
 use record::ExecutorRecord;
 use session::Session;
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc,   },
     time::Duration,
 };
 use tepui_agent_machine::{
@@ -196,9 +197,8 @@ impl V0Api {
         }
     }
 
-    /// Ignores poisoning: a panic cannot leave a partial entry.
     fn lock_sessions(&self) -> MutexGuard<'_, HashMap<String, Arc<Session>>> {
-        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sessions.lock()
     }
 
     /// Logs a rate-limited warning, because any client can cause it at will.

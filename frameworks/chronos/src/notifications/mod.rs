@@ -22,8 +22,9 @@ use fair_queue::NotificationQueue;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use mail::Mailer;
 use message::NotificationMessage;
+use parking_lot::{Mutex};
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc,  },
     time::Duration,
 };
 use tepui_chronos_machine::{
@@ -204,8 +205,7 @@ impl TermDispatcher {
         let low_watermark = {
             let mut delivered_until = self
                 .delivered_until
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+                .lock();
             let low_watermark =
                 |delivered_until: &[Timestamp]| delivered_until.iter().min().copied();
             let before = low_watermark(&delivered_until);

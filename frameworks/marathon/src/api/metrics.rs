@@ -2,10 +2,11 @@
 //!
 //! Marathon's JVM metrics and the timers of its internal components have no equivalent.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::BTreeMap,
     sync::{
-        Mutex, MutexGuard, PoisonError,
+          
         atomic::{AtomicU64, Ordering},
     },
     time::Instant,
@@ -36,7 +37,7 @@ struct TermCounters {
 
 impl MarathonMetrics {
     fn lock_term(&self) -> MutexGuard<'_, TermCounters> {
-        self.term.lock().unwrap_or_else(PoisonError::into_inner)
+        self.term.lock()
     }
 
     /// Counts scheduler events. Never returns.

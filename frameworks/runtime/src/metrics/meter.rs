@@ -1,8 +1,9 @@
 //! Dropwizard-style meters: a total count and exponentially weighted moving averages of the rate.
 
+use parking_lot::{Mutex};
 use std::{
     sync::{
-        Mutex, PoisonError,
+         
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -41,13 +42,13 @@ impl Meter {
 
     /// Returns the one-, five- and fifteen-minute rates, in events per second.
     pub fn rates(&self) -> [f64; 3] {
-        let recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        let recent = self.recent.lock();
         recent.rates.unwrap_or_default()
     }
 
     /// Updates the moving averages. Must be called every [`TICK_INTERVAL`].
     pub fn tick(&self) {
-        let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent = self.recent.lock();
         let count = self.count();
         let tick = TICK_INTERVAL.as_secs_f64();
         let current_rate = (count - recent.last_count) as f64 / tick;

@@ -29,12 +29,13 @@ pub use segments::RetentionLimits;
 use coalesce::FailureCoalescer;
 use collector::{RawEventBatch, RawEventKind};
 use segments::{HistorySegment, SegmentStore, scan_backward};
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::VecDeque,
     fs, io,
     ops::ControlFlow,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Arc,   OnceLock, },
     thread::JoinHandle,
     time::{Duration, SystemTime},
 };
@@ -79,8 +80,7 @@ pub struct EventHistory {
 
 impl EventHistory {
     fn lock(&self) -> MutexGuard<'_, HistoryState> {
-        // Each update leaves the state usable, so lock poisoning is ignored.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Opens the history of `cluster` (its ID and incarnation) in `work_dir` and starts the writer

@@ -46,8 +46,9 @@ pub use usage::render_usage;
 pub use usage_series::{AgentSamples, MeasuredTask, ServiceUsageSeries};
 
 use crate::{agent_reports::AgentReports, view::View};
+use parking_lot::{Mutex, MutexGuard};
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc,   },
     time::{Duration, Instant},
 };
 use tepui_service::http::common_endpoints::run_blocking;
@@ -130,8 +131,7 @@ pub struct TablesCache {
 
 impl TablesCache {
     fn lock(&self) -> MutexGuard<'_, Option<Arc<CachedTables>>> {
-        // Poisoning is harmless: the value is only ever replaced as a whole.
-        self.latest.lock().unwrap_or_else(PoisonError::into_inner)
+        self.latest.lock()
     }
 
     /// Returns tables for `view`, or slightly older ones if rebuilding is expensive.

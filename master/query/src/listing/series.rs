@@ -8,9 +8,10 @@ use super::{
     usage_series::ServiceUsageSeries,
 };
 use crate::json::JsonWriter;
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::{BTreeSet, VecDeque},
-    sync::{Mutex, MutexGuard, PoisonError},
+    
 };
 use tepui_master_machine::model::{log, wire::TaskState};
 
@@ -120,8 +121,7 @@ pub struct ClusterTimeSeries {
 
 impl ClusterTimeSeries {
     fn lock(&self) -> MutexGuard<'_, VecDeque<(u64, SeriesSample)>> {
-        // Poisoning is harmless: only complete samples are ever stored.
-        self.samples.lock().unwrap_or_else(PoisonError::into_inner)
+        self.samples.lock()
     }
 
     /// Records a sample. `timestamp` is in seconds since the epoch.

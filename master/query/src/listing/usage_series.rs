@@ -14,10 +14,11 @@ use crate::{
     workload::{service_id, service_prefix},
 };
 use serde::Deserialize;
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::{
-        Mutex, MutexGuard, PoisonError,
+          
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -193,8 +194,7 @@ pub struct ServiceUsageSeries {
 
 impl ServiceUsageSeries {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<SeriesKey, ServiceSeries>> {
-        // Poisoning is harmless: only complete samples are ever stored.
-        self.services.lock().unwrap_or_else(PoisonError::into_inner)
+        self.services.lock()
     }
 
     /// Returns the seconds between two samples.

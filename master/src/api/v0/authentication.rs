@@ -2,11 +2,12 @@
 
 use super::{ClientKey, V0Api};
 use http::Extensions;
+use parking_lot::{Mutex, };
 use std::{
     collections::{HashMap, VecDeque},
     io,
     net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc,   },
     time::{Duration, Instant},
 };
 use tepui_libprocess::{
@@ -43,15 +44,11 @@ struct Exchange {
     replies: mpsc::Sender<Message>,
 }
 
-/// Ignores poisoning: a panic cannot leave a partial entry.
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 impl Authentications {
     /// Returns the principal that a scheduler has recently proven.
     pub(super) fn principal(&self, scheduler: &ClientKey) -> Option<Principal> {
-        let mut proven = lock(&self.proven);
+        let mut proven = self.proven.lock();
         while proven
             .front()
             .is_some_and(|it| it.2.elapsed() > REGISTRATION_TIMEOUT)
@@ -64,12 +61,12 @@ impl Authentications {
 
     /// Forgets a proof, so that a later process with the same PID cannot use it.
     pub(super) fn forget(&self, scheduler: &ClientKey) {
-        lock(&self.proven).retain(|it| it.0 != *scheduler);
+        self.proven.lock().retain(|it| it.0 != *scheduler);
     }
 
     fn remember(&self, scheduler: ClientKey, principal: Principal) {
         self.forget(&scheduler);
-        let mut proven = lock(&self.proven);
+        let mut proven = self.proven.lock();
         if proven.len() >= MAX_UNREGISTERED {
             proven.pop_front();
         }
@@ -92,7 +89,7 @@ impl V0Api {
             challenge: Challenge::new(rand::random()),
             replies,
         };
-        lock(&self.authentications.exchanges).insert(key.clone(), exchange);
+        self.authentications.exchanges.lock().insert(key.clone(), exchange);
         let api = self.clone();
         tokio::spawn(async move {
             let timeout = api.app.settings.flags.authentication_v0_timeout;
@@ -101,7 +98,7 @@ impl V0Api {
                 let problem = format!("{}: {error}", key.0);
                 api.warn("cannot complete a v0 authentication", &problem);
             }
-            lock(&api.authentications.exchanges).retain(|_, it| !it.replies.is_closed());
+            api.authentications.exchanges.lock().retain(|_, it| !it.replies.is_closed());
         });
         Ok(())
     }
@@ -121,7 +118,7 @@ impl V0Api {
     }
 
     pub(super) fn send_challenge(&self, key: &ClientKey) {
-        if let Some(exchange) = lock(&self.authentications.exchanges).get(key) {
+        if let Some(exchange) = self.authentications.exchanges.lock().get(key) {
             // The queue is full only if the client repeats its request.
             let _ = exchange.replies.try_send(exchange.challenge.to_message());
         }
@@ -136,7 +133,7 @@ impl V0Api {
         extensions: &Extensions,
         ChallengeResponse { principal, digest }: &ChallengeResponse,
     ) {
-        let Some(exchange) = lock(&self.authentications.exchanges).remove(key) else {
+        let Some(exchange) = self.authentications.exchanges.lock().remove(key) else {
             return;
         };
         let mut outcome = Ok(true);

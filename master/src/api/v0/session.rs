@@ -1,15 +1,16 @@
 //! The sessions of v0 schedulers. A session's task owns the link to the scheduler and forwards the
 //! events of its subscription. It ends with either of them.
 
-use super::{ClientKey, V0Api, authentication::lock};
+use super::{ClientKey, V0Api, };
 use crate::{
     api::scheduler_http::{SchedulerSubscription, open_subscription, record_subscribe_outcome},
     shell::dispatcher::StreamReceiver,
 };
+use parking_lot::Mutex;
 use std::{
     collections::{HashMap, VecDeque},
     io,
-    sync::{Arc, Mutex},
+    sync::{Arc, },
     time::Duration,
 };
 use tepui_libprocess::{
@@ -73,7 +74,7 @@ struct EventSource {
 
 impl Sessions {
     fn framework(&self, key: &ClientKey) -> Option<Arc<SubscribedFramework>> {
-        lock(&lock(&self.open).get(key)?.framework).clone()
+        self.open.lock().get(key)?.framework.lock().clone()
     }
 
     pub(super) fn principal(&self, key: &ClientKey) -> Option<Principal> {
@@ -82,8 +83,8 @@ impl Sessions {
 
     /// Returns whether a scheduler other than `key` is connected as this framework.
     fn is_held_by_other(&self, key: &ClientKey, id: &FrameworkId) -> bool {
-        lock(&self.open).iter().any(|(other, session)| {
-            let is_holder = lock(&session.framework)
+        self.open.lock().iter().any(|(other, session)| {
+            let is_holder = session.framework.lock()
                 .as_ref()
                 .is_some_and(|it| it.id == *id);
             is_holder && other != key && !session.registrations.is_closed()
@@ -92,7 +93,7 @@ impl Sessions {
 
     /// Returns whether a scheduler's session has ended, and forgets that it has.
     fn take_disconnected(&self, key: &ClientKey) -> bool {
-        let mut disconnected = lock(&self.disconnected);
+        let mut disconnected = self.disconnected.lock();
         let index = disconnected.iter().position(|it| it == key);
         index.and_then(|it| disconnected.remove(it)).is_some()
     }
@@ -100,7 +101,7 @@ impl Sessions {
     /// Removes a session unless another has replaced it. Unless its driver `will_register` again,
     /// its next call gets an error, which aborts it.
     fn remove(&self, key: ClientKey, session: &Arc<Session>, will_register: bool) {
-        let mut open = lock(&self.open);
+        let mut open = self.open.lock();
         if !open.get(&key).is_some_and(|it| Arc::ptr_eq(it, session)) {
             return;
         }
@@ -108,7 +109,7 @@ impl Sessions {
         if will_register {
             return;
         }
-        let mut disconnected = lock(&self.disconnected);
+        let mut disconnected = self.disconnected.lock();
         if disconnected.len() >= MAX_DISCONNECTED {
             disconnected.pop_front();
         }
@@ -123,7 +124,7 @@ impl V0Api {
         key: ClientKey,
         registration: Registration,
     ) -> Result<(), ApiError> {
-        let mut open = lock(&self.sessions.open);
+        let mut open = self.sessions.open.lock();
         if let Some(session) = open.get(&key).filter(|it| !it.registrations.is_closed()) {
             // If the queue is full, this is a repetition.
             let _ = session.registrations.try_send(registration);
@@ -280,7 +281,7 @@ impl SessionTask<'_> {
             is_reregistration,
             reveals_agent_pids: client.principal.is_none(),
         };
-        *lock(&self.session.framework) = Some(Arc::new(SubscribedFramework {
+        *self.session.framework.lock() = Some(Arc::new(SubscribedFramework {
             id,
             client,
             subscription,

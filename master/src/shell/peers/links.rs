@@ -1,7 +1,7 @@
 //! Outgoing Raft links: one gRPC stream per peer, reconnected whenever it ends.
 
 use super::{
-    LocalMember, PeerContext, bootstrap::greet, encode_member_metadata, lock, member_metadata,
+    LocalMember, PeerContext, bootstrap::greet, encode_member_metadata,  member_metadata,
     queue::PeerMessage,
 };
 use anyhow::{Result, bail};
@@ -141,7 +141,7 @@ async fn discover_moved_peer(peers: &PeerContext, local_member: &LocalMember, pe
                 address = member.raft_address,
                 "found a peer at a new address"
             );
-            lock(&peers.advertised_members).insert(peer, member);
+            peers.advertised_members.lock().insert(peer, member);
             return;
         }
     }

@@ -2,7 +2,7 @@
 //! caught up, keeps each member's metadata in sync with what it advertises, and applies changes
 //! requested by operators.
 
-use super::{PeerContext, encode_member_metadata, lock, member_metadata};
+use super::{PeerContext, encode_member_metadata,  member_metadata};
 use std::{
     collections::BTreeMap,
     sync::Arc,
@@ -59,7 +59,7 @@ pub(crate) async fn run(peers: Arc<PeerContext>) {
 }
 
 fn take_expired_notices(peers: &PeerContext) -> Vec<NodeId> {
-    let mut pending = lock(&peers.pending_snapshots);
+    let mut pending = peers.pending_snapshots.lock();
     let expired = pending
         .iter()
         .filter(|(_, sent_at)| sent_at.elapsed() > SNAPSHOT_NOTICE_TIMEOUT);
@@ -94,7 +94,7 @@ fn next_automatic_change(
         true => MemberChange::AddVoter(id),
         false => MemberChange::AddLearner(id),
     };
-    let mut advertised = lock(&peers.advertised_members).clone();
+    let mut advertised = peers.advertised_members.lock().clone();
     advertised.insert(own_id, peers.local_info());
     for (id, member) in advertised {
         let stored = member_metadata(members, id);
@@ -107,7 +107,7 @@ fn next_automatic_change(
             return Some((vec![keep_current_role(id)], metadata));
         }
     }
-    let inbound_links = lock(&peers.inbound_links);
+    let inbound_links = peers.inbound_links.lock();
     let caught_up = status.peers.iter().find(|peer| {
         members.learners.contains(&peer.id)
             && inbound_links.contains_key(&peer.id)
@@ -305,7 +305,7 @@ pub(crate) async fn admit_learner(
         if *lost == identity.node_id {
             return Err("the joining master has the same address as the leader".to_owned());
         }
-        if lock(&peers.inbound_links).contains_key(lost) {
+        if peers.inbound_links.lock().contains_key(lost) {
             return Err(format!(
                 "member {lost} is already running at {}: give the new master a different address \
                  (--raft_advertise)",

@@ -35,10 +35,11 @@ use crate::{
 use bytes::Bytes;
 use prost::Message as _;
 use queue::{PeerQueue, PeerQueues};
+use parking_lot::{Mutex, };
 use std::{
     collections::BTreeMap,
     path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Arc,   OnceLock, },
     time::{Duration, Instant},
 };
 use tepui_replication::{NodeId, RaftHandle, RaftMembership, StoreIdentity, raise_thread_priority};
@@ -155,9 +156,6 @@ impl Drop for RaftRuntime {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 impl PeerContext {
     /// Creates the context of a master whose store is not open yet.
@@ -195,7 +193,7 @@ impl PeerContext {
 
     /// Returns this master's store ID and addresses.
     pub(crate) fn local_info(&self) -> Member {
-        lock(&self.self_info).clone()
+        self.self_info.lock().clone()
     }
 
     /// Returns this master's greeting, used as both the request and the response of `Greet`.
@@ -224,7 +222,7 @@ impl PeerContext {
     /// Returns a member's metadata. Prefers what the member advertised, which may be newer than the
     /// log, to the Raft membership.
     pub(crate) fn resolve_member(&self, id: NodeId) -> Option<Member> {
-        let advertised = lock(&self.advertised_members).get(&id).cloned();
+        let advertised = self.advertised_members.lock().get(&id).cloned();
         advertised.or_else(|| self.stored_member(id))
     }
 

@@ -1,10 +1,10 @@
 //! Per-peer queue of outgoing Raft messages. It is limited in bytes, and pushing never blocks.
 
-use super::lock;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::{Arc, Mutex},
+    sync::{Arc, },
 };
 use tepui_replication::NodeId;
 use tokio::sync::Notify;
@@ -42,7 +42,7 @@ pub(crate) struct PeerQueue {
 impl PeerQueue {
     /// Queues a message. Drops it and returns `false` if the link is down or the queue is full.
     pub(crate) fn push(&self, message: PeerMessage) -> bool {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let size = message.bytes.len();
         let full = !state.messages.is_empty() && state.bytes + size > MAX_QUEUED_BYTES;
         if !state.open || full {
@@ -67,13 +67,13 @@ impl PeerQueue {
 
     /// Starts accepting messages, until [`PeerQueue::close`].
     pub(crate) fn open(&self) {
-        lock(&self.state).open = true;
+        self.state.lock().open = true;
     }
 
     /// Drops the queued messages and stops accepting new ones. Returns whether a snapshot notice
     /// was dropped.
     pub(crate) fn close(&self) -> bool {
-        let dropped = std::mem::take(&mut *lock(&self.state));
+        let dropped = std::mem::take(&mut *self.state.lock());
         dropped.messages.iter().any(|it| it.is_snapshot_notice)
     }
 
@@ -89,7 +89,7 @@ impl PeerQueue {
     }
 
     fn try_take(&self) -> Vec<PeerMessage> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let (mut batch, mut bytes) = (Vec::new(), 0);
         while bytes < TARGET_FRAME_BYTES
             && let Some(message) = state.messages.pop_front()
@@ -109,12 +109,12 @@ pub(crate) struct PeerQueues(Mutex<BTreeMap<NodeId, Arc<PeerQueue>>>);
 impl PeerQueues {
     /// Returns the queue of a peer, creating it if necessary.
     pub(crate) fn get_or_create(&self, peer: NodeId) -> Arc<PeerQueue> {
-        lock(&self.0).entry(peer).or_default().clone()
+        self.0.lock().entry(peer).or_default().clone()
     }
 
     /// Removes the queue of a peer that has left the cluster.
     pub(crate) fn remove(&self, peer: NodeId) {
-        lock(&self.0).remove(&peer);
+        self.0.lock().remove(&peer);
     }
 }
 

@@ -4,7 +4,7 @@ use super::{
     BootstrapCommand, LocalMember, PeerContext, RAFT_QUEUE_RETRY_DELAY,
     channel::PeerConnection,
     links::{MAX_FRAME_BYTES, NO_STORE_METADATA_KEY, REMOVED_METADATA_KEY},
-    lock, member_metadata, membership, snapshot_transfer,
+     member_metadata, membership, snapshot_transfer,
 };
 use crate::shell::AbortOnDrop;
 use futures_util::{Stream, StreamExt, stream};
@@ -147,7 +147,7 @@ struct InboundLink {
 
 impl InboundLink {
     fn new(peers: Arc<PeerContext>, from: NodeId) -> InboundLink {
-        *lock(&peers.inbound_links).entry(from).or_default() += 1;
+        *peers.inbound_links.lock().entry(from).or_default() += 1;
         InboundLink {
             peers,
             from,
@@ -158,7 +158,7 @@ impl InboundLink {
 
 impl Drop for InboundLink {
     fn drop(&mut self) {
-        let mut inbound_links = lock(&self.peers.inbound_links);
+        let mut inbound_links = self.peers.inbound_links.lock();
         let was_last_link = inbound_links.get_mut(&self.from).is_none_or(|count| {
             *count -= 1;
             *count == 0
@@ -235,8 +235,8 @@ impl Peer for PeerService {
         };
         let from = validate_peer(peers, &ends)?;
         if let Some(member) = ends.member {
-            let is_linked = lock(&peers.inbound_links).contains_key(&from);
-            let mut advertised = lock(&peers.advertised_members);
+            let is_linked = peers.inbound_links.lock().contains_key(&from);
+            let mut advertised = peers.advertised_members.lock();
             let known_address = advertised.get(&from).map(|it| it.raft_address.clone());
             // A member whose address changed is accepted on a retry, once its old link is seen to
             // have closed.
@@ -295,7 +295,7 @@ impl Peer for PeerService {
                 "this master is not a cluster member yet",
             ));
         };
-        lock(&self.0.pending_snapshots).remove(&from);
+        self.0.pending_snapshots.lock().remove(&from);
         if declined {
             self.0.report_snapshot_status(from, false).await;
             return Ok(Response::new(Box::pin(stream::empty())));
@@ -371,5 +371,5 @@ async fn deliver_to_raft(link: &InboundLink, messages: Messages) {
 
 /// Records when a snapshot notice was sent to a peer, so that it can time out.
 pub(crate) fn record_snapshot_notice_sent(peers: &PeerContext, to: NodeId) {
-    lock(&peers.pending_snapshots).insert(to, Instant::now());
+    peers.pending_snapshots.lock().insert(to, Instant::now());
 }

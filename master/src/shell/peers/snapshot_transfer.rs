@@ -9,7 +9,7 @@
 
 use super::{
     LocalMember, PEER_REQUEST_TIMEOUT, PeerContext, RAFT_QUEUE_RETRY_DELAY, channel::PeerSecurity,
-    links::MAX_FRAME_BYTES, lock,
+    links::MAX_FRAME_BYTES, 
 };
 use crate::config::supported_cluster_version;
 use anyhow::{Context as _, Result, bail};
@@ -274,11 +274,11 @@ pub(crate) async fn handle_snapshot_notice(peers: Arc<PeerContext>, from: NodeId
     let Some(local_member) = peers.local_member.get() else {
         return;
     };
-    let mut next = lock(&peers.transfer_slot).begin_or_queue((from, notice));
+    let mut next = peers.transfer_slot.lock().begin_or_queue((from, notice));
     while let Some((from, notice)) = next {
         tracing::info!(from, "this master is too far behind; fetching a snapshot");
         let result = fetch_and_install(&peers, local_member, from, notice).await;
-        next = lock(&peers.transfer_slot).finish_transfer();
+        next = peers.transfer_slot.lock().finish_transfer();
         match result {
             Ok(false) => {}
             // Decline the other notices, so that their senders resume replication after the
@@ -286,7 +286,7 @@ pub(crate) async fn handle_snapshot_notice(peers: Arc<PeerContext>, from: NodeId
             Ok(true) => {
                 while let Some((from, _)) = next {
                     decline_snapshot(&peers, local_member, from).await;
-                    next = lock(&peers.transfer_slot).finish_transfer();
+                    next = peers.transfer_slot.lock().finish_transfer();
                 }
             }
             // The sender sees the stream end and sends a new notice.
@@ -332,7 +332,7 @@ async fn fetch_and_install(
     .await??;
     let mut snapshot = snapshot;
     snapshot.prepared = Some(Box::new(state));
-    let (notice_sender, notice) = lock(&peers.transfer_slot).take_newest((from, notice));
+    let (notice_sender, notice) = peers.transfer_slot.lock().take_newest((from, notice));
     let mut install_args = (notice, snapshot);
     let installed = loop {
         let (sender, installed) = oneshot::channel();
@@ -447,7 +447,7 @@ pub(crate) fn load_state(
 mod tests {
     use super::*;
     use futures_util::{FutureExt, StreamExt};
-    use std::sync::Mutex;
+    use parking_lot::Mutex;
     use tepui_replication::RaftMembership;
 
     fn notice(from: NodeId) -> SnapshotNotice {
@@ -503,7 +503,7 @@ mod tests {
         let outcomes = ReportedOutcomes::default();
         let recorder = outcomes.clone();
         let outcome_guard =
-            TransferOutcomeGuard::new(move |completed| lock(&recorder).push(completed));
+            TransferOutcomeGuard::new(move |completed| recorder.lock().push(completed));
         (
             encode_frames(chunks, Some(outcome_guard), keep_open),
             outcomes,
@@ -520,11 +520,11 @@ mod tests {
         // All frames are sent, and the receiver is still loading the state.
         assert!(stream.next().now_or_never().is_none());
         assert!(
-            lock(&outcomes).is_empty(),
+            outcomes.lock().is_empty(),
             "outcome reported before the snapshot was installed"
         );
         drop(stream);
-        assert_eq!(*lock(&outcomes), [true]);
+        assert_eq!(*outcomes.lock(), [true]);
     }
 
     #[tokio::test]
@@ -533,14 +533,14 @@ mod tests {
         let mut stream = Box::pin(stream);
         assert!(stream.next().await.unwrap().is_ok());
         drop(stream);
-        assert_eq!(*lock(&outcomes), [false]);
+        assert_eq!(*outcomes.lock(), [false]);
     }
 
     #[tokio::test]
     async fn stream_ends_after_last_frame_unless_kept_open() {
         let (stream, outcomes) = empty_snapshot_stream(false).await;
         assert_eq!(stream.count().await, 2);
-        assert_eq!(*lock(&outcomes), [true]);
+        assert_eq!(*outcomes.lock(), [true]);
     }
 
     #[test]

@@ -6,9 +6,10 @@
 //! as `\d` match only ASCII.
 
 use regex::bytes::{Regex, RegexBuilder};
+use parking_lot::{Mutex};
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc,  },
 };
 use tepui_model::{
     bounded_regex,
@@ -34,7 +35,7 @@ fn get_or_compile(
     expression: &Arc<str>,
     compile: impl FnOnce() -> Result<Regex, regex::Error>,
 ) -> Result<Arc<Regex>, regex::Error> {
-    let cache = || REGEX_CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+    let cache = || REGEX_CACHE.lock();
     if let Some(cached) = cache().get(expression) {
         return Ok(cached.clone());
     }
