@@ -98,7 +98,7 @@ fresh: ## Test the setup of `make run` and `make test`, and a build, on a minima
 STEPS ?= 1000000
 
 exact: setup ## Compare the allocator with its test oracle, bit for bit, over a million random steps
-	HISTORIES=$$(( ($(STEPS) + 199) / 200 )) $(CARGO) test -p tepui-allocator --test differential -- --nocapture
+	HISTORIES=$$(( ($(STEPS) + 199) / 200 )) $(CARGO) test -p tepui-allocator --test allocator differential:: -- --nocapture
 
 torture: setup ## Inject faults into masters and agents under load (kills, pauses, partitions, full disks); takes minutes
 	$(CARGO) build --release $(PRODUCT) --bin torture
@@ -130,7 +130,7 @@ sim: setup ## Simulate clusters under random faults and shrink failures; simulat
 	target/release/tepui-sim scenarios
 	target/release/tepui-sim run $(SEEDS) $(if $(SEEDS),,--minutes $(MINUTES))
 	target/release/tepui-sim run $(or $(SEEDS),1..200) --autoscaler
-	$(CARGO) test --release -p tepui-chronos-machine --test year -- --ignored
+	$(CARGO) test --release -p tepui-chronos-machine --test chronos_machine year:: -- --ignored
 
 coverage: ## Report the state machine, driver and allocator code that no seed or scenario covers
 	@scripts/setup.sh coverage

@@ -5,10 +5,7 @@
 //! A failing history is shrunk to the relevant commands and printed as a scenario. `HISTORIES=n`
 //! sets the number of histories, and `SEED=n` the first seed.
 
-mod harness;
-mod oracle;
-
-use harness::AllocatorHarness;
+use crate::harness::AllocatorHarness;
 use std::panic::{self, AssertUnwindSafe};
 use tepui_allocator::random::SplitMix64;
 

@@ -1,12 +1,10 @@
 //! Scenario tests: one file per rule, with commands and the expected allocations. Each scenario is
-//! also checked against the oracle. `UPDATE=1 cargo test -p tepui-allocator --test scenarios`
+//! also checked against the oracle. `UPDATE=1 cargo test -p tepui-allocator scenarios::`
 //! rewrites the expected output.
 //!
 //! Lines that start with `#` are comments, and lines that start with `->` are expected output.
 
-mod harness;
-mod oracle;
-
+use crate::harness;
 use std::{fs, path::Path};
 
 #[test]

@@ -1,12 +1,8 @@
 //! Serves `/health` and the Prometheus metrics.
 
 use axum::{Router, http::header, routing::get};
-use parking_lot::{Mutex};
-use std::{
-    collections::BTreeMap,
-    sync::{Arc,  },
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tepui_autoscaler_machine::{NodePhase, Status};
 use tepui_service::observability::prometheus::encoder::{
     self,

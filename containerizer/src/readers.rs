@@ -13,12 +13,7 @@
 
 use crate::{output::OutputStream, runtime::write_atomic, runtime_dirs::RuntimeDirs};
 use parking_lot::{Mutex, MutexGuard};
-use std::{
-    collections::BTreeMap,
-    fs,
-    sync::{Arc,   },
-    time::Duration,
-};
+use std::{collections::BTreeMap, fs, sync::Arc, time::Duration};
 
 /// Duration of a reader's lease. It is long enough for a crashed agent to restart.
 const LEASE: Duration = Duration::from_secs(30);
@@ -62,9 +57,7 @@ impl OutputReaders {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Vec<ReaderLease>>> {
-        // No update can panic midway, so poisoning is harmless.
-        self.containers
-            .lock()
+        self.containers.lock()
     }
 
     /// Applies `update` to a container's leases and rewrites its `readers` file if they changed.

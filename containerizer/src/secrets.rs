@@ -21,7 +21,6 @@ use std::{
         unix::fs::{OpenOptionsExt, PermissionsExt, fchown},
     },
     path::{Path, PathBuf},
-    
 };
 use tepui_model::wire::{Secret, Volume, volume::Mode};
 

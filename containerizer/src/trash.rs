@@ -11,7 +11,7 @@ use std::{
     collections::VecDeque,
     fs, io,
     path::{Path, PathBuf},
-    sync::{Arc,   },
+    sync::Arc,
     time::Duration,
 };
 use tokio::{sync::Notify, task::AbortHandle, time::Instant};

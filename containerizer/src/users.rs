@@ -5,7 +5,6 @@ use std::{
     collections::BTreeMap,
     ffi::{CStr, CString},
     io,
-    
     time::{Duration, Instant},
 };
 
@@ -52,7 +51,6 @@ const CACHE_TTL: Duration = Duration::from_secs(2);
 static CACHE: Mutex<BTreeMap<String, (Instant, User)>> = Mutex::new(BTreeMap::new());
 
 fn lock_cache() -> MutexGuard<'static, BTreeMap<String, (Instant, User)>> {
-    // No update can panic midway, so poisoning is harmless.
     CACHE.lock()
 }
 

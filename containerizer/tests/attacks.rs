@@ -4,9 +4,7 @@
 
 #![allow(unsafe_code)]
 
-mod common;
-
-use common::{TestEnv, cgroup2_mount, read};
+use crate::common::{TestEnv, cgroup2_mount, read};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use std::{
     fs,

@@ -2,11 +2,9 @@
 
 #![allow(unsafe_code)]
 
-mod common;
-#[path = "commands/sessions.rs"]
 mod sessions;
 
-use common::{TestEnv, eventually, is_running, read};
+use crate::common::{TestEnv, eventually, is_running, read};
 use std::time::Duration;
 use tepui_containerizer::{ContainerEvent, ContainerizerKind, Exit, FailureClass};
 use tepui_model::wire;

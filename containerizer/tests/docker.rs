@@ -1,9 +1,7 @@
 //! Tests of Docker tasks against the real Docker engine.
 
-mod common;
-mod registry;
-
-use common::{TestEnv, cpu_seconds, eventually, is_running, read, test_image};
+use crate::common::{TestEnv, cpu_seconds, eventually, is_running, read, test_image};
+use crate::registry;
 use std::{process::Command, time::Duration};
 use tepui_containerizer::{
     ContainerEvent, ContainerSpec, ContainerizerKind, DockerConfig, Exit, FailureClass, Limitation,

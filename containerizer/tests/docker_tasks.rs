@@ -1,9 +1,7 @@
 //! Tests of the Docker task options that frameworks use: volumes, users, parameters and
 //! credentials.
 
-mod common;
-
-use common::{TestEnv, eventually, is_running, read, test_image};
+use crate::common::{TestEnv, eventually, is_running, read, test_image};
 use std::{fs, os::unix::fs::MetadataExt, path::PathBuf, process::Command, time::Duration};
 use tepui_containerizer::{
     ContainerEvent, ContainerSpec, ContainerizerKind, FailureClass, RecoveredState,
@@ -505,9 +503,6 @@ async fn timed_out_command_leaves_no_processes_and_spares_the_task() {
     assert_eq!(left, own);
 }
 
-#[path = "docker_tasks/dns.rs"]
 mod dns;
-#[path = "docker_tasks/isolated_host.rs"]
 mod isolated_host;
-#[path = "docker_tasks/networks.rs"]
 mod networks;

@@ -1,11 +1,9 @@
 //! Tests of fetching URIs into the sandbox of a real task.
 
-#[path = "fetch/cache.rs"]
 mod cache;
-#[path = "fetch/clients.rs"]
 mod clients;
-mod common;
 
+use crate::common::{TestEnv, read};
 use axum::{
     Router,
     body::Body,
@@ -13,7 +11,6 @@ use axum::{
     response::Redirect,
     routing::get,
 };
-use common::{TestEnv, read};
 use std::{cell::Cell, io::Write, path::PathBuf, time::Duration};
 use tepui_containerizer::{
     ContainerEvent, ContainerizerKind, FailureClass,

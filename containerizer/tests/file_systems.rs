@@ -2,9 +2,7 @@
 
 #![allow(unsafe_code)]
 
-mod common;
-
-use common::TestEnv;
+use crate::common::TestEnv;
 use std::{
     ffi::{CStr, CString},
     fs,

@@ -1,9 +1,7 @@
 //! Tests capabilities, seccomp profiles and IPC namespaces with real processes, and the cleanup
 //! after a killed shim.
 
-mod common;
-
-use common::{TestEnv, eventually, is_running, read};
+use crate::common::{self, TestEnv, eventually, is_running, read};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use std::{os::unix::fs::PermissionsExt, path::Path};

@@ -1,8 +1,6 @@
 //! Tests of probes against real processes and containers.
 
-mod common;
-
-use common::TestEnv;
+use crate::common::TestEnv;
 use std::sync::{
     Arc,
     atomic::{AtomicBool, Ordering},

@@ -2,9 +2,7 @@
 
 #![allow(unsafe_code)]
 
-mod common;
-
-use common::{TestEnv, cgroup2_mount, cpu_seconds, eventually, is_running, read};
+use crate::common::{self, TestEnv, cgroup2_mount, cpu_seconds, eventually, is_running, read};
 use std::{path::Path, time::Duration};
 use tepui_containerizer::{
     ContainerEvent, ContainerSpec, ContainerizerKind, Exit, FailureClass, Limitation, LogLimits,

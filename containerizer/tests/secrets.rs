@@ -1,8 +1,6 @@
 //! Tests of secret volumes.
 
-mod common;
-
-use common::{TestEnv, eventually, read};
+use crate::common::{TestEnv, eventually, read};
 use std::{path::Path, process::Command};
 use tepui_containerizer::{ContainerSpec, ContainerizerKind, StartedContainer};
 use tepui_model::wire::{self, Secret, secret, volume};

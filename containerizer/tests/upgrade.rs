@@ -1,8 +1,6 @@
 //! Tests of recovering the containers and cgroups that earlier releases left on the host.
 
-mod common;
-
-use common::{TestEnv, cgroup2_mount, cpu_seconds, eventually, is_running};
+use crate::common::{self, TestEnv, cgroup2_mount, cpu_seconds, eventually, is_running};
 use std::{
     path::{Path, PathBuf},
     process::Command,

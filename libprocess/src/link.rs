@@ -5,15 +5,9 @@
 
 use crate::{CallbackNetworks, Message, Pid};
 use http::StatusCode;
+use parking_lot::Mutex;
 use rustix::net::sockopt;
-use parking_lot::{Mutex};
-use std::{
-    collections::HashMap,
-    io,
-    net::IpAddr,
-    sync::{Arc,  },
-    time::Duration,
-};
+use std::{collections::HashMap, io, net::IpAddr, sync::Arc, time::Duration};
 use tepui_service::http::api_error::ApiError;
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _},

@@ -58,14 +58,14 @@ use crate::{
 };
 use anyhow::{Context, Result, ensure};
 use futures_util::FutureExt as _;
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use std::{
     io::Write as _,
     net::SocketAddr,
     path::{Path, PathBuf},
     process::ExitCode,
     sync::{
-        Arc,  OnceLock, 
+        Arc, OnceLock,
         atomic::{AtomicUsize, Ordering},
     },
     thread::JoinHandle,

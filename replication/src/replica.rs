@@ -6,7 +6,7 @@ use std::{
     collections::BTreeMap,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{
-        Arc,   OnceLock, 
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering},
         mpsc::sync_channel,
     },
@@ -132,8 +132,7 @@ impl SharedReplicaState {
     }
 
     pub(crate) fn proposal_guard(&self) -> MutexGuard<'_, ProposalGuard> {
-        self.proposal_guard
-            .lock()
+        self.proposal_guard.lock()
     }
 }
 

@@ -25,14 +25,14 @@
 //!   new certificate is not loaded before its key has been written.
 
 use crate::http::listener::ShutdownSignal;
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use std::{
     error::Error,
     fmt, fs,
     io::IsTerminal as _,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
-    sync::{Arc,  },
+    sync::Arc,
     time::Duration,
 };
 use tokio::{

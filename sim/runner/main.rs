@@ -6,13 +6,10 @@ mod arguments;
 mod mutations;
 
 use arguments::{SimArguments, SimCommand, USAGE};
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use std::{
     process::ExitCode,
-    sync::{
-         
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 use tepui_sim::{

@@ -1,8 +1,6 @@
 //! Tests the CLI subcommands against a real cluster.
 
-#[path = "commands/one_account.rs"]
 mod one_account;
-#[path = "commands/probe.rs"]
 mod probe;
 
 use anyhow::{Context, Result, ensure};

@@ -1,6 +1,5 @@
 //! End-to-end tests of the endpoint table, `tepui dns` and `tepui lb`, with `dig` and a real HAProxy.
 
-#[path = "discovery/pods.rs"]
 mod pods;
 
 use anyhow::{Context as _, Result, ensure};

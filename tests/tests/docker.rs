@@ -1,6 +1,5 @@
 //! Tests tasks that run as containers on a real Docker engine.
 
-#[path = "docker/apply.rs"]
 mod apply;
 
 use anyhow::{Context, Result, ensure};

@@ -1,7 +1,6 @@
 //! Tests the endpoint aliases and route fallbacks that clients rely on, and the agent's container
 //! calls.
 
-#[path = "endpoints/nested_containers.rs"]
 mod nested_containers;
 
 use anyhow::{Context, Result, ensure};

@@ -1,7 +1,6 @@
 //! End-to-end tests of a real `tepui-chronos`, from the `tepui job` CLI to tasks and owner
 //! notifications.
 
-#[path = "jobs/dcos.rs"]
 mod dcos;
 
 use anyhow::{Context as _, Result, ensure};

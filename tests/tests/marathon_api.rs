@@ -40,11 +40,11 @@ const MIGRATION_TEST: &str = "tests/tests/import.rs apps_are_imported_from_runni
 const OVERLOAD_TEST: &str =
     "tests/tests/marathon_golden.rs requests_over_concurrency_limit_are_rejected";
 const PODS_TEST: &str =
-    "frameworks/marathon/machine/tests/pod_api/mod.rs pod_responses_match_marathon";
+    "frameworks/marathon/machine/tests/api/pods.rs pod_responses_match_marathon";
 const POD_INSTANCES_TEST: &str =
-    "frameworks/marathon/machine/tests/pod_api/mod.rs instances_are_reported_and_killed";
+    "frameworks/marathon/machine/tests/api/pods.rs instances_are_reported_and_killed";
 const POD_EVENTS_TEST: &str =
-    "frameworks/marathon/machine/tests/pod_api/mod.rs changes_start_deployments_and_emit_events";
+    "frameworks/marathon/machine/tests/api/pods.rs changes_start_deployments_and_emit_events";
 const GONE_STATUS: &str = "410";
 const UNHEALTHY_KILL_STATUS: &str =
     "replaced by `unhealthy_instance_kill_event`, as in Marathon 1.4 and later";

@@ -413,5 +413,4 @@ fn uris_are_fetched_and_failures_name_them() -> Result<()> {
     Ok(())
 }
 
-#[path = "processes/networks.rs"]
 mod networks;

@@ -1,7 +1,6 @@
 //! Tests the runtime shared by all built-in schedulers, using `count`, the minimal example of
 //! `tepui-framework-runtime`.
 
-#[path = "schedulers/gateway.rs"]
 mod gateway;
 
 use anyhow::{Context, Result, ensure};

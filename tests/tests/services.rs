@@ -1,8 +1,6 @@
 //! End-to-end tests of a real `tepui-marathon`, from the `tepui service` CLI to running tasks.
 
-#[path = "services/autoscale.rs"]
 mod autoscale;
-#[path = "services/events.rs"]
 mod events;
 
 use anyhow::{Result, ensure};

@@ -1,7 +1,6 @@
 //! Tests startup errors, and `--check`, which validates flags, environment variables and files
 //! without starting.
 
-#[path = "startup/servers.rs"]
 mod servers;
 
 use anyhow::{Context, Result, ensure};

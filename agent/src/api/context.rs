@@ -20,10 +20,10 @@ use crate::{
 };
 use futures_util::{StreamExt, stream};
 use http::{HeaderMap, StatusCode};
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc,  },
+    sync::Arc,
 };
 use tepui_agent_machine::{
     model::wire::{
@@ -114,15 +114,11 @@ impl ApiContext {
     /// Records the master (`host:port`) that the agent is registered with.
     pub(crate) fn set_master(&self, address: &str) {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        *self
-            .master_hostname
-            .lock() = Some(host.to_owned());
+        *self.master_hostname.lock() = Some(host.to_owned());
     }
 
     fn master_hostname(&self) -> Option<String> {
-        self.master_hostname
-            .lock()
-            .clone()
+        self.master_hostname.lock().clone()
     }
 
     /// Returns whether a container has terminated and will write no more output.

@@ -9,10 +9,7 @@ use crate::render::{
 };
 use std::{
     collections::BTreeMap,
-    sync::{
-        
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
 };
 use tepui_agent_machine::{
     model::{Resources, wire::TaskState},
@@ -101,9 +98,7 @@ pub(crate) fn collect(app: &ApiContext, view: &AgentView) -> BTreeMap<String, f6
     let terminating = view.executors.iter().filter(|it| it.ending);
     put("slave/executors_terminating", terminating.count() as f64);
     {
-        let ended = counters
-            .terminal_tasks
-            .lock();
+        let ended = counters.terminal_tasks.lock();
         for (state, name) in TERMINAL_STATE_METRICS {
             let count = ended.get(&(*state as i32)).copied().unwrap_or(0);
             put(&format!("slave/{name}"), count as f64);
@@ -122,9 +117,7 @@ pub(crate) fn collect(app: &ApiContext, view: &AgentView) -> BTreeMap<String, f6
         "tepui/registrations_failed",
         read(&counters.failed_registrations),
     );
-    let messages = *counters
-        .messages
-        .lock();
+    let messages = *counters.messages.lock();
     put(
         "slave/invalid_status_updates",
         read(&counters.malformed_status_updates) + messages.unknown_task_updates as f64,

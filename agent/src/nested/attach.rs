@@ -1,6 +1,6 @@
 //! Connects clients to the input and output of running containers.
 
-use super::{Entry, MAX_ACTIVE, NestedContainers, Phase, Target,  not_running};
+use super::{Entry, MAX_ACTIVE, NestedContainers, Phase, Target, not_running};
 use http::StatusCode;
 use tepui_agent_machine::model::ContainerId;
 use tepui_containerizer::{ContainerizerError, Session, SessionOutput, SessionSender};

@@ -2,7 +2,7 @@
 
 use super::{
     Entry, LaunchPlan, MAX_ACTIVE, MAX_ENDED, NestedContainers, Outcome, Phase, SESSION_RETENTION,
-    Stdio, 
+    Stdio,
     logs::{LogFiles, run_blocking},
     plan::Runner,
 };

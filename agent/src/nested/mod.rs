@@ -20,12 +20,12 @@ pub(crate) use plan::{LaunchCall, LaunchPlan, window_size};
 use crate::shell::{container_spec::ContainerLaunchContext, gc::SandboxCollector};
 use exits::ExitLog;
 use http::StatusCode;
-use parking_lot::{Mutex, };
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
     sync::{
-        Arc,   
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::{Duration, Instant},
@@ -96,7 +96,6 @@ enum Target {
     /// The container of a task or an executor, with its runtime ID: the dotted form of its ID.
     Task(String),
 }
-
 
 /// Returns whether a runtime ID belongs to a container that was launched through the API.
 fn is_launched(runtime_id: &str) -> bool {

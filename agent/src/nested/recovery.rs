@@ -4,7 +4,7 @@
 //! outlives the agent therefore has a record: the file `nested/<runtime ID>` in the work directory,
 //! which holds the container's ID.
 
-use super::{Entry, NestedContainers, Outcome, Phase, is_launched,  logs::run_blocking};
+use super::{Entry, NestedContainers, Outcome, Phase, is_launched, logs::run_blocking};
 use std::{
     fs::{self, File},
     io::{self, Write},

@@ -16,7 +16,7 @@ use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
-    sync::{Arc,   },
+    sync::Arc,
     time::Duration,
 };
 use tepui_agent_machine::{
@@ -106,7 +106,6 @@ impl ContainerManager {
     }
 
     fn lock_tracked(&self) -> MutexGuard<'_, TrackedContainers> {
-        // No update can panic halfway, so a poisoned lock is safe to use.
         self.tracked.lock()
     }
 

@@ -1,13 +1,10 @@
 //! Event counters that the shell updates and the metrics endpoints report.
 
+use parking_lot::Mutex;
 use prost::Message;
-use parking_lot::{Mutex};
 use std::{
     collections::BTreeMap,
-    sync::{
-         
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
 };
 use tepui_agent_machine::{
     MessageCounters,
@@ -57,11 +54,7 @@ impl AgentCounters {
             if !is_terminal(status.state()) {
                 continue;
             }
-            *self
-                .terminal_tasks
-                .lock()
-                .entry(status.state)
-                .or_default() += 1;
+            *self.terminal_tasks.lock().entry(status.state).or_default() += 1;
             if status.reason() == wire::task_status::Reason::ContainerLaunchFailed {
                 increment(&self.launch_errors);
             }

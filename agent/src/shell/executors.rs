@@ -1,8 +1,8 @@
 //! Subscriptions and authentication tokens of custom executors.
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD as BASE64};
-use ring::{hmac, rand::SystemRandom};
 use parking_lot::{Mutex, MutexGuard};
+use ring::{hmac, rand::SystemRandom};
 use std::{
     collections::BTreeMap,
     fs, io,
@@ -10,7 +10,7 @@ use std::{
     os::unix::fs::OpenOptionsExt,
     path::Path,
     sync::{
-        Arc,   
+        Arc,
         atomic::{AtomicU64, AtomicUsize, Ordering},
     },
 };
@@ -124,9 +124,7 @@ impl ExecutorRegistry {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<SubscriptionId, ExecutorEventSender>> {
-        // The map never holds partial entries, so a poisoned lock is safe to use.
-        self.subscriptions
-            .lock()
+        self.subscriptions.lock()
     }
 
     /// Opens a subscription. Its stream ends when it is replaced or its queue overflows.

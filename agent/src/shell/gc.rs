@@ -8,10 +8,7 @@ use std::{
     collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
-    sync::{
-          
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 use tepui_agent_machine::{gc::SandboxGcSchedule, model::time::WallTime};
@@ -61,7 +58,6 @@ impl SandboxCollector {
     }
 
     fn lock(&self) -> MutexGuard<'_, GcState> {
-        // No update can panic halfway, so a poisoned lock is safe to use.
         self.state.lock()
     }
 

@@ -127,7 +127,7 @@ pub(super) fn prepare(spec: &ContainerSpec, group_id: &str) -> Result<(), String
 
 fn create_shared_dir(group_sandbox: &Path, path: &Path) -> io::Result<()> {
     // Tasks of a group launch concurrently, and the check and the creation are separate steps.
-    static CREATING: std::sync::Mutex<()> = std::sync::Mutex::new(());
+    static CREATING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
     let _guard = CREATING.lock();
     let mut dir = group_sandbox.to_owned();
     let mut components = path.components().peekable();

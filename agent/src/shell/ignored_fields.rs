@@ -5,12 +5,8 @@
 //! [`super::task_field_support::validate_task_fields`] and the containerizer see them. A field
 //! whose loss would weaken the task's isolation does not belong here.
 
-use parking_lot::{Mutex};
-use std::{
-    collections::BTreeSet,
-    mem::take,
-    
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeSet, mem::take};
 use tepui_agent_machine::model::wire::{
     self, ContainerInfo, NetworkInfo,
     container_info::{Type, docker_info::Network},

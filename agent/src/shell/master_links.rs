@@ -9,12 +9,12 @@ use crate::shell::{
     counters::AgentCounters, machine_thread::MachineInbox, reverse_proxy::ReverseProxy,
 };
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream::BoxStream};
-use rand::Rng;
 use parking_lot::{Mutex, MutexGuard};
+use rand::Rng;
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::{
-        Arc,   
+        Arc,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
@@ -258,7 +258,6 @@ impl MasterLinks {
     }
 
     fn lock(&self) -> MutexGuard<'_, LinkTable> {
-        // No update can panic halfway, so a poisoned lock is safe to use.
         self.state.lock()
     }
 
@@ -426,18 +425,13 @@ impl MasterLinks {
 
 impl LinkControl {
     fn close(&self, retry_delay: Duration) {
-        *self
-            .close_request
-            .lock() = Some(retry_delay);
+        *self.close_request.lock() = Some(retry_delay);
         self.notify.notify_one();
     }
 
     async fn closed(&self) -> Duration {
         loop {
-            let requested = self
-                .close_request
-                .lock()
-                .take();
+            let requested = self.close_request.lock().take();
             if let Some(retry_delay) = requested {
                 return retry_delay;
             }

@@ -14,7 +14,7 @@ use std::{
     collections::BTreeMap,
     io,
     pin::pin,
-    sync::{Arc,   OnceLock, },
+    sync::{Arc, OnceLock},
 };
 use tepui_service::{
     auth::Principal,
@@ -96,9 +96,7 @@ impl ReverseProxy {
     }
 
     fn lock_idle_connections(&self) -> MutexGuard<'_, BTreeMap<String, Vec<Channel>>> {
-        // The map never holds partial entries, so a poisoned lock is safe to use.
-        self.idle_connections
-            .lock()
+        self.idle_connections.lock()
     }
 
     async fn take_connection(&self, links: &MasterLinks, master: &str) -> Result<Channel, String> {

@@ -1,10 +1,9 @@
 //! Keeps the last hour of each container's measured usage in memory, also after it has exited.
 
-use serde_json::{Value, json};
 use parking_lot::{Mutex, MutexGuard};
+use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, VecDeque},
-    
     time::Duration,
 };
 use tepui_service::proto::tepui::agent::v1::Usage;

@@ -3,7 +3,7 @@
 //! Each group that is in use has a record file, named by its ID. The directory's own group cannot
 //! serve as the record, because its owner can change it.
 
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     fs,
@@ -11,7 +11,6 @@ use std::{
     ops::RangeInclusive,
     os::unix::fs::{MetadataExt, PermissionsExt, chown},
     path::{Path, PathBuf},
-    
 };
 
 /// Setgid, and all access for the group.
@@ -61,9 +60,7 @@ impl VolumeGids {
     }
 
     fn allocate(&self, record: Record, is_running: impl Fn(&str) -> bool) -> io::Result<u32> {
-        let records_dir = self
-            .records_dir
-            .lock();
+        let records_dir = self.records_dir.lock();
         let records = read_records(&records_dir)?;
         if let Some((gid, _)) = records.iter().find(|it| *it.1 == record) {
             return Ok(*gid);

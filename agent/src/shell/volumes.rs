@@ -14,7 +14,7 @@ use std::{
     },
     path::{Path, PathBuf},
     sync::{
-        Arc,    
+        Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
@@ -55,7 +55,6 @@ struct PendingWipes {
 
 impl PendingWipes {
     fn lock_disks(&self) -> MutexGuard<'_, BTreeSet<PathBuf>> {
-        // No update can panic halfway, so a poisoned lock is safe to use.
         self.disks.lock()
     }
 
@@ -124,10 +123,11 @@ impl VolumeManager {
     /// # Errors
     /// Fails if the wipe does not finish within [`WIPE_WAIT_TIMEOUT`].
     pub(crate) fn wait_until_wiped(&self, path: &Path) -> Result<(), String> {
-        let disks = self.wipes.lock_disks();
+        let mut disks = self.wipes.lock_disks();
         let changed = &self.wipes.changed;
-        let waited = changed.wait_timeout_while(disks, WIPE_WAIT_TIMEOUT, |it| it.contains(path));
-        match waited.1.timed_out() {
+        let waited =
+            changed.wait_while_for(&mut disks, |disks| disks.contains(path), WIPE_WAIT_TIMEOUT);
+        match waited.timed_out() {
             true => Err(format!(
                 "the previous contents of the disk {} are still being deleted",
                 path.display()

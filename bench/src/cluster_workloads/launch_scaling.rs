@@ -17,11 +17,8 @@ use crate::{
     noop_agent::{AgentProfile, TaskLifetime},
 };
 use anyhow::{Result, bail};
-use parking_lot::{Mutex};
-use std::{
-    sync::{Arc,  },
-    time::Instant,
-};
+use parking_lot::Mutex;
+use std::{sync::Arc, time::Instant};
 use tokio::task::JoinSet;
 
 const RATE_MOSTLY_EMPTY: &str = "launches at 10 % full";
@@ -146,9 +143,7 @@ pub(super) async fn start_filled_cluster(
     )
     .await?;
     let elapsed = started_at.elapsed();
-    let rates = intervals
-        .into_inner()
-        .0;
+    let rates = intervals.into_inner().0;
     let rate = median(&rates);
     if rate.is_finite() {
         let name = format!("launches while {full_agents} agents were filled");

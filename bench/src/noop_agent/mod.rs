@@ -17,13 +17,13 @@ pub(crate) use processes::{AgentCounts, AgentProcesses, NoopAgentsOptions, run_a
 pub(crate) use task_servers::TaskServers;
 
 use anyhow::{Context, Result};
-use prost::Message;
 use parking_lot::{Mutex, MutexGuard};
+use prost::Message;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::Ipv4Addr,
     sync::{
-        Arc,   OnceLock, 
+        Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
     },
     time::{Duration, Instant},

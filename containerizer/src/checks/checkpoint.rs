@@ -6,17 +6,13 @@
 //! neither reported nor written before a crash are rediscovered by the next check.
 
 use super::{machine::HealthState, probe::ProbeState};
-use crate::{
-    
-    runtime::{read_json, write_json},
-};
-use serde::{Deserialize, Serialize};
+use crate::runtime::{read_json, write_json};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
     io,
     path::PathBuf,
-    
     time::{Duration, Instant},
 };
 use tokio::sync::Notify;

@@ -6,10 +6,7 @@
 //! delayed accordingly.
 
 use parking_lot::Mutex;
-use std::{
-    
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 /// Time between two updates at the sustained rate.
 const INTERVAL: Duration = Duration::from_millis(100);

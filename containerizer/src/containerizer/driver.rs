@@ -1,7 +1,7 @@
 //! The per-container driver task: launches the container, watches it until it exits, and emits an
 //! event for both.
 
-use super::{ContainerHandle, ContainerPhase, ContainerizerInner,  nesting, networks};
+use super::{ContainerHandle, ContainerPhase, ContainerizerInner, nesting, networks};
 use crate::{
     cgroups::Cgroup,
     checks,

@@ -11,7 +11,7 @@ use crate::{
 use parking_lot::Mutex;
 use std::{
     sync::{
-         OnceLock,
+        OnceLock,
         atomic::{AtomicBool, AtomicU64},
     },
     time::Duration,

@@ -37,12 +37,12 @@ use crate::{
     volume_plugins::VolumePlugins,
 };
 use handle::ContainerPhase;
-use parking_lot::{Mutex, };
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     net::IpAddr,
     sync::{
-        Arc,   
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -83,7 +83,6 @@ pub(crate) struct ContainerizerInner {
     trash: Trash,
     failed_removals: AtomicU64,
 }
-
 
 impl Containerizer {
     /// Detects the available features (Docker engine, cgroups, namespaces) and creates the
@@ -409,7 +408,8 @@ fn kind_name(kind: ContainerizerKind) -> &'static str {
 
 impl ContainerizerInner {
     fn handle(&self, id: &str) -> Result<Arc<ContainerHandle>, ContainerizerError> {
-        self.containers.lock()
+        self.containers
+            .lock()
             .get(id)
             .cloned()
             .ok_or_else(|| ContainerizerError::NotFound(id.to_owned()))

@@ -1,6 +1,6 @@
 //! Nested containers, and the container of a task group, which has no process of its own.
 
-use super::{ContainerHandle, ContainerizerInner, };
+use super::{ContainerHandle, ContainerizerInner};
 use crate::{
     error::ContainerizerError,
     event::{Exit, Termination},

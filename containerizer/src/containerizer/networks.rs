@@ -1,6 +1,6 @@
 //! Connects containers to their networks: their own, or that of the container they are nested in.
 
-use super::{ContainerHandle, ContainerPhase, ContainerizerInner, };
+use super::{ContainerHandle, ContainerPhase, ContainerizerInner};
 use crate::{
     event::StartedContainer,
     network::{JoinedNetwork, has_own_network},

@@ -1,7 +1,7 @@
 //! The `network/ports` isolator: finds containers of type `MESOS` that listen on TCP ports of the
 //! host that they were not allocated.
 
-use super::{ContainerHandle, ContainerizerInner, };
+use super::{ContainerHandle, ContainerizerInner};
 use crate::{
     config::PortWatchConfig, docker, event::Limitation, process::protocol::ShimState,
     spec::ContainerizerKind,

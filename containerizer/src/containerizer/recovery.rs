@@ -4,7 +4,6 @@
 use super::{
     ContainerHandle, ContainerPhase, Containerizer, ContainerizerInner,
     driver::{RunningContainer, read_last_output},
-    
 };
 use crate::{
     docker,

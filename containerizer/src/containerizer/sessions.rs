@@ -1,6 +1,6 @@
 //! The calls that start [sessions](crate::session) in a container or signal its command.
 
-use super::{ContainerHandle, ContainerPhase, Containerizer, };
+use super::{ContainerHandle, ContainerPhase, Containerizer};
 use crate::{
     blocking_io::run_blocking_with_timeout,
     error::ContainerizerError,

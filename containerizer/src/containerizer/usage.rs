@@ -1,6 +1,6 @@
 //! Resource usage and network status of running containers.
 
-use super::{Containerizer, ContainerizerInner, };
+use super::{Containerizer, ContainerizerInner};
 use crate::{
     cgroups::Cgroup,
     error::ContainerizerError,

@@ -8,15 +8,15 @@ use bollard::{
     models::{ContainerInspectResponse, SystemInfoCgroupDriverEnum},
     query_parameters::StartContainerOptions,
 };
+use parking_lot::{Mutex, MutexGuard};
 use reqwest::{Method, RequestBuilder, Response};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use parking_lot::{Mutex, MutexGuard};
 use std::{
     future::Future,
     path::PathBuf,
     pin::pin,
-    sync::{Arc,   },
+    sync::Arc,
     time::{Duration, Instant},
 };
 use tepui_errors::chain;
@@ -158,8 +158,7 @@ impl EngineClient {
 
     fn lock(&self) -> MutexGuard<'_, Option<Connection>> {
         // No critical section of this lock can panic.
-        self.connection
-            .lock()
+        self.connection.lock()
     }
 
     /// Returns the Bollard client, negotiating the API version on first use.

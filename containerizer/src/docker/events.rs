@@ -12,13 +12,13 @@ use super::{
 use crate::runtime::now_ms;
 use bollard::query_parameters::EventsOptions;
 use futures_util::StreamExt;
-use serde_json::Value;
 use parking_lot::{Mutex, MutexGuard};
+use serde_json::Value;
 use std::{
     collections::{HashMap, HashSet},
     pin::pin,
     sync::{
-        Arc,   
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,

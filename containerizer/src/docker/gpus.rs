@@ -2,10 +2,7 @@
 //! GPUs to every container.
 
 use parking_lot::{Mutex, MutexGuard};
-use std::{
-    collections::BTreeMap,
-    
-};
+use std::collections::BTreeMap;
 
 /// Tracks the GPU indices allocated to each container.
 pub(super) struct GpuAllocator {
@@ -24,8 +21,7 @@ impl GpuAllocator {
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Vec<usize>>> {
         // No critical section of this lock can panic midway through an update.
-        self.allocations
-            .lock()
+        self.allocations.lock()
     }
 
     /// Allocates the `count` lowest free indices, replacing the container's previous allocation.

@@ -1,7 +1,7 @@
 //! The durations of recent image pulls, for the agent's metrics.
 
 use parking_lot::Mutex;
-use std::{collections::VecDeque,  time::Duration};
+use std::{collections::VecDeque, time::Duration};
 
 const MAX_SAMPLES: usize = 1000;
 

@@ -6,7 +6,7 @@
 
 use super::{DockerBackend, EngineError, engine::EngineClient, exec::Exec, is_unified};
 use crate::{
-    containerizer::{ContainerHandle, },
+    containerizer::ContainerHandle,
     event::Exit,
     runtime::ContainerDir,
     session::{
@@ -22,7 +22,7 @@ use bollard::{
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
-use std::{fs, io, path::PathBuf, };
+use std::{fs, io, path::PathBuf};
 use tokio::{
     io::{AsyncReadExt, BufReader},
     net::{

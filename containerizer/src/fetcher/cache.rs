@@ -12,19 +12,13 @@ use super::{
     source::Source,
     transfer::{FileSizeLimit, Transfer, TransferError},
 };
-use crate::{blocking_io::run_blocking_with_timeout,  users::User};
+use crate::{blocking_io::run_blocking_with_timeout, users::User};
 use futures_util::{
     FutureExt,
     future::{BoxFuture, Shared},
 };
 use parking_lot::Mutex;
-use std::{
-    fs::File,
-    io,
-    os::unix::fs::OpenOptionsExt,
-    path::Path,
-    sync::{Arc, },
-};
+use std::{fs::File, io, os::unix::fs::OpenOptionsExt, path::Path, sync::Arc};
 use tepui_safe_fs::{SafeDir, create_shared_dir};
 use tokio::task::JoinSet;
 

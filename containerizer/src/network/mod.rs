@@ -18,24 +18,23 @@ pub(crate) use etc_files::ETC_FILES;
 pub(crate) use plan::{has_own_network, named_networks};
 
 use crate::{
-    
     dns::{DefaultDns, DnsSettings},
     docker::PauseContainers,
     event::StartedContainer,
     process::LaunchError,
     spec::{ContainerSpec, ContainerizerKind},
 };
+use parking_lot::Mutex;
 use plan::NetworkPlan;
 use plugins::PluginRunner;
 use record::NetworkRecord;
-use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     fs::{self, DirBuilder},
     io,
     os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
-    sync::{Arc, },
+    sync::Arc,
     time::Duration,
 };
 
@@ -207,7 +206,9 @@ impl Networks {
         attachments.try_for_each(|it| plugins.check_installed(it))?;
         let disk_error = |error| format!("cannot write to {}: {error}", dir.display());
         self.create_dir(&dir).map_err(disk_error)?;
-        self.entries.lock().insert(id.clone(), NetworkEntry::default());
+        self.entries
+            .lock()
+            .insert(id.clone(), NetworkEntry::default());
         record.write(&dir).await.map_err(disk_error)?;
         let pin = dir.join(namespace::PIN);
         match self.pause.as_ref().filter(|_| record.has_pause) {

@@ -1,7 +1,7 @@
 //! Releases a network: its pause container, its addresses and port mappings, and its namespace.
 
 use super::{Networks, namespace, record::NetworkRecord};
-use crate::{ runtime::remove_dir_recursive};
+use crate::runtime::remove_dir_recursive;
 use std::{io, sync::Arc, time::Duration};
 use tokio::{
     sync::oneshot,

@@ -6,8 +6,8 @@
 
 use super::packets::{receive_reply, send_message, send_packet, seqpacket_pair};
 use crate::{runtime::MAX_ID_LEN, runtime_dirs::RuntimeDirs};
-use rustix::process::{Pid, Signal, kill_process};
 use parking_lot::{Mutex, MutexGuard};
+use rustix::process::{Pid, Signal, kill_process};
 use std::{
     io,
     os::{
@@ -16,7 +16,7 @@ use std::{
     },
     path::{Path, PathBuf},
     process::Stdio,
-    sync::{Arc,   },
+    sync::Arc,
     time::Duration,
 };
 use tokio::{
@@ -102,7 +102,6 @@ impl ForkClient {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Arc<ForkServer>>> {
-        // No update can panic midway, so poisoning is harmless.
         self.server.lock()
     }
 

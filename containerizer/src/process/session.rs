@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     blocking_io::run_blocking_with_timeout,
-    containerizer::{ContainerHandle, },
+    containerizer::ContainerHandle,
     environment::{self, Environment},
     event::Exit,
     isolation::Restrictions,
@@ -26,7 +26,7 @@ use std::{
     os::fd::OwnedFd,
     pin::pin,
     process::Stdio,
-    sync::{Arc, },
+    sync::Arc,
     time::Duration,
 };
 use tokio::{

@@ -8,20 +8,19 @@ mod client;
 mod request;
 
 use crate::{
-    blocking_io::run_blocking_with_timeout,  process::LaunchError,
-    runtime::read_json, spec::ContainerSpec, users::User,
+    blocking_io::run_blocking_with_timeout, process::LaunchError, runtime::read_json,
+    spec::ContainerSpec, users::User,
 };
 use client::{Plugin, PluginError};
+use parking_lot::Mutex;
 use request::VolumeRequest;
 use serde::{Deserialize, Serialize};
-use parking_lot::Mutex;
 use std::{
     borrow::Cow,
     collections::{BTreeMap, btree_map::Entry},
     fs,
     io::{self, Write},
     path::{Path, PathBuf},
-    
     time::Duration,
 };
 

@@ -17,7 +17,7 @@ use std::{
     collections::BTreeSet,
     io::{self, ErrorKind},
     net::{IpAddr, SocketAddr, TcpListener, UdpSocket},
-    sync::{Arc,   },
+    sync::Arc,
     time::SystemTime,
 };
 use tepui_discovery::Tables;

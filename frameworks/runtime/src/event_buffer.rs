@@ -5,12 +5,7 @@
 //! received.
 
 use parking_lot::{Mutex, MutexGuard};
-use std::{
-    collections::VecDeque,
-    fmt,
-    str::FromStr,
-    sync::{Arc,   },
-};
+use std::{collections::VecDeque, fmt, str::FromStr, sync::Arc};
 use tokio::sync::Notify;
 
 const MAX_BUFFERED_EVENTS: usize = 8192;
@@ -88,8 +83,7 @@ impl<N> EventBuffer<N> {
 
     /// Locks the current term. The guard must not be held across an `await`.
     fn current_term(&self) -> MutexGuard<'_, Option<Arc<TermEvents<N>>>> {
-        self.current_term
-            .lock()
+        self.current_term.lock()
     }
 
     /// Starts a new leader term, or none. Streams of the previous term end once its remaining

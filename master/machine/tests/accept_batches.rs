@@ -1,9 +1,7 @@
 //! Tests that an ACCEPT has the same effect whether or not it is split into batches.
 
-mod support;
-
+use crate::support::{MasterHarness, command};
 use std::time::Duration;
-use support::{MasterHarness, command};
 use tepui_master_machine::flow_control::fair_queue::{ConnectionClass, FairQueue};
 use tepui_master_machine::input::{ConnectionId, MasterInput};
 use tepui_master_machine::output::MasterOutput;

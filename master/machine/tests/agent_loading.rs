@@ -1,10 +1,8 @@
 //! Tests the pauses with which a new leader adds recovered agents to its allocator.
 
-mod support;
-
 use std::time::Duration;
 
-use support::{MasterHarness, command};
+use crate::support::{MasterHarness, command};
 use tepui_master_machine::input::MasterInput;
 
 /// Steps the state machine, and returns the time until its next deadline.

@@ -1,8 +1,6 @@
 //! Tests the limit on disconnected frameworks whose failover timeout is years long.
 
-mod support;
-
-use support::{MasterHarness, command};
+use crate::support::{MasterHarness, command};
 use tepui_master_machine::output::MasterOutput;
 
 /// Number of disconnected frameworks without tasks that the master keeps.

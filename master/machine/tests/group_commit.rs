@@ -1,9 +1,7 @@
 //! Tests group commit: which steps share a log entry.
 
-mod support;
-
+use crate::support::{MasterHarness, command};
 use std::time::Duration;
-use support::{MasterHarness, command};
 use tepui_master_machine::input::MasterInput;
 use tepui_master_machine::leader::group_commit::{LeaderTerm, LeaderTermLimits, TermStart};
 use tepui_master_machine::output::ViewChange;

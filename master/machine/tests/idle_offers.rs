@@ -1,11 +1,9 @@
 //! Tests that an active framework gets an offer within two allocation intervals, whenever it
 //! subscribes, even if a thousand other frameworks neither accept nor decline theirs.
 
-mod support;
-
 use std::time::Duration;
 
-use support::{MasterHarness, command};
+use crate::support::{MasterHarness, command};
 use tepui_master_machine::input::{ConnectionId, MasterInput};
 use tepui_master_machine::output::{Destination, MasterOutput, MessageBody};
 use tepui_model::event::Event;

@@ -1,7 +1,7 @@
 //! Tests that the log size of a change is independent of the cluster size, and that liveness
 //! traffic logs nothing.
 //!
-//! `AGENTS=100,1000000 cargo test --release -p tepui-master-machine --test log_bytes --
+//! `AGENTS=100,1000000 cargo test --release -p tepui-master-machine log_bytes:: --
 //! --nocapture` prints the sizes for other agent counts.
 
 use prost::Message as _;

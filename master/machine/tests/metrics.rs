@@ -1,10 +1,8 @@
 //! Tests that task and framework metrics are correct in whatever order agents send status updates.
 
-mod support;
-
 use std::sync::Arc;
 
-use support::{MasterHarness, command};
+use crate::support::{MasterHarness, command};
 use tepui_master_machine::counters::Counter;
 use tepui_master_machine::frameworks::framework_metrics::{FrameworkMetrics, OfferOutcome};
 use tepui_master_machine::output::{MasterOutput, ViewChange};

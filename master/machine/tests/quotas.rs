@@ -1,10 +1,8 @@
 //! Tests UPDATE_QUOTA requests that cover many roles.
 
-mod support;
-
 use std::collections::BTreeMap;
 
-use support::{MasterHarness, command};
+use crate::support::{MasterHarness, command};
 use tepui_master_machine::input::{MasterInput, OperatorInput, OperatorRequest};
 use tepui_master_machine::output::{MasterOutput, MessageBody, ResponseStatus};
 use tepui_model::wire::{quota::QuotaConfig, value::Scalar};

@@ -2,14 +2,12 @@
 //! invariants hold after every step, every accepted task is launched or gets a status update, and a
 //! replay produces the same outputs.
 
-mod support;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use support::command::{self, CommandArgs};
-use support::{MasterHarness, trace};
+use crate::support::command::{self, CommandArgs};
+use crate::support::{MasterHarness, trace};
 use tepui_allocator::random::SplitMix64;
 use tepui_master_machine::input::ConnectionId;
 use tepui_master_machine::output::{Destination, MasterOutput, MessageBody};

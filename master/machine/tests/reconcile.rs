@@ -1,10 +1,8 @@
 //! Tests reconciliation of more tasks than fit in one batch: every task gets a reply, and no batch
 //! is sent before the client has read the previous one.
 
-mod support;
-
+use crate::support::{MasterHarness, command};
 use std::collections::{BTreeMap, BTreeSet};
-use support::{MasterHarness, command};
 use tepui_master_machine::output::{Destination, MasterOutput, MessageBody};
 use tepui_model::event::Event;
 

@@ -2,13 +2,11 @@
 //! file. `UPDATE=1` rewrites the files with the actual output; review the diff before committing
 //! it.
 
-mod support;
-
 use std::fmt::Write as _;
 use std::{env, fs, path::Path};
 
-use support::command::{self, CommandArgs};
-use support::{MasterHarness, trace};
+use crate::support::command::{self, CommandArgs};
+use crate::support::{MasterHarness, trace};
 
 #[test]
 fn scenarios() {

@@ -1,11 +1,9 @@
 //! Tests of secret references: what the agent receives, what is recorded, and what is refused.
 
-mod support;
-
 use std::time::Duration;
 
+use crate::support::{MasterHarness, command, trace};
 use prost::Message;
-use support::{MasterHarness, command, trace};
 use tepui_master_machine::input::{
     IdempotencyKey, MasterInput, StateInput, StateRequest, VariableWrite,
 };

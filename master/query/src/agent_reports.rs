@@ -7,7 +7,7 @@
 use imbl::OrdMap;
 use parking_lot::{Mutex, MutexGuard};
 use std::sync::{
-    Arc,   
+    Arc,
     atomic::{AtomicU64, Ordering},
 };
 use tepui_master_machine::{input::ConnectionId, model::AgentId};

@@ -28,11 +28,11 @@ use crate::{
 };
 use axum::body::Body;
 use futures_util::future::BoxFuture;
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use std::{
     convert::Infallible,
     sync::{
-        Arc,  OnceLock, 
+        Arc, OnceLock,
         atomic::{AtomicUsize, Ordering},
     },
     task::{Context, Poll},

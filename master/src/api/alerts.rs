@@ -3,7 +3,7 @@
 
 use super::context::AppContext;
 use crate::shell::peers::{PeerContext, member_metadata};
-use std::{collections::BTreeMap, };
+use std::collections::BTreeMap;
 use tepui_master_query::listing::{Alert, AlertLevel};
 use tepui_service::observability::system;
 
@@ -47,10 +47,7 @@ fn follower_alerts(peers: &PeerContext) -> Vec<Alert> {
     if membership.handle.leader_term().is_none() {
         return Vec::new();
     }
-    let connected = peers
-        .inbound_links
-        .lock()
-        .clone();
+    let connected = peers.inbound_links.lock().clone();
     let lag = peers.replication_lag.borrow().clone();
     let members = peers.members.borrow();
     let followers = members.ids().into_iter();

@@ -10,7 +10,7 @@ use parking_lot::{Mutex, MutexGuard};
 use std::{
     io,
     net::SocketAddr,
-    sync::{Arc,   },
+    sync::Arc,
     time::{Duration, Instant},
 };
 use tepui_endpoints::{
@@ -57,8 +57,7 @@ pub(crate) struct EndpointHub {
 
 impl EndpointHub {
     fn last_used(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.last_used
-            .lock()
+        self.last_used.lock()
     }
 
     /// Follows the table without causing it to be maintained.

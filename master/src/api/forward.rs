@@ -27,12 +27,8 @@ use hyper_util::{
     server::conn::auto,
     service::TowerToHyperService,
 };
-use parking_lot::{Mutex};
-use std::{
-    net::SocketAddr,
-    sync::{Arc,  },
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tepui_service::{
     http::{
         respond,

@@ -17,7 +17,7 @@ use ring::digest::{Context, SHA256};
 use serde_json::{Value, json};
 use std::{
     collections::BTreeMap,
-    sync::{Arc, },
+    sync::Arc,
     time::{Duration, Instant},
 };
 use tepui_master_machine::input::OperatorRequest;
@@ -185,10 +185,7 @@ async fn describe_members(peers: &PeerContext) -> Result<Value, ApiError> {
     };
     let own_id = membership.identity.node_id;
     let leader = *peers.leader.borrow();
-    let connected_peers = peers
-        .inbound_links
-        .lock()
-        .clone();
+    let connected_peers = peers.inbound_links.lock().clone();
     let members = &status.members;
     let masters = members.ids().into_iter().map(|id| {
         let member = member_metadata(members, id).unwrap_or_default();
@@ -341,9 +338,7 @@ async fn remove_member(peers: &PeerContext, body: &Value) -> Result<Value, ApiEr
     }
     let members = &status.members;
     if members.voters.contains(&id) && body["force"] != true {
-        let connected_peers = peers
-            .inbound_links
-            .lock();
+        let connected_peers = peers.inbound_links.lock();
         let remaining_voters: Vec<NodeId> = members
             .voters
             .iter()
@@ -430,10 +425,7 @@ async fn transfer_leadership(peers: &PeerContext, body: &Value) -> Result<Value,
         return Err(unavailable("this master has no store yet"));
     };
     let own_id = membership.identity.node_id;
-    let connected_peers = peers
-        .inbound_links
-        .lock()
-        .clone();
+    let connected_peers = peers.inbound_links.lock().clone();
     let target = match resolve_member(&status, body, "to")? {
         Some(id) if id == own_id => return Ok(json!({ "leader": own_id })),
         Some(id) if !status.members.voters.contains(&id) => {

@@ -6,10 +6,10 @@
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
 use http::response;
-use parking_lot::{Mutex, };
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
-    sync::{Arc,    Weak},
+    sync::{Arc, Weak},
     time::{Duration, Instant},
 };
 use tepui_service::http::common_endpoints::run_blocking;
@@ -17,7 +17,6 @@ use tokio::sync::OnceCell;
 
 /// How long a snapshot is reused after it was built.
 const SNAPSHOT_TTL: Duration = Duration::from_secs(1);
-
 
 /// Caches the snapshot from which stale reads are served. `V` is the view type.
 #[derive(Debug)]
@@ -181,7 +180,9 @@ mod tests {
         assert_eq!(work.run_count.load(Ordering::Relaxed), 1);
         // The response is freed once no request waits for it.
         assert!(
-            snapshot.responses.lock()
+            snapshot
+                .responses
+                .lock()
                 .values()
                 .all(|it| it.strong_count() == 0)
         );

@@ -16,10 +16,10 @@ use crate::{
     },
 };
 use bytes::Bytes;
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc,  },
+    sync::Arc,
     time::Duration,
 };
 use tepui_master_machine::{

@@ -6,11 +6,7 @@
 
 use crate::flow_control::fair_queue::{FairQueue, QueueTurn};
 use parking_lot::{Condvar, Mutex, MutexGuard};
-use std::{
-    collections::VecDeque,
-    sync::{Arc,    },
-    time::Instant,
-};
+use std::{collections::VecDeque, sync::Arc, time::Instant};
 use tepui_master_machine::input::{ConnectionId, MasterInput};
 use tokio::sync::Semaphore;
 
@@ -162,22 +158,19 @@ impl<C> InputQueue<C> {
         deadline: Option<Instant>,
     ) -> Option<MutexGuard<'a, InputQueueState<C>>> {
         inner.waiting_for = waiting_for;
-        let mut guard = match deadline {
-            None => self
-                .wakeup
-                .wait(inner),
+        match deadline {
+            None => self.wakeup.wait(&mut inner),
             Some(deadline) => {
                 let remaining = deadline.saturating_duration_since(Instant::now());
                 if remaining.is_zero() {
                     inner.waiting_for = WaitingFor::Nothing;
                     return None;
                 }
-                let guard = self.wakeup.wait_timeout(inner, remaining);
-                guard.0
+                self.wakeup.wait_for(&mut inner, remaining);
             }
-        };
-        guard.waiting_for = WaitingFor::Nothing;
-        Some(guard)
+        }
+        inner.waiting_for = WaitingFor::Nothing;
+        Some(inner)
     }
 
     /// Non-blocking version of [`InputQueue::take`].

@@ -6,10 +6,9 @@
 //! to the previous one's role count. Typical frameworks have a few roles and are never delayed.
 
 use http::StatusCode;
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use std::{
     collections::HashMap,
-    
     time::{Duration, Instant},
 };
 use tepui_service::{
@@ -70,9 +69,7 @@ impl RoleRateLimiter {
     /// Reserves an admission time for a request. Returns `None` if it is more than [`MAX_DELAY`]
     /// away.
     fn reserve(&self, source: AccountingKey, excess_roles: usize, now: Instant) -> Option<Instant> {
-        let mut by_source = self
-            .next_admission
-            .lock();
+        let mut by_source = self.next_admission.lock();
         by_source.retain(|_, next| *next > now);
         let next = by_source.entry(source).or_insert(now);
         let admit_at = *next;
@@ -85,9 +82,7 @@ impl RoleRateLimiter {
 
     /// Refunds the reservation of a canceled request, so that later requests are admitted sooner.
     fn refund(&self, source: &AccountingKey, excess_roles: usize) {
-        let mut by_source = self
-            .next_admission
-            .lock();
+        let mut by_source = self.next_admission.lock();
         if let Some(next) = by_source.get_mut(source) {
             *next = next.checked_sub(delay_for(excess_roles)).unwrap_or(*next);
         }

@@ -13,7 +13,7 @@ use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::HashMap,
     sync::{
-        Arc,   OnceLock, 
+        Arc, OnceLock,
         atomic::{AtomicUsize, Ordering},
     },
 };
@@ -112,8 +112,7 @@ impl SchedulerSessions {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Arc<str>, Arc<SchedulerSession>>> {
-        self.by_stream_id
-            .lock()
+        self.by_stream_id.lock()
     }
 
     /// Opens a session whose framework ID is not known yet. `framework_bytes` is the result of

@@ -21,7 +21,7 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     path::PathBuf,
     sync::{
-        Arc,   
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::{Duration, Instant as SystemInstant},
@@ -142,9 +142,7 @@ impl MachineThreadShared {
 
     /// Returns a copy of the status.
     pub(crate) fn status(&self) -> MachineStatus {
-        self.status
-            .lock()
-            .clone()
+        self.status.lock().clone()
     }
 
     /// Returns the effect of the limits on agent removal; none unless this master is the leader.
@@ -173,9 +171,7 @@ impl MachineThreadShared {
         let Some(principal) = principal else {
             return false;
         };
-        let mut blocked = self
-            .blocked_principals
-            .lock();
+        let mut blocked = self.blocked_principals.lock();
         blocked.retain(|(_, until)| *until > SystemInstant::now());
         blocked
             .iter()

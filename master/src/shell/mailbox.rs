@@ -7,7 +7,7 @@ use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::VecDeque,
     future::poll_fn,
-    sync::{Arc,   },
+    sync::Arc,
     task::{Poll, Waker},
 };
 

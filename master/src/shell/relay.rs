@@ -7,11 +7,11 @@ use axum::body::Body;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream, stream::BoxStream};
 use http::StatusCode;
-use parking_lot::{Mutex, };
+use parking_lot::Mutex;
 use std::{
     collections::HashMap,
     io,
-    sync::{Arc,   },
+    sync::Arc,
     time::{Duration, Instant},
 };
 use tepui_master_machine::{
@@ -43,7 +43,6 @@ const MAX_PART_BYTES: usize = 64 << 10;
 const RESPONSE_HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for the first part of a response, which the agent sends right after connecting.
 const FIRST_PART_TIMEOUT: Duration = Duration::from_secs(10);
-
 
 /// Tracks agent links and the requests relayed over them.
 #[derive(Debug)]
@@ -179,7 +178,8 @@ impl AgentRelay {
             let connection = *links.get(agent).ok_or_else(|| not_connected(agent))?;
             (
                 connection,
-                self.link_guards.lock()
+                self.link_guards
+                    .lock()
                     .entry(connection)
                     .or_default()
                     .subscribe(),

@@ -19,11 +19,7 @@ use crate::{
 use anyhow::{Result, ensure};
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
-use std::{
-    path::Path,
-    sync::{Arc,   },
-    thread::JoinHandle,
-};
+use std::{path::Path, sync::Arc, thread::JoinHandle};
 use tepui_master_machine::{
     leader::{committed_state::CommittedState, outbox::ReadIndexRound},
     model::log::operation::Kind,
@@ -420,9 +416,7 @@ pub(crate) fn start(
         store_id: identity.store_id.clone(),
         ..peers.local_info()
     };
-    *peers
-        .self_info
-        .lock() = local_info;
+    *peers.self_info.lock() = local_info;
     let cluster = format!("{}.{}", identity.cluster_id, identity.incarnation);
     let (retention, applied, is_formed) = (
         settings.history_limits(),

@@ -4,7 +4,7 @@
 //! thread for each would cost both sides more than the entry itself.
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
-use std::sync::{Arc,    };
+use std::sync::Arc;
 
 /// Queue length at which the receiver is woken regardless, to limit the memory that the messages
 /// hold.
@@ -84,8 +84,7 @@ impl<T> ViewQueueReceiver<T> {
         inner.should_wake |= wake_on_any && !inner.messages.is_empty();
         while !inner.should_wake {
             inner.is_receiver_asleep = true;
-            let woken = self.0.wakeup.wait(inner);
-            inner = woken;
+            self.0.wakeup.wait(&mut inner);
         }
         inner.should_wake = false;
         std::mem::take(&mut inner.messages)

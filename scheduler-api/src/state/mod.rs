@@ -58,12 +58,8 @@ use crate::{
     },
 };
 use bytes::Bytes;
-use parking_lot::{MutexGuard};
-use std::{
-    future::Future,
-    sync::{Arc,  },
-    time::Duration,
-};
+use parking_lot::MutexGuard;
+use std::{future::Future, sync::Arc, time::Duration};
 use tepui_proto::tepui::state::v1::{
     self as wire, state_client::StateClient, write_response::Outcome,
 };

@@ -8,7 +8,7 @@
 use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::BTreeMap,
-    sync::{Arc,   },
+    sync::Arc,
     time::{Duration, Instant},
 };
 use tokio::sync::Notify;

@@ -9,15 +9,15 @@ use crate::http::{respond, respond::ResponseOptions, routing};
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
 use http::{HeaderValue, StatusCode, header};
+use parking_lot::RwLock;
 use rustix::fs::{FileType, Stat};
 use serde_json::{Value, json};
-use parking_lot::{RwLock};
 use std::{
     collections::BTreeMap,
     fs, io,
     io::{Read, Seek, SeekFrom},
     path::{Component, Path, PathBuf},
-    sync::{Arc,  },
+    sync::Arc,
 };
 use tepui_proto::mesos::v1;
 use tepui_safe_fs::SafeDir;
@@ -99,26 +99,20 @@ impl AttachedFiles {
     /// Attaches a real path at a virtual path, replacing any previous attachment.
     pub fn attach(&self, path: impl Into<String>, real_path: impl Into<PathBuf>) {
         let path = trim_trailing_slashes(&path.into());
-        let mut attached = self
-            .attached
-            .write();
+        let mut attached = self.attached.write();
         attached.insert(path, real_path.into());
     }
 
     /// Detaches a virtual path.
     pub fn detach(&self, path: &str) {
-        let mut attached = self
-            .attached
-            .write();
+        let mut attached = self.attached.write();
         attached.remove(&trim_trailing_slashes(path));
     }
 
     /// Detaches all virtual paths below `path`, but not `path` itself.
     pub fn detach_below(&self, path: &str) {
         let prefix = format!("{}/", trim_trailing_slashes(path));
-        let mut attached = self
-            .attached
-            .write();
+        let mut attached = self.attached.write();
         // Keys with a common prefix are adjacent in the sorted map.
         let descendants: Vec<String> = attached
             .range(prefix.clone()..)
@@ -133,9 +127,7 @@ impl AttachedFiles {
 
     /// Returns all virtual paths with their real paths.
     pub fn attached(&self) -> BTreeMap<String, PathBuf> {
-        self.attached
-            .read()
-            .clone()
+        self.attached.read().clone()
     }
 
     /// Returns the real path attached at exactly this virtual path.

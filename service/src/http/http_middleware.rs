@@ -19,12 +19,12 @@ use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Version, header};
 use http_body_util::BodyExt;
 use hyper::body::{Body as _, Frame, Incoming, SizeHint};
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use std::{
     convert::Infallible,
     net::SocketAddr,
     pin::Pin,
-    sync::{Arc,  },
+    sync::Arc,
     task::{Context, Poll, ready},
     time::{Duration, Instant},
 };
@@ -132,9 +132,7 @@ pub(crate) async fn handle_request(
         let accepted;
         (response, accepted) = upgrade.respond(response);
         if accepted.is_some() {
-            *connection
-                .upgrade
-                .lock() = accepted;
+            *connection.upgrade.lock() = accepted;
             // Leave the request in flight, so that link traffic is not mistaken for the headers of
             // another request.
             return Ok(response);

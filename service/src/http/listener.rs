@@ -24,13 +24,9 @@ use hyper_util::{
     },
     service::TowerToHyperService,
 };
+use parking_lot::Mutex;
 use rustix::{io::Errno, net::sockopt};
-use parking_lot::{Mutex};
-use std::{
-    net::SocketAddr,
-    sync::{Arc,  },
-    time::Duration,
-};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{
     net::{TcpListener, TcpSocket, TcpStream},
     sync::watch,

@@ -30,14 +30,14 @@ use hyper::{
     upgrade::OnUpgrade,
 };
 use hyper_util::rt::TokioIo;
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use std::{
     fmt,
     future::poll_fn,
     io,
     mem::MaybeUninit,
     pin::{Pin, pin},
-    sync::{Arc,  },
+    sync::Arc,
     task::{Context, Poll, ready},
     time::Duration,
 };

@@ -6,13 +6,13 @@
 //! `tepui-master.INFO`, and `mesos-master.INFO` for tools that read Mesos logs.
 
 use crate::{http::files::UserDatabase, observability::system::hostname};
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use std::{
     fs::{self, File},
     io::{self, BufWriter, Write},
     os::unix::fs::{MetadataExt as _, PermissionsExt as _},
     path::{Path, PathBuf},
-    sync::{Arc,  },
+    sync::Arc,
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 use tracing::{Level, Metadata};

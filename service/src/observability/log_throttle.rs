@@ -1,10 +1,9 @@
 //! Rate limit for repeated log messages: the first occurrence is logged immediately, later ones at
 //! most once a minute with a count.
 
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
-    
     time::{Duration, Instant},
 };
 

@@ -5,15 +5,9 @@ use crate::{
     http::routing,
     observability::log_files::{self, LogFiles},
 };
+use parking_lot::Mutex;
 use serde_json::{Map, Value};
-use parking_lot::{Mutex};
-use std::{
-    fmt,
-    io::IsTerminal,
-    path::PathBuf,
-    sync::{ OnceLock, },
-    time::Duration,
-};
+use std::{fmt, io::IsTerminal, path::PathBuf, sync::OnceLock, time::Duration};
 use tracing::{
     Event, Subscriber,
     field::{Field, Visit},
@@ -226,9 +220,7 @@ pub fn log_file_path(binary: &str, flags: &CommonFlags) -> Option<PathBuf> {
 /// Returns the current verbosity on the Mesos scale, where 0 is the level of `--logging_level`.
 pub fn level() -> u32 {
     let level_override = VERBOSITY.get().map(|it| &it.level_override);
-    level_override.map_or(0, |it| {
-        it.lock().level
-    })
+    level_override.map_or(0, |it| it.lock().level)
 }
 
 /// Raises the verbosity for `duration` (1: debug, 2 and above: trace), then reverts to
@@ -252,9 +244,7 @@ impl VerbosityControl {
     /// Sets the level and returns the new generation. Does nothing and returns `None` if
     /// `expected_generation` is given and is not the current one.
     fn set(&self, level: u32, expected_generation: Option<u64>) -> Option<u64> {
-        let mut level_override = self
-            .level_override
-            .lock();
+        let mut level_override = self.level_override.lock();
         if expected_generation.is_some_and(|it| it != level_override.generation) {
             return None;
         }

@@ -9,12 +9,11 @@
 use crate::{http::respond, security::access::network_prefix};
 use axum::response::Response;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use std::{
     collections::HashMap,
     hash::{BuildHasher, RandomState},
     net::SocketAddr,
-    
     time::Instant,
 };
 use tepui_auth::parse_basic_auth;

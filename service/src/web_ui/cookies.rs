@@ -12,14 +12,9 @@
 use crate::http::common_endpoints::run_blocking;
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD as BASE64};
 use http::{HeaderMap, HeaderName, HeaderValue, header};
-use ring::{hmac, pbkdf2};
 use parking_lot::{Mutex, MutexGuard};
-use std::{
-    collections::BTreeMap,
-    fmt,
-    num::NonZeroU32,
-    
-};
+use ring::{hmac, pbkdf2};
+use std::{collections::BTreeMap, fmt, num::NonZeroU32};
 use tepui_auth::{Credentials, Principal};
 use tokio::sync::Semaphore;
 

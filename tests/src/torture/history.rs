@@ -5,7 +5,6 @@ use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::BTreeMap,
     path::Path,
-    
     time::{Duration, Instant},
 };
 use tepui_scheduler_api::{task::is_terminal, v1};

@@ -4,7 +4,7 @@
 use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::BTreeMap,
-    sync::{Arc,   },
+    sync::Arc,
     time::{Duration, Instant},
 };
 use tepui_scheduler_api::{
@@ -41,8 +41,7 @@ impl Default for StateCallHistory {
 
 impl StateCallHistory {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, LinearizabilityChecker>> {
-        self.histories
-            .lock()
+        self.histories.lock()
     }
 
     fn now(&self) -> u64 {

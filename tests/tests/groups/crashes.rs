@@ -1,6 +1,6 @@
 //! Kills the agent at random points while groups with networks and volumes launch and end.
 
-use crate::support::{
+use super::support::{
     RclonePlugin, launch_group, member, mounts_below, prepare_docker, with_image,
 };
 use anyhow::{Context, Result, ensure};

@@ -1,6 +1,6 @@
 //! The life of a task group on the host network.
 
-use crate::support::{launch_group, member, prepare_docker, with_image};
+use super::support::{launch_group, member, prepare_docker, with_image};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tepui_tests::{

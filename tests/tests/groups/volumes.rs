@@ -1,6 +1,6 @@
 //! External volumes of process tasks, with a real Docker volume plugin.
 
-use crate::support::RclonePlugin;
+use super::support::RclonePlugin;
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use std::fs;

@@ -7,14 +7,10 @@ mod session;
 use super::{context::ApiContext, executors};
 use axum::{extract::Request, response::Response};
 use http::{StatusCode, Uri};
+use parking_lot::{Mutex, MutexGuard};
 use record::ExecutorRecord;
 use session::Session;
-use parking_lot::{Mutex, MutexGuard};
-use std::{
-    collections::HashMap,
-    sync::{Arc,   },
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 use tepui_agent_machine::{
     ExecutorStatus,
     model::wire::executor::{Call, call::Type},

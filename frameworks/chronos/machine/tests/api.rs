@@ -1,9 +1,7 @@
 //! Tests that REST API responses match those of Chronos.
 
-mod support;
-
+use crate::support::ChronosHarness;
 use serde_json::{Value, json};
-use support::ChronosHarness;
 use tepui_model::wire::TaskState::*;
 
 const SCHEDULE_A: &str = "R/2040-01-01T00:00:00Z/P1D";

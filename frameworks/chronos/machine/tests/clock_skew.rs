@@ -1,10 +1,8 @@
 //! Tests recovery after a wall clock that ran far ahead is corrected.
 
-mod support;
-
+use crate::support::{ChronosHarness, START};
 use serde_json::{Value, json};
 use std::time::Duration;
-use support::{ChronosHarness, START};
 use tepui_chronos_machine::runs::{RunCause, RunOutcome, SkipReason};
 use tepui_framework_machine::Timestamp;
 use tepui_model::wire::TaskState::*;

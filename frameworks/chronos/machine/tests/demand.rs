@@ -1,10 +1,8 @@
 //! Tests the demand that jobs report to the cluster autoscaler.
 
-mod support;
-
+use crate::support::ChronosHarness;
 use serde_json::{Value, json};
 use std::time::Duration;
-use support::ChronosHarness;
 use tepui_chronos_machine::demand;
 use tepui_framework_machine::{
     Scheduler as _,

@@ -1,11 +1,9 @@
 //! Tests edge cases: jobs that change while they run, agents that return while there is no leader,
 //! and parents that are faster than their children.
 
-mod support;
-
+use crate::support::ChronosHarness;
 use serde_json::{Value, json};
 use std::time::Duration;
-use support::ChronosHarness;
 use tepui_chronos_machine::runs::{RunOutcome, RunState, SkipReason};
 use tepui_model::wire::{CommandInfo, TaskInfo, TaskState::*};
 

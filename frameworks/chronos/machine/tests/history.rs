@@ -1,10 +1,8 @@
 //! Tests job history: previous versions, retried runs, per-run overrides and calendars.
 
-mod support;
-
+use crate::support::ChronosHarness;
 use serde_json::{Value, json};
 use std::time::Duration;
-use support::ChronosHarness;
 use tepui_model::wire::TaskState::*;
 
 const HOUR: Duration = Duration::from_secs(3_600);

@@ -1,9 +1,7 @@
 //! Tests request limits and the errors returned when they are exceeded.
 
-mod support;
-
+use crate::support::ChronosHarness;
 use serde_json::{Value, json};
-use support::ChronosHarness;
 use tepui_framework_machine::{RecordWrite, SchedulerOutput};
 use tepui_model::wire::TaskState::*;
 

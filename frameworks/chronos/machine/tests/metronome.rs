@@ -1,10 +1,8 @@
 //! Tests the translation between Metronome's API and jobs.
 
-mod support;
-
+use crate::support::ChronosHarness;
 use serde_json::{Value, json};
 use std::time::Duration;
-use support::ChronosHarness;
 use tepui_model::wire::TaskState::*;
 
 /// Sends a request below `/metronome/v1/jobs`, checks its status, and returns the body.

@@ -2,11 +2,9 @@
 //! time has exactly one run or recorded skip, that no run has two tasks at once, and that a child
 //! runs once per workflow run.
 
-mod support;
-
+use crate::support::{ChronosHarness, CrashPoint, START};
 use serde_json::json;
 use std::{collections::BTreeMap, time::Duration};
-use support::{ChronosHarness, CrashPoint, START};
 use tepui_chronos_machine::runs::{RunCause, RunId};
 use tepui_framework_machine::{Scheduler, Timestamp};
 use tepui_model::{hash, wire::TaskState};

@@ -1,10 +1,8 @@
 //! Tests the lifecycle of a run from its due time to its end, including leader and agent failures.
 
-mod support;
-
+use crate::support::{ChronosHarness, CrashPoint};
 use serde_json::{Value, json};
 use std::time::Duration;
-use support::{ChronosHarness, CrashPoint};
 use tepui_chronos_machine::{
     command::ChronosCommand,
     notification::{DisableReason, NotificationEvent},

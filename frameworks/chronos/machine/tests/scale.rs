@@ -1,10 +1,8 @@
 //! Scale tests for requests that affect very many jobs or runs. They finish within seconds unless
 //! the work is quadratic.
 
-mod support;
-
+use crate::support::ChronosHarness;
 use serde_json::json;
-use support::ChronosHarness;
 use tepui_chronos_machine::runs::{RunOutcome, SkipReason};
 use tepui_framework_machine::{Scheduler, StoredRecord};
 

@@ -1,11 +1,9 @@
 //! Tests that stored state stays within the storage quota whatever jobs do, because the leader must
 //! always be able to store what happens.
 
-mod support;
-
+use crate::support::ChronosHarness;
 use serde_json::{Value, json};
 use std::time::Duration;
-use support::ChronosHarness;
 use tepui_chronos_machine::runs::{RunOutcome, SkipReason};
 use tepui_framework_machine::{RecordWrite, Scheduler, StoredRecord};
 use tepui_model::wire::TaskState::*;

@@ -1,9 +1,7 @@
 //! Tests the Tepui-specific endpoints that the web UI uses in addition to the Chronos API.
 
-mod support;
-
+use crate::support::ChronosHarness;
 use serde_json::{Value, json};
-use support::ChronosHarness;
 use tepui_chronos_machine::api::ui_stream::{self, StreamContext};
 use tepui_framework_machine::Scheduler as _;
 use tepui_model::wire::TaskState::*;

@@ -1,11 +1,9 @@
 //! Long-running test with many jobs in several time zones: each job must run exactly as often as
 //! its schedule specifies.
 
-mod support;
-
+use crate::support::{ChronosHarness, START};
 use serde_json::json;
 use std::{collections::BTreeMap, time::Duration};
-use support::{ChronosHarness, START};
 use tepui_chronos_machine::Schedule;
 use tepui_framework_machine::Timestamp;
 use tepui_model::wire::TaskState;
@@ -63,7 +61,7 @@ fn run_counts_match_schedules() {
     simulate(100, 20);
 }
 
-/// Run with `cargo test --release -p tepui-chronos-machine --test year -- --ignored`.
+/// Run with `cargo test --release -p tepui-chronos-machine year:: -- --ignored`.
 #[test]
 #[ignore = "takes about a minute in a release build"]
 fn run_counts_match_schedules_for_1000_jobs_over_a_year() {

@@ -22,11 +22,8 @@ use fair_queue::NotificationQueue;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use mail::Mailer;
 use message::NotificationMessage;
-use parking_lot::{Mutex};
-use std::{
-    sync::{Arc,  },
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{sync::Arc, time::Duration};
 use tepui_chronos_machine::{
     ChronosScheduler, Job, command::ChronosCommand, notification::OwnerNotification,
 };
@@ -203,9 +200,7 @@ impl TermDispatcher {
     /// every channel has processed.
     async fn acknowledge(&self, channel_index: usize, at: Timestamp) {
         let low_watermark = {
-            let mut delivered_until = self
-                .delivered_until
-                .lock();
+            let mut delivered_until = self.delivered_until.lock();
             let low_watermark =
                 |delivered_until: &[Timestamp]| delivered_until.iter().min().copied();
             let before = low_watermark(&delivered_until);

@@ -1,12 +1,10 @@
 //! Tests the REST API for tasks, deployments and events: runs requests against a hand-built view
 //! and compares the responses with Marathon's format.
 
-#[path = "definitions/compare.rs"]
-mod compare;
-mod pod_api;
+mod pods;
 mod reports;
-mod support;
 
+use crate::definitions::compare;
 use bytes::Bytes;
 use http::StatusCode;
 use serde_json::{Value, json};

@@ -1,11 +1,10 @@
 //! Service autoscaling, and the demand that is reported to the cluster autoscaler.
 
-mod support;
-
+use crate::support;
+use crate::support::SchedulerHarness;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use std::{collections::BTreeSet, time::Duration};
-use support::SchedulerHarness;
 use tepui_framework_machine::{
     Scheduler,
     activity::ActivityKind,

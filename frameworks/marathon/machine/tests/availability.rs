@@ -1,10 +1,9 @@
 //! A service stays available through a crashing release, a graceful drain and maintenance.
 
-mod support;
-
+use crate::support;
+use crate::support::SchedulerHarness;
 use serde_json::{Value, json};
 use std::{sync::Arc, time::Duration};
-use support::SchedulerHarness;
 use tepui_framework_machine::{Scheduler, SchedulerInput};
 use tepui_marathon_machine::{
     Instance, PathId, Settings, command::RequestedChange, instance::Goal,

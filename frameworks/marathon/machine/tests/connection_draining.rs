@@ -1,10 +1,9 @@
 //! Kills wait for the load balancers.
 
-mod support;
-
+use crate::support;
+use crate::support::SchedulerHarness;
 use serde_json::json;
 use std::time::Duration;
-use support::SchedulerHarness;
 use tepui_framework_machine::Scheduler;
 use tepui_marathon_machine::{PathId, Settings, command::RequestedChange};
 

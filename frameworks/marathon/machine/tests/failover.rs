@@ -1,10 +1,8 @@
 //! Tests what a new leader reports from the stored records.
 
-mod support;
-
+use crate::support::{SchedulerHarness, settings};
 use bytes::Bytes;
 use serde_json::{Value, json};
-use support::{SchedulerHarness, settings};
 use tepui_framework_machine::Scheduler;
 use tepui_marathon_machine::api::{self, ApiAction, ApiSnapshot, ClientInfo, ServerInfo};
 use tepui_model::wire::TaskState;

@@ -2,11 +2,9 @@
 //! it never takes an app below the minimum or above the maximum of its upgrade strategy, and it
 //! finally converges to the desired state.
 
-mod support;
-
+use crate::support::{self, CrashPoint, SchedulerHarness};
 use serde_json::{Value, json};
 use std::{collections::BTreeSet, env, panic, time::Duration};
-use support::{CrashPoint, SchedulerHarness};
 use tepui_framework_machine::{Scheduler, SchedulerInput};
 use tepui_marathon_machine::{
     PathId, Settings, command::RequestedChange, instance::Goal, scheduler::upgrade_invariants,

@@ -1,11 +1,9 @@
 //! Tests requests that cover thousands of apps. They finish within seconds only if the work is not
 //! quadratic in the number of apps.
 
-mod support;
-
+use crate::support::{SchedulerHarness, settings};
 use serde_json::{Value, json};
 use std::sync::Arc;
-use support::{SchedulerHarness, settings};
 use tepui_framework_machine::Scheduler;
 use tepui_marathon_machine::{
     CommandReply, PathId, command::RequestedChange, event::MarathonEvent,

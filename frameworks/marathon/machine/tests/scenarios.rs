@@ -23,14 +23,12 @@
 //! `/web.1` is the oldest instance of an app and `/web.-1` the newest; 1 is the oldest deployment.
 //! `/web.1:main` is the task of a pod's container.
 
-mod support;
-
-use serde_json::Value;
-use std::{env, fmt::Write as _, fs, path::Path, sync::Arc, time::Duration};
-use support::{
-    SchedulerHarness,
+use crate::support::{
+    self, SchedulerHarness,
     trace::{self, IdShortener},
 };
+use serde_json::Value;
+use std::{env, fmt::Write as _, fs, path::Path, sync::Arc, time::Duration};
 use tepui_framework_machine::{Scheduler, SchedulerOutput};
 use tepui_marathon_machine::{
     Instance, PathId,

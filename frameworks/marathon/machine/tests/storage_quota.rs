@@ -1,12 +1,10 @@
 //! Tests the storage quota. A change that cannot be stored is rejected before anything is modified,
 //! and headroom remains for the records of instances.
 
-mod support;
-
+use crate::support::{SchedulerHarness, settings};
 use bytes::Bytes;
 use serde_json::{Value, json};
 use std::time::Duration;
-use support::{SchedulerHarness, settings};
 use tepui_framework_machine::{RecordWrite, Scheduler, StoredRecord};
 use tepui_marathon_machine::{
     CommandReply, PathId, Settings,

@@ -1,11 +1,8 @@
 //! Dropwizard-style meters: a total count and exponentially weighted moving averages of the rate.
 
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use std::{
-    sync::{
-         
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
 

@@ -28,14 +28,14 @@ pub use segments::RetentionLimits;
 
 use coalesce::FailureCoalescer;
 use collector::{RawEventBatch, RawEventKind};
-use segments::{HistorySegment, SegmentStore, scan_backward};
 use parking_lot::{Mutex, MutexGuard};
+use segments::{HistorySegment, SegmentStore, scan_backward};
 use std::{
     collections::VecDeque,
     fs, io,
     ops::ControlFlow,
     path::{Path, PathBuf},
-    sync::{Arc,   OnceLock, },
+    sync::{Arc, OnceLock},
     thread::JoinHandle,
     time::{Duration, SystemTime},
 };

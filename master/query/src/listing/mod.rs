@@ -48,7 +48,7 @@ pub use usage_series::{AgentSamples, MeasuredTask, ServiceUsageSeries};
 use crate::{agent_reports::AgentReports, view::View};
 use parking_lot::{Mutex, MutexGuard};
 use std::{
-    sync::{Arc,   },
+    sync::Arc,
     time::{Duration, Instant},
 };
 use tepui_service::http::common_endpoints::run_blocking;

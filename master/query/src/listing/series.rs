@@ -9,10 +9,7 @@ use super::{
 };
 use crate::json::JsonWriter;
 use parking_lot::{Mutex, MutexGuard};
-use std::{
-    collections::{BTreeSet, VecDeque},
-    
-};
+use std::collections::{BTreeSet, VecDeque};
 use tepui_master_machine::model::{log, wire::TaskState};
 
 /// Number of minutes for which samples are retained.

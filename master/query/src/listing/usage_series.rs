@@ -13,14 +13,11 @@ use crate::{
     view::{authorization::Approver, totals::holds_resources},
     workload::{service_id, service_prefix},
 };
-use serde::Deserialize;
 use parking_lot::{Mutex, MutexGuard};
+use serde::Deserialize;
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
-    sync::{
-          
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
 };
 use tepui_master_machine::model::AgentId;
 

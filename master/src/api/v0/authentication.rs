@@ -2,12 +2,12 @@
 
 use super::{ClientKey, V0Api};
 use http::Extensions;
-use parking_lot::{Mutex, };
+use parking_lot::Mutex;
 use std::{
     collections::{HashMap, VecDeque},
     io,
     net::SocketAddr,
-    sync::{Arc,   },
+    sync::Arc,
     time::{Duration, Instant},
 };
 use tepui_libprocess::{
@@ -43,7 +43,6 @@ struct Exchange {
     /// Dropping it closes the link.
     replies: mpsc::Sender<Message>,
 }
-
 
 impl Authentications {
     /// Returns the principal that a scheduler has recently proven.
@@ -89,7 +88,10 @@ impl V0Api {
             challenge: Challenge::new(rand::random()),
             replies,
         };
-        self.authentications.exchanges.lock().insert(key.clone(), exchange);
+        self.authentications
+            .exchanges
+            .lock()
+            .insert(key.clone(), exchange);
         let api = self.clone();
         tokio::spawn(async move {
             let timeout = api.app.settings.flags.authentication_v0_timeout;
@@ -98,7 +100,10 @@ impl V0Api {
                 let problem = format!("{}: {error}", key.0);
                 api.warn("cannot complete a v0 authentication", &problem);
             }
-            api.authentications.exchanges.lock().retain(|_, it| !it.replies.is_closed());
+            api.authentications
+                .exchanges
+                .lock()
+                .retain(|_, it| !it.replies.is_closed());
         });
         Ok(())
     }

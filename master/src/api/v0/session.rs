@@ -1,7 +1,7 @@
 //! The sessions of v0 schedulers. A session's task owns the link to the scheduler and forwards the
 //! events of its subscription. It ends with either of them.
 
-use super::{ClientKey, V0Api, };
+use super::{ClientKey, V0Api};
 use crate::{
     api::scheduler_http::{SchedulerSubscription, open_subscription, record_subscribe_outcome},
     shell::dispatcher::StreamReceiver,
@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use std::{
     collections::{HashMap, VecDeque},
     io,
-    sync::{Arc, },
+    sync::Arc,
     time::Duration,
 };
 use tepui_libprocess::{
@@ -84,7 +84,9 @@ impl Sessions {
     /// Returns whether a scheduler other than `key` is connected as this framework.
     fn is_held_by_other(&self, key: &ClientKey, id: &FrameworkId) -> bool {
         self.open.lock().iter().any(|(other, session)| {
-            let is_holder = session.framework.lock()
+            let is_holder = session
+                .framework
+                .lock()
                 .as_ref()
                 .is_some_and(|it| it.id == *id);
             is_holder && other != key && !session.registrations.is_closed()

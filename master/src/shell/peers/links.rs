@@ -1,7 +1,7 @@
 //! Outgoing Raft links: one gRPC stream per peer, reconnected whenever it ends.
 
 use super::{
-    LocalMember, PeerContext, bootstrap::greet, encode_member_metadata,  member_metadata,
+    LocalMember, PeerContext, bootstrap::greet, encode_member_metadata, member_metadata,
     queue::PeerMessage,
 };
 use anyhow::{Result, bail};

@@ -2,7 +2,7 @@
 //! caught up, keeps each member's metadata in sync with what it advertises, and applies changes
 //! requested by operators.
 
-use super::{PeerContext, encode_member_metadata,  member_metadata};
+use super::{PeerContext, encode_member_metadata, member_metadata};
 use std::{
     collections::BTreeMap,
     sync::Arc,

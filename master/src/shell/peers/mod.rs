@@ -33,13 +33,13 @@ use crate::{
     shell::{divergence, leadership::LeadershipPublisher},
 };
 use bytes::Bytes;
+use parking_lot::Mutex;
 use prost::Message as _;
 use queue::{PeerQueue, PeerQueues};
-use parking_lot::{Mutex, };
 use std::{
     collections::BTreeMap,
     path::PathBuf,
-    sync::{Arc,   OnceLock, },
+    sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
 use tepui_replication::{NodeId, RaftHandle, RaftMembership, StoreIdentity, raise_thread_priority};
@@ -155,7 +155,6 @@ impl Drop for RaftRuntime {
         }
     }
 }
-
 
 impl PeerContext {
     /// Creates the context of a master whose store is not open yet.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::{Arc, },
+    sync::Arc,
 };
 use tepui_replication::NodeId;
 use tokio::sync::Notify;

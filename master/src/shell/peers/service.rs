@@ -4,7 +4,7 @@ use super::{
     BootstrapCommand, LocalMember, PeerContext, RAFT_QUEUE_RETRY_DELAY,
     channel::PeerConnection,
     links::{MAX_FRAME_BYTES, NO_STORE_METADATA_KEY, REMOVED_METADATA_KEY},
-     member_metadata, membership, snapshot_transfer,
+    member_metadata, membership, snapshot_transfer,
 };
 use crate::shell::AbortOnDrop;
 use futures_util::{Stream, StreamExt, stream};

@@ -9,7 +9,7 @@
 
 use super::{
     LocalMember, PEER_REQUEST_TIMEOUT, PeerContext, RAFT_QUEUE_RETRY_DELAY, channel::PeerSecurity,
-    links::MAX_FRAME_BYTES, 
+    links::MAX_FRAME_BYTES,
 };
 use crate::config::supported_cluster_version;
 use anyhow::{Context as _, Result, bail};

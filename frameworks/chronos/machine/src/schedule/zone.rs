@@ -4,11 +4,8 @@ use jiff::{
     civil::{Date, DateTime},
     tz::{AmbiguousOffset, Offset, TimeZone},
 };
-use parking_lot::{Mutex};
-use std::{
-    collections::BTreeMap,
-    
-};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use tepui_framework_machine::Timestamp;
 
 /// The time zone of a schedule.

@@ -1,7 +1,7 @@
 //! Tests both daylight saving transitions in four time zones, leap days, month ends and historical
 //! zone changes.
 
-use crate::{at, schedule, upcoming};
+use super::{at, schedule, upcoming};
 use tepui_chronos_machine::{Schedule, schedule::ExcludedDays};
 use tepui_framework_machine::Timestamp;
 

@@ -1,7 +1,7 @@
 //! Tests that no due time is lost or run twice, however late it is processed and however the clock
 //! jumps.
 
-use crate::{at, schedule};
+use super::{at, schedule};
 use proptest::prelude::*;
 use std::time::Duration;
 use tepui_chronos_machine::{

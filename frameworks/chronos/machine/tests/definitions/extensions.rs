@@ -1,6 +1,6 @@
 //! Tests Tepui-specific job fields, and the errors and warnings returned for a definition.
 
-use crate::harness::{JobDefinitionHarness, job_to_json};
+use super::harness::{JobDefinitionHarness, job_to_json};
 use serde_json::{Value, json};
 use tepui_chronos_machine::job::{JobEndpoint, UriFormat};
 

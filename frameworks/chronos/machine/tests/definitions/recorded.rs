@@ -3,7 +3,7 @@
 //! In the recordings, `golden/*.jsonl`, one line names a scenario and the following lines hold its
 //! requests in order, each with the raw request body, the response status and the response body.
 
-use crate::harness::{JobDefinitionHarness, job_to_json};
+use super::harness::{JobDefinitionHarness, job_to_json};
 use serde::Deserialize;
 use serde_json::Value;
 use std::fmt::Write as _;

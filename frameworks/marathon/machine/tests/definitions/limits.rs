@@ -1,6 +1,6 @@
 //! Tests request limits: an oversized request is rejected immediately, with a short error response.
 
-use crate::harness::{DefinitionHarness, TestResponse};
+use super::harness::{DefinitionHarness, TestResponse};
 use serde_json::{Value, json};
 use tepui_marathon_machine::definition::{from_record, to_record};
 

@@ -1,6 +1,6 @@
 //! Property tests for every app definition that is accepted.
 
-use crate::harness::DefinitionHarness;
+use super::harness::DefinitionHarness;
 use proptest::prelude::*;
 use serde_json::{Map, Value, json};
 use tepui_marathon_machine::{

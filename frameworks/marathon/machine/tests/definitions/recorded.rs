@@ -5,7 +5,7 @@
 //! rejected fields. Only data determined by definitions is compared; tasks and deployments are
 //! omitted.
 
-use crate::{
+use super::{
     compare,
     harness::{DefinitionHarness, TestResponse},
 };

@@ -1,6 +1,6 @@
 //! Tests update rules that the Marathon recordings do not cover.
 
-use crate::{compare::collect_differences, harness::DefinitionHarness};
+use super::{compare::collect_differences, harness::DefinitionHarness};
 use serde_json::{Value, json};
 use tepui_marathon_machine::{App, PathId, definition::VersionInfo};
 

@@ -1,7 +1,7 @@
 //! Tests validation rules that the recordings do not cover. The expected results come from
 //! Marathon's sources and tests.
 
-use crate::harness::DefinitionHarness;
+use super::harness::DefinitionHarness;
 use serde_json::{Value, json};
 
 const FEATURES: [&str; 3] = ["gpu_resources", "external_volumes", "secrets"];

@@ -5,12 +5,9 @@
 //! unbounded time, so they are rejected. All other syntax means the same as in Java: classes such
 //! as `\d` match only ASCII.
 
+use parking_lot::Mutex;
 use regex::bytes::{Regex, RegexBuilder};
-use parking_lot::{Mutex};
-use std::{
-    collections::BTreeMap,
-    sync::{Arc,  },
-};
+use std::{collections::BTreeMap, sync::Arc};
 use tepui_model::{
     bounded_regex,
     truncate::{MAX_NAME, truncate_str},

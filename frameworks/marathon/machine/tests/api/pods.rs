@@ -4,7 +4,7 @@
 mod validation;
 
 use crate::{
-    compare,
+    definitions::compare,
     support::{self, SchedulerHarness},
 };
 use bytes::Bytes;
@@ -256,7 +256,7 @@ fn changes_start_deployments_and_emit_events() {
     server.expect("DELETE /v2/pods/p?force=true", Value::Null, 202);
     let events = server.world.output.events.iter();
     let names: Vec<String> = events
-        .map(|it| crate::encode_and_parse(it.event.clone(), None).0)
+        .map(|it| super::encode_and_parse(it.event.clone(), None).0)
         .collect();
     for name in [
         "pod_created_event",

@@ -1,0 +1,8 @@
+//! The integration tests of this crate, linked as one program.
+
+mod differential;
+mod harness;
+mod invalid_calls;
+mod oracle;
+mod properties;
+mod scenarios;

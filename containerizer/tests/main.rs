@@ -1,0 +1,15 @@
+//! The integration tests of this crate, linked as one program.
+
+mod attacks;
+mod commands;
+mod common;
+mod docker;
+mod docker_tasks;
+mod fetch;
+mod file_systems;
+mod isolation;
+mod probes;
+mod process;
+mod registry;
+mod secrets;
+mod upgrade;

@@ -1,0 +1,18 @@
+//! The integration tests of this crate, linked as one program.
+
+mod api;
+mod calendar;
+mod clock_skew;
+mod definitions;
+mod demand;
+mod edge_cases;
+mod history;
+mod limits;
+mod metronome;
+mod randomized;
+mod runs;
+mod scale;
+mod storage_quota;
+mod support;
+mod ui_api;
+mod year;

@@ -1,0 +1,13 @@
+//! The integration tests of this crate, linked as one program.
+
+mod api;
+mod autoscale;
+mod availability;
+mod connection_draining;
+mod definitions;
+mod failover;
+mod random;
+mod scale;
+mod scenarios;
+mod storage_quota;
+mod support;

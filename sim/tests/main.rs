@@ -1,0 +1,6 @@
+//! The integration tests of this crate, linked as one program.
+
+mod fault_free;
+mod frame_order;
+mod mutations;
+mod seeds;
