@@ -1,4 +1,5 @@
-//! Test support for stored formats. Used as a dev-dependency only.
+//! Test support for stored formats and for the generated parts of the manual
+//! ([`assert_generated`]). Used as a dev-dependency only.
 //!
 //! A crate that stores JSON keeps golden [`Sample`]s in `tests/golden/stored_format.jsonl`. Its test
 //! reads each sample, writes it again and compares, so renaming or removing a field fails.
@@ -14,9 +15,11 @@
 
 mod coverage;
 mod handwritten;
+mod manual;
 mod sample;
 mod tracer;
 
 pub use coverage::Coverage;
 pub use handwritten::assert_fields_vary;
+pub use manual::assert_generated;
 pub use sample::{Sample, samples};
