@@ -1,5 +1,5 @@
 # Tepui. `make run` starts a demo cluster and `make test` runs the tests. Both need only a
-# Rust toolchain and install any other missing dependencies. See CONTRIBUTING.md.
+# Rust toolchain and install any other missing dependencies. `make help` lists the other targets.
 
 CARGO ?= cargo
 
@@ -14,7 +14,8 @@ SHIPPED := -p tepui-cli -p tepui-shim --bin tepui --bin tepui-shim
 # Benchmarks and fault injection start the stand-alone binaries.
 PRODUCT := --bin tepui --bin tepui-master --bin tepui-agent --bin tepui-shim --bin tepui-marathon --bin tepui-chronos
 
-.PHONY: run test test-deploy test-ansible test-dcos test-discovery test-elasticity test-images test-packages test-salt test-templates test-zabbix test-cgroup2 test-upgrade test-v0 install dist fresh exact torture sim coverage fuzz lint lint-deploy bench web test-web jvm test-jvm images setup
+##@ Start
+.PHONY: run test help
 
 run: ## Build, start a cluster on 127.0.0.1, run a small workload, and keep running until Ctrl-C
 	@scripts/setup.sh run
@@ -27,56 +28,11 @@ test: ## Install missing dependencies and run all tests
 	@scripts/docker.sh
 	@scripts/test.sh
 
-test-dcos: ## Test the DC/OS CLI from PyPI against three masters, with and without accounts
-	@scripts/setup.sh run
-	@tests/dcos/run.sh
+help: ## List these targets
+	@awk '/^##@/ { print "\n" substr($$0, 5) } /^[a-z0-9-]+:.*## / { name = $$1; sub(/:/, "", name); sub(/.*## /, ""); printf "  %-16s %s\n", name, $$0 }' Makefile
 
-test-discovery: ## Test DNS, Consul, HAProxy and the virtual IP against the real programs; requires root
-	@scripts/setup.sh discovery
-	@scripts/docker.sh
-	@scripts/test-discovery.sh
-
-test-elasticity: ## Test the autoscaler with Slurm, Grid Engine, HAProxy and the example providers; requires root
-	@tests/elasticity/run.sh $(STAGES)
-
-test-v0: ## Test the v0 protocol with mesos-go and pesos, through a leader kill and an agent restart
-	@scripts/setup.sh test
-	@tests/v0/run.sh
-
-# STAGES="failover upgrade hosts spark" selects what runs after the installation (default: all).
-test-deploy: ## Follow docs/operate/deploy.md on bare test hosts: install, fail over, upgrade; requires root and make dist
-	@scripts/docker.sh
-	@tests/deploy/run.sh $(STAGES)
-
-test-ansible: ## Test the Ansible roles with an INDIGO-style playbook and in containers; requires root and make dist
-	@scripts/docker.sh
-	@tests/deploy/ansible/run.sh
-
-test-cgroup2: ## Test process and Docker tasks in a guest with systemd and cgroup v2; requires root and make dist
-	@tests/deploy/cgroup2/run.sh
-
-test-images: ## Test the container images and the Compose cluster; requires root and make dist
-	@tests/deploy/images/run.sh
-
-test-salt: ## Test the Salt formula on one node and a cluster; requires root and make dist
-	@scripts/docker.sh
-	@tests/deploy/salt/run.sh
-
-test-templates: ## Run the Ansible steps of the TOSCA and Heat templates on test hosts; requires root and make dist
-	@scripts/docker.sh
-	@tests/deploy/templates/run.sh
-
-test-packages: ## Check the archive, the deb and the rpm, and their units on a test host; requires root and make dist
-	@scripts/docker.sh
-	@tests/deploy/packages/run.sh
-
-test-zabbix: ## Test the Zabbix templates and `tepui probe` with a real Zabbix server; requires root and make dist
-	@tests/deploy/zabbix/run.sh
-
-# FROM=COMMIT selects a release from tests/releases/releases.txt (default: the newest).
-test-upgrade: ## Test a rolling upgrade under load, from the previous release to the working tree
-	@scripts/setup.sh test
-	@scripts/test-upgrade.sh $(FROM)
+##@ Build
+.PHONY: install dist images web jvm docs site setup
 
 # The Cargo profile to ship. PROFILE=quick uses the profile of `make run`, which builds faster.
 PROFILE ?= release
@@ -91,35 +47,87 @@ dist: ## Build an archive, a deb and an rpm for glibc 2.17 into target/dist; req
 	@scripts/build-portable.sh --profile $(PROFILE)
 	@BUILT=$(or $(CARGO_TARGET_DIR),target)/portable/$(patsubst dev,debug,$(PROFILE)) scripts/package.sh
 
-fresh: ## Test the setup of `make run` and `make test`, and a build, on a minimal Debian with only make
-	@scripts/fresh.sh
+images: setup ## Build container images from local binaries, without an external registry
+	@scripts/images.sh
 
-# Total steps, split into random histories of 200. A failing seed prints its minimized history as a scenario.
-STEPS ?= 1000000
+web: ## Build the console that masters serve; requires Node, unlike the Rust build
+	@scripts/web.sh
 
-exact: setup ## Compare the allocator with its test oracle, bit for bit, over a million random steps
-	HISTORIES=$$(( ($(STEPS) + 199) / 200 )) $(CARGO) test -p tepui-allocator --test allocator differential:: -- --nocapture
+jvm: ## Build the jars that replace libmesos for JVM frameworks into target/jvm; requires a JDK, unlike the Rust build
+	@scripts/jvm.sh
 
-torture: setup ## Inject faults into masters and agents under load (kills, pauses, partitions, full disks); takes minutes
-	$(CARGO) build --release $(PRODUCT) --bin torture
-	target/release/torture
+docs: setup ## Generate the reference pages, and build the site
+	@scripts/docs.sh
 
-fuzz: ## Fuzz every parser of untrusted input for SECONDS_EACH (60) seconds each
-	@scripts/setup.sh fuzz
-	@scripts/fuzz.sh
+site: ## Build the manual as a searchable site
+	@scripts/docs.sh --site
+
+setup:
+	@scripts/setup.sh
+
+##@ Checks that CI runs, besides test
+.PHONY: lint lint-deploy lint-web fresh test-web test-jvm
 
 lint: setup ## Check formatting and run clippy and the Python and shell linters, as in CI
 	scripts/lint-scripts.sh
 	$(CARGO) fmt --all --check
-	$(CARGO) clippy --workspace --all-targets -- -D warnings
+	$(CARGO) clippy --workspace --all-targets --features tepui-fuzz/targets -- -D warnings
 	$(CARGO) clippy --workspace --test discovery_recordings --test virtual_ip --test real_consul -- -D warnings
 
 lint-deploy: ## Lint and validate the packaging, playbooks, formula and templates, as in CI
 	@set -e; for script in tests/deploy/*/lint.sh; do echo "==> $$script"; $$script; done
 
-bench: setup ## Run up to 15 minutes of benchmarks and write a report to target/bench/index.html
-	$(CARGO) build --release $(PRODUCT) --bin tepui-bench
-	target/release/tepui-bench tour --out target/bench
+lint-web: ## Lint the console, and check that web/dist is up to date; requires Node
+	@scripts/web.sh --check
+
+fresh: ## Test the setup of `make run` and `make test`, and a build, on a minimal Debian with only make
+	@scripts/fresh.sh
+
+test-web: ## Run the console's end-to-end tests in Chromium; requires Node
+	@scripts/setup.sh web
+	@scripts/web.sh --test
+
+test-jvm: setup ## Test JVM frameworks, including Spark, on real clusters
+	@scripts/jvm.sh --test
+
+##@ Slow suites
+.PHONY: release-check test-upgrade test-discovery test-dcos test-v0 test-elasticity torture sim exact fuzz
+
+SUITES ?= test-packages test-images test-deploy test-ansible test-salt test-templates test-zabbix test-cgroup2 \
+	test-upgrade test-discovery test-dcos test-v0 test-elasticity torture sim exact fuzz
+
+release-check: ## Run all slow suites (or SUITES) against one make dist; run it again to resume; requires root
+	@PROFILE=$(PROFILE) scripts/release-check.sh $(SUITES)
+
+# FROM=COMMIT selects a release from tests/releases/releases.txt (default: the newest).
+test-upgrade: ## Test a rolling upgrade under load, from the previous release to the working tree
+	@scripts/setup.sh test
+	@scripts/test-upgrade.sh $(FROM)
+
+test-discovery: ## Test DNS, Consul, HAProxy and the virtual IP against the real programs; requires root
+	@scripts/setup.sh discovery
+	@scripts/docker.sh
+	@scripts/test-discovery.sh
+
+test-dcos: ## Test the DC/OS CLI from PyPI against three masters, with and without accounts
+	@scripts/setup.sh run
+	@tests/dcos/run.sh
+
+test-v0: ## Test the v0 protocol with mesos-go and pesos, through a leader kill and an agent restart
+	@scripts/setup.sh test
+	@tests/v0/run.sh
+
+test-elasticity: ## Test the autoscaler with Slurm, Grid Engine, HAProxy and the example providers; requires root
+	@tests/elasticity/run.sh $(STAGES)
+
+torture: setup ## Inject faults into masters and agents under load (kills, pauses, partitions, full disks); takes minutes
+ifdef TEPUI_BIN
+	@scripts/build-dev.sh
+	target/debug/torture
+else
+	$(CARGO) build --release $(PRODUCT) --bin torture
+	target/release/torture
+endif
 
 # Set MINUTES or SEEDS=first..last. For more options, run: target/release/tepui-sim help
 MINUTES ?= 3
@@ -132,25 +140,56 @@ sim: setup ## Simulate clusters under random faults and shrink failures; simulat
 	target/release/tepui-sim run $(or $(SEEDS),1..200) --autoscaler
 	$(CARGO) test --release -p tepui-chronos-machine --test chronos_machine year:: -- --ignored
 
+# Total steps, split into random histories of 200. A failing seed prints its minimized history as a scenario.
+STEPS ?= 1000000
+
+exact: setup ## Compare the allocator with its test oracle, bit for bit, over a million random steps
+	HISTORIES=$$(( ($(STEPS) + 199) / 200 )) $(CARGO) test -p tepui-allocator --test allocator differential:: -- --nocapture
+
+fuzz: ## Fuzz every parser of untrusted input for SECONDS_EACH (60) seconds each
+	@scripts/setup.sh fuzz
+	@scripts/fuzz.sh
+
+##@ Slow suites that install the packages
+.PHONY: test-packages test-images test-deploy test-ansible test-salt test-templates test-zabbix test-cgroup2
+
+test-packages: ## Check the archive, the deb and the rpm, and their units on a test host; requires root and make dist
+	@scripts/docker.sh
+	@tests/deploy/packages/run.sh
+
+test-images: ## Test the container images and the Compose cluster; requires root and make dist
+	@tests/deploy/images/run.sh
+
+# STAGES="failover upgrade hosts spark" selects what runs after the installation (default: all).
+test-deploy: ## Follow docs/operate/deploy.md on bare test hosts: install, fail over, upgrade; requires root and make dist
+	@scripts/docker.sh
+	@tests/deploy/run.sh $(STAGES)
+
+test-ansible: ## Test the Ansible roles with an INDIGO-style playbook and in containers; requires root and make dist
+	@scripts/docker.sh
+	@tests/deploy/ansible/run.sh
+
+test-salt: ## Test the Salt formula on one node and a cluster; requires root and make dist
+	@scripts/docker.sh
+	@tests/deploy/salt/run.sh
+
+test-templates: ## Run the Ansible steps of the TOSCA and Heat templates on test hosts; requires root and make dist
+	@scripts/docker.sh
+	@tests/deploy/templates/run.sh
+
+test-zabbix: ## Test the Zabbix templates and `tepui probe` with a real Zabbix server; requires root and make dist
+	@tests/deploy/zabbix/run.sh
+
+test-cgroup2: ## Test process and Docker tasks in a guest with systemd and cgroup v2; requires root and make dist
+	@tests/deploy/cgroup2/run.sh
+
+##@ Measure
+.PHONY: bench coverage
+
+bench: setup ## Run up to 15 minutes of benchmarks and write a report to target/bench/index.html
+	$(CARGO) build --release $(PRODUCT) --bin tepui-bench
+	target/release/tepui-bench tour --out target/bench
+
 coverage: ## Report the state machine, driver and allocator code that no seed or scenario covers
 	@scripts/setup.sh coverage
 	@scripts/coverage.sh $(SEEDS) $(if $(SEEDS),,--minutes $(MINUTES))
-
-web: ## Build the web UI that masters serve; requires Node, unlike the Rust build
-	@scripts/web.sh
-
-test-web: ## Run the web UI's end-to-end tests in Chromium; requires Node
-	@scripts/setup.sh web
-	@scripts/web.sh --test
-
-jvm: ## Build the jars that replace libmesos for JVM frameworks into target/jvm; requires a JDK, unlike the Rust build
-	@scripts/jvm.sh
-
-test-jvm: setup ## Test JVM frameworks, including Spark, on real clusters
-	@scripts/jvm.sh --test
-
-images: setup ## Build container images from local binaries, without an external registry
-	@scripts/images.sh
-
-setup:
-	@scripts/setup.sh

@@ -12,13 +12,13 @@ coverage="-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4
 folder=$PWD/target/fuzz
 echo "==> building the targets"
 # With --target the flags are not for build scripts, which nobody fuzzes.
-RUSTFLAGS=$(echo $coverage) ${CARGO:-cargo} build --manifest-path fuzz/Cargo.toml --release \
+RUSTFLAGS=$(echo $coverage) ${CARGO:-cargo} build -p tepui-fuzz --features libfuzzer --profile fuzz \
     --target "$host" --target-dir "$folder" --bins
 for target in ${TARGETS:-$(ls fuzz/fuzz_targets | sed 's/\.rs$//')}; do
     found=$folder/$target
     mkdir -p "$found/corpus"
     echo "==> $target, $each s"
-    "$folder/$host/release/$target" "$found/corpus" "fuzz/corpus/$target" \
+    "$folder/$host/fuzz/$target" "$found/corpus" "fuzz/corpus/$target" \
         -max_total_time="$each" -artifact_prefix="$found/" -timeout=10 -rss_limit_mb=2048 \
         -max_len=65536 >"$found/log" 2>&1 || {
         tail -n 60 "$found/log"

@@ -23,9 +23,9 @@ case ${1:-} in
     echo "$target/jvm/tepui-mesos-driver.jar"
     ;;
 --test)
-    ${CARGO:-cargo} build --bin tepui-master --bin tepui-agent --bin tepui-shim
+    [ -n "${TEPUI_BIN:-}" ] || scripts/build-dev.sh
     spark=$(scripts/pyspark.sh)
-    export TEPUI_BIN="$target/debug" TEPUI_SPARK="$spark"
+    export TEPUI_BIN="${TEPUI_BIN:-$target/debug}" TEPUI_SPARK="$spark"
     maven package
     TEPUI_SPARK="" maven package -Dmesos=0.28.2
     ;;

@@ -28,6 +28,6 @@ CONSUL=$(realpath "$CONSUL")
 export CONSUL
 
 echo "==> building the binaries"
-$cargo build --workspace --bins --examples
+scripts/build-dev.sh
 echo "==> testing"
 $cargo test --workspace --no-fail-fast --test discovery_recordings --test virtual_ip --test real_consul "$@"

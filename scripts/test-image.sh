@@ -3,6 +3,8 @@
 # Usage: scripts/test-image.sh [name]     (default: tepui-test:1)
 set -eu
 name=${1:-tepui-test:1}
+exec 9<"$0"
+flock 9 # tests come at the same time
 made=$(docker image inspect --format '{{index .Config.Labels "whole"}}' "$name" 2>/dev/null) || made=""
 if [ "$made" = yes ]; then
     exit 0

@@ -1,6 +1,7 @@
 #!/bin/sh
 # Runs a rolling upgrade from a release to the working tree. Needs root and Docker.
 # Usage: scripts/test-upgrade.sh [COMMIT]     (default: the last line of tests/releases/releases.txt)
+# TEPUI_BIN names a directory with the new binaries, if they are already built.
 set -eu
 cd "$(dirname "$0")/.."
 [ "$(id -u)" = 0 ] || {
@@ -13,5 +14,5 @@ done
 scripts/docker.sh --quiet
 scripts/test-image.sh
 old=$(scripts/build-release.sh "$@")
-scripts/build.sh --workspace --bins
-exec python3 tests/releases/rolling_upgrade.py "$old" "${CARGO_TARGET_DIR:-target}/debug"
+[ -n "${TEPUI_BIN:-}" ] || scripts/build-dev.sh
+exec python3 tests/releases/rolling_upgrade.py "$old" "${TEPUI_BIN:-${CARGO_TARGET_DIR:-target}/debug}"

@@ -1,17 +1,15 @@
 #!/bin/sh
-# Runs every test of the workspace. The binaries are built first because the tests
-# of real processes start them.
+# Runs every test of the workspace, or those that the arguments of `cargo nextest run` select.
 set -eu
 cd "$(dirname "$0")/.."
-cargo=${CARGO:-cargo}
+nextest=$(scripts/tool.sh cargo-nextest)
 echo "==> building the binaries"
-# With the tests, the dependencies get the same features as below and are built only once.
-$cargo build --workspace --bins --examples --tests
+scripts/build-dev.sh --tests
 echo "==> testing"
-if $cargo nextest --version >/dev/null 2>&1; then
-    $cargo nextest run --workspace --no-fail-fast "$@"
+# Most tests wait for other processes, so a core has three slots (.config/nextest.toml).
+export NEXTEST_TEST_THREADS="${NEXTEST_TEST_THREADS:-$(($(nproc) * 3))}"
+"$nextest" nextest run --workspace "$@"
+if [ $# = 0 ]; then
     echo "==> testing the examples in the documentation"
-    $cargo test --workspace --doc --quiet
-else
-    $cargo test --workspace --no-fail-fast "$@"
+    ${CARGO:-cargo} test --workspace --doc --quiet
 fi

@@ -42,8 +42,7 @@ case ${1:-} in
     echo "web/dist is up to date"
     ;;
 --test)
-    # As for the other tests, so that whoever runs them as well builds nothing twice.
-    (cd .. && ${CARGO:-cargo} build --workspace --bins --examples)
+    ../scripts/build-dev.sh
     npm run --silent test
     ;;
 *) stop "unknown argument '$1'; expected --check, --test or no argument" ;;

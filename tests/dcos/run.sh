@@ -19,7 +19,7 @@ if ! cmp -s "$requirements" "$venv/requirements.txt"; then
 fi
 if [ -z "${TEPUI_BIN:-}" ]; then
     echo "==> building the binaries"
-    ${CARGO:-cargo} build --workspace --bins --examples
+    scripts/build-dev.sh
     TEPUI_BIN=$target/debug
 fi
 TEPUI_BIN=$(realpath "$TEPUI_BIN") exec "$venv/bin/python" tests/dcos/test_cli.py "$@"

@@ -54,7 +54,7 @@ done
 [ "$(id -u)" = 0 ] || stop "run as root, which the namespaces and the batch systems require"
 if [ -z "${TEPUI_BIN:-}" ]; then
     echo "==> building the binaries"
-    ${CARGO:-cargo} build --workspace --bins
+    scripts/build-dev.sh
     TEPUI_BIN=$target/debug
 fi
 [ -x "$TEPUI_BIN/tepui" ] && [ -x "$TEPUI_BIN/tepui-shim" ] || stop "$TEPUI_BIN lacks tepui or tepui-shim"

@@ -241,7 +241,7 @@ const DISCOVERY_CRATES: &[&str] = &[
 const COMMON_CRATES: &[&str] = &["tepui-text-file", "tepui-systemd"];
 
 /// Crates that may depend on any other crate.
-const TOP_LEVEL_CRATES: &[&str] = &["tepui-bench", "tepui-tests"];
+const TOP_LEVEL_CRATES: &[&str] = &["tepui-bench", "tepui-fuzz", "tepui-tests"];
 
 /// Crates that use no tokio, clock, I/O or randomness, with their directories.
 const PURE_CRATES: &[(&str, &str)] = &[
@@ -475,7 +475,7 @@ const PATH_ACCESS_PATTERNS: &[&str] = &[
     ".read_link(",
 ];
 
-fn workspace_root() -> PathBuf {
+pub fn workspace_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .parent()
         .expect("the tests crate is directly under the workspace root")

@@ -28,7 +28,7 @@ if ! cmp -s "$requirements" "$pesos/requirements.txt"; then
 fi
 if [ -z "${TEPUI_BIN:-}" ]; then
     echo "==> building the binaries"
-    ${CARGO:-cargo} build --workspace --bins
+    scripts/build-dev.sh
     TEPUI_BIN=$target/debug
 fi
 TEPUI_BIN=$(realpath "$TEPUI_BIN") GO_FRAMEWORK=$target/v0-framework PESOS_PYTHON=$pesos/bin/python \
