@@ -4,6 +4,7 @@
 
 use std::fmt::Write as _;
 use std::{env, fs, path::Path};
+use tepui_model::log::operation::Kind;
 
 use crate::support::command::{self, CommandArgs};
 use crate::support::{MasterHarness, trace};
@@ -72,7 +73,13 @@ fn execute(harness: &mut MasterHarness, text: &str) -> String {
     match words.arg(0) {
         "birth" => {
             command::configure(harness, &words);
-            let output = harness.start_term();
+            let mut output = harness.start_term();
+            // A new cluster version must not change the scenarios that do not select one.
+            if words.get("supports").is_none() {
+                output.operations.retain(|operation| {
+                    !matches!(operation.kind, Some(Kind::SetClusterVersion(_)))
+                });
+            }
             trace::format_output(harness, &output)
         }
         // Simulates panic recovery: a new state machine takes over the old one's connections and
