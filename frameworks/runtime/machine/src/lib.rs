@@ -16,6 +16,8 @@
 //! - [`health`]: aggregation of health check results;
 //! - [`activity`]: events for the cluster's history;
 //! - [`demand`]: what a scheduler reports to the cluster autoscaler;
+//! - [`api`]: HTTP requests and responses, and the web UI's update streams;
+//! - [`timers`]: the timer queue;
 //! - [`kill_queue`]: KILL calls, retried until the task terminates.
 //!
 //! # Invariants
@@ -28,6 +30,7 @@
 //! - There is no clock, randomness or I/O: time and seeds are arguments.
 
 pub mod activity;
+pub mod api;
 pub mod constraint;
 pub mod demand;
 pub mod format;
@@ -40,6 +43,7 @@ pub mod offer_matching;
 pub mod scheduler;
 pub mod storage_quota;
 pub mod task_outcome;
+pub mod timers;
 
 pub use journal::{Journal, JournalEffects, JournalOutput, Poisoned};
 pub use now::{Now, Timestamp};

@@ -27,9 +27,12 @@ use crate::{ChronosSettings, command::ChronosCommand, command::ChronosReply, sta
 use bytes::Bytes;
 use error::ChronosApiError;
 use http::{Method, StatusCode, header};
-use request::{ApiRequest, matches_media_type};
+use request::ApiRequest;
 use routes::Route;
-use tepui_framework_machine::Timestamp;
+use tepui_framework_machine::{
+    Timestamp,
+    api::request::{QueryParams, matches_media_type, path_segments},
+};
 
 /// The point-in-time state that a request is served from.
 #[derive(Clone, Debug)]
@@ -65,11 +68,7 @@ impl From<ChronosResponse> for ChronosApiAction {
 /// the body.
 pub fn handle(snapshot: &ChronosSnapshot, http: &http::Request<Bytes>) -> ChronosApiAction {
     let path = http.uri().path();
-    let decoded: Vec<_> = path
-        .split('/')
-        .filter(|it| !it.is_empty())
-        .map(|it| percent_encoding::percent_decode_str(it).decode_utf8_lossy())
-        .collect();
+    let decoded = path_segments(path);
     let segments: Vec<&str> = decoded.iter().map(|it| &**it).collect();
     let (routes, is_v2, subpath) = match &segments[..] {
         // Redirect browsers to the web UI.
@@ -89,15 +88,12 @@ pub fn handle(snapshot: &ChronosSnapshot, http: &http::Request<Bytes>) -> Chrono
     if http.method() == Method::OPTIONS {
         return response::with_allow_header(StatusCode::OK, &route.allow_header(is_v2)).into();
     }
-    let query = http.uri().query().unwrap_or_default();
     let api_request = ApiRequest {
         snapshot,
         is_v2,
         http,
         path_params,
-        query: form_urlencoded::parse(query.as_bytes())
-            .into_owned()
-            .collect(),
+        query: QueryParams::of(http.uri()),
     };
     let result = select_handler(route, is_v2, http).and_then(|handler| handler(&api_request));
     result.unwrap_or_else(|error| ChronosApiAction::Respond(error.into_response(is_v2)))

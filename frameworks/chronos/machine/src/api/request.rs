@@ -10,10 +10,10 @@ use crate::{
     state::ChronosView,
 };
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, StatusCode};
+use http::StatusCode;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
-use tepui_framework_machine::Timestamp;
+use tepui_framework_machine::{Timestamp, api::request::QueryParams};
 
 /// An HTTP request with its parsed parameters and the state to serve it from.
 pub(super) struct ApiRequest<'a> {
@@ -24,7 +24,7 @@ pub(super) struct ApiRequest<'a> {
     /// The values of the route's `{...}` segments, in order.
     pub(super) path_params: Vec<String>,
     /// Percent-decoded query parameters.
-    pub(super) query: Vec<(String, String)>,
+    pub(super) query: QueryParams,
 }
 
 /// The return type of a handler.
@@ -46,8 +46,7 @@ impl ApiRequest<'_> {
 
     /// Returns the first value of a query parameter.
     pub(super) fn query_value(&self, name: &str) -> Option<&str> {
-        let mut matching = self.query.iter().filter(|(key, _)| key == name);
-        matching.next().map(|(_, value)| value.as_str())
+        self.query.values(name).next()
     }
 
     /// Parses an integer query parameter. Returns `default` if it is missing or empty.
@@ -133,24 +132,4 @@ impl ApiRequest<'_> {
     pub(super) fn submit_no_content(&self, command: ChronosCommand) -> HandlerResult {
         self.submit(command, |_| super::response::no_content())
     }
-}
-
-/// Returns whether the media ranges in the header `name` match `media_type`, exactly or by
-/// wildcard. A missing header matches every type.
-pub(super) fn matches_media_type(headers: &HeaderMap, name: HeaderName, media_type: &str) -> bool {
-    let (main_type, _) = media_type.split_once('/').unwrap_or((media_type, ""));
-    let mut values = headers.get_all(name).iter().peekable();
-    if values.peek().is_none() {
-        return true;
-    }
-    let ranges = values.filter_map(|it| it.to_str().ok());
-    ranges.flat_map(|it| it.split(',')).any(|range| {
-        let mut parts = range.split(';').map(str::trim);
-        let name = parts.next().unwrap_or_default();
-        let is_excluded = parts.any(|it| matches!(it, "q=0" | "q=0.0"));
-        let is_match = name.eq_ignore_ascii_case(media_type)
-            || matches!(name, "*/*" | "*" | "")
-            || name.strip_suffix("/*") == Some(main_type);
-        is_match && !is_excluded
-    })
 }

@@ -1,24 +1,11 @@
-//! Builders for JSON, plain-text and empty HTTP responses.
+//! Responses with the headers that Chronos sends.
 
-use bytes::Bytes;
-use http::{HeaderValue, Response, StatusCode, header};
-use serde::Serialize;
+use http::{StatusCode, header};
+use tepui_framework_machine::api::response::{with_content_type, with_header};
 
-/// An HTTP response of the Chronos API.
-pub type ChronosResponse = Response<Bytes>;
+pub use tepui_framework_machine::api::response::{ApiResponse as ChronosResponse, empty, json, ok};
 
 const JSON: &str = "application/json";
-
-/// Returns 200 with a JSON body.
-pub(super) fn ok(body: &(impl Serialize + ?Sized)) -> ChronosResponse {
-    json(StatusCode::OK, body)
-}
-
-/// Returns a response with a JSON body.
-pub(super) fn json(status: StatusCode, body: &(impl Serialize + ?Sized)) -> ChronosResponse {
-    // Serializing plain data with string keys cannot fail.
-    with_content_type(status, JSON, serde_json::to_vec(body).unwrap_or_default())
-}
 
 /// Returns 204. Chronos sets `Content-Type` even though there is no body.
 pub(super) fn no_content() -> ChronosResponse {
@@ -30,7 +17,7 @@ pub(super) fn text_as_json(text: String) -> ChronosResponse {
     with_content_type(StatusCode::OK, JSON, text.into())
 }
 
-/// Returns a `text/plain` response.
+/// Returns a `text/plain` response without a charset.
 pub(super) fn plain_text(status: StatusCode, text: String) -> ChronosResponse {
     with_content_type(status, "text/plain", text.into())
 }
@@ -41,40 +28,12 @@ pub(super) fn pong() -> ChronosResponse {
     with_content_type(StatusCode::OK, content_type, b"pong\n".to_vec())
 }
 
-/// Returns a response without a body.
-pub(super) fn empty(status: StatusCode) -> ChronosResponse {
-    let mut response = Response::new(Bytes::new());
-    *response.status_mut() = status;
-    response
-}
-
 /// Returns a 302 redirect to `location`.
 pub(super) fn redirect(location: &'static str) -> ChronosResponse {
-    let mut response = empty(StatusCode::FOUND);
-    let location = HeaderValue::from_static(location);
-    response.headers_mut().insert(header::LOCATION, location);
-    response
+    with_header(empty(StatusCode::FOUND), header::LOCATION, location)
 }
 
 /// Returns an empty response with `methods` in its `Allow` header.
 pub(super) fn with_allow_header(status: StatusCode, methods: &str) -> ChronosResponse {
-    let mut response = empty(status);
-    if let Ok(methods) = HeaderValue::from_str(methods) {
-        response.headers_mut().insert(header::ALLOW, methods);
-    }
-    response
-}
-
-fn with_content_type(
-    status: StatusCode,
-    content_type: &'static str,
-    body: Vec<u8>,
-) -> ChronosResponse {
-    let mut response = Response::new(Bytes::from(body));
-    *response.status_mut() = status;
-    let content_type = HeaderValue::from_static(content_type);
-    response
-        .headers_mut()
-        .insert(header::CONTENT_TYPE, content_type);
-    response
+    with_header(empty(status), header::ALLOW, methods)
 }

@@ -5,6 +5,7 @@ use super::{
     request::{ApiRequest, HandlerResult},
     runs, stats, ui_handlers, versions,
 };
+use tepui_framework_machine::api::request::{allow_header, media_type_name};
 
 /// A request handler.
 pub(super) type Handler = fn(&ApiRequest<'_>) -> HandlerResult;
@@ -209,9 +210,6 @@ pub(super) const CHRONOS_ROUTES: &[Route] = &[
     bodyless_route("leader", &[on("GET", jobs::leader)]),
 ];
 
-/// The order in which Chronos lists methods in the `Allow` header.
-const ALLOW_HEADER_ORDER: [&str; 6] = ["HEAD", "DELETE", "POST", "GET", "OPTIONS", "PUT"];
-
 impl Route {
     /// Returns the handler for an HTTP method.
     pub(super) fn handler(&self, method: &str, is_v2: bool) -> Option<Handler> {
@@ -224,19 +222,12 @@ impl Route {
 
     /// Returns the value of the `Allow` header.
     pub(super) fn allow_header(&self, is_v2: bool) -> String {
-        let is_allowed = |it: &&&str| **it == "OPTIONS" || self.handler(it, is_v2).is_some();
-        let allowed: Vec<&str> = ALLOW_HEADER_ORDER
-            .iter()
-            .filter(is_allowed)
-            .copied()
-            .collect();
-        allowed.join(",")
+        allow_header(|method| self.handler(method, is_v2).is_some())
     }
 
     /// Returns whether the route accepts a request body of this type.
     pub(super) fn accepts_content_type(&self, content_type: &str) -> bool {
-        let name = content_type.split(';').next().unwrap_or_default().trim();
-        let name = name.to_ascii_lowercase();
+        let name = media_type_name(content_type).to_ascii_lowercase();
         let is_json = name == "application/json";
         let is_json_like = name.ends_with("/json") || name.ends_with("+json");
         match self.content_policy {

@@ -6,7 +6,7 @@ use super::{
     error::ChronosApiError,
     request::{ApiRequest, HandlerResult},
     response,
-    ui_stream::{epoch_seconds, run_status},
+    ui_stream::run_status,
     versions,
 };
 use crate::{
@@ -20,7 +20,7 @@ use crate::{
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use tepui_framework_machine::Timestamp;
+use tepui_framework_machine::{Timestamp, api::ui_stream::epoch_seconds};
 
 /// Maximum number of jobs in one timeline request.
 const MAX_TIMELINE_JOBS: usize = 100;
@@ -82,8 +82,7 @@ fn format_next_runs(job: &Job, now: Timestamp, count: usize) -> Vec<String> {
 /// `GET timeline`: returns the past and upcoming runs of the jobs in the repeated `job` parameter,
 /// between `from` and `to` (seconds since the epoch).
 pub(super) fn timeline(request: &ApiRequest<'_>) -> HandlerResult {
-    let job_params = request.query.iter().filter(|(it, _)| it == "job");
-    let mut names: Vec<JobName> = job_params.map(|(_, name)| name.as_str().into()).collect();
+    let mut names: Vec<JobName> = request.query.values("job").map(JobName::from).collect();
     let mut seen = BTreeSet::new();
     names.retain(|it| seen.insert(it.clone()));
     if names.len() > MAX_TIMELINE_JOBS {

@@ -1,8 +1,5 @@
 //! The live job list for the web UI (`/tepui/v1/jobs`): first a snapshot with a small row for each
 //! job, then deltas with only the changed rows.
-//!
-//! Successive copies of the state share their unchanged nodes, so the cost of a delta depends on
-//! the size of the change and not on the number of jobs.
 
 use crate::{
     Job,
@@ -11,10 +8,12 @@ use crate::{
     runs::{Run, RunOutcome, RunState},
     state::ChronosView,
 };
-use imbl::{OrdMap, ordmap::DiffItem};
 use serde::Serialize;
 use std::collections::BTreeSet;
-use tepui_framework_machine::Timestamp;
+use tepui_framework_machine::{
+    Timestamp,
+    api::ui_stream::{changed_keys, encode, epoch_seconds, is_false, is_zero},
+};
 
 /// Information from the process that the snapshot includes in addition to the jobs.
 #[derive(Clone, Copy, Debug)]
@@ -87,20 +86,6 @@ struct JobRow<'a> {
 /// Maximum number of runs in [`JobRow::recent`].
 const MAX_RECENT_RUNS: usize = 10;
 
-fn is_zero(count: &u32) -> bool {
-    *count == 0
-}
-
-fn is_false(flag: &bool) -> bool {
-    !flag
-}
-
-/// Converts a timestamp to seconds since the epoch.
-pub(super) fn epoch_seconds(at: Timestamp) -> f64 {
-    // An `f64` holds the milliseconds exactly for a few hundred thousand years.
-    at.0 as f64 / 1000.0
-}
-
 /// Returns the API's name for the state of a run, or for its outcome once it has ended.
 pub(super) fn run_status(run: &Run) -> &'static str {
     match run.state {
@@ -168,22 +153,6 @@ pub fn delta(before: &ChronosView, view: &ChronosView, now: Timestamp) -> Option
         past: false,
         at: epoch_seconds(now),
     }))
-}
-
-fn encode(update: &JobListUpdate<'_>) -> Vec<u8> {
-    // Serializing to memory with string keys cannot fail.
-    serde_json::to_vec(update).unwrap_or_default()
-}
-
-/// Returns the keys that were added, removed or updated.
-fn changed_keys<'a, K: Ord, V: PartialEq>(
-    old: &'a OrdMap<K, V>,
-    new: &'a OrdMap<K, V>,
-) -> impl Iterator<Item = &'a K> {
-    old.diff(new).map(|it| match it {
-        DiffItem::Add(key, _) | DiffItem::Remove(key, _) => key,
-        DiffItem::Update { new: (key, _), .. } => key,
-    })
 }
 
 impl<'a> JobRow<'a> {

@@ -56,7 +56,7 @@ impl ChronosScheduler {
             });
         }
         if let Some(wake_at) = wake_times.into_iter().min() {
-            self.timers.set(wake_at, ChronosTimer::Job(name.clone()));
+            self.timers.reset(wake_at, ChronosTimer::Job(name.clone()));
         }
         self.update_due_queue(name);
     }

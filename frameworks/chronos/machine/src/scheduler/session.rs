@@ -69,7 +69,7 @@ impl ChronosScheduler {
     pub(super) fn reconcile_tasks(&mut self) {
         let interval = self.settings.reconcile_interval;
         self.timers
-            .set_after(self.now, interval, ChronosTimer::ReconcileTasks);
+            .reset(self.now.monotonic + interval, ChronosTimer::ReconcileTasks);
         if !self.session.is_subscribed {
             return;
         }

@@ -4,10 +4,10 @@ use super::{
     error::ErrorResponse,
     request::{HandlerResult, RequestContext},
     response,
-    ui_stream::epoch_seconds,
 };
 use crate::{autoscale::targets, definition::without_nulls};
 use serde_json::{Value, json};
+use tepui_framework_machine::api::ui_stream::epoch_seconds;
 
 pub(super) fn get(ctx: &RequestContext<'_>) -> HandlerResult {
     let id = &ctx.id;

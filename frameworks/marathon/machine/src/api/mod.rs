@@ -38,10 +38,13 @@ use crate::{CommandReply, MarathonCommand, state::SchedulerView};
 use bytes::Bytes;
 use error::ErrorResponse;
 use http::{Method, StatusCode, header};
-use request::{RequestContext, matches_media_type};
+use request::RequestContext;
 use serde_json::Value;
 use std::{collections::BTreeMap, time::Duration};
-use tepui_framework_machine::Timestamp;
+use tepui_framework_machine::{
+    Timestamp,
+    api::request::{QueryParams, matches_media_type, path_segments},
+};
 
 /// The Marathon version reported to clients.
 pub const VERSION: &str = "1.11.26";
@@ -140,11 +143,7 @@ pub fn handle(
     request: &http::Request<Bytes>,
 ) -> ApiAction {
     let path = request.uri().path();
-    let decoded: Vec<_> = path
-        .split('/')
-        .filter(|it| !it.is_empty())
-        .map(|it| percent_encoding::percent_decode_str(it).decode_utf8_lossy())
-        .collect();
+    let decoded = path_segments(path);
     let segments: Vec<&str> = decoded.iter().map(|it| &**it).collect();
     let Some((route, id, path_param)) = routes::find(&segments) else {
         let error = ErrorResponse::new(StatusCode::NOT_FOUND, format!("URI not found: {path}"));
@@ -158,7 +157,6 @@ pub fn handle(
         );
         return response::with_header(response, header::CONTENT_TYPE, "application/json").into();
     }
-    let query = request.uri().query().unwrap_or_default();
     let ctx = RequestContext {
         view: &snapshot.view,
         server,
@@ -168,9 +166,7 @@ pub fn handle(
         request,
         id,
         path_param,
-        query: form_urlencoded::parse(query.as_bytes())
-            .into_owned()
-            .collect(),
+        query: QueryParams::of(request.uri()),
     };
     let result = select_handler(route, request).and_then(|handler| handler(&ctx));
     result.unwrap_or_else(|error| ApiAction::Respond(error.into()))

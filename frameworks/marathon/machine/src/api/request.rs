@@ -12,10 +12,13 @@ use crate::{
     state::SchedulerView,
 };
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, StatusCode, header};
+use http::{StatusCode, header};
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
-use tepui_framework_machine::Timestamp;
+use tepui_framework_machine::{
+    Timestamp,
+    api::request::{QueryParams, accepted_media_types, matches_media_type},
+};
 
 /// A handler's input: the request, its path and query parameters, and the current state.
 pub(super) struct RequestContext<'a> {
@@ -31,7 +34,7 @@ pub(super) struct RequestContext<'a> {
     /// The trailing path parameter (`{task}` or `{version}`), if the route has one.
     pub(super) path_param: String,
     /// The decoded query parameters.
-    pub(super) query: Vec<(String, String)>,
+    pub(super) query: QueryParams,
 }
 
 /// The result of a handler.
@@ -40,8 +43,7 @@ pub(super) type HandlerResult = Result<ApiAction, ErrorResponse>;
 impl RequestContext<'_> {
     /// Returns all values of a query parameter.
     pub(super) fn query_values(&self, name: &str) -> impl Iterator<Item = &str> {
-        let matching = self.query.iter().filter(move |(key, _)| key == name);
-        matching.map(|(_, value)| value.as_str())
+        self.query.values(name)
     }
 
     /// Returns the first value of a query parameter.
@@ -67,10 +69,7 @@ impl RequestContext<'_> {
 
     /// Returns the media types of the `Accept` header, in the client's order.
     pub(super) fn accepted_media_types(&self) -> impl Iterator<Item = &str> {
-        let headers = self.request.headers().get_all(header::ACCEPT).iter();
-        let ranges = headers.filter_map(|it| it.to_str().ok());
-        let ranges = ranges.flat_map(|it| it.split(','));
-        ranges.map(|it| it.split(';').next().unwrap_or_default().trim())
+        accepted_media_types(self.request.headers())
     }
 
     /// Parses the body as JSON. As in Marathon, anything after the first value is ignored.
@@ -164,26 +163,4 @@ pub(super) fn render_deployment(reply: CommandReply) -> ApiResponse {
         }
         _ => response::empty(StatusCode::OK),
     }
-}
-
-/// Returns whether a header's media ranges, including wildcards, match `media_type`. A missing
-/// header matches everything.
-pub(super) fn matches_media_type(headers: &HeaderMap, name: HeaderName, media_type: &str) -> bool {
-    let (main_type, _) = media_type.split_once('/').unwrap_or((media_type, ""));
-    let mut values = headers.get_all(name).iter().peekable();
-    if values.peek().is_none() {
-        return true;
-    }
-    values
-        .filter_map(|it| it.to_str().ok())
-        .flat_map(|it| it.split(','))
-        .any(|range| {
-            let mut parts = range.split(';').map(str::trim);
-            let name = parts.next().unwrap_or_default();
-            let is_excluded = parts.any(|it| matches!(it, "q=0" | "q=0.0"));
-            let is_match = name.eq_ignore_ascii_case(media_type)
-                || matches!(name, "*/*" | "*" | "")
-                || name.strip_suffix("/*") == Some(main_type);
-            is_match && !is_excluded
-        })
 }

@@ -1,52 +1,16 @@
-//! HTTP response builders and serialization helpers.
+//! Responses that name a deployment, and serialization helpers.
 
 use crate::{DeploymentId, Version};
-use bytes::Bytes;
-use http::{HeaderName, HeaderValue, Response, StatusCode, header};
+use http::{HeaderName, StatusCode};
 use serde::Serialize;
 use std::fmt;
 
-/// An HTTP response with a buffered body.
-pub type ApiResponse = Response<Bytes>;
+pub use tepui_framework_machine::api::response::{
+    ApiResponse, empty, json, ok, plain_text, with_header,
+};
 
 /// The header that identifies the deployment started by a request.
 const DEPLOYMENT_ID_HEADER: HeaderName = HeaderName::from_static("marathon-deployment-id");
-
-/// Builds a response with a JSON body.
-pub(super) fn json(status: StatusCode, body: &(impl Serialize + ?Sized)) -> ApiResponse {
-    match serde_json::to_vec(body) {
-        Ok(body) => with_content_type(status, "application/json", body),
-        // Serialization fails only for maps with non-string keys, and the API has none.
-        Err(error) => plain_text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
-    }
-}
-
-/// Builds a 200 response with a JSON body.
-pub(super) fn ok(body: &(impl Serialize + ?Sized)) -> ApiResponse {
-    json(StatusCode::OK, body)
-}
-
-/// Builds a `text/plain` response.
-pub(super) fn plain_text(status: StatusCode, body: impl Into<String>) -> ApiResponse {
-    with_content_type(status, "text/plain; charset=utf-8", body.into().into())
-}
-
-/// Builds a response without a body.
-pub(super) fn empty(status: StatusCode) -> ApiResponse {
-    let mut response = Response::new(Bytes::new());
-    *response.status_mut() = status;
-    response
-}
-
-fn with_content_type(status: StatusCode, content_type: &'static str, body: Vec<u8>) -> ApiResponse {
-    let mut response = Response::new(Bytes::from(body));
-    *response.status_mut() = status;
-    let content_type = HeaderValue::from_static(content_type);
-    response
-        .headers_mut()
-        .insert(header::CONTENT_TYPE, content_type);
-    response
-}
 
 /// Builds a `{"deploymentId", "version"}` response that also carries the ID in a header.
 pub(super) fn deployment_result(
@@ -70,15 +34,6 @@ pub(super) fn deployment_result(
 /// Sets the `Marathon-Deployment-Id` header.
 pub(super) fn with_deployment_id(response: ApiResponse, id: DeploymentId) -> ApiResponse {
     with_header(response, DEPLOYMENT_ID_HEADER, &id.to_string())
-}
-
-/// Sets a header.
-pub(super) fn with_header(mut response: ApiResponse, name: HeaderName, value: &str) -> ApiResponse {
-    // An invalid header value is omitted. Paths and IDs are always valid.
-    if let Ok(value) = HeaderValue::from_str(value) {
-        response.headers_mut().insert(name, value);
-    }
-    response
 }
 
 /// Serializes a value as its `Display` string.

@@ -5,6 +5,7 @@ use super::{
     request::RequestContext, secrets, server, tasks, versions,
 };
 use crate::PathId;
+use tepui_framework_machine::api::request::allow_header;
 
 /// A request handler.
 pub(super) type Handler = fn(&RequestContext<'_>) -> HandlerResult;
@@ -173,9 +174,6 @@ pub(super) const ROUTES: &[Route] = &[
     json_route("/tepui/v1/queue/{id}", &[("GET", queue::get)]),
 ];
 
-/// HTTP methods in the order of Marathon's `Allow` header.
-const METHODS: [&str; 7] = ["HEAD", "DELETE", "POST", "GET", "OPTIONS", "PUT", "PATCH"];
-
 impl Route {
     /// Returns the handler for a method.
     pub(super) fn handler(&self, method: &str) -> Option<Handler> {
@@ -186,10 +184,7 @@ impl Route {
 
     /// Returns the value of the `Allow` header.
     pub(super) fn allow_header(&self) -> String {
-        let allowed = METHODS
-            .iter()
-            .filter(|it| **it == "OPTIONS" || self.handler(it).is_some());
-        allowed.copied().collect::<Vec<_>>().join(",")
+        allow_header(|method| self.handler(method).is_some())
     }
 
     /// Matches a path against this route. Returns `{id}` and the last other path parameter.

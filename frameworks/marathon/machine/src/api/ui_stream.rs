@@ -1,8 +1,5 @@
 //! The update stream for the services web UI (`/tepui/v1/services`): first a compact row for every
 //! app, then only the rows that changed.
-//!
-//! Successive state snapshots share their tree nodes, so the cost of a diff is proportional to the
-//! size of the change and not to the number of apps.
 
 use super::{
     response::AsString,
@@ -12,10 +9,13 @@ use crate::{
     App, Deployment, DeploymentId, PathId, State,
     state::{LaunchQueueEntry, SchedulerView},
 };
-use imbl::{OrdMap, ordmap::DiffItem};
+use imbl::ordmap::DiffItem;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
-use tepui_framework_machine::Timestamp;
+use tepui_framework_machine::{
+    Timestamp,
+    api::ui_stream::{changed_keys, encode, epoch_seconds, is_false, is_zero},
+};
 
 /// One message of the stream: a full snapshot or a delta.
 #[derive(Serialize)]
@@ -109,20 +109,6 @@ struct DeploymentProgress {
     deadline: Option<f64>,
 }
 
-fn is_zero(count: &u32) -> bool {
-    *count == 0
-}
-
-fn is_false(flag: &bool) -> bool {
-    !flag
-}
-
-/// Converts a timestamp to seconds since the Unix epoch.
-pub(super) fn epoch_seconds(at: Timestamp) -> f64 {
-    // The cast is exact for a few hundred thousand years.
-    at.0 as f64 / 1000.0
-}
-
 /// Encodes a full snapshot. `is_stale` indicates that there is no leader.
 pub fn full_snapshot(view: &SchedulerView, now: Timestamp, is_stale: bool) -> Vec<u8> {
     let state = &view.state;
@@ -177,22 +163,6 @@ pub fn delta(before: &SchedulerView, view: &SchedulerView, now: Timestamp) -> Op
         past: false,
         at: epoch_seconds(now),
     }))
-}
-
-fn encode(update: &UiUpdate<'_>) -> Vec<u8> {
-    // Serializing to memory with string keys cannot fail.
-    serde_json::to_vec(update).unwrap_or_default()
-}
-
-/// Returns the IDs of the apps whose entries differ between the two maps.
-fn changed_keys<'a, V: PartialEq>(
-    old: &'a OrdMap<PathId, V>,
-    new: &'a OrdMap<PathId, V>,
-) -> impl Iterator<Item = &'a PathId> {
-    old.diff(new).map(|it| match it {
-        DiffItem::Add(id, _) | DiffItem::Remove(id, _) => id,
-        DiffItem::Update { new: (id, _), .. } => id,
-    })
 }
 
 /// Returns the apps affected by active deployments.

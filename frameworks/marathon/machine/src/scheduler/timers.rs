@@ -2,9 +2,8 @@
 //! applies.
 
 use crate::{DeploymentId, PathId, instance::InstanceId};
-use std::{collections::BTreeSet, time::Duration};
-use tepui_framework_machine::{Now, Timestamp};
-use tepui_model::time::Instant;
+use std::time::Duration;
+use tepui_framework_machine::timers;
 
 /// The action that is due when a timer fires.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,35 +32,4 @@ pub(super) enum SchedulerTimer {
     ReconcileUnconfirmed(Duration),
 }
 
-/// Pending timers, ordered by deadline.
-#[derive(Debug, Default)]
-pub(super) struct TimerQueue(BTreeSet<(Instant, SchedulerTimer)>);
-
-impl TimerQueue {
-    pub fn set(&mut self, at: Instant, timer: SchedulerTimer) {
-        self.0.insert((at, timer));
-    }
-
-    /// Sets a timer for a wall-clock time.
-    pub fn set_at_wall_time(&mut self, now: Now, at: Timestamp, timer: SchedulerTimer) {
-        self.set(now.monotonic + at.since(now.wall), timer);
-    }
-
-    /// Sets a timer that fires after `delay`.
-    pub fn set_after(&mut self, now: Now, delay: Duration, timer: SchedulerTimer) {
-        self.set(now.monotonic + delay, timer);
-    }
-
-    pub fn next_deadline(&self) -> Option<Instant> {
-        self.0.first().map(|(at, _)| *at)
-    }
-
-    /// Removes and returns the earliest timer if it has expired.
-    pub fn pop_expired(&mut self, now: Instant) -> Option<SchedulerTimer> {
-        let (at, _) = self.0.first()?;
-        if *at > now {
-            return None;
-        }
-        self.0.pop_first().map(|(_, timer)| timer)
-    }
-}
+pub(super) type TimerQueue = timers::TimerQueue<SchedulerTimer>;

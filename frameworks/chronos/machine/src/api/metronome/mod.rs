@@ -63,12 +63,7 @@ fn active_runs(request: &ApiRequest<'_>, name: &JobName) -> Vec<Value> {
 /// Returns a job with the parts that the `embed` parameters ask for.
 fn job_with_embeds(request: &ApiRequest<'_>, job: &Job) -> Value {
     let (mut value, name) = (render::job(job), JobName::from(job.name.as_str()));
-    let embeds = |part| {
-        request
-            .query
-            .iter()
-            .any(|(key, it)| key == "embed" && it == part)
-    };
+    let embeds = |part: &str| request.query.values("embed").any(|value| value == part);
     if embeds("schedules") {
         value["schedules"] = render::schedule(job).into_iter().collect();
     }
