@@ -70,6 +70,7 @@ use tepui_service::{
     named,
     observability::logging,
     security::tls,
+    signals::TerminationSignals,
     startup,
     startup_errors::StartupErrors,
 };
@@ -174,8 +175,7 @@ fn check_startup(settings: &AgentSettings, errors: &mut StartupErrors) {
 
 async fn serve(settings: AgentSettings) -> Result<ExitCode> {
     startup::init_logging(FLAG_TABLE.binary, &settings.startup_info)?;
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut signals = TerminationSignals::install()?;
     let mut leave = signal(SignalKind::user_defined1())?;
     settings.reload.reload_on_sighup()?;
     let is_ephemeral = settings.flags.ephemeral;
@@ -198,8 +198,7 @@ async fn serve(settings: AgentSettings) -> Result<ExitCode> {
     let mut leaving = false;
     loop {
         let should_leave = tokio::select! {
-            _ = terminate.recv() => is_ephemeral,
-            _ = interrupt.recv() => is_ephemeral,
+            () = signals.recv() => is_ephemeral,
             _ = leave.recv() => true,
             reason = agent.exited() => {
                 startup::print_line(&format!("tepui-agent is exiting: {reason}"));

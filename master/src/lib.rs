@@ -728,7 +728,7 @@ async fn serve(settings: MasterSettings) -> Result<()> {
         false => startup::print_line(&format!("tepui-master listens on {scheme}://{address}")),
     }
     tepui_systemd::notify_ready();
-    let mut signal = std::pin::pin!(wait_for_shutdown_signal());
+    let mut signal = std::pin::pin!(tepui_service::signals::wait_for_termination());
     let outcome = tokio::select! {
         signal_result = &mut signal => signal_result.map(|()| None),
         message = handle.wait_for_failure() => Ok(Some(message)),
@@ -743,16 +743,4 @@ async fn serve(settings: MasterSettings) -> Result<()> {
         divergence::restart_if_marked(&store);
     }
     Err(anyhow::anyhow!(failure))
-}
-
-/// Waits for SIGINT or SIGTERM.
-async fn wait_for_shutdown_signal() -> Result<()> {
-    use tokio::signal::unix::{SignalKind, signal};
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    tokio::select! {
-        _ = terminate.recv() => {}
-        _ = interrupt.recv() => {}
-    }
-    Ok(())
 }

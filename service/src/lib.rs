@@ -23,6 +23,7 @@ pub mod links;
 pub mod observability;
 pub mod reload;
 pub mod security;
+pub mod signals;
 pub mod startup;
 pub mod startup_errors;
 pub mod tunnel;

@@ -5,14 +5,14 @@ use crate::{Context, context::GlobalOptions, exit_code::FailureKind};
 use anyhow::Result;
 use std::{pin::Pin, process::ExitCode};
 use tepui_discovery::Cluster;
-use tepui_service::observability::{
-    logging::{self, LogFormat},
-    system,
+use tepui_service::{
+    observability::{
+        logging::{self, LogFormat},
+        system,
+    },
+    signals::TerminationSignals,
 };
-use tokio::{
-    signal::unix::{SignalKind, signal},
-    sync::oneshot,
-};
+use tokio::sync::oneshot;
 
 /// Each thread costs memory in the allocator, so the count does not follow the host's cores.
 pub(crate) const WORKER_THREADS: usize = 2;
@@ -110,23 +110,15 @@ async fn find_masters(global: GlobalOptions) -> Result<Context> {
 
 /// Installs the signal handlers. A second signal exits immediately.
 fn shutdown_signal() -> Result<Shutdown> {
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut terminate = signal(SignalKind::terminate())?;
+    let mut signals = TerminationSignals::install()?;
     let (sender, receiver) = oneshot::channel();
     tokio::spawn(async move {
-        let mut sender = Some(sender);
-        loop {
-            tokio::select! {
-                _ = interrupt.recv() => {}
-                _ = terminate.recv() => {}
-            }
-            let Some(sender) = sender.take() else {
-                std::process::exit(FailureKind::Interrupted.exit_status().into());
-            };
-            tracing::info!("stopping");
-            // The daemon may have ended already.
-            let _ = sender.send(());
-        }
+        signals.recv().await;
+        tracing::info!("stopping");
+        // The daemon may have ended already.
+        let _ = sender.send(());
+        signals.recv().await;
+        std::process::exit(FailureKind::Interrupted.exit_status().into());
     });
     Ok(Box::pin(async move { receiver.await.unwrap_or(()) }))
 }

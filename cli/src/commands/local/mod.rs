@@ -26,6 +26,7 @@ use std::{
 };
 use tempfile::TempDir;
 use tepui_operator_api::text;
+use tepui_service::signals::TerminationSignals;
 use tokio::{
     signal::unix::{SignalKind, signal},
     sync::watch,
@@ -224,8 +225,7 @@ fn program_outside_path() -> Option<String> {
 /// Returns a channel that becomes true on SIGINT, SIGTERM or SIGHUP. A SIGINT or SIGTERM during
 /// shutdown exits immediately.
 fn shutdown_signal() -> Result<watch::Receiver<bool>> {
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut terminate = signal(SignalKind::terminate())?;
+    let mut signals = TerminationSignals::install()?;
     let (sender, receiver) = watch::channel(false);
     // SIGHUP means that the terminal was closed, unless `nohup` has set it to be ignored. Both the
     // shell and the kernel send it, so a second one must not force an exit.
@@ -242,10 +242,7 @@ fn shutdown_signal() -> Result<watch::Receiver<bool>> {
     }
     tokio::spawn(async move {
         loop {
-            tokio::select! {
-                _ = interrupt.recv() => {}
-                _ = terminate.recv() => {}
-            }
+            signals.recv().await;
             if sender.send_replace(true) {
                 std::process::exit(FailureKind::Interrupted.exit_status().into());
             }

@@ -12,14 +12,11 @@ use crate::{
     scheduler_client::SchedulerClient,
 };
 use anyhow::{Result, anyhow};
-use futures_util::future::select_all;
 use serde_json::Value;
 use std::time::Duration;
 use tepui_operator_api::{Api, text};
-use tokio::{
-    signal::unix::{Signal, SignalKind, signal},
-    time::{Instant, sleep, timeout},
-};
+use tepui_service::signals::TerminationSignals;
+use tokio::time::{Instant, sleep, timeout};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum time to delete the app or job and to stop its task.
@@ -53,15 +50,7 @@ pub(super) async fn run(
 ) -> (Vec<Step>, Result<()>) {
     let mut steps = Vec::new();
     let result = async {
-        let kinds = [
-            SignalKind::interrupt(),
-            SignalKind::terminate(),
-            SignalKind::hangup(),
-        ];
-        let mut signals = Vec::new();
-        for kind in kinds {
-            signals.push(signal(kind)?);
-        }
+        let mut signals = TerminationSignals::install()?.with_hangup()?;
         let profile = match workload.kind {
             Kind::App => &MARATHON_PROFILE,
             Kind::Job => &CHRONOS,
@@ -105,12 +94,12 @@ async fn record(
 }
 
 async fn unless_signaled(
-    signals: &mut [Signal],
+    signals: &mut TerminationSignals,
     step: impl Future<Output = Result<u16, Failure>>,
 ) -> Result<u16, Failure> {
     tokio::select! {
         biased;
-        _ = select_all(signals.iter_mut().map(|it| Box::pin(it.recv()))) => {
+        () = signals.recv() => {
             Err(Failure::new(UNAVAILABLE, FailureKind::Interrupted.error("interrupted")))
         }
         result = step => result,

@@ -23,13 +23,10 @@ use tepui_service::{
     http::listener::{Listener, ShutdownSignal},
     observability::system,
     security::tls,
-    startup,
+    signals, startup,
     startup_errors::StartupErrors,
 };
-use tokio::{
-    signal::unix::{SignalKind, signal},
-    task::JoinHandle,
-};
+use tokio::task::JoinHandle;
 
 /// A scheduler binary that is configured but not yet started.
 pub trait SchedulerProgram: Sized {
@@ -231,7 +228,7 @@ async fn serve<P: SchedulerProgram>(program: P) -> Result<()> {
     let is_unauthenticated = !config.authority.current().is_enabled();
     let running = tokio::select! {
         running = start_program(program) => running?,
-        signal_result = wait_for_shutdown_signal() => return signal_result,
+        signal_result = signals::wait_for_termination() => return signal_result,
     };
     let address = running.address();
     if is_unauthenticated && !address.ip().is_loopback() {
@@ -249,19 +246,8 @@ async fn serve<P: SchedulerProgram>(program: P) -> Result<()> {
         false => format!("{binary} listens on {scheme}://{address}"),
     });
     tepui_systemd::notify_ready();
-    let signal_result = wait_for_shutdown_signal().await;
+    let signal_result = signals::wait_for_termination().await;
     tracing::info!("stopping");
     running.shutdown().await;
-    signal_result
-}
-
-/// Waits for SIGINT or SIGTERM.
-async fn wait_for_shutdown_signal() -> Result<()> {
-    let mut terminate = signal(SignalKind::terminate()).context("SIGTERM")?;
-    let mut interrupt = signal(SignalKind::interrupt()).context("SIGINT")?;
-    tokio::select! {
-        _ = terminate.recv() => {}
-        _ = interrupt.recv() => {}
-    }
-    Ok(())
+    signal_result.context("cannot handle SIGINT and SIGTERM")
 }
