@@ -57,7 +57,7 @@ pub(crate) async fn lead(
     };
     tokio::select! {
         biased;
-        () = term.lease.lost() => bail!("the leader's lease expired"),
+        () = term.elected.lost() => bail!("the leader's lease expired"),
         failure = term.publish_status(status_changes) => failure,
         failure = term.publish_events(event_queue) => failure,
         failure = leader.run() => failure,
@@ -126,7 +126,7 @@ impl Leader<'_> {
         if !output.writes.is_empty() || output.actions.iter().any(has_effect) {
             self.term.write_records(output.writes).await?;
         }
-        ensure!(self.term.lease.is_held(), "the leader's lease expired");
+        ensure!(self.term.elected.is_leader(), "the leader's lease expired");
         for event in output.events {
             let (pool, text) = (event.pool.as_str(), event.text.as_str());
             match event.kind {

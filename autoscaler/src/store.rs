@@ -8,7 +8,7 @@ use tepui_framework_machine::{RecordWrite, StoredRecord};
 use tepui_model::truncate::truncate_str;
 use tepui_scheduler_api::{
     Error,
-    state::{Commit, Committed, Expect, Lease, State, Written},
+    state::{Commit, Committed, Elected, Expect, State, elect},
 };
 use tokio::{
     sync::{mpsc, watch},
@@ -20,7 +20,7 @@ const RECORDS: &str = "tepui/autoscaler/rows/";
 const STATUS: &str = "tepui/autoscaler/status";
 const EVENTS: &str = "tepui/autoscaler/events";
 
-const CAMPAIGN_INTERVAL: Duration = Duration::from_millis(250);
+const LEADER_LOG_INTERVAL: Duration = Duration::from_secs(1);
 const RESIGN_TIMEOUT: Duration = Duration::from_secs(2);
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 const EVENTS_INTERVAL: Duration = Duration::from_millis(100);
@@ -36,40 +36,26 @@ const MAX_EVENT_TEXT: usize = 1000;
 /// One term as the leader.
 pub(crate) struct Term {
     pub(crate) state: State,
-    pub(crate) lease: Lease,
-    /// The fencing token: the version of [`LEADER`].
-    token: u64,
+    pub(crate) elected: Elected,
 }
 
 impl Term {
     /// Waits until this process is the leader.
     pub(crate) async fn campaign(state: &State, address: &str, ttl: Duration) -> Result<Term> {
-        let mut known_leader = None;
-        loop {
-            if let Some(leader) = state.get(LEADER).await.map_err(add_remedy)? {
-                if known_leader.replace(leader.version) != Some(leader.version) {
-                    let leader = String::from_utf8_lossy(&leader.value);
-                    tracing::info!(leader = &*leader, "standing by");
-                }
-            } else {
-                let lease = state.lease(ttl).await.map_err(add_remedy)?;
-                let claim = state.set_leased(LEADER, address.to_owned(), Expect::Absent, &lease);
-                if let Written::Done(token) = claim.await.map_err(add_remedy)? {
-                    let state = state.clone();
-                    return Ok(Term {
-                        state,
-                        lease,
-                        token,
-                    });
-                }
-            }
-            sleep(CAMPAIGN_INTERVAL).await;
-        }
+        let elected = tokio::select! {
+            biased;
+            elected = elect(state, LEADER, address.to_owned(), ttl) => elected,
+            error = log_leaders(state) => Err(error),
+        };
+        Ok(Term {
+            state: state.clone(),
+            elected: elected.map_err(add_remedy)?,
+        })
     }
 
     /// Lets another process take over at once. If this fails, the lease expires.
     pub(crate) async fn resign(self) {
-        let _ = timeout(RESIGN_TIMEOUT, self.lease.revoke()).await;
+        let _ = timeout(RESIGN_TIMEOUT, self.elected.resign()).await;
     }
 
     /// Stores `writes` in order. Even if there are none, it fails unless this is still the leader.
@@ -101,7 +87,7 @@ impl Term {
     ) -> Result<Infallible> {
         loop {
             let value = encode_status(status.borrow_and_update().clone())?;
-            let commit = Commit::new().set_leased(STATUS, value, &self.lease);
+            let commit = Commit::new().set_leased(STATUS, value, self.elected.lease());
             self.commit(commit).await?;
             sleep(STATUS_INTERVAL).await;
             status.changed().await?;
@@ -132,11 +118,29 @@ impl Term {
     }
 
     async fn commit(&self, commit: Commit) -> Result<()> {
-        let commit = commit.expect(LEADER, Expect::Version(self.token));
+        let commit = commit.expect(LEADER, Expect::Version(self.elected.token()));
         match self.state.commit(commit).await.map_err(add_remedy)? {
             Committed::Done(_) => Ok(()),
             Committed::Unmet(_) => bail!("another process is the leader"),
         }
+    }
+}
+
+/// Logs each leader that a standby sees, until a read fails. The election itself waits silently,
+/// even for masters that cannot be reached.
+async fn log_leaders(state: &State) -> Error {
+    let mut logged = None;
+    loop {
+        match state.get(LEADER).await {
+            Ok(Some(leader)) if logged != Some(leader.version) => {
+                logged = Some(leader.version);
+                let leader = String::from_utf8_lossy(&leader.value);
+                tracing::info!(leader = &*leader, "standing by");
+            }
+            Ok(_) => {}
+            Err(error) => return error,
+        }
+        sleep(LEADER_LOG_INTERVAL).await;
     }
 }
 

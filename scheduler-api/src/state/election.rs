@@ -22,6 +22,11 @@ impl Elected {
         self.version
     }
 
+    /// Returns the leader's lease. Variables that are attached to it are deleted when it ends.
+    pub fn lease(&self) -> &Lease {
+        &self.lease
+    }
+
     /// Returns whether this process is known to be the leader. Check it before every leader-only
     /// action.
     pub fn is_leader(&self) -> bool {
