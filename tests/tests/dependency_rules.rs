@@ -14,6 +14,7 @@ use std::{
 /// Each crate with the workspace crates it may depend on, besides [`COMMON_CRATES`].
 /// `bench` and `tests` may depend on everything, and nothing depends on them.
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
+    ("tepui-commit", &[]),
     ("tepui-errors", &[]),
     ("tepui-safe-fs", &[]),
     ("tepui-text-file", &[]),
@@ -25,6 +26,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("tepui-auth", &["tepui-model"]),
     ("tepui-allocator", &["tepui-model"]),
     ("tepui-state", &["tepui-model"]),
+    ("tepui-marathon-records", &["tepui-model"]),
     ("tepui-replication-node", &[]),
     (
         "tepui-replication",
@@ -61,6 +63,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-master-machine",
         &[
+            "tepui-marathon-records",
             "tepui-model",
             "tepui-auth",
             "tepui-allocator",
@@ -76,6 +79,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-master-query",
         &[
+            "tepui-marathon-records",
             "tepui-master-machine",
             "tepui-safe-fs",
             "tepui-service",
@@ -125,7 +129,11 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     (
         "tepui-marathon-machine",
-        &["tepui-model", "tepui-framework-machine"],
+        &[
+            "tepui-marathon-records",
+            "tepui-model",
+            "tepui-framework-machine",
+        ],
     ),
     (
         "tepui-marathon",
@@ -188,7 +196,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "tepui-tls",
         ],
     ),
-    ("tepui-endpoints", &["tepui-model", "tepui-state"]),
+    (
+        "tepui-endpoints",
+        &["tepui-marathon-records", "tepui-model", "tepui-state"],
+    ),
     (
         "tepui-discovery",
         &[
@@ -205,6 +216,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-cli",
         &[
+            "tepui-marathon-records",
             "tepui-autoscaler",
             "tepui-framework-machine",
             "tepui-tosca",
@@ -238,7 +250,7 @@ const DISCOVERY_CRATES: &[&str] = &[
 ];
 
 /// Crates that any other crate may depend on.
-const COMMON_CRATES: &[&str] = &["tepui-text-file", "tepui-systemd"];
+const COMMON_CRATES: &[&str] = &["tepui-commit", "tepui-text-file", "tepui-systemd"];
 
 /// Crates that may depend on any other crate.
 const TOP_LEVEL_CRATES: &[&str] = &["tepui-bench", "tepui-fuzz", "tepui-tests"];
@@ -257,6 +269,7 @@ const PURE_CRATES: &[(&str, &str)] = &[
     ("tepui-agent-machine", "agent/machine"),
     ("tepui-scheduler-machine", "scheduler-api/machine"),
     ("tepui-framework-machine", "frameworks/runtime/machine"),
+    ("tepui-marathon-records", "frameworks/marathon/records"),
     ("tepui-marathon-machine", "frameworks/marathon/machine"),
     ("tepui-chronos-machine", "frameworks/chronos/machine"),
     ("tepui-autoscaler-machine", "autoscaler/machine"),

@@ -9,7 +9,6 @@ pub mod balancer;
 mod drain;
 pub mod host_monitor;
 mod marathon_records;
-mod pod_definition;
 pub mod prometheus;
 pub mod route_list;
 mod row_tasks;

@@ -1,6 +1,6 @@
 //! Finds the task records behind a row: one task, or the tasks of a pod instance.
 
-use crate::marathon_records::{InstanceRecord, TaskId};
+use tepui_marathon_records::{InstanceSummary, id::TaskId};
 use tepui_model::{id, wire::TaskState};
 use tepui_state::{ClusterState, TaskRecord};
 
@@ -35,7 +35,7 @@ impl<'a> RowTasks<'a> {
         state: &'a ClusterState,
         framework: &str,
         row: TaskId<'_>,
-        instance: Option<&InstanceRecord>,
+        instance: Option<&InstanceSummary>,
     ) -> Option<RowTasks<'a>> {
         if row.name.is_some() {
             return None;

@@ -5,7 +5,7 @@ use crate::{
     Agent, DrainState, EndpointState, Framework, Masters, Protocol, Service, ServicePort, Table,
     Task, Version,
     drain::Balancers,
-    marathon_records::{self, InstanceRecord, Record, Records, TaskId},
+    marathon_records::{self, Records},
     row_tasks::RowTasks,
     table::put,
     task_row::{self, RowSource},
@@ -15,6 +15,11 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
     sync::Arc,
+};
+use tepui_marathon_records::{
+    InstanceSummary,
+    id::TaskId,
+    keys::{self, RecordKey},
 };
 use tepui_model::{agent::Host, id::AgentId, log, wire};
 use tepui_state::{AgentRecord, ClusterState, is_being_removed};
@@ -295,8 +300,8 @@ impl EndpointTracker {
         dirty
             .services
             .extend(self.balancers.apply(owner, name, values[1]));
-        let Some((scheduler, record)) = marathon_records::parse_name(name) else {
-            if name.ends_with("/framework") {
+        let Some((scheduler, record)) = keys::parse_variable(name) else {
+            if name.ends_with(keys::FRAMEWORK_ID) {
                 let ids = values
                     .into_iter()
                     .flatten()
@@ -309,7 +314,7 @@ impl EndpointTracker {
             return;
         };
         match record {
-            Record::App(app) => {
+            RecordKey::App(app) => {
                 dirty.apps.insert((framework.clone(), app.to_owned()));
                 // An abandoned task is kept only while its app wants instances.
                 let tasks = self.services.get(&service_key(framework, app));
@@ -318,11 +323,11 @@ impl EndpointTracker {
                     .tasks
                     .extend(stranded.map(|it| (framework.clone(), it.clone())));
             }
-            Record::Instance(instance) => {
+            RecordKey::Instance(instance) => {
                 let records = values
                     .into_iter()
                     .flatten()
-                    .filter_map(InstanceRecord::parse);
+                    .filter_map(InstanceSummary::parse);
                 dirty
                     .tasks
                     .extend(records.map(|it| (framework.clone(), it.row_id(instance).into())));

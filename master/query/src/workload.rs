@@ -4,7 +4,10 @@
 //! has to be stored for a task, and tasks of earlier releases are recognized too.
 
 use crate::records;
-use tepui_master_machine::model::id::Uuid;
+use tepui_marathon_records::{
+    VERSION_VARIABLE,
+    id::{service_id, service_prefix},
+};
 use tepui_state::TaskRecord;
 
 /// Returns the ID of the service that a task belongs to: `/shop/web` for
@@ -23,32 +26,10 @@ pub fn job_of(task_id: &str) -> Option<&str> {
     parts.next().filter(|it| !it.is_empty())
 }
 
-/// Returns the service's ID in the form that starts its task IDs: `shop_web`.
-pub(crate) fn service_prefix(task_id: &str) -> Option<&str> {
-    // Parsed from the end, because a service's name may contain dots and `instance-`.
-    let (rest, incarnation) = task_id.rsplit_once('.')?;
-    let (instance, _container) = rest.rsplit_once('.')?;
-    let (prefix, instance) = instance.rsplit_once('.')?;
-    Uuid::parse(instance.strip_prefix("instance-")?)?;
-    incarnation.parse::<u32>().ok()?;
-    // A job's arguments end its task IDs, and may look like the above. Services have no colon.
-    (!prefix.is_empty() && !prefix.contains(':')).then_some(prefix)
-}
-
-/// Converts `shop_web` to `/shop/web`. This is exact, because service IDs contain no `_`.
-pub(crate) fn service_id(prefix: &str) -> String {
-    let mut id = String::with_capacity(prefix.len() + 1);
-    for segment in prefix.split('_') {
-        id.push('/');
-        id.push_str(segment);
-    }
-    id
-}
-
 /// Returns the version of the service's definition that a task was launched with.
 pub(crate) fn service_version(task: &TaskRecord) -> Option<&str> {
     service_prefix(task.task_id.as_str())?;
-    records::environment_variable(task.info_payload(), "MARATHON_APP_VERSION")
+    records::environment_variable(task.info_payload(), VERSION_VARIABLE)
 }
 
 /// What a task is an instance or run of, within its framework.

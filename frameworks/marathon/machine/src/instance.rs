@@ -4,13 +4,13 @@ use crate::{App, PathId, Version};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt, sync::Arc};
 use tepui_framework_machine::{Timestamp, constraint::AgentFields};
+use tepui_marathon_records::id::{
+    APP_TASK_NAME, INSTANCE_SEPARATOR, TaskId, format_task_id, parse_instance_id, service_id,
+};
 use tepui_model::id::Uuid;
 
 /// The result of one health check for an instance.
 pub use tepui_framework_machine::health::HealthCheckState;
-
-/// Stands in an app's task IDs where a pod's have the container name.
-pub(crate) const APP_TASK_NAME: &str = "_app";
 
 /// The ID of an instance, stable across restarts of its task: `shop_web.instance-<uuid>`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -29,7 +29,7 @@ impl InstanceId {
 
     /// Returns the task ID of a pod's container: `shop_web.instance-<uuid>.<container>.1`.
     pub fn container_task_id(&self, container: &str, incarnation: u32) -> String {
-        format!("{self}.{container}.{incarnation}")
+        format_task_id(self, Some(container), incarnation).to_string()
     }
 
     /// Returns the ID of a pod instance's executor: `instance-shop_web.<uuid>`. A relaunch appends
@@ -47,18 +47,19 @@ impl InstanceId {
     /// bare instance ID has incarnation 0. Returns `None` for IDs in any other format.
     pub fn from_task_id(id: &str) -> Option<(InstanceId, u32)> {
         let of_task = || {
-            let (rest, incarnation) = id.rsplit_once('.')?;
-            let (instance, _container) = rest.rsplit_once('.')?;
-            Some((InstanceId::parse(instance)?, incarnation.parse().ok()?))
+            let task = TaskId::split(id)?;
+            Some((
+                InstanceId::parse(task.instance)?,
+                task.incarnation.parse().ok()?,
+            ))
         };
         of_task().or_else(|| Some((InstanceId::parse(id)?, 0)))
     }
 
     fn parse(id: &str) -> Option<InstanceId> {
-        let (app, uuid) = id.rsplit_once(".instance-")?;
-        let uuid = Uuid::parse(uuid).filter(|_| uuid.len() == 36)?;
+        let (prefix, uuid) = parse_instance_id(id)?;
         Some(InstanceId {
-            app: PathId::new(&format!("/{}", app.replace('_', "/"))),
+            app: PathId::new(&service_id(prefix)),
             uuid: u128::from_be_bytes(*uuid.as_bytes()),
         })
     }
@@ -67,7 +68,11 @@ impl InstanceId {
 impl fmt::Display for InstanceId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let uuid = Uuid(self.uuid.to_be_bytes());
-        write!(f, "{}.instance-{uuid}", self.app.to_task_id_prefix())
+        write!(
+            f,
+            "{}{INSTANCE_SEPARATOR}{uuid}",
+            self.app.to_task_id_prefix()
+        )
     }
 }
 

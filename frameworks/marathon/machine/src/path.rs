@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use std::{borrow::Borrow, fmt, sync::Arc};
+use tepui_marathon_records::id::task_id_prefix;
 
 /// Maximum length of a path. Paths are part of record names, and every group along a path has its
 /// own record.
@@ -88,7 +89,7 @@ impl PathId {
     /// Returns the form that starts task IDs: `shop_web`. It is reversible, because segments
     /// contain no `_`.
     pub fn to_task_id_prefix(&self) -> String {
-        self.0.trim_start_matches('/').replace('/', "_")
+        task_id_prefix(&self.0)
     }
 
     /// Returns the Mesos task name: `web.shop`.

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use prost::Message;
+use tepui_marathon_records::keys;
 use tepui_model::executor::ExecutorInfo;
 use tepui_model::id::Principal;
 use tepui_model::task::TaskInfo;
@@ -116,7 +117,7 @@ impl Machine {
     fn read_secret(&self, accept: &mut AcceptContext, name: &str) -> Result<Bytes, String> {
         let store = &self.config.secret_store;
         let namespace = store.principal.as_ref().map_or("", Principal::as_str);
-        let variable = format!("{}/rows/secrets/{name}", store.framework_name);
+        let variable = keys::variable(&store.framework_name, &keys::secret(name));
         let Some(record) = self.state.variable(namespace, &variable) else {
             let owner = store.principal.as_ref();
             return Err(format!(

@@ -5,6 +5,7 @@ use super::event::{EventLevel, HistoryEvent};
 use crate::{autoscaler, records};
 use serde::Deserialize;
 use std::sync::Arc;
+use tepui_marathon_records::keys::FRAMEWORK_ID;
 use tepui_master_machine::model::{
     log,
     truncate::{MAX_NAME, truncate_str},
@@ -72,7 +73,7 @@ pub(super) fn reporting_framework(
     variable: &log::Variable,
 ) -> Option<Arc<log::Framework>> {
     let name = variable.name.strip_suffix("/events")?;
-    let id_variable = format!("{name}/framework");
+    let id_variable = format!("{name}{FRAMEWORK_ID}");
     let id = state.variable(&variable.principal, &id_variable)?;
     let framework = state.framework_by_str(str::from_utf8(&id.value).ok()?)?;
     let is_owner = variable.principal == framework.principal || variable.principal.is_empty();

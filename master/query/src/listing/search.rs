@@ -11,8 +11,9 @@ use super::{
 use crate::{
     json::JsonWriter,
     view::authorization::Approver,
-    workload::{Workload, job_of, service_prefix},
+    workload::{Workload, job_of},
 };
+use tepui_marathon_records::id::{service_prefix, task_id_prefix};
 
 /// Maximum number of search results.
 const MAX_RESULTS: usize = 20;
@@ -72,7 +73,7 @@ fn search_list<'a, R: ListRow>(
     names: fn(&R) -> [&str; 2],
     detail: fn(&ListingTables, &R) -> String,
 ) -> Vec<SearchHit<'a>> {
-    let service_query = query.trim_start_matches('/').replace('/', "_");
+    let service_query = task_id_prefix(query);
     let candidates = R::all(tables).filter_map(|row| {
         let qualities = names(row).map(|it| match_quality(it, query));
         let task = row.as_task();

@@ -11,7 +11,6 @@ use super::{
 use crate::{
     json::JsonWriter,
     view::{authorization::Approver, totals::holds_resources},
-    workload::{service_id, service_prefix},
 };
 use parking_lot::{Mutex, MutexGuard};
 use serde::Deserialize;
@@ -19,6 +18,7 @@ use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::atomic::{AtomicBool, Ordering},
 };
+use tepui_marathon_records::id::{service_id, service_prefix};
 use tepui_master_machine::model::AgentId;
 
 const SERIES_NAMES: [&str; 5] = [

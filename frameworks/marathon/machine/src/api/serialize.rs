@@ -11,6 +11,7 @@ use crate::{
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use std::{collections::BTreeMap, sync::Arc};
 use tepui_framework_machine::Timestamp;
+use tepui_marathon_records::id::{APP_TASK_NAME, format_task_id};
 use tepui_model::id::Uuid;
 
 /// An app definition with the fields selected by `embed`.
@@ -211,7 +212,7 @@ pub(super) struct InstanceTaskId<'a>(pub(super) &'a InstanceId, pub(super) u32);
 
 impl std::fmt::Display for InstanceTaskId<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}._app.{}", self.0, self.1)
+        format_task_id(self.0, Some(APP_TASK_NAME), self.1).fmt(f)
     }
 }
 

@@ -3,6 +3,7 @@
 use super::{LaunchContext, MissingSecret, ports::AssignedPort, resolve_secret};
 use crate::definition::{EnvValue, NetworkMode, Pod, PodContainer};
 use std::collections::BTreeMap;
+use tepui_marathon_records::VERSION_VARIABLE;
 use tepui_model::wire::{Environment, environment::Variable};
 
 /// A label is omitted if its value or its prefixed name reaches this length.
@@ -122,7 +123,7 @@ fn instance_variables(launch: &LaunchContext<'_>) -> BTreeMap<String, String> {
     let mut set = |name: &str, value: String| drop(variables.insert(name.to_owned(), value));
     set("HOST", launch.hostname.to_owned());
     set("MARATHON_APP_ID", launch.app.id.to_string());
-    set("MARATHON_APP_VERSION", launch.app.version.to_string());
+    set(VERSION_VARIABLE, launch.app.version.to_string());
     if let Some(enforces) = launch.enforces_role {
         set("MARATHON_APP_ENFORCE_GROUP_ROLE", enforces.to_string());
     }

@@ -8,6 +8,7 @@ use crate::{
     launch,
 };
 use tepui_framework_machine::Timestamp;
+use tepui_marathon_records::id::format_task_id;
 use tepui_model::{truncate::truncate_str, wire::TaskStatus};
 
 /// Termination messages are stored with the instance, and are truncated to this length.
@@ -75,7 +76,7 @@ impl Instance {
     /// whole is identified instead, as in the endpoint table: `shop_web.instance-<uuid>.1`.
     pub fn task_id(&self) -> String {
         match self.app.is_pod() {
-            true => format!("{}.{}", self.id, self.incarnation),
+            true => format_task_id(&self.id, None, self.incarnation).to_string(),
             false => self.id.task_id(self.incarnation),
         }
     }

@@ -4,7 +4,7 @@ use super::MarathonScheduler;
 use crate::{
     Instance,
     event::MarathonEvent,
-    instance::{APP_TASK_NAME, Condition, Goal, InstanceId, TaskFailure},
+    instance::{Condition, Goal, InstanceId, TaskFailure},
     launch,
 };
 use std::sync::Arc;
@@ -12,6 +12,7 @@ use tepui_framework_machine::{
     Timestamp,
     task_outcome::{self, TaskOutcome},
 };
+use tepui_marathon_records::id::{APP_TASK_NAME, TaskId};
 use tepui_model::{
     truncate::{MAX_MESSAGE, truncate_str},
     wire::{TaskState, TaskStatus, task_status::Reason},
@@ -54,7 +55,9 @@ impl MarathonScheduler {
         let Some(instance) = self.instance(&id).cloned() else {
             return self.handle_unknown_task_status(status, condition, Some(id));
         };
-        let name = task_id.rsplit('.').nth(1).unwrap_or_default();
+        let name = TaskId::split(task_id)
+            .and_then(|task| task.name)
+            .unwrap_or_default();
         let container = instance.containers.iter().position(|it| it.name == name);
         let is_current = instance.incarnation == incarnation
             && instance.condition.has_task()

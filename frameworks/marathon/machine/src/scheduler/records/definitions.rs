@@ -1,6 +1,6 @@
 //! Records of apps, groups and root group changes.
 
-use super::{APPS, CHANGES, DEFINITIONS, GROUPS, to_json};
+use super::{APPS, CHANGES, GROUPS, to_json};
 use crate::{
     App, PathId, Version, definition,
     state::{Group, RootGroupChanges, ValueChange},
@@ -8,6 +8,7 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
 use tepui_framework_machine::{RecordWrite, StoredRecord};
+use tepui_marathon_records::keys;
 
 /// The current version of an app.
 #[derive(Debug, Serialize, Deserialize)]
@@ -55,7 +56,7 @@ impl From<GroupRecord> for Group {
 }
 
 pub fn definition_record_name(id: &PathId, version: Version) -> String {
-    format!("{DEFINITIONS}{id}@{version}")
+    keys::definition(id.as_str(), version)
 }
 
 pub fn changes_record_name(version: Version) -> String {

@@ -26,26 +26,21 @@ pub(super) use instances::{
     FailureRecord, InstanceRecord, OrphanedReservationRecord, encode_failure, failure_record_name,
     write_for_instance,
 };
+pub(super) use tepui_marathon_records::keys::{
+    APPS, INSTANCES, SECRETS, secret as secret_record_name,
+};
 
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 use tepui_framework_machine::{InvalidRecord, StoredRecord};
 
-/// Record name prefixes, one per kind of record.
-pub(super) const DEFINITIONS: &str = "definitions";
-pub(super) const APPS: &str = "apps";
+/// Name prefixes of the records that only the scheduler reads.
 pub(super) const GROUPS: &str = "groups";
 pub(super) const CHANGES: &str = "changes/";
-pub(super) const INSTANCES: &str = "instances/";
 pub(super) const DEPLOYMENTS: &str = "deployments/";
 pub(super) const PROGRESS: &str = "progress/";
 pub(super) const FAILURES: &str = "failures";
 pub(super) const RELEASED: &str = "released/";
-pub(super) const SECRETS: &str = "secrets/";
-
-pub(super) fn secret_record_name(name: &str) -> String {
-    format!("{SECRETS}{name}")
-}
 
 /// Serializes a value whose serialization cannot fail.
 fn to_json(value: &impl Serialize) -> Bytes {
@@ -66,5 +61,7 @@ pub(super) fn invalid_record(record: &StoredRecord, reason: impl ToString) -> In
     }
 }
 
+#[cfg(test)]
+mod reader_tests;
 #[cfg(test)]
 mod stored_format_tests;

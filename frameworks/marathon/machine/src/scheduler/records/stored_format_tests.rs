@@ -16,6 +16,7 @@ use tepui_format_test::{Coverage, Sample, assert_fields_vary, assert_variants, s
 use tepui_framework_machine::{
     Instant, Now, RecordWrite, Timestamp, constraint::ConstraintOperator,
 };
+use tepui_marathon_records::keys::DEFINITIONS;
 
 const SAMPLES: &str = include_str!("../../../tests/golden/stored_format.jsonl");
 
@@ -28,13 +29,13 @@ fn stored_record(sample: &Sample) -> StoredRecord {
     }
 }
 
-fn sample_records(prefix: &str) -> Vec<StoredRecord> {
+pub(super) fn sample_records(prefix: &str) -> Vec<StoredRecord> {
     let mut records: Vec<StoredRecord> = samples(SAMPLES).iter().map(stored_record).collect();
     records.retain(|record| record.name.starts_with(prefix));
     records
 }
 
-fn sample_apps() -> Vec<App> {
+pub(super) fn sample_apps() -> Vec<App> {
     let read = |record: &StoredRecord| definition::from_record(&record.value).unwrap();
     sample_records(DEFINITIONS).iter().map(read).collect()
 }

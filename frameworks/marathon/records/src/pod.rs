@@ -9,7 +9,7 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> + Clone {
     list.as_array().into_iter().flatten()
 }
 
-/// Returns the fields of an app definition that affect the table, given a pod's definition.
+/// Returns the fields of an app definition that affect its endpoints, given a pod's definition.
 pub(crate) fn as_app(pod: &Value) -> Value {
     let containers = items(&pod["containers"]);
     let endpoints: Vec<&Value> = (containers.clone())

@@ -1,0 +1,85 @@
+//! Reads the records of an app or pod: its definitions, and which of them is current.
+
+use crate::pod;
+use serde::Deserialize;
+use serde_json::Value;
+use std::{borrow::Cow, collections::BTreeMap};
+
+/// Returns the version in a record under [`APPS`](crate::keys::APPS).
+pub fn current_version(value: &[u8]) -> Option<String> {
+    let record: Value = serde_json::from_slice(value).ok()?;
+    record["version"].as_str().map(str::to_owned)
+}
+
+/// The fields of a definition that affect its endpoints. A pod is described in an app's terms.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct DefinitionSummary {
+    /// The desired number of instances.
+    pub instances: u32,
+    /// The service's labels.
+    pub labels: BTreeMap<String, String>,
+    /// The user that its tasks run as, if not the framework's.
+    pub user: Option<String>,
+    /// The definition's version.
+    pub version: Option<String>,
+    /// The health checks, as in the Marathon API.
+    pub health_checks: Vec<Value>,
+    autoscale: Value,
+    port_definitions: Option<Vec<PortSummary>>,
+    container: Option<ContainerPorts>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct ContainerPorts {
+    port_mappings: Option<Vec<PortSummary>>,
+}
+
+/// A port definition, a port mapping or a pod's endpoint.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct PortSummary {
+    /// The port's name.
+    pub name: Option<String>,
+    /// `tcp` (the default), `udp` or `udp,tcp`.
+    pub protocol: Option<String>,
+    /// The port of the balancers, or 0 for none.
+    #[serde(alias = "port")]
+    pub service_port: u32,
+    /// The port's labels.
+    pub labels: BTreeMap<String, String>,
+}
+
+/// The record of a pod. It does not parse as an app's.
+#[derive(Deserialize)]
+struct PodRecord {
+    pod: Value,
+}
+
+impl DefinitionSummary {
+    /// Returns the JSON text of an app or pod, and its fields.
+    pub fn parse(value: &[u8]) -> Option<(Cow<'_, str>, DefinitionSummary)> {
+        let text = std::str::from_utf8(value).ok()?;
+        if let Ok(app) = serde_json::from_str(text) {
+            return Some((text.into(), app));
+        }
+        let PodRecord { pod } = serde_json::from_str(text).ok()?;
+        let app = serde_json::from_value(pod::as_app(&pod)).ok()?;
+        Some((pod.to_string().into(), app))
+    }
+
+    /// Returns the ports, in definition order.
+    pub fn ports(&self) -> &[PortSummary] {
+        let mappings = || self.container.as_ref()?.port_mappings.as_deref();
+        self.port_definitions
+            .as_deref()
+            .or_else(mappings)
+            .unwrap_or_default()
+    }
+
+    /// Returns whether the service is scaled by the request rate that balancers report.
+    pub fn needs_request_rate(&self) -> bool {
+        self.autoscale["requestsPerSecond"].is_number()
+    }
+}

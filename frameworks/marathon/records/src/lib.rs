@@ -1,0 +1,19 @@
+//! What `tepui-marathon` shares with the masters, service discovery and the CLI: its task IDs
+//! ([`id`]), the names of its records ([`keys`]), and readers for the records that affect endpoints.
+//!
+//! A master may be older or newer than the scheduler, so the readers take only the fields that they
+//! need and ignore unknown ones. A new service field needs no change here.
+//! `frameworks/marathon/machine/src/scheduler/records/reader_tests.rs` compares them with what the
+//! scheduler writes.
+
+mod definition;
+pub mod id;
+mod instance;
+pub mod keys;
+mod pod;
+
+pub use definition::{DefinitionSummary, PortSummary, current_version};
+pub use instance::InstanceSummary;
+
+/// The environment variable of a task that holds the version of its definition.
+pub const VERSION_VARIABLE: &str = "MARATHON_APP_VERSION";
