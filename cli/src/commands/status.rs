@@ -16,6 +16,7 @@ use crate::{
 use anyhow::Result;
 use serde_json::{Value, json};
 use std::{process::ExitCode, time::Duration};
+use tepui_marathon_records::id::INSTANCE_SEPARATOR;
 use tepui_operator_api::{Api, list, text};
 use tokio::time::timeout;
 
@@ -69,7 +70,8 @@ pub(crate) async fn run(context: &Context, options: StatusOptions) -> Result<Exi
     let exact = |it: &&Value| text(it, "id") == name || text(it, "name") == name;
     let exact: Vec<&Value> = results.iter().filter(exact).collect();
     // The tasks of a service carry its name, and must not hide it.
-    let is_instance = |it: &&Value| text(it, "id").contains(".instance-") && text(it, "id") != name;
+    let is_instance =
+        |it: &&Value| text(it, "id").contains(INSTANCE_SEPARATOR) && text(it, "id") != name;
     // Scripts that look up a task by its name still get the task.
     let is_task_lookup = context.json && !exact.is_empty();
     if !is_task_lookup

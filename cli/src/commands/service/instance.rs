@@ -2,6 +2,7 @@
 
 use crate::time_format;
 use serde_json::Value;
+use tepui_marathon_records::id::TaskId;
 use tepui_operator_api::{is_terminal, text};
 
 /// Returns the elements of an array field, or nothing if the field is missing.
@@ -14,16 +15,9 @@ pub(super) fn instance_id(task_id: &str) -> &str {
     launch_id(task_id).0
 }
 
-/// Returns a task's instance ID and incarnation, which the containers of a pod share. A task ID is
-/// `INSTANCE.CONTAINER.INCARNATION`, where an app's container is `_app`.
+/// Returns a task's instance ID and incarnation, which the containers of a pod share.
 pub(super) fn launch_id(task_id: &str) -> (&str, &str) {
-    let mut parts = task_id.rsplitn(3, '.');
-    match (parts.next(), parts.next(), parts.next()) {
-        (Some(incarnation), _, Some(instance)) if incarnation.parse::<u32>().is_ok() => {
-            (instance, incarnation)
-        }
-        _ => (task_id, ""),
-    }
+    TaskId::split(task_id).map_or((task_id, ""), |task| (task.instance, task.incarnation))
 }
 
 /// Returns the names of a pod's containers; none for an app.
