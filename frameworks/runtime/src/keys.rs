@@ -30,6 +30,14 @@ impl StateKeys {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use tepui_marathon_records::keys::{FRAMEWORK_ID, variable};
+
+    #[test]
+    fn masters_read_the_same_variables() {
+        let keys = StateKeys::new("a");
+        assert_eq!(keys.framework_id, format!("a{FRAMEWORK_ID}"));
+        assert_eq!(keys.records_prefix, variable("a", ""));
+    }
 
     #[test]
     fn stored_variable_names_are_unchanged() {
