@@ -228,7 +228,7 @@ async fn serve<P: SchedulerProgram>(program: P) -> Result<()> {
     let is_unauthenticated = !config.authority.current().is_enabled();
     let running = tokio::select! {
         running = start_program(program) => running?,
-        signal_result = signals::wait_for_termination() => return signal_result,
+        signal_result = signals::wait_for_termination() => return signal_result.context("cannot handle SIGINT and SIGTERM"),
     };
     let address = running.address();
     if is_unauthenticated && !address.ip().is_loopback() {
