@@ -176,6 +176,7 @@ fn a_task_gets_a_node_that_a_standby_removes_when_it_is_idle() -> Result<()> {
         let response = http::send(address, "GET", "/health", &[], &[])?;
         Ok((response.status == 200).then_some(()))
     })?;
+    second.wait_for_output("standing by")?;
     drop(first);
     wait_for_metric(address, r#"nodes{pool="w",state="running"}"#, 1.0)?;
     ensure!(nodes.agents() == agents);
