@@ -174,6 +174,16 @@ agent)
         TEPUI_ELSE_RESOURCES=$(share_of_host "$@") || fail "HOST_SHARE: expected INDEX/COUNT with at most 100 agents, such as 1/3"
         export TEPUI_ELSE_RESOURCES
     fi
+    # The agent API runs commands as root, so other hosts need an account for it, unless a flag turns that off.
+    if ! setting authenticate_http_readwrite "$@" >/dev/null && TEPUI_CHECK=true tepui-agent "$@" 2>&1 | grep -q 'the agent is open'; then
+        export TEPUI_ELSE_AUTHENTICATE_HTTP_READWRITE=true
+        if ! setting http_credentials "$@" >/dev/null; then
+            say "the agent API admits only the account ${PRINCIPAL:-root}; set MESOS_HTTP_CREDENTIALS for others"
+            [ -n "${SECRET:-}" ] || SECRET=$(cat /proc/sys/kernel/random/uuid)
+            printf '{"credentials": [%s]}' "$(credential)" | save accounts
+            export TEPUI_ELSE_HTTP_CREDENTIALS="$state.accounts"
+        fi
+    fi
     check_at "$(setting ip "$@" || echo 127.0.0.1)" "$(setting port "$@" || echo 5051)" /health
     set -- tepui-agent "$@"
     ;;

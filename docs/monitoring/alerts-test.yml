@@ -148,6 +148,19 @@ tests:
             exp_annotations:
               summary: 'Agent a is running but not registered'
               description: 'The agent receives no tasks until it registers. Check its log for the reason.'
+  - name: agent is open
+    interval: 1m
+    input_series:
+      - { series: 'tepui_agent_open{instance="a"}', values: '1x5' }
+      - { series: 'tepui_agent_open{instance="b"}', values: '0x5' }
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: TepuiAgentOpen
+        exp_alerts:
+          - exp_labels: { severity: 'critical', instance: 'a' }
+            exp_annotations:
+              summary: 'Agent a is open to unauthenticated clients'
+              description: 'Its API runs commands on the host. Set --http_credentials and --authenticate_http_readwrite.'
   - name: containers fail to launch
     interval: 1m
     input_series:

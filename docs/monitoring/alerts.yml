@@ -74,6 +74,12 @@ groups:
         annotations:
           summary: Agent {{ $labels.instance }} is running but not registered
           description: The agent receives no tasks until it registers. Check its log for the reason.
+      - alert: TepuiAgentOpen
+        expr: tepui_agent_open == 1
+        labels: { severity: critical }
+        annotations:
+          summary: Agent {{ $labels.instance }} is open to unauthenticated clients
+          description: Its API runs commands on the host. Set --http_credentials and --authenticate_http_readwrite.
       - alert: TepuiContainersDoNotStart
         expr: increase(tepui_agent_container_launch_errors_total[10m]) > 5
         labels: { severity: warning }

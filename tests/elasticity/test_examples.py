@@ -130,6 +130,7 @@ class Examples(unittest.TestCase):
         self.assertEqual(run("sh", stdin=script), "daemon-reload\nenable --now tepui-agent\n")
         [drop_in] = self.directory.glob("etc/systemd/system/tepui-agent.service.d/*.conf")
         self.assertEqual(drop_in.read_text(), "[Service]\nRestart=on-failure\n")
+        self.assertIn("accounts.json", (self.directory / "etc/tepui-agent/http_credentials").read_text())
         self.check_flags(
             {it.name: it.read_text().rstrip("\n") for it in (self.directory / "etc/tepui-agent").iterdir()}
         )

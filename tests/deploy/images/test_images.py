@@ -346,6 +346,8 @@ class Containers(Case):
             CHRONOS_ENABLE_FEATURES=gpu_resources"""
         chronos = self.start("chronos", "chronos", env=chronos_env)
         wait_healthy(master, agent, marathon, chronos)
+        with self.assertRaisesRegex(OSError, "401"):
+            http(f"http://{self.ip}:5051/api/v1", {"type": "GET_HEALTH"})
         self.run_app(f"http://{ip}:8081", account=f"admin:{SECRET}")
         wait_for("Chronos", lambda: http(f"http://{ip}:4401/v1/scheduler/jobs") == [])
         self.assertEqual(http(f"http://{ip}:5050/state", account="admin:secret")["cluster"], "IndigoCluster")
@@ -380,6 +382,9 @@ class Containers(Case):
         self.start("marathon", "marathon", env=f"LIBPROCESS_IP={self.ip}\nMARATHON_MASTER={masters}\n{account}")
         self.start("chronos", "chronos", env=f"CHRONOS_MASTER={masters}\n{account}")
         self.run_app(f"http://{self.ip}:8080")
+        with self.assertRaisesRegex(OSError, "401"):
+            http(f"http://{self.ip}:5051/api/v1", {"type": "GET_HEALTH"})
+        http(f"http://{self.ip}:5051/api/v1", {"type": "GET_HEALTH"}, account=f"ops:{SECRET}")
         wait_for(
             "both schedulers",
             lambda: [it["principal"] for it in http(f"http://{masters}/frameworks")["frameworks"]] == ["ops"] * 2,
