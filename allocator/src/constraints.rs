@@ -12,7 +12,7 @@ use regex_automata::{
 use tepui_model::{
     Role,
     attribute::AttributeValue,
-    bounded_regex::check_complexity,
+    bounded_regex::{check_case_folding, check_complexity},
     truncate::{MAX_NAME, truncate_str},
     wire::scheduler::{
         AttributeConstraint, OfferConstraints,
@@ -118,6 +118,7 @@ fn compile(expression: &str) -> Result<Regex, String> {
         .utf8_empty(false)
         .onepass(false);
     let is_ascii = expression.is_ascii();
+    check_case_folding(expression, !is_ascii)?;
     let build = |expression: &str| {
         let syntax = syntax::Config::new().unicode(!is_ascii).utf8(false);
         let mut builder = Regex::builder();
@@ -358,6 +359,21 @@ impl Selector {
             Selector::Region => text(domain.map(|it| &*it.region)),
             Selector::Zone => text(domain.map(|it| &*it.zone)),
             Selector::Unknown => SelectedValue::Missing,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::compile;
+
+    #[test]
+    fn ascii_patterns_use_no_unicode_tables() {
+        assert!(compile("(?i)rac[a-z]").unwrap().is_match("RACK"));
+        assert!(!compile("(?i)k").unwrap().is_match("\u{212a}"));
+        assert!(!compile(r"\d").unwrap().is_match("\u{661}"));
+        for refused in [r"\p{L}", "(?iu)[a-z]", "(?i)[a-\u{fc}]"] {
+            assert!(compile(refused).is_err(), "{refused}");
         }
     }
 }

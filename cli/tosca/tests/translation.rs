@@ -333,6 +333,11 @@ fn inputs_are_checked_by_type_and_constraints() {
             "long",
         ),
         ("type: string, constraints: [pattern: 'a|b+']", "bb", "ab"),
+        (
+            "type: string, constraints: [pattern: '(?i)web']",
+            "WEB",
+            "db",
+        ),
     ] {
         let case = Case {
             inputs: &format!("x: {{{definition}}}"),

@@ -78,6 +78,7 @@ fn mesos_flags_filter_and_name_tasks() {
     for (filter, is_listed) in [
         ("--whitelist ^x --whitelist ^big-", true),
         ("--whitelist ^x", false),
+        ("--whitelist (?i)^BIG-", true),
         ("--whitelist big --blacklist v1$", false),
         ("--fw_whitelist mara", true),
         ("--fw-blacklist mara", false),

@@ -73,12 +73,14 @@ impl ConstraintPattern {
     /// long. Syntax errors are reported by [`ConstraintPattern::new`] instead.
     ///
     /// # Errors
-    /// The expression is too long, or its repetition counts are too high.
+    /// The expression is too long, repeats too much, or ignores case in a Unicode class.
     pub fn check_complexity(expression: &str) -> Result<(), PatternError> {
-        bounded_regex::check_complexity(expression).map_err(|reason| PatternError {
-            expression: truncate_str(expression, MAX_NAME).into_owned(),
-            reason,
-        })
+        bounded_regex::check_complexity(expression)
+            .and_then(|()| bounded_regex::check_case_folding(expression, false))
+            .map_err(|reason| PatternError {
+                expression: truncate_str(expression, MAX_NAME).into_owned(),
+                reason,
+            })
     }
 
     /// Compiles an expression.
@@ -157,6 +159,8 @@ mod tests {
             ("slow|old", "old", true),
             (r"\d+", "\u{0661}", false),
             ("(?i)Rack", "rACK", true),
+            ("(?i)k", "\u{212a}", false),
+            ("(?i)\u{fc}", "\u{dc}", false),
             (r"10\.0\.[0-9&&[^5]]\.1", "10.0.4.1", true),
             (".*", "\u{fc}ber", true),
             ("", "", true),
@@ -173,7 +177,7 @@ mod tests {
         for (number, pattern) in all.iter().enumerate() {
             assert!(pattern.is_match(&format!("node-{number}")) && !pattern.is_match("node"));
         }
-        assert!(REGEX_CACHE.lock().unwrap().len() <= MAX_CACHED_PATTERNS);
+        assert!(REGEX_CACHE.lock().len() <= MAX_CACHED_PATTERNS);
     }
 
     #[test]
@@ -192,6 +196,8 @@ mod tests {
             let error = ConstraintPattern::new(expression).unwrap_err().to_string();
             assert!(error.contains(reason), "{error}");
         }
+        assert!(ConstraintPattern::new(r"\p{L}").is_err());
+        assert!(ConstraintPattern::check_complexity("(?iu)[a-z]").is_err());
         // The same characters are accepted when escaped or inside a class.
         for valid in [r"\(\?=", "[(?=]", r"a\++", "(?<name>a)"] {
             assert!(ConstraintPattern::new(valid).is_ok(), "{valid}");
