@@ -31,7 +31,7 @@ use tepui_containerizer::{
 use tepui_service::{
     auth::{
         BasicAuthenticator, Realm,
-        acls::{Authorizer, OperatorSet},
+        acls::{Authorizer, EnforcedBy, OperatorSet},
         parse_credential,
     },
     flags::{FlagValue, ParsedFlags, StartupInfo, value::SecretJson},
@@ -84,6 +84,8 @@ pub(crate) struct AgentSettings {
     pub(crate) tls_ca_file: Option<PathBuf>,
     /// TLS configuration for connections to masters; plaintext if `None`.
     pub(crate) master_tls: Option<tepui_tls::Client>,
+    /// Whether other hosts can use the agent API, which runs commands, without authentication.
+    pub(crate) is_open: bool,
     /// Authenticates HTTP clients.
     pub(crate) authenticator: Reloadable<BasicAuthenticator>,
     /// The authentication settings from the flags.
@@ -249,7 +251,22 @@ impl AgentSettings {
                 .warnings()
                 .chain(flags.resources.warnings()),
         );
-        warnings.extend(flags.acls.iter().flat_map(|it| it.warnings()));
+        warnings.extend(
+            flags
+                .acls
+                .iter()
+                .flat_map(|acls| acls.warnings(EnforcedBy::Agent)),
+        );
+        let is_open =
+            !flags.ip.to_canonical().is_loopback() && !auth_config.requires_auth(Realm::ReadWrite);
+        if is_open {
+            // `docker/entrypoint.sh` looks for "the agent is open" in the output of `--check`.
+            warnings.push(format!(
+                "--ip={}: the agent is open: its API, which runs commands on this host, requires no \
+                 authentication; set --http_credentials and --authenticate_http_readwrite",
+                flags.ip
+            ));
+        }
         let reload = Reloader::default();
         let tls = tls::listener_config(&startup_info.common, &reload);
         let master_tls = tls::client_config(&startup_info.common);
@@ -258,7 +275,12 @@ impl AgentSettings {
             authorization_header(&flags_copy)
         });
         let authenticator = auth_config.load_live(&reload);
-        let authorizer = acl_file::load(flags.acls.as_ref(), OperatorSet::All, &reload);
+        let authorizer = acl_file::load(
+            flags.acls.as_ref(),
+            EnforcedBy::Agent,
+            OperatorSet::All,
+            &reload,
+        );
         AgentSettings {
             listen: SocketAddr::new(flags.ip, flags.port),
             masters: errors.unwrap_or(masters, MasterDetector::Static(Vec::new())),
@@ -268,6 +290,7 @@ impl AgentSettings {
                 Reloadable::fixed(BasicAuthenticator::disabled()),
             ),
             auth_config,
+            is_open,
             tls: errors.unwrap_or(tls, None),
             tls_ca_file: startup_info.common.tls_ca_file.clone(),
             master_tls: errors.unwrap_or(master_tls, None),

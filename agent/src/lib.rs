@@ -290,6 +290,7 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
     let links = MasterLinks::new(
         inbox.clone(),
         settings.authorization.clone(),
+        settings.is_open,
         counters.clone(),
         settings.master_tls.clone(),
     );

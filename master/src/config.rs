@@ -14,7 +14,7 @@ use tepui_replication::RaftStore;
 use tepui_service::{
     auth::{
         BasicAuthenticator, Realm,
-        acls::{Authorizer, OperatorSet},
+        acls::{Authorizer, EnforcedBy, OperatorSet},
     },
     flags::{ParsedFlags, StartupInfo},
     named,
@@ -344,16 +344,24 @@ impl MasterSettings {
         let auth_config = build_auth_config(&flags);
         let auth_config = auth_config.with_client_certs(tls::client_cert_mode(&startup.common));
         auth_config.add_effective_flags(&mut startup.display_values);
-        startup
-            .warnings
-            .extend(flags.acls.iter().flat_map(|it| it.warnings()));
+        startup.warnings.extend(
+            flags
+                .acls
+                .iter()
+                .flat_map(|acls| acls.warnings(EnforcedBy::Master)),
+        );
         startup.warnings.extend(cluster_key_warning(&flags));
         startup.warnings.extend(v0_warning(&flags, &auth_config));
         errors.check(check_whitelist_encoding(&flags));
         let tls = tls::listener_config(&startup.common, &reloader);
         let authenticator = auth_config.load_live(&reloader);
         let operators = operator_set(&flags, &auth_config);
-        let authorizer = acl_file::load(flags.acls.as_ref(), operators, &reloader);
+        let authorizer = acl_file::load(
+            flags.acls.as_ref(),
+            EnforcedBy::Master,
+            operators,
+            &reloader,
+        );
         MasterSettings {
             listen: SocketAddr::new(flags.ip, flags.port),
             raft_listen,

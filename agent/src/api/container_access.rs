@@ -83,7 +83,7 @@ impl Caller {
         what: &str,
     ) -> Result<(), ApiError> {
         use Action::*;
-        if self.is_owner || app.rules().allows_all_reads() {
+        if self.is_owner || !app.rules().has_mesos_acls() {
             return Ok(());
         }
         let (nested, standalone) = match &call.operation {

@@ -50,6 +50,7 @@ pub(crate) fn collect(app: &ApiContext, view: &AgentView) -> BTreeMap<String, f6
     let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed) as f64;
     let counters = &app.counters;
     put("slave/registered", f64::from(u8::from(view.registered)));
+    put("tepui/open", f64::from(u8::from(app.settings.is_open)));
     put(
         "slave/uptime_secs",
         (system::now() - app.start_time).max(0.0),

@@ -129,6 +129,8 @@ pub(crate) struct MasterLinks {
     state: Mutex<LinkTable>,
     inbox: MachineInbox,
     authorization: Reloadable<Option<String>>,
+    /// Whether the agent API is unauthenticated beyond loopback, for which masters raise an alert.
+    is_open: bool,
     /// TLS configuration for connections to masters; plaintext if `None`.
     tls: Option<Tls>,
     runtime: tokio::runtime::Handle,
@@ -146,6 +148,7 @@ impl MasterLinks {
     pub(crate) fn new(
         inbox: MachineInbox,
         authorization: Reloadable<Option<String>>,
+        is_open: bool,
         counters: Arc<AgentCounters>,
         tls: Option<Tls>,
     ) -> Arc<MasterLinks> {
@@ -153,6 +156,7 @@ impl MasterLinks {
             state: Mutex::default(),
             inbox,
             authorization,
+            is_open,
             tls,
             runtime: tokio::runtime::Handle::current(),
             registered_master: watch::Sender::new(None),
@@ -238,11 +242,16 @@ impl MasterLinks {
         }
     }
 
-    /// Wraps `message` in a request with the agent's credentials and release.
+    /// Wraps `message` in a request with the agent's credentials and metadata.
     pub(super) fn authorized_request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         let release = AsciiMetadataValue::from_static(version::TEPUI);
         request.metadata_mut().insert("tepui-release", release);
+        if self.is_open {
+            request
+                .metadata_mut()
+                .insert("tepui-open", AsciiMetadataValue::from_static("true"));
+        }
         let authorization = self.authorization.current();
         // `Basic` followed by Base64 is always a valid header value.
         let authorization = authorization.as_ref().as_ref();

@@ -33,7 +33,7 @@ pub enum EnforcedBy {
 pub enum DefaultPolicy {
     /// As in Mesos: `permissive` decides, and without `--acls` everything is allowed.
     Permissive,
-    /// With `--acls`, `permissive` decides. Without it, a principal may act only on its own objects
+    /// With Mesos ACLs, `permissive` decides. Otherwise a principal may act only on its own objects
     /// and operators on all, because the action can stop the workloads of other principals.
     OwnerOrOperator,
     /// Only operators are allowed, regardless of `permissive`. The action is Tepui-specific, so
@@ -209,4 +209,13 @@ actions! {
         "`/tepui/v1/masters/add`, `remove`, `transfer` and `upgrade`; `/tepui/v1/panic`";
     UseSecrets: "use_secrets", "secrets" Secrets, Master, StoreOwnerOnly,
         "LAUNCH and LAUNCH_GROUP, for each secret that a task or its executor refers to";
+}
+
+impl Action {
+    /// Returns whether Mesos does not have the action.
+    pub(super) fn is_tepui_specific(self) -> bool {
+        use DefaultPolicy::{OperatorsOnly, StoreOwnerOnly};
+        self == Action::UseVariables
+            || matches!(self.row().default_policy, OperatorsOnly | StoreOwnerOnly)
+    }
 }

@@ -1,7 +1,7 @@
 //! The authorizer of a process: its ACLs, its operators, and the defaults that apply if no rule
 //! matches.
 
-use super::{Acls, Action, DefaultPolicy, ObjectKind};
+use super::{Acls, Action, DefaultPolicy, EnforcedBy, ObjectKind};
 use crate::Principal;
 use std::collections::BTreeSet;
 
@@ -93,7 +93,21 @@ impl Authorizer {
     /// Returns whether all principals may view everything. Callers can then skip per-object checks,
     /// which matters with 100,000 tasks.
     pub fn allows_all_reads(&self) -> bool {
-        self.acls.is_none()
+        !self.has_mesos_acls()
+    }
+
+    /// Returns whether ACLs replace the default permissions for the actions that Mesos has.
+    pub fn has_mesos_acls(&self) -> bool {
+        self.permissive().is_some()
+    }
+
+    /// Returns [`Acls::open_actions_warning`], if there are ACLs.
+    pub fn open_actions_warning(&self, daemon: EnforcedBy) -> Option<String> {
+        self.acls.as_ref()?.open_actions_warning(daemon)
+    }
+
+    fn permissive(&self) -> Option<bool> {
+        self.acls.as_ref()?.permissive
     }
 
     /// Authorizes an action on an object. `None` stands for an unauthenticated client or an
@@ -205,7 +219,7 @@ impl Authorizer {
         action: Action,
         object: Option<&str>,
     ) -> AuthzDecision {
-        match (action.row().default_policy, principal, self.acls.as_ref()) {
+        match (action.row().default_policy, principal, self.permissive()) {
             (DefaultPolicy::OperatorsOnly, Some(name), _) => match self.operators.contains(name) {
                 true => AuthzDecision::Allowed,
                 false => AuthzDecision::RequiresOperator,
@@ -216,7 +230,7 @@ impl Authorizer {
                 AuthzDecision::RequiresOperator
             }
             // An unauthenticated client cannot be distinguished from an operator.
-            (_, _, Some(acls)) if !acls.permissive => AuthzDecision::Denied,
+            (_, _, Some(false)) => AuthzDecision::Denied,
             _ => AuthzDecision::Allowed,
         }
     }

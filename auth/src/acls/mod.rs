@@ -2,6 +2,7 @@
 //!
 //! A rule belongs to one [`Action`] and says which principals may perform it on which objects. The
 //! first rule of the action that matches a request decides. If none matches, `permissive` decides.
+//! ACLs that have only Tepui's own actions and no `permissive` keep the default permissions instead.
 //!
 //! # Invariants
 //! - Invalid rules are rejected when they are parsed, never when a request is authorized.
@@ -9,6 +10,7 @@
 
 mod actions;
 mod authorizer;
+mod open_actions;
 mod parse;
 
 pub use actions::{Action, ActionInfo, DefaultPolicy, EnforcedBy, ObjectKind};
@@ -91,7 +93,8 @@ struct AclRule {
 /// The parsed rules of `--acls`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Acls {
-    permissive: bool,
+    /// `None` if the ACLs only add rules for Tepui's own actions to the default permissions.
+    permissive: Option<bool>,
     rules: BTreeMap<Action, Vec<AclRule>>,
 }
 

@@ -81,14 +81,14 @@ fn parse_actions(value: &Value) -> Result<Acls, FieldError> {
     known.extend(REMOVED_KEYS.map(|(key, _)| key));
     check_keys(fields, "", &known)?;
     let mut acls = Acls {
-        permissive: true,
+        permissive: None,
         rules: BTreeMap::new(),
     };
     for (key, value) in fields {
         if key == "permissive" {
             let permissive = value.as_bool();
             acls.permissive =
-                permissive.ok_or_else(|| field_error(key, "expected true or false"))?;
+                Some(permissive.ok_or_else(|| field_error(key, "expected true or false"))?);
             continue;
         }
         let Some(action) = Action::ALL.iter().find(|it| it.row().key == *key) else {
@@ -101,6 +101,15 @@ fn parse_actions(value: &Value) -> Result<Acls, FieldError> {
         let rules =
             rules.map(|(index, it)| parse_rule(it, &format!("{key}[{index}]"), &action.row()));
         acls.rules.insert(*action, rules.collect::<Result<_, _>>()?);
+    }
+    // `{}` is valid in Mesos too, so it keeps its meaning.
+    let is_for_mesos = acls.rules.is_empty()
+        || acls.rules.keys().any(|action| !action.is_tepui_specific())
+        || REMOVED_KEYS
+            .iter()
+            .any(|(key, _)| fields.contains_key(*key));
+    if is_for_mesos {
+        acls.permissive.get_or_insert(true);
     }
     Ok(acls)
 }

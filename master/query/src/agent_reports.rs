@@ -101,12 +101,20 @@ impl AgentUsage {
     }
 }
 
+/// What an agent reports about itself when it opens a link.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct AgentMetadata {
+    /// The agent's Tepui release, if it reported one.
+    pub release: Option<Arc<str>>,
+    /// Whether its API listens beyond loopback and requires no authentication.
+    pub is_open: bool,
+}
+
 /// The latest information from an agent, and the link that it arrived on.
 #[derive(Debug, Clone)]
 pub(crate) struct AgentReport {
     link: ConnectionId,
-    /// The agent's Tepui release, if it reported one.
-    pub(crate) release: Option<Arc<str>>,
+    pub(crate) metadata: AgentMetadata,
     /// The latest usage sample.
     pub(crate) usage: Option<Arc<AgentUsage>>,
 }
@@ -115,7 +123,7 @@ impl PartialEq for AgentReport {
     /// Compares the fields that clients see. Usage samples are compared by pointer.
     fn eq(&self, other: &AgentReport) -> bool {
         let usage = |it: &AgentReport| it.usage.as_ref().map(Arc::as_ptr);
-        usage(self) == usage(other) && self.release == other.release
+        usage(self) == usage(other) && self.metadata == other.metadata
     }
 }
 
@@ -135,20 +143,15 @@ impl AgentReports {
         self.agents.lock()
     }
 
-    /// Records that an agent with this release has registered on `link`.
-    pub fn on_agent_connected(
-        &self,
-        agent: &AgentId,
-        link: ConnectionId,
-        release: Option<Arc<str>>,
-    ) {
+    /// Records that an agent has registered on `link`.
+    pub fn on_agent_connected(&self, agent: &AgentId, link: ConnectionId, metadata: AgentMetadata) {
         let mut agents = self.lock();
         if agents.get(agent).is_some_and(|it| it.link == link) {
             return;
         }
         let report = AgentReport {
             link,
-            release,
+            metadata,
             usage: None,
         };
         let old = agents.insert(agent.clone(), report);
@@ -198,6 +201,13 @@ mod tests {
     use super::*;
     use tepui_service::proto::tepui::agent::v1::ContainerUsage;
 
+    fn of_release(release: &str) -> AgentMetadata {
+        AgentMetadata {
+            release: Some(release.into()),
+            is_open: false,
+        }
+    }
+
     fn usage(containers: &[(&str, f32)]) -> Usage {
         let containers = containers.iter().map(|(id, cpus)| ContainerUsage {
             container_id: (*id).to_owned(),
@@ -219,21 +229,21 @@ mod tests {
         let (reports, agent) = (AgentReports::default(), AgentId::from("S"));
         let report_of = |id: &AgentId| {
             let report = reports.snapshot().get(id).cloned();
-            report.map(|it| (it.release, it.usage))
+            report.map(|it| (it.metadata.release, it.usage))
         };
         let [first, second] = [ConnectionId(1), ConnectionId(2)];
-        reports.on_agent_connected(&agent, first, Some("0.1.0".into()));
+        reports.on_agent_connected(&agent, first, of_release("0.1.0"));
         assert_eq!(report_of(&agent), Some((Some("0.1.0".into()), None)));
         let measured = [("b", 0.123_456), ("a", f32::NAN)];
         reports.record_usage(&agent, first, usage(&measured));
         // Registering again on the same link, as for a new resource, keeps the sample.
-        reports.on_agent_connected(&agent, first, Some("0.1.0".into()));
+        reports.on_agent_connected(&agent, first, of_release("0.1.0"));
         let agent_usage = report_of(&agent).unwrap().1.unwrap();
         assert_eq!(agent_usage.container_usage("b").unwrap().cpus, Some(0.12));
         assert_eq!(agent_usage.container_usage("a").unwrap().cpus, None);
         assert_eq!(agent_usage.container_usage("a").unwrap().mem, Some(3.0));
         assert_eq!(agent_usage.container_usage("c"), None);
-        reports.on_agent_connected(&agent, second, Some("0.2.0".into()));
+        reports.on_agent_connected(&agent, second, of_release("0.2.0"));
         let version = reports.version();
         reports.record_usage(&agent, first, usage(&measured));
         reports.on_agent_disconnected(&agent, first);

@@ -139,7 +139,7 @@ pub(super) async fn authorize_call(
         audit::record(client, operation(), Err(reason));
         return Err(ApiError::new(StatusCode::FORBIDDEN, format!("{reason}\n")));
     }
-    let has_acls = !app.rules().allows_all_reads();
+    let has_acls = app.rules().has_mesos_acls();
     if !has_acls && client.principal.is_none() {
         return Ok(());
     }
@@ -153,7 +153,7 @@ pub(super) async fn authorize_call(
     for (action, object) in required {
         let state = view.state();
         let task = |id| enclosing_task(state, agent, id);
-        // Without ACLs, a client may change only the containers that it could kill anyway.
+        // By default, a client may change only the containers that it could kill anyway.
         if !has_acls && changes_container(action) {
             let owner = match object {
                 AclObject::ContainerUser(id) | AclObject::CommandUser(id) => task(id),

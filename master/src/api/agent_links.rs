@@ -43,7 +43,7 @@ use tepui_master_machine::{
     model::{AgentId, Principal, link, link::master_message::Kind},
     output::MessageBody,
 };
-use tepui_master_query::agent_reports::AgentReports;
+use tepui_master_query::agent_reports::{AgentMetadata, AgentReports};
 use tepui_service::{
     auth::Realm,
     links,
@@ -211,6 +211,8 @@ async fn announce_leader_changes(
 const RELEASE_METADATA: &str = "tepui-release";
 /// Longer release names are ignored.
 const MAX_RELEASE_BYTES: usize = 64;
+/// Metadata key that an agent sets if its API is unauthenticated beyond loopback.
+const OPEN_METADATA: &str = "tepui-open";
 
 /// A link's connection to the state machine of one leader term. Dropping it reports the disconnect
 /// to the state machine.
@@ -221,7 +223,7 @@ struct AgentSession {
     destinations: Arc<Dispatcher>,
     relay: Arc<AgentRelay>,
     usages: Arc<AgentReports>,
-    release: Option<Arc<str>>,
+    metadata: AgentMetadata,
     /// Set once the agent has registered.
     agent_id: OnceLock<AgentId>,
 }
@@ -232,7 +234,7 @@ impl AgentSession {
         let id = self.agent_id.get_or_init(|| id.into());
         self.relay.on_agent_connected(id, self.connection);
         self.usages
-            .on_agent_connected(id, self.connection, self.release.clone());
+            .on_agent_connected(id, self.connection, self.metadata.clone());
     }
 
     /// Stores a resource usage report for API clients. The state machine does not receive it.
@@ -300,7 +302,10 @@ impl AgentLinkService {
         let release = request.metadata().get(RELEASE_METADATA);
         let release = release.and_then(|it| it.to_str().ok());
         let release = release.filter(|it| it.len() <= MAX_RELEASE_BYTES);
-        let release = release.map(Arc::from);
+        let metadata = AgentMetadata {
+            release: release.map(Arc::from),
+            is_open: request.metadata().contains_key(OPEN_METADATA),
+        };
         let shared = Arc::<SharedLinkState>::default();
         let reader_guard = ReaderClosedGuard(shared.clone());
         let frames =
@@ -312,7 +317,7 @@ impl AgentLinkService {
         let writer = LinkWriter {
             app: app.clone(),
             pacer: self.pacer.clone(),
-            release,
+            metadata,
             had_session: false,
             leadership: app.leadership.clone(),
             term_fence: app.shared.subscribe_fence(),
@@ -405,8 +410,7 @@ struct SharedLinkState {
 impl SharedLinkState {
     /// Returns the current session.
     fn session(&self) -> Option<Arc<AgentSession>> {
-        let session = self.session.lock();
-        session.clone()
+        self.session.lock().clone()
     }
 
     fn set_session(&self, session: Option<Arc<AgentSession>>) {
@@ -474,8 +478,7 @@ async fn read_agent_messages(
 struct LinkWriter {
     app: Arc<AppContext>,
     pacer: Arc<LinkPacer>,
-    /// The agent's Tepui release.
-    release: Option<Arc<str>>,
+    metadata: AgentMetadata,
     /// Whether the agent may believe that it still has a session. If so, it is told immediately
     /// that this master is not the leader.
     had_session: bool,
@@ -668,7 +671,7 @@ impl LinkWriter {
             destinations: self.app.dispatcher.clone(),
             relay: self.app.agent_relay.clone(),
             usages: self.app.tables_cache.usages.clone(),
-            release: self.release.clone(),
+            metadata: self.metadata.clone(),
             agent_id: OnceLock::new(),
         };
         // The end of a term closes only the streams that exist at that moment, and this one may

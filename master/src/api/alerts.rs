@@ -1,11 +1,17 @@
 //! Alerts that cannot be derived from the listing tables: disconnected or lagging masters, paused
-//! agent removal, and flapping agents, which only the event history reveals.
+//! agent removal, open ACLs, and flapping agents, which only the event history reveals.
 
 use super::context::AppContext;
 use crate::shell::peers::{PeerContext, member_metadata};
 use std::collections::BTreeMap;
-use tepui_master_query::listing::{Alert, AlertLevel};
-use tepui_service::observability::system;
+use tepui_master_query::{
+    listing::{Alert, AlertLevel},
+    view::authorization::Approver,
+};
+use tepui_service::{
+    auth::acls::{Action, EnforcedBy},
+    observability::system,
+};
 
 /// Agent disconnections within this many seconds count toward an alert.
 const FLAPPING_WINDOW_SECS: f64 = 600.0;
@@ -15,12 +21,25 @@ const FLAPPING_THRESHOLD: usize = 3;
 /// entries in a few seconds.
 const LAG_THRESHOLD_ENTRIES: u64 = 5000;
 
-/// Returns the alerts about leadership, followers and agents, as this master sees them.
-pub(super) fn collect_alerts(app: &AppContext) -> Vec<Alert> {
+/// Returns the alerts about leadership, followers, ACLs and agents, as this master sees them.
+pub(super) fn collect_alerts(app: &AppContext, approver: &Approver) -> Vec<Alert> {
     let mut alerts = follower_alerts(&app.peers);
     if app.leadership.borrow().leader.is_none() {
         let message = "no leader elected: the cluster is read-only until a majority of the masters is available";
         alerts.push(master_alert(AlertLevel::Error, message.to_owned()));
+    }
+    // The ACLs are part of the configuration.
+    if approver.is_allowed(Action::ViewFlags)
+        && let Some(warning) = app
+            .settings
+            .authorizer
+            .current()
+            .open_actions_warning(EnforcedBy::Master)
+    {
+        alerts.push(master_alert(
+            AlertLevel::Warning,
+            format!("--acls: {warning}"),
+        ));
     }
     alerts.extend(paused_removal_alert(app));
     alerts.extend(flapping_agent_alerts(app));

@@ -346,7 +346,7 @@ pub(crate) async fn handle_overview(
     if !wants_event_stream(&parts) {
         let (tables, is_stale) = current_tables(&app).await?;
         let (options, approver) = (ResponseOptions::from_request(&parts), app.approver(&client));
-        let cluster = cluster_summary(&app);
+        let cluster = cluster_summary(&app, &approver);
         let interval = poll_interval(tables.build_time).as_secs_f64();
         let render = move || options.json(render_overview(&tables, &approver, cluster, interval));
         return Ok(mark_if_stale(run_blocking(render).await, is_stale));
@@ -356,7 +356,7 @@ pub(crate) async fn handle_overview(
         let json = render_overview(
             tables,
             approver,
-            cluster_summary(&stream_app),
+            cluster_summary(&stream_app, approver),
             interval.as_secs_f64(),
         );
         Some(("page", json))
@@ -371,12 +371,12 @@ pub(crate) async fn handle_overview(
     ))
 }
 
-fn cluster_summary(app: &AppContext) -> ClusterSummary {
+fn cluster_summary(app: &AppContext, approver: &Approver) -> ClusterSummary {
     ClusterSummary {
         name: app.settings.flags.cluster.clone(),
         leader: app.leader(),
         version: version::TEPUI.to_owned(),
-        alerts: alerts::collect_alerts(app),
+        alerts: alerts::collect_alerts(app, approver),
     }
 }
 

@@ -2,7 +2,7 @@
 //! changes.
 
 use crate::{
-    auth::acls::{self, Acls, Authorizer, OperatorSet},
+    auth::acls::{self, Acls, Authorizer, EnforcedBy, OperatorSet},
     flags::{FlagValue, FlagValueError, ValueKind},
     proto::mesos::v1,
     reload::{Reloadable, Reloader},
@@ -34,13 +34,22 @@ impl FlagValue for AclSource {
 
 impl AclSource {
     /// Returns the warnings to show at startup. Errors are left to [`load`].
-    pub fn warnings(&self) -> Vec<String> {
-        let warnings = match self {
-            AclSource::Inline(_, warnings) => warnings.clone(),
-            AclSource::File(path) => read(path).map_or(Vec::new(), |(_, warnings)| warnings),
-        };
-        warnings.iter().map(|it| format!("--acls: {it}")).collect()
+    pub fn warnings(&self, daemon: EnforcedBy) -> Vec<String> {
+        match self {
+            AclSource::Inline(acls, warnings) => all_warnings(acls, warnings, daemon),
+            AclSource::File(path) => read(path)
+                .map(|(acls, warnings)| all_warnings(&acls, &warnings, daemon))
+                .unwrap_or_default(),
+        }
     }
+}
+
+fn all_warnings(acls: &Acls, from_parser: &[String], daemon: EnforcedBy) -> Vec<String> {
+    let open_actions = acls.open_actions_warning(daemon);
+    let warnings = from_parser.iter().chain(&open_actions);
+    warnings
+        .map(|warning| format!("--acls: {warning}"))
+        .collect()
 }
 
 /// Error in loading the ACL file.
@@ -97,6 +106,7 @@ pub fn resource_roles(resource: &v1::Resource) -> impl Iterator<Item = &str> {
 /// The file cannot be read or parsed.
 pub fn load(
     source: Option<&AclSource>,
+    daemon: EnforcedBy,
     operators: OperatorSet,
     reloader: &Reloader,
 ) -> Result<Reloadable<Authorizer>, Error> {
@@ -113,8 +123,8 @@ pub fn load(
     reloader.watch("--acls", vec![path.clone()], move || {
         let (acls, warnings) = read(&path)?;
         // Shown on a reload. At startup, logging is not initialized yet.
-        for warning in warnings {
-            tracing::warn!("--acls: {warning}");
+        for warning in all_warnings(&acls, &warnings, daemon) {
+            tracing::warn!("{warning}");
         }
         Ok(Authorizer::new(Some(acls), operators.clone()))
     })

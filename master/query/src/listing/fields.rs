@@ -289,6 +289,14 @@ impl ListRow for AgentRow {
         ListField::new("version", Text, |_, it| {
             FieldValue::text(it.version.as_deref().unwrap_or_default())
         }),
+        // Never false, because agents of earlier releases do not report it.
+        ListField::new("open", Text, |_, agent| {
+            if agent.is_open {
+                FieldValue::Bool(true)
+            } else {
+                FieldValue::Null
+            }
+        }),
         ListField::new("registered", Time, |_, it| {
             FieldValue::time(it.info.record.wall_registered)
         }),

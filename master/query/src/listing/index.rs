@@ -31,6 +31,8 @@ pub(super) struct IndexedAgent {
     pub(super) totals: AllocationTotals,
     /// The agent's Tepui version, while it is connected.
     pub(super) version: Option<Arc<str>>,
+    /// Whether the agent is connected, and its API is unauthenticated beyond loopback.
+    pub(super) is_open: bool,
     /// The agent's latest usage report.
     pub(super) usage: Option<Arc<AgentUsage>>,
     /// The tasks' usage in that report, summed per framework.
@@ -311,6 +313,7 @@ impl ListingIndex {
             .map(|(id, sum)| (id.clone(), sum))
             .collect();
         agent.usage = usage.cloned();
-        agent.version = report.and_then(|it| it.release.clone());
+        agent.version = report.and_then(|report| report.metadata.release.clone());
+        agent.is_open = report.is_some_and(|report| report.metadata.is_open);
     }
 }

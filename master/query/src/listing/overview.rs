@@ -135,6 +135,26 @@ fn add_agent_alerts(tables: &ListingTables, alerts: &mut Vec<Alert>) {
     }
 }
 
+fn open_agents_alert(tables: &ListingTables) -> Option<Alert> {
+    let agents: Vec<_> = tables
+        .agents()
+        .iter()
+        .filter(|agent| agent.is_open)
+        .collect();
+    (!agents.is_empty()).then(|| Alert {
+        level: AlertLevel::Error,
+        list: "agents",
+        message: format!(
+            "{} open: the agent API, which runs commands, requires no authentication; set \
+             --http_credentials and --authenticate_http_readwrite",
+            describe_agents(&agents)
+        ),
+        filter: "open=true".to_owned(),
+        count: agents.len(),
+        since: None,
+    })
+}
+
 fn add_framework_alerts(tables: &ListingTables, approver: &Approver, alerts: &mut Vec<Alert>) {
     for framework in tables
         .frameworks()
@@ -219,6 +239,7 @@ pub fn render_overview(
 ) -> String {
     let mut alerts = cluster.alerts;
     add_agent_alerts(tables, &mut alerts);
+    alerts.extend(open_agents_alert(tables));
     add_framework_alerts(tables, approver, &mut alerts);
     add_quota_alerts(tables, approver, &mut alerts);
     let mut alerts: Vec<_> = alerts.into_iter().map(|it| (it, None)).collect();

@@ -144,6 +144,8 @@ pub(crate) struct AgentRow {
     pub(crate) tasks: usize,
     /// The agent's Tepui version, while it is connected.
     pub(crate) version: Option<Arc<str>>,
+    /// Whether the agent is connected, and its API is unauthenticated beyond loopback.
+    pub(crate) is_open: bool,
     /// The agent's latest usage report.
     pub(crate) usage: Option<Arc<AgentUsage>>,
 }

@@ -170,6 +170,7 @@ impl ListingTables {
                     offered: it.totals.offered,
                     tasks: it.totals.tasks,
                     version: it.version.clone(),
+                    is_open: it.is_open,
                     usage: it.usage.clone(),
                     info,
                 })
@@ -546,7 +547,10 @@ mod tests {
             true => usages.on_agent_connected(
                 &agent,
                 ConnectionId(link),
-                Some(format!("0.{link}").into()),
+                crate::agent_reports::AgentMetadata {
+                    release: Some(format!("0.{link}").into()),
+                    is_open: link == 0,
+                },
             ),
             false => usages.on_agent_disconnected(&agent, ConnectionId(link)),
         }

@@ -235,7 +235,7 @@ impl TestCluster {
                 containers: containers.collect(),
                 ..Default::default()
             };
-            reports.on_agent_connected(&agent.into(), ConnectionId(1), None);
+            reports.on_agent_connected(&agent.into(), ConnectionId(1), Default::default());
             reports.record_usage(&agent.into(), ConnectionId(1), usage);
         }
         ListingTables::new(

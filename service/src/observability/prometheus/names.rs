@@ -586,6 +586,14 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         ),
     ),
     (
+        "tepui/open",
+        metric(
+            Gauge,
+            "tepui_agent_open",
+            "1 if the agent API listens beyond loopback and requires no authentication.",
+        ),
+    ),
+    (
         "tepui/registrations_failed",
         metric(
             Counter,
