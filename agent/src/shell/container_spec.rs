@@ -252,8 +252,15 @@ pub(crate) fn build_spec(
         }
         Some(GroupRole::Executor { .. }) => {
             task.command = Some(wire::CommandInfo::default());
-            // Only the tasks mount them.
-            task.container.iter_mut().for_each(|it| it.volumes.clear());
+            // Only the tasks mount them. None can mount a CSI volume, so that is left to be rejected.
+            if let Some(container) = &mut task.container {
+                container.volumes.retain(|volume| {
+                    volume
+                        .source
+                        .as_ref()
+                        .is_some_and(|source| source.csi_volume.is_some())
+                });
+            }
             None
         }
         None => None,

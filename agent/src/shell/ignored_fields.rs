@@ -3,7 +3,7 @@
 //! Frameworks set some fields on every task although they have no effect for its kind of container,
 //! and Mesos runs such tasks. The agent removes these fields before
 //! [`super::task_field_support::validate_task_fields`] and the containerizer see them. A field
-//! whose loss would weaken the task's isolation does not belong here.
+//! whose loss would weaken the task's isolation or lose persistent data does not belong here.
 
 use parking_lot::Mutex;
 use std::{collections::BTreeSet, mem::take};
@@ -40,13 +40,6 @@ pub(crate) const RULES: &[IgnoredFieldRule] = &[
                 source.r#type() == source::Type::SandboxPath
                     && path.is_some_and(|it| it.r#type() == sandbox_path::Type::Parent)
             })
-        },
-    },
-    IgnoredFieldRule {
-        field: "container.volumes.source.csi_volume",
-        condition: "in a DOCKER container: the volume is not mounted",
-        remove: |container| {
-            remove_docker_volumes(container, |it| it.r#type() == source::Type::CsiVolume)
         },
     },
     IgnoredFieldRule {
@@ -264,10 +257,6 @@ mod tests {
         let network = |info: Value| json!({ "network_infos": [info] });
         let ports = json!([{ "host_port": 31000, "container_port": 8888 }]);
         let [host, bridge, user] = ["HOST", "BRIDGE", "USER"].map(|it| docker(Some(it)));
-        let csi = json!({
-            "plugin_name": "p",
-            "static_provisioning": { "volume_id": "v", "volume_capability": { "access_mode": { "mode": "SINGLE_NODE_WRITER" } } }
-        });
         // In the order of `RULES`: the fields, containers that ignore them, containers that do not.
         let cases = [
             (
@@ -282,11 +271,6 @@ mod tests {
                 volume(
                     json!({ "type": "SANDBOX_PATH", "sandbox_path": { "type": "PARENT", "path": "p" } }),
                 ),
-                vec![docker(None)],
-                vec![process(), image()],
-            ),
-            (
-                volume(json!({ "type": "CSI_VOLUME", "csi_volume": csi })),
                 vec![docker(None)],
                 vec![process(), image()],
             ),

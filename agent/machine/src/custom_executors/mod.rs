@@ -62,6 +62,29 @@ pub struct ExecutorStatus {
     pub is_subscribed: bool,
 }
 
+/// Returns whether new tasks expect a CSI volume that no container launch would reject: that of a
+/// custom executor's task, or that of a `running` executor, which an earlier release has started.
+fn has_unchecked_csi_volume(
+    runs: &[log::RunTask],
+    running: Option<&link::KnownExecutor>,
+    tasks_have_containers: bool,
+) -> bool {
+    runs.iter()
+        .filter(|_| !tasks_have_containers)
+        .filter_map(|run| {
+            wire::TaskInfo::decode(run.task_info_payload.clone())
+                .ok()?
+                .container
+        })
+        .chain(running.and_then(|executor| executor_info(executor).container))
+        .flat_map(|container| container.volumes)
+        .any(|volume| {
+            volume
+                .source
+                .is_some_and(|source| source.csi_volume.is_some())
+        })
+}
+
 impl Machine {
     /// Returns whether container recovery has finished. Until then, it is unknown which executors
     /// are alive.
@@ -190,6 +213,10 @@ impl Machine {
         } else if executor.is_some() && disks.any(|it| it.persistence.is_some()) {
             let message = "cannot add a persistent volume to a running executor; launch the task with a \
                  new executor";
+            Some((Reason::TaskInvalid, message.to_owned()))
+        } else if has_unchecked_csi_volume(runs, executor, parent.is_some()) {
+            let message = "container.volumes.source.csi_volume: CSI plugins are not supported; use a \
+                 Docker volume plugin";
             Some((Reason::TaskInvalid, message.to_owned()))
         } else {
             None
