@@ -498,17 +498,11 @@ mod tests {
     /// Every Mesos agent flag is supported, ignored or rejected, and `docs/reference/mesos-flags.md` says
     /// which.
     #[test]
-    fn every_mesos_flag_is_classified_and_documented() {
+    fn flag_reference_is_current() {
         let mesos = include_str!("../../tests/golden/flags.tsv");
-        let rows = FLAG_TABLE.compatibility_table(mesos, "agent").unwrap();
-        let page = concat!(
-            env!("CARGO_MANIFEST_DIR"),
-            "/../docs/reference/mesos-flags.md"
-        );
-        let page = std::fs::read_to_string(page).unwrap();
-        assert!(
-            page.contains(&rows),
-            "docs/reference/mesos-flags.md lacks:\n{rows}"
-        );
+        let rows = FLAG_TABLE.reference_rows(mesos, "agent").unwrap();
+        let table =
+            tepui_format_test::markdown_table(["Flag", "Default", "Status", "Description"], rows);
+        tepui_format_test::assert_generated("docs/reference/mesos-flags.md", "agent", &table);
     }
 }

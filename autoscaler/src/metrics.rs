@@ -109,3 +109,22 @@ impl MetricValues {
         text
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn metric_reference_is_current() {
+        let values = MetricValues {
+            status: Some(Status {
+                pools: vec![Default::default()],
+                ..Status::default()
+            }),
+            provider_calls: [(("pool".to_owned(), "create"), (1, 0))].into(),
+            ..MetricValues::default()
+        };
+        let table = tepui_format_test::metrics_table(&values.render(), &[]);
+        tepui_format_test::assert_generated("docs/reference/metrics.md", "autoscaler", &table);
+    }
+}

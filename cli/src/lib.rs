@@ -10,6 +10,7 @@
 //! - `ids` resolves abbreviated IDs.
 //! - `confirm` shows confirmation prompts.
 //! - `scheduler_client` locates and calls the service and job schedulers.
+//! - `response` decodes their responses.
 //!
 //! # Invariants
 //!
@@ -21,35 +22,31 @@
 //! - Stdout carries only results, so that `--json` output can be piped. JSON fields may be added
 //!   but are never removed; `tests/golden/commands.txt` lists them.
 
-mod address;
 mod aliases;
 mod commands;
 mod completion;
 mod confirm;
-mod context;
-mod contexts;
-mod credentials;
 mod env_vars;
-mod exit_code;
 mod ids;
 mod lists;
 mod output;
 mod pending_reason;
+mod response;
 mod sandbox;
 mod scheduler_client;
 mod session;
 mod sizes;
 mod spec_file;
 mod time_format;
-mod tls;
 
-pub use context::{ConnectionOptions, Context};
+pub use tepui_cli_connection::{ConnectionOptions, Context};
 
 use clap::{Parser, Subcommand};
 use commands::daemon::{self, DaemonOptions};
 use context::GlobalOptions;
 use exit_code::FailureKind;
 use std::{path::PathBuf, process::ExitCode};
+use tepui_cli_connection::{context, contexts, credentials, exit_code, tls};
 
 /// The exit statuses, as shown at the end of `--help`.
 const EXIT_STATUS_HELP: &str = "Exit status: 0 success, 1 failure, 2 usage error, 3 not found, 4 no master reachable, 123 \
@@ -58,7 +55,8 @@ const EXIT_STATUS_HELP: &str = "Exit status: 0 success, 1 failure, 2 usage error
 
 /// Manage a Tepui cluster, or start a local one.
 #[derive(Debug, Parser)]
-#[command(name = "tepui", version, about, max_term_width = 100, after_help = EXIT_STATUS_HELP)]
+#[command(version = tepui_service::observability::version::with_commit())]
+#[command(name = "tepui", about, max_term_width = 100, after_help = EXIT_STATUS_HELP)]
 struct Cli {
     #[command(flatten)]
     global: GlobalOptions,
@@ -143,6 +141,12 @@ enum Command {
     Autoscaler(Box<DaemonOptions<commands::autoscaler::AutoscalerOptions>>),
     /// Manage contexts (saved cluster connections)
     Context(commands::context::ContextOptions),
+    /// Print the JSON Schema of service, pod or job files, for editors
+    Schema {
+        /// Kind of definitions in the files
+        #[arg(value_enum)]
+        kind: commands::schema::DefinitionKind,
+    },
     /// Generate a shell completion script
     Completions {
         /// Shell to generate the script for
@@ -226,6 +230,7 @@ async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Lb(options) => daemon::run(global, *options, tepui_lb::run).await,
         Command::Autoscaler(options) => commands::autoscaler::run(global, *options).await,
         Command::Context(options) => commands::context::run(global, options),
+        Command::Schema { kind } => commands::schema::run(kind),
         Command::Completions { shell } => commands::completions::print_script(shell),
         Command::Complete { words } => commands::completions::print_candidates(&words).await,
         Command::Manual { dir } => commands::completions::write_man_pages(&dir),
@@ -281,6 +286,7 @@ async fn dispatch(context: &Context, command: Command) -> anyhow::Result<ExitCod
         | Command::Lb(_)
         | Command::Autoscaler(_)
         | Command::Context(_)
+        | Command::Schema { .. }
         | Command::Completions { .. }
         | Command::Complete { .. }
         | Command::Manual { .. }
@@ -307,6 +313,12 @@ mod tests {
     #[test]
     fn clap_definitions_are_valid() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn command_reference_is_current() {
+        let reference = tepui_format_test::command_reference(Cli::command());
+        tepui_format_test::assert_generated("docs/reference/commands.md", "tepui", &reference);
     }
 }
 

@@ -280,19 +280,11 @@ mod tests {
     /// Every Mesos master flag is supported, ignored or rejected, and `docs/reference/mesos-flags.md` is up
     /// to date.
     #[test]
-    fn every_mesos_flag_is_classified_and_documented() {
+    fn flag_reference_is_current() {
         let mesos_flags = include_str!("../../tests/golden/flags.tsv");
-        let rows = FLAG_TABLE
-            .compatibility_table(mesos_flags, "master")
-            .unwrap();
-        let page = concat!(
-            env!("CARGO_MANIFEST_DIR"),
-            "/../docs/reference/mesos-flags.md"
-        );
-        let page = std::fs::read_to_string(page).unwrap();
-        assert!(
-            page.contains(&rows),
-            "docs/reference/mesos-flags.md is out of date; expected these rows:\n{rows}"
-        );
+        let rows = FLAG_TABLE.reference_rows(mesos_flags, "master").unwrap();
+        let table =
+            tepui_format_test::markdown_table(["Flag", "Default", "Status", "Description"], rows);
+        tepui_format_test::assert_generated("docs/reference/mesos-flags.md", "master", &table);
     }
 }

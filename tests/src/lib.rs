@@ -1,5 +1,5 @@
-//! End-to-end test harness: clusters of the built binaries with one or more masters, a byte-level
-//! HTTP client, and comparison with golden recordings.
+//! End-to-end test harness: clusters of the built binaries with one or more masters, their clients,
+//! and comparison with golden recordings. It builds on `tepui-test-support`.
 
 pub mod chronos;
 mod cleanup;
@@ -7,10 +7,8 @@ pub mod cluster;
 pub mod cni;
 pub mod dig;
 pub mod discovery;
-pub mod doc_tables;
 pub mod golden;
 pub mod golden_replay;
-pub mod http;
 pub mod load;
 pub mod marathon;
 pub mod masters;
@@ -18,5 +16,6 @@ pub mod scheduler;
 pub mod scheduler_process;
 pub mod storage_files;
 pub mod torture;
-pub mod virtual_ip;
 pub mod zookeeper;
+
+pub use tepui_test_support::{http, process, virtual_ip};

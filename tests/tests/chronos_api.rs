@@ -1,8 +1,8 @@
 //! Checks that `docs/reference/chronos-api.md` gives the support status of each Chronos path, parameter,
 //! field and error.
 
+use crate::doc_tables::{SupportPage, SupportRule};
 use anyhow::Result;
-use tepui_tests::doc_tables::{SupportPage, SupportRule};
 
 const STATUSES: &str = "frameworks/chronos/machine/tests/api.rs status_codes_match_chronos";
 const SEARCH: &str =
@@ -37,7 +37,13 @@ const RULES: &[SupportRule] = &[
     ("endpoint", "/ping", "*", "supported", STATUSES),
     ("endpoint", "/metrics", "*", "supported", RESPONSES),
     ("endpoint", "/logging", "*", "404", RESPONSES),
-    ("endpoint", "/", "*", "Tepui's web UI, at `/ui/`", RESPONSES),
+    (
+        "endpoint",
+        "/",
+        "*",
+        "Tepui's console, at `/ui/`",
+        RESPONSES,
+    ),
     ("endpoint", "/s/iso8601", "PUT", "supported", LIBRARY),
     ("endpoint", "/s/iso8601", "*", "supported", DEFINITIONS),
     ("endpoint", "/s/dependency", "PUT", "supported", LIBRARY),
@@ -168,10 +174,10 @@ const KINDS: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn chronos_api_support_tables_are_complete() -> Result<()> {
+fn api_reference_is_current() -> Result<()> {
     let page = SupportPage {
         api_inventory: "chronos.tsv",
-        page: "reference/chronos-api.md",
+        page: "docs/reference/chronos-api.md",
         kinds: KINDS,
         rules: RULES,
         // Flags are documented on a separate page.

@@ -1,8 +1,8 @@
 //! Checks that `docs/reference/marathon-api.md` gives the support status of every Marathon path, parameter,
 //! header, error and event.
 
+use crate::doc_tables::{SupportPage, SupportRule};
 use anyhow::Result;
-use tepui_tests::doc_tables::{SupportPage, SupportRule};
 
 const LIFECYCLE_TEST: &str = "tests/tests/services.rs service_lifecycle_survives_scheduler_crash";
 const EVENTS_TEST: &str = "frameworks/marathon/machine/tests/api.rs event_json_matches_marathon";
@@ -45,6 +45,8 @@ const POD_INSTANCES_TEST: &str =
     "frameworks/marathon/machine/tests/api/pods.rs instances_are_reported_and_killed";
 const POD_EVENTS_TEST: &str =
     "frameworks/marathon/machine/tests/api/pods.rs changes_start_deployments_and_emit_events";
+const CSI_TEST: &str = "tests/tests/csi_volumes.rs a_docker_service_with_a_csi_volume_fails";
+const RESIDENCY_STATUS: &str = "accepted; a persistent volume alone pins an instance";
 const GONE_STATUS: &str = "410";
 const UNHEALTHY_KILL_STATUS: &str =
     "replaced by `unhealthy_instance_kill_event`, as in Marathon 1.4 and later";
@@ -54,7 +56,7 @@ const DOCKER_CREDENTIALS_STATUS: &str =
 
 const RULES: &[SupportRule] = &[
     ("endpoint", "/", "*", "supported", SYSTEM_ENDPOINTS_TEST),
-    ("endpoint", "/ui/*", "*", "Tepui's web UI", WEB_UI_TEST),
+    ("endpoint", "/ui/*", "*", "Tepui's console", WEB_UI_TEST),
     (
         "endpoint",
         "/status",
@@ -277,50 +279,143 @@ const RULES: &[SupportRule] = &[
         "accepted, and has no effect",
         DEFINITIONS_TEST,
     ),
-    ("field", "*", "*", "supported", DEFINITIONS_TEST),
+    (
+        "field",
+        "CSI*",
+        "*",
+        "accepted, but every task fails: use a Docker volume plugin (`dvdi`)",
+        CSI_TEST,
+    ),
+    (
+        "field",
+        "DockerContainer",
+        "credential",
+        DOCKER_CREDENTIALS_STATUS,
+        DEFINITIONS_TEST,
+    ),
+    (
+        "field",
+        "App",
+        "executorResources",
+        "accepted, and has no effect",
+        DEFINITIONS_TEST,
+    ),
+    (
+        "field",
+        "ExecutorResources",
+        "*",
+        "accepted, and has no effect",
+        DEFINITIONS_TEST,
+    ),
+    (
+        "field",
+        "App",
+        "residency",
+        RESIDENCY_STATUS,
+        DEFINITIONS_TEST,
+    ),
+    (
+        "field",
+        "AppResidency",
+        "*",
+        RESIDENCY_STATUS,
+        DEFINITIONS_TEST,
+    ),
+    (
+        "field",
+        "IpAddress",
+        "groups",
+        "accepted, and has no effect",
+        DEFINITIONS_TEST,
+    ),
+    (
+        "field",
+        "PersistentVolumeInfo",
+        "profileName",
+        "accepted, but Tepui has no resource providers to offer disks with a profile",
+        DEFINITIONS_TEST,
+    ),
 ];
 
-/// Types that make up app and group definitions.
-const DEFINITION_TYPES: &[&str] = &[
-    "App",
-    "AppCheck",
-    "AppCommandCheck",
-    "AppExternalVolume",
-    "AppHealthCheck",
-    "AppHostVolume",
-    "AppHttpCheck",
-    "AppPersistentVolume",
-    "AppResidency",
-    "AppSecretVolume",
-    "AppTcpCheck",
-    "Artifact",
-    "CSICapability",
-    "CSIExternalVolumeInfo",
-    "CSIExternalVolumeInfoOptions",
-    "Container",
-    "ContainerPortMapping",
-    "DVDIExternalVolumeInfo",
-    "DockerContainer",
-    "DockerCredentials",
-    "DockerParameter",
-    "DockerPullConfig",
-    "EnvVarSecret",
-    "ExecutorResources",
-    "GroupUpdate",
-    "IPCInfo",
-    "IpAddress",
-    "IpDiscovery",
-    "IpDiscoveryPort",
-    "LinuxInfo",
-    "Network",
-    "PersistentVolumeInfo",
-    "PortDefinition",
-    "ReadinessCheck",
-    "ResourceLimits",
-    "Seccomp",
-    "SecretDef",
-    "UnreachableEnabled",
-    "UpgradeStrategy",
+/// Types that make up app and group definitions, each with its supported fields. Every other field
+/// needs an entry in [`RULES`].
+const DEFINITION_TYPES: &[(&str, &str)] = &[
+    (
+        "App",
+        "id acceptedResourceRoles args backoffFactor backoffSeconds cmd constraints container \
+         cpus dependencies disk env executor fetch healthChecks check instances labels \
+         maxLaunchDelaySeconds mem gpus ipAddress networks ports portDefinitions \
+         readinessChecks resourceLimits requirePorts secrets taskKillGracePeriodSeconds \
+         upgradeStrategy uris user version versionInfo killSelection unreachableStrategy tty \
+         role",
+    ),
+    (
+        "AppCheck",
+        "http tcp exec intervalSeconds timeoutSeconds delaySeconds",
+    ),
+    ("AppCommandCheck", "value"),
+    ("AppExternalVolume", "containerPath external mode"),
+    (
+        "AppHealthCheck",
+        "command gracePeriodSeconds intervalSeconds maxConsecutiveFailures path port portIndex \
+         protocol ipProtocol timeoutSeconds delaySeconds",
+    ),
+    ("AppHostVolume", "containerPath hostPath mode"),
+    ("AppHttpCheck", "portIndex port path scheme"),
+    ("AppPersistentVolume", "containerPath persistent mode"),
+    ("AppResidency", ""),
+    ("AppSecretVolume", "containerPath secret"),
+    ("AppTcpCheck", "portIndex port"),
+    ("Artifact", "uri extract executable cache destPath"),
+    ("CSICapability", ""),
+    ("CSIExternalVolumeInfo", ""),
+    ("CSIExternalVolumeInfoOptions", ""),
+    ("Container", "type docker linuxInfo volumes portMappings"),
+    (
+        "ContainerPortMapping",
+        "containerPort hostPort labels name protocol servicePort networkNames",
+    ),
+    (
+        "DVDIExternalVolumeInfo",
+        "size name provider options shared",
+    ),
+    (
+        "DockerContainer",
+        "pullConfig forcePullImage image network parameters portMappings privileged",
+    ),
+    ("DockerCredentials", ""),
+    ("DockerParameter", "key value"),
+    ("DockerPullConfig", "secret"),
+    ("EnvVarSecret", "secret"),
+    ("ExecutorResources", ""),
+    (
+        "GroupUpdate",
+        "id apps groups dependencies scaleBy version enforceRole",
+    ),
+    ("IPCInfo", "mode shmSize"),
+    ("IpAddress", "discovery labels networkName"),
+    ("IpDiscovery", "ports"),
+    ("IpDiscoveryPort", "number name protocol labels"),
+    ("LinuxInfo", "seccomp ipcInfo"),
+    ("Network", "name mode labels"),
+    ("PersistentVolumeInfo", "type size maxSize constraints"),
+    ("PortDefinition", "port labels name protocol"),
+    (
+        "ReadinessCheck",
+        "name protocol path portName intervalSeconds timeoutSeconds httpStatusCodesForReady \
+         preserveLastResponse",
+    ),
+    ("ResourceLimits", "cpus mem"),
+    ("Seccomp", "profileName unconfined"),
+    ("SecretDef", "source"),
+    (
+        "UnreachableEnabled",
+        "inactiveAfterSeconds expungeAfterSeconds",
+    ),
+    (
+        "UpgradeStrategy",
+        "maximumOverCapacity minimumHealthCapacity",
+    ),
 ];
 
 const KINDS: &[(&str, &str)] = &[
@@ -333,15 +428,21 @@ const KINDS: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn every_marathon_api_item_has_a_support_status() -> Result<()> {
+fn api_reference_is_current() -> Result<()> {
+    let mut rules = RULES.to_vec();
+    for (scope, fields) in DEFINITION_TYPES {
+        for field in fields.split_whitespace() {
+            rules.push(("field", scope, field, "supported", DEFINITIONS_TEST));
+        }
+    }
     let page = SupportPage {
         api_inventory: "marathon.tsv",
-        page: "reference/marathon-api.md",
+        page: "docs/reference/marathon-api.md",
         kinds: KINDS,
-        rules: RULES,
+        rules: rules.leak(),
         // Flags are documented on a separate page, and responses are compared with recordings.
         is_covered_elsewhere: |kind, scope| match kind {
-            "field" => !DEFINITION_TYPES.contains(&scope),
+            "field" => !DEFINITION_TYPES.iter().any(|(name, _)| *name == scope),
             _ => matches!(kind, "flag" | "type" | "legacyfield" | "taskenv"),
         },
         display_path: |row| row[1].to_owned(),

@@ -33,7 +33,8 @@ const NO_PARENT: TaskFieldSupport = OnlyValue(
     "SELF",
     "`PARENT` works only in a task group on the default executor",
 );
-const NO_CSI: TaskFieldSupport = Rejected("CSI plugins are not supported");
+const NO_CSI: TaskFieldSupport =
+    Rejected("CSI plugins are not supported; use a Docker volume plugin");
 const IGNORED_BY_MESOS: TaskFieldSupport = Ignored("Mesos ignores it too");
 const CHECK_USER: TaskFieldSupport = Ignored("checks run as the task's user, as in Mesos");
 const CHECK_URIS: TaskFieldSupport =
@@ -632,70 +633,29 @@ mod tests {
         }
     }
 
-    fn render_page() -> String {
+    #[test]
+    fn task_field_reference_is_current() {
+        use tepui_format_test::{assert_generated, markdown_table};
+        const PAGE: &str = "docs/reference/task-fields.md";
         let cell = |support: TaskFieldSupport| match support {
             Supported => "supported".to_owned(),
             OnlyValue(only, advice) => format!("only `{only}`: {advice}"),
-            Rejected(advice) => format!("**rejected**: {advice}"),
+            Rejected(advice) => format!("rejected: {advice}"),
             Ignored(reason) => format!("ignored: {reason}"),
         };
-        let mut page = String::from(
-            "# Fields of a task\n\nHow the agent handles each field of `TaskInfo`, for tasks \
-             that run as processes\n(no `container`, or one of type `MESOS`) and in Docker \
-             containers. A task that sets a rejected field\nends with TASK_FAILED, and its \
-             message and its `stderr` name the field and what to do instead.\n\nA container of \
-             type `MESOS` with an image runs in the Docker engine, so the Docker column applies \
-             to it, except\nfor `container.mesos`. It keeps the Mesos defaults: the task runs as \
-             its framework's user, uses the\nhost network unless it names another (see \
-             [Networks](../run/networks.md)), and starts in the sandbox\nunless the image sets a working \
-             directory.\n\nThe rows for `command` and `container` also apply to those of an \
-             `executor`. A custom executor reports the status of its tasks\nitself, except for \
-             probes: the agent runs those if the executor was started for that task \
-             alone.\n\nWith the label `tepui.last_output`, the task's final status update carries \
-             the end of its output in `data`. The label's\nvalue is the number of bytes, at most \
-             4,096.\n\nThis page is generated from the agent's tables \
-             (`agent/src/shell/task_field_support.rs` and `ignored_fields.rs`).\nFields marked \
-             with \\* are [ignored with a warning](#fields-that-are-ignored-with-a-warning) in \
-             some containers.\n\n| field | as a process | in a Docker container \
-             |\n|---|---|---|\n",
-        );
-        for (path, process, docker) in FIELD_TABLE {
-            let mark = match RULES.iter().any(|it| it.field == *path) {
-                true => " \\*",
-                false => "",
-            };
-            page += &format!(
-                "| `{path}`{mark} | {} | {} |\n",
-                cell(*process),
-                cell(*docker)
-            );
-        }
-        page += "\n## Fields that are ignored with a warning\n\nThese cases take precedence over the \
-             table above: the task runs, and the agent logs one warning per field\nuntil it \
-             restarts. Fields that restrict a task (capabilities, a seccomp profile, a private \
-             IPC namespace,\nresource limits, a named network as its only network) are enforced \
-             or rejected, never ignored.\n\n| field | has no effect |\n|---|---|\n";
-        for rule in RULES {
-            page += &format!("| `{}` | {} |\n", rule.field, rule.condition);
-        }
-        page
-    }
+        let rows = FIELD_TABLE.iter().map(|(path, process, docker)| {
+            let has_rule = RULES.iter().any(|rule| rule.field == *path);
+            let mark = if has_rule { " *" } else { "" };
+            [format!("`{path}`{mark}"), cell(*process), cell(*docker)]
+        });
+        let table = markdown_table(["Field", "As a process", "In a Docker container"], rows);
+        assert_generated(PAGE, "fields", &table);
 
-    /// Run with `UPDATE=1` to regenerate the page.
-    #[test]
-    fn docs_page_matches_the_table() {
-        let file = concat!(
-            env!("CARGO_MANIFEST_DIR"),
-            "/../docs/reference/task-fields.md"
-        );
-        if std::env::var_os("UPDATE").is_some() {
-            std::fs::write(file, render_page()).expect("write the page");
-        }
-        let written = std::fs::read_to_string(file).unwrap_or_default();
-        assert!(
-            written == render_page(),
-            "run this test with UPDATE=1 to write {file}"
-        );
+        let rows = RULES
+            .iter()
+            .map(|rule| [format!("`{}`", rule.field), rule.condition.to_owned()]);
+        let table = markdown_table(["Field", "Has no effect"], rows);
+        assert_generated(PAGE, "ignored", &table);
     }
 
     fn rejection(mut task: Value, kind: ContainerizerKind) -> Option<String> {

@@ -456,7 +456,7 @@ fn errors_name_the_location() {
 
 /// `docs/operate/authorization.md` must contain the current action table.
 #[test]
-fn docs_list_every_action() {
+fn action_reference_is_current() {
     let rows = Action::ALL.iter().map(|action| {
         let info = action.row();
         let side = match info.enforced_by {
@@ -474,9 +474,6 @@ fn docs_list_every_action() {
         )
     });
     let rows: String = rows.collect();
-    let page = include_str!("../../../docs/operate/authorization.md");
-    assert!(
-        page.contains(&rows),
-        "docs/operate/authorization.md does not contain:\n{rows}"
-    );
+    let table = format!("| Key | Objects | Enforced by | Applies to |\n|---|---|---|---|\n{rows}");
+    tepui_format_test::assert_generated("docs/operate/authorization.md", "actions", &table);
 }

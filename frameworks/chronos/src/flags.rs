@@ -210,7 +210,7 @@ mod tests {
     /// Checks that every Chronos flag is supported, ignored or rejected, and that
     /// `docs/reference/chronos-flags.md` says which.
     #[test]
-    fn every_chronos_flag_is_classified_and_documented() {
+    fn flag_reference_is_current() {
         let api = include_str!("../../../tests/golden/chronos.tsv");
         let flags = api.lines().filter_map(|it| {
             let mut columns = it.split('\t');
@@ -219,17 +219,11 @@ mod tests {
             is_flag.then(|| format!("chronos\t{name}\t\n"))
         });
         let rows = FLAG_TABLE
-            .compatibility_table(&flags.collect::<String>(), "chronos")
+            .reference_rows(&flags.collect::<String>(), "chronos")
             .unwrap();
-        let page = concat!(
-            env!("CARGO_MANIFEST_DIR"),
-            "/../../docs/reference/chronos-flags.md"
-        );
-        let page = std::fs::read_to_string(page).unwrap();
-        assert!(
-            page.contains(&rows),
-            "docs/reference/chronos-flags.md lacks:\n{rows}"
-        );
+        let table =
+            tepui_format_test::markdown_table(["Flag", "Default", "Status", "Description"], rows);
+        tepui_format_test::assert_generated("docs/reference/chronos-flags.md", "chronos", &table);
     }
 
     #[test]

@@ -122,3 +122,35 @@ pub(crate) fn prometheus_text(http_metrics: &HttpMetrics, view: &ChronosView) ->
     }
     text
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn metric_reference_is_current() {
+        let descriptions = [
+            ("jobs_disabled", "Disabled jobs."),
+            ("chronos_jobs", "Jobs."),
+            ("runs_waiting", "Queued runs."),
+            ("runs_running", "Runs in progress."),
+            ("job_successes", "Successful runs, by `job`."),
+            (
+                "job_failures",
+                "Runs that failed after all retries, by `job`.",
+            ),
+            (
+                "job_last_success",
+                "Unix time of the last success, by `job`.",
+            ),
+            (
+                "job_last_failure",
+                "Unix time of the last failure, by `job`.",
+            ),
+        ];
+        let output = prometheus_text(&HttpMetrics::default(), &ChronosView::default());
+        let descriptions = [&descriptions[..], HttpMetrics::DESCRIPTIONS].concat();
+        let table = tepui_format_test::metrics_table(&output, &descriptions);
+        tepui_format_test::assert_generated("docs/reference/metrics.md", "chronos", &table);
+    }
+}

@@ -410,7 +410,7 @@ mod tests {
 
     /// Every Marathon flag is supported, ignored or rejected, and the documentation says which.
     #[test]
-    fn every_marathon_flag_is_classified_and_documented() {
+    fn flag_reference_is_current() {
         let api = include_str!("../../../tests/golden/marathon.tsv");
         let flags = api.lines().filter_map(|it| {
             let mut columns = it.split('\t');
@@ -419,16 +419,10 @@ mod tests {
             is_flag.then(|| format!("marathon\t{name}\t\n"))
         });
         let rows = FLAG_TABLE
-            .compatibility_table(&flags.collect::<String>(), "marathon")
+            .reference_rows(&flags.collect::<String>(), "marathon")
             .unwrap();
-        let page = concat!(
-            env!("CARGO_MANIFEST_DIR"),
-            "/../../docs/reference/marathon-flags.md"
-        );
-        let page = std::fs::read_to_string(page).unwrap();
-        assert!(
-            page.contains(&rows),
-            "docs/reference/marathon-flags.md is out of date; expected table:\n{rows}"
-        );
+        let table =
+            tepui_format_test::markdown_table(["Flag", "Default", "Status", "Description"], rows);
+        tepui_format_test::assert_generated("docs/reference/marathon-flags.md", "marathon", &table);
     }
 }

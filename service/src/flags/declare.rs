@@ -53,6 +53,8 @@ macro_rules! flags {
                     kind: <$type as $crate::flags::FlagValue>::KIND,
                     display: <$type as $crate::flags::FlagValue>::display,
                     default: $crate::flags::optional(&[$($default)?]),
+                    min: $crate::flags::optional(&[$($($low)?)?]),
+                    max: $crate::flags::optional(&[$($($($high)?)?)?]),
                     help: concat!($($help),+).trim_ascii_start(),
                 }),*],
                 build: |texts| $Flags {$(
@@ -103,6 +105,10 @@ pub struct FlagSpec {
     pub display: fn(&str) -> String,
     /// The default value.
     pub default: Option<&'static str>,
+    /// The smallest valid value.
+    pub min: Option<&'static str>,
+    /// The largest valid value.
+    pub max: Option<&'static str>,
     /// The `--help` text.
     pub help: &'static str,
 }

@@ -20,6 +20,7 @@ mod declare;
 mod files;
 mod formerly_unsupported;
 mod ip_discovery;
+mod reference;
 mod sources;
 pub mod unsupported;
 pub mod value;
@@ -37,7 +38,6 @@ use formerly_unsupported::FORMERLY_UNSUPPORTED;
 use sources::RawSetting;
 use std::{
     collections::BTreeMap,
-    fmt::Write as _,
     path::{Path, PathBuf},
 };
 use tepui_tls::ClientAuth;
@@ -566,7 +566,7 @@ impl<F> FlagTable<F> {
         let prefix = self.upstream.env_prefix.to_ascii_uppercase();
         let mut command = Command::new(self.binary)
             .about(self.about)
-            .version(env!("CARGO_PKG_VERSION"))
+            .version(crate::observability::version::with_commit())
             .disable_help_flag(false)
             .override_usage(format!("{} [--flag=value ...]", self.binary))
             .after_help(format!(
@@ -595,69 +595,6 @@ impl<F> FlagTable<F> {
 
     fn version(&self) -> FlagError {
         FlagError::Print(self.clap_command().render_version().into())
-    }
-
-    /// Renders a Markdown table that shows how each upstream flag is handled.
-    ///
-    /// `upstream_flags` has one flag per line: process, name and deprecated name, separated by
-    /// tabs.
-    ///
-    /// # Errors
-    /// An upstream flag is missing from this table, or this table lists an unsupported flag that
-    /// does not exist upstream.
-    pub fn compatibility_table(
-        &self,
-        upstream_flags: &str,
-        process: &str,
-    ) -> Result<String, String> {
-        let mut table = String::from("| Flag | Support | Description |\n|---|---|---|\n");
-        let mut seen = Vec::new();
-        for line in upstream_flags.lines() {
-            let mut columns = line.split('\t');
-            if columns.next() != Some(process) {
-                continue;
-            }
-            let name = columns.next().unwrap_or_default();
-            let alias = columns.next().unwrap_or_default();
-            // These two exist only on the command line.
-            if matches!(name, "help" | "version") {
-                continue;
-            }
-            let known = self
-                .find(name)
-                .ok_or(format!("--{name} is missing from the flag table"))?;
-            if !alias.is_empty() && self.find(alias).map(KnownFlag::name) != Some(name) {
-                return Err(format!(
-                    "--{alias} must be declared as an alias of --{name}"
-                ));
-            }
-            seen.push(name);
-            let (support, description) = match known {
-                KnownFlag::Supported(flag) => ("supported".to_owned(), flag.help),
-                KnownFlag::Unsupported(unsupported) => match unsupported.policy {
-                    unsupported::UnsupportedPolicy::Ignore => {
-                        ("ignored".to_owned(), unsupported.reason)
-                    }
-                    unsupported::UnsupportedPolicy::Reject => {
-                        ("**rejected**".to_owned(), unsupported.reason)
-                    }
-                    unsupported::UnsupportedPolicy::AllowOnly(values) => {
-                        let values = format!("`{}`", values.join("`, `"));
-                        (format!("{values}; others **rejected**"), unsupported.reason)
-                    }
-                },
-            };
-            let description = description.replace('|', "\\|");
-            // Writing to a `String` cannot fail.
-            let _ = writeln!(table, "| `{name}` | {support} | {description} |");
-        }
-        match self.unsupported.iter().find(|it| !seen.contains(&it.name)) {
-            Some(unsupported) => Err(format!(
-                "{} has no --{}",
-                self.upstream.name, unsupported.name
-            )),
-            None => Ok(table),
-        }
     }
 }
 

@@ -21,5 +21,5 @@ mod tracer;
 
 pub use coverage::Coverage;
 pub use handwritten::assert_fields_vary;
-pub use manual::assert_generated;
+pub use manual::{assert_generated, command_reference, markdown_table, metrics_table};
 pub use sample::{Sample, samples};

@@ -105,16 +105,26 @@ fn table_covers_every_option_of_the_installed_docker() {
 }
 
 #[test]
-fn docs_page_matches_the_table() {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/docker-parameters.md");
-    if std::env::var_os("UPDATE").is_some() {
-        std::fs::write(&file, table::render_docs_page()).expect("write");
+fn parameter_reference_is_current() {
+    let (mut supported, mut ignored, mut rejected) = (Vec::new(), Vec::new(), Vec::new());
+    for parameter in table::TABLE {
+        let names = parameter.names.iter().filter(|name| name.len() > 1);
+        let names: Vec<_> = names.map(|name| format!("`{name}`")).collect();
+        let (rows, text) = match parameter.support {
+            ParameterSupport::Supported => (&mut supported, format!("`{}`", parameter.example)),
+            ParameterSupport::Ignored(_, reason) => (&mut ignored, reason.to_owned()),
+            ParameterSupport::Rejected(reason) => (&mut rejected, reason.to_owned()),
+        };
+        rows.push([names.join(", "), text]);
     }
-    let written = std::fs::read_to_string(&file).expect("read the docs page");
-    assert!(
-        written == table::render_docs_page(),
-        "docs/reference/docker-parameters.md is out of date: run this test with UPDATE=1"
-    );
+    for (section, column, rows) in [
+        ("supported", "Example", supported),
+        ("ignored", "Reason", ignored),
+        ("rejected", "Reason", rejected),
+    ] {
+        let table = tepui_format_test::markdown_table(["Parameter", column], rows);
+        tepui_format_test::assert_generated("docs/reference/docker-parameters.md", section, &table);
+    }
 }
 
 #[test]

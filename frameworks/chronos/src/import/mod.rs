@@ -212,3 +212,16 @@ async fn hand_over_jobs(
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn command_reference_is_current() {
+        let reference = tepui_format_test::command_reference(
+            <JobImportArgs as clap::CommandFactory>::command(),
+        );
+        tepui_format_test::assert_generated("docs/reference/commands.md", "chronos", &reference);
+    }
+}

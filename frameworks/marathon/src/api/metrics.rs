@@ -149,4 +149,45 @@ mod tests {
             assert!(text.contains(line), "{line}: {text}");
         }
     }
+
+    #[test]
+    fn metric_reference_is_current() {
+        let descriptions = [
+            ("apps_active", "Apps."),
+            ("pods_active", "Pods."),
+            ("groups_active", "Groups."),
+            ("deployments_active", "Deployments in progress."),
+            (
+                "deployments_counter",
+                "Deployments started under this leader.",
+            ),
+            ("event_streams_active", "Open event streams."),
+            ("event_stream_size", "Bytes sent on event streams."),
+            (
+                "inflight_kills",
+                "Instances that are being killed for a restart.",
+            ),
+            ("instances_running", "Running instances."),
+            (
+                "instances_staged",
+                "Instances that are launched but not yet running.",
+            ),
+            (
+                "leadership_duration",
+                "Time since this process became the leader.",
+            ),
+            ("tasks_launched", "Instances launched under this leader."),
+            (
+                "autoscale_decisions",
+                "Scaling decisions of service autoscaling.",
+            ),
+        ];
+        let metrics = MarathonMetrics::default();
+        let output = metrics
+            .snapshot(&SchedulerView::default(), 0)
+            .to_prometheus("marathon.");
+        let descriptions = [&descriptions[..], HttpMetrics::DESCRIPTIONS].concat();
+        let table = tepui_format_test::metrics_table(&output, &descriptions);
+        tepui_format_test::assert_generated("docs/reference/metrics.md", "marathon", &table);
+    }
 }

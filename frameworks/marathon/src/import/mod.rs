@@ -352,3 +352,15 @@ impl ImportPlan {
         failed == 0
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn command_reference_is_current() {
+        let reference =
+            tepui_format_test::command_reference(<ImportArgs as clap::CommandFactory>::command());
+        tepui_format_test::assert_generated("docs/reference/commands.md", "marathon", &reference);
+    }
+}

@@ -85,6 +85,25 @@ impl Default for HttpMetrics {
 }
 
 impl HttpMetrics {
+    /// The manual's description of each metric, by a part of its Prometheus name.
+    pub const DESCRIPTIONS: &[(&str, &str)] = &[
+        ("http_requests_active", "Requests in progress."),
+        ("http_requests_size", "Bytes of request bodies."),
+        ("http_responses_size", "Bytes of response bodies."),
+        ("rate_meter_count", "Responses by status class."),
+        ("m1_rate", "Responses per second, averaged over a minute."),
+        ("m5_rate", "Responses per second, averaged over 5 minutes."),
+        (
+            "m15_rate",
+            "Responses per second, averaged over 15 minutes.",
+        ),
+        (
+            "mean_rate",
+            "Responses per second since the process started.",
+        ),
+        ("uptime", "Time since the process started."),
+    ];
+
     /// Records a request with a body of `bytes` bytes, and returns its guard.
     pub fn start_request(&self, bytes: u64) -> ActiveRequest<'_> {
         self.active.fetch_add(1, Ordering::Relaxed);

@@ -241,23 +241,19 @@ mod tests {
         }
     }
 
-    /// The manual must list every mapping. On failure, copy the table rows from the assertion
-    /// message.
     #[test]
-    fn every_mapping_is_documented() {
+    fn metric_reference_is_current() {
         let rows = MAPPINGS.iter().filter_map(|(pattern, spec)| {
-            let MetricSpec { name, help, .. } = spec.as_ref()?;
-            Some(format!(
-                "| `{name}` | `{}` | {help} |\n",
-                pattern.replace('|', "\\|")
-            ))
+            let spec = spec.as_ref()?;
+            let mut name = format!("`{}`", spec.name);
+            for (label, value) in spec.labels {
+                name += &format!(" with `{label}={value:?}`");
+            }
+            let kind = format!("{:?}", spec.kind).to_lowercase();
+            Some([name, format!("`{pattern}`"), kind, spec.help.to_owned()])
         });
-        let rows: String = rows.collect();
-        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/metrics.md");
-        let page = std::fs::read_to_string(page).unwrap_or_default();
-        assert!(
-            page.contains(&rows),
-            "docs/reference/metrics.md must contain:\n{rows}"
-        );
+        let table =
+            tepui_format_test::markdown_table(["Prometheus", "Mesos", "Type", "Description"], rows);
+        tepui_format_test::assert_generated("docs/reference/metrics.md", "mesos", &table);
     }
 }

@@ -22,8 +22,7 @@ pub struct SupportPage {
     /// TSV inventory of the API, relative to `tests/golden`. The first columns are kind, scope,
     /// name and method.
     pub api_inventory: &'static str,
-    /// Path of the page, relative to `docs`. The generated tables start at the first heading in
-    /// `kinds`.
+    /// Path of the page, which is in `docs/reference`.
     pub page: &'static str,
     /// The item kind and heading of each table.
     pub kinds: &'static [(&'static str, &'static str)],
@@ -39,7 +38,7 @@ impl SupportPage {
     /// Checks that the page matches the rules. With `UPDATE=1`, rewrites its tables instead.
     ///
     /// # Errors
-    /// If an item has no rule, a rule has no item or test, or the page is out of date.
+    /// If an item has no rule, or a rule has no item or test.
     pub fn check(&self) -> Result<()> {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let api = std::fs::read_to_string(root.join("tests/golden").join(self.api_inventory))?;
@@ -76,7 +75,8 @@ impl SupportPage {
             unused_rules.is_empty(),
             "rules match no API item: {unused_rules:?}"
         );
-        self.compare_or_update(&root, &(tables.trim_end().to_owned() + "\n"))
+        tepui_format_test::assert_generated(self.page, "support", &tables);
+        Ok(())
     }
 
     /// Returns the label and rule index of each table line. Consecutive fields of one type that
@@ -118,25 +118,6 @@ impl SupportPage {
         }
         Ok(lines)
     }
-
-    fn compare_or_update(&self, root: &Path, tables: &str) -> Result<()> {
-        let path = root.join("docs").join(self.page);
-        let page = std::fs::read_to_string(&path)?;
-        let first_heading = format!("## {}\n", self.kinds[0].1);
-        let (head, current_tables) = page.split_at(
-            page.find(&first_heading)
-                .context("the page lacks the first table heading")?,
-        );
-        if std::env::var_os("UPDATE").is_some() {
-            return Ok(std::fs::write(&path, format!("{head}{tables}"))?);
-        }
-        ensure!(
-            current_tables == tables,
-            "docs/{} is out of date; run the test with UPDATE=1 to regenerate it",
-            self.page
-        );
-        Ok(())
-    }
 }
 
 fn matches_pattern(pattern: &str, text: &str) -> bool {
@@ -156,5 +137,5 @@ fn test_link_cell(root: &Path, test: &str) -> Result<String> {
         source.contains(&format!("fn {name}(")),
         "{file}: test {name} not found"
     );
-    Ok(format!("[`{name}`](../{file})"))
+    Ok(format!("[`{name}`](../../{file})"))
 }

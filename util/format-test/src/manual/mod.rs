@@ -1,5 +1,13 @@
 //! Keeps the generated sections of the manual current.
 
+mod commands;
+mod metrics;
+mod table;
+
+pub use commands::command_reference;
+pub use metrics::metrics_table;
+pub use table::markdown_table;
+
 use std::{
     fs::File,
     io::{self, Seek, Write},
