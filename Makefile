@@ -188,7 +188,7 @@ test-cgroup2: ## Test process and Docker tasks in a guest with systemd and cgrou
 
 bench: setup ## Run up to 15 minutes of benchmarks and write a report to target/bench/index.html
 	$(CARGO) build --release $(PRODUCT) --bin tepui-bench
-	target/release/tepui-bench tour --out target/bench
+	target/release/tepui-bench suite --out target/bench
 
 coverage: ## Report the state machine, driver and allocator code that no seed or scenario covers
 	@scripts/setup.sh coverage

@@ -167,6 +167,6 @@ mod tests {
         }
         assert_eq!(held.len(), MAX_LINKS);
         held.clear();
-        assert!(limits.0.lock().unwrap().is_empty());
+        assert!(limits.0.lock().is_empty());
     }
 }

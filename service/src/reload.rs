@@ -87,7 +87,6 @@ struct ReloaderState {
 impl fmt::Debug for Reloader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let sources = self.0.sources.lock();
-        let sources = sources;
         f.debug_set()
             .entries(sources.iter().map(|it| it.label))
             .finish()
@@ -200,8 +199,7 @@ impl Reloader {
     }
 
     fn lock(&self) -> parking_lot::MutexGuard<'_, Vec<WatchedFiles>> {
-        let sources = self.0.sources.lock();
-        sources
+        self.0.sources.lock()
     }
 
     fn poll(&self, forced: bool) {

@@ -88,7 +88,7 @@ mod tests {
         ]);
         counters.observe(&[update(TaskState::TaskFailed)]);
         assert_eq!(counters.status_updates.load(Ordering::Relaxed), 3);
-        let ended = counters.terminal_tasks.lock().unwrap();
+        let ended = counters.terminal_tasks.lock();
         assert_eq!(ended.get(&(TaskState::TaskFailed as i32)), Some(&2));
         assert_eq!(ended.len(), 1);
     }

@@ -1,10 +1,7 @@
 //! Tests of the fetcher cache, against an HTTP server that counts requests.
 
-use super::{
-    Fixture, archive, cached,
-    common::{TestEnv, eventually, read},
-    listen, uri,
-};
+use super::{Fixture, archive, cached, listen, uri};
+use crate::common::{TestEnv, eventually, read};
 use axum::{
     Router,
     body::{Body, Bytes},

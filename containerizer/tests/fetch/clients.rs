@@ -1,10 +1,7 @@
 //! Tests of URIs that need a client program: `curl` with a real FTP server, and a mock `hadoop`.
 
-use super::{
-    Fixture, cached,
-    common::{eventually, is_running, read},
-    uri,
-};
+use super::{Fixture, cached, uri};
+use crate::common::{eventually, is_running, read};
 use std::{fs, path::Path, time::Duration};
 use tepui_containerizer::fetcher::FetcherConfig;
 use tokio::process::{Child, Command};

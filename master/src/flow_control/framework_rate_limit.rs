@@ -287,9 +287,9 @@ mod tests {
         let call = async |number: u32| {
             throttle.acquire().await.unwrap();
             assert!(start.elapsed() >= Duration::from_millis(10) * number);
-            order.lock().unwrap().push(number);
+            order.lock().push(number);
         };
         futures_util::future::join_all((0..5).map(call)).await;
-        assert_eq!(*order.lock().unwrap(), [0, 1, 2, 3, 4]);
+        assert_eq!(*order.lock(), [0, 1, 2, 3, 4]);
     }
 }

@@ -453,7 +453,7 @@ mod tests {
         let reports = Arc::new(Mutex::new(Vec::new()));
         let recorder = reports.clone();
         let dispatcher = Dispatcher::new(move |id, progress| {
-            recorder.lock().unwrap().push((id, progress));
+            recorder.lock().push((id, progress));
         });
         let (scheduler, mut messages) = dispatcher.open_stream();
         let (agent, _agent_messages) = dispatcher.open_stream();
@@ -462,17 +462,14 @@ mod tests {
             message.to = Destination::Scheduler(scheduler);
             dispatcher.deliver(vec![message, event(agent)]);
         }
-        assert_eq!(
-            *reports.lock().unwrap(),
-            [(scheduler, ReaderProgress::Lagging)]
-        );
+        assert_eq!(*reports.lock(), [(scheduler, ReaderProgress::Lagging)]);
         while messages.receiver.len() > LAG_LOW_WATERMARK + 1 {
             messages.recv().await.unwrap();
         }
-        assert_eq!(reports.lock().unwrap().len(), 1);
+        assert_eq!(reports.lock().len(), 1);
         messages.recv().await.unwrap();
         assert_eq!(
-            *reports.lock().unwrap(),
+            *reports.lock(),
             [
                 (scheduler, ReaderProgress::Lagging),
                 (scheduler, ReaderProgress::CaughtUp)
@@ -485,7 +482,7 @@ mod tests {
         let reports = Arc::new(Mutex::new(Vec::new()));
         let recorder = reports.clone();
         let dispatcher = Dispatcher::new(move |id, progress| {
-            recorder.lock().unwrap().push((id, progress));
+            recorder.lock().push((id, progress));
         });
         let (scheduler, mut messages) = dispatcher.open_stream();
         let to_scheduler = |message| OutboxMessage {
@@ -500,13 +497,13 @@ mod tests {
         ];
         dispatcher.deliver(sent.map(to_scheduler).into());
         messages.recv().await.unwrap();
-        assert!(reports.lock().unwrap().is_empty());
+        assert!(reports.lock().is_empty());
         assert!(matches!(
             messages.recv().await,
             Some(MessageBody::ToAgent(_))
         ));
         assert_eq!(
-            *reports.lock().unwrap(),
+            *reports.lock(),
             [(scheduler, ReaderProgress::ReachedMarker)]
         );
     }

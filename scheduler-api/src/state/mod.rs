@@ -204,6 +204,7 @@ pub struct State(Arc<StateInner>);
 #[derive(Debug)]
 struct StateInner {
     authorization: Option<AsciiMetadataValue>,
+    label: Option<AsciiMetadataValue>,
     tls: Option<Tls>,
     request_timeout: Duration,
     clock: Clock,
@@ -276,6 +277,16 @@ impl State {
     /// # Errors
     /// See [`State::new`].
     pub fn with(options: Options) -> Result<State> {
+        State::with_label(options, "")
+    }
+
+    /// Creates a client that the masters show with `label` in their list of watchers. Characters
+    /// other than printable ASCII are escaped.
+    ///
+    /// # Errors
+    /// See [`State::new`].
+    pub fn with_label(options: Options, label: &str) -> Result<State> {
+        let label = AsciiMetadataValue::try_from(label.escape_default().to_string());
         // `Basic` followed by Base64 is always a valid header value.
         let authorization = options
             .credentials
@@ -283,6 +294,7 @@ impl State {
         let authorization = authorization.and_then(Result::ok);
         Ok(State(Arc::new(StateInner {
             authorization,
+            label: label.ok().filter(|label| !label.is_empty()),
             tls: options.tls,
             request_timeout: options.patience,
             clock: Clock::start(),
@@ -421,8 +433,7 @@ impl State {
     }
 
     fn router(&self) -> MutexGuard<'_, RequestRouter> {
-        let router = self.0.router.lock();
-        router
+        self.0.router.lock()
     }
 
     fn now(&self) -> Instant {
@@ -500,6 +511,9 @@ impl State {
         }
         if let Some(value) = &self.0.authorization {
             metadata.insert("authorization", value.clone());
+        }
+        if let Some(label) = &self.0.label {
+            metadata.insert("tepui-label", label.clone());
         }
         let client = StateClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
         let status = match timeout_at(deadline, C::send(client, request)).await {

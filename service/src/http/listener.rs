@@ -385,8 +385,7 @@ impl ListenerContext {
         if let Err(error) = watcher.watch(connection.into_owned()).await {
             tracing::debug!(%peer, error, "connection closed with an error");
         }
-        let link = connection_context.upgrade.lock();
-        link.take()
+        connection_context.upgrade.lock().take()
     }
 }
 

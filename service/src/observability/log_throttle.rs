@@ -62,6 +62,6 @@ mod tests {
         for number in 0..2 * MAX_KEYS {
             throttle.record_at(&number.to_string(), start);
         }
-        assert!(throttle.0.lock().unwrap().len() <= MAX_KEYS);
+        assert!(throttle.0.lock().len() <= MAX_KEYS);
     }
 }

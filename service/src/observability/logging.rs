@@ -326,7 +326,7 @@ mod tests {
         struct CapturedOutput(Arc<Mutex<Vec<u8>>>);
         impl std::io::Write for CapturedOutput {
             fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-                self.0.lock().unwrap().write(bytes)
+                self.0.lock().write(bytes)
             }
             fn flush(&mut self) -> std::io::Result<()> {
                 Ok(())
@@ -343,7 +343,7 @@ mod tests {
                 "an agent is \"away\"\nfor long"
             );
         });
-        let line = output.0.lock().unwrap().clone();
+        let line = output.0.lock().clone();
         let line: Value = serde_json::from_slice(&line).unwrap();
         for (field, expected) in [
             ("level", "WARN".into()),
@@ -377,9 +377,9 @@ mod tests {
         let first = verbosity.set(1, None);
         let second = verbosity.set(2, None);
         assert_eq!(verbosity.set(0, first), None);
-        assert_eq!(verbosity.level_override.lock().unwrap().level, 2);
+        assert_eq!(verbosity.level_override.lock().level, 2);
         assert!(verbosity.set(0, second).is_some());
-        assert_eq!(verbosity.level_override.lock().unwrap().level, 0);
+        assert_eq!(verbosity.level_override.lock().level, 0);
     }
 
     #[test]

@@ -231,7 +231,7 @@ mod tests {
         };
         (0..5).for_each(|secret| record(0, secret));
         (1..=MAX_ENTRIES as u64).for_each(|key| record(key, 0));
-        let failures = fixture.throttle.failures.lock().unwrap();
+        let failures = fixture.throttle.failures.lock();
         assert!(failures.len() < MAX_ENTRIES);
         assert!(failures.contains_key(&0));
     }
@@ -247,6 +247,6 @@ mod tests {
         }
         let attempt = LoginAttempt { key: 0, secret: 0 };
         assert!(throttle.reject_if_throttled(attempt, start).is_some());
-        assert!(throttle.failures.lock().unwrap().len() <= MAX_ENTRIES);
+        assert!(throttle.failures.lock().len() <= MAX_ENTRIES);
     }
 }
