@@ -194,25 +194,6 @@ pub fn start(flags: &[String]) -> startup::Starting<'_, Result<MasterHandle>> {
     })
 }
 
-/// Returns the `host:port` of the leading master, as published in ZooKeeper at the `zk://` URL.
-///
-/// # Errors
-/// The URL is invalid, or no leader is published within `timeout`.
-pub async fn leader_from_zookeeper(url: &str, timeout: Duration) -> Result<String> {
-    let url = tepui_service::zookeeper::ZkUrl::parse(url)?;
-    let mut detector = tepui_service::zookeeper::LeaderDetector::start(url.clone(), timeout);
-    let leader_lookup = async {
-        loop {
-            if let Some(leader) = detector.leader() {
-                return leader;
-            }
-            detector.changed().await;
-        }
-    };
-    let leader_lookup = tokio::time::timeout(timeout, leader_lookup).await;
-    leader_lookup.with_context(|| format!("no leading master is published in ZooKeeper at {url}"))
-}
-
 async fn start_with_settings(mut settings: MasterSettings) -> Result<MasterHandle> {
     let listener = Listener::bind(settings.listen).await?;
     let address = listener.address();
@@ -268,6 +249,7 @@ async fn start_with_settings(mut settings: MasterSettings) -> Result<MasterHandl
         forwarder: LeaderForwarder::default(),
         gateway: api::gateway::Gateway::new(address.port()),
         state_service_accounts: Default::default(),
+        state_watchers: Default::default(),
         files,
         stop: stop.clone(),
         start_time: machine_thread::wall_now().0,

@@ -2,7 +2,7 @@
 //! the term ends.
 
 use crate::{
-    LEADER_LEASE_TTL, RuntimeOptions, SendScheduler,
+    LEADER_LEASE_TTL, RuntimeOptions, SendScheduler, features,
     handle::SharedState,
     keys::StateKeys,
     leader_loop::{self, TermEnd},
@@ -109,7 +109,8 @@ impl<S: SendScheduler> ElectionLoop<S> {
         // A process that cannot read the records stays out of the election, so it writes nothing.
         // If the marker could not be fetched, the check after the election decides.
         if let Ok(Some(marker)) = marker
-            && let Err(error) = format::check(Some(&marker.value), S::FORMAT_VERSION)
+            && let Err(error) =
+                format::check(Some(&marker.value), features::supported_version::<S>())
         {
             tracing::error!(%error, variable = marker.name, "the stored records have an unsupported format; not joining the leader election");
             return Some(ERROR_RETRY_DELAY);

@@ -5,11 +5,13 @@ use crate::{
     RuntimeOptions, SendScheduler,
     activity_writer::ActivityWriter,
     clock::SchedulerClock,
+    features::{self, CandidateStream},
     handle::{QueuedCommand, SharedState},
     keys::StateKeys,
     leader_record::LeaderRecord,
     session::{MasterSession, MasterSessionEvent},
 };
+use futures_util::StreamExt as _;
 use std::{
     collections::BTreeMap,
     future::Future,
@@ -19,7 +21,7 @@ use std::{
 };
 use tepui_framework_machine::{
     Journal, JournalEffects, JournalOutput, Poisoned, RecordWrite, RequestId, SchedulerInput,
-    StorageLimitError, StoredRecord, format,
+    StorageLimitError, StoredRecord, feature_gate::Candidates, format,
 };
 use tepui_scheduler_api::{
     Error, Event, Result,
@@ -64,6 +66,9 @@ struct LeaderLoop<S: SendScheduler> {
     in_flight_commit: Option<CommitFuture>,
     session: MasterSession,
     activity: ActivityWriter,
+    candidates: CandidateStream,
+    /// The version in the format marker, once the commit in flight is durable.
+    marked_version: u32,
 }
 
 type CommitFuture = Pin<Box<dyn Future<Output = Result<()>> + Send>>;
@@ -73,6 +78,7 @@ enum LoopEvent<S: SendScheduler> {
     CommitFinished(Result<()>),
     Command(QueuedCommand<S>),
     Session(MasterSessionEvent),
+    Candidates(Result<Candidates, String>),
     Tick,
     /// Events for the history may be ready to write.
     ActivityDue,
@@ -129,7 +135,7 @@ impl<S: SendScheduler> LeaderLoop<S> {
         .map_err(lost)?;
         // A newer leader may have raised the version while this process waited for the election.
         let marker = marker.as_ref().map(|variable| &*variable.value);
-        format::check(marker, S::FORMAT_VERSION)
+        let marked_version = format::check(marker, features::supported_version::<S>())
             .map_err(|error| TermEnd::Failed(error.to_string()))?;
         let clock = SchedulerClock::start();
         let records = records
@@ -137,16 +143,32 @@ impl<S: SendScheduler> LeaderLoop<S> {
             .map(|it| to_record(&writer.keys, it))
             .collect();
         let settings = options.settings.clone();
-        let recover = || Journal::<S>::recover(settings, records, clock.now(), rand::random());
+        let supported = features::supported::<S>();
+        let recover = || {
+            Journal::<S>::recover_with_features(
+                &supported,
+                settings,
+                records,
+                clock.now(),
+                rand::random(),
+            )
+        };
         let (mut journal, mut output) =
             catch_panic(recover)?.map_err(|error| TermEnd::Failed(error.to_string()))?;
-        let version = S::FORMAT_VERSION.to_string();
+        let version = marked_version.to_string();
         if marker != Some(version.as_bytes()) {
             let commit = writer.new_commit().set(&writer.keys.format, version);
             writer
                 .write(commit)
                 .await
                 .map_err(commit_error_to_term_end)?;
+        }
+        let mut candidates = features::poll_candidates(options, &writer.keys)
+            .map_err(|error| TermEnd::Failed(format!("{error:#}")))?;
+        if journal.feature_gate().has_pending_features()
+            && let Some(list) = candidates.next().await
+        {
+            observe_candidates(&mut journal, &clock, list);
         }
         let session = MasterSession::new(options, writer.clone(), framework_id).await;
         let session = session.map_err(commit_error_to_term_end)?;
@@ -167,6 +189,8 @@ impl<S: SendScheduler> LeaderLoop<S> {
             in_flight_commit: None,
             session,
             activity: ActivityWriter::default(),
+            candidates,
+            marked_version,
         };
         leader_loop.apply_output(output)?;
         Ok(leader_loop)
@@ -195,6 +219,7 @@ impl<S: SendScheduler> LeaderLoop<S> {
         // handlers and events wait in the socket.
         let is_full = self.journal.is_full();
         let accepts_input = !is_full && !self.session.is_full();
+        let needs_candidates = self.journal.feature_gate().has_pending_features();
         let deadline = self.journal.next_deadline();
         let activity_deadline = self.activity.outbox.next_deadline();
         let framework_info = || self.journal.machine().framework_info();
@@ -208,6 +233,7 @@ impl<S: SendScheduler> LeaderLoop<S> {
             result = committed => LoopEvent::CommitFinished(result),
             session_event = self.session.next_event(accepts_input, framework_info) => LoopEvent::Session(session_event),
             Some(command) = self.commands.recv(), if accepts_input => LoopEvent::Command(command),
+            Some(list) = self.candidates.next(), if needs_candidates => LoopEvent::Candidates(list),
             // A full journal has a commit in flight, whose completion is handled first.
             () = self.clock.sleep_until(deadline), if !is_full => LoopEvent::Tick,
             () = self.activity.wait_for_write() => LoopEvent::ActivityDue,
@@ -258,6 +284,10 @@ impl<S: SendScheduler> LeaderLoop<S> {
                     None => return Ok(None),
                 }
             }
+            LoopEvent::Candidates(list) => {
+                observe_candidates(&mut self.journal, &self.clock, list);
+                return Ok(None);
+            }
             LoopEvent::Tick => SchedulerInput::Tick,
             LoopEvent::ActivityDue => return Ok(None),
         };
@@ -303,7 +333,18 @@ impl<S: SendScheduler> LeaderLoop<S> {
         if let Some(writes) = output.commit {
             self.shared.counters.commits.add(1);
             self.shared.counters.rows.add(writes.len());
-            self.in_flight_commit = Some(Box::pin(commit_writes(self.writer.clone(), writes)));
+            let mut commit = self.writer.new_commit();
+            let version = self.journal.feature_gate().format_version();
+            if version > self.marked_version {
+                tracing::warn!(
+                    version,
+                    "raising the format version for a new feature; older releases can no longer lead"
+                );
+                commit = commit.set(&self.writer.keys.format, version.to_string());
+                self.marked_version = version;
+            }
+            self.in_flight_commit =
+                Some(Box::pin(commit_writes(self.writer.clone(), commit, writes)));
         }
         for error in output.dropped_writes {
             tracing::error!(%error, "dropped a write that exceeds a storage limit; the change will be lost at the \
@@ -317,6 +358,22 @@ impl<S: SendScheduler> LeaderLoop<S> {
             let _ = reply_sender.send(Err(error.clone()));
         }
         Err(TermEnd::Poisoned(error))
+    }
+}
+
+/// Passes a list of candidates to the feature gate, and logs it if the decision changes.
+fn observe_candidates<S: SendScheduler>(
+    journal: &mut Journal<S>,
+    clock: &SchedulerClock,
+    list: Result<Candidates, String>,
+) {
+    let (gate, version) = (journal.feature_gate(), features::supported_version::<S>());
+    let before = gate.blocker(version);
+    gate.observe(clock.now().monotonic, list);
+    match gate.blocker(version) {
+        blocker if blocker == before => {}
+        Some(reason) => tracing::warn!(version, reason, "new features are refused"),
+        None => tracing::info!(version, "new features are available"),
     }
 }
 
@@ -336,15 +393,17 @@ fn to_record(keys: &StateKeys, variable: Variable) -> StoredRecord {
     }
 }
 
-/// Stores the writes atomically, provided that this leader term is still current.
-async fn commit_writes(writer: FencedWriter, writes: Vec<RecordWrite>) -> Result<()> {
+/// Adds the writes to `commit`, which is conditional on this leader term, and submits it.
+async fn commit_writes(
+    writer: FencedWriter,
+    commit: Commit,
+    writes: Vec<RecordWrite>,
+) -> Result<()> {
     let prefix = &writer.keys.records_prefix;
-    let commit = writes
-        .into_iter()
-        .fold(writer.new_commit(), |all, it| match it {
-            RecordWrite::Put(record) => all.set(format!("{prefix}{}", record.name), record.value),
-            RecordWrite::Remove(name) => all.expunge(format!("{prefix}{name}")),
-        });
+    let commit = writes.into_iter().fold(commit, |all, it| match it {
+        RecordWrite::Put(record) => all.set(format!("{prefix}{}", record.name), record.value),
+        RecordWrite::Remove(name) => all.expunge(format!("{prefix}{name}")),
+    });
     writer.write(commit).await
 }
 

@@ -28,6 +28,7 @@ pub mod api;
 mod clock;
 mod counters;
 mod event_buffer;
+mod features;
 mod handle;
 pub mod import;
 mod keys;
@@ -47,8 +48,9 @@ pub use tepui_framework_machine as machine;
 pub use tepui_scheduler_api::Credentials;
 
 use handle::SharedState;
-use machine::Scheduler;
+use machine::{Scheduler, feature_gate::Candidate};
 use std::{sync::Arc, time::Duration};
+use tepui_operator_api::Api;
 use tepui_scheduler_api::{
     Tls,
     state::{self, State},
@@ -122,14 +124,31 @@ pub enum StartError {
 pub fn start<S: SendScheduler>(
     options: RuntimeOptions<S::Settings>,
 ) -> Result<SchedulerHandle<S>, StartError> {
-    let state = State::with(state::Options {
+    let state_options = state::Options {
         masters: options.masters.clone(),
         credentials: options.credentials.clone(),
         tls: options.tls.clone(),
         patience: Duration::from_secs(30),
-    });
+    };
+    let label = Candidate::encode_label(features::supported_version::<S>(), &options.url);
+    let state = State::with_label(state_options, &label);
     let shared = Arc::new(SharedState::new(&options.url));
     leader_election::start(options, state.map_err(StartError::Masters)?, shared.clone())
         .map_err(StartError::Thread)?;
     Ok(SchedulerHandle::new(shared))
+}
+
+fn operator_client(
+    masters: &[String],
+    tls: Option<&Tls>,
+    credentials: Option<&Credentials>,
+) -> anyhow::Result<Api> {
+    let mut api = Api::new(masters)?;
+    if let Some(tls) = tls {
+        api = api.tls(tls)?;
+    }
+    Ok(match credentials {
+        Some(account) => api.credentials(&account.principal, &account.secret),
+        None => api,
+    })
 }

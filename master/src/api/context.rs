@@ -119,6 +119,8 @@ pub(crate) struct AppContext {
     pub(crate) gateway: Gateway,
     /// The per-principal state of the state service's clients.
     pub(crate) state_service_accounts: PrincipalQueues,
+    /// The clients of the state service's open watches.
+    pub(crate) state_watchers: super::state_watchers::StateWatchers,
     /// `--rate_limits`.
     pub(crate) framework_rate_limiter: FrameworkRateLimiter,
     /// Rate limit for frameworks with very many roles.

@@ -33,6 +33,7 @@ pub(crate) mod stale;
 mod state_http;
 mod state_service;
 mod state_snapshot;
+mod state_watchers;
 pub(crate) mod usage;
 mod v0;
 pub(crate) mod v0_counters;

@@ -480,6 +480,8 @@ impl State for StateService {
             events,
             snapshot: None,
         };
+        let watchers = &self.app.state_watchers;
+        watchers.insert(connection, principal.clone(), prefix.clone(), &request);
         let input = MasterInput::StateWatch {
             connection,
             principal,
@@ -636,6 +638,7 @@ impl Drop for WatchSession {
     fn drop(&mut self) {
         let connection = self.connection;
         self.app.dispatcher.remove_watch(connection);
+        self.app.state_watchers.remove(connection);
         self.producer
             .send_last(MasterInput::StateWatchClosed { connection });
     }

@@ -1,10 +1,11 @@
 //! The format version of a scheduler's stored records.
 //!
 //! The version is a decimal number in the state variable `NAME/format`. It is outside `NAME/rows/`
-//! because release 343276d refuses to lead if it finds an unknown record there.
+//! because release 343276d refuses to lead if it finds an unknown record there. The
+//! [feature gate](crate::feature_gate) decides when it is raised.
 
 /// The version of records that have no format marker.
-const DEFAULT_VERSION: u32 = 1;
+pub(crate) const DEFAULT_VERSION: u32 = 1;
 
 /// Why a binary must not use the stored records.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -36,10 +37,11 @@ pub enum FormatError {
 }
 
 /// Checks that a binary that reads versions up to `supported` may use records with this marker.
+/// Returns their version.
 ///
 /// # Errors
 /// The marker names a newer version, or is not a version number.
-pub fn check(marker: Option<&[u8]>, supported: u32) -> Result<(), FormatError> {
+pub fn check(marker: Option<&[u8]>, supported: u32) -> Result<u32, FormatError> {
     let found = match marker.map(String::from_utf8_lossy) {
         None => DEFAULT_VERSION,
         Some(text) => match text.trim().parse() {
@@ -53,7 +55,7 @@ pub fn check(marker: Option<&[u8]>, supported: u32) -> Result<(), FormatError> {
     if found > supported {
         return Err(FormatError::Newer { found, supported });
     }
-    Ok(())
+    Ok(found)
 }
 
 #[cfg(test)]
@@ -62,9 +64,9 @@ mod tests {
 
     #[test]
     fn accepts_unmarked_older_and_current_records() {
-        assert_eq!(check(None, 1), Ok(()));
-        assert_eq!(check(Some(b"1"), 1), Ok(()));
-        assert_eq!(check(Some(b"1\n"), 2), Ok(()));
+        assert_eq!(check(None, 1), Ok(1));
+        assert_eq!(check(Some(b"1"), 1), Ok(1));
+        assert_eq!(check(Some(b"1\n"), 2), Ok(1));
     }
 
     #[test]

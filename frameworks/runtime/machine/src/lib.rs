@@ -12,6 +12,7 @@
 //! - [`constraint`]: placement constraints;
 //! - [`offer_demand`]: when to send SUPPRESS and REVIVE;
 //! - [`storage_quota`]: limits on the size of the stored records;
+//! - [`feature_gate`]: when features that older releases lack may be stored;
 //! - [`task_outcome`]: classification of task statuses;
 //! - [`health`]: aggregation of health check results;
 //! - [`activity`]: events for the cluster's history;
@@ -33,6 +34,7 @@ pub mod activity;
 pub mod api;
 pub mod constraint;
 pub mod demand;
+pub mod feature_gate;
 pub mod format;
 pub mod health;
 pub mod journal;
@@ -45,6 +47,7 @@ pub mod storage_quota;
 pub mod task_outcome;
 pub mod timers;
 
+pub use feature_gate::{Feature, FeatureGate};
 pub use journal::{Journal, JournalEffects, JournalOutput, Poisoned};
 pub use now::{Now, Timestamp};
 pub use scheduler::{

@@ -1,7 +1,7 @@
 //! The [`Scheduler`] trait: a state machine that persists its state as records in the masters'
 //! state service.
 
-use crate::{Now, StorageQuota, activity::Activity};
+use crate::{Feature, Now, StorageQuota, activity::Activity};
 use bytes::Bytes;
 use std::fmt;
 use tepui_model::{time::Instant, wire};
@@ -23,14 +23,9 @@ pub trait Scheduler: Sized {
     /// An immutable snapshot for readers. It must be cheap to create and clone.
     type View: Clone + fmt::Debug;
 
-    /// The [format version](crate::format) of the records that it writes, and the newest that it
-    /// reads.
-    ///
-    /// Raise it when an older release would misread the records or lose data by rewriting them. A
-    /// leader stores it before its first record, and older releases stop leading from then on.
-    /// Release 343276d ignores the version but rejects records of an unknown kind, so version 2
-    /// must also store one.
-    const FORMAT_VERSION: u32 = 1;
+    /// Everything in its records that an older release would drop, ignore or misread. The
+    /// [feature gate](crate::feature_gate) guards these. Entries are never removed.
+    const FEATURES: &'static [Feature] = &[];
 
     /// Recovers the state machine from all stored records at the start of a leader term. `seed`
     /// drives its random choices and IDs, and is different in every term.

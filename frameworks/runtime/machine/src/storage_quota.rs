@@ -4,9 +4,9 @@
 //! A scheduler whose writes the masters reject cannot lead. Client commands are therefore rejected
 //! before they change anything ([`StorageQuota::check_writes`]), while there is still headroom for
 //! the runtime state of existing definitions. The [`Journal`](crate::Journal) catches whatever that
-//! check misses before any of it is stored.
+//! check misses before any of it is stored. Both checks include the [`FeatureGate`].
 
-use crate::{RecordWrite, StoredRecord, journal};
+use crate::{FeatureGate, RecordWrite, StoredRecord, feature_gate::FeatureUnavailable, journal};
 use std::collections::BTreeMap;
 
 /// The state service's limit on the size of a value.
@@ -58,6 +58,9 @@ pub enum StorageLimitError {
         /// The name, truncated.
         name: String,
     },
+    /// A record uses a feature that is not available yet.
+    #[error(transparent)]
+    Feature(#[from] FeatureUnavailable),
     /// The writes would exceed the scheduler's quota.
     #[error(
         "storage quota exceeded: {needed} more bytes are needed, but {used} of {quota} are in \
@@ -79,6 +82,8 @@ pub struct StorageQuota {
     quota: u64,
     used: u64,
     record_sizes: BTreeMap<Box<str>, u64>,
+    /// Installed by the [`Journal`](crate::Journal) after recovery.
+    pub feature_gate: FeatureGate,
 }
 
 /// Returns the bytes that a record is charged.
@@ -106,6 +111,7 @@ impl StorageQuota {
             quota,
             used: records.values().sum(),
             record_sizes: records,
+            feature_gate: FeatureGate::default(),
         }
     }
 
@@ -171,6 +177,7 @@ impl StorageQuota {
         allowance: u64,
     ) -> Result<(), StorageLimitError> {
         writes.iter().try_for_each(validate_write)?;
+        self.feature_gate.check_writes(writes)?;
         let (added, freed) = self.added_and_freed(writes);
         let after = (self.used + added).saturating_sub(freed);
         // Replacing a record by one of the same size is always allowed.

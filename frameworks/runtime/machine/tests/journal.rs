@@ -5,9 +5,9 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use std::{collections::BTreeMap, time::Duration};
 use tepui_framework_machine::{
-    InvalidRecord, Journal, JournalEffects, JournalOutput, Now, RecordWrite, RequestId, Scheduler,
-    SchedulerInput, SchedulerOutput, StorageLimitError, StorageQuota, StoredRecord, Timestamp,
-    call,
+    Feature, InvalidRecord, Journal, JournalEffects, JournalOutput, Now, RecordWrite, RequestId,
+    Scheduler, SchedulerInput, SchedulerOutput, StorageLimitError, StorageQuota, StoredRecord,
+    Timestamp, call, feature_gate::Candidates,
 };
 use tepui_model::{
     time::Instant,
@@ -543,4 +543,39 @@ fn revive_is_immediate_but_never_overtakes_a_decline() {
     assert_eq!(call_types(&output), [Acknowledge]);
     let output = journal.handle_committed(NOW.monotonic);
     assert_eq!(call_types(&output), [Decline, Revive, Acknowledge]);
+}
+
+#[test]
+fn gated_write_is_refused_or_stored_together_with_its_format_version() {
+    let features = [Feature {
+        name: "counting",
+        format_version: 2,
+        cluster_version: 4,
+        is_used_by: |_| true,
+    }];
+    let step_at = |cluster_version| {
+        let (mut journal, _) =
+            Journal::<Counter>::recover_with_features(&features, (), Vec::new(), NOW, 1).unwrap();
+        let candidates = Candidates {
+            cluster_version,
+            ..Candidates::default()
+        };
+        journal
+            .feature_gate()
+            .observe(NOW.monotonic, Ok(candidates));
+        journal.step(NOW, SchedulerInput::Command(RequestId(1), 1))
+    };
+    // `Counter` checks nothing itself.
+    let refused = step_at(3);
+    assert_eq!(refused.commit, None);
+    assert!(matches!(
+        refused.poisoned.unwrap().error,
+        StorageLimitError::Feature(_)
+    ));
+
+    let version = StoredRecord {
+        name: "~format".to_owned(),
+        value: "2".into(),
+    };
+    assert_eq!(step_at(4).commit.unwrap()[1..], [RecordWrite::Put(version)]);
 }

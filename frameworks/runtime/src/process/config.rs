@@ -127,14 +127,7 @@ impl ProcessConfig {
     /// # Errors
     /// The HTTP client cannot be created.
     pub fn operator_client(&self, masters: &[String]) -> Result<Api> {
-        let mut cluster = Api::new(masters)?;
-        if let Some(tls) = &self.client_tls {
-            cluster = cluster.tls(tls)?;
-        }
-        Ok(match &self.credentials {
-            Some(it) => cluster.credentials(&it.principal, &it.secret),
-            None => cluster,
-        })
+        crate::operator_client(masters, self.client_tls.as_ref(), self.credentials.as_ref())
     }
 
     /// Returns the `host:port` at which other processes reach this one, given the address it is

@@ -127,7 +127,7 @@ impl Scheduler for ChronosScheduler {
     type Event = Infallible;
     type View = ChronosView;
 
-    const FORMAT_VERSION: u32 = 1;
+    const FEATURES: &'static [tepui_framework_machine::Feature] = crate::job::FEATURES;
 
     fn recover(
         settings: ChronosSettings,

@@ -153,7 +153,7 @@ impl Scheduler for MarathonScheduler {
     type Event = TimestampedEvent;
     type View = SchedulerView;
 
-    const FORMAT_VERSION: u32 = 1;
+    const FEATURES: &'static [tepui_framework_machine::Feature] = crate::definition::FEATURES;
 
     fn recover(
         settings: Settings,

@@ -26,8 +26,9 @@ mod batch;
 mod redo;
 
 use crate::{
-    InvalidRecord, Now, RecordWrite, RequestId, Scheduler, SchedulerInput, SchedulerOutput,
-    StorageLimitError, StoredRecord, activity::Activity, storage_quota::validate_write,
+    Feature, FeatureGate, InvalidRecord, Now, RecordWrite, RequestId, Scheduler, SchedulerInput,
+    SchedulerOutput, StorageLimitError, StoredRecord, activity::Activity,
+    storage_quota::validate_write,
 };
 use batch::CommitBatch;
 pub(crate) use batch::redo_commits_if_oversized;
@@ -123,8 +124,24 @@ impl<S: Scheduler> Journal<S> {
         now: Now,
         seed: u64,
     ) -> Result<(Journal<S>, JournalOutput<S>), InvalidRecord> {
-        let (records, commits) = redo::recover(records)?;
-        let machine = S::recover(settings, records, now, seed)?;
+        Self::recover_with_features(S::FEATURES, settings, records, now, seed)
+    }
+
+    /// Like [`Journal::recover`], with `features` in place of [`Scheduler::FEATURES`].
+    ///
+    /// # Errors
+    /// See [`Scheduler::recover`].
+    pub fn recover_with_features(
+        features: &[Feature],
+        settings: S::Settings,
+        records: Vec<StoredRecord>,
+        now: Now,
+        seed: u64,
+    ) -> Result<(Journal<S>, JournalOutput<S>), InvalidRecord> {
+        let (mut records, commits) = redo::recover(records)?;
+        let feature_gate = FeatureGate::recover(features, &mut records)?;
+        let mut machine = S::recover(settings, records, now, seed)?;
+        machine.storage_quota().feature_gate = feature_gate;
         let view = machine.view();
         let mut journal = Journal {
             machine,
@@ -160,6 +177,12 @@ impl<S: Scheduler> Journal<S> {
     /// Returns the state machine for read-only queries.
     pub fn machine(&self) -> &S {
         &self.machine
+    }
+
+    /// Returns the feature gate. The caller gives it the list of candidates, and stores its format
+    /// version in the marker no later than with the next commit.
+    pub fn feature_gate(&mut self) -> &mut FeatureGate {
+        &mut self.machine.storage_quota().feature_gate
     }
 
     /// Returns the number of steps so far, which is also the number of the last one.
@@ -268,6 +291,7 @@ impl<S: Scheduler> Journal<S> {
                 fits
             });
         }
+        self.feature_gate().raise_for(&mut output.writes);
         self.machine.storage_quota().apply_writes(&output.writes);
         let step = CommitBatch::new(output, self.machine.view(), is_awaited);
         self.pending_steps += 1;
