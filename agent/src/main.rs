@@ -4,6 +4,7 @@
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> std::process::ExitCode {
+    tepui_service::observability::version::set_commit(tepui_commit::commit!());
     let arguments = std::env::args_os().skip(1);
     tepui_agent::main(
         arguments

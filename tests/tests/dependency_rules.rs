@@ -12,15 +12,22 @@ use std::{
 };
 
 /// Each crate with the workspace crates it may depend on, besides [`COMMON_CRATES`].
-/// `bench` and `tests` may depend on everything, and nothing depends on them.
+/// `bench` and `tests` may depend on any library, and nothing depends on them.
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("tepui-commit", &[]),
     ("tepui-errors", &[]),
     ("tepui-safe-fs", &[]),
     ("tepui-text-file", &[]),
     ("tepui-systemd", &[]),
-    // A dev-dependency only.
+    // These four are for tests and benchmarks only.
+    ("tepui-test-support", &[]),
+    ("tepui-linearizability", &[]),
+    (
+        "tepui-framework-testing",
+        &["tepui-framework-machine", "tepui-model"],
+    ),
     ("tepui-format-test", &[]),
+    ("tepui-fields", &[]),
     ("tepui-proto", &[]),
     ("tepui-model", &["tepui-proto"]),
     ("tepui-auth", &["tepui-model"]),
@@ -130,6 +137,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-marathon-machine",
         &[
+            "tepui-fields",
             "tepui-marathon-records",
             "tepui-model",
             "tepui-framework-machine",
@@ -149,7 +157,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     (
         "tepui-chronos-machine",
-        &["tepui-model", "tepui-framework-machine"],
+        &["tepui-fields", "tepui-model", "tepui-framework-machine"],
     ),
     (
         "tepui-chronos",
@@ -181,6 +189,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-sim",
         &[
+            "tepui-linearizability",
             "tepui-autoscaler-machine",
             "tepui-endpoints",
             "tepui-model",
@@ -211,11 +220,29 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("tepui-dns", DISCOVERY_CRATES),
     ("tepui-consul", DISCOVERY_CRATES),
     ("tepui-lb", DISCOVERY_CRATES),
-    ("tepui-spec-file", &["tepui-chronos-machine", "tepui-model"]),
+    (
+        "tepui-spec-file",
+        &[
+            "tepui-fields",
+            "tepui-marathon-machine",
+            "tepui-chronos-machine",
+            "tepui-model",
+        ],
+    ),
     ("tepui-tosca", &["tepui-spec-file", "tepui-model"]),
+    (
+        "tepui-cli-connection",
+        &[
+            "tepui-discovery",
+            "tepui-operator-api",
+            "tepui-scheduler-api",
+            "tepui-zookeeper",
+        ],
+    ),
     (
         "tepui-cli",
         &[
+            "tepui-cli-connection",
             "tepui-marathon-records",
             "tepui-autoscaler",
             "tepui-framework-machine",
@@ -252,12 +279,14 @@ const DISCOVERY_CRATES: &[&str] = &[
 /// Crates that any other crate may depend on.
 const COMMON_CRATES: &[&str] = &["tepui-commit", "tepui-text-file", "tepui-systemd"];
 
-/// Crates that may depend on any other crate.
+/// Crates that may depend on any library.
 const TOP_LEVEL_CRATES: &[&str] = &["tepui-bench", "tepui-fuzz", "tepui-tests"];
 
 /// Crates that use no tokio, clock, I/O or randomness, with their directories.
 const PURE_CRATES: &[(&str, &str)] = &[
     ("tepui-errors", "util/errors"),
+    ("tepui-linearizability", "util/linearizability"),
+    ("tepui-fields", "frameworks/fields"),
     ("tepui-model", "model"),
     ("tepui-auth", "auth"),
     ("tepui-allocator", "allocator"),
@@ -568,6 +597,19 @@ fn crates_use_only_allowed_dependencies() {
         violations.is_empty(),
         "forbidden dependencies: {violations:?}"
     );
+}
+
+/// Each contains most of the workspace, so a dependent would be rebuilt after almost any change.
+#[test]
+fn nothing_depends_on_the_cli_or_the_simulator() {
+    for (name, dependencies) in workspace_dependencies() {
+        for program in ["tepui-cli", "tepui-sim"] {
+            assert!(
+                !dependencies.contains(program),
+                "{name} depends on {program}"
+            );
+        }
+    }
 }
 
 #[test]

@@ -60,7 +60,7 @@ impl BuildInfo {
         };
         BuildInfo {
             tepui: env!("CARGO_PKG_VERSION").to_owned(),
-            commit: option_env!("TEPUI_COMMIT").unwrap_or("").to_owned(),
+            commit: tepui_service::observability::version::commit().replace("unknown", ""),
             profile: profile.to_owned(),
         }
     }

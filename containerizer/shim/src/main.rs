@@ -68,7 +68,8 @@ fn main() {
         (Some("pause"), None, None) => network::pause(),
         (Some("probe"), None, None) => exec::probe_namespaces(),
         (Some("--version"), None, None) => {
-            println!("tepui-shim {}", env!("CARGO_PKG_VERSION"));
+            let commit = tepui_commit::commit!();
+            println!("tepui-shim {} ({commit})", env!("CARGO_PKG_VERSION"));
             0
         }
         _ => {

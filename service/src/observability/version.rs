@@ -1,5 +1,6 @@
-//! Version information in the Mesos format, which clients parse.
+//! Version information for `--version`, and in the Mesos format, which clients parse.
 
+use std::sync::OnceLock;
 use tepui_proto::mesos::v1;
 
 /// The Mesos version whose APIs Tepui implements. Clients compare it to determine which features a
@@ -8,6 +9,24 @@ pub const MESOS: &str = "1.12.0";
 
 /// The Tepui version.
 pub const TEPUI: &str = env!("CARGO_PKG_VERSION");
+
+static COMMIT: OnceLock<&str> = OnceLock::new();
+
+/// Sets the commit that the program was built from. Each `main` passes it in, so that a new commit
+/// recompiles no library.
+pub fn set_commit(commit: &'static str) {
+    COMMIT.get_or_init(|| commit);
+}
+
+/// Returns the abbreviated commit that the program was built from, or `unknown`.
+pub fn commit() -> &'static str {
+    COMMIT.get().copied().unwrap_or("unknown")
+}
+
+/// Returns what `--version` prints after the program's name: `VERSION (COMMIT)`.
+pub fn with_commit() -> String {
+    format!("{TEPUI} ({})", commit())
+}
 
 /// Returns the fields of `/version`, which also begin `/state`, as ordered pairs of name and JSON
 /// value.

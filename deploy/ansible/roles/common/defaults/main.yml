@@ -10,7 +10,7 @@ tepui_package_checksum: ""
 # The images are [REGISTRY/]tepui/COMPONENT:TAG. Name a registry, or an archive of `docker save` on the controller.
 tepui_image_registry: ""
 tepui_image_archive: ""
-tepui_image_tag: 0.1.0
+tepui_image_tag: 0.2.0
 
 # The IPv4 address at which other hosts reach this one.
 tepui_address: "{{ mesos_ip | default(tepui_addresses[inventory_hostname]) }}"
