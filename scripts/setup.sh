@@ -83,6 +83,9 @@ if [ "${1:-build}" = test ]; then
     # The FTP server of the fetcher's tests.
     /usr/bin/python3 -c 'import pyftpdlib' 2>/dev/null ||
         need pyftpdlib python3-pyftpdlib python3-pyftpdlib python-pyftpdlib py3-pyftpdlib
+    # The validator that tests the output of `tepui schema`.
+    /usr/bin/python3 -c 'import jsonschema' 2>/dev/null ||
+        need jsonschema python3-jsonschema python3-jsonschema python-jsonschema py3-jsonschema
 fi
 if [ "${1:-build}" = discovery ]; then
     program keepalived keepalived keepalived keepalived keepalived

@@ -2,12 +2,12 @@
 
 use crate::{
     Definitions, Diagnostic,
-    fields::{Field, Type},
     node::{Entry, Kind, Node},
     resolve_zone, scalar, suggest, typography,
 };
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
+use tepui_fields::{Condition, Field, Type};
 
 /// Converts the documents of a file. Each is a definition, a list of definitions or empty.
 pub(crate) fn convert_documents(
@@ -87,7 +87,14 @@ impl Converter {
     /// Returns `None` if the value is absent or invalid.
     fn value(&mut self, node: &Node, expected: &'static Type, path: &str) -> Option<Value> {
         let result = match (expected, &node.kind) {
-            (Type::Choice(choose), _) => return self.value(node, choose(node), path),
+            (Type::Choice(condition, first, second), _) => {
+                let form = if meets(node, *condition) {
+                    first
+                } else {
+                    second
+                };
+                return self.value(node, form, path);
+            }
             (Type::PairValue, Kind::Empty) => Ok("".into()),
             (Type::PairValue, Kind::Null(text)) => Err(ambiguous_null(text)),
             (Type::Status, _) | (_, Kind::Empty | Kind::Null(_)) => return None,
@@ -134,7 +141,7 @@ impl Converter {
 
     /// Converts an item of a list or a map. These hold arbitrary text, such as the argument `~`.
     fn item(&mut self, node: &Node, expected: &'static Type, path: &str) -> Option<Value> {
-        if let (Kind::Null(text), Type::Text | Type::Choice(_)) = (&node.kind, expected) {
+        if let (Kind::Null(text), Type::Text | Type::Choice(..)) = (&node.kind, expected) {
             self.errors
                 .insert(diagnostic(node.line, path, &ambiguous_null(text)));
         }
@@ -161,18 +168,28 @@ impl Converter {
     fn object(&mut self, entries: &[Entry], fields: &'static [Field], path: &str) -> Value {
         let mut object = Map::new();
         for Entry { key, line, value } in entries.iter().filter(|it| !is_extension(&it.key)) {
-            let Some((_, expected)) = fields.iter().find(|(name, _)| name == key) else {
+            let Some(field) = fields.iter().find(|field| field.name == key) else {
                 let advice = suggest::advice(key, fields, &self.outer);
                 let message = format!("unknown key {key:?}; {advice}");
                 self.errors.insert(diagnostic(*line, path, &message));
                 continue;
             };
             self.outer.push(fields);
-            let value = self.value(value, expected, &join(path, key));
+            let value = self.value(value, &field.value_type, &join(path, key));
             self.outer.pop();
             object.extend(value.map(|it| (key.clone(), it)));
         }
         Value::Object(object)
+    }
+}
+
+fn meets(node: &Node, condition: Condition) -> bool {
+    match condition {
+        Condition::IsMap => node.is_map(),
+        Condition::HasKey(keys) => keys.iter().any(|key| node.entry(key).is_some()),
+        Condition::IsWord => {
+            matches!(&node.kind, Kind::Scalar(text) if text.starts_with(char::is_alphabetic))
+        }
     }
 }
 
@@ -196,7 +213,7 @@ fn ambiguous_null(text: &str) -> String {
 
 fn mismatch(expected: &Type, found: &Kind) -> String {
     let keys = |fields: &[Field]| {
-        let names: Vec<&str> = fields.iter().take(2).map(|(name, _)| *name).collect();
+        let names: Vec<&str> = fields.iter().take(2).map(|field| field.name).collect();
         names.join(" and ")
     };
     let description = match expected {

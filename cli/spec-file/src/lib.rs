@@ -4,16 +4,16 @@
 //! bytes ──decode──▶ text ──json, yaml──▶ nodes ──convert──▶ JSON for the scheduler
 //! ```
 //!
-//! A node keeps its line and its characters as typed. Only the table of `fields` decides whether
+//! A node keeps its line and its characters as typed. Only the field table decides whether
 //! `1.10` is a number or a string. The schedulers validate ranges and combinations of fields.
 
 mod convert;
-mod fields;
 pub mod fuzzing;
 mod json;
 mod mixed;
 pub mod node;
 pub mod scalar;
+pub mod schema;
 mod sizes;
 mod suggest;
 mod typography;
@@ -24,10 +24,12 @@ pub use mixed::{Workloads, convert_workloads};
 pub use sizes::parse_megabytes;
 pub use zone::resolve_zone;
 
-use fields::Type;
 use node::Node;
 use serde_json::Value;
 use std::fmt;
+use tepui_chronos_machine::job::field_table::JOB;
+use tepui_fields::Type;
+use tepui_marathon_machine::definition::field_table::SERVICE_POD_OR_GROUP;
 
 /// The contents of a file.
 #[derive(Debug, PartialEq)]
@@ -77,7 +79,7 @@ impl fmt::Display for Diagnostic {
 /// # Errors
 /// Returns the first syntax error, or else every unknown key and every value of the wrong type.
 pub fn parse_services(bytes: &[u8]) -> Result<Definitions, Vec<Diagnostic>> {
-    parse(bytes, &fields::SERVICE_OR_GROUP)
+    parse(bytes, &SERVICE_POD_OR_GROUP)
 }
 
 /// Parses a file of jobs.
@@ -85,7 +87,7 @@ pub fn parse_services(bytes: &[u8]) -> Result<Definitions, Vec<Diagnostic>> {
 /// # Errors
 /// Returns the first syntax error, or else every unknown key and every value of the wrong type.
 pub fn parse_jobs(bytes: &[u8]) -> Result<Definitions, Vec<Diagnostic>> {
-    parse(bytes, &fields::JOB)
+    parse(bytes, &JOB)
 }
 
 /// Parses YAML or JSON into one syntax tree for each document.

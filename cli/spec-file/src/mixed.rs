@@ -3,10 +3,11 @@
 use crate::{
     Diagnostic,
     convert::{convert_documents, is_extension},
-    fields,
     node::{Kind, Node},
 };
 use serde_json::Value;
+use tepui_chronos_machine::job::field_table::JOB;
+use tepui_marathon_machine::definition::field_table::SERVICE_POD_OR_GROUP;
 
 /// Keys that only a service, a pod or a group has, also when it was exported.
 const SERVICE_KEYS: [&str; 6] = ["id", "apps", "groups", "containers", "app", "pod"];
@@ -34,8 +35,8 @@ pub fn convert_workloads(documents: &[Node]) -> Result<Workloads, Vec<Diagnostic
     });
     for node in definitions.filter(|it| !is_blank(it)) {
         let (list, fields) = match is_job(node) {
-            Ok(true) => (&mut workloads.jobs, &fields::JOB),
-            Ok(false) => (&mut workloads.services, &fields::SERVICE_OR_GROUP),
+            Ok(true) => (&mut workloads.jobs, &JOB),
+            Ok(false) => (&mut workloads.services, &SERVICE_POD_OR_GROUP),
             Err(message) => {
                 errors.push(Diagnostic::at(node.line, message));
                 continue;

@@ -1,7 +1,7 @@
 //! Suggests the field that an unknown key was meant to be.
 
-use crate::fields::{Field, Type};
 use std::collections::VecDeque;
+use tepui_fields::{Field, Type};
 
 /// Fields, each with the names that other schedulers give it, in lowercase without separators.
 const SYNONYMS: &[(&str, &[&str])] = &[
@@ -66,10 +66,8 @@ pub(crate) fn advice(key: &str, fields: &'static [Field], outer: &[&'static [Fie
 
 /// Returns the names of the fields that have an effect.
 fn names(fields: &'static [Field]) -> impl Iterator<Item = &'static str> {
-    let effective = fields
-        .iter()
-        .filter(|(_, it)| !matches!(it, Type::Status | Type::Unsupported));
-    effective.map(|(name, _)| *name)
+    let effective = fields.iter().filter(|field| field.has_effect());
+    effective.map(|field| field.name)
 }
 
 fn has(fields: &'static [Field], name: &str) -> bool {
@@ -83,9 +81,9 @@ fn nested_path(key: &str, fields: &'static [Field]) -> Option<String> {
         if has(fields, key) {
             return Some(format!("{prefix}{key}"));
         }
-        for (name, field_type) in fields {
-            if let Type::Object(inner) = field_type {
-                queue.push_back((format!("{prefix}{name}."), inner));
+        for field in fields {
+            if let Type::Object(inner) = field.value_type {
+                queue.push_back((format!("{prefix}{}.", field.name), inner));
             }
         }
     }

@@ -5,7 +5,7 @@ use std::path::Path;
 use tepui_spec_file::{parse_jobs, parse_services};
 
 /// Returns the objects with the key `marker` in the recorded responses of `files`.
-fn recorded(files: &[&str], marker: &str) -> Vec<Value> {
+pub(crate) fn recorded(files: &[&str], marker: &str) -> Vec<Value> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut pending = Vec::new();
     for file in files {
@@ -30,7 +30,7 @@ fn recorded(files: &[&str], marker: &str) -> Vec<Value> {
     found
 }
 
-const MARATHON: &[&str] = &[
+pub(crate) const MARATHON: &[&str] = &[
     "frameworks/marathon/machine/tests/golden/apps.jsonl",
     "frameworks/marathon/machine/tests/golden/corpus.jsonl",
     "frameworks/marathon/machine/tests/golden/corpus-role.jsonl",

@@ -31,7 +31,11 @@ impl OrderedJson {
     /// Returns the value of an object's field.
     pub fn get(&self, name: &str) -> Option<&OrderedJson> {
         match self {
-            OrderedJson::Object(fields) => fields.get(name),
+            OrderedJson::Object(fields) => {
+                #[cfg(test)]
+                tepui_fields::agreement::record_lookup(name, |key| fields.contains_key(key));
+                fields.get(name)
+            }
             _ => None,
         }
     }

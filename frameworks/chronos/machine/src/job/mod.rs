@@ -12,6 +12,7 @@
 mod apply;
 mod constraint;
 mod container;
+pub mod field_table;
 mod parse;
 mod serialize;
 mod validation_error;
@@ -34,7 +35,11 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-use tepui_framework_machine::Timestamp;
+use tepui_framework_machine::{Feature, Timestamp};
+
+/// The fields and records that an older release would drop or ignore. See "Gate a new feature" in
+/// `CONTRIBUTING.md`.
+pub(crate) const FEATURES: &[Feature] = &[];
 
 /// A job definition with its counters. Most fields of most jobs have their default value and are
 /// not stored, because a new leader must read all jobs before it can serve.
@@ -318,15 +323,78 @@ impl Job {
     }
 
     /// Returns whether two jobs are equal apart from their version, counters and `disabled` flag.
+    #[deny(unused_variables)]
     pub fn has_same_definition(&self, other: &Job) -> bool {
-        let definition_of = |job: &Job| Job {
-            version: Timestamp::default(),
-            tally: JobCounters::default(),
-            disabled: false,
-            awaiting_hand_over: false,
-            ..job.clone()
-        };
-        definition_of(self) == definition_of(other)
+        let Job {
+            name,
+            trigger,
+            command,
+            shell,
+            arguments,
+            executor,
+            executor_flags,
+            task_info_data,
+            retries,
+            retry,
+            owner,
+            owner_name,
+            description,
+            cpus,
+            mem,
+            disk,
+            gpus,
+            soft_error,
+            data_processing,
+            reported,
+            concurrent,
+            max_completion_time,
+            high_priority,
+            run_as_user,
+            uris,
+            fetch,
+            environment,
+            constraints,
+            container,
+            misfire,
+            role,
+            epsilon,
+            version: _,
+            tally: _,
+            disabled: _,
+            awaiting_hand_over: _,
+        } = self;
+        *name == other.name
+            && *trigger == other.trigger
+            && *command == other.command
+            && *shell == other.shell
+            && *arguments == other.arguments
+            && *executor == other.executor
+            && *executor_flags == other.executor_flags
+            && *task_info_data == other.task_info_data
+            && *retries == other.retries
+            && *retry == other.retry
+            && *owner == other.owner
+            && *owner_name == other.owner_name
+            && *description == other.description
+            && *cpus == other.cpus
+            && *mem == other.mem
+            && *disk == other.disk
+            && *gpus == other.gpus
+            && *soft_error == other.soft_error
+            && *data_processing == other.data_processing
+            && *reported == other.reported
+            && *concurrent == other.concurrent
+            && *max_completion_time == other.max_completion_time
+            && *high_priority == other.high_priority
+            && *run_as_user == other.run_as_user
+            && *uris == other.uris
+            && *fetch == other.fetch
+            && *environment == other.environment
+            && *constraints == other.constraints
+            && *container == other.container
+            && *misfire == other.misfire
+            && *role == other.role
+            && *epsilon == other.epsilon
     }
 
     /// Returns this earlier version as the replacement for `current`. It takes over the counters

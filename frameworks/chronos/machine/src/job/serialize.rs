@@ -1,6 +1,13 @@
 //! Serializes a job for API responses.
+//!
+//! Structs are destructured without `..`, so a field that is left out does not compile.
 
-use super::{ChronosApiVersion, FetchUri, Job, JobContainer, JobTrigger, ParentRule, RetryPolicy};
+#![deny(unused_variables)]
+
+use super::{
+    ChronosApiVersion, FetchUri, Job, JobContainer, JobCounters, JobTrigger, ParentJobs,
+    ParentRule, RetryPolicy,
+};
 use crate::schedule::{MisfireConfig, MisfirePolicy};
 use serde::{
     Serialize, Serializer,
@@ -32,41 +39,85 @@ pub enum UriFormat {
 
 impl Serialize for JobJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let job = self.job;
+        let Job {
+            name,
+            trigger,
+            command,
+            shell,
+            arguments,
+            executor,
+            executor_flags,
+            task_info_data,
+            retries,
+            retry,
+            owner,
+            owner_name,
+            description,
+            tally,
+            cpus,
+            mem,
+            disk,
+            gpus,
+            disabled,
+            awaiting_hand_over,
+            soft_error,
+            data_processing,
+            reported,
+            concurrent,
+            max_completion_time,
+            high_priority,
+            run_as_user,
+            uris,
+            fetch,
+            environment,
+            constraints,
+            container,
+            misfire,
+            role,
+            epsilon,
+            // Only the version history shows it.
+            version: _,
+        } = self.job;
+        let JobCounters {
+            success_count,
+            error_count,
+            last_success,
+            last_error,
+            errors_since_last_success,
+        } = tally;
         let mut map = serializer.serialize_map(None)?;
-        map.serialize_entry("name", &job.name)?;
-        map.serialize_entry("command", &job.command)?;
-        map.serialize_entry("shell", &job.shell)?;
+        map.serialize_entry("name", name)?;
+        map.serialize_entry("command", command)?;
+        map.serialize_entry("shell", shell)?;
         if self.api_version == ChronosApiVersion::V2 {
-            map.serialize_entry("epsilon", job.epsilon.as_deref().unwrap_or("PT60S"))?;
-            map.serialize_entry("async", &job.reported)?;
+            map.serialize_entry("epsilon", epsilon.as_deref().unwrap_or("PT60S"))?;
+            map.serialize_entry("async", reported)?;
         }
-        map.serialize_entry("executor", &job.executor)?;
-        map.serialize_entry("executorFlags", &job.executor_flags)?;
-        map.serialize_entry("taskInfoData", &job.task_info_data)?;
-        map.serialize_entry("retries", &job.retries)?;
-        map.serialize_entry("owner", &job.owner)?;
-        map.serialize_entry("ownerName", &job.owner_name)?;
-        map.serialize_entry("description", &job.description)?;
-        map.serialize_entry("successCount", &job.tally.success_count)?;
-        map.serialize_entry("errorCount", &job.tally.error_count)?;
-        map.serialize_entry("lastSuccess", &job.tally.last_success)?;
-        map.serialize_entry("lastError", &job.tally.last_error)?;
-        map.serialize_entry("cpus", &job.cpus)?;
-        map.serialize_entry("disk", &job.disk)?;
-        map.serialize_entry("mem", &job.mem)?;
-        map.serialize_entry("disabled", &job.disabled)?;
-        map.serialize_entry("softError", &job.soft_error)?;
-        map.serialize_entry("dataProcessingJobType", &job.data_processing)?;
-        let failed = job.tally.errors_since_last_success;
-        map.serialize_entry("errorsSinceLastSuccess", &failed)?;
-        self.serialize_uris_and_fetch(&mut map)?;
-        map.serialize_entry("environmentVariables", &job.environment)?;
-        map.serialize_entry("arguments", &job.arguments)?;
-        map.serialize_entry("highPriority", &job.high_priority)?;
-        map.serialize_entry("runAsUser", &job.run_as_user)?;
-        map.serialize_entry("concurrent", &job.concurrent)?;
-        if let Some(container) = &job.container {
+        map.serialize_entry("executor", executor)?;
+        map.serialize_entry("executorFlags", executor_flags)?;
+        map.serialize_entry("taskInfoData", task_info_data)?;
+        map.serialize_entry("retries", retries)?;
+        map.serialize_entry("owner", owner)?;
+        map.serialize_entry("ownerName", owner_name)?;
+        map.serialize_entry("description", description)?;
+        map.serialize_entry("successCount", success_count)?;
+        map.serialize_entry("errorCount", error_count)?;
+        map.serialize_entry("lastSuccess", last_success)?;
+        map.serialize_entry("lastError", last_error)?;
+        map.serialize_entry("cpus", cpus)?;
+        map.serialize_entry("disk", disk)?;
+        map.serialize_entry("mem", mem)?;
+        map.serialize_entry("disabled", disabled)?;
+        map.serialize_entry("softError", soft_error)?;
+        map.serialize_entry("dataProcessingJobType", data_processing)?;
+        map.serialize_entry("errorsSinceLastSuccess", errors_since_last_success)?;
+        self.serialize_uris_and_fetch(uris, fetch, &mut map)?;
+        map.serialize_entry("environmentVariables", environment)?;
+        map.serialize_entry("arguments", arguments)?;
+        map.serialize_entry("highPriority", high_priority)?;
+        map.serialize_entry("runAsUser", run_as_user)?;
+        map.serialize_entry("concurrent", concurrent)?;
+        if let Some(container) = container {
             match self.api_version {
                 ChronosApiVersion::V3 => map.serialize_entry("container", container)?,
                 ChronosApiVersion::V2 => {
@@ -74,9 +125,23 @@ impl Serialize for JobJson<'_> {
                 }
             }
         }
-        map.serialize_entry("constraints", &job.constraints)?;
-        self.serialize_trigger(&mut map)?;
-        self.serialize_extensions(&mut map)?;
+        map.serialize_entry("constraints", constraints)?;
+        serialize_trigger(trigger, &mut map)?;
+        // Chronos 3.0.2 does not have the remaining fields.
+        if *awaiting_hand_over {
+            map.serialize_entry("awaitingHandOver", &true)?;
+        }
+        if *gpus != 0 {
+            map.serialize_entry("gpus", gpus)?;
+        }
+        if let Some(seconds) = *max_completion_time {
+            map.serialize_entry("maxCompletionTime", &seconds)?;
+        }
+        if let Some(role) = role {
+            map.serialize_entry("role", role)?;
+        }
+        serialize_misfire(*misfire, &mut map)?;
+        serialize_retry(*retry, &mut map)?;
         map.end()
     }
 }
@@ -95,8 +160,12 @@ impl Serialize for ContainerV2Json<'_> {
 }
 
 impl JobJson<'_> {
-    fn serialize_uris_and_fetch<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
-        let Job { uris, fetch, .. } = self.job;
+    fn serialize_uris_and_fetch<M: SerializeMap>(
+        &self,
+        uris: &[String],
+        fetch: &[FetchUri],
+        map: &mut M,
+    ) -> Result<(), M::Error> {
         // `fetch` did not exist before Chronos 3, and clients send back what they read.
         let is_filled =
             self.uri_format == UriFormat::Filled && self.api_version == ChronosApiVersion::V3;
@@ -113,69 +182,49 @@ impl JobJson<'_> {
             map.serialize_entry("uris", uris)
         }
     }
+}
 
-    fn serialize_trigger<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
-        match &self.job.trigger {
-            JobTrigger::Schedule(schedule) => {
-                map.serialize_entry("schedule", &schedule.current_expression())?;
-                map.serialize_entry("scheduleTimeZone", schedule.zone_name())?;
-                if let Some(id) = schedule.id() {
-                    map.serialize_entry("scheduleId", id)?;
-                }
-                if let Some(end) = schedule.formatted_end() {
-                    map.serialize_entry("scheduleEnd", &end)?;
-                }
-                if !schedule.excluded_days().is_empty() {
-                    map.serialize_entry("excludedDays", schedule.excluded_days())?;
-                }
-                if !schedule.calendars().is_empty() {
-                    map.serialize_entry("excludedCalendars", schedule.calendars())?;
-                }
+fn serialize_trigger<M: SerializeMap>(trigger: &JobTrigger, map: &mut M) -> Result<(), M::Error> {
+    match trigger {
+        JobTrigger::Schedule(schedule) => schedule.serialize_fields(map),
+        JobTrigger::Parents(ParentJobs { names, rule }) => {
+            map.serialize_entry("parents", names)?;
+            if *rule != ParentRule::All {
+                map.serialize_entry("parentRule", rule)?;
             }
-            JobTrigger::Parents(parents) => {
-                map.serialize_entry("parents", &parents.names)?;
-                if parents.rule != ParentRule::All {
-                    map.serialize_entry("parentRule", &parents.rule)?;
-                }
-            }
+            Ok(())
         }
-        Ok(())
     }
+}
 
-    /// Serializes the fields that Chronos 3.0.2 does not have.
-    fn serialize_extensions<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
-        let job = self.job;
-        if job.awaiting_hand_over {
-            map.serialize_entry("awaitingHandOver", &true)?;
-        }
-        if job.gpus != 0 {
-            map.serialize_entry("gpus", &job.gpus)?;
-        }
-        if let Some(seconds) = job.max_completion_time {
-            map.serialize_entry("maxCompletionTime", &seconds)?;
-        }
-        if let Some(role) = &job.role {
-            map.serialize_entry("role", role)?;
-        }
-        let MisfireConfig { policy, window } = job.misfire;
-        if policy != MisfirePolicy::Once {
-            map.serialize_entry("misfirePolicy", &policy)?;
-        }
-        if let Some(window) = window {
-            map.serialize_entry("misfireWindow", &seconds_to_json(window))?;
-        }
-        let (retry, default_retry) = (job.retry, RetryPolicy::default());
-        if let Some(delay) = retry.delay {
-            map.serialize_entry("retryDelay", &seconds_to_json(delay))?;
-        }
-        if retry.backoff != default_retry.backoff {
-            map.serialize_entry("retryBackoff", &retry.backoff)?;
-        }
-        if retry.most != default_retry.most {
-            map.serialize_entry("retryMaxDelay", &seconds_to_json(retry.most))?;
-        }
-        Ok(())
+fn serialize_misfire<M: SerializeMap>(misfire: MisfireConfig, map: &mut M) -> Result<(), M::Error> {
+    let MisfireConfig { policy, window } = misfire;
+    if policy != MisfirePolicy::Once {
+        map.serialize_entry("misfirePolicy", &policy)?;
     }
+    if let Some(window) = window {
+        map.serialize_entry("misfireWindow", &seconds_to_json(window))?;
+    }
+    Ok(())
+}
+
+fn serialize_retry<M: SerializeMap>(retry: RetryPolicy, map: &mut M) -> Result<(), M::Error> {
+    let RetryPolicy {
+        delay,
+        backoff,
+        most,
+    } = retry;
+    let default_retry = RetryPolicy::default();
+    if let Some(delay) = delay {
+        map.serialize_entry("retryDelay", &seconds_to_json(delay))?;
+    }
+    if backoff != default_retry.backoff {
+        map.serialize_entry("retryBackoff", &backoff)?;
+    }
+    if most != default_retry.most {
+        map.serialize_entry("retryMaxDelay", &seconds_to_json(most))?;
+    }
+    Ok(())
 }
 
 /// Returns the `fetch` entry that Chronos uses for an entry of `uris`.

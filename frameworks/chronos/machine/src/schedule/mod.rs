@@ -17,6 +17,7 @@ mod iso8601;
 mod misfire;
 mod period;
 mod repeating_interval;
+mod serialize;
 mod stored;
 mod zone;
 
@@ -309,13 +310,20 @@ impl Schedule {
     /// Returns `old`, with its progress, and with the end, the exclusions and any ID of this
     /// schedule.
     pub(crate) fn continuing(self, old: &Schedule) -> Schedule {
+        let old = old.clone();
         Schedule {
-            id: self.id.or_else(|| old.id.clone()),
+            id: self.id.or(old.id),
             end_time: self.end_time,
             excluded_days: self.excluded_days,
             calendars: self.calendars,
             calendar_days: self.calendar_days,
-            ..old.clone()
+            expression: old.expression,
+            zone_name: old.zone_name,
+            zone: old.zone,
+            recurrence: old.recurrence,
+            consumed_until: old.consumed_until,
+            remaining_runs: old.remaining_runs,
+            has_advanced: old.has_advanced,
         }
     }
 

@@ -51,9 +51,24 @@ fn is_zero(number: &i32) -> bool {
 }
 
 impl Serialize for Schedule {
+    #[deny(unused_variables)]
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let offset = self.zone.rules().to_fixed_offset();
-        let start = match &self.recurrence {
+        let Schedule {
+            id,
+            expression,
+            zone_name,
+            zone,
+            recurrence,
+            end_time,
+            excluded_days,
+            calendars,
+            calendar_days,
+            consumed_until,
+            remaining_runs,
+            has_advanced,
+        } = self;
+        let offset = zone.rules().to_fixed_offset();
+        let start = match recurrence {
             Recurrence::Repetition(it) => Some(StoredStart {
                 clock: it.first_wall_time.to_string(),
                 at: it.first,
@@ -61,18 +76,18 @@ impl Serialize for Schedule {
             Recurrence::Cron(_) => None,
         };
         let stored = StoredSchedule {
-            text: self.expression.clone(),
-            zone: self.zone_name.clone(),
+            text: expression.clone(),
+            zone: zone_name.clone(),
             offset: offset.map_or(0, Offset::seconds),
             start,
-            end: self.end_time,
-            except: self.excluded_days.clone(),
-            calendars: self.calendars.clone(),
-            closed: self.calendar_days.clone(),
-            passed: self.consumed_until,
-            left: self.remaining_runs,
-            has_moved: self.has_advanced,
-            id: self.id.clone(),
+            end: *end_time,
+            except: excluded_days.clone(),
+            calendars: calendars.clone(),
+            closed: calendar_days.clone(),
+            passed: *consumed_until,
+            left: *remaining_runs,
+            has_moved: *has_advanced,
+            id: id.clone(),
         };
         stored.serialize(serializer)
     }

@@ -1,13 +1,17 @@
-//! The app definition.
+//! The app definition, and what a change to each of its fields means for running instances.
 
 use super::{
-    Autoscale, Check, Container, ExternalVolume, HealthCheck, HealthProtocol, KillSelection,
-    Network, Pod, PortDefinition, ReadinessCheck, UnhealthyStrategy, UnreachableStrategy,
-    UpgradeStrategy, VolumeKind,
+    Autoscale, Check, Container, ExternalVolume, HealthCheck, KillSelection, Network, Pod,
+    PortDefinition, ReadinessCheck, UnhealthyStrategy, UnreachableStrategy, UpgradeStrategy,
+    VolumeKind,
 };
 use crate::{PathId, Version};
 use std::{collections::BTreeMap, sync::Arc};
-use tepui_framework_machine::constraint::Constraint;
+use tepui_framework_machine::{Feature, constraint::Constraint};
+
+/// The fields and records that an older release would drop or ignore. See "Gate a new feature" in
+/// `CONTRIBUTING.md`.
+pub(crate) const FEATURES: &[Feature] = &[];
 
 /// An app: a long-running service made up of identical instances.
 #[derive(Clone, Debug, PartialEq)]
@@ -145,21 +149,129 @@ impl App {
     /// Sets `portIndex` 0 on health checks that specify no port, and removes the resulting
     /// duplicates.
     pub(crate) fn default_health_check_ports(&mut self) {
-        for check in &mut self.health_checks {
-            if let HealthProtocol::Http { port, .. } | HealthProtocol::Tcp { port, .. } =
-                &mut check.protocol
-                && port.number.is_none()
-            {
-                port.index.get_or_insert(0);
-            }
-        }
-        self.health_checks = HealthCheck::deduplicate(std::mem::take(&mut self.health_checks));
+        self.health_checks = HealthCheck::with_default_ports(&self.health_checks);
     }
 
     /// Returns whether the app must never have two instances, even briefly.
     pub fn is_single_instance(&self) -> bool {
         let label = self.labels.get(SINGLE_INSTANCE_LABEL);
         !self.is_pod() && label.is_some_and(|it| it == "true")
+    }
+}
+
+/// The kind of change between two definitions of an app.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AppChangeKind {
+    /// The definitions are equal.
+    None,
+    /// Only the instance count differs.
+    Scale,
+    /// Running instances are kept: the definitions are equivalent, or the upgrade strategy allows
+    /// this change in place.
+    InPlace,
+    /// Any other change. The instances are replaced.
+    Replace,
+}
+
+/// Classifies the change from one definition to another. A field that is left out does not compile.
+#[deny(unused_variables)]
+pub(crate) fn classify_change(from: &App, to: &App) -> AppChangeKind {
+    let App {
+        id,
+        cmd,
+        args,
+        user,
+        env,
+        instances,
+        daemon,
+        autoscale,
+        cpus,
+        mem,
+        disk,
+        gpus,
+        resource_limits,
+        executor,
+        executor_resources,
+        constraints,
+        accepted_resource_roles,
+        role,
+        fetch,
+        networks,
+        port_definitions,
+        require_ports,
+        container,
+        backoff,
+        health_checks,
+        readiness_checks,
+        check,
+        kill_grace_seconds,
+        dependencies,
+        upgrade,
+        unreachable,
+        unhealthy,
+        kill_selection,
+        labels,
+        secrets,
+        tty,
+        pod,
+        version: _,
+        version_info: _,
+    } = from;
+    let pod_changed = *pod != to.pod;
+    let pods = pod.as_deref().zip(to.pod.as_deref());
+    let checks_changed = *health_checks != to.health_checks;
+    // A health check defaults to the first port, and Marathon makes that explicit when the check is
+    // resubmitted.
+    let explicit = HealthCheck::with_default_ports;
+
+    let always_replaces = *id != to.id
+        || *cmd != to.cmd
+        || *args != to.args
+        || *user != to.user
+        || *env != to.env
+        || *daemon != to.daemon
+        || *cpus != to.cpus
+        || *mem != to.mem
+        || *disk != to.disk
+        || *gpus != to.gpus
+        || *resource_limits != to.resource_limits
+        || *executor != to.executor
+        || *role != to.role
+        || *fetch != to.fetch
+        || *networks != to.networks
+        || *port_definitions != to.port_definitions
+        || *require_ports != to.require_ports
+        || *container != to.container
+        || *secrets != to.secrets
+        || *tty != to.tty
+        || pod_changed && pods.is_none_or(|(from, to)| !from.has_same_tasks(to));
+    let replaces_unless_in_place = *constraints != to.constraints
+        || *accepted_resource_roles != to.accepted_resource_roles
+        || *backoff != to.backoff
+        || *readiness_checks != to.readiness_checks
+        || *check != to.check
+        || *kill_grace_seconds != to.kill_grace_seconds
+        || *dependencies != to.dependencies
+        || *upgrade != to.upgrade
+        || *unreachable != to.unreachable
+        || *unhealthy != to.unhealthy
+        || *kill_selection != to.kill_selection
+        || *labels != to.labels
+        || pod_changed
+        || checks_changed && explicit(health_checks) != explicit(&to.health_checks);
+    // As in Marathon, changed executor resources apply only to instances launched later.
+    let never_replaces = *executor_resources != to.executor_resources
+        || *autoscale != to.autoscale
+        || checks_changed;
+
+    if always_replaces || replaces_unless_in_place && !to.upgrade.in_place {
+        AppChangeKind::Replace
+    } else if replaces_unless_in_place || never_replaces {
+        AppChangeKind::InPlace
+    } else if *instances != to.instances {
+        AppChangeKind::Scale
+    } else {
+        AppChangeKind::None
     }
 }
 

@@ -2,8 +2,8 @@
 
 use super::{
     App, Check, CheckKind, Container, ContainerEngine, DockerSpec, ExternalVolume, HealthCheck,
-    HealthProtocol, HttpScheme, LaunchBackoffConfig, Network, NetworkMode, PersistentVolume,
-    ResourceLimits, UnreachableStrategy, UpgradeStrategy, VersionInfo, Volume, VolumeKind,
+    HealthProtocol, HttpScheme, Network, NetworkMode, PersistentVolume, UnreachableStrategy,
+    UpgradeStrategy, Volume, VolumeKind,
     draft::{
         AppDraft, CheckDraft, ContainerDraft, DockerDraft, HealthCheckDraft, HealthProtocolName,
         VolumeDraft, VolumeKindDraft,
@@ -12,7 +12,7 @@ use super::{
     scala_hash_order,
     validation_errors::reject_field,
 };
-use crate::{PathId, Version, command::CommandRejection};
+use crate::{PathId, command::CommandRejection};
 use std::time::Duration;
 use tepui_framework_machine::constraint::Constraint;
 
@@ -54,48 +54,21 @@ pub(crate) fn build_app(
 
     let health_checks = draft
         .health_checks
+        .take()
         .unwrap_or_default()
         .into_iter()
         .enumerate();
     let health_checks = health_checks.map(|(index, it)| build_health_check(index, it));
     let health_checks = health_checks.collect::<Result<Vec<_>, _>>()?;
     Ok(App {
-        id: PathId::new(draft.id.as_deref().unwrap_or("/")),
-        cmd: draft.cmd,
-        args: draft.args.unwrap_or_default(),
-        user: draft.user,
-        env: draft.env.unwrap_or_default(),
-        instances: draft.instances.unwrap_or(1),
-        daemon: draft.daemon.unwrap_or_default(),
-        autoscale: draft.autoscale,
-        cpus: draft.cpus.unwrap_or(DEFAULT_CPUS),
-        mem: draft.mem.unwrap_or(DEFAULT_MEM),
-        disk: draft.disk.unwrap_or_default(),
-        gpus: draft.gpus.unwrap_or_default(),
-        resource_limits: draft.resource_limits.map(|it| ResourceLimits {
-            cpus: it.cpus.and_then(Result::ok),
-            mem: it.mem.and_then(Result::ok),
-        }),
-        executor: draft.executor.unwrap_or_default(),
-        executor_resources: draft.executor_resources,
-        constraints: build_constraints(draft.constraints)?,
-        accepted_resource_roles: draft.accepted_resource_roles,
-        role: draft.role.unwrap_or_default(),
-        fetch: draft.fetch.unwrap_or_default(),
+        constraints: build_constraints(draft.constraints.take())?,
         require_ports: uses_host_network && draft.require_ports.unwrap_or_default(),
-        port_definitions: draft.port_definitions.filter(|_| uses_host_network),
+        port_definitions: draft.port_definitions.take().filter(|_| uses_host_network),
         networks,
         container,
-        backoff: LaunchBackoffConfig {
-            seconds: draft.backoff_seconds.unwrap_or(1),
-            factor: draft.backoff_factor.unwrap_or(1.15),
-            max_seconds: draft.max_launch_delay_seconds.unwrap_or(300),
-        },
         health_checks: HealthCheck::deduplicate(health_checks),
-        readiness_checks: draft.readiness_checks.unwrap_or_default(),
-        check: draft.check.map(build_check).transpose()?,
-        kill_grace_seconds: draft.kill_grace_seconds,
-        dependencies: build_dependencies(draft.dependencies),
+        check: draft.check.take().map(build_check).transpose()?,
+        dependencies: build_dependencies(draft.dependencies.take()),
         upgrade: draft.upgrade.unwrap_or(match has_stateful_volumes {
             true => UpgradeStrategy::resident_default(),
             false => UpgradeStrategy::default(),
@@ -107,14 +80,7 @@ pub(crate) fn build_app(
                 expunge_after: Duration::ZERO,
             },
         }),
-        unhealthy: draft.unhealthy.unwrap_or_default(),
-        kill_selection: draft.kill_selection.unwrap_or_default(),
-        labels: draft.labels.unwrap_or_default(),
-        secrets: draft.secrets.unwrap_or_default(),
-        tty: draft.tty,
-        pod: None,
-        version: Version::default(),
-        version_info: VersionInfo::default(),
+        ..draft.into_plain_fields()
     })
 }
 

@@ -29,6 +29,20 @@ impl HealthCheck {
         unique.into_iter().collect()
     }
 
+    /// Returns the checks with `portIndex` 0 where they specify no port, and without duplicates.
+    pub(super) fn with_default_ports(checks: &[HealthCheck]) -> Vec<HealthCheck> {
+        let mut checks = checks.to_vec();
+        for check in &mut checks {
+            if let HealthProtocol::Http { port, .. } | HealthProtocol::Tcp { port, .. } =
+                &mut check.protocol
+                && port.number.is_none()
+            {
+                port.index.get_or_insert(0);
+            }
+        }
+        HealthCheck::deduplicate(checks)
+    }
+
     /// Returns whether Marathon also delegates this check to the agent. Marathon runs the other
     /// kinds itself.
     pub(crate) fn is_mesos_check(&self) -> bool {

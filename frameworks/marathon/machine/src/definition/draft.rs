@@ -4,85 +4,13 @@
 //! `parse` creates drafts from JSON, `legacy` migrates them to the current format, `validate`
 //! checks them, and `build` turns them into apps.
 
+pub(crate) use super::parse::AppDraft;
+
 use super::{
-    Autoscale, CheckCommand, ContainerEngine, EnvValue, ExecutorResources, FetchUri, KillSelection,
-    LinuxInfo, Network, PersistentDiskType, PodBackoff, PodContainer, PortDefinition, PortMapping,
-    PortRef, ReadinessCheck, ResourceLimit, UnhealthyStrategy, UnreachableStrategy,
-    UpgradeStrategy, VersionInfo,
+    CheckCommand, ContainerEngine, LinuxInfo, Network, PersistentDiskType, PodBackoff,
+    PodContainer, PortMapping, PortRef, ResourceLimit,
 };
-use crate::Version;
 use std::collections::BTreeMap;
-
-/// Defines [`AppDraft`] from a list of fields, making each one optional.
-macro_rules! draft {
-    ($($(#[$about:meta])* $field:ident: $type:ty,)*) => {
-        /// The submitted fields of an app. See [`App`](super::App) for those not documented here.
-        #[derive(Clone, Debug, Default, PartialEq)]
-        pub(crate) struct AppDraft {
-            $($(#[$about])* pub $field: Option<$type>,)*
-        }
-
-        impl AppDraft {
-            /// Merges two drafts, taking from `other` the fields that are unset in `self`.
-            pub fn with_fallback(self, other: AppDraft) -> AppDraft {
-                AppDraft { $($field: self.$field.or(other.$field),)* }
-            }
-        }
-    };
-}
-
-draft! {
-    id: String,
-    cmd: String,
-    args: Vec<String>,
-    user: String,
-    env: BTreeMap<String, EnvValue>,
-    instances: u32,
-    daemon: bool,
-    autoscale: Autoscale,
-    cpus: f64,
-    mem: f64,
-    disk: f64,
-    gpus: u32,
-    resource_limits: LimitsDraft,
-    executor: String,
-    executor_resources: ExecutorResources,
-    constraints: Vec<Vec<String>>,
-    accepted_resource_roles: Vec<String>,
-    role: String,
-    fetch: Vec<FetchUri>,
-    /// Legacy form of `fetch`; the file name determines how each URI is handled.
-    uris: Vec<String>,
-    networks: Vec<Network>,
-    /// Legacy IP-per-task settings.
-    ip_address: LegacyIpAddress,
-    /// Legacy form of `port_definitions`: unnamed service ports.
-    ports: Vec<i32>,
-    port_definitions: Vec<PortDefinition>,
-    require_ports: bool,
-    container: ContainerDraft,
-    backoff_seconds: u32,
-    backoff_factor: f64,
-    max_launch_delay_seconds: u32,
-    health_checks: Vec<HealthCheckDraft>,
-    readiness_checks: Vec<ReadinessCheck>,
-    check: CheckDraft,
-    kill_grace_seconds: u32,
-    dependencies: Vec<String>,
-    upgrade: UpgradeStrategy,
-    unreachable: UnreachableStrategy,
-    unhealthy: UnhealthyStrategy,
-    kill_selection: KillSelection,
-    labels: BTreeMap<String, String>,
-    secrets: BTreeMap<String, String>,
-    /// Marks the app as resident. The field's contents are discarded.
-    residency: (),
-    tty: bool,
-    /// The version to roll back to. Ignored in a complete definition.
-    version: Version,
-    /// Read-only for clients; used only in stored records.
-    version_info: VersionInfo,
-}
 
 /// A pod as submitted.
 #[derive(Clone, Debug, PartialEq)]

@@ -18,6 +18,7 @@ mod build_pod;
 mod checks;
 mod container;
 mod draft;
+pub mod field_table;
 pub(crate) mod json;
 mod legacy;
 mod network;
@@ -36,6 +37,7 @@ pub use app::{
     App, EnvValue, ExecutorResources, FetchUri, LaunchBackoffConfig, ResourceLimit, ResourceLimits,
     SINGLE_INSTANCE_LABEL, VersionInfo,
 };
+pub(crate) use app::{AppChangeKind, FEATURES, classify_change};
 pub use autoscale::{Autoscale, UrlMetric, is_forbidden_metric_address};
 pub use checks::{
     Check, CheckCommand, CheckKind, HealthCheck, HealthProtocol, HttpScheme, PortRef,

@@ -33,6 +33,24 @@ impl Pod {
         self.containers.iter().flat_map(|it| &it.endpoints)
     }
 
+    /// Returns whether the pods differ at most in fields that do not affect running tasks.
+    #[deny(unused_variables)]
+    pub(super) fn has_same_tasks(&self, other: &Pod) -> bool {
+        let Pod {
+            containers,
+            volumes,
+            linux_info,
+            legacy_shared_cgroups,
+            implicit_network,
+            backoff: _,
+        } = self;
+        *containers == other.containers
+            && *volumes == other.volumes
+            && *linux_info == other.linux_info
+            && *legacy_shared_cgroups == other.legacy_shared_cgroups
+            && *implicit_network == other.implicit_network
+    }
+
     /// Returns the volume with this name.
     pub fn volume(&self, name: &str) -> Option<&PodVolume> {
         self.volumes.iter().find(|it| it.name == name)

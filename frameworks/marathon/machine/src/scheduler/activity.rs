@@ -4,8 +4,8 @@ use super::{MarathonScheduler, cancel::CANCELED_REASON, commands::DeployOptions}
 use crate::{
     App, Deployment, Version,
     command::RequestedChange,
+    definition::{AppChangeKind, classify_change},
     state::ValueChange,
-    update::diff::{AppChangeKind, classify_change},
 };
 use tepui_framework_machine::activity::{Activity, ActivityCause, ActivityKind};
 

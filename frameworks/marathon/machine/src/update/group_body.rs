@@ -16,7 +16,7 @@ const MAX_DEPENDENCIES: usize = 1_000;
 
 /// A group as submitted by a client.
 #[derive(Clone, Debug, Default)]
-pub(super) struct GroupBody {
+pub(crate) struct GroupBody {
     pub id: Option<String>,
     pub apps: Option<Vec<AppDraft>>,
     pub groups: Option<Vec<GroupBody>>,

@@ -10,9 +10,8 @@
 mod apply;
 mod apps;
 mod autoscale;
-pub(crate) mod diff;
 pub mod graph;
-mod group_body;
+pub(crate) mod group_body;
 mod group_content;
 mod group_roles;
 mod group_rules;

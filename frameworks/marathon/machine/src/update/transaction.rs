@@ -1,10 +1,10 @@
 //! A working copy of the group tree, to which a change is applied before it is validated.
 
-use super::{RootGroupUpdate, ServicePorts, autoscale, diff, validate_root};
+use super::{RootGroupUpdate, ServicePorts, autoscale, validate_root};
 use crate::{
     App, PathId, Settings, State, Version,
     command::CommandRejection,
-    definition::{VersionInfo, validation_errors::reject_field},
+    definition::{AppChangeKind, VersionInfo, classify_change, validation_errors::reject_field},
     state::{Group, RootGroup, RootGroupChanges, ValueChange},
 };
 use std::{
@@ -276,7 +276,7 @@ fn dedup_keep_last(mut apps: Vec<PathId>) -> Vec<PathId> {
 }
 
 fn is_unchanged(before: &App, app: &App) -> bool {
-    diff::classify_change(before, app) == diff::AppChangeKind::None
+    classify_change(before, app) == AppChangeKind::None
 }
 
 fn next_version_info(
@@ -294,13 +294,13 @@ fn next_version_info(
         return new;
     };
     let old = before.version_info;
-    let info = match diff::classify_change(before, app) {
-        diff::AppChangeKind::Replace => new,
-        diff::AppChangeKind::InPlace => VersionInfo {
+    let info = match classify_change(before, app) {
+        AppChangeKind::Replace => new,
+        AppChangeKind::InPlace => VersionInfo {
             renewed_at: old.renewed_at,
             ..new
         },
-        diff::AppChangeKind::Scale | diff::AppChangeKind::None => VersionInfo {
+        AppChangeKind::Scale | AppChangeKind::None => VersionInfo {
             scaled_at: now,
             ..old
         },

@@ -1,8 +1,12 @@
 //! Property tests for every app definition that is accepted.
 
 use super::harness::DefinitionHarness;
-use proptest::prelude::*;
+use proptest::{
+    prelude::*,
+    test_runner::{TestRng, TestRunner},
+};
 use serde_json::{Map, Value, json};
+use std::cell::RefCell;
 use tepui_marathon_machine::{
     App,
     definition::{from_record, to_record},
@@ -165,41 +169,82 @@ fn stored_app(harness: &DefinitionHarness) -> Option<&App> {
     harness.state.apps.values().next().map(|it| &**it)
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig::with_cases(500))]
+/// Returns whether the app was accepted and could be sent again.
+fn check_round_trips(body: &Value) -> Result<bool, TestCaseError> {
+    let flags = ["role=ops", "secrets", "gpu_resources", "external_volumes"];
+    let mut harness = DefinitionHarness::new(&flags);
+    let response = harness.send("POST /v2/apps", Some(body), None);
+    prop_assert!([201, 422].contains(&response.status), "{response:?}");
+    prop_assert_eq!(response.status == 201, stored_app(&harness).is_some());
+    let Some(app) = stored_app(&harness).cloned() else {
+        return Ok(false);
+    };
+    let again = from_record(&to_record(&app));
+    prop_assert_eq!(again.as_ref(), Ok(&app), "{}", body);
 
-    #[test]
-    fn accepted_apps_round_trip_through_storage_and_the_api(
-        choices in proptest::collection::vec(any::<u8>(), 39)
-    ) {
-        let flags = ["role=ops", "secrets", "gpu_resources", "external_volumes"];
-        let mut harness = DefinitionHarness::new(&flags);
+    let sent = json!(app);
+    // Marathon returns these values but rejects them as input: only its deprecated fields allow
+    // them.
+    let uri = sent["fetch"][0]["uri"].as_str();
+    if sent["networks"][0]["name"] == "someUser.Network"
+        || uri.is_some_and(|it| !(1..=1024).contains(&it.len()))
+    {
+        return Ok(false);
+    }
+    let response = harness.send(
+        "PUT /v2/apps/some/app?partialUpdate=false",
+        Some(&sent),
+        None,
+    );
+    prop_assert_eq!(response.status, 200, "{}: {}", sent, response.json);
+    let now = stored_app(&harness).unwrap();
+    prop_assert_eq!(
+        now.version_info.renewed_at,
+        app.version_info.renewed_at,
+        "{}",
+        sent
+    );
+
+    let response = harness.send(
+        "PUT /v2/apps/some/app",
+        Some(&json!({"instances": 1})),
+        None,
+    );
+    prop_assert_eq!(response.status, 200, "{}: {}", sent, response.json);
+    let now = stored_app(&harness).unwrap();
+    prop_assert_eq!(
+        now.version_info.renewed_at,
+        app.version_info.renewed_at,
+        "{}",
+        sent
+    );
+    Ok(true)
+}
+
+#[test]
+fn accepted_apps_round_trip_through_storage_and_the_api() {
+    // A fixed seed, so that the coverage below does not depend on luck.
+    let config = ProptestConfig::with_cases(1_000);
+    let rng = TestRng::deterministic_rng(config.rng_algorithm);
+    let choices = proptest::collection::vec(any::<u8>(), field_choices().len());
+    let accepted = RefCell::new(Vec::new());
+    let result = TestRunner::new_with_rng(config, rng).run(&choices, |choices| {
         let body = body(&choices);
-        let response = harness.send("POST /v2/apps", Some(&body), None);
-        prop_assert!([201, 422].contains(&response.status), "{response:?}");
-        let Some(app) = stored_app(&harness).cloned() else {
-            return Ok(());
-        };
-        let again = from_record(&to_record(&app));
-        prop_assert_eq!(again.as_ref(), Ok(&app), "{}", body);
-
-        let sent = json!(app);
-        // Marathon returns these values but rejects them as input: only its deprecated fields allow
-        // them.
-        let uri = sent["fetch"][0]["uri"].as_str();
-        if sent["networks"][0]["name"] == "someUser.Network"
-            || uri.is_some_and(|it| !(1..=1024).contains(&it.len()))
-        {
-            return Ok(());
+        if check_round_trips(&body)? {
+            accepted.borrow_mut().push(body);
         }
-        let response = harness.send("PUT /v2/apps/some/app?partialUpdate=false", Some(&sent), None);
-        prop_assert_eq!(response.status, 200, "{}: {}", sent, response.json);
-        let now = stored_app(&harness).unwrap();
-        prop_assert_eq!(now.version_info.renewed_at, app.version_info.renewed_at, "{}", sent);
+        Ok(())
+    });
+    result.unwrap();
 
-        let response = harness.send("PUT /v2/apps/some/app", Some(&json!({"instances": 1})), None);
-        prop_assert_eq!(response.status, 200, "{}: {}", sent, response.json);
-        let now = stored_app(&harness).unwrap();
-        prop_assert_eq!(now.version_info.renewed_at, app.version_info.renewed_at, "{}", sent);
+    let accepted = accepted.into_inner();
+    assert!(
+        accepted.len() >= 200,
+        "only {} apps were accepted",
+        accepted.len()
+    );
+    for (name, _) in field_choices() {
+        let is_covered = accepted.iter().any(|body| !body[name].is_null());
+        assert!(is_covered, "no app with {name} was accepted");
     }
 }

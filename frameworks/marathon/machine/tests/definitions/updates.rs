@@ -1,7 +1,8 @@
 //! Tests update rules that the Marathon recordings do not cover.
 
-use super::{compare::collect_differences, harness::DefinitionHarness};
+use super::harness::DefinitionHarness;
 use serde_json::{Value, json};
+use tepui_framework_testing::compare::collect_differences;
 use tepui_marathon_machine::{App, PathId, definition::VersionInfo};
 
 fn send(harness: &mut DefinitionHarness, request: &str, body: Value) -> u16 {
@@ -286,7 +287,7 @@ fn external_volume_sharing_follows_the_access_mode() {
 
 #[test]
 fn examples_of_the_docs_are_accepted_and_read_back() {
-    let docs = include_str!("../../../../../docs/reference/marathon-fields.md");
+    let docs = include_str!("../../../../../docs/reference/service-fields.md");
     let examples: Vec<&str> = docs
         .split("```")
         .filter_map(|it| it.strip_prefix("json"))

@@ -51,6 +51,8 @@ impl<'a, 'r> FieldReader<'a, 'r> {
         if !self.known_fields.contains(&name) {
             self.known_fields.push(name);
         }
+        #[cfg(test)]
+        tepui_fields::agreement::record_lookup(name, |key| self.object.contains_key(key));
         self.object.get(name)
     }
 

@@ -6,27 +6,20 @@ use crate::{
     OrderedJson,
     definition::{
         Autoscale, UrlMetric,
+        field_table::{AUTOSCALE, URL_METRIC},
         json::{
             ObjectParser, ParseResult, integer, non_negative_int, number, object, parse_error,
             string, string_matching,
         },
     },
 };
+use tepui_fields::Type;
 
 const DEFAULT_STABILIZATION_SECONDS: u32 = 300;
 const MAX_STABILIZATION_SECONDS: i64 = 86_400;
 
 pub(super) fn parse_autoscale(value: &OrderedJson, limits: &ParseLimits) -> ParseResult<Autoscale> {
-    let known = [
-        "min",
-        "max",
-        "cpuPercent",
-        "memPercent",
-        "requestsPerSecond",
-        "metric",
-        "stabilizationSeconds",
-    ];
-    let mut fields = strict_object(value, &known, limits)?;
+    let mut fields = strict_object(value, &AUTOSCALE, limits)?;
     let autoscale = Autoscale {
         min: fields.with_default("min", 1, non_negative_int),
         max: fields.required("max", integer(1, i32::MAX.into())),
@@ -44,7 +37,7 @@ pub(super) fn parse_autoscale(value: &OrderedJson, limits: &ParseLimits) -> Pars
 }
 
 fn parse_metric(value: &OrderedJson, limits: &ParseLimits) -> ParseResult<UrlMetric> {
-    let mut fields = strict_object(value, &["url", "jsonPointer", "target"], limits)?;
+    let mut fields = strict_object(value, &URL_METRIC, limits)?;
     let pointer = string_matching(
         |it| it.is_empty() || it.starts_with('/'),
         "a JSON pointer, such as /queue/length",
@@ -64,12 +57,13 @@ fn parse_target(value: &OrderedJson) -> ParseResult<f64> {
     }
 }
 
-/// Returns a parser that has an error for the first key that is not `known`.
+/// Returns a parser that has an error for the first key that is not in `table`.
 fn strict_object<'a>(
     value: &'a OrderedJson,
-    known: &[&str],
+    table: &Type,
     limits: &ParseLimits,
 ) -> ParseResult<ObjectParser<'a>> {
+    let known = Vec::from_iter(table.fields().iter().map(|field| field.name));
     let mut parser = object(value)?;
     if let OrderedJson::Object(entries) = value
         && !limits.allow_unknown_fields

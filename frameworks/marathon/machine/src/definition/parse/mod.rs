@@ -3,11 +3,13 @@
 //!
 //! All errors are reported at once. Consistency between fields is checked later, in `validate`.
 
+mod app;
 mod autoscale;
 mod checks;
 mod container;
 mod pod;
 
+pub(crate) use app::AppDraft;
 pub(super) use checks::SCHEMES;
 pub(super) use container::{DISK_TYPES, ENGINES, IPC_MODES, VOLUME_MODES};
 pub(super) use pod::{pod, stored_pod};
@@ -16,14 +18,14 @@ use super::{
     EnvValue, ExecutorResources, FetchUri, KillSelection, Network, NetworkMode, PortDefinition,
     PortMapping, Protocol, ResourceLimit, UnhealthyStrategy, UnreachableStrategy, UpgradeStrategy,
     VersionInfo,
-    draft::{AppDraft, LegacyIpAddress, LimitsDraft},
+    draft::{LegacyIpAddress, LimitsDraft},
     json::{
-        ObjectParser, ParseResult, boolean, bounded_list, integer, list, map_of, non_empty_string,
+        ObjectParser, ParseResult, boolean, integer, list, map_of, non_empty_string,
         non_negative_int, number, object, one_of, parse_error, string, string_matching,
     },
 };
 use crate::{OrderedJson, Version, path};
-
+use app::parse_app_fields;
 use std::time::Duration;
 use tepui_framework_machine::now::InvalidTimestamp;
 
@@ -111,78 +113,6 @@ const STORED_LIMITS: ParseLimits = ParseLimits {
     allow_any_name: true,
     allow_unknown_fields: true,
 };
-
-fn parse_app_fields(
-    mut fields: ObjectParser,
-    id: Option<String>,
-    limits: &ParseLimits,
-) -> ParseResult<AppDraft> {
-    let draft = AppDraft {
-        id,
-        cmd: fields.optional("cmd", non_empty_string),
-        args: fields.optional("args", list(string)),
-        user: fields.optional("user", string),
-        env: fields.optional("env", map_of(parse_env_value)),
-        instances: fields.optional("instances", non_negative_int),
-        daemon: fields.optional("daemon", boolean),
-        autoscale: fields.optional("autoscale", |it| autoscale::parse_autoscale(it, limits)),
-        cpus: fields.optional("cpus", number(0.0)),
-        mem: fields.optional("mem", number(0.0)),
-        disk: fields.optional("disk", number(0.0)),
-        gpus: fields.optional("gpus", non_negative_int),
-        resource_limits: fields.optional("resourceLimits", parse_resource_limits),
-        executor: fields.optional(
-            "executor",
-            string_matching(is_valid_executor, "empty, //cmd, or a path"),
-        ),
-        executor_resources: fields.optional("executorResources", parse_executor_resources),
-        constraints: fields.optional(
-            "constraints",
-            bounded_list(limits.max_constraints, list(string)),
-        ),
-        accepted_resource_roles: fields.optional("acceptedResourceRoles", list(string)),
-        role: fields.optional("role", non_empty_string),
-        fetch: fields.optional("fetch", list(fetch_parser(limits.allow_any_name))),
-        uris: fields.optional("uris", list(string)),
-        networks: fields.optional("networks", list(network_parser(limits.allow_any_name))),
-        ip_address: fields.optional("ipAddress", parse_ip_address),
-        ports: fields.optional(
-            "ports",
-            bounded_list(limits.max_ports, integer(i32::MIN.into(), i32::MAX.into())),
-        ),
-        port_definitions: fields.optional(
-            "portDefinitions",
-            bounded_list(
-                limits.max_ports,
-                port_definition_parser(limits.max_port_number),
-            ),
-        ),
-        require_ports: fields.optional("requirePorts", boolean),
-        container: fields.optional("container", container::container_parser(limits)),
-        backoff_seconds: fields.optional("backoffSeconds", non_negative_int),
-        backoff_factor: fields.optional("backoffFactor", number(1.0)),
-        max_launch_delay_seconds: fields.optional("maxLaunchDelaySeconds", non_negative_int),
-        health_checks: fields.optional(
-            "healthChecks",
-            bounded_list(limits.max_health_checks, checks::parse_health_check),
-        ),
-        readiness_checks: fields.optional("readinessChecks", list(checks::parse_readiness_check)),
-        check: fields.optional("check", checks::parse_check),
-        kill_grace_seconds: fields.optional("taskKillGracePeriodSeconds", non_negative_int),
-        dependencies: fields.optional("dependencies", list(string)),
-        upgrade: fields.optional("upgradeStrategy", parse_upgrade_strategy),
-        unreachable: fields.optional("unreachableStrategy", parse_unreachable_strategy),
-        unhealthy: fields.optional("unhealthyStrategy", one_of(UNHEALTHY_STRATEGIES)),
-        kill_selection: fields.optional("killSelection", one_of(KILL_SELECTIONS)),
-        labels: fields.optional("labels", map_of(string)),
-        secrets: fields.optional("secrets", map_of(parse_secret)),
-        residency: fields.optional("residency", parse_residency),
-        tty: fields.optional("tty", boolean),
-        version: fields.optional("version", parse_version),
-        version_info: fields.optional("versionInfo", parse_version_info),
-    };
-    fields.finish(draft)
-}
 
 /// Parses the path of an app or group. It may be relative and contain `..` and redundant slashes.
 pub(crate) fn parse_path(value: &OrderedJson) -> ParseResult<String> {

@@ -9,8 +9,16 @@ use serde::{Serialize, Serializer, ser::SerializeMap};
 
 impl Serialize for HealthCheck {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let HealthCheck {
+            protocol,
+            grace_seconds,
+            interval_seconds,
+            timeout_seconds,
+            delay_seconds,
+            max_failures,
+        } = self;
         let mut map = serializer.serialize_map(None)?;
-        let (protocol, ipv6, port) = match &self.protocol {
+        let (protocol, ipv6, port) = match protocol {
             HealthProtocol::Http {
                 mesos,
                 scheme,
@@ -47,11 +55,11 @@ impl Serialize for HealthCheck {
         port.serialize_fields(&mut map)?;
         map.serialize_entry("protocol", protocol)?;
         map.serialize_entry("ipProtocol", if ipv6 { "IPv6" } else { "IPv4" })?;
-        map.serialize_entry("gracePeriodSeconds", &self.grace_seconds)?;
-        map.serialize_entry("intervalSeconds", &self.interval_seconds)?;
-        map.serialize_entry("timeoutSeconds", &self.timeout_seconds)?;
-        map.serialize_entry("delaySeconds", &self.delay_seconds)?;
-        map.serialize_entry("maxConsecutiveFailures", &self.max_failures)?;
+        map.serialize_entry("gracePeriodSeconds", grace_seconds)?;
+        map.serialize_entry("intervalSeconds", interval_seconds)?;
+        map.serialize_entry("timeoutSeconds", timeout_seconds)?;
+        map.serialize_entry("delaySeconds", delay_seconds)?;
+        map.serialize_entry("maxConsecutiveFailures", max_failures)?;
         map.end()
     }
 }
@@ -63,30 +71,47 @@ struct HealthCommandJson<'a> {
 
 impl PortRef {
     fn serialize_fields<M: SerializeMap>(self, map: &mut M) -> Result<(), M::Error> {
-        serialize_if_some(map, "port", &self.number)?;
-        serialize_if_some(map, "portIndex", &self.index)
+        let PortRef { number, index } = &self;
+        serialize_if_some(map, "port", number)?;
+        serialize_if_some(map, "portIndex", index)
     }
 }
 
 impl Serialize for ReadinessCheck {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let ReadinessCheck {
+            name,
+            scheme,
+            path,
+            port_name,
+            interval_seconds,
+            timeout_seconds,
+            ready_statuses,
+            preserve_last_response,
+        } = self;
         let mut map = serializer.serialize_map(Some(8))?;
-        map.serialize_entry("name", &self.name)?;
-        map.serialize_entry("protocol", enum_name(SCHEMES, self.scheme))?;
-        map.serialize_entry("path", &self.path)?;
-        map.serialize_entry("portName", &self.port_name)?;
-        map.serialize_entry("intervalSeconds", &self.interval_seconds)?;
-        map.serialize_entry("timeoutSeconds", &self.timeout_seconds)?;
-        map.serialize_entry("httpStatusCodesForReady", &self.ready_statuses)?;
-        map.serialize_entry("preserveLastResponse", &self.preserve_last_response)?;
+        map.serialize_entry("name", name)?;
+        map.serialize_entry("protocol", enum_name(SCHEMES, *scheme))?;
+        map.serialize_entry("path", path)?;
+        map.serialize_entry("portName", port_name)?;
+        map.serialize_entry("intervalSeconds", interval_seconds)?;
+        map.serialize_entry("timeoutSeconds", timeout_seconds)?;
+        map.serialize_entry("httpStatusCodesForReady", ready_statuses)?;
+        map.serialize_entry("preserveLastResponse", preserve_last_response)?;
         map.end()
     }
 }
 
 impl Serialize for Check {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Check {
+            kind,
+            interval_seconds,
+            timeout_seconds,
+            delay_seconds,
+        } = self;
         let mut map = serializer.serialize_map(None)?;
-        match &self.kind {
+        match kind {
             CheckKind::Http { port, path } => {
                 let (port, path, scheme) = (*port, path.as_deref(), Some(HttpScheme::Http));
                 map.serialize_entry("http", &PortCheckJson { port, path, scheme })?;
@@ -99,9 +124,9 @@ impl Serialize for Check {
                 map.serialize_entry("exec", &ExecCheckJson { command })?
             }
         }
-        map.serialize_entry("intervalSeconds", &self.interval_seconds)?;
-        map.serialize_entry("timeoutSeconds", &self.timeout_seconds)?;
-        map.serialize_entry("delaySeconds", &self.delay_seconds)?;
+        map.serialize_entry("intervalSeconds", interval_seconds)?;
+        map.serialize_entry("timeoutSeconds", timeout_seconds)?;
+        map.serialize_entry("delaySeconds", delay_seconds)?;
         map.end()
     }
 }

@@ -11,29 +11,43 @@ use std::collections::BTreeMap;
 
 impl Serialize for Container {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Container {
+            engine,
+            docker,
+            volumes,
+            port_mappings,
+            linux_info,
+        } = self;
         let mut map = serializer.serialize_map(None)?;
-        map.serialize_entry("type", enum_name(ENGINES, self.engine))?;
-        serialize_if_some(&mut map, "docker", &self.docker)?;
-        serialize_if_some(&mut map, "linuxInfo", &self.linux_info)?;
-        map.serialize_entry("volumes", &self.volumes)?;
-        serialize_if_some(&mut map, "portMappings", &self.port_mappings)?;
+        map.serialize_entry("type", enum_name(ENGINES, *engine))?;
+        serialize_if_some(&mut map, "docker", docker)?;
+        serialize_if_some(&mut map, "linuxInfo", linux_info)?;
+        map.serialize_entry("volumes", volumes)?;
+        serialize_if_some(&mut map, "portMappings", port_mappings)?;
         map.end()
     }
 }
 
 impl Serialize for DockerSpec {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let DockerSpec {
+            image,
+            force_pull,
+            privileged,
+            parameters,
+            pull_secret,
+        } = self;
         let mut map = serializer.serialize_map(None)?;
-        let secret = self.pull_secret.as_deref();
+        let secret = pull_secret.as_deref();
         serialize_if_some(
             &mut map,
             "pullConfig",
             &secret.map(|secret| PullConfigJson { secret }),
         )?;
-        map.serialize_entry("forcePullImage", &self.force_pull)?;
-        map.serialize_entry("image", &self.image)?;
-        map.serialize_entry("parameters", &DockerParametersJson(&self.parameters))?;
-        map.serialize_entry("privileged", &self.privileged)?;
+        map.serialize_entry("forcePullImage", force_pull)?;
+        map.serialize_entry("image", image)?;
+        map.serialize_entry("parameters", &DockerParametersJson(parameters))?;
+        map.serialize_entry("privileged", privileged)?;
         map.end()
     }
 }
@@ -64,20 +78,30 @@ impl Serialize for DockerParametersJson<'_> {
 
 impl Serialize for PortMapping {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let PortMapping {
+            container_port,
+            host_port,
+            service_port,
+            protocol,
+            name,
+            labels,
+            network_names,
+        } = self;
         let mut map = serializer.serialize_map(None)?;
-        map.serialize_entry("containerPort", &self.container_port)?;
-        serialize_if_some(&mut map, "hostPort", &self.host_port)?;
-        map.serialize_entry("labels", &self.labels)?;
-        serialize_if_some(&mut map, "name", &self.name)?;
-        map.serialize_entry("protocol", enum_name(PROTOCOLS, self.protocol))?;
-        map.serialize_entry("servicePort", &self.service_port)?;
-        super::serialize_list_if_non_empty(&mut map, "networkNames", &self.network_names)?;
+        map.serialize_entry("containerPort", container_port)?;
+        serialize_if_some(&mut map, "hostPort", host_port)?;
+        map.serialize_entry("labels", labels)?;
+        serialize_if_some(&mut map, "name", name)?;
+        map.serialize_entry("protocol", enum_name(PROTOCOLS, *protocol))?;
+        map.serialize_entry("servicePort", service_port)?;
+        super::serialize_list_if_non_empty(&mut map, "networkNames", network_names)?;
         map.end()
     }
 }
 
 impl Serialize for LinuxInfo {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let LinuxInfo { seccomp, ipc } = self;
         #[derive(Serialize)]
         #[serde(rename_all = "camelCase")]
         struct SeccompJson<'a> {
@@ -92,14 +116,11 @@ impl Serialize for LinuxInfo {
             #[serde(skip_serializing_if = "Option::is_none")]
             shm_size: Option<u32>,
         }
-        let seccomp = self
-            .seccomp
-            .as_ref()
-            .map(|(profile, unconfined)| SeccompJson {
-                profile_name: profile.as_deref(),
-                unconfined: *unconfined,
-            });
-        let ipc = self.ipc.map(|(is_private, shm_size)| IpcInfoJson {
+        let seccomp = seccomp.as_ref().map(|(profile, unconfined)| SeccompJson {
+            profile_name: profile.as_deref(),
+            unconfined: *unconfined,
+        });
+        let ipc = ipc.map(|(is_private, shm_size)| IpcInfoJson {
             mode: enum_name(IPC_MODES, is_private),
             shm_size,
         });
@@ -112,16 +133,21 @@ impl Serialize for LinuxInfo {
 
 impl Serialize for Volume {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Volume {
+            container_path,
+            read_only,
+            kind,
+        } = self;
         let mut map = serializer.serialize_map(None)?;
-        map.serialize_entry("containerPath", &self.container_path)?;
-        match &self.kind {
+        map.serialize_entry("containerPath", container_path)?;
+        match kind {
             VolumeKind::Host(path) => map.serialize_entry("hostPath", path)?,
             VolumeKind::Persistent(persistent) => map.serialize_entry("persistent", persistent)?,
             VolumeKind::External(external) => map.serialize_entry("external", external)?,
             VolumeKind::Secret(secret) => map.serialize_entry("secret", secret)?,
         }
-        if !matches!(self.kind, VolumeKind::Secret(_)) {
-            map.serialize_entry("mode", enum_name(VOLUME_MODES, self.read_only))?;
+        if !matches!(kind, VolumeKind::Secret(_)) {
+            map.serialize_entry("mode", enum_name(VOLUME_MODES, *read_only))?;
         }
         map.end()
     }
@@ -129,12 +155,19 @@ impl Serialize for Volume {
 
 impl Serialize for PersistentVolume {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let constraints = self.constraints.iter().map(|it| it.parts().collect());
+        let PersistentVolume {
+            kind,
+            size,
+            max_size,
+            profile,
+            constraints,
+        } = self;
+        let constraints = constraints.iter().map(|it| it.parts().collect());
         let mut map = serializer.serialize_map(None)?;
-        map.serialize_entry("type", enum_name(DISK_TYPES, self.kind))?;
-        map.serialize_entry("size", &self.size)?;
-        serialize_if_some(&mut map, "maxSize", &self.max_size)?;
-        serialize_if_some(&mut map, "profileName", &self.profile)?;
+        map.serialize_entry("type", enum_name(DISK_TYPES, *kind))?;
+        map.serialize_entry("size", size)?;
+        serialize_if_some(&mut map, "maxSize", max_size)?;
+        serialize_if_some(&mut map, "profileName", profile)?;
         map.serialize_entry("constraints", &constraints.collect::<Vec<Vec<&str>>>())?;
         map.end()
     }
@@ -192,17 +225,29 @@ struct CsiCapabilityJson<'a> {
 
 impl<'a> From<&'a CsiVolumeSpec> for CsiOptionsJson<'a> {
     fn from(csi: &'a CsiVolumeSpec) -> Self {
+        let CsiVolumeSpec {
+            plugin,
+            access_mode,
+            block,
+            fs_type,
+            mount_flags,
+            stage_secrets,
+            publish_secrets,
+            context,
+            // Written beside the options.
+            name: _,
+        } = csi;
         CsiOptionsJson {
-            plugin_name: &csi.plugin,
+            plugin_name: plugin,
             capability: CsiCapabilityJson {
-                access_mode: &csi.access_mode,
-                access_type: if csi.block { "block" } else { "mount" },
-                fs_type: csi.fs_type.as_deref(),
-                mount_flags: &csi.mount_flags,
+                access_mode,
+                access_type: if *block { "block" } else { "mount" },
+                fs_type: fs_type.as_deref(),
+                mount_flags,
             },
-            node_stage_secret: &csi.stage_secrets,
-            node_publish_secret: &csi.publish_secrets,
-            volume_context: &csi.context,
+            node_stage_secret: stage_secrets,
+            node_publish_secret: publish_secrets,
+            volume_context: context,
         }
     }
 }

@@ -1,68 +1,15 @@
-//! Serializes a pod as Marathon JSON.
+//! Serializes the parts of a pod as Marathon JSON.
 
 use super::{
     enum_name, serialize_if_some, serialize_list_if_non_empty, serialize_map_if_non_empty,
-    serialize_secrets, without_nulls,
+    without_nulls,
 };
 use crate::definition::{
-    App, CheckCommand, Endpoint, Pod, PodContainer, PodHealthCheck, PodImage, PodResources,
-    PodVolume, UnhealthyStrategy, VolumeKind, VolumeMount,
-    parse::{KILL_SELECTIONS, SCHEMES, UNHEALTHY_STRATEGIES},
+    CheckCommand, Endpoint, PodBackoff, PodContainer, PodHealthCheck, PodHttpProbe, PodImage,
+    PodResources, PodVolume, VolumeKind, VolumeMount, parse::SCHEMES,
 };
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use serde_json::{Value, json};
-
-/// Serializes the fields of `app`, which has the pod part `pod`.
-pub(super) fn serialize_pod<M: SerializeMap>(
-    app: &App,
-    pod: &Pod,
-    map: &mut M,
-) -> Result<(), M::Error> {
-    map.serialize_entry("id", &app.id)?;
-    serialize_map_if_non_empty(map, "labels", &app.labels)?;
-    map.serialize_entry("version", &app.version)?;
-    serialize_if_some(map, "user", &app.user)?;
-    serialize_map_if_non_empty(map, "environment", &app.env)?;
-    map.serialize_entry("containers", &pod.containers)?;
-    serialize_secrets(map, &app.secrets)?;
-    serialize_list_if_non_empty(map, "volumes", &pod.volumes)?;
-    if !pod.implicit_network {
-        map.serialize_entry("networks", &app.networks)?;
-    }
-    let scaling = json!({"kind": "fixed", "instances": app.instances});
-    map.serialize_entry("scaling", &scaling)?;
-    map.serialize_entry("scheduling", &scheduling_json(app, pod))?;
-    serialize_if_some(map, "executorResources", &app.executor_resources)?;
-    map.serialize_entry("role", &app.role)?;
-    serialize_if_some(map, "linuxInfo", &pod.linux_info)?;
-    serialize_if_some(map, "legacySharedCgroups", &pod.legacy_shared_cgroups)?;
-    serialize_if_some(map, "autoscale", &app.autoscale)?;
-    serialize_if_some(map, "daemon", &app.daemon.then_some(true))
-}
-
-fn scheduling_json(app: &App, pod: &Pod) -> Value {
-    let constraints = app.constraints.iter().map(|it| {
-        let operator = it.operator.as_str();
-        without_nulls(json!({"fieldName": it.field, "operator": operator, "value": it.value}))
-    });
-    let constraints = (!app.constraints.is_empty()).then(|| Value::from_iter(constraints));
-    let unhealthy = Some(app.unhealthy).filter(|it| *it != UnhealthyStrategy::default());
-    without_nulls(json!({
-        "backoff": {
-            "backoff": pod.backoff.seconds,
-            "backoffFactor": pod.backoff.factor,
-            "maxLaunchDelay": pod.backoff.max_seconds,
-        },
-        "upgrade": app.upgrade,
-        "placement": without_nulls(json!({
-            "constraints": constraints,
-            "acceptedResourceRoles": app.accepted_resource_roles,
-        })),
-        "killSelection": enum_name(KILL_SELECTIONS, app.kill_selection),
-        "unreachableStrategy": app.unreachable,
-        "unhealthyStrategy": unhealthy.map(|it| enum_name(UNHEALTHY_STRATEGIES, it)),
-    }))
-}
 
 fn exec_json(command: &CheckCommand, override_entrypoint: Option<bool>) -> Value {
     let command = match command {
@@ -74,76 +21,130 @@ fn exec_json(command: &CheckCommand, override_entrypoint: Option<bool>) -> Value
 
 impl Serialize for PodContainer {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let exec = (self.command.as_ref()).map(|it| exec_json(it, self.override_entrypoint));
-        let lifecycle = |seconds| without_nulls(json!({"killGracePeriodSeconds": seconds}));
+        let PodContainer {
+            name,
+            command,
+            override_entrypoint,
+            resources,
+            resource_limits,
+            endpoints,
+            image,
+            env,
+            user,
+            health_check,
+            volume_mounts,
+            artifacts,
+            labels,
+            lifecycle,
+            tty,
+            linux_info,
+        } = self;
+        let exec = command
+            .as_ref()
+            .map(|it| exec_json(it, *override_entrypoint));
+        let lifecycle_json = |seconds| without_nulls(json!({"killGracePeriodSeconds": seconds}));
         let mut map = serializer.serialize_map(None)?;
-        map.serialize_entry("name", &self.name)?;
+        map.serialize_entry("name", name)?;
         serialize_if_some(&mut map, "exec", &exec)?;
-        map.serialize_entry("resources", &self.resources)?;
-        serialize_if_some(&mut map, "resourceLimits", &self.resource_limits)?;
-        serialize_list_if_non_empty(&mut map, "endpoints", &self.endpoints)?;
-        serialize_if_some(&mut map, "linuxInfo", &self.linux_info)?;
-        serialize_if_some(&mut map, "image", &self.image)?;
-        serialize_map_if_non_empty(&mut map, "environment", &self.env)?;
-        serialize_if_some(&mut map, "user", &self.user)?;
-        serialize_if_some(&mut map, "healthCheck", &self.health_check)?;
-        serialize_list_if_non_empty(&mut map, "volumeMounts", &self.volume_mounts)?;
-        serialize_list_if_non_empty(&mut map, "artifacts", &self.artifacts)?;
-        serialize_map_if_non_empty(&mut map, "labels", &self.labels)?;
-        serialize_if_some(&mut map, "lifecycle", &self.lifecycle.map(lifecycle))?;
-        serialize_if_some(&mut map, "tty", &self.tty)?;
+        map.serialize_entry("resources", resources)?;
+        serialize_if_some(&mut map, "resourceLimits", resource_limits)?;
+        serialize_list_if_non_empty(&mut map, "endpoints", endpoints)?;
+        serialize_if_some(&mut map, "linuxInfo", linux_info)?;
+        serialize_if_some(&mut map, "image", image)?;
+        serialize_map_if_non_empty(&mut map, "environment", env)?;
+        serialize_if_some(&mut map, "user", user)?;
+        serialize_if_some(&mut map, "healthCheck", health_check)?;
+        serialize_list_if_non_empty(&mut map, "volumeMounts", volume_mounts)?;
+        serialize_list_if_non_empty(&mut map, "artifacts", artifacts)?;
+        serialize_map_if_non_empty(&mut map, "labels", labels)?;
+        serialize_if_some(&mut map, "lifecycle", &lifecycle.map(lifecycle_json))?;
+        serialize_if_some(&mut map, "tty", tty)?;
         map.end()
     }
 }
 
 impl Serialize for PodResources {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        json!({"cpus": self.cpus, "mem": self.mem, "disk": self.disk, "gpus": self.gpus})
-            .serialize(serializer)
+        let PodResources {
+            cpus,
+            mem,
+            disk,
+            gpus,
+        } = self;
+        json!({"cpus": cpus, "mem": mem, "disk": disk, "gpus": gpus}).serialize(serializer)
     }
 }
 
 impl Serialize for Endpoint {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Endpoint {
+            name,
+            container_port,
+            host_port,
+            protocols,
+            labels,
+            network_names,
+        } = self;
         let mut map = serializer.serialize_map(None)?;
-        map.serialize_entry("name", &self.name)?;
-        serialize_if_some(&mut map, "containerPort", &self.container_port)?;
-        serialize_if_some(&mut map, "hostPort", &self.host_port)?;
-        serialize_list_if_non_empty(&mut map, "protocol", &self.protocols)?;
-        serialize_map_if_non_empty(&mut map, "labels", &self.labels)?;
-        serialize_list_if_non_empty(&mut map, "networkNames", &self.network_names)?;
+        map.serialize_entry("name", name)?;
+        serialize_if_some(&mut map, "containerPort", container_port)?;
+        serialize_if_some(&mut map, "hostPort", host_port)?;
+        serialize_list_if_non_empty(&mut map, "protocol", protocols)?;
+        serialize_map_if_non_empty(&mut map, "labels", labels)?;
+        serialize_list_if_non_empty(&mut map, "networkNames", network_names)?;
         map.end()
     }
 }
 
 impl Serialize for PodImage {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let pull_config = self.pull_secret.as_ref().map(|it| json!({"secret": it}));
+        let PodImage {
+            id,
+            force_pull,
+            pull_secret,
+            labels,
+        } = self;
+        let pull_config = pull_secret.as_ref().map(|it| json!({"secret": it}));
         let mut map = serializer.serialize_map(None)?;
         map.serialize_entry("kind", "DOCKER")?;
-        map.serialize_entry("id", &self.id)?;
+        map.serialize_entry("id", id)?;
         serialize_if_some(&mut map, "pullConfig", &pull_config)?;
-        serialize_if_some(&mut map, "forcePull", &self.force_pull)?;
-        serialize_map_if_non_empty(&mut map, "labels", &self.labels)?;
+        serialize_if_some(&mut map, "forcePull", force_pull)?;
+        serialize_map_if_non_empty(&mut map, "labels", labels)?;
         map.end()
     }
 }
 
 impl Serialize for PodHealthCheck {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let http = self.http.as_ref().map(|it| {
-            let scheme = enum_name(SCHEMES, it.scheme);
-            without_nulls(json!({"endpoint": it.endpoint, "path": it.path, "scheme": scheme}))
+        let PodHealthCheck {
+            http,
+            tcp,
+            exec,
+            grace_seconds,
+            interval_seconds,
+            max_failures,
+            timeout_seconds,
+            delay_seconds,
+        } = self;
+        let http = http.as_ref().map(|probe| {
+            let PodHttpProbe {
+                endpoint,
+                path,
+                scheme,
+            } = probe;
+            let scheme = enum_name(SCHEMES, *scheme);
+            without_nulls(json!({"endpoint": endpoint, "path": path, "scheme": scheme}))
         });
         let check = json!({
             "http": http,
-            "tcp": self.tcp.as_ref().map(|it| json!({"endpoint": it})),
-            "exec": self.exec.as_ref().map(|it| exec_json(it, None)),
-            "gracePeriodSeconds": self.grace_seconds,
-            "intervalSeconds": self.interval_seconds,
-            "maxConsecutiveFailures": self.max_failures,
-            "timeoutSeconds": self.timeout_seconds,
-            "delaySeconds": self.delay_seconds,
+            "tcp": tcp.as_ref().map(|it| json!({"endpoint": it})),
+            "exec": exec.as_ref().map(|it| exec_json(it, None)),
+            "gracePeriodSeconds": grace_seconds,
+            "intervalSeconds": interval_seconds,
+            "maxConsecutiveFailures": max_failures,
+            "timeoutSeconds": timeout_seconds,
+            "delaySeconds": delay_seconds,
         });
         without_nulls(check).serialize(serializer)
     }
@@ -151,9 +152,10 @@ impl Serialize for PodHealthCheck {
 
 impl Serialize for PodVolume {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let PodVolume { name, kind } = self;
         let mut map = serializer.serialize_map(None)?;
-        map.serialize_entry("name", &self.name)?;
-        match &self.kind {
+        map.serialize_entry("name", name)?;
+        match kind {
             Some(VolumeKind::Host(path)) => map.serialize_entry("host", path)?,
             Some(VolumeKind::Persistent(volume)) => map.serialize_entry("persistent", volume)?,
             Some(VolumeKind::External(volume)) => map.serialize_entry("external", volume)?,
@@ -166,7 +168,23 @@ impl Serialize for PodVolume {
 
 impl Serialize for VolumeMount {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        json!({"name": self.name, "mountPath": self.mount_path, "readOnly": self.read_only})
+        let VolumeMount {
+            name,
+            mount_path,
+            read_only,
+        } = self;
+        json!({"name": name, "mountPath": mount_path, "readOnly": read_only}).serialize(serializer)
+    }
+}
+
+impl Serialize for PodBackoff {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let PodBackoff {
+            seconds,
+            factor,
+            max_seconds,
+        } = self;
+        json!({"backoff": seconds, "backoffFactor": factor, "maxLaunchDelay": max_seconds})
             .serialize(serializer)
     }
 }
