@@ -19,18 +19,21 @@ fn debug(value: impl Debug) -> String {
 fn service_parser() -> Parser {
     Parser {
         parse: |value| {
-            let draft = parse::app(&value.clone().into()).map_err(debug)?;
+            let mut draft = parse::app(&value.clone().into()).map_err(debug)?;
             if let Some(limits) = &draft.resource_limits {
                 // Validation rejects the words that the parser keeps here.
                 limits.cpus.clone().transpose()?;
                 limits.mem.clone().transpose()?;
             }
+            // Building needs an absolute ID.
+            draft.id = Some("/a".into());
             Ok(debug((draft.ip_address.clone(), build_app(draft, None))))
         },
         examples: json!({
             ".version": TIME,
             ".lastScalingAt": TIME,
             ".lastConfigChangeAt": TIME,
+            ".dependencies": ["/b"],
             ".jsonPointer": "/a",
             ".minimumHealthCapacity": 0.5,
             ".maximumOverCapacity": 0.5,
@@ -60,7 +63,8 @@ fn service_table_agrees_with_the_parser() {
 fn pod_table_agrees_with_the_parser() {
     let mut parser = Parser {
         parse: |value| {
-            let draft = parse::pod(&value.clone().into()).map_err(debug)?;
+            let mut draft = parse::pod(&value.clone().into()).map_err(debug)?;
+            draft.shared.id = Some("/a".into());
             Ok(debug(build_pod(draft, None)))
         },
         siblings: json!({".exec.command.*": {"argv": ["a"]}}),
