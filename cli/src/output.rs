@@ -9,11 +9,13 @@
 
 use crate::{Context, ids, time_format};
 use comfy_table::{Attribute, Cell, Color, ColumnConstraint, ContentArrangement, Table, presets};
+use serde::Serialize;
 use serde_json::Value;
 use std::{
     fmt,
     io::{self, IsTerminal, Write},
 };
+use tepui_framework_machine::Timestamp;
 use tepui_operator_api::text;
 
 /// Width assumed if the terminal does not report one.
@@ -26,7 +28,7 @@ const MIN_LAST_COLUMN_WIDTH: usize = 20;
 const CELL_PADDING: usize = 2;
 
 /// A table column: its heading and a function that renders a row's cell.
-pub(crate) type TableColumn = (&'static str, fn(&Value) -> String);
+pub(crate) type TableColumn<Row = Value> = (&'static str, fn(&Row) -> String);
 
 /// Writes a line to standard output.
 ///
@@ -75,16 +77,21 @@ pub(crate) fn insert_bytes(result: &mut Value, name: &str, data: &[u8]) {
 }
 
 /// Prints rows as a table, or as a JSON array with `--json`.
-pub(crate) fn print_table(
+pub(crate) fn print_table<Row: Serialize>(
     context: &Context,
-    rows: &[Value],
-    columns: &[TableColumn],
+    rows: &[Row],
+    columns: &[TableColumn<Row>],
 ) -> io::Result<()> {
     if context.json {
         let mut json = JsonArrayWriter::default();
         json.write_rows(rows)?;
         return json.finish();
     }
+    print_text_table(rows, columns)
+}
+
+/// Prints rows as a table, regardless of `--json`.
+pub(crate) fn print_text_table<Row>(rows: &[Row], columns: &[TableColumn<Row>]) -> io::Result<()> {
     let headings = columns.iter().map(|(heading, _)| (*heading).to_owned());
     let cells = |row| columns.iter().map(|(_, show)| show(row)).collect();
     let cells = rows.iter().map(cells).collect();
@@ -106,10 +113,10 @@ pub(crate) fn report_empty(message: &str) -> bool {
 ///
 /// # Errors
 /// See [`print_line`].
-pub(crate) fn print_table_or(
+pub(crate) fn print_table_or<Row: Serialize>(
     context: &Context,
-    rows: &[Value],
-    columns: &[TableColumn],
+    rows: &[Row],
+    columns: &[TableColumn<Row>],
     empty_message: &str,
 ) -> io::Result<()> {
     if rows.is_empty() && !context.json && report_empty(empty_message) {
@@ -129,11 +136,11 @@ impl JsonArrayWriter {
     ///
     /// # Errors
     /// See [`print_line`].
-    pub(crate) fn write_rows(&mut self, rows: &[Value]) -> io::Result<()> {
+    pub(crate) fn write_rows(&mut self, rows: &[impl Serialize]) -> io::Result<()> {
         for row in rows {
             let separator = if self.started { ",\n  " } else { "[\n  " };
             self.started = true;
-            let row = format!("{row:#}").replace('\n', "\n  ");
+            let row = serde_json::to_string_pretty(row)?.replace('\n', "\n  ");
             write!(io::stdout().lock(), "{separator}{row}")?;
         }
         Ok(())
@@ -349,6 +356,24 @@ pub(crate) fn format_count(count: impl fmt::Display, noun: &str) -> String {
         "1" => format!("1 {noun}"),
         count => format!("{count} {noun}s"),
     }
+}
+
+/// Lists the resources that are not zero, such as `0.5 cpus, 128 MB`.
+pub(crate) fn format_resources(cpus: f64, mem: f64, disk: f64, gpus: f64) -> String {
+    let amounts = [
+        (cpus, "cpus"),
+        (mem, "MB"),
+        (disk, "MB disk"),
+        (gpus, "gpus"),
+    ];
+    let amounts = amounts.iter().filter(|(amount, _)| *amount > 0.0);
+    let amounts = amounts.map(|(amount, unit)| format!("{amount} {unit}"));
+    amounts.collect::<Vec<_>>().join(", ")
+}
+
+/// Like [`format_age`], for a scheduler's timestamp.
+pub(crate) fn format_timestamp_age(since: Option<Timestamp>) -> String {
+    format_age(since.map(time_format::whole_seconds))
 }
 
 /// Formats the time elapsed since a Unix timestamp, such as `5s`, `3m`, `2h` or `4d`.

@@ -1,7 +1,8 @@
 //! Discovery and HTTP client for the built-in schedulers, `tepui-marathon` and `tepui-chronos`.
 
-use crate::{Context, credentials::CREDENTIALS_HINT, exit_code::FailureKind};
+use crate::{Context, credentials::CREDENTIALS_HINT, exit_code::FailureKind, response::decode};
 use anyhow::Result;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::time::Duration;
 use tepui_operator_api::{Api, Error, StatusCode, error_for_status, list, text};
@@ -193,6 +194,15 @@ impl SchedulerClient {
     ) -> Result<Value> {
         let send = |api: Api| async move { api.request(method, path, query, body).await };
         self.send(send).await.map_err(|it| it.error)
+    }
+
+    /// Sends a GET request and decodes the response.
+    pub(crate) async fn get<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        query: &[(&str, &str)],
+    ) -> Result<T> {
+        decode(&self.request("GET", path, query, &Value::Null).await?)
     }
 
     /// Sends arbitrary bytes with PUT.

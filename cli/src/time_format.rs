@@ -40,6 +40,11 @@ pub(crate) fn parse_time(input: &str, now: f64) -> Result<f64, String> {
     parse_time_in_zone(input, now, &TimeZone::system())
 }
 
+/// Returns a scheduler's timestamp in whole seconds since the epoch, as [`parse_time`] would.
+pub(crate) fn whole_seconds(at: tepui_framework_machine::Timestamp) -> f64 {
+    (at.0 / 1000) as f64
+}
+
 fn parse_time_in_zone(input: &str, now: f64, zone: &TimeZone) -> Result<f64, String> {
     let input = input.trim();
     if let Ok(at) = input.parse::<Timestamp>() {

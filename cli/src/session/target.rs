@@ -2,14 +2,15 @@
 
 use crate::{
     Context,
-    commands::service::client::MarathonClient,
+    commands::service::{client::MarathonClient, instance::container_names},
     exit_code::FailureKind,
     ids,
     lists::columns::{TASKS, is_terminated},
 };
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
-use tepui_operator_api::{Api, text};
+use tepui_marathon::responses::{AppJson, TaskJson};
+use tepui_operator_api::Api;
 
 /// Returns the row of the task that `name` identifies, or of a running task of that service.
 pub(crate) async fn resolve(
@@ -34,7 +35,7 @@ pub(crate) async fn resolve(
         return Ok(task);
     };
     let running = running_tasks(&service, container)?;
-    let id = text(&service, "id");
+    let id = service.id();
     let newest = running.first().with_context(|| {
         format!("{id} has no running instance; run `tepui service explain {id}` for the reason")
     })?;
@@ -47,15 +48,9 @@ pub(crate) async fn resolve(
     ids::resolve(api, &TASKS, newest).await
 }
 
-fn elements<'a>(value: &'a Value, key: &str) -> &'a [Value] {
-    value[key].as_array().map_or(&[], Vec::as_slice)
-}
-
 /// Returns the running tasks of an app, or of one container of a pod, newest first.
-fn running_tasks<'a>(service: &'a Value, container: Option<&str>) -> Result<Vec<&'a str>> {
-    let id = text(service, "id");
-    let containers = elements(&service["pod"], "containers").iter();
-    let names: Vec<&str> = containers.map(|it| text(it, "name")).collect();
+fn running_tasks<'a>(service: &'a AppJson, container: Option<&str>) -> Result<Vec<&'a str>> {
+    let (id, names) = (service.id(), container_names(service));
     if let Some(name) = container {
         ensure!(!names.is_empty(), "{id} is not a pod; omit --container");
         ensure!(
@@ -64,32 +59,32 @@ fn running_tasks<'a>(service: &'a Value, container: Option<&str>) -> Result<Vec<
             names.join(", ")
         );
     }
-    let mut instances: Vec<&Value> = elements(service, "tasks").iter().collect();
-    instances.sort_by_key(|it| std::cmp::Reverse(text(it, "stagedAt")));
-    let tasks =
-        instances
-            .into_iter()
-            .filter_map(|instance| match container.or(names.first().copied()) {
-                Some(name) => elements(instance, "containers")
-                    .iter()
-                    .find(|it| it["name"] == name),
-                None => Some(instance),
-            });
-    Ok(tasks
-        .filter(|it| it["state"] == "TASK_RUNNING")
-        .map(|it| text(it, "id"))
-        .collect())
+    let mut instances: Vec<&TaskJson> = service.tasks().iter().collect();
+    instances.sort_by_key(|instance| std::cmp::Reverse(instance.staged_at));
+    let container = container.or(names.first().copied());
+    let running = instances.into_iter().filter_map(|instance| {
+        let (id, state) = match container {
+            Some(name) => {
+                let task = instance.containers.iter().find(|task| task.name == name)?;
+                (&task.id, &task.state)
+            }
+            None => (&instance.id, &instance.state),
+        };
+        (state == "TASK_RUNNING").then_some(id.as_str())
+    });
+    Ok(running.collect())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::response::{decode, version};
     use serde_json::json;
 
     #[test]
     fn pod_defaults_to_its_first_container() {
-        let instance = |id: &str, staged: &str, sidecar: &str| {
-            json!({"stagedAt": staged, "containers": [
+        let instance = |id: &str, staged: i64, sidecar: &str| {
+            json!({"stagedAt": version(staged), "containers": [
                 {"name": "web", "id": format!("{id}.web"), "state": "TASK_RUNNING"},
                 {"name": "log", "id": format!("{id}.log"), "state": sidecar},
             ]})
@@ -97,8 +92,9 @@ mod tests {
         let pod = json!({
             "id": "/p",
             "pod": {"containers": [{"name": "web"}, {"name": "log"}]},
-            "tasks": [instance("old", "1", "TASK_RUNNING"), instance("new", "2", "TASK_STARTING")],
+            "tasks": [instance("old", 1, "TASK_RUNNING"), instance("new", 2, "TASK_STARTING")],
         });
+        let pod: AppJson = decode(&pod).unwrap();
         assert_eq!(running_tasks(&pod, None).unwrap(), ["new.web", "old.web"]);
         assert_eq!(running_tasks(&pod, Some("log")).unwrap(), ["old.log"]);
         let error = running_tasks(&pod, Some("db")).unwrap_err().to_string();

@@ -17,6 +17,9 @@ mod import;
 mod metrics;
 mod notifications;
 
+/// Response bodies, for clients.
+pub use tepui_chronos_machine::api::types as responses;
+
 use config::ChronosConfig;
 use std::process::ExitCode;
 use tepui_chronos_machine::ChronosScheduler;

@@ -5,28 +5,22 @@
 
 use crate::{
     Context,
+    commands::service::client::MarathonClient,
     lists::{
         columns::AGENTS,
         pages::{ListQuery, get_json},
     },
-    scheduler_client::{SchedulerClient, SchedulerProfile},
 };
 use anyhow::Result;
 use serde::Deserialize;
 use serde_json::Value;
 use std::{collections::BTreeMap, time::Duration};
-use tepui_marathon::constraint::{AgentFields, Constraint, ConstraintTracker};
-use tepui_operator_api::{Api, list, text};
-
-const SERVICE_SCHEDULER: SchedulerProfile = SchedulerProfile {
-    workload: "services",
-    binary: "tepui-marathon",
-    address_flag: "--services",
-    saved_address: |context| context.services.as_deref(),
-    default_address: "127.0.0.1:8080",
-    framework_name: "marathon",
-    conflict_hint: None,
+use tepui_marathon::{
+    constraint::{AgentFields, Constraint, ConstraintTracker},
+    responses::AppJson,
 };
+use tepui_operator_api::{Api, text};
+
 /// How long an unresponsive service scheduler may delay a drain.
 const SCHEDULER_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -68,14 +62,17 @@ impl Workload {
     }
 
     /// Changes the outcome if the scheduler cannot replace the instances of `app` first.
-    fn apply_definition(&mut self, app: &Value) {
-        let items = |it: &Value| it.as_array().cloned().unwrap_or_default();
-        let fractions = ["minimumHealthCapacity", "maximumOverCapacity"];
-        let allows_overlap = fractions.iter().any(|it| app["upgradeStrategy"][it] != 0.0);
-        let volumes = items(&app["container"]["volumes"]);
-        let is_exclusive = app["instances"] == 1 && !allows_overlap
-            || volumes.iter().any(|it| it["external"].is_object());
-        let (outcome, explanation) = if !items(&app["deployments"]).is_empty() {
+    fn apply_definition(&mut self, app: &AppJson) {
+        let (definition, strategy) = (&app.definition, &app.definition.upgrade_strategy);
+        let allows_overlap = strategy.minimum_health_capacity != Some(0.0)
+            || strategy.maximum_over_capacity != Some(0.0);
+        let mut volumes = definition
+            .container
+            .iter()
+            .flat_map(|container| &container.volumes);
+        let is_exclusive = definition.instances == 1 && !allows_overlap
+            || volumes.any(|volume| volume.external.is_some());
+        let (outcome, explanation) = if !app.deployments().is_empty() {
             (
                 "deploying",
                 "cannot move until its deployment ends or is rolled back",
@@ -93,14 +90,14 @@ impl Workload {
 
     /// Changes the outcome if the constraints of `app` leave no agent with room. `agents` are the
     /// rows of all agents but the one to drain.
-    fn apply_constraints(&mut self, app: &Value, agents: &[Value]) {
-        let parts: Vec<Vec<String>> = Vec::deserialize(&app["constraints"]).unwrap_or_default();
+    fn apply_constraints(&mut self, app: &AppJson, agents: &[Value]) {
+        let parts = &app.definition.constraints;
         let constraints = parts.iter().filter_map(|it| Constraint::parse(it).ok());
         let Ok(mut tracker) = ConstraintTracker::new(&constraints.collect::<Vec<_>>()) else {
             return;
         };
-        for task in app["tasks"].as_array().into_iter().flatten() {
-            if let Some(agent) = agents.iter().find(|it| it["id"] == task["slaveId"]) {
+        for task in app.tasks() {
+            if let Some(agent) = agents.iter().find(|agent| agent["id"] == *task.slave_id) {
                 tracker.add(&agent_fields(agent));
             }
         }
@@ -169,18 +166,9 @@ impl DrainPlan {
             return Ok(());
         }
         let fetch_apps = async {
-            let client = SchedulerClient::connect(context, &SERVICE_SCHEDULER, scheduler_address);
-            let (client, query) = (
-                client.await?,
-                [("embed", "apps.tasks"), ("embed", "apps.deployments")],
-            );
-            let get = |path| client.request("GET", path, &query, &Value::Null);
-            let mut apps = list(get("/v2/apps").await?, "apps")?;
-            // Marathon and earlier releases lack this endpoint.
-            if let Ok(pods) = get("/tepui/v1/pods").await {
-                apps.extend(list(pods, "apps")?);
-            }
-            anyhow::Ok(apps)
+            let client = MarathonClient::connect(context, scheduler_address).await?;
+            let query = [("embed", "apps.tasks"), ("embed", "apps.deployments")];
+            client.fetch_apps(&query).await
         };
         let apps = tokio::time::timeout(SCHEDULER_TIMEOUT, fetch_apps).await??;
         let query = ListQuery {
@@ -191,7 +179,7 @@ impl DrainPlan {
         let mut agents = query.fetch_all(&context.api()?).await?;
         agents.retain(|it| it["id"] != agent_id);
         for workload in self.workloads.iter_mut().filter(|it| may_move(it)) {
-            if let Some(app) = apps.iter().find(|it| it["id"] == workload.name) {
+            if let Some(app) = apps.iter().find(|app| app.id() == workload.name) {
                 workload.apply_constraints(app, &agents);
                 workload.apply_definition(app);
             }
@@ -256,6 +244,7 @@ fn count(number: u64, noun: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::response::decode;
     use serde_json::json;
 
     fn service(name: &str, elsewhere: u64) -> Workload {
@@ -286,7 +275,7 @@ mod tests {
             let tasks = json!([{ "slaveId": "a" }, { "slaveId": "b" }]);
             let app = json!({ "constraints": [constraint], "tasks": tasks });
             let mut workload = service("/web", 1);
-            workload.apply_constraints(&app, &agents);
+            workload.apply_constraints(&decode(&app).unwrap(), &agents);
             assert!(workload.explanation.contains(expected), "{workload:?}");
         }
     }
@@ -311,7 +300,7 @@ mod tests {
             ),
         ] {
             let mut workload = service("/web", 0);
-            workload.apply_definition(&app);
+            workload.apply_definition(&decode(&app).unwrap());
             assert_eq!(workload.outcome, outcome, "{app}");
         }
     }

@@ -42,7 +42,7 @@ pub(super) async fn fetch(
     let mut endpoints = BTreeMap::new();
     let deadline = Instant::now() + BALANCER_TIMEOUT;
     for (id, client) in apps(files).filter_map(|it| Some((text(it, "id"), client?))) {
-        let ports = service_ports(&client.fetch_app_by_id(id).await?);
+        let ports = service_ports(&client.fetch_app_by_id(id).await?.json);
         let mut balancers = given_balancers(options);
         while balancers.is_empty() && !ports.is_empty() {
             let routing = routing::fetch(client, Some(id)).await.remove(id);

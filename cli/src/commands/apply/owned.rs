@@ -21,7 +21,8 @@ use crate::{
 };
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
-use tepui_operator_api::{list, text};
+use tepui_chronos::responses::JobSummary;
+use tepui_operator_api::list;
 use tepui_tosca::DEPLOYMENT_KEY;
 
 /// What a scheduler has under the name of a deployment.
@@ -47,19 +48,21 @@ impl Existing {
     pub(super) async fn services(client: &MarathonClient, name: &str) -> Result<Existing> {
         let prefix = format!("/{name}/");
         let apps = client.fetch_apps(&[("id", &prefix)]).await?;
-        let apps = apps
-            .iter()
-            .map(|it| (text(it, "id"), it["labels"][DEPLOYMENT_KEY] == name));
+        let apps = apps.iter().map(|app| {
+            let label = app.definition.labels.get(DEPLOYMENT_KEY);
+            (app.id(), label.is_some_and(|value| value == name))
+        });
         Ok(Existing::new(&prefix, apps))
     }
 
     /// Fetches the jobs whose names start with that of the deployment.
     pub(super) async fn jobs(client: &ChronosClient, name: &str) -> Result<Existing> {
-        let jobs = client.request("GET", "/jobs", &[], &Value::Null).await?;
-        let jobs = jobs.as_array().into_iter().flatten().map(|job| {
-            let mut variables = job["environmentVariables"].as_array().into_iter().flatten();
-            let is_owned = variables.any(|it| it["name"] == DEPLOYMENT_KEY && it["value"] == name);
-            (text(job, "name"), is_owned)
+        let jobs: Vec<JobSummary> = client.get("/jobs").await?;
+        let jobs = jobs.iter().map(|job| {
+            let mut variables = job.environment_variables.iter();
+            let is_owned =
+                variables.any(|variable| variable.name == DEPLOYMENT_KEY && variable.value == name);
+            (job.name.as_str(), is_owned)
         });
         Ok(Existing::new(&format!("{name}."), jobs))
     }

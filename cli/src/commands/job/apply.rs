@@ -1,16 +1,22 @@
 //! Compares job definitions with the scheduler's, and submits those that differ.
 
-use super::{client::ChronosClient, display, graph::parents};
+use super::{
+    client::{ChronosClient, ListedJob},
+    display,
+    graph::parents,
+};
 use crate::{
     Context,
     commands::service::diff,
     confirm::{self, Impact},
     exit_code::FailureKind,
     output::{self, try_println},
+    response::{WithJson, decode},
 };
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+use tepui_chronos::responses::{JobSummary, PreviewJson};
 use tepui_operator_api::text;
 
 /// What submitting a list of definitions would do.
@@ -24,7 +30,7 @@ pub(crate) struct JobPlan {
 struct PlannedJob {
     definition: Value,
     /// The scheduler's preview: next runs, errors and warnings.
-    preview: Value,
+    preview: WithJson<PreviewJson>,
     exists: bool,
     /// One line for each field that an update changes, or `None` if there is nothing to compare.
     changes: Option<Vec<String>>,
@@ -36,7 +42,7 @@ impl PlannedJob {
     }
 
     fn is_valid(&self) -> bool {
-        self.preview["faults"].is_null()
+        self.preview.faults.is_none()
     }
 
     fn is_unchanged(&self) -> bool {
@@ -59,7 +65,13 @@ impl PlannedJob {
     /// Returns when the saved job runs next, as a suffix for its outcome.
     async fn describe_next_run(&self, client: &ChronosClient) -> Result<String> {
         let (job, name) = (&self.definition, self.name());
-        if job["disabled"] == true || self.preview["updated"]["disabled"] == true {
+        let updated = self
+            .preview
+            .updated
+            .as_ref()
+            .map(decode::<JobSummary>)
+            .transpose()?;
+        if job["disabled"] == true || updated.is_some_and(|updated| updated.disabled) {
             return Ok("; disabled".to_owned());
         }
         if self.is_unchanged() {
@@ -69,7 +81,7 @@ impl PlannedJob {
         if !dependencies.is_empty() {
             return Ok(format!("; runs {dependencies}"));
         }
-        if job["schedule"].is_null() && self.preview["runs"] != json!([]) {
+        if job["schedule"].is_null() && self.preview.runs != Some(Vec::new()) {
             return Ok("; runs now".to_owned());
         }
         let next_runs = client.next_run_times(name, 1).await?;
@@ -85,15 +97,18 @@ impl JobPlan {
         let order = submission_order(&definitions, &existing)?;
         let mut jobs = Vec::new();
         for mut definition in definitions {
-            let row = existing.iter().find(|it| it["name"] == definition["name"]);
+            let row = existing
+                .iter()
+                .find(|row| row.name == text(&definition, "name"));
             let mut preview = client.preview(&definition).await?;
             for key in ["name", "parents", "parentRule"] {
-                preview[key] = definition[key].clone();
+                preview.json[key] = definition[key].clone();
             }
-            let current = preview.get("current");
-            let changes = current.map(|it| diff::describe_changes(it, &preview["updated"]));
+            let compared = preview.current.as_ref().zip(preview.updated.as_ref());
+            let changes =
+                compared.map(|(current, updated)| diff::describe_changes(current, updated));
             // An older scheduler neither compares definitions nor keeps a job disabled.
-            let is_disabled = row.is_some_and(|it| it["disabled"] == true);
+            let is_disabled = row.is_some_and(|row| row.disabled);
             if changes.is_none() && is_disabled && definition["disabled"].is_null() {
                 definition["disabled"] = true.into();
             }
@@ -111,7 +126,7 @@ impl JobPlan {
     pub(super) fn print(&self, context: &Context, may_update: bool) -> Result<()> {
         if context.json {
             let previews = self.jobs.iter().map(|job| {
-                let mut preview = job.preview.clone();
+                let mut preview = job.preview.json.clone();
                 if job.is_valid() {
                     preview["outcome"] = job.outcome().into();
                     preview["changes"] = job.changes.clone().unwrap_or_default().into();
@@ -132,7 +147,7 @@ impl JobPlan {
                 }
                 let lines = job
                     .change_lines()
-                    .chain(display::format_preview(&job.preview));
+                    .chain(display::format_preview(&job.definition, &job.preview));
                 output::print_lines(&lines.collect::<Vec<_>>())?;
             }
         }
@@ -158,7 +173,7 @@ impl JobPlan {
         );
         let invalid = self.jobs.iter().filter(|it| !it.is_valid());
         let errors: Vec<String> = invalid
-            .flat_map(|it| display::format_preview(&it.preview))
+            .flat_map(|job| display::format_preview(&job.definition, &job.preview))
             .collect();
         ensure!(
             errors.is_empty(),
@@ -196,7 +211,7 @@ impl JobPlan {
 /// New dependent jobs come first, so they exist before a parent that runs immediately. The others
 /// follow with parents first, because an update needs its parents and must not close a cycle with
 /// an edge that a later update removes.
-fn submission_order(definitions: &[Value], existing: &[Value]) -> Result<Vec<usize>> {
+fn submission_order(definitions: &[Value], existing: &[ListedJob]) -> Result<Vec<usize>> {
     let mut names = BTreeSet::new();
     for name in definitions.iter().map(|it| text(it, "name")) {
         ensure!(
@@ -206,13 +221,18 @@ fn submission_order(definitions: &[Value], existing: &[Value]) -> Result<Vec<usi
             ))
         );
     }
+    let mut remaining = BTreeMap::<&str, Vec<&str>>::new();
+    for row in existing {
+        remaining.insert(&row.name, row.parents.iter().map(|name| &**name).collect());
+    }
     // A definition replaces the existing job of the same name.
-    let jobs = existing.iter().chain(definitions);
-    let mut remaining: BTreeMap<&str, &Value> = jobs.map(|it| (text(it, "name"), it)).collect();
+    for job in definitions {
+        remaining.insert(text(job, "name"), parents(job).collect());
+    }
     let mut ranks = BTreeMap::new();
     while !remaining.is_empty() {
-        let is_ready = |job: &Value| !parents(job).any(|it| remaining.contains_key(it));
-        let ready = remaining.iter().filter(|(_, job)| is_ready(job));
+        let is_ready = |parents: &[&str]| !parents.iter().any(|name| remaining.contains_key(name));
+        let ready = remaining.iter().filter(|(_, parents)| is_ready(parents));
         let ready: Vec<&str> = ready.map(|(name, _)| *name).collect();
         if ready.is_empty() {
             let stuck: Vec<&str> = remaining.into_keys().collect();
@@ -231,7 +251,7 @@ fn submission_order(definitions: &[Value], existing: &[Value]) -> Result<Vec<usi
     let mut order: Vec<usize> = (0..definitions.len()).collect();
     order.sort_by_cached_key(|index| {
         let job = &definitions[*index];
-        let is_new = !existing.iter().any(|it| it["name"] == job["name"]);
+        let is_new = !existing.iter().any(|row| row.name == text(job, "name"));
         let is_new_child = is_new && parents(job).next().is_some();
         (!is_new_child, ranks[text(job, "name")])
     });
@@ -249,7 +269,7 @@ mod tests {
     #[test]
     fn jobs_are_submitted_in_a_valid_order() {
         // `b` was the child of `a` and becomes its parent, together with the new root `r`.
-        let existing = [job("a", &[]), job("b", &["a"])];
+        let existing = [job("a", &[]), job("b", &["a"])].map(|row| decode(&row).unwrap());
         let file = [
             job("a", &["b", "r"]),
             job("r", &[]),
@@ -265,7 +285,8 @@ mod tests {
             ([job("x", &[]), job("x", &[])], "job x is defined twice"),
             ([job("x", &[]), job("a", &["b"])], "cycle among a, b"),
         ] {
-            let error = submission_order(&file, &[job("b", &["a"])]).unwrap_err();
+            let existing = decode(&job("b", &["a"])).unwrap();
+            let error = submission_order(&file, &[existing]).unwrap_err();
             assert!(error.to_string().contains(expected), "{error}");
         }
     }

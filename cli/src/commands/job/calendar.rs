@@ -9,8 +9,8 @@ use crate::{
 };
 use anyhow::Result;
 use clap::Subcommand;
+use serde::Serialize;
 use serde_json::{Value, json};
-use tepui_operator_api::text;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum CalendarCommand {
@@ -34,19 +34,18 @@ pub(super) enum CalendarCommand {
     },
 }
 
-const COLUMNS: &[TableColumn] = &[
-    ("CALENDAR", |it| text(it, "name").to_owned()),
-    ("JOBS", |it| join_strings(&it["jobs"])),
-    ("DAYS WITHOUT RUNS", |it| join_strings(&it["days"])),
-];
-
-fn join_strings(list: &Value) -> String {
-    let strings = list.as_array().into_iter().flatten();
-    strings
-        .filter_map(Value::as_str)
-        .collect::<Vec<_>>()
-        .join(", ")
+#[derive(Serialize)]
+struct CalendarRow {
+    days: Vec<String>,
+    jobs: Vec<String>,
+    name: String,
 }
+
+const COLUMNS: &[TableColumn<CalendarRow>] = &[
+    ("CALENDAR", |row| row.name.clone()),
+    ("JOBS", |row| row.jobs.join(", ")),
+    ("DAYS WITHOUT RUNS", |row| row.days.join(", ")),
+];
 
 fn calendar_path(name: &str) -> String {
     format!("/calendars/{}", client::percent_encode(name))
@@ -92,15 +91,11 @@ pub(super) async fn run(
 async fn list(context: &Context, client: &ChronosClient) -> Result<()> {
     let jobs = client.jobs().await?;
     let rows = client.calendars().await?.into_iter().map(|(name, days)| {
-        let uses_calendar = |it: &&Value| {
-            let calendars = it["calendars"].as_array().into_iter().flatten();
-            calendars.filter_map(Value::as_str).any(|it| it == name)
-        };
-        let jobs = jobs.iter().filter(uses_calendar).map(|it| text(it, "name"));
-        let jobs: Vec<&str> = jobs.collect();
-        json!({ "name": name, "days": days, "jobs": jobs })
+        let jobs = jobs.iter().filter(|job| job.calendars.contains(&name));
+        let jobs = jobs.map(|job| job.name.to_string()).collect();
+        CalendarRow { days, jobs, name }
     });
-    let rows: Vec<Value> = rows.collect();
+    let rows: Vec<CalendarRow> = rows.collect();
     let empty_message =
         "no calendars found; create one with `tepui job calendar set holidays 12-25 12-26`";
     Ok(output::print_table_or(

@@ -2,12 +2,18 @@
 
 use crate::{
     Context, ids,
+    response::{WithJson, decode},
     scheduler_client::{SchedulerClient, SchedulerProfile},
 };
 use anyhow::Result;
-use serde_json::{Map, Value};
-use std::{fmt::Write as _, time::Duration};
-use tepui_operator_api::{list, text};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use std::{collections::BTreeMap, fmt::Write as _, time::Duration};
+use tepui_chronos::responses::{JobListUpdate, JobRow, NextRunsJson, PreviewJson, RunJson};
+use tepui_operator_api::text;
+
+pub(super) type ListedJob = WithJson<JobRow<'static>>;
+pub(super) type ListedRun = WithJson<RunJson<'static>>;
 
 pub(crate) const CHRONOS: SchedulerProfile = SchedulerProfile {
     workload: "jobs",
@@ -53,8 +59,8 @@ pub(super) fn run_timestamp(run: &str) -> &str {
 }
 
 /// Returns whether a run is queued or in progress.
-pub(super) fn is_active(run: &Value) -> bool {
-    matches!(text(run, "status"), "waiting" | "running" | "reporting")
+pub(super) fn is_active(run: &ListedRun) -> bool {
+    matches!(&*run.status, "waiting" | "running" | "reporting")
 }
 
 impl ChronosClient {
@@ -80,45 +86,45 @@ impl ChronosClient {
         self.0.request(method, &path, query, body).await
     }
 
+    /// Sends a GET request to the Chronos API and decodes the response.
+    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
+        self.0.get(&format!("{API_PREFIX}{path}"), &[]).await
+    }
+
     /// Sends a GET request to the Chronos API and returns the plain-text response.
     pub(super) async fn get_text(&self, path: &str) -> Result<String> {
         self.0.get_text(&format!("{API_PREFIX}{path}")).await
     }
 
     /// Returns all jobs, as the summary rows that the web UI uses.
-    pub(super) async fn jobs(&self) -> Result<Vec<Value>> {
-        let jobs = self.0.request("GET", "/tepui/v1/jobs", &[], &Value::Null);
-        Ok(list(jobs.await?, "jobs")?)
+    pub(super) async fn jobs(&self) -> Result<Vec<ListedJob>> {
+        let list: JobListUpdate<ListedJob> = self.0.get("/tepui/v1/jobs", &[]).await?;
+        Ok(list.jobs)
     }
 
     /// Returns the days of each calendar, keyed by calendar name.
-    pub(super) async fn calendars(&self) -> Result<Map<String, Value>> {
-        let calendars = self.request("GET", "/calendars", &[], &Value::Null).await?;
-        Ok(calendars.as_object().cloned().unwrap_or_default())
+    pub(super) async fn calendars(&self) -> Result<BTreeMap<String, Vec<String>>> {
+        self.get("/calendars").await
     }
 
     /// Returns the next `count` run times of a job, in its time zone.
     pub(super) async fn next_run_times(&self, name: &str, count: usize) -> Result<Vec<String>> {
         let path = format!("/tepui/v1/coming/{}", percent_encode(name));
         let query = [("count", &*count.to_string())];
-        let runs = self.0.request("GET", &path, &query, &Value::Null).await?;
-        let runs = list(runs, "runs")?;
-        let runs = runs.iter().filter_map(Value::as_str);
-        Ok(runs.map(str::to_owned).collect())
+        Ok(self.0.get::<NextRunsJson>(&path, &query).await?.runs)
     }
 
     /// Validates a job definition and returns its next run times and errors, without storing it.
     /// For an existing job, the result also has its `current` and its `updated` definition.
-    pub(super) async fn preview(&self, job: &Value) -> Result<Value> {
+    pub(super) async fn preview(&self, job: &Value) -> Result<WithJson<PreviewJson>> {
         let query = [("count", "5"), ("apply", "true")];
-        self.0
-            .request("POST", "/tepui/v1/preview", &query, job)
-            .await
+        let request = self.0.request("POST", "/tepui/v1/preview", &query, job);
+        decode(&request.await?)
     }
 
     pub(super) async fn job_names(&self) -> Result<Vec<String>> {
         let jobs = self.jobs().await?;
-        Ok(jobs.iter().map(|it| text(it, "name").to_owned()).collect())
+        Ok(jobs.iter().map(|job| job.name.to_string()).collect())
     }
 
     /// Resolves a full or partial job name to the full name.
@@ -129,10 +135,8 @@ impl ChronosClient {
     }
 
     /// Returns the retained runs of a job, newest first.
-    pub(super) async fn runs(&self, name: &str) -> Result<Vec<Value>> {
-        let path = format!("{}/runs", job_path(name));
-        let mut runs = self.request("GET", &path, &[], &Value::Null).await?;
-        Ok(runs.as_array_mut().map(std::mem::take).unwrap_or_default())
+    pub(super) async fn runs(&self, name: &str) -> Result<Vec<ListedRun>> {
+        self.get(&format!("{}/runs", job_path(name))).await
     }
 
     /// Creates a job, or updates it if it exists. An update preserves the job's history and the
@@ -163,10 +167,10 @@ impl ChronosClient {
 
     /// Waits until a run has ended and returns it. A run that is missing from the history counts as
     /// ended.
-    pub(super) async fn wait_for_run(&self, name: &str, id: &str) -> Result<Value> {
+    pub(super) async fn wait_for_run(&self, name: &str, id: &str) -> Result<ListedRun> {
         loop {
             let runs = self.runs(name).await?;
-            let run = runs.into_iter().find(|it| text(it, "id") == id);
+            let run = runs.into_iter().find(|run| run.id == id);
             if !run.as_ref().is_some_and(is_active) {
                 return Ok(run.unwrap_or_default());
             }

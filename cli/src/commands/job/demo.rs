@@ -3,12 +3,11 @@
 use super::{client::ChronosClient, display};
 use crate::{Context, commands::logs, output::try_println};
 use anyhow::{Result, bail};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::{
     net::SocketAddr,
     time::{Duration, Instant},
 };
-use tepui_operator_api::text;
 
 const JOB_NAME: &str = "clock";
 /// Interval between runs.
@@ -36,18 +35,20 @@ pub(crate) async fn run(context: &Context, scheduler_address: SocketAddr) -> Res
     client.create_or_update(&job, exists).await?;
     loop {
         let runs = client.runs(JOB_NAME).await?;
-        if runs.iter().any(|it| it["status"] == "succeeded") {
+        if runs.iter().any(|run| run.status == "succeeded") {
             break;
         }
         if started.elapsed() > FIRST_RUN_TIMEOUT {
-            let reason = display::run_details(runs.first().unwrap_or(&Value::Null));
+            let reason = runs
+                .first()
+                .map_or_else(String::new, |run| display::run_details(run));
             bail!("timed out waiting for the demo job to succeed: {reason}");
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     let seconds = started.elapsed().as_secs_f64();
     let attempt = super::last_attempt(&client, JOB_NAME, None).await?;
-    let task = text(&attempt, "taskId").to_owned();
+    let task = attempt.task_id.into_owned();
     logs::run(context, logs::LogsOptions::for_task(task, false, None)).await?;
     try_println!(
         "==> first run succeeded after {seconds:.1} s; list the runs with `tepui job history \

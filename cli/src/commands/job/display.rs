@@ -1,47 +1,58 @@
 //! Formats jobs and runs for display.
 
-use super::client::{self, ChronosClient};
+use super::{
+    client::{self, ChronosClient, ListedJob, ListedRun},
+    graph,
+};
 use crate::{
     Context,
     output::{self, TableColumn},
+    response::WithJson,
     scheduler_client::describe_decline_reason,
     time_format,
 };
 use anyhow::Result;
 use jiff::civil::DateTime;
-use serde_json::Value;
+use serde_json::{Value, json};
+use std::borrow::Borrow;
+use tepui_chronos::responses::{
+    AttemptJson, JobRow, JobSummary, OrUnknown, PreviewJson, RunCause, RunJson, RunOutcomeJson,
+    RunStateJson, SkipReason, WaitReasonJson,
+};
+use tepui_framework_machine::Timestamp;
 use tepui_operator_api::text;
 
-const JOB_COLUMNS: &[TableColumn] = &[
-    ("JOB", |it| text(it, "name").to_owned()),
-    ("STATE", display_state),
-    ("LAST RUN", |it| match text(it, "last") {
-        "" => String::new(),
-        last => format!("{last} {} ago", output::format_age(it["ended"].as_f64())),
+const JOB_COLUMNS: &[TableColumn<ListedJob>] = &[
+    ("JOB", |job| job.name.to_string()),
+    ("STATE", |job| display_state(job)),
+    ("LAST RUN", |job| match &job.last {
+        Some(last) => format!("{last} {} ago", output::format_age(job.ended)),
+        None => String::new(),
     }),
-    ("NEXT RUN", format_next_run),
-    ("RUNS", format_trigger),
+    ("NEXT RUN", |job| format_next_run(job)),
+    ("RUNS", |job| format_trigger(job)),
 ];
 
-const RUN_COLUMNS: &[TableColumn] = &[
-    ("RUN", |it| client::run_timestamp(text(it, "id")).to_owned()),
-    ("STATE", |it| text(it, "status").to_owned()),
-    ("BEGAN", |it| age(text(first_attempt(it), "launchedAt"))),
-    ("TOOK", run_duration),
-    ("EXIT", |it| match it["exitStatus"].as_i64() {
+const RUN_COLUMNS: &[TableColumn<ListedRun>] = &[
+    ("RUN", |run| client::run_timestamp(&run.id).to_owned()),
+    ("STATE", |run| run.status.to_string()),
+    ("BEGAN", |run| {
+        output::format_timestamp_age(first_launch(run))
+    }),
+    ("TOOK", |run| run_duration(run)),
+    ("EXIT", |run| match run.exit_status {
         Some(status) => status.to_string(),
         None => String::new(),
     }),
-    ("HOST", |it| text(last_attempt(it), "hostname").to_owned()),
-    ("WHY", run_details),
+    ("HOST", |run| match run.attempts.last() {
+        Some(attempt) => attempt.hostname.to_string(),
+        None => String::new(),
+    }),
+    ("WHY", |run| run_details(run)),
 ];
 
 /// Number of runs that `job show` lists.
 const MAX_RECENT_RUNS: usize = 5;
-
-fn u64_field(value: &Value, key: &str) -> u64 {
-    value[key].as_u64().unwrap_or_default()
-}
 
 /// Formats the time elapsed since the timestamp `at`.
 fn age(at: &str) -> String {
@@ -49,10 +60,10 @@ fn age(at: &str) -> String {
 }
 
 /// Returns the state of a job, derived from its running and queued runs.
-fn state(job: &Value) -> String {
-    match (u64_field(job, "running"), u64_field(job, "queued")) {
+fn state(job: &JobRow) -> String {
+    match (job.running, job.queued) {
         (1, _) => "running".to_owned(),
-        (0, 0) if job["disabled"] == true => "disabled".to_owned(),
+        (0, 0) if job.disabled => "disabled".to_owned(),
         (0, 0) => "idle".to_owned(),
         (0, _) => "waiting".to_owned(),
         (running, _) => format!("running {running}"),
@@ -60,16 +71,16 @@ fn state(job: &Value) -> String {
 }
 
 /// Returns the state that tables and the web UI show. In JSON, a failed job's `state` is `idle`.
-fn display_state(job: &Value) -> String {
-    match (state(job), text(job, "last")) {
+fn display_state(job: &JobRow) -> String {
+    match (state(job), job.last.as_deref().unwrap_or_default()) {
         (state, "failed" | "excused") if state == "idle" => "failed".to_owned(),
         (state, _) => state,
     }
 }
 
 /// Formats the time until a job is next due.
-fn format_next_run(job: &Value) -> String {
-    let remaining = job["next"].as_f64().map(|it| it - time_format::now());
+fn format_next_run(job: &JobRow) -> String {
+    let remaining = job.next.map(|next| next - time_format::now());
     match remaining {
         None => String::new(),
         Some(remaining) if remaining <= 0.0 => "now".to_owned(),
@@ -79,16 +90,18 @@ fn format_next_run(job: &Value) -> String {
 
 /// Formats the parents of a job as `after a and b` or `after a or b`. Returns an empty string if it
 /// has none.
-pub(super) fn format_dependencies(job: &Value) -> String {
-    let parents = job["parents"].as_array().into_iter().flatten();
-    let parents: Vec<&str> = parents.filter_map(Value::as_str).collect();
-    // List rows have the field `any`; job definitions have `parentRule`.
-    let is_any = job["any"] == true || job["parentRule"] == "ANY";
+fn format_parents(parents: &[impl Borrow<str>], is_any: bool) -> String {
     match (parents.is_empty(), is_any) {
         (true, _) => String::new(),
         (false, true) => format!("after {}", parents.join(" or ")),
         (false, false) => format!("after {}", parents.join(" and ")),
     }
+}
+
+/// Formats the parents in a job's definition.
+pub(super) fn format_dependencies(definition: &Value) -> String {
+    let parents: Vec<&str> = graph::parents(definition).collect();
+    format_parents(&parents, definition["parentRule"] == "ANY")
 }
 
 /// Formats a timestamp from the scheduler for display, such as `Wed 2026-12-23 07:30 +01:00`.
@@ -114,106 +127,101 @@ fn format_times<'a>(times: impl Iterator<Item = &'a str>) -> String {
 }
 
 /// Returns the command of a job followed by its arguments.
-fn command_line(job: &Value) -> String {
-    let arguments = job["arguments"].as_array().into_iter().flatten();
-    let arguments = arguments.filter_map(Value::as_str);
-    let parts = std::iter::once(text(job, "command")).chain(arguments);
-    parts.collect::<Vec<_>>().join(" ").trim().to_owned()
+fn command_line(job: &JobSummary) -> String {
+    let line = format!("{} {}", job.command, job.arguments.join(" "));
+    line.trim().to_owned()
 }
 
 /// Formats what triggers a job: its schedule and time zone, or its parents.
-fn format_trigger(job: &Value) -> String {
-    let dependencies = format_dependencies(job);
-    let schedule = match text(job, "schedule") {
-        empty_message if empty_message.starts_with("R0/") => "manual only",
+fn format_trigger(job: &JobRow) -> String {
+    let dependencies = format_parents(&job.parents, job.any);
+    let schedule = match job.schedule.as_deref().unwrap_or_default() {
+        schedule if schedule.starts_with("R0/") => "manual only",
         schedule => schedule,
     };
-    let parts = [schedule, text(job, "zone"), &dependencies];
+    let parts = [schedule, &job.zone, &dependencies];
     let parts: Vec<&str> = parts.into_iter().filter(|it| !it.is_empty()).collect();
     parts.join(" ")
 }
 
-fn first_attempt(run: &Value) -> &Value {
-    &run["attempts"][0]
-}
-
-fn last_attempt(run: &Value) -> &Value {
-    let attempts = run["attempts"].as_array();
-    attempts.and_then(|it| it.last()).unwrap_or(&Value::Null)
+fn first_launch(run: &RunJson) -> Option<Timestamp> {
+    run.attempts.first()?.launched_at
 }
 
 /// Formats the time from a run's first launch to its end, or to now if it has not ended.
-fn run_duration(run: &Value) -> String {
-    let parse = |it: &str| time_format::parse_time(it, 0.0).ok();
-    let Some(started) = parse(text(first_attempt(run), "launchedAt")) else {
+fn run_duration(run: &RunJson) -> String {
+    let Some(started) = first_launch(run) else {
         return String::new();
     };
-    let ended = parse(text(&run["state"]["over"], "at"));
-    output::format_duration(ended.unwrap_or_else(time_format::now) - started)
+    let ended = match run.state {
+        Some(RunStateJson::Over { at, .. }) => time_format::whole_seconds(at),
+        _ => time_format::now(),
+    };
+    output::format_duration(ended - time_format::whole_seconds(started))
 }
 
 /// Returns the WHY column of a run: what triggered it, followed by what it is waiting for or how it
 /// ended.
-pub(super) fn run_details(run: &Value) -> String {
-    let waits_for = &run["waitsFor"];
-    let reason = match text(waits_for, "kind") {
-        "attempt" => format!("retrying at {}", format_time(text(waits_for, "until"))),
-        "run" => format!("waiting for {} to end", text(waits_for, "run")),
-        "role" => text(waits_for, "reason").to_owned(),
-        "offers" => match text(waits_for, "reason") {
-            "" => "waiting for an offer".to_owned(),
-            reason => format!(
+pub(super) fn run_details(run: &RunJson) -> String {
+    let reason = match &run.waits_for {
+        Some(WaitReasonJson::Attempt { until }) => {
+            format!("retrying at {}", format_time(&until.to_string()))
+        }
+        Some(WaitReasonJson::Run { run }) => format!("waiting for {run} to end"),
+        Some(WaitReasonJson::Role { reason }) => reason.to_string(),
+        Some(WaitReasonJson::Offers { reason, offers, .. }) => match reason {
+            None => "waiting for an offer".to_owned(),
+            Some(reason) => format!(
                 "{} declined: {}",
-                output::format_count(u64_field(waits_for, "offers"), "offer"),
+                output::format_count(offers.unwrap_or_default(), "offer"),
                 describe_decline_reason(reason)
             ),
         },
-        _ => match &run["state"]["over"]["end"]["skipped"] {
-            Value::String(reason) => skip_reason(reason, run),
-            _ => attempt_summary(last_attempt(run)),
+        Some(WaitReasonJson::Unknown) | None => match &run.state {
+            Some(RunStateJson::Over {
+                end: RunOutcomeJson::Skipped(reason),
+                ..
+            }) => skip_reason(reason, run),
+            _ => run.attempts.last().map(attempt_summary).unwrap_or_default(),
         },
     };
-    let cause = &run["cause"];
-    let cause = match cause.as_str() {
-        Some("manual") => "started manually".to_owned(),
-        Some("marked") => "marked as successful".to_owned(),
-        _ if !cause["early"].is_null() => {
-            "triggered early because the clock was far ahead".to_owned()
-        }
-        _ => match (text(cause, "parent"), text(cause, "repeat")) {
-            ("", "") => String::new(),
-            ("", run) => format!("retry of {run}"),
-            (parent, _) => format!("after {parent}"),
-        },
+    let cause = match run.known_cause() {
+        Some(RunCause::Manual) => "started manually".to_owned(),
+        Some(RunCause::Marked) => "marked as successful".to_owned(),
+        Some(RunCause::Early(_)) => "triggered early because the clock was far ahead".to_owned(),
+        Some(RunCause::Repeat(run)) => format!("retry of {run}"),
+        Some(RunCause::Parent(parent)) => format!("after {parent}"),
+        Some(RunCause::Schedule(_)) | None => String::new(),
     };
     let parts = [cause, reason].into_iter().filter(|it| !it.is_empty());
     parts.collect::<Vec<_>>().join("; ")
 }
 
 /// Returns the last status message of an attempt, followed by its last line of output.
-fn attempt_summary(attempt: &Value) -> String {
-    let message = text(&attempt["last"], "message");
-    match text(attempt, "lastLines").lines().last() {
+fn attempt_summary(attempt: &AttemptJson) -> String {
+    let message = attempt.last.as_ref().map_or("", |status| &status.message);
+    match attempt.last_lines.lines().last() {
         Some(line) => format!("{message}: {line}"),
         None => message.to_owned(),
     }
 }
 
-fn skip_reason(reason: &str, run: &Value) -> String {
-    let due = &run["cause"]["schedule"];
-    let times = match u64_field(due, "count") {
-        0 | 1 => String::new(),
-        count => format!("{count} scheduled runs: "),
+fn skip_reason(reason: &OrUnknown<SkipReason>, run: &RunJson) -> String {
+    let times = match run.known_cause() {
+        Some(RunCause::Schedule(due)) if due.count > 1 => format!("{} scheduled runs: ", due.count),
+        _ => String::new(),
     };
     let reason = match reason {
-        "merged" => "merged into a later run that was also due",
-        "tooLate" => "missed its start deadline",
-        "disabled" => "the job was disabled",
-        "cancelled" => "the queue was cleared",
-        "early" => "not due yet",
-        "tooMany" => "the job had too many unfinished runs",
-        "noRoom" => "the scheduler's storage quota on the masters was exceeded",
-        other => other,
+        OrUnknown::Known(reason) => match reason {
+            SkipReason::Merged => "merged into a later run that was also due",
+            SkipReason::TooLate => "missed its start deadline",
+            SkipReason::Disabled => "the job was disabled",
+            SkipReason::Cancelled => "the queue was cleared",
+            SkipReason::Early => "not due yet",
+            SkipReason::TooMany => "the job had too many unfinished runs",
+            SkipReason::NoRoom => "the scheduler's storage quota on the masters was exceeded",
+        },
+        OrUnknown::Unknown(other) => other.as_str().unwrap_or_default(),
     };
     format!("{times}{reason}")
 }
@@ -221,7 +229,7 @@ fn skip_reason(reason: &str, run: &Value) -> String {
 pub(super) async fn list(context: &Context, client: &ChronosClient) -> Result<()> {
     let mut jobs = client.jobs().await?;
     for job in &mut jobs {
-        job["state"] = state(job).into();
+        job.json["state"] = state(job).into();
     }
     let empty_message = "no jobs found; create one with `tepui job create -f FILE`";
     Ok(output::print_table_or(
@@ -233,49 +241,46 @@ pub(super) async fn list(context: &Context, client: &ChronosClient) -> Result<()
 }
 
 pub(super) async fn show(context: &Context, client: &ChronosClient, name: &str) -> Result<()> {
-    let mut job = client
-        .request("GET", &client::job_path(name), &[], &Value::Null)
-        .await?;
+    let job: WithJson<JobSummary> = client.get(&client::job_path(name)).await?;
     let jobs = client.jobs().await?;
-    let row = jobs.into_iter().find(|it| text(it, "name") == name);
+    let row = jobs.into_iter().find(|row| row.name == name);
     let row = row.unwrap_or_default();
     let next_runs = client.next_run_times(name, 3).await?;
     let runs = client.runs(name).await?;
-    job["state"] = state(&row).into();
     if context.json {
-        job["coming"] = next_runs.into();
-        job["runs"] = runs.into();
-        return Ok(output::print_line(format_args!("{job:#}"))?);
+        let mut result = job.json;
+        result["state"] = state(&row).into();
+        result["coming"] = next_runs.into();
+        result["runs"] = json!(runs);
+        return Ok(output::print_line(format_args!("{result:#}"))?);
     }
-    let amounts = [
-        ("cpus", " cpus"),
-        ("mem", " MB"),
-        ("disk", " MB disk"),
-        ("gpus", " gpus"),
-    ];
-    let amounts = amounts.iter().filter_map(|(key, unit)| {
-        let amount = job[*key].as_f64().filter(|it| *it > 0.0)?;
-        Some(format!("{amount}{unit}"))
-    });
-    let format_count = |count: &str, time_key: &str| match text(&job, time_key) {
-        "" => u64_field(&job, count).to_string(),
-        at => format!("{}, most recently {} ago", u64_field(&job, count), age(at)),
+    let image = job
+        .container
+        .as_ref()
+        .map_or("", |container| &container.image);
+    let resources = output::format_resources(job.cpus, job.mem, job.disk, job.gpus);
+    let format_count = |count: i64, last: &str| match last {
+        "" => count.max(0).to_string(),
+        at => format!("{}, most recently {} ago", count.max(0), age(at)),
     };
     output::print_fields(&[
         ("job", name.to_owned()),
         ("state", display_state(&row)),
-        ("description", text(&job, "description").to_owned()),
-        ("owner", text(&job, "owner").to_owned()),
+        ("description", job.description.clone()),
+        ("owner", job.owner.clone()),
         ("trigger", format_trigger(&row)),
         (
             "next runs",
             format_times(next_runs.iter().map(String::as_str)),
         ),
         ("command", command_line(&job)),
-        ("image", text(&job["container"], "image").to_owned()),
-        ("resources", amounts.collect::<Vec<_>>().join(", ")),
-        ("succeeded", format_count("successCount", "lastSuccess")),
-        ("failed", format_count("errorCount", "lastError")),
+        ("image", image.to_owned()),
+        ("resources", resources),
+        (
+            "succeeded",
+            format_count(job.success_count, &job.last_success),
+        ),
+        ("failed", format_count(job.error_count, &job.last_error)),
     ])?;
     if !runs.is_empty() {
         output::print_line(format_args!(""))?;
@@ -289,7 +294,7 @@ pub(super) async fn show(context: &Context, client: &ChronosClient, name: &str) 
 }
 
 /// Prints the runs of a job.
-pub(super) fn print_history(context: &Context, name: &str, runs: &[Value]) -> Result<()> {
+pub(super) fn print_history(context: &Context, name: &str, runs: &[ListedRun]) -> Result<()> {
     let empty_message = format!("{name} has not run yet; start it with `tepui job run {name}`");
     Ok(output::print_table_or(
         context,
@@ -300,32 +305,32 @@ pub(super) fn print_history(context: &Context, name: &str, runs: &[Value]) -> Re
 }
 
 /// Returns when a previewed job would run, followed by its errors and warnings.
-pub(super) fn format_preview(job: &Value) -> Vec<String> {
+pub(super) fn format_preview(job: &Value, preview: &PreviewJson) -> Vec<String> {
     let name = text(job, "name");
-    let runs = job["runs"].as_array().into_iter().flatten();
-    let runs = format_times(runs.filter_map(Value::as_str));
+    let runs = format_times(preview.runs.iter().flatten().map(String::as_str));
     let dependencies = format_dependencies(job);
-    let mut lines = vec![match (job["faults"].is_null(), &*runs, &*dependencies) {
+    let mut lines = vec![match (preview.faults.is_none(), &*runs, &*dependencies) {
         (false, ..) => format!("{name}: invalid"),
         (true, "", "") => format!("{name}: runs only when started manually"),
         (true, "", dependencies) => format!("{name}: runs {dependencies}"),
         (true, runs, _) => format!("{name}: runs {runs}"),
     }];
-    lines.extend(format_diagnostics(job));
+    lines.extend(format_diagnostics(preview));
     lines
 }
 
 /// Returns one line for each validation error in a preview, and for each field that is ignored or
 /// reinterpreted.
-pub(super) fn format_diagnostics(preview: &Value) -> Vec<String> {
+pub(super) fn format_diagnostics(preview: &PreviewJson) -> Vec<String> {
     let mut lines = Vec::new();
-    for key in ["faults", "notices"] {
-        for field in preview[key].as_array().into_iter().flatten() {
-            let errors = field["errors"].as_array().into_iter().flatten();
-            let errors = errors.filter_map(Value::as_str);
-            let path = text(field, "path").trim_start_matches('/');
-            lines.extend(errors.map(|it| format!("  {path}: {it}")));
-        }
+    for field in preview.faults.iter().chain(&preview.notices).flatten() {
+        let path = field.path.trim_start_matches('/');
+        lines.extend(
+            field
+                .errors
+                .iter()
+                .map(|error| format!("  {path}: {error}")),
+        );
     }
     lines
 }
@@ -333,7 +338,7 @@ pub(super) fn format_diagnostics(preview: &Value) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use crate::response::decode;
 
     #[test]
     fn formats_job_state_and_trigger() {
@@ -355,6 +360,7 @@ mod tests {
                 "after a or b",
             ),
         ] {
+            let job = decode(&job).unwrap();
             assert_eq!(
                 (state(&job).as_str(), format_trigger(&job).as_str()),
                 (expected_state, expected_trigger)
@@ -371,8 +377,15 @@ mod tests {
             (json!({ "last": "failed", "running": 1 }), "running"),
             (json!({ "last": "failed", "disabled": true }), "disabled"),
         ] {
-            assert_eq!(display_state(&job), expected, "{job}");
+            assert_eq!(display_state(&decode(&job).unwrap()), expected, "{job}");
         }
+    }
+
+    #[test]
+    fn duration_is_the_difference_of_whole_seconds() {
+        let state = json!({ "over": { "at": Timestamp(2100), "end": "succeeded" } });
+        let run = json!({ "state": state, "attempts": [{ "launchedAt": Timestamp(1900) }] });
+        assert_eq!(run_duration(&decode(&run).unwrap()), "1s");
     }
 
     #[test]
@@ -391,6 +404,9 @@ mod tests {
 
     #[test]
     fn run_details_show_cause_and_wait_reason() {
+        let at = Timestamp(0);
+        let due = |count: u64| json!({ "first": at, "last": at, "count": count });
+        let skipped = |reason: &str| json!({ "over": { "at": at, "end": { "skipped": reason } } });
         for (run, expected) in [
             (
                 json!({ "cause": "manual", "waitsFor": { "kind": "offers", "reason": "InsufficientCpus", "offers": 3 } }),
@@ -411,16 +427,19 @@ mod tests {
                 "started manually; m: two",
             ),
             (
-                json!({ "cause": { "schedule": { "count": 4 } },
-                    "state": { "over": { "end": { "skipped": "disabled" } } } }),
+                json!({ "cause": "webhook", "state": skipped("frozen") }),
+                "frozen",
+            ),
+            (
+                json!({ "cause": { "schedule": due(4) }, "state": skipped("disabled") }),
                 "4 scheduled runs: the job was disabled",
             ),
             (
-                json!({ "cause": { "early": { "count": 1 } }, "state": { "over": { "end": { "skipped": "early" } } } }),
+                json!({ "cause": { "early": due(1) }, "state": skipped("early") }),
                 "triggered early because the clock was far ahead; not due yet",
             ),
         ] {
-            assert_eq!(run_details(&run), expected);
+            assert_eq!(run_details(&decode(&run).unwrap()), expected);
         }
     }
 }

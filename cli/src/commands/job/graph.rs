@@ -1,21 +1,20 @@
 //! Renders the job dependency graph as a tree.
 
-use super::client::ChronosClient;
+use super::client::{ChronosClient, ListedJob};
 use crate::{Context, output};
 use anyhow::Result;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use tepui_operator_api::text;
 
 /// Prints all jobs, with each job's children below it.
 pub(super) async fn show(context: &Context, client: &ChronosClient) -> Result<()> {
     let jobs = client.jobs().await?;
     if context.json {
-        let links = jobs.iter().flat_map(|it| {
-            let child = text(it, "name");
-            parents(it).map(move |parent| json!({ "parent": parent, "child": child }))
+        let links = jobs.iter().flat_map(|job| {
+            let parents = job.parents.iter();
+            parents.map(|parent| json!({ "parent": parent, "child": job.name }))
         });
-        let names = jobs.iter().map(|it| text(it, "name"));
+        let names = jobs.iter().map(|job| &*job.name);
         let names: Vec<&str> = names.collect();
         let graph = json!({ "jobs": names, "links": links.collect::<Vec<_>>() });
         return Ok(output::print_line(format_args!("{graph:#}"))?);
@@ -26,7 +25,7 @@ pub(super) async fn show(context: &Context, client: &ChronosClient) -> Result<()
     Ok(output::print_lines(&render_tree(&jobs))?)
 }
 
-/// Returns the parents of a job definition or list row.
+/// Returns the parents of a job definition.
 pub(super) fn parents(job: &Value) -> impl Iterator<Item = &str> {
     let parents = job["parents"].as_array().into_iter().flatten();
     parents.filter_map(Value::as_str)
@@ -34,14 +33,15 @@ pub(super) fn parents(job: &Value) -> impl Iterator<Item = &str> {
 
 /// Returns one line per job under each of its parents. A job's subtree is expanded only the first
 /// time.
-fn render_tree(jobs: &[Value]) -> Vec<String> {
-    let names: BTreeSet<&str> = jobs.iter().map(|it| text(it, "name")).collect();
+fn render_tree(jobs: &[ListedJob]) -> Vec<String> {
+    let names: BTreeSet<&str> = jobs.iter().map(|job| &*job.name).collect();
     let mut children: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     let mut lines = Vec::new();
     let mut roots = Vec::new();
     for job in jobs {
-        let name = text(job, "name");
-        let mut known_parents = parents(job).filter(|it| names.contains(it)).peekable();
+        let name = &*job.name;
+        let parents = job.parents.iter().map(|parent| &**parent);
+        let mut known_parents = parents.filter(|it| names.contains(it)).peekable();
         if known_parents.peek().is_none() {
             roots.push(name);
         }
@@ -83,7 +83,9 @@ mod tests {
 
     #[test]
     fn tree_lists_children_under_each_parent() {
-        let job = |name: &str, parents: &[&str]| json!({ "name": name, "parents": parents });
+        let job = |name: &str, parents: &[&str]| {
+            crate::response::decode(&json!({ "name": name, "parents": parents })).unwrap()
+        };
         let jobs = [
             job("a", &[]),
             job("b", &["a"]),

@@ -18,13 +18,14 @@ use crate::{
     env_vars,
     exit_code::FailureKind,
     ids, output,
+    response::decode,
 };
 use anyhow::{Result, ensure};
 use clap::{Subcommand, ValueEnum};
 use client::ChronosClient;
 use serde_json::{Value, json};
 use std::process::ExitCode;
-use tepui_operator_api::text;
+use tepui_chronos::responses::{AttemptJson, RunCause, StartedRunJson};
 
 /// Options of `tepui job`.
 #[derive(Debug, clap::Args)]
@@ -171,9 +172,9 @@ pub(crate) async fn run(context: &Context, options: JobOptions) -> Result<ExitCo
         } => {
             let name = client.resolve_name(&target.job).await?;
             let attempt = last_attempt(&client, &name, run.as_deref()).await?;
-            let task = text(&attempt, "taskId").to_owned();
+            let task = attempt.task_id.into_owned();
             let result = logs::run(context, logs::LogsOptions::for_task(task, follow, lines)).await;
-            let last_lines = text(&attempt, "lastLines");
+            let last_lines = attempt.last_lines;
             return match result {
                 // The agent or the sandbox may be gone. Fall back to the last lines stored by the
                 // scheduler.
@@ -241,7 +242,7 @@ async fn kill_runs(context: &Context, client: &ChronosClient, job_name: &str) ->
     let runs = client.runs(&name).await?;
     let active = runs.iter().filter(|it| client::is_active(it));
     let mut killed = Vec::new();
-    for run in active.map(|it| text(it, "id")) {
+    for run in active.map(|run| run.id.as_str()) {
         let path = format!(
             "{}/runs/{}",
             client::job_path(&name),
@@ -262,15 +263,10 @@ async fn kill_runs(context: &Context, client: &ChronosClient, job_name: &str) ->
 /// Fails if other jobs depend on the job, with an error that explains the `--children` options.
 async fn ensure_no_children(client: &ChronosClient, name: &str) -> Result<()> {
     let jobs = client.jobs().await?;
-    let is_child = |it: &&Value| {
-        let parents = it["parents"].as_array();
-        parents.is_some_and(|it| it.iter().any(|it| it == name))
-    };
-    let children: Vec<&str> = jobs
+    let children = jobs
         .iter()
-        .filter(is_child)
-        .map(|it| text(it, "name"))
-        .collect();
+        .filter(|job| job.parents.iter().any(|parent| parent == name));
+    let children: Vec<&str> = children.map(|job| &*job.name).collect();
     ensure!(
         children.is_empty(),
         "cannot delete a job that has dependent jobs ({}); pass --children=inherit to give them \
@@ -312,15 +308,19 @@ async fn start_run(
             let response = client
                 .request("POST", &runs, &[], &run_overrides(options)?)
                 .await?;
-            text(&response, "run").to_owned()
+            decode::<Option<StartedRunJson>>(&response)?
+                .unwrap_or_default()
+                .run
         }
         Some(run) => {
             let path = format!("{runs}/{}", client::run_timestamp(run));
             client.request("PUT", &path, &[], &Value::Null).await?;
             // The response has no run ID, so use the newest run that is a retry.
             let runs = client.runs(&name).await?;
-            let retry = runs.iter().find(|it| !it["cause"]["repeat"].is_null());
-            retry.map_or("", |it| text(it, "id")).to_owned()
+            let retry = runs
+                .iter()
+                .find(|run| matches!(run.known_cause(), Some(RunCause::Repeat(_))));
+            retry.map_or("", |run| run.id.as_str()).to_owned()
         }
     };
     if !options.wait {
@@ -329,8 +329,8 @@ async fn start_run(
         return Ok(ExitCode::SUCCESS);
     }
     let run = client.wait_for_run(&name, &id).await?;
-    let status = text(&run, "status");
-    output::print_result(context, &run, &format!("{id}: {status}"))?;
+    let status = &*run.status;
+    output::print_result(context, &run.json, &format!("{id}: {status}"))?;
     Ok(match status {
         "succeeded" => ExitCode::SUCCESS,
         _ => ExitCode::FAILURE,
@@ -356,12 +356,16 @@ async fn set_disabled(
 }
 
 /// Returns the last attempt of `run` or, if `run` is `None`, of the latest run that has an attempt.
-async fn last_attempt(client: &ChronosClient, name: &str, run: Option<&str>) -> Result<Value> {
+async fn last_attempt(
+    client: &ChronosClient,
+    name: &str,
+    run: Option<&str>,
+) -> Result<AttemptJson<'static>> {
     let runs = client.runs(name).await?;
     let list_command = format!("tepui job history {name}");
     let run_stamp = match run {
         Some(run) => {
-            let stamps = runs.iter().map(|it| client::run_timestamp(text(it, "id")));
+            let stamps = runs.iter().map(|run| client::run_timestamp(&run.id));
             Some(ids::resolve_partial(
                 "run",
                 &list_command,
@@ -371,15 +375,15 @@ async fn last_attempt(client: &ChronosClient, name: &str, run: Option<&str>) -> 
         }
         None => None,
     };
-    let is_selected = |it: &&Value| {
-        let stamp = client::run_timestamp(text(it, "id"));
+    let is_selected = |run: &client::ListedRun| {
+        let stamp = client::run_timestamp(&run.id);
         run_stamp.as_ref().is_none_or(|run| run == stamp)
     };
     let mut attempts = runs
-        .iter()
+        .into_iter()
         .filter(is_selected)
-        .filter_map(|it| it["attempts"].as_array()?.last());
-    attempts.next().cloned().ok_or_else(|| {
+        .filter_map(|mut run| run.decoded.attempts.pop());
+    attempts.next().ok_or_else(|| {
         let missing = match &run_stamp {
             Some(run) => format!("run {run} of job {name} has no task"),
             None => format!("no task found in the run history of job {name}"),

@@ -1,6 +1,9 @@
 //! Waits for the jobs that run once, immediately or after such a job.
 
-use super::{client::ChronosClient, graph::parents};
+use super::{
+    client::{ChronosClient, ListedJob},
+    graph::parents,
+};
 use crate::{exit_code::FailureKind, output};
 use anyhow::{Result, bail};
 use serde_json::Value;
@@ -39,7 +42,7 @@ pub(crate) async fn follow(
         };
         reached_at = Instant::now();
         for name in &names {
-            let row = rows.iter().find(|it| it["name"] == *name);
+            let row = rows.iter().find(|row| row.name == *name);
             let state = row.map_or("deleted", state);
             if states.insert(*name, state.to_owned()).as_deref() != Some(state) {
                 eprintln!("{name}: {}", output::sanitize(state));
@@ -74,12 +77,11 @@ pub(crate) async fn follow(
 }
 
 /// Returns the state of a job from its row in the list of jobs.
-fn state(row: &Value) -> &str {
-    let is_disabled = row["disabled"] == true;
-    match text(row, "last") {
-        _ if !row["running"].is_null() => "running",
-        _ if !row["queued"].is_null() || !row["next"].is_null() && !is_disabled => "queued",
-        "" if is_disabled => "disabled",
+fn state(row: &ListedJob) -> &str {
+    match row.last.as_deref().unwrap_or_default() {
+        _ if row.running > 0 => "running",
+        _ if row.queued > 0 || row.next.is_some() && !row.disabled => "queued",
+        "" if row.disabled => "disabled",
         "" => "not started",
         last => last,
     }

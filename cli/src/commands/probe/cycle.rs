@@ -8,13 +8,16 @@ use crate::{
     Context,
     commands::{job::client::CHRONOS, service::client::MARATHON_PROFILE},
     exit_code::{self, FailureKind},
-    output,
+    output, response,
     scheduler_client::SchedulerClient,
 };
 use anyhow::{Result, anyhow};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::time::Duration;
-use tepui_operator_api::{Api, text};
+use tepui_chronos::responses::{JobSummary, RunJson};
+use tepui_marathon::responses::{AppJson, DeploymentJson, DeploymentResultJson, SingleAppJson};
+use tepui_operator_api::Api;
 use tepui_service::signals::TerminationSignals;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -106,6 +109,10 @@ async fn unless_signaled(
     }
 }
 
+fn decode<T: DeserializeOwned>(json: &Value) -> Result<T, Failure> {
+    response::decode(json).map_err(|error| Failure::new(UNAVAILABLE, error))
+}
+
 struct Probe<'a> {
     client: SchedulerClient,
     workload: &'a Workload,
@@ -126,8 +133,17 @@ impl Probe<'_> {
         })
     }
 
-    async fn get(&self, path: &str, query: &[(&str, &str)]) -> Result<Value, Failure> {
-        self.request("GET", path, query, &Value::Null).await
+    async fn get<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        query: &[(&str, &str)],
+    ) -> Result<T, Failure> {
+        decode(&self.request("GET", path, query, &Value::Null).await?)
+    }
+
+    async fn get_app(&self) -> Result<AppJson<'static>, Failure> {
+        let SingleAppJson { app } = self.get(&self.path(), &[]).await?;
+        Ok(app)
     }
 
     fn path(&self) -> String {
@@ -137,20 +153,21 @@ impl Probe<'_> {
         }
     }
 
-    /// Returns the stored definition with the workload's name.
-    async fn find(&self) -> Result<Option<Value>, Failure> {
+    /// Returns whether a probe created the stored definition with the workload's name, or `None` if
+    /// there is none.
+    async fn is_from_probe(&self) -> Result<Option<bool>, Failure> {
         let name = self.workload.name.as_str();
         match self.workload.kind {
-            Kind::App => match self.get(&self.path(), &[]).await {
+            Kind::App => match self.get_app().await {
                 Err(failure) if failure.status == NOT_FOUND => Ok(None),
-                response => Ok(Some(response?["app"].clone())),
+                app => Ok(Some(self.workload.is_probe_app(&app?.definition))),
             },
             // A job's own path responds with 400 if it does not exist.
             Kind::Job => {
                 let query = [("name", name)];
-                let jobs = self.get("/v1/scheduler/jobs/search", &query).await?;
-                let mut jobs = jobs.as_array().into_iter().flatten();
-                Ok(jobs.find(|it| it["name"] == name).cloned())
+                let jobs: Vec<JobSummary> = self.get("/v1/scheduler/jobs/search", &query).await?;
+                let job = jobs.iter().find(|job| job.name == name);
+                Ok(job.map(|job| self.workload.is_probe_job(job)))
             }
         }
     }
@@ -159,10 +176,10 @@ impl Probe<'_> {
     async fn remove(&self) -> Result<u16, Failure> {
         let workload = self.workload;
         let removal = async {
-            let Some(found) = self.find().await? else {
+            let Some(is_from_probe) = self.is_from_probe().await? else {
                 return Ok(NOT_FOUND);
             };
-            if !workload.is_from_probe(&found) {
+            if !is_from_probe {
                 let error = anyhow!("{workload} is not a probe's; choose another name with --name");
                 return Err(Failure::new(NAME_IN_USE, error));
             }
@@ -174,8 +191,8 @@ impl Probe<'_> {
             let path = self.path();
             let response = self.request("DELETE", &path, query, &Value::Null).await?;
             if workload.kind == Kind::App {
-                self.wait_for_deployment(text(&response, "deploymentId"))
-                    .await?;
+                let result: DeploymentResultJson = decode(&response)?;
+                self.wait_for_deployment(&result.deployment_id).await?;
             }
             Ok(OK)
         };
@@ -188,9 +205,8 @@ impl Probe<'_> {
 
     async fn wait_for_deployment(&self, id: &str) -> Result<(), Failure> {
         loop {
-            let deployments = self.get("/v2/deployments", &[]).await?;
-            let mut deployments = deployments.as_array().into_iter().flatten();
-            if !deployments.any(|it| it["id"] == id) {
+            let deployments: Vec<DeploymentJson> = self.get("/v2/deployments", &[]).await?;
+            if !deployments.iter().any(|deployment| deployment.id == id) {
                 return Ok(());
             }
             sleep(POLL_INTERVAL).await;
@@ -214,9 +230,10 @@ impl Probe<'_> {
         let (workload, path, start) = (self.workload, self.path(), Instant::now());
         loop {
             let progress = match workload.kind {
-                Kind::App => workload::app_progress(&self.get(&path, &[]).await?["app"]),
+                Kind::App => workload::app_progress(&self.get_app().await?),
                 Kind::Job => {
-                    workload::run_progress(&self.get(&format!("{path}/runs"), &[]).await?[0])
+                    let runs: Vec<RunJson> = self.get(&format!("{path}/runs"), &[]).await?;
+                    workload::run_progress(&runs.into_iter().next().unwrap_or_default())
                 }
             };
             match progress {

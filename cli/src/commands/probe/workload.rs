@@ -3,7 +3,8 @@
 use crate::scheduler_client::describe_decline_reason;
 use serde_json::{Value, json};
 use std::fmt;
-use tepui_operator_api::text;
+use tepui_chronos::responses::{JobSummary, RunJson, WaitReasonJson};
+use tepui_marathon::responses::{AppJson, AppSummary};
 
 /// The label of a probe's app, and the description of a probe's job.
 const MARK: &str = "tepui-probe";
@@ -85,40 +86,56 @@ impl Workload {
         definition
     }
 
-    /// Returns whether a probe created `found`, the stored definition with this workload's name.
-    pub(super) fn is_from_probe(&self, found: &Value) -> bool {
-        let (is_marked, command) = match self.kind {
-            Kind::App => (found["labels"][MARK] == "true", &found["cmd"]),
-            Kind::Job => (found["description"] == MARK, &found["command"]),
-        };
-        is_marked || (self.name == self.kind.default_name() && command == INDIGO_COMMAND)
+    /// Returns whether a probe created the stored app with this workload's name.
+    pub(super) fn is_probe_app(&self, app: &AppSummary) -> bool {
+        app.labels.get(MARK).is_some_and(|value| value == "true")
+            || self.is_from_indigo(app.cmd.as_deref().unwrap_or_default())
+    }
+
+    /// Returns whether a probe created the stored job with this workload's name.
+    pub(super) fn is_probe_job(&self, job: &JobSummary) -> bool {
+        job.description == MARK || self.is_from_indigo(&job.command)
+    }
+
+    fn is_from_indigo(&self, command: &str) -> bool {
+        self.name == self.kind.default_name() && command == INDIGO_COMMAND
     }
 }
 
 /// Reads the progress of an app with its tasks.
-pub(super) fn app_progress(app: &Value) -> Progress {
-    let failure = &app["lastTaskFailure"];
-    if app["tasksRunning"].as_u64() > Some(0) {
+pub(super) fn app_progress(app: &AppJson) -> Progress {
+    if app.counts().tasks_running > 0 {
         Progress::Done
-    } else if failure.is_object() && failure["version"] == app["version"] {
-        Progress::Failed(text(failure, "message").to_owned())
+    } else if let Some(failure) = &app.last_task_failure
+        && Some(failure.version) == app.definition.version
+    {
+        Progress::Failed(failure.message.to_string())
     } else {
-        Progress::Waiting(match app["tasks"][0]["host"].as_str() {
-            Some(host) => format!("it is starting on {host}"),
+        Progress::Waiting(match app.tasks().first() {
+            Some(task) => format!("it is starting on {}", task.host),
             None => "no agent has offered the resources for it".to_owned(),
         })
     }
 }
 
-/// Reads the progress of a job's run, which is null until it is due.
-pub(super) fn run_progress(run: &Value) -> Progress {
-    let attempt = run["attempts"].as_array().and_then(|it| it.last());
-    let message = attempt.and_then(|it| it["last"]["message"].as_str());
-    match text(run, "status") {
+/// Reads the progress of a job's run, which is empty until it is due.
+pub(super) fn run_progress(run: &RunJson) -> Progress {
+    let last = run
+        .attempts
+        .last()
+        .and_then(|attempt| attempt.last.as_ref());
+    let message = last
+        .map(|status| &*status.message)
+        .filter(|message| !message.is_empty());
+    match &*run.status {
         "succeeded" => Progress::Done,
-        "" | "waiting" => Progress::Waiting(match run["waitsFor"]["reason"].as_str() {
-            Some(reason) => describe_decline_reason(reason).to_owned(),
-            None => "it was not launched".to_owned(),
+        "" | "waiting" => Progress::Waiting(match &run.waits_for {
+            Some(WaitReasonJson::Role { reason }) => reason.to_string(),
+            Some(WaitReasonJson::Offers {
+                reason: Some(reason),
+                ..
+            }) => describe_decline_reason(reason).to_owned(),
+            _ => "it was not launched".to_owned(),
         }),
         "running" | "reporting" => Progress::Waiting("it was launched".to_owned()),
         status => Progress::Failed(message.unwrap_or(status).to_owned()),
@@ -143,21 +160,24 @@ pub(super) fn parse_cpus(number: &str) -> Result<f64, &'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::response::{decode, version};
 
     #[test]
     fn only_a_failure_of_the_current_version_fails_the_probe() {
-        let app = |failed_version: &str| {
-            json!({"version": "2", "tasksRunning": 0, "tasks": [{"host": "a1"}],
-                "lastTaskFailure": {"version": failed_version, "message": "no image"}})
+        let app = |failed: i64| {
+            let app = json!({"version": version(2), "tasksRunning": 0, "tasks": [{"host": "a1"}],
+                "lastTaskFailure": {"version": version(failed), "message": "no image"}});
+            decode::<AppJson>(&app).unwrap()
         };
         let starting = Progress::Waiting("it is starting on a1".into());
-        assert_eq!(app_progress(&app("1")), starting);
-        assert_eq!(app_progress(&app("2")), Progress::Failed("no image".into()));
+        assert_eq!(app_progress(&app(1)), starting);
+        assert_eq!(app_progress(&app(2)), Progress::Failed("no image".into()));
     }
 
     #[test]
     fn failed_run_gives_the_message_of_its_task() {
         let run = json!({"status": "failed", "attempts": [{"last": {"message": "no image"}}]});
+        let run = decode(&run).unwrap();
         assert_eq!(run_progress(&run), Progress::Failed("no image".into()));
     }
 }

@@ -4,7 +4,6 @@ use super::{
     DeploymentOptions,
     client::MarathonClient,
     definition, diff, display,
-    instance::elements,
     wait::{self, Targets},
 };
 use crate::{
@@ -12,11 +11,14 @@ use crate::{
     confirm::{self, Impact},
     exit_code::FailureKind,
     output::{self, try_println},
+    response::{WithJson, decode},
     spec_file,
 };
 use anyhow::{Result, ensure};
+use serde::Serialize;
 use serde_json::{Value, json};
 use std::path::PathBuf;
+use tepui_marathon::responses::PlanJson;
 use tepui_operator_api::text;
 
 /// Deploys any mix of apps, pods and groups as one change. Its dry run returns the changed
@@ -44,8 +46,18 @@ pub(crate) struct ServicePlan {
     definitions: Vec<Value>,
     method: &'static str,
     /// The scheduler's dry run.
-    plan: Value,
-    changes: Vec<Value>,
+    plan: WithJson<PlanJson<'static>>,
+    changes: Vec<Change>,
+}
+
+/// What a plan does to one service or group.
+#[derive(Serialize)]
+struct Change {
+    id: String,
+    kind: &'static str,
+    action: &'static str,
+    /// One line for each changed field.
+    fields: Vec<String>,
 }
 
 impl ServicePlan {
@@ -58,11 +70,11 @@ impl ServicePlan {
     ) -> Result<Option<ServicePlan>> {
         let (method, body) = (if update { "PUT" } else { "POST" }, definitions.into());
         let plan = client.request(method, DEFINITIONS_PATH, &[("dryRun", "true")], &body);
-        let plan = match plan.await {
+        let plan: WithJson<PlanJson> = match plan.await {
             Err(error) if FailureKind::from_error(&error) == Some(FailureKind::NotFound) => {
                 return Ok(None);
             }
-            plan => plan?,
+            plan => decode(&plan?)?,
         };
         Ok(Some(ServicePlan {
             definitions: definitions.to_vec(),
@@ -74,7 +86,7 @@ impl ServicePlan {
 
     fn to_json(&self) -> Value {
         let ServicePlan { changes, plan, .. } = self;
-        json!({"changed": !changes.is_empty(), "changes": changes, "steps": plan["steps"]})
+        json!({"changed": !changes.is_empty(), "changes": changes, "steps": plan.json["steps"]})
     }
 
     /// Prints the plan, for `--dry-run`.
@@ -88,11 +100,10 @@ impl ServicePlan {
     }
 
     pub(crate) fn targets(&self) -> Targets {
-        let apps = elements(&self.plan, "apps").iter();
-        let deleted = apps.filter(|it| it["to"].is_null());
+        let deleted = self.plan.apps.iter().filter(|app| app.to.is_null());
         Targets {
             running: definition::app_ids(&self.definitions),
-            deleted: deleted.map(|it| text(it, "id").to_owned()).collect(),
+            deleted: deleted.map(|app| app.id.clone()).collect(),
             is_rollback: false,
         }
     }
@@ -119,7 +130,7 @@ impl ServicePlan {
             return Ok(result);
         }
         let query = Vec::from_iter(force.then_some(("force", "true")));
-        let is_new = self.changes.iter().all(|it| it["action"] == "create");
+        let is_new = self.changes.iter().all(|change| change.action == "create");
         let response = match self.definitions.as_slice() {
             // The response of this endpoint includes the new service.
             [app] if is_new && !definition::is_group(app) && !definition::is_pod(app) => {
@@ -196,7 +207,7 @@ async fn run_without_plan(
         return output::print_result(
             context,
             &response,
-            &display::format_plan(&response).join("\n"),
+            &display::format_plan(&decode(&response)?).join("\n"),
         );
     }
     let targets = Targets {
@@ -228,30 +239,35 @@ fn deploying_message(subject: &str, is_awaited: bool) -> String {
 }
 
 /// Returns each service and group that a plan changes, with the action and the changed fields.
-fn list_changes(plan: &Value) -> Vec<Value> {
-    let groups = elements(plan, "groups").iter().map(|it| ("group", it));
-    let apps = elements(plan, "apps").iter().map(|it| ("service", it));
+fn list_changes(plan: &PlanJson) -> Vec<Change> {
+    let groups = plan.groups.iter().map(|change| ("group", change));
+    let apps = plan.apps.iter().map(|change| ("service", change));
     let changes = groups.chain(apps).map(|(kind, change)| {
-        let [from, to] = ["from", "to"].map(|it| definition::without_status_fields(&change[it]));
+        let [from, to] = [&change.from, &change.to].map(definition::without_status_fields);
         let (action, fields) = match (&from, &to) {
             (_, Value::Null) => ("delete", Vec::new()),
             (Value::Null, _) => ("create", diff::describe_changes(&from, &to)),
             _ => ("update", diff::describe_changes(&from, &to)),
         };
-        json!({"id": change["id"], "kind": kind, "action": action, "fields": fields})
+        Change {
+            id: change.id.clone(),
+            kind,
+            action,
+            fields,
+        }
     });
     // The root group is created along with the first service.
-    let is_implicit = |it: &Value| it["id"] == "/" && it["action"] == "create";
+    let is_implicit = |change: &Change| change.id == "/" && change.action == "create";
     changes.filter(|it| !is_implicit(it)).collect()
 }
 
-fn format_changes(changes: &[Value], with_new_fields: bool) -> Vec<String> {
+fn format_changes(changes: &[Change], with_new_fields: bool) -> Vec<String> {
     let mut lines = Vec::new();
     for change in changes {
-        let [action, kind, id] = ["action", "kind", "id"].map(|it| text(change, it));
+        let (action, kind, id) = (change.action, change.kind, &change.id);
         lines.push(format!("{action} {kind} {id}"));
         if action == "update" || with_new_fields && kind == "service" {
-            let fields = elements(change, "fields").iter().filter_map(Value::as_str);
+            let fields = change.fields.iter();
             lines.extend(fields.map(|it| format!("  {}", output::sanitize(it))));
         }
     }

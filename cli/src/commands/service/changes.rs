@@ -3,7 +3,7 @@
 use super::{
     DeploymentOptions, app_path,
     client::{MarathonClient, subresource_path},
-    definition, deployments,
+    deployments,
     wait::{self, Targets},
 };
 use crate::{
@@ -13,7 +13,7 @@ use crate::{
 };
 use anyhow::Result;
 use serde_json::{Value, json};
-use tepui_operator_api::text;
+use tepui_marathon::responses::DeploymentResultJson;
 
 pub(super) async fn scale(
     context: &Context,
@@ -23,10 +23,10 @@ pub(super) async fn scale(
     options: &DeploymentOptions,
 ) -> Result<()> {
     let app = client.resolve(service).await?;
-    let id = text(&app, "id");
+    let id = app.id();
     let count = output::format_count(instances, "instance");
     confirm::prompt(context, Impact::Normal, &format!("Scale {id} to {count}?"))?;
-    let (method, path) = match definition::is_pod(&app) {
+    let (method, path) = match app.is_pod() {
         true => ("POST", subresource_path(&app, "scale")),
         false => ("PUT", app_path(id)),
     };
@@ -43,7 +43,7 @@ pub(super) async fn restart(
     options: &DeploymentOptions,
 ) -> Result<()> {
     let app = client.resolve(service).await?;
-    let id = text(&app, "id");
+    let id = app.id();
     confirm::prompt(context, Impact::Normal, &format!("Restart {id}?"))?;
     let (path, query) = (subresource_path(&app, "restart"), options.query());
     let response = client.request("POST", &path, &query, &Value::Null).await?;
@@ -58,10 +58,10 @@ pub(super) async fn delete(
     options: &DeploymentOptions,
 ) -> Result<()> {
     let app = client.resolve(service).await?;
-    let id = text(&app, "id");
+    let id = app.id();
     let question = format!("Delete {id} and stop all its instances?");
     confirm::prompt(context, Impact::Irreversible, &question)?;
-    let response = if definition::is_pod(&app) {
+    let response = if app.is_pod() {
         delete_pod(client, id).await?
     } else {
         let (path, query) = (app_path(id), options.query());
@@ -88,6 +88,11 @@ async fn delete_pod(client: &MarathonClient, id: &str) -> Result<Value> {
     let latest = (all.iter()).rfind(|it| deployments::affected_services(it).contains(&id));
     Ok(latest.map_or_else(
         || json!({}),
-        |it| json!({"version": it["version"], "deploymentId": it["id"]}),
+        |deployment| {
+            json!(DeploymentResultJson {
+                deployment_id: deployment.id.clone(),
+                version: Some(deployment.version)
+            })
+        },
     ))
 }

@@ -1,16 +1,24 @@
 //! Client for the Marathon API of `tepui-marathon`.
 
-use super::definition;
 use crate::{
     Context,
     exit_code::FailureKind,
     ids,
+    response::WithJson,
     scheduler_client::{SchedulerClient, SchedulerProfile},
 };
 use anyhow::Result;
 use serde_json::Value;
-use std::collections::BTreeMap;
-use tepui_operator_api::{list, text};
+use std::{collections::BTreeMap, fmt::Display};
+use tepui_marathon::responses::{
+    AppJson, AppListJson, AutoscaleStatusJson, DeploymentJson, QueueItemJson, QueueJson,
+    SingleAppJson, Version, VersionListJson,
+};
+
+/// An app or a pod, with its status.
+pub(crate) type Service = WithJson<AppJson<'static>>;
+pub(super) type Deployment = WithJson<DeploymentJson<'static>>;
+pub(super) type QueueItem = WithJson<QueueItemJson<'static>>;
 
 /// Describes pods in the form of `/v2/apps`. The definition is in `pod`, and each of the `tasks` is
 /// an instance with its `containers`.
@@ -48,7 +56,7 @@ impl MarathonClient {
     pub(crate) async fn find_service(
         context: &Context,
         name: &str,
-    ) -> Result<Option<(MarathonClient, Value)>> {
+    ) -> Result<Option<(MarathonClient, Service)>> {
         let client = match std::env::var("TEPUI_SERVICES")
             .ok()
             .filter(|it| !it.is_empty())
@@ -93,50 +101,50 @@ impl MarathonClient {
     }
 
     /// Fetches the apps, and the pods in the same form.
-    pub(crate) async fn fetch_apps(&self, query: &[(&str, &str)]) -> Result<Vec<Value>> {
-        let get = |path| self.request("GET", path, query, &Value::Null);
+    pub(crate) async fn fetch_apps(&self, query: &[(&str, &str)]) -> Result<Vec<Service>> {
+        let get = |path| self.0.get::<AppListJson<Vec<Service>>>(path, query);
         let (apps, pods) = tokio::join!(get("/v2/apps"), get(PODS_PATH));
-        let mut apps = list(apps?, "apps")?;
+        let mut apps = apps?.apps;
         match pods {
             // Marathon and earlier releases lack this endpoint.
             Err(error) if is_not_found(&error) => {}
-            pods => apps.extend(list(pods?, "apps")?),
+            pods => apps.extend(pods?.apps),
         }
         Ok(apps)
     }
 
     /// Fetches a service without its tasks, by its full ID or a unique suffix of path segments.
-    pub(super) async fn resolve(&self, name: &str) -> Result<Value> {
+    pub(super) async fn resolve(&self, name: &str) -> Result<Service> {
         let apps = self.fetch_apps(&[]).await?;
         let id = resolve_among(&apps, name)?;
         Ok(apps
             .into_iter()
-            .find(|it| it["id"] == id)
+            .find(|app| app.id() == id)
             .unwrap_or_default())
     }
 
     /// Fetches a service with its tasks, by a name that [`Self::resolve`] accepts.
-    pub(crate) async fn fetch_app(&self, name: &str) -> Result<Value> {
+    pub(crate) async fn fetch_app(&self, name: &str) -> Result<Service> {
         let id = resolve_among(&self.fetch_apps(&[]).await?, name)?;
         self.fetch_app_by_id(&id).await
     }
 
     /// Fetches a service with its tasks.
-    pub(crate) async fn fetch_app_by_id(&self, id: &str) -> Result<Value> {
+    pub(crate) async fn fetch_app_by_id(&self, id: &str) -> Result<Service> {
         let query = [("embed", "app.readiness")];
-        let get = async |path: String| self.request("GET", &path, &query, &Value::Null).await;
-        let mut response = match get(super::app_path(id)).await {
+        let get = async |path: String| self.0.get::<SingleAppJson<Service>>(&path, &query).await;
+        let response = match get(super::app_path(id)).await {
             Err(error) if is_not_found(&error) => get(format!("{PODS_PATH}{id}")).await,
             response => response,
         }?;
-        Ok(response["app"].take())
+        Ok(response.app)
     }
 
     /// Fetches one snapshot of at least these services, with their tasks, keyed by ID.
     pub(super) async fn fetch_apps_with_tasks(
         &self,
         ids: &[&str],
-    ) -> Result<BTreeMap<String, Value>> {
+    ) -> Result<BTreeMap<String, Service>> {
         let mut prefix = ids.first().copied().unwrap_or_default();
         while !ids.iter().all(|it| it.starts_with(prefix)) {
             prefix = prefix.rsplit_once('/').map_or("", |it| it.0);
@@ -149,46 +157,64 @@ impl MarathonClient {
             ("embed", "apps.readiness"),
         ];
         let apps = self.fetch_apps(&query).await?.into_iter();
-        Ok(apps.map(|it| (text(&it, "id").to_owned(), it)).collect())
+        Ok(apps.map(|app| (app.id().to_owned(), app)).collect())
     }
 
     /// Fetches the definition that a service had in one version.
-    pub(super) async fn fetch_version(&self, app: &Value, version: &str) -> Result<Value> {
+    pub(super) async fn fetch_version(
+        &self,
+        app: &Service,
+        version: impl Display,
+    ) -> Result<Value> {
         let path = format!("{}/{version}", subresource_path(app, "versions"));
         self.request("GET", &path, &[], &Value::Null).await
     }
 
     /// Fetches the stored versions of a service, newest first.
-    pub(super) async fn fetch_versions(&self, app: &Value) -> Result<Vec<String>> {
+    pub(super) async fn fetch_versions(&self, app: &Service) -> Result<Vec<Version>> {
         let path = subresource_path(app, "versions");
-        let versions = match self.request("GET", &path, &[], &Value::Null).await? {
-            Value::Array(of_pod) => of_pod,
-            of_app => list(of_app, "versions")?,
+        let mut versions: Vec<Version> = if app.is_pod() {
+            self.0.get(&path, &[]).await?
+        } else {
+            self.0.get::<VersionListJson>(&path, &[]).await?.versions
         };
-        let versions = versions.iter().filter_map(Value::as_str);
-        let mut versions: Vec<String> = versions.map(str::to_owned).collect();
         // Marathon returns versions unordered.
         versions.sort_unstable_by(|a, b| b.cmp(a));
         Ok(versions)
     }
 
     /// Fetches the deployments in progress, oldest first.
-    pub(super) async fn fetch_deployments(&self) -> Result<Vec<Value>> {
-        let response = self
-            .request("GET", "/v2/deployments", &[], &Value::Null)
-            .await?;
-        let mut deployments: Vec<Value> = serde_json::from_value(response)?;
-        deployments.sort_by(|a, b| text(a, "version").cmp(text(b, "version")));
+    pub(super) async fn fetch_deployments(&self) -> Result<Vec<Deployment>> {
+        let mut deployments: Vec<Deployment> = self.0.get("/v2/deployments", &[]).await?;
+        deployments.sort_by_key(|deployment| deployment.version);
         Ok(deployments)
+    }
+
+    /// Fetches the launch queue, keyed by service ID.
+    pub(super) async fn fetch_launch_queue(&self) -> Result<BTreeMap<String, QueueItem>> {
+        let response: QueueJson<Vec<QueueItem>> = self.0.get("/v2/queue", &[]).await?;
+        let items = response.queue.into_iter().filter_map(|item| {
+            let id = item.pod.as_ref().or(item.app.as_ref())?.id.clone();
+            Some((id, item))
+        });
+        Ok(items.collect())
+    }
+
+    pub(super) async fn fetch_autoscale_status(
+        &self,
+        id: &str,
+    ) -> Result<WithJson<AutoscaleStatusJson<'static>>> {
+        self.0.get(&format!("/tepui/v1/autoscale{id}"), &[]).await
     }
 }
 
 /// Returns the path of an app's or a pod's `versions`, `restart` and the like.
-pub(super) fn subresource_path(app: &Value, name: &str) -> String {
-    let id = text(app, "id");
-    match definition::is_pod(app) {
-        true => format!("/v2/pods{id}::{name}"),
-        false => format!("/v2/apps{id}/{name}"),
+pub(super) fn subresource_path(app: &AppJson, name: &str) -> String {
+    let id = app.id();
+    if app.is_pod() {
+        format!("/v2/pods{id}::{name}")
+    } else {
+        format!("/v2/apps{id}/{name}")
     }
 }
 
@@ -196,8 +222,8 @@ fn is_not_found(error: &anyhow::Error) -> bool {
     FailureKind::from_error(error) == Some(FailureKind::NotFound)
 }
 
-fn resolve_among(apps: &[Value], name: &str) -> Result<String> {
-    let paths = apps.iter().map(|it| text(it, "id"));
+fn resolve_among(apps: &[Service], name: &str) -> Result<String> {
+    let paths = apps.iter().map(|app| app.id());
     let absolute = format!("/{}", name.trim_matches('/'));
     if let Some(path) = paths.clone().find(|it| *it == absolute) {
         return Ok(path.to_owned());

@@ -1,10 +1,14 @@
 //! Helpers for Marathon app, pod and group definitions.
 
-use super::instance::elements;
 use crate::exit_code::FailureKind;
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use tepui_operator_api::text;
+
+/// Returns the elements of an array field, or nothing if the field is missing.
+fn elements<'a>(value: &'a Value, key: &str) -> &'a [Value] {
+    value[key].as_array().map_or(&[], Vec::as_slice)
+}
 
 pub(super) fn is_group(definition: &Value) -> bool {
     definition.get("apps").is_some() || definition.get("groups").is_some()

@@ -2,9 +2,8 @@
 
 use super::{
     DeploymentOptions,
-    client::MarathonClient,
+    client::{Deployment, MarathonClient},
     display,
-    instance::elements,
     wait::{self, Targets},
 };
 use crate::{
@@ -16,7 +15,7 @@ use crate::{
 };
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
-use tepui_operator_api::text;
+use tepui_marathon::responses::{ActionKind, DeploymentJson};
 
 /// Subcommands of `tepui service deployments`.
 #[derive(Debug, clap::Subcommand)]
@@ -34,38 +33,24 @@ pub(super) enum DeploymentsCommand {
     },
 }
 
-const COLUMNS: &[TableColumn] = &[
-    ("DEPLOYMENT", |it| text(it, "id").to_owned()),
-    ("AGE", |it| display::format_age(text(it, "version"))),
-    ("STEP", |it| {
-        format!("{}/{}", it["currentStep"], it["totalSteps"])
+const COLUMNS: &[TableColumn<Deployment>] = &[
+    ("DEPLOYMENT", |row| row.id.clone()),
+    ("AGE", |row| output::format_timestamp_age(Some(row.version))),
+    ("STEP", |row| {
+        format!("{}/{}", row.current_step, row.total_steps)
     }),
-    ("SERVICES", |it| affected_services(it).join(",")),
-    ("ACTIONS", |it| {
-        let actions = elements(it, "currentActions").iter();
-        actions
-            .map(display::format_action)
-            .collect::<Vec<_>>()
-            .join(", ")
+    ("SERVICES", |row| affected_services(row).join(",")),
+    ("ACTIONS", |row| {
+        let actions = row.current_actions.iter().map(display::format_action);
+        actions.collect::<Vec<_>>().join(", ")
     }),
 ];
 
-pub(super) fn affected_services(deployment: &Value) -> Vec<&str> {
-    let apps = elements(deployment, "affectedApps").iter();
-    let pods = elements(deployment, "affectedPods");
-    apps.chain(pods).filter_map(Value::as_str).collect()
-}
-
-/// Returns the verb of a deployment's action, and the ID of its app or pod.
-pub(super) fn parse_action(action: &Value) -> (&str, &str) {
-    let verb = match text(action, "action") {
-        "StartApplication" | "StartPod" => "create",
-        "ScaleApplication" | "ScalePod" => "scale",
-        "RestartApplication" | "RestartPod" => "restart",
-        "StopApplication" | "StopPod" => "stop",
-        other => other,
-    };
-    (verb, action["pod"].as_str().unwrap_or(text(action, "app")))
+pub(super) fn affected_services<'a>(deployment: &'a DeploymentJson) -> Vec<&'a str> {
+    let apps = deployment.affected_apps.iter();
+    apps.chain(&deployment.affected_pods)
+        .map(|id| &**id)
+        .collect()
 }
 
 pub(super) async fn run(
@@ -85,7 +70,7 @@ pub(super) async fn run(
     };
     let deployment = resolve(&deployments, &deployment)?;
     let (id, services) = (
-        text(deployment, "id"),
+        deployment.id.as_str(),
         affected_services(deployment).join(", "),
     );
     if change.force {
@@ -120,19 +105,17 @@ pub(super) async fn run(
 pub(super) async fn roll_back(
     context: &Context,
     client: &MarathonClient,
-    deployment: &Value,
+    deployment: &Deployment,
     options: &DeploymentOptions,
     message: &str,
 ) -> Result<()> {
-    let id = text(deployment, "id");
+    let id = deployment.id.as_str();
     let path = format!("/v2/deployments/{id}");
     let mut response = client.request("DELETE", &path, &[], &Value::Null).await?;
     response["canceled"] = id.into();
-    let actions = elements(deployment, "steps")
-        .iter()
-        .flat_map(|it| elements(it, "actions"));
-    let created = actions.map(parse_action).filter(|it| it.0 == "create");
-    let created: Vec<&str> = created.map(|it| it.1).collect();
+    let actions = deployment.steps.iter().flat_map(|step| &step.actions);
+    let created = actions.filter(|action| action.kind() == Some(ActionKind::Start));
+    let created: Vec<&str> = created.map(|action| action.service()).collect();
     let services = affected_services(deployment).into_iter().map(str::to_owned);
     let (deleted, running) = services.partition(|it| created.contains(&it.as_str()));
     let targets = Targets {
@@ -144,13 +127,13 @@ pub(super) async fn roll_back(
 }
 
 /// Finds a deployment by a service that it changes, or else by its ID.
-fn resolve<'a>(deployments: &'a [Value], name: &str) -> Result<&'a Value> {
+fn resolve<'a>(deployments: &'a [Deployment], name: &str) -> Result<&'a Deployment> {
     let (kind, list_command) = ("deployment", "tepui service deployments");
     let path = format!("/{}", name.trim_matches('/'));
     let changing = |matches: &dyn Fn(&str) -> bool| -> Vec<&str> {
         let found = deployments.iter();
         let found = found.filter(|it| affected_services(it).into_iter().any(matches));
-        found.map(|it| text(it, "id")).collect()
+        found.map(|deployment| deployment.id.as_str()).collect()
     };
     let candidates = [
         changing(&|it| it == path),
@@ -159,10 +142,10 @@ fn resolve<'a>(deployments: &'a [Value], name: &str) -> Result<&'a Value> {
     let id = match candidates.into_iter().find(|it| !it.is_empty()) {
         Some(found) => ids::require_unique(kind, list_command, name, found)?,
         None => {
-            let all = deployments.iter().map(|it| text(it, "id"));
+            let all = deployments.iter().map(|deployment| deployment.id.as_str());
             ids::resolve_partial(kind, list_command, name, all)?
         }
     };
-    let found = deployments.iter().find(|it| it["id"] == *id);
+    let found = deployments.iter().find(|deployment| deployment.id == id);
     found.ok_or_else(|| FailureKind::NotFound.error(format!("deployment {id} not found")))
 }

@@ -1,117 +1,117 @@
 //! Output of the `tepui service` commands: lists, details, deployment plans and explanations.
 
 use super::{
-    client::MarathonClient,
-    definition, deployments,
-    instance::{self, elements},
-    routing,
+    client::{MarathonClient, QueueItem, Service},
+    instance, routing,
 };
 use crate::{
     Context,
     output::{self, TableColumn},
+    response::WithJson,
     scheduler_client::describe_decline_reason,
     time_format,
 };
 use anyhow::Result;
+use serde::Serialize;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
-use tepui_operator_api::{list as items, text};
+use tepui_marathon::responses::{
+    ActionJson, ActionKind, AppJson, AutoscaleStatusJson, PlanJson, PodContainerSummary,
+    QueueItemJson, TaskJson, Version,
+};
 
-const SERVICE_COLUMNS: &[TableColumn] = &[
-    ("SERVICE", |it| text(it, "id").to_owned()),
-    ("STATE", |it| match elements(it, "route_errors") {
-        [] => text(it, "state").to_owned(),
-        // No space, so that scripts still find the columns after it.
-        _ => format!("{},route-error", text(it, "state")),
-    }),
-    ("RUNNING", |it| {
-        format!(
-            "{}/{}",
-            u64_field(it, "tasksRunning"),
-            u64_field(it, "instances")
-        )
-    }),
-    ("HEALTH", health_summary),
-    ("CHANGED", |it| format_age(text(it, "version"))),
-    ("RUNS", |it| image_or_command(it)),
-];
-
-const TASK_COLUMNS: &[TableColumn] = &[
-    ("TASK", |it| text(it, "id").to_owned()),
-    ("STATE", |it| output::task_state(it)),
-    ("HOST", |it| text(it, "host").to_owned()),
-    ("PORTS", |it| {
-        let ports = it["ports"].as_array().into_iter().flatten();
-        ports.map(Value::to_string).collect::<Vec<_>>().join(",")
-    }),
-    ("SINCE", |it| format_age(text(it, "startedAt"))),
-    ("HEALTH", |it| match text(it, "health") {
-        "" | "unknown" if it["in_grace_period"] == true => "starting (grace period)".to_owned(),
-        health => health.to_owned(),
-    }),
-    ("VERSION", |it| text(it, "version").to_owned()),
-];
-
-fn u64_field(value: &Value, key: &str) -> u64 {
-    value[key].as_u64().unwrap_or_default()
+/// A row of the service list.
+#[derive(Serialize)]
+#[serde(transparent)]
+struct ServiceRow {
+    app: Service,
+    #[serde(skip)]
+    state: String,
 }
 
-/// Formats the time elapsed since `timestamp`.
-pub(super) fn format_age(timestamp: &str) -> String {
-    output::format_age(time_format::parse_time(timestamp, 0.0).ok())
+const SERVICE_COLUMNS: &[TableColumn<ServiceRow>] = &[
+    ("SERVICE", |row| row.app.id().to_owned()),
+    ("STATE", |row| row.state.clone()),
+    ("RUNNING", |row| {
+        let running = row.app.counts().tasks_running;
+        format!("{running}/{}", row.app.definition.instances)
+    }),
+    ("HEALTH", |row| health_summary(&row.app)),
+    ("CHANGED", |row| {
+        output::format_timestamp_age(row.app.definition.version)
+    }),
+    ("RUNS", |row| image_or_command(&row.app)),
+];
+
+/// A row of the task table: an app's task, or that of one container of a pod.
+struct TaskRow<'a> {
+    instance: &'a TaskJson<'a>,
+    id: &'a str,
+    state: &'a str,
+    ports: Vec<u16>,
+    health: &'static str,
+}
+
+fn task_columns<'a>() -> [TableColumn<TaskRow<'a>>; 7] {
+    [
+        ("TASK", |row| row.id.to_owned()),
+        ("STATE", |row| {
+            row.state.trim_start_matches("TASK_").to_owned()
+        }),
+        ("HOST", |row| row.instance.host.to_string()),
+        ("PORTS", |row| join(&row.ports, ",")),
+        ("SINCE", |row| {
+            output::format_timestamp_age(row.instance.started_at)
+        }),
+        ("HEALTH", |row| row.health.to_owned()),
+        ("VERSION", |row| format_version(row.instance.version)),
+    ]
+}
+
+fn join(items: impl IntoIterator<Item: ToString>, separator: &str) -> String {
+    let items = items.into_iter().map(|item| item.to_string());
+    items.collect::<Vec<_>>().join(separator)
+}
+
+pub(super) fn format_version(version: Option<Version>) -> String {
+    version.map_or_else(String::new, |version| version.to_string())
 }
 
 /// Returns the app's Docker image or, if it has none, its command. For a pod, names the containers.
-fn image_or_command(app: &Value) -> String {
-    if definition::is_pod(app) {
+fn image_or_command(app: &AppJson) -> String {
+    if app.is_pod() {
         return format!("pod: {}", instance::container_names(app).join(", "));
     }
-    let image = text(&app["container"]["docker"], "image");
-    let args = app["args"].as_array().into_iter().flatten();
-    let args: Vec<&str> = args.filter_map(Value::as_str).collect();
-    match (image, text(app, "cmd")) {
-        ("", "") => args.join(" "),
+    let definition = &app.definition;
+    let container = definition.container.as_ref();
+    let docker = container.and_then(|container| container.docker.as_ref());
+    let image = docker.map_or("", |docker| &docker.image);
+    match (image, definition.cmd.as_deref().unwrap_or_default()) {
+        ("", "") => join(definition.args.iter().flatten(), " "),
         ("", cmd) => cmd.to_owned(),
         (image, _) => image.to_owned(),
     }
 }
 
-fn health_summary(app: &Value) -> String {
-    let has_checks = app["healthChecks"]
-        .as_array()
-        .is_some_and(|it| !it.is_empty());
-    if !has_checks {
+fn health_summary(app: &AppJson) -> String {
+    if app.definition.health_checks.is_empty() {
         return String::new();
     }
-    match u64_field(app, "tasksUnhealthy") {
-        0 => format!("{} healthy", u64_field(app, "tasksHealthy")),
+    match app.counts().tasks_unhealthy {
+        0 => format!("{} healthy", app.counts().tasks_healthy),
         unhealthy => format!("{unhealthy} unhealthy"),
     }
 }
 
 /// Returns the state of a service, using the status names of Marathon's UI.
-fn service_state(app: &Value, queue_entry: Option<&Value>) -> &'static str {
-    let has_tasks = u64_field(app, "tasksRunning") + u64_field(app, "tasksStaged") > 0;
-    let is_deploying = app["deployments"]
-        .as_array()
-        .is_some_and(|it| !it.is_empty());
+fn service_state(app: &AppJson, queue_entry: Option<&QueueItem>) -> &'static str {
+    let has_tasks = app.counts().tasks_running > 0 || app.counts().tasks_staged > 0;
     match queue_entry {
-        Some(entry) if u64_field(&entry["delay"], "timeLeftSeconds") > 0 => "delayed",
-        Some(entry) if u64_field(entry, "count") > 0 => "waiting",
-        _ if is_deploying => "deploying",
-        _ if u64_field(app, "instances") == 0 && !has_tasks => "suspended",
+        Some(entry) if entry.delay.time_left_seconds > 0 => "delayed",
+        Some(entry) if entry.count > 0 => "waiting",
+        _ if !app.deployments().is_empty() => "deploying",
+        _ if app.definition.instances == 0 && !has_tasks => "suspended",
         _ => "running",
     }
-}
-
-/// Fetches Marathon's launch queue, keyed by service ID.
-pub(super) async fn fetch_launch_queue(client: &MarathonClient) -> Result<BTreeMap<String, Value>> {
-    let queue = client
-        .request("GET", "/v2/queue", &[], &Value::Null)
-        .await?;
-    let queue = items(queue, "queue")?.into_iter();
-    let id = |entry: &Value| text(entry.get("pod").unwrap_or(&entry["app"]), "id").to_owned();
-    Ok(queue.map(|it| (id(&it), it)).collect())
 }
 
 pub(super) async fn list(
@@ -122,192 +122,180 @@ pub(super) async fn list(
     let mut apps = client.fetch_apps(&[]).await?;
     if let Some(group) = group {
         let group_prefix = format!("/{}/", group.trim_matches('/'));
-        apps.retain(|it| text(it, "id").starts_with(&group_prefix));
+        apps.retain(|app| app.id().starts_with(&group_prefix));
     }
-    apps.sort_by(|a, b| text(a, "id").cmp(text(b, "id")));
-    let queue = fetch_launch_queue(client).await?;
-    let mut routing = routing::fetch(client, None).await;
-    for app in &mut apps {
-        if let Some(routing) = routing.remove(text(app, "id")) {
-            routing.add_to(app);
+    apps.sort_by(|a, b| a.id().cmp(b.id()));
+    let queue = client.fetch_launch_queue().await?;
+    let routing = routing::fetch(client, None).await;
+    let rows = apps.into_iter().map(|mut app| {
+        let mut state = service_state(&app, queue.get(app.id())).to_owned();
+        app.json["state"] = state.as_str().into();
+        if let Some(routing) = routing.get(app.id()) {
+            routing.add_to(&mut app.json);
+            if !routing.route_errors.is_empty() {
+                // No space, so that scripts still find the columns after it.
+                state += ",route-error";
+            }
         }
-        app["state"] = service_state(app, queue.get(text(app, "id"))).into();
-    }
+        ServiceRow { app, state }
+    });
+    let rows: Vec<ServiceRow> = rows.collect();
     let empty_message = "no services found; create one with `tepui service apply -f FILE`";
-    Ok(output::print_table_or(
-        context,
-        &apps,
-        SERVICE_COLUMNS,
-        empty_message,
-    )?)
+    output::print_table_or(context, &rows, SERVICE_COLUMNS, empty_message)?;
+    Ok(())
 }
 
-pub(super) async fn show(context: &Context, client: &MarathonClient, mut app: Value) -> Result<()> {
-    let id = text(&app, "id").to_owned();
-    let queue = fetch_launch_queue(client).await?;
-    app["state"] = service_state(&app, queue.get(&id)).into();
+pub(super) async fn show(context: &Context, client: &MarathonClient, app: Service) -> Result<()> {
+    let (id, definition) = (app.id(), &app.definition);
+    let state = service_state(&app, client.fetch_launch_queue().await?.get(id));
     let versions = client.fetch_versions(&app).await?;
-    app["versions"] = versions.into();
-    if let Some(routing) = routing::fetch(client, Some(&id)).await.remove(&id) {
-        routing.add_to(&mut app);
-    }
-    if app["autoscale"].is_object() {
-        let path = format!("/tepui/v1/autoscale{id}");
+    let routing = routing::fetch(client, Some(id)).await.remove(id);
+    let mut autoscaling = WithJson::default();
+    if definition.autoscale.is_some() {
         // The field may have been removed in the meantime.
-        let status = client.request("GET", &path, &[], &Value::Null).await;
-        app["autoscale_status"] = status.unwrap_or_default();
+        autoscaling = client.fetch_autoscale_status(id).await.unwrap_or_default();
     }
-    let tasks = elements(&app, "tasks").iter().map(|task| {
-        let mut row = task.clone();
-        row["health"] = instance::health(&app, task).into();
-        row["in_grace_period"] =
-            instance::is_in_grace_period(&app, task, time_format::now()).into();
-        row
-    });
-    let tasks: Value = tasks.collect();
-    app["tasks"] = tasks;
     if context.json {
-        return Ok(output::print_line(format_args!("{app:#}"))?);
-    }
-    let labels = app["labels"].as_object().into_iter().flatten();
-    let labels = labels.map(|(name, value)| format!("{name}={}", value.as_str().unwrap_or("")));
-    let amounts = [
-        ("cpus", " cpus"),
-        ("mem", " MB"),
-        ("disk", " MB disk"),
-        ("gpus", " gpus"),
-    ];
-    let amounts = amounts.iter().filter_map(|(key, unit)| {
-        let amount = app[*key].as_f64().filter(|it| *it > 0.0)?;
-        Some(format!("{amount}{unit}"))
-    });
-    let failure = &app["lastTaskFailure"];
-    let failure = match text(failure, "message") {
-        "" => String::new(),
-        message => format!(
-            "{message}, {} ago, on {}",
-            format_age(text(failure, "timestamp")),
-            text(failure, "host")
-        ),
-    };
-    let versions = app["versions"].as_array().into_iter().flatten();
-    let versions = versions.filter_map(Value::as_str).take(5);
-    let deployments = elements(&app, "deployments")
-        .iter()
-        .map(|it| text(it, "id"));
-    let strings = |key| elements(&app, key).iter().filter_map(Value::as_str);
-    let balancers = match strings("balancers").collect::<Vec<_>>().join(" ") {
-        none if none.is_empty() && app["balancers"].is_array() && has_group(&app) => {
-            "none routes to it".to_owned()
+        let mut result = json_with_task_health(&app);
+        result["state"] = state.into();
+        result["versions"] = json!(versions);
+        if let Some(routing) = &routing {
+            routing.add_to(&mut result);
         }
-        names => names,
+        if definition.autoscale.is_some() {
+            result["autoscale_status"] = autoscaling.json;
+        }
+        return Ok(output::print_line(format_args!("{result:#}"))?);
+    }
+    let running = app.counts().tasks_running;
+    let resources = output::format_resources(
+        definition.cpus,
+        definition.mem,
+        definition.disk,
+        definition.gpus,
+    );
+    let labels = definition.labels.iter();
+    let labels = labels.map(|(name, value)| format!("{name}={value}"));
+    let service_ports = definition.service_ports().filter(|_| !app.is_pod());
+    let wants_balancers = definition.labels.contains_key("HAPROXY_GROUP");
+    let balancers = match routing.as_ref().map(|routing| &routing.balancers[..]) {
+        Some([]) if wants_balancers => "none routes to it".to_owned(),
+        names => names.unwrap_or_default().join(" "),
     };
+    let deployments = app.deployments().iter().map(|deployment| &deployment.id);
     let mut fields = vec![
-        ("service", id),
-        ("state", text(&app, "state").to_owned()),
+        ("service", id.to_owned()),
+        ("state", state.to_owned()),
         (
             "instances",
-            format!(
-                "{} of {} running",
-                u64_field(&app, "tasksRunning"),
-                u64_field(&app, "instances")
-            ),
+            format!("{running} of {} running", definition.instances),
         ),
-        ("autoscaling", autoscaling_summary(&app["autoscale_status"])),
-        ("autoscaled", last_decision(&app["autoscale_status"])),
+        ("autoscaling", autoscaling_summary(&autoscaling)),
+        ("autoscaled", last_decision(&autoscaling)),
         ("health", health_summary(&app)),
         ("image/command", image_or_command(&app)),
-        ("resources", amounts.collect::<Vec<_>>().join(", ")),
-        ("labels", labels.collect::<Vec<_>>().join(" ")),
-        ("service ports", service_ports(&app)),
+        ("resources", resources),
+        ("labels", join(labels, " ")),
+        ("service ports", join(service_ports, " ")),
         ("balancers", balancers),
-        ("last failure", failure),
-        ("deployment", deployments.collect::<Vec<_>>().join(" ")),
-        ("version", text(&app, "version").to_owned()),
-        ("versions", versions.collect::<Vec<_>>().join(" ")),
+        ("last failure", last_failure(&app)),
+        ("deployment", join(deployments, " ")),
+        ("version", format_version(definition.version)),
+        ("versions", join(versions.iter().take(5), " ")),
     ];
-    fields.extend(strings("route_errors").map(|it| ("route error", it.to_owned())));
-    let containers = elements(&app["pod"], "containers").iter();
-    fields.extend(containers.map(|it| ("container", describe_container(it))));
+    let route_errors = routing.unwrap_or_default().route_errors.into_iter();
+    fields.extend(route_errors.map(|error| ("route error", error)));
+    let containers = definition.pod_containers().iter();
+    fields.extend(containers.map(|container| ("container", describe_container(container))));
     output::print_fields(&fields)?;
-    let tasks = elements(&app, "tasks").iter();
-    let tasks: Vec<Value> = tasks.flat_map(task_rows).collect();
+    let tasks = app.tasks().iter();
+    let tasks: Vec<TaskRow> = tasks.flat_map(|task| task_rows(&app, task)).collect();
     if !tasks.is_empty() {
         output::print_line(format_args!(""))?;
-        output::print_table(context, &tasks, TASK_COLUMNS)?;
+        output::print_text_table(&tasks, &task_columns())?;
     }
     Ok(())
 }
 
-fn autoscaling_summary(status: &Value) -> String {
-    match text(status, "reason") {
-        "" => String::new(),
-        reason => format!("{} to {} instances; {reason}", status["min"], status["max"]),
+/// Returns the scheduler's JSON, with `health` and `in_grace_period` added to each task.
+fn json_with_task_health(app: &Service) -> Value {
+    let mut result = app.json.clone();
+    let tasks = app.tasks().iter().enumerate().map(|(index, task)| {
+        let mut row = app.json["tasks"][index].clone();
+        row["health"] = instance::health(app, task).into();
+        row["in_grace_period"] = instance::is_in_grace_period(app, task, time_format::now()).into();
+        row
+    });
+    result["tasks"] = tasks.collect();
+    result
+}
+
+fn last_failure(app: &AppJson) -> String {
+    match &app.last_task_failure {
+        Some(failure) if !failure.message.is_empty() => {
+            let age = output::format_timestamp_age(Some(failure.timestamp));
+            format!("{}, {age} ago, on {}", failure.message, failure.host)
+        }
+        _ => String::new(),
     }
 }
 
-fn last_decision(status: &Value) -> String {
-    let last = elements(status, "decisions").last();
-    last.map_or_else(String::new, |it| {
-        let age = output::format_age(it["at"].as_f64());
-        format!("from {} to {}, {age} ago", it["from"], it["to"])
+fn autoscaling_summary(status: &AutoscaleStatusJson) -> String {
+    match &*status.reason {
+        "" => String::new(),
+        reason => format!("{} to {} instances; {reason}", status.min, status.max),
+    }
+}
+
+fn last_decision(status: &AutoscaleStatusJson) -> String {
+    status.decisions.last().map_or_else(String::new, |last| {
+        let age = output::format_age(Some(last.at));
+        format!("from {} to {}, {age} ago", last.from, last.to)
     })
 }
 
 /// Describes a container of a pod: its name, image and command.
-fn describe_container(container: &Value) -> String {
-    let command = &container["exec"]["command"];
-    let mut words = vec![text(&container["image"], "id"), text(command, "shell")];
-    words.extend(elements(command, "argv").iter().filter_map(Value::as_str));
-    words.retain(|it| !it.is_empty());
-    format!("{}: {}", text(container, "name"), words.join(" "))
+fn describe_container(container: &PodContainerSummary) -> String {
+    let command = &container.exec.command;
+    let mut words = vec![&container.image.id, &command.shell];
+    words.extend(&command.argv);
+    words.retain(|word| !word.is_empty());
+    format!("{}: {}", container.name, join(words, " "))
 }
 
 /// Returns the table rows of an instance: its task, or one task for each container of a pod.
-fn task_rows(instance: &Value) -> Vec<Value> {
-    let container_row = |container: &Value| {
-        let mut row = instance.clone();
-        let ports = container["ports"].as_object().into_iter().flatten();
-        row["id"] = container["id"].clone();
-        row["state"] = container["state"].clone();
-        row["ports"] = ports.map(|it| it.1.clone()).collect();
-        row["health"] = match container["healthy"].as_bool() {
-            Some(true) => "healthy".into(),
-            Some(false) => "unhealthy".into(),
-            None => Value::Null,
-        };
-        row
-    };
-    match elements(instance, "containers") {
-        [] => vec![instance.clone()],
-        containers => containers.iter().map(container_row).collect(),
+fn task_rows<'a>(app: &AppJson, instance: &'a TaskJson<'a>) -> Vec<TaskRow<'a>> {
+    let is_starting = instance::is_in_grace_period(app, instance, time_format::now());
+    let starting = is_starting.then_some("starting (grace period)");
+    if instance.containers.is_empty() {
+        return vec![TaskRow {
+            instance,
+            id: &instance.id,
+            state: &instance.state,
+            ports: instance.ports.to_vec(),
+            health: starting.unwrap_or(instance::health(app, instance)),
+        }];
     }
-}
-
-/// Returns whether an app asks for a group of load balancers.
-fn has_group(app: &Value) -> bool {
-    app["labels"]["HAPROXY_GROUP"].is_string()
-}
-
-/// Lists the ports at which load balancers offer an app.
-fn service_ports(app: &Value) -> String {
-    if definition::is_pod(app) {
-        return String::new();
-    }
-    let defined = elements(app, "portDefinitions").iter();
-    let mapped = elements(&app["container"], "portMappings").iter();
-    let ports = defined.map(|it| &it["port"]);
-    let ports = ports.chain(mapped.map(|it| &it["servicePort"]));
-    let ports = ports.filter_map(Value::as_u64).map(|it| it.to_string());
-    ports.collect::<Vec<_>>().join(" ")
+    let rows = instance.containers.iter().map(|container| TaskRow {
+        instance,
+        id: &container.id,
+        state: &container.state,
+        ports: container.ports.values().copied().collect(),
+        health: match container.healthy {
+            Some(true) => "healthy",
+            Some(false) => "unhealthy",
+            None => starting.unwrap_or_default(),
+        },
+    });
+    rows.collect()
 }
 
 /// Formats the steps of a deployment plan from a dry run.
-pub(super) fn format_plan(plan: &Value) -> Vec<String> {
+pub(super) fn format_plan(plan: &PlanJson) -> Vec<String> {
     let mut lines = vec!["plan:".to_owned()];
-    for (step, number) in elements(plan, "steps").iter().zip(1..) {
-        let actions = elements(step, "actions").iter();
-        lines.extend(actions.map(|it| format!("  {number}. {}", format_action(it))));
+    for (step, number) in plan.steps.iter().zip(1..) {
+        let actions = step.actions.iter().map(format_action);
+        lines.extend(actions.map(|action| format!("  {number}. {action}")));
     }
     if lines.len() == 1 {
         lines.push("  no instance is started or stopped".to_owned());
@@ -316,84 +304,76 @@ pub(super) fn format_plan(plan: &Value) -> Vec<String> {
 }
 
 /// Formats an action of a deployment, such as `restart /shop/web`.
-pub(super) fn format_action(action: &Value) -> String {
-    let (verb, id) = deployments::parse_action(action);
-    format!("{verb} {id}")
+pub(super) fn format_action(action: &ActionJson) -> String {
+    let verb = match action.kind() {
+        Some(ActionKind::Start) => "create",
+        Some(ActionKind::Scale) => "scale",
+        Some(ActionKind::Restart) => "restart",
+        Some(ActionKind::Stop) => "stop",
+        None => &action.action,
+    };
+    format!("{verb} {}", action.service())
 }
 
 /// Explains why a service has fewer instances than desired.
-pub(super) async fn explain(context: &Context, client: &MarathonClient, app: &Value) -> Result<()> {
-    let id = text(app, "id");
-    let queue_entry = fetch_launch_queue(client).await?.remove(id);
+pub(super) async fn explain(
+    context: &Context,
+    client: &MarathonClient,
+    app: &Service,
+) -> Result<()> {
+    let queue_entry = client.fetch_launch_queue().await?.remove(app.id());
     if context.json {
-        let result =
-            json!({ "id": id, "waiting": queue_entry, "last_failure": app["lastTaskFailure"] });
+        let failure = &app.json["lastTaskFailure"];
+        let result = json!({ "id": app.id(), "waiting": queue_entry, "last_failure": failure });
         return Ok(output::print_line(format_args!("{result:#}"))?);
     }
-    Ok(output::print_lines(&format_explanation(
-        app,
-        queue_entry.as_ref(),
-    ))?)
+    let lines = format_explanation(app, queue_entry.as_deref());
+    Ok(output::print_lines(&lines)?)
 }
 
-fn format_explanation(app: &Value, queue_entry: Option<&Value>) -> Vec<String> {
-    let id = text(app, "id");
-    let (running, desired) = (u64_field(app, "tasksRunning"), u64_field(app, "instances"));
-    let instances = output::format_count(desired, "instance");
+fn format_explanation(app: &AppJson, queue_entry: Option<&QueueItemJson>) -> Vec<String> {
+    let (id, running) = (app.id(), app.counts().tasks_running);
+    let instances = output::format_count(app.definition.instances, "instance");
     let mut lines = vec![format!("{id}: {running} of {instances} running")];
     if let Some(queue_entry) = queue_entry {
-        lines.push(format!(
-            "{} waiting to launch",
-            u64_field(queue_entry, "count")
-        ));
-        lines.extend(
-            launch_obstacles(id, queue_entry)
-                .iter()
-                .map(|it| format!("  {it}")),
-        );
+        lines.push(format!("{} waiting to launch", queue_entry.count));
+        let obstacles = launch_obstacles(id, queue_entry);
+        lines.extend(obstacles.iter().map(|obstacle| format!("  {obstacle}")));
     }
-    let deployments = app["deployments"].as_array().into_iter().flatten();
-    for deployment in deployments {
-        lines.push(format!(
-            "deployment {} is in progress",
-            text(deployment, "id")
-        ));
+    for deployment in app.deployments() {
+        lines.push(format!("deployment {} is in progress", deployment.id));
     }
-    if let Some(message) = app["lastTaskFailure"]["message"].as_str() {
-        let failure_age = format_age(text(&app["lastTaskFailure"], "timestamp"));
-        lines.push(format!("last failure ({failure_age} ago): {message}"));
+    if let Some(failure) = &app.last_task_failure {
+        let age = output::format_timestamp_age(Some(failure.timestamp));
+        lines.push(format!("last failure ({age} ago): {}", failure.message));
     }
     lines
 }
 
 /// Returns the reasons why the instances in a launch queue entry have not been launched.
-pub(super) fn launch_obstacles(id: &str, queue_entry: &Value) -> Vec<String> {
+pub(super) fn launch_obstacles(id: &str, queue_entry: &QueueItemJson) -> Vec<String> {
     let mut lines = Vec::new();
-    match u64_field(&queue_entry["delay"], "timeLeftSeconds") {
-        0 => {}
+    match queue_entry.delay.time_left_seconds {
+        ..=0 => {}
         seconds_left => lines.push(format!(
             "restart backoff (crash loop), {seconds_left} s remaining; run `tepui service \
                  logs {id}` for the cause"
         )),
     }
-    if let Some(obstacle) = queue_entry["obstacle"].as_str() {
+    if let Some(obstacle) = &queue_entry.obstacle {
         lines.push(obstacle.to_string());
     }
-    let offers = &queue_entry["processedOffersSummary"];
-    let declined = offers["rejectSummaryLaunchAttempt"].as_array();
-    let declined = declined.into_iter().flatten();
-    for step in declined.filter(|it| u64_field(it, "declined") > 0) {
-        let (count, total) = (
-            u64_field(step, "declined"),
-            u64_field(offers, "processedOffersCount"),
-        );
+    let offers = &queue_entry.processed_offers_summary;
+    let steps = offers.reject_summary_launch_attempt.iter();
+    for step in steps.filter(|step| step.declined > 0) {
+        let (count, total) = (step.declined, offers.processed_offers_count);
         lines.push(format!(
             "{count} of {} declined: {}",
             output::format_count(total, "offer"),
-            describe_decline_reason(text(step, "reason"))
+            describe_decline_reason(&step.reason)
         ));
     }
-    if u64_field(offers, "processedOffersCount") == 0 {
+    if offers.processed_offers_count == 0 {
         lines.push("no offers received yet; run `tepui explain` for the reason".to_owned());
     }
     lines
@@ -402,6 +382,7 @@ pub(super) fn launch_obstacles(id: &str, queue_entry: &Value) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::response::decode;
 
     #[test]
     fn service_states_match_marathon() {
@@ -416,7 +397,9 @@ mod tests {
             (app(2, 1, json!([{"id": "x"}])), Some(&waiting), "waiting"),
             (app(2, 1, json!([])), Some(&delayed), "delayed"),
         ] {
-            assert_eq!(service_state(&app, item), expected, "{app}");
+            let item = item.map(|json| decode(json).unwrap());
+            let state = service_state(&decode(&app).unwrap(), item.as_ref());
+            assert_eq!(state, expected, "{app}");
         }
     }
 
@@ -427,7 +410,7 @@ mod tests {
             "processedOffersSummary": {"processedOffersCount": 4, "rejectSummaryLaunchAttempt": [
                 {"reason": "InsufficientCpus", "declined": 3, "processed": 4},
                 {"reason": "InsufficientMemory", "declined": 0, "processed": 1}]}});
-        let lines = format_explanation(&app, Some(&item));
+        let lines = format_explanation(&decode(&app).unwrap(), Some(&decode(&item).unwrap()));
         let expected = [
             "/web: 0 of 2 instances running",
             "2 waiting to launch",

@@ -10,7 +10,7 @@ use std::{
     process::ExitCode,
     time::{Duration, Instant},
 };
-use tepui_operator_api::{Api, list, text};
+use tepui_operator_api::Api;
 use tokio::net::TcpListener;
 
 const SERVICE_ID: &str = "/hello";
@@ -69,11 +69,14 @@ pub(crate) async fn run(
     client.request("POST", "/v2/apps", &[], &app).await?;
     let app = loop {
         let app = client.fetch_app(SERVICE_ID).await?;
-        if app["tasksHealthy"] == INSTANCES {
+        if app.counts().tasks_healthy == INSTANCES {
             break app;
         }
         if started.elapsed() > HEALTHY_TIMEOUT {
-            let failure = app["lastTaskFailure"]["message"].as_str();
+            let failure = app
+                .last_task_failure
+                .as_ref()
+                .map(|failure| &*failure.message);
             bail!(
                 "timed out waiting for the demo service to become healthy: {}",
                 failure.unwrap_or("no task failure was reported")
@@ -81,9 +84,9 @@ pub(crate) async fn run(
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     };
-    for task in list(app, "tasks")? {
-        let port = &task["ports"][0];
-        try_println!("    http://127.0.0.1:{port}  {}", text(&task, "id"));
+    for task in app.tasks() {
+        let port = task.ports.first().copied().unwrap_or_default();
+        try_println!("    http://127.0.0.1:{port}  {}", task.id);
     }
     let seconds = started.elapsed().as_secs_f64();
     try_println!(

@@ -1,8 +1,8 @@
 //! The logs of a service's instances.
 
 use super::{
-    client::MarathonClient,
-    instance::{self, elements},
+    client::{MarathonClient, Service},
+    instance,
 };
 use crate::{
     Context,
@@ -39,10 +39,10 @@ pub(super) struct InstanceSelection {
 
 impl InstanceSelection {
     /// Returns the tasks to print of the instances that `tasks` belong to.
-    fn select_containers(&self, app: &Value, tasks: &[&str]) -> Result<Vec<String>> {
+    fn select_containers(&self, app: &Service, tasks: &[&str]) -> Result<Vec<String>> {
         let mut names = instance::container_names(app);
         if let Some(name) = self.container.as_deref() {
-            let id = text(app, "id");
+            let id = app.id();
             ensure!(
                 !names.is_empty(),
                 FailureKind::Usage.error(format!("{id} is not a pod; omit --container"))
@@ -68,17 +68,21 @@ impl InstanceSelection {
 /// Prints the logs of the selected instances of `app`.
 pub(super) async fn print(
     context: &Context,
-    app: &Value,
+    app: &Service,
     instances: &InstanceSelection,
     selection: &LogSelection,
 ) -> Result<ExitCode> {
-    let id = text(app, "id");
-    let mut tasks: Vec<&Value> = elements(app, "tasks").iter().collect();
-    tasks.sort_by_key(|it| std::cmp::Reverse((instance::is_running(it), text(it, "stagedAt"))));
-    let tasks: Vec<&str> = tasks.iter().map(|it| text(it, "id")).collect();
+    let id = app.id();
+    let mut tasks: Vec<_> = app.tasks().iter().collect();
+    tasks.sort_by_key(|task| std::cmp::Reverse((instance::is_running(task), task.staged_at)));
+    let tasks: Vec<&str> = tasks.iter().map(|task| task.id.as_str()).collect();
     let mut failing = instance::failing_task_ids(app);
     if failing.is_empty() && instances.failed {
-        failing.extend(app["lastTaskFailure"]["taskId"].as_str());
+        failing.extend(
+            app.last_task_failure
+                .iter()
+                .map(|failure| &*failure.task_id),
+        );
     }
     let is_failing = !failing.is_empty() && !instances.all;
     let selected = if instances.failed || is_failing {

@@ -12,7 +12,7 @@ pub(crate) mod diff;
 mod display;
 mod endpoints;
 pub(crate) mod hello;
-mod instance;
+pub(crate) mod instance;
 pub(crate) mod logs;
 mod progress;
 mod rollback;

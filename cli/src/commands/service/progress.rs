@@ -1,18 +1,13 @@
 //! Decides from successive snapshots of a service whether its deployment has succeeded or failed.
 //!
 //! The API lists only deployments in progress, so the outcome is derived from the service itself.
-//! Versions are timestamps of one format, and are compared as strings.
 
-use super::{
-    deployments::parse_action,
-    instance::{self, elements, launch_id},
-};
-use serde_json::Value;
+use super::instance::{self, launch_id};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
-use tepui_operator_api::text;
+use tepui_marathon::responses::{ActionKind, AppJson, DeploymentJson, TaskJson, Version};
 
 /// Failures of one instance that make a crash loop.
 const CRASH_LOOP_FAILURES: usize = 3;
@@ -38,7 +33,7 @@ pub(super) enum Verdict {
 pub(super) struct Release {
     /// The deployment's ID, or empty to wait for whatever the services are doing.
     pub(super) id: String,
-    pub(super) version: String,
+    pub(super) version: Option<Version>,
     /// Whether it rolls back another deployment. A rollback keeps the surviving old instances, and
     /// is never rolled back itself.
     pub(super) is_rollback: bool,
@@ -50,7 +45,7 @@ pub(super) struct ServiceProgress {
     /// Whether the release is expected to delete the service.
     is_deleted: bool,
     /// The version that the service should reach.
-    version: Option<String>,
+    version: Option<Version>,
     /// Whether the deployment replaces all instances.
     is_restart: bool,
     /// The latest task of each new instance, and when it was first seen running.
@@ -82,8 +77,8 @@ impl ServiceProgress {
     pub(super) fn observe(
         &mut self,
         release: &Release,
-        deployment: Option<&Value>,
-        app: Option<&Value>,
+        deployment: Option<&DeploymentJson>,
+        app: Option<&AppJson>,
         now: Duration,
     ) -> Verdict {
         let Some(app) = app else {
@@ -93,66 +88,67 @@ impl ServiceProgress {
                 (None, false) => Verdict::Replaced,
             };
         };
-        let current = text(app, "version");
-        let version = self.version.get_or_insert_with(|| match &*release.version {
-            "" => current.to_owned(),
-            version => version.min(current).to_owned(),
-        });
-        let version = version.clone();
+        let current = app.definition.version.unwrap_or_default();
+        let released = release.version.unwrap_or(current);
+        let version = *self.version.get_or_insert(released.min(current));
         let is_queued = self.read_steps(release, deployment, app);
         if !is_queued {
-            self.record_tasks(app, &version, now);
+            self.record_tasks(app, version, now);
         }
         if current != version || self.is_deleted {
             return deployment.map_or(Verdict::Replaced, |_| Verdict::Pending);
         }
-        let old = self.summarize(app, &version);
-        let is_deploying = deployment.is_some() || !elements(app, "deployments").is_empty();
-        let strategy = &app["upgradeStrategy"];
+        let old = self.summarize(app, version);
+        let is_deploying = deployment.is_some() || !app.deployments().is_empty();
+        let strategy = &app.definition.upgrade_strategy;
         let can_roll_back = is_deploying && !release.is_rollback;
-        self.has_deadline = can_roll_back && strategy["deadlineSeconds"].is_number();
-        let will_roll_back =
-            self.has_deadline || can_roll_back && strategy["maxFailures"].is_number();
+        self.has_deadline = can_roll_back && strategy.deadline_seconds.is_some();
+        let will_roll_back = self.has_deadline || can_roll_back && strategy.max_failures.is_some();
         let desired = desired_instances(app);
         let is_complete = self.ready >= desired && old == 0;
-        let is_stable = is_complete && self.is_stable(release, app, &version, now);
+        let is_stable = is_complete && self.is_stable(release, app, version, now);
         match () {
             () if is_stable && !is_deploying => Verdict::Done,
             () if self.is_crash_loop(desired) && !will_roll_back => Verdict::Failing,
             () if is_deploying || is_complete => Verdict::Pending,
             () if old > 0 => Verdict::Canceled,
             () if !self.failures.is_empty() => Verdict::Failing,
-            () if version == release.version => Verdict::Canceled,
+            () if Some(version) == release.version => Verdict::Canceled,
             () => Verdict::Pending,
         }
     }
 
     /// Notes whether the deployment restarts the service. Returns whether the service's turn has
     /// not come yet.
-    fn read_steps(&mut self, release: &Release, deployment: Option<&Value>, app: &Value) -> bool {
+    fn read_steps(
+        &mut self,
+        release: &Release,
+        deployment: Option<&DeploymentJson>,
+        app: &AppJson,
+    ) -> bool {
         let Some(deployment) = deployment else {
             return false;
         };
-        let current = deployment["currentStep"].as_u64().unwrap_or_default();
         let mut is_queued = false;
-        for (step, number) in elements(deployment, "steps").iter().zip(1..) {
-            let actions = elements(step, "actions").iter();
-            for (verb, _) in actions.map(parse_action).filter(|it| app["id"] == it.1) {
-                self.is_restart |= verb == "restart" && !release.is_rollback;
-                is_queued |= number > current;
+        for (step, number) in deployment.steps.iter().zip(1..) {
+            let actions = step.actions.iter();
+            for action in actions.filter(|action| action.service() == app.id()) {
+                self.is_restart |=
+                    action.kind() == Some(ActionKind::Restart) && !release.is_rollback;
+                is_queued |= number > deployment.current_step;
             }
         }
         is_queued
     }
 
     /// Records the new tasks and their failures.
-    fn record_tasks(&mut self, app: &Value, version: &str, now: Duration) {
-        for task in elements(app, "tasks") {
-            let id = text(task, "id");
+    fn record_tasks(&mut self, app: &AppJson, version: Version, now: Duration) {
+        for task in app.tasks() {
+            let id = task.id.as_str();
             // A task that has ended is listed without its version.
             if instance::has_crashed(task) {
                 self.record_failure(id, "");
-            } else if text(task, "version") == version {
+            } else if task.version == Some(version) {
                 let instance = instance::instance_id(id).to_owned();
                 let before = self.tasks.remove(&instance);
                 let (same, earlier) = match before {
@@ -166,9 +162,10 @@ impl ServiceProgress {
                 self.tasks.insert(instance, (id.to_owned(), since));
             }
         }
-        let failure = &app["lastTaskFailure"];
-        if text(failure, "version") == version {
-            self.record_failure(text(failure, "taskId"), text(failure, "message"));
+        if let Some(failure) = &app.last_task_failure
+            && failure.version == version
+        {
+            self.record_failure(&failure.task_id, &failure.message);
         }
     }
 
@@ -183,15 +180,15 @@ impl ServiceProgress {
 
     /// Counts the instances and updates the summary. Returns the number of old instances that the
     /// deployment has yet to stop.
-    fn summarize(&mut self, app: &Value, version: &str) -> usize {
-        let tasks = elements(app, "tasks").iter();
-        let (old, new): (Vec<&Value>, Vec<&Value>) = tasks
+    fn summarize(&mut self, app: &AppJson, version: Version) -> usize {
+        let tasks = app.tasks().iter();
+        let (old, new): (Vec<&TaskJson>, Vec<&TaskJson>) = tasks
             .filter(|it| instance::is_running(it))
-            .partition(|it| self.is_restart && text(it, "version") < version);
+            .partition(|task| self.is_restart && task.version < Some(version));
         self.ready = new.iter().filter(|it| instance::is_ready(app, it)).count();
-        self.unready = new.iter().find_map(|it| {
-            let problem = instance::check_problem(app, it)?;
-            Some((text(it, "id").to_owned(), problem))
+        self.unready = new.iter().find_map(|task| {
+            let problem = instance::check_problem(app, task)?;
+            Some((task.id.clone(), problem))
         });
         let kind = if self.is_restart { "new " } else { "" };
         let desired = desired_instances(app);
@@ -216,41 +213,45 @@ impl ServiceProgress {
 
     /// Returns whether there is evidence that the definition works: checks that pass, an instance
     /// from before the release, or instances that have kept running.
-    fn is_stable(&self, release: &Release, app: &Value, version: &str, now: Duration) -> bool {
-        let mut tasks = elements(app, "tasks").iter();
-        let is_proven = version != release.version
-            || tasks.any(|it| instance::is_running(it) && text(it, "version") < version);
-        let has_checks = ["healthChecks", "readinessChecks"].map(|it| elements(app, it).len());
-        if has_checks != [0, 0] || is_proven && self.failures.is_empty() {
+    fn is_stable(&self, release: &Release, app: &AppJson, version: Version, now: Duration) -> bool {
+        let mut tasks = app.tasks().iter();
+        let is_proven = Some(version) != release.version
+            || tasks.any(|task| instance::is_running(task) && task.version < Some(version));
+        let readiness_checks = app
+            .definition
+            .readiness_checks
+            .as_deref()
+            .unwrap_or_default();
+        let has_checks = !app.definition.health_checks.is_empty() || !readiness_checks.is_empty();
+        if has_checks || is_proven && self.failures.is_empty() {
             return true;
         }
-        let min_ready = app["upgradeStrategy"]["minReadySeconds"].as_u64();
+        let min_ready = app.definition.upgrade_strategy.min_ready_seconds;
         let min_ready = min_ready.map_or(DEFAULT_MIN_READY, Duration::from_secs);
-        let tasks = elements(app, "tasks").iter();
-        let seen = tasks.filter_map(|it| self.tasks.get(instance::instance_id(text(it, "id"))));
+        let tasks = app.tasks().iter();
+        let seen = tasks.filter_map(|task| self.tasks.get(instance::instance_id(&task.id)));
         seen.filter_map(|(_, since)| *since)
             .all(|since| now.saturating_sub(since) >= min_ready)
     }
 }
 
 /// Returns the number of instances to wait for. For a daemon service it depends on the agents.
-fn desired_instances(app: &Value) -> usize {
-    match app["daemon"] == true {
-        true => {
-            let tasks = elements(app, "tasks").iter();
-            let count = tasks.filter(|it| it["state"] != "TASK_KILLED").count();
-            count.max(usize::from(
-                app["lastTaskFailure"]["version"] == app["version"],
-            ))
-        }
-        false => usize::try_from(app["instances"].as_u64().unwrap_or(0)).unwrap_or(usize::MAX),
+fn desired_instances(app: &AppJson) -> usize {
+    if !app.definition.daemon {
+        return app.definition.instances as usize;
     }
+    let tasks = app.tasks().iter();
+    let count = tasks.filter(|task| task.state != "TASK_KILLED").count();
+    let failure = app.last_task_failure.as_ref();
+    let has_failed = failure.is_some_and(|failure| Some(failure.version) == app.definition.version);
+    count.max(usize::from(has_failed))
 }
 
 #[cfg(test)]
 mod tests {
     use super::{Verdict::*, *};
-    use serde_json::json;
+    use crate::response::{decode, version};
+    use serde_json::{Value, json};
 
     /// Follows a release of version 2 of `/web`, with one snapshot per second.
     struct Scenario {
@@ -263,7 +264,7 @@ mod tests {
         fn new(strategy: Value) -> Scenario {
             Scenario {
                 progress: ServiceProgress::new(false),
-                app: json!({"id": "/web", "version": "2", "instances": 1, "upgradeStrategy": strategy}),
+                app: json!({"id": "/web", "version": version(2), "instances": 1, "upgradeStrategy": strategy}),
                 seconds: 0,
             }
         }
@@ -274,20 +275,22 @@ mod tests {
             let tasks = tasks.iter().map(|it| {
                 let words: Vec<&str> = it.split(' ').collect();
                 json!({"id": words[0].replace('.', "._app."), "state": format!("TASK_{}", words[1]),
-                    "version": words.get(2)})
+                    "version": words.get(2).map(|number| version(number.parse().unwrap()))})
             });
             self.app["tasks"] = tasks.collect();
             let deployment = action.map(|it| {
                 json!({"currentStep": 1, "steps": [{"actions": [{"app": "/web", "action": it}]}]})
             });
             let release = Release {
-                version: "2".into(),
+                version: Some(version(2)),
                 ..Release::default()
             };
             self.seconds += 1;
             let now = Duration::from_secs(self.seconds);
+            let deployment = deployment.map(|json| decode(&json).unwrap());
+            let app = decode(&self.app).unwrap();
             self.progress
-                .observe(&release, deployment.as_ref(), Some(&self.app), now)
+                .observe(&release, deployment.as_ref(), Some(&app), now)
         }
     }
 
@@ -343,7 +346,7 @@ mod tests {
             let verdicts = [1, 2, 3]
                 .map(|it| scenario.observe(RESTART, &["a.1 RUNNING 1", &format!("b.{it} FAILED")]));
             assert_eq!(verdicts, [Pending, Pending, expected]);
-            scenario.app["version"] = "3".into();
+            scenario.app["version"] = json!(version(3));
             assert_eq!(scenario.observe(None, &["a.1 RUNNING 1"]), Replaced);
         }
     }

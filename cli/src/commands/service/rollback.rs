@@ -3,9 +3,8 @@
 use super::{
     DeploymentOptions, app_path,
     apply::DEFINITIONS_PATH,
-    client::MarathonClient,
-    definition, deployments,
-    instance::{self, elements},
+    client::{MarathonClient, Service},
+    definition, deployments, instance,
     wait::{self, Targets},
 };
 use crate::{
@@ -20,6 +19,7 @@ use crate::{
 use anyhow::Result;
 use serde_json::{Value, json};
 use std::time::Duration;
+use tepui_marathon::responses::Version;
 use tepui_operator_api::text;
 
 /// A rollback must not stall on the event history while no master leads.
@@ -35,9 +35,9 @@ pub(super) async fn run(
     options: &DeploymentOptions,
 ) -> Result<()> {
     let app = client.fetch_app(service).await?;
-    let (id, current) = (text(&app, "id"), text(&app, "version"));
-    let versions = client.fetch_versions(&app).await?;
-    let earlier: Vec<&String> = versions.iter().filter(|it| it.as_str() < current).collect();
+    let (id, current) = (app.id(), app.definition.version.unwrap_or_default());
+    let mut earlier = client.fetch_versions(&app).await?;
+    earlier.retain(|version| *version < current);
     let mut deployments = client.fetch_deployments().await?;
     deployments.retain(|it| deployments::affected_services(it).contains(&id));
     let is_explicit = version.is_some();
@@ -50,8 +50,10 @@ pub(super) async fn run(
     };
     let mut subject = format!("{id} to version {version}");
     if let [deployment] = deployments.as_slice()
-        && deployment["version"] == current
-        && earlier.first() == Some(&&version)
+        && deployment.version == current
+        && earlier
+            .first()
+            .is_some_and(|previous| previous.to_string() == version)
     {
         let mut others = deployments::affected_services(deployment);
         others.retain(|it| *it != id);
@@ -72,7 +74,7 @@ pub(super) async fn run(
         .iter()
         .all(|it| deployments::affected_services(it) == [id]);
     let force = (options.force || is_alone).to_string();
-    let (path, body) = if definition::is_pod(&app) {
+    let (path, body) = if app.is_pod() {
         let pod = definition::without_status_fields(&client.fetch_version(&app, &version).await?);
         (DEFINITIONS_PATH.to_owned(), json!([pod]))
     } else {
@@ -115,29 +117,29 @@ async fn failed_versions(context: &Context, id: &str) -> Vec<String> {
 /// known to have failed.
 async fn last_working_version(
     client: &MarathonClient,
-    app: &Value,
-    earlier: &[&String],
+    app: &Service,
+    earlier: &[Version],
     failed: &[String],
     is_deploying: bool,
 ) -> Result<String> {
-    let id = text(app, "id");
-    let tasks = elements(app, "tasks").iter();
+    let id = app.id();
+    let tasks = app.tasks().iter();
     let ready = tasks.filter(|it| instance::is_ready(app, it));
-    let oldest = match ready.filter_map(|it| it["version"].as_str()).min() {
+    let oldest = match ready.filter_map(|task| task.version).min() {
         Some(version) => client.fetch_version(app, version).await.ok(),
         None => None,
     };
-    let current = restored_fields(app);
+    let current = restored_fields(&app.json);
     for (index, version) in earlier.iter().enumerate() {
         let candidate = client.fetch_version(app, version).await?;
-        let has_failed = failed.contains(version)
+        let has_failed = failed.contains(&version.to_string())
             || oldest
                 .as_ref()
                 .is_some_and(|it| was_never_completed(&candidate, it));
         // A restart in progress is undone although it does not change the definition.
         let is_different = is_deploying && index == 0 || restored_fields(&candidate) != current;
         if is_different && !has_failed {
-            return Ok((*version).clone());
+            return Ok(version.to_string());
         }
     }
     Err(FailureKind::NotFound.error(format!(

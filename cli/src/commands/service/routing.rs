@@ -36,9 +36,9 @@ pub(crate) async fn fetch(client: &MarathonClient, id: Option<&str>) -> BTreeMap
 
 impl Routing {
     /// Adds the fields `balancers` and `route_errors` to an app.
-    pub(super) fn add_to(self, app: &mut Value) {
-        app["balancers"] = self.balancers.into();
-        app["route_errors"] = self.route_errors.into();
+    pub(super) fn add_to(&self, app: &mut Value) {
+        app["balancers"] = self.balancers.as_slice().into();
+        app["route_errors"] = self.route_errors.as_slice().into();
     }
 
     /// Prints the balancers and the route errors to standard error.

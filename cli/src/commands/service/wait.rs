@@ -2,9 +2,8 @@
 
 use super::{
     DeploymentOptions,
-    client::MarathonClient,
+    client::{MarathonClient, Service},
     definition, display,
-    instance::elements,
     logs::FailureReport,
     progress::{Release, ServiceProgress, Verdict},
     routing,
@@ -13,6 +12,7 @@ use crate::{
     Context,
     exit_code::FailureKind,
     output::{self, try_println},
+    response::decode,
 };
 use anyhow::{Result, anyhow};
 use serde_json::Value;
@@ -20,7 +20,7 @@ use std::{
     collections::BTreeMap,
     time::{Duration, Instant},
 };
-use tepui_operator_api::text;
+use tepui_marathon::responses::{AppJson, DeploymentResultJson};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Interval at which an unchanged state is printed again, with its reason.
@@ -80,18 +80,21 @@ pub(crate) async fn follow(
     targets: Targets,
     response: &mut Value,
 ) -> Result<()> {
-    let id = match text(response, "deploymentId") {
-        "" => text(&response["deployments"][0], "id"),
-        id => id,
-    };
+    let result = decode::<Option<DeploymentResultJson>>(response)?.unwrap_or_default();
+    // The response to creating an app is that app.
+    let created = decode::<Option<AppJson>>(response)?.unwrap_or_default();
+    let id = created
+        .deployments()
+        .first()
+        .map_or(result.deployment_id, |deployment| deployment.id.clone());
     let running = targets.running.into_iter().map(|it| (it, false));
     let deleted = targets.deleted.into_iter().map(|it| (it, true));
     let services = running.chain(deleted);
     let mut watch = Watch {
         client,
         release: Release {
-            id: id.to_owned(),
-            version: text(response, "version").to_owned(),
+            id,
+            version: result.version,
             is_rollback: targets.is_rollback,
         },
         services: services
@@ -188,12 +191,16 @@ impl Watch<'_> {
     /// Takes one snapshot and returns the services that are not done.
     async fn poll(&mut self) -> Result<Vec<(String, Verdict)>> {
         let deployments = self.client.fetch_deployments().await?;
-        let deployment = deployments.iter().find(|it| it["id"] == *self.release.id);
+        let deployment = deployments
+            .iter()
+            .map(|deployment| &deployment.decoded)
+            .find(|deployment| deployment.id == self.release.id);
         let ids: Vec<&str> = self.services.keys().map(String::as_str).collect();
         let apps = self.client.fetch_apps_with_tasks(&ids).await?;
         let now = self.started.elapsed();
         let verdicts = self.services.iter_mut().map(|(id, progress)| {
-            let verdict = progress.observe(&self.release, deployment, apps.get(id), now);
+            let app = apps.get(id).map(|app| &app.decoded);
+            let verdict = progress.observe(&self.release, deployment, app, now);
             (id.clone(), verdict)
         });
         Ok(verdicts.filter(|it| it.1 != Verdict::Done).collect())
@@ -224,7 +231,7 @@ impl Watch<'_> {
             "" => "instances are stopping".to_owned(),
             summary => summary.to_owned(),
         }];
-        let queue = display::fetch_launch_queue(self.client).await;
+        let queue = self.client.fetch_launch_queue().await;
         if let Some(entry) = queue.unwrap_or_default().get(id) {
             parts.extend(display::launch_obstacles(id, entry));
         }
@@ -234,7 +241,7 @@ impl Watch<'_> {
     /// Returns the name of a failure for `--json`, and its message.
     async fn describe(&self, id: &str, verdict: Verdict) -> (&'static str, String) {
         let app = self.client.fetch_app_by_id(id).await.ok();
-        let is_deploying = app.iter().any(|it| !elements(it, "deployments").is_empty());
+        let is_deploying = app.iter().any(|app| !app.deployments().is_empty());
         let remedy = match is_deploying {
             true => format!(
                 "the deployment continues: undo it with `tepui service rollback {id}`, or apply a \
@@ -266,7 +273,7 @@ impl Watch<'_> {
                     ("rolled_back", message)
                 }
                 Some(app) => {
-                    let version = text(&app, "version");
+                    let version = display::format_version(app.definition.version);
                     let message =
                         format!("the deployment of {id} was superseded by version {version}");
                     ("superseded", message)
@@ -276,12 +283,16 @@ impl Watch<'_> {
     }
 
     /// Returns whether a service has the definition that it had before the release.
-    async fn is_rolled_back(&self, app: &Value) -> Result<bool> {
+    async fn is_rolled_back(&self, app: &Service) -> Result<bool> {
         let versions = self.client.fetch_versions(app).await?;
-        let Some(before) = versions.iter().find(|it| **it < self.release.version) else {
+        let Some(before) = versions
+            .iter()
+            .find(|version| Some(**version) < self.release.version)
+        else {
             return Ok(false);
         };
         let before = self.client.fetch_version(app, before).await?;
-        Ok(definition::without_status_fields(&before) == definition::without_status_fields(app))
+        Ok(definition::without_status_fields(&before)
+            == definition::without_status_fields(&app.json))
     }
 }

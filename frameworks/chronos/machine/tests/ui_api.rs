@@ -2,7 +2,10 @@
 
 use crate::support::ChronosHarness;
 use serde_json::{Value, json};
-use tepui_chronos_machine::api::ui_stream::{self, StreamContext};
+use tepui_chronos_machine::api::{
+    types::JobSummary,
+    ui_stream::{self, StreamContext},
+};
 use tepui_framework_machine::Scheduler as _;
 use tepui_model::wire::TaskState::*;
 
@@ -415,4 +418,34 @@ fn imported_child_waits_only_for_its_remaining_parent() {
     assert_eq!(harness.request("PUT /scheduler/job/success/b", None).0, 200);
     harness.launch_pending();
     assert_eq!(harness.tasks_of("c").len(), 1);
+}
+
+#[test]
+fn every_key_of_the_job_summary_is_written() {
+    let mut harness = ChronosHarness::new();
+    let (success, error) = ("2025-01-01T00:00:00.000Z", "2025-01-02T00:00:00.000Z");
+    harness.post_job(json!({
+        "name": "a", "command": "echo", "schedule": HOURLY, "description": "d", "owner": "me@x",
+        "arguments": ["b"], "environmentVariables": [{ "name": "K", "value": "v" }],
+        "container": { "type": "MESOS", "image": "busybox" }, "disabled": true,
+        "cpus": 0.5, "mem": 64, "disk": 8, "gpus": 1,
+        "successCount": 3, "errorCount": 2, "lastSuccess": success, "lastError": error,
+    }));
+    let job = request_json(&mut harness, "GET /v1/scheduler/job/a", None);
+    let job: JobSummary = serde_json::from_value(job).unwrap();
+    assert_eq!(
+        [job.name, job.command, job.description, job.owner],
+        ["a", "echo", "d", "me@x"]
+    );
+    assert_eq!(job.arguments, ["b"]);
+    let variable = &job.environment_variables[0];
+    assert_eq!([&variable.name, &variable.value], ["K", "v"]);
+    assert_eq!(job.container.unwrap().image, "busybox");
+    assert!(job.disabled);
+    assert_eq!(
+        [job.cpus, job.mem, job.disk, job.gpus],
+        [0.5, 64.0, 8.0, 1.0]
+    );
+    assert_eq!((job.success_count, job.error_count), (3, 2));
+    assert_eq!([job.last_success, job.last_error], [success, error]);
 }

@@ -4,7 +4,8 @@
 //! This module does no I/O. [`handle`] looks up the route (`routes`) under `/v1/scheduler` (Chronos
 //! 3.0) or `/scheduler` (Chronos 2.4) and calls the handler in the module for that resource.
 //! Additional endpoints for the web UI are under `/tepui/v1` (`ui_handlers`, [`ui_stream`]), and
-//! Metronome's API, which the DC/OS CLI uses, is under `/metronome/v1` (`metronome`).
+//! Metronome's API, which the DC/OS CLI uses, is under `/metronome/v1` (`metronome`). The response
+//! bodies that the CLI reads too are in [`types`].
 
 mod calendars;
 mod create_update;
@@ -17,6 +18,7 @@ mod response;
 mod routes;
 mod runs;
 mod stats;
+pub mod types;
 mod ui_handlers;
 pub mod ui_stream;
 mod versions;

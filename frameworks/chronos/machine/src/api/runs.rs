@@ -5,18 +5,21 @@ use super::{
     error::ChronosApiError,
     request::{ApiRequest, HandlerResult},
     response,
+    types::{
+        AttemptJson, AttemptStatusJson, OrUnknown, RunJson, RunOutcomeJson, RunStateJson,
+        StartedRunJson, WaitReasonJson,
+    },
     ui_stream::run_status,
 };
 use crate::{
     command::{ChronosCommand, ChronosReply},
-    graph::JobName,
-    runs::{DueTimes, Run, RunCause, RunId, RunOverrides, RunState},
+    runs::{Attempt, DueTimes, Run, RunCause, RunId, RunOutcome, RunOverrides, RunState},
     state::ChronosView,
     urls,
 };
 use http::StatusCode;
 use serde_json::{Map, Value, json};
-use tepui_framework_machine::{Timestamp, storage_quota};
+use tepui_framework_machine::storage_quota;
 
 /// `GET job/{name}/runs`: returns the retained runs, newest first, with the reason why each queued
 /// run is waiting. A due run that the storage quota defers is listed too; it gets its final ID once
@@ -24,11 +27,6 @@ use tepui_framework_machine::{Timestamp, storage_quota};
 pub(super) fn list(request: &ApiRequest<'_>) -> HandlerResult {
     let job = request.job()?;
     let (view, name) = (request.view(), request.path_name());
-    let to_json = |run: &Run| {
-        let mut value = run_to_json(view, &name, run);
-        add_links(&mut value, run, request.snapshot);
-        value
-    };
     let due = job.schedule().and_then(|it| it.next_due());
     let deferred = due
         .filter(|_| view.quota_blocked_jobs.contains(&name))
@@ -38,85 +36,128 @@ pub(super) fn list(request: &ApiRequest<'_>) -> HandlerResult {
                 at,
             };
             let run = Run::new(id, RunCause::Schedule(DueTimes::at(at)), None);
-            let mut value = to_json(&run);
-            value["waitsFor"] =
-                json!({ "kind": "role", "reason": storage_quota::QUOTA_FULL_MESSAGE });
-            value
+            let reason = storage_quota::QUOTA_FULL_MESSAGE.into();
+            let mut listed = run_json(request.snapshot, &run);
+            listed.waits_for = Some(WaitReasonJson::Role { reason });
+            json!(listed)
         });
     let runs = view.state.runs_of(&name).rev();
-    let runs = runs.map(|it| to_json(it));
+    // The conversion to `Value` sorts the keys.
+    let runs = runs.map(|run| json!(run_json(request.snapshot, run)));
     let runs: Vec<Value> = deferred.into_iter().chain(runs).collect();
     Ok(response::ok(&runs).into())
 }
 
-fn run_to_json(view: &ChronosView, job: &JobName, run: &Run) -> Value {
-    // Serializing plain data with string keys cannot fail.
-    let mut value = serde_json::to_value(run).unwrap_or_default();
-    value["status"] = run_status(run).into();
-    if let (Some(object), false) = (value.as_object_mut(), run.given.is_empty()) {
-        object.remove("given");
-        let RunOverrides {
-            arguments,
-            environment_variables,
-        } = &run.given;
-        if let Some(arguments) = arguments {
-            object.insert("arguments".into(), arguments.join(" ").into());
-        }
-        if !environment_variables.is_empty() {
-            let variables = json!(environment_variables);
-            object.insert("environmentVariables".into(), variables);
-        }
+fn run_json<'a>(snapshot: &'a ChronosSnapshot, run: &'a Run) -> RunJson<'a> {
+    let Run {
+        id,
+        cause,
+        flow,
+        given,
+        is_wanted,
+        state,
+        stop,
+        stamp,
+        failures,
+        attempts,
+    } = run;
+    let has_page = snapshot.view.framework_id.is_some() && run.has_started();
+    RunJson {
+        id: id.to_string(),
+        cause: Some(OrUnknown::Known(cause.clone())),
+        state: Some(state_json(*state)),
+        status: run_status(run).into(),
+        waits_for: wait_reason(&snapshot.view, run),
+        attempts: attempts
+            .iter()
+            .map(|attempt| attempt_json(snapshot, attempt))
+            .collect(),
+        exit_status: run.last_attempt().and_then(Attempt::exit_status),
+        flow: flow.to_string(),
+        arguments: given.arguments.as_ref().map(|words| words.join(" ")),
+        environment_variables: given.environment_variables.as_slice().into(),
+        is_wanted: *is_wanted,
+        stop: *stop,
+        stamp: *stamp,
+        failures: *failures,
+        page: has_page.then(|| urls::run_page(&snapshot.settings.webui_url, id)),
     }
-    let exit_status = run.last_attempt().and_then(|it| it.exit_status());
-    if let Some(status) = exit_status {
-        value["exitStatus"] = status.into();
-    }
-    if let RunState::Waiting { until } = run.state {
-        value["waitsFor"] = wait_reason(view, job, run, until);
-    }
-    value
 }
 
-/// Adds the URLs of the run's UI page and of each attempt's stdout and stderr.
-fn add_links(value: &mut Value, run: &Run, snapshot: &ChronosSnapshot) {
+fn state_json(state: RunState) -> RunStateJson {
+    let RunState::Over { at, end } = state else {
+        return RunStateJson::Other(json!(state));
+    };
+    let end = match end {
+        RunOutcome::Skipped(reason) => RunOutcomeJson::Skipped(OrUnknown::Known(reason)),
+        other => RunOutcomeJson::Other(json!(other)),
+    };
+    RunStateJson::Over { at, end }
+}
+
+fn attempt_json<'a>(snapshot: &ChronosSnapshot, attempt: &'a Attempt) -> AttemptJson<'a> {
+    let Attempt {
+        task_id,
+        number,
+        agent_id,
+        hostname,
+        launched_at,
+        started_at,
+        last,
+        last_lines,
+        report,
+        processed,
+    } = attempt;
     let url = &snapshot.settings.webui_url;
     let framework = snapshot.view.framework_id.as_deref();
-    let Some(framework) = framework.filter(|_| run.has_started()) else {
-        return;
-    };
-    value["page"] = urls::run_page(url, &run.id).into();
-    for (number, attempt) in run.attempts.iter().enumerate() {
-        for name in ["stdout", "stderr"] {
-            value["attempts"][number][name] =
-                urls::sandbox_file(url, framework, attempt, name).into();
-        }
+    let link = |file| Some(urls::sandbox_file(url, framework?, attempt, file));
+    AttemptJson {
+        task_id: task_id.into(),
+        hostname: hostname.into(),
+        launched_at: Some(*launched_at),
+        last: last.as_ref().map(|status| AttemptStatusJson {
+            message: status.message.as_str().into(),
+            state: status.state.as_str_name(),
+            since: status.since,
+        }),
+        last_lines: last_lines.into(),
+        number: *number,
+        agent_id,
+        started_at: *started_at,
+        report: *report,
+        processed: *processed,
+        stdout: link("stdout"),
+        stderr: link("stderr"),
     }
 }
 
-/// Returns why a run is waiting, with details. The kind is `attempt` (retry delay), `run` (another
-/// run of the job), `role` (rejected role or storage quota) or `offers`.
-fn wait_reason(view: &ChronosView, job: &JobName, run: &Run, until: Option<Timestamp>) -> Value {
+/// Returns why a run is waiting, or `None` if it is not.
+fn wait_reason<'a>(view: &'a ChronosView, run: &Run) -> Option<WaitReasonJson<'a>> {
+    let RunState::Waiting { until } = run.state else {
+        return None;
+    };
     if let Some(until) = until {
-        return json!({ "kind": "attempt", "until": until });
+        return Some(WaitReasonJson::Attempt { until });
     }
-    let is_exclusive = view.state.jobs.get(job).is_none_or(|it| !it.concurrent);
-    let mut others = view.state.runs_of(job).filter(|it| it.id != run.id);
-    let blocking_run = others.find(|it| !it.is_finished() && (it.has_started() || it.id < run.id));
+    let job = &run.id.job;
+    let is_exclusive = view.state.jobs.get(job).is_none_or(|job| !job.concurrent);
+    let mut others = view.state.runs_of(job).filter(|other| other.id != run.id);
+    let blocking_run =
+        others.find(|other| !other.is_finished() && (other.has_started() || other.id < run.id));
     if let Some(blocking_run) = blocking_run.filter(|_| is_exclusive && !run.has_started()) {
-        return json!({ "kind": "run", "run": blocking_run.id });
+        let run = blocking_run.id.to_string();
+        return Some(WaitReasonJson::Run { run });
     }
     if let Some(reason) = view.blocked_reason(job) {
-        return json!({ "kind": "role", "reason": reason });
+        let reason = reason.into();
+        return Some(WaitReasonJson::Role { reason });
     }
-    match view.demand.last_mismatch(job) {
-        None => json!({ "kind": "offers" }),
-        Some(it) => json!({
-            "kind": "offers",
-            "reason": it.reason.to_string(),
-            "offers": it.offers,
-            "at": it.at,
-        }),
-    }
+    let mismatch = view.demand.last_mismatch(job);
+    Some(WaitReasonJson::Offers {
+        reason: mismatch.as_ref().map(|last| last.reason.as_str().into()),
+        offers: mismatch.as_ref().map(|last| last.offers),
+        at: mismatch.map(|last| last.at),
+    })
 }
 
 /// `POST job/{name}/runs`: runs a job now and returns the run's ID. `arguments` replaces the job's
@@ -130,7 +171,8 @@ pub(super) fn create(request: &ApiRequest<'_>) -> HandlerResult {
         ChronosCommand::StartRun(request.path_name(), overrides),
         |reply| match reply {
             ChronosReply::Queued(run) => {
-                response::json(StatusCode::CREATED, &json!({ "run": run }))
+                let run = run.to_string();
+                response::json(StatusCode::CREATED, &StartedRunJson { run })
             }
             _ => response::no_content(),
         },

@@ -6,6 +6,7 @@ use super::{
     error::ChronosApiError,
     request::{ApiRequest, HandlerResult},
     response,
+    types::{FieldErrorsJson, NextRunsJson, PreviewJson},
     ui_stream::run_status,
     versions,
 };
@@ -70,7 +71,7 @@ pub(super) fn next_runs(request: &ApiRequest<'_>) -> HandlerResult {
         request.snapshot.now,
         create_update::preview_count(request)?,
     );
-    Ok(response::ok(&json!({ "runs": runs })).into())
+    Ok(response::ok(&NextRunsJson { runs }).into())
 }
 
 fn format_next_runs(job: &Job, now: Timestamp, count: usize) -> Vec<String> {
@@ -228,20 +229,20 @@ pub(super) fn enable(request: &ApiRequest<'_>) -> HandlerResult {
 pub(super) fn preview(request: &ApiRequest<'_>) -> HandlerResult {
     let body = create_update::parse_body(request)?;
     let count = create_update::preview_count(request)?;
-    let preview = match create_update::parse_job(request, &body) {
+    let mut preview = PreviewJson::default();
+    match create_update::parse_job(request, &body) {
         Ok(ParsedJob { mut job, warnings }) => {
-            let mut preview = json!({ "notices": to_field_errors(&warnings) });
+            preview.notices = Some(to_field_errors(&warnings));
             let old = request.view().state.jobs.get(job.name.as_str());
             if let Some(old) = old.filter(|_| is_apply(request)) {
                 job = job.applied_to(old, &body);
-                preview["current"] = comparable_fields(old);
-                preview["updated"] = comparable_fields(&job);
+                preview.current = Some(comparable_fields(old));
+                preview.updated = Some(comparable_fields(&job));
             }
-            preview["runs"] = format_next_runs(&job, request.snapshot.now, count).into();
-            preview
+            preview.runs = Some(format_next_runs(&job, request.snapshot.now, count));
         }
-        Err(JobValidationError(errors)) => json!({ "faults": to_field_errors(&errors) }),
-    };
+        Err(JobValidationError(errors)) => preview.faults = Some(to_field_errors(&errors)),
+    }
     Ok(response::ok(&preview).into())
 }
 
@@ -254,11 +255,14 @@ fn comparable_fields(job: &Job) -> Value {
 }
 
 /// Formats field errors as Marathon does, with paths such as `/container/volumes(0)/mode`.
-fn to_field_errors(errors: &[FieldIssue]) -> Vec<Value> {
+fn to_field_errors(errors: &[FieldIssue]) -> Vec<FieldErrorsJson> {
     let to_json = |error: &FieldIssue| {
         let path = error.field.replace('.', "/");
         let path = path.replace('[', "(").replace(']', ")");
-        json!({ "path": format!("/{path}"), "errors": [error.message] })
+        FieldErrorsJson {
+            path: format!("/{path}"),
+            errors: vec![error.message.clone()],
+        }
     };
     errors.iter().map(to_json).collect()
 }

@@ -1,6 +1,7 @@
 //! The live job list for the web UI (`/tepui/v1/jobs`): first a snapshot with a small row for each
 //! job, then deltas with only the changed rows.
 
+use super::types::{JobListUpdate, JobRow};
 use crate::{
     Job,
     graph::JobName,
@@ -8,11 +9,10 @@ use crate::{
     runs::{Run, RunOutcome, RunState},
     state::ChronosView,
 };
-use serde::Serialize;
-use std::collections::BTreeSet;
+use std::{borrow::Cow, collections::BTreeSet};
 use tepui_framework_machine::{
     Timestamp,
-    api::ui_stream::{changed_keys, encode, epoch_seconds, is_false, is_zero},
+    api::ui_stream::{changed_keys, encode, epoch_seconds},
 };
 
 /// Information from the process that the snapshot includes in addition to the jobs.
@@ -24,63 +24,6 @@ pub struct StreamContext {
     pub is_stale: bool,
     /// Owners are notified of failed runs by email.
     pub is_mail_enabled: bool,
-}
-
-/// A full snapshot of the job list, or a delta.
-#[derive(Serialize)]
-struct JobListUpdate<'a> {
-    jobs: Vec<JobRow<'a>>,
-    /// Deleted jobs.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    gone: BTreeSet<&'a JobName>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    framework: Option<&'a str>,
-    /// Whether email notifications are enabled. Set only in a full snapshot.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    mail: Option<bool>,
-    #[serde(skip_serializing_if = "is_false")]
-    past: bool,
-    at: f64,
-}
-
-/// One row of the job list. Fields that are zero, empty or false are omitted.
-#[derive(Serialize)]
-struct JobRow<'a> {
-    name: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    schedule: Option<String>,
-    #[serde(skip_serializing_if = "str::is_empty")]
-    zone: &'a str,
-    /// The job's parents. A scheduled job can have parents too, if it inherited the schedule from a
-    /// deleted parent.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    parents: Vec<&'a JobName>,
-    /// The job runs after any one of its parents, instead of all.
-    #[serde(skip_serializing_if = "is_false")]
-    any: bool,
-    /// Calendars on whose days the job does not run.
-    #[serde(skip_serializing_if = "<[String]>::is_empty")]
-    calendars: &'a [String],
-    #[serde(skip_serializing_if = "str::is_empty")]
-    owner: &'a str,
-    #[serde(skip_serializing_if = "is_false")]
-    disabled: bool,
-    /// Number of queued runs.
-    #[serde(skip_serializing_if = "is_zero")]
-    queued: u32,
-    #[serde(skip_serializing_if = "is_zero")]
-    running: u32,
-    /// The next due time.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    next: Option<f64>,
-    /// The outcome of the last run that was not skipped; `ended` is its end time.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    last: Option<&'static str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    ended: Option<f64>,
-    /// One [letter](outcome_letter) for each recent run, oldest first.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    recent: String,
 }
 
 /// Maximum number of runs in [`JobRow::recent`].
@@ -165,12 +108,12 @@ impl<'a> JobRow<'a> {
             .filter(|_| !job.disabled)
             .and_then(|it| it.next_due());
         let mut row = JobRow {
-            name,
+            name: Cow::Borrowed(name),
             schedule: schedule.map(|it| it.current_expression()),
-            zone: schedule.map_or("", |it| it.zone_name()),
-            parents: edges.map(|it| &it.parent).collect(),
+            zone: schedule.map_or("", |it| it.zone_name()).into(),
+            parents: edges.map(|edge| Cow::Borrowed(&*edge.parent)).collect(),
             any: matches!(&job.trigger, JobTrigger::Parents(it) if it.rule == ParentRule::Any),
-            calendars: schedule.map_or(&[], |it| it.calendars()),
+            calendars: Cow::Borrowed(schedule.map_or(&[], |it| it.calendars())),
             owner: &job.owner,
             disabled: job.disabled,
             queued: activity.queued,
@@ -186,7 +129,7 @@ impl<'a> JobRow<'a> {
                 continue;
             };
             if row.last.is_none() && !matches!(end, RunOutcome::Skipped(_)) {
-                (row.last, row.ended) = (Some(run_status(run)), Some(epoch_seconds(at)));
+                (row.last, row.ended) = (Some(run_status(run).into()), Some(epoch_seconds(at)));
             }
             letters.push(outcome_letter(end));
             if letters.len() == MAX_RECENT_RUNS {

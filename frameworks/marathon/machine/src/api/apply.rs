@@ -8,6 +8,7 @@ use super::{
     error::ErrorResponse,
     request::{HandlerResult, RequestContext, render_deployment},
     response::{self, ApiResponse},
+    types::{ChangeJson, PlanJson, StepJson},
 };
 use crate::{
     OrderedJson,
@@ -48,15 +49,21 @@ fn submit(ctx: &RequestContext<'_>, replace: bool) -> HandlerResult {
 }
 
 fn render_plan(steps: &[DeploymentStep], changes: &RootGroupChanges) -> ApiResponse {
-    let apps = changes.apps.iter();
-    let apps =
-        apps.map(|(id, it)| json!({"id": id, "from": it.from.as_deref(), "to": it.to.as_deref()}));
-    let groups = changes.groups.iter().map(|(id, it)| {
-        let [from, to] = [&it.from, &it.to].map(|it| it.as_deref().map(group_json));
-        json!({"id": id, "from": from, "to": to})
+    let apps = changes.apps.iter().map(|(id, change)| ChangeJson {
+        id: id.to_string(),
+        from: json!(change.from.as_deref()),
+        to: json!(change.to.as_deref()),
     });
-    let (apps, groups): (Vec<Value>, Vec<Value>) = (apps.collect(), groups.collect());
-    response::ok(&json!({"steps": steps, "apps": apps, "groups": groups}))
+    let groups = changes.groups.iter().map(|(id, change)| ChangeJson {
+        id: id.to_string(),
+        from: change.from.as_deref().map(group_json).into(),
+        to: change.to.as_deref().map(group_json).into(),
+    });
+    response::ok(&PlanJson {
+        apps: apps.collect(),
+        groups: groups.collect(),
+        steps: steps.iter().map(StepJson::new).collect(),
+    })
 }
 
 fn group_json(group: &Group) -> Value {

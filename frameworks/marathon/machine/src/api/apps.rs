@@ -8,6 +8,7 @@ use super::{
     response::{self, ApiResponse, LazySeq, SingleKey},
     selector::AppFilter,
     serialize::{self, AppRenderer},
+    types::{AppListJson, SingleAppJson},
 };
 use crate::{
     App, OrderedJson, PathId,
@@ -31,7 +32,8 @@ pub(super) fn list(ctx: &RequestContext<'_>) -> HandlerResult {
         let selected = only_apps(state.apps.values()).filter(|it| filter.matches(it));
         selected.map(|it| renderer.render(it))
     };
-    Ok(response::ok(&SingleKey("apps", LazySeq(apps))).into())
+    let apps = LazySeq(apps);
+    Ok(response::ok(&AppListJson { apps }).into())
 }
 
 /// Returns one app or, if the path ends in `*`, all apps in that group and its subgroups.
@@ -44,8 +46,8 @@ pub(super) fn get(ctx: &RequestContext<'_>) -> HandlerResult {
         let apps = || only_apps(tree.apps_within(&group)).map(|it| renderer.render(it));
         return Ok(response::ok(&SingleKey("*", LazySeq(apps))).into());
     }
-    let app = ctx.app()?;
-    Ok(response::ok(&SingleKey("app", renderer.render(app))).into())
+    let app = renderer.render(ctx.app()?);
+    Ok(response::ok(&SingleAppJson { app }).into())
 }
 
 /// Returns the group of a wildcard path such as `/shop/*`.

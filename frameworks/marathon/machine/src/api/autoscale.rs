@@ -4,9 +4,10 @@ use super::{
     error::ErrorResponse,
     request::{HandlerResult, RequestContext},
     response,
+    types::{AutoscaleStatusJson, DecisionJson},
 };
 use crate::{autoscale::targets, definition::without_nulls};
-use serde_json::{Value, json};
+use serde_json::json;
 use tepui_framework_machine::api::ui_stream::epoch_seconds;
 
 pub(super) fn get(ctx: &RequestContext<'_>) -> HandlerResult {
@@ -23,17 +24,22 @@ pub(super) fn get(ctx: &RequestContext<'_>) -> HandlerResult {
         let value = metric.and_then(|it| Some(it.load.as_ref().ok()?.per_instance()));
         without_nulls(json!({"metric": kind, "value": value, "target": target}))
     });
-    let decisions = state.iter().flat_map(|it| &it.decisions).map(
-        |it| json!({"at": epoch_seconds(it.at), "from": it.from, "to": it.to, "text": it.text}),
-    );
-    let status = json!({
-        "min": autoscale.min,
-        "max": autoscale.max,
-        "instances": app.instances,
-        "desired": current.and_then(|it| it.desired),
-        "reason": current.map_or("waiting for the first measurement", |it| &it.reason),
-        "measurements": Value::from_iter(measurements),
-        "decisions": Value::from_iter(decisions),
+    let decisions = state.iter().flat_map(|state| &state.decisions);
+    let decisions = decisions.map(|decision| DecisionJson {
+        at: epoch_seconds(decision.at),
+        from: decision.from,
+        to: decision.to,
+        text: &decision.text,
     });
-    Ok(response::ok(&without_nulls(status)).into())
+    let reason = current.map_or("waiting for the first measurement", |state| &state.reason);
+    let status = AutoscaleStatusJson {
+        min: autoscale.min,
+        max: autoscale.max,
+        instances: app.instances,
+        desired: current.and_then(|state| state.desired),
+        reason: reason.into(),
+        measurements: measurements.collect(),
+        decisions: decisions.collect(),
+    };
+    Ok(response::ok(&status).into())
 }

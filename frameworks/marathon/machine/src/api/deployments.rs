@@ -3,11 +3,12 @@
 use super::{
     error::ErrorResponse,
     request::{HandlerResult, RequestContext, render_deployment},
-    response::{self, ApiResponse, AsString, LazySeq, SingleKey},
-    serialize::{ReadinessResultJson, app_instances, readiness_results},
+    response::{self, ApiResponse, LazySeq, SingleKey},
+    serialize::{app_instances, readiness_results},
+    types::{ActionJson, DeploymentJson, StepJson},
 };
 use crate::{
-    Deployment, DeploymentId, PathId, State, Version,
+    Deployment, PathId, State,
     command::{CommandReply, RequestedChange},
     deployment::{ActionKind, DeploymentAction, DeploymentStep},
 };
@@ -48,29 +49,6 @@ pub(super) fn render_plan(steps: &[DeploymentStep]) -> ApiResponse {
     response::ok(&SingleKey("steps", steps))
 }
 
-/// A deployment as listed by `/v2/deployments`.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct DeploymentJson<'a> {
-    id: AsString<DeploymentId>,
-    version: Version,
-    affected_apps: BTreeSet<&'a PathId>,
-    affected_pods: BTreeSet<&'a PathId>,
-    steps: &'a [DeploymentStep],
-    current_actions: Vec<CurrentActionJson<'a>>,
-    /// Counted from 1.
-    current_step: usize,
-    total_steps: usize,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct CurrentActionJson<'a> {
-    #[serde(flatten)]
-    action: &'a DeploymentAction,
-    readiness_check_results: Vec<ReadinessResultJson<'a>>,
-}
-
 impl<'a> DeploymentJson<'a> {
     fn new(state: &'a State, deployment: &'a Deployment) -> DeploymentJson<'a> {
         let current = deployment.steps.get(deployment.current_step);
@@ -78,16 +56,17 @@ impl<'a> DeploymentJson<'a> {
         let affected = |is_pod| {
             let actions = deployment.steps.iter().flat_map(|it| &it.actions);
             let actions = actions.filter(|it| it.is_pod == is_pod);
-            actions.map(|it| &it.app).collect()
+            let ids: BTreeSet<&PathId> = actions.map(|action| &action.app).collect();
+            ids.into_iter().map(|id| id.as_str().into()).collect()
         };
         DeploymentJson {
-            id: AsString(deployment.id),
+            id: deployment.id.to_string(),
             version: deployment.version,
             affected_apps: affected(false),
             affected_pods: affected(true),
-            steps: &deployment.steps,
+            steps: deployment.steps.iter().map(StepJson::new).collect(),
             current_actions: actions
-                .map(|it| CurrentActionJson::new(state, it))
+                .map(|action| ActionJson::with_readiness(state, action))
                 .collect(),
             current_step: (deployment.current_step + 1).min(deployment.steps.len()),
             total_steps: deployment.steps.len(),
@@ -95,31 +74,44 @@ impl<'a> DeploymentJson<'a> {
     }
 }
 
-impl<'a> CurrentActionJson<'a> {
-    fn new(state: &'a State, action: &'a DeploymentAction) -> CurrentActionJson<'a> {
+impl<'a> StepJson<'a> {
+    pub(super) fn new(step: &'a DeploymentStep) -> StepJson<'a> {
+        StepJson {
+            actions: step.actions.iter().map(ActionJson::new).collect(),
+        }
+    }
+}
+
+impl<'a> ActionJson<'a> {
+    fn new(action: &'a DeploymentAction) -> ActionJson<'a> {
+        let id = Some(action.app.as_str().into());
+        let (name, app, pod) = if action.is_pod {
+            (action.kind.pod_name(), None, id)
+        } else {
+            (action.kind.name(), id, None)
+        };
+        ActionJson {
+            action: name.into(),
+            app,
+            pod,
+            readiness_check_results: None,
+        }
+    }
+
+    fn with_readiness(state: &'a State, action: &'a DeploymentAction) -> ActionJson<'a> {
         let app = state.apps.get(&action.app);
         let results =
             app.map(|app| readiness_results(app, app_instances(state, &app.id)).collect());
-        CurrentActionJson {
-            action,
-            readiness_check_results: results.unwrap_or_default(),
+        ActionJson {
+            readiness_check_results: Some(results.unwrap_or_default()),
+            ..ActionJson::new(action)
         }
     }
 }
 
 impl Serialize for DeploymentStep {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        SingleKey("actions", &self.actions).serialize(serializer)
-    }
-}
-
-impl Serialize for DeploymentAction {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let (name, key) = match self.is_pod {
-            true => (self.kind.pod_name(), "pod"),
-            false => (self.kind.name(), "app"),
-        };
-        serializer.collect_map([("action", name), (key, self.app.as_str())])
+        StepJson::new(self).serialize(serializer)
     }
 }
 
@@ -135,7 +127,7 @@ impl ActionKind {
     }
 
     /// Returns the name of the action on a pod.
-    fn pod_name(self) -> &'static str {
+    pub(super) fn pod_name(self) -> &'static str {
         match self {
             ActionKind::Start => "StartPod",
             ActionKind::Scale => "ScalePod",

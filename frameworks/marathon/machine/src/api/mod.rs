@@ -6,7 +6,7 @@
 //!
 //! [`handle`] looks up the route in `routes` and dispatches to the module for that resource:
 //! `apps`, `tasks`, `groups`, `deployments`, `queue` and so on. They share the JSON forms of apps
-//! and tasks in `serialize`.
+//! and tasks in `serialize`. The response bodies that the CLI reads too are in [`types`].
 
 mod apply;
 mod apps;
@@ -28,7 +28,9 @@ mod secrets;
 mod selector;
 mod serialize;
 mod server;
+mod summary;
 mod tasks;
+pub mod types;
 pub mod ui_stream;
 mod versions;
 

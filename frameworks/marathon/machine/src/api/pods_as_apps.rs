@@ -6,15 +6,16 @@
 use super::{
     embed::EmbedOptions,
     request::{HandlerResult, RequestContext},
-    response::{self, LazySeq, SingleKey},
-    serialize::{AppRenderer, TaskJson, app_instances, task_state},
+    response::{self, LazySeq},
+    serialize::{AppRenderer, app_instances, task_state},
+    types::{AppListJson, ContainerTaskJson, SingleAppJson, TaskJson},
 };
 use crate::{
     App, Instance,
     instance::{Condition, ContainerTask},
 };
 use serde_json::{Value, json};
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 /// Lists the pods whose IDs contain the `id` parameter.
 pub(super) fn list(ctx: &RequestContext<'_>) -> HandlerResult {
@@ -26,29 +27,32 @@ pub(super) fn list(ctx: &RequestContext<'_>) -> HandlerResult {
         let pods = apps.filter(|it| it.is_pod() && it.id.as_str().contains(part));
         pods.map(|it| render(ctx, &renderer, it))
     };
-    Ok(response::ok(&SingleKey("apps", LazySeq(pods))).into())
+    let apps = LazySeq(pods);
+    Ok(response::ok(&AppListJson { apps }).into())
 }
 
 pub(super) fn get(ctx: &RequestContext<'_>) -> HandlerResult {
     let state = &ctx.view.state;
     let pod = ctx.pod(&ctx.id)?;
     let renderer = AppRenderer::new(state, EmbedOptions::for_single_app(ctx), ctx.now);
-    Ok(response::ok(&SingleKey("app", render(ctx, &renderer, pod))).into())
+    let app = render(ctx, &renderer, pod);
+    Ok(response::ok(&SingleAppJson { app }).into())
 }
 
 fn render<'a>(ctx: &RequestContext<'_>, renderer: &AppRenderer<'a>, pod: &'a App) -> Value {
-    let mut json = json!(renderer.render(pod));
-    json["pod"] = json!(pod);
-    if let Some(tasks) = json.get_mut("tasks") {
+    let mut app = renderer.render(pod);
+    if let Some(tasks) = &mut app.tasks {
         let instances = app_instances(&ctx.view.state, &pod.id);
         *tasks = instances.filter_map(instance_json).collect();
     }
+    let mut json = json!(app);
+    json["pod"] = json!(pod);
     json
 }
 
 /// Returns `None` if the instance has never been launched. Its `id` is the task that explains its
 /// state best: one that has failed, else one that is unhealthy, else the first.
-fn instance_json(instance: &Instance) -> Option<Value> {
+fn instance_json(instance: &Instance) -> Option<TaskJson<'_>> {
     let containers = &instance.containers;
     let task_id =
         |it: &ContainerTask| (instance.id).container_task_id(&it.name, instance.incarnation);
@@ -57,18 +61,17 @@ fn instance_json(instance: &Instance) -> Option<Value> {
         let has_failed = matches!(it.condition, Condition::Failed | Condition::Error);
         (!has_failed, is_healthy(it) != Some(false))
     })?;
-    let container_json = |it: &ContainerTask| {
-        json!({
-            "name": it.name,
-            "id": task_id(it),
-            "state": task_state(it.condition),
-            "healthy": is_healthy(it),
-            "message": it.message,
-            "ports": it.ports,
-        })
-    };
-    let mut json = json!(TaskJson::new(instance, &Arc::default())?);
-    json["id"] = task_id(main).into();
-    json["containers"] = containers.iter().map(container_json).collect();
-    Some(json)
+    let containers = containers.iter().map(|container| ContainerTaskJson {
+        name: Cow::Borrowed(&container.name),
+        id: task_id(container),
+        state: task_state(container.condition).into(),
+        healthy: is_healthy(container),
+        message: container.message.as_deref(),
+        ports: Cow::Borrowed(&container.ports),
+    });
+    Some(TaskJson {
+        id: task_id(main),
+        containers: containers.collect(),
+        ..TaskJson::new(instance, &Arc::default())?
+    })
 }

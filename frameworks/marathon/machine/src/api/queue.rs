@@ -4,7 +4,8 @@ use super::{
     error::ErrorResponse,
     offers::UnusedOfferJson,
     request::{HandlerResult, RequestContext},
-    response::{self, AsString, LazySeq, SingleKey},
+    response::{self, LazySeq},
+    types::{DelayJson, OffersSummaryJson, QueueItemJson, QueueJson, RejectStepJson},
 };
 use crate::{
     App,
@@ -13,7 +14,7 @@ use crate::{
     state::{LaunchQueueEntry, OfferStatistics},
 };
 use http::StatusCode;
-use serde::Serialize;
+use std::borrow::Cow;
 use tepui_framework_machine::{Timestamp, offer_matching::MismatchReason};
 
 /// Budget of offer evaluations per response, regardless of the queue length and the number of
@@ -22,58 +23,6 @@ const MAX_OFFER_EVALUATIONS: usize = 100_000;
 
 /// Lower limit on each app's share of that budget.
 const MIN_OFFERS_PER_APP: usize = 20;
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct QueueItemJson<'a> {
-    count: u32,
-    role: &'a str,
-    delay: DelayJson,
-    since: Timestamp,
-    processed_offers_summary: OffersSummaryJson,
-    /// Tepui-specific: the reason why the app cannot launch regardless of offers.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    obstacle: Option<&'a str>,
-    /// Tepui-specific: the obstacle again, if it is that the app fits on no agent.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    unplaceable: Option<&'a str>,
-    /// The definition, under the key `app` or `pod`.
-    #[serde(flatten)]
-    definition: SingleKey<&'a App>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    last_unused_offers: Option<Vec<UnusedOfferJson<'a>>>,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct DelayJson {
-    /// Whole seconds until the backoff expires.
-    time_left_seconds: u64,
-    /// No backoff holds the launch back. Clients show such an app as waiting, not as delayed.
-    overdue: bool,
-}
-
-/// Offer statistics since the app entered the queue.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct OffersSummaryJson {
-    processed_offers_count: u32,
-    unused_offers_count: u32,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    last_unused_offer_at: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    last_used_offer_at: Option<Timestamp>,
-    reject_summary_last_offers: Vec<RejectStepJson>,
-    reject_summary_launch_attempt: Vec<RejectStepJson>,
-}
-
-/// One matching step: how many offers reached it and how many it declined.
-#[derive(Serialize)]
-struct RejectStepJson {
-    reason: AsString<MismatchReason>,
-    declined: u32,
-    processed: u32,
-}
 
 /// Returns one entry per mismatch reason, in the order in which the matcher checks them.
 fn rejection_funnel(
@@ -85,7 +34,7 @@ fn rejection_funnel(
         let processed = remaining;
         remaining = remaining.saturating_sub(declined);
         RejectStepJson {
-            reason: AsString(reason),
+            reason: reason.as_str().into(),
             declined,
             processed,
         }
@@ -121,19 +70,19 @@ impl OffersSummaryJson {
 impl DelayJson {
     fn new(until: Option<Timestamp>, now: Timestamp) -> DelayJson {
         DelayJson {
-            time_left_seconds: until.map_or(0, |it| it.since(now).as_secs()),
+            time_left_seconds: until.map_or(0, |until| until.since(now).as_secs().cast_signed()),
             overdue: until.is_none_or(|it| it <= now),
         }
     }
 }
 
-impl<'a> QueueItemJson<'a> {
+impl<'a> QueueItemJson<'a, &'a App> {
     fn new(
         ctx: &'a RequestContext<'_>,
         queued: &'a LaunchQueueEntry,
         mismatches: &[(&'a DecodedOffer, MismatchReason)],
         embed_offers: bool,
-    ) -> QueueItemJson<'a> {
+    ) -> QueueItemJson<'a, &'a App> {
         let (now, role_rejection) = (ctx.now, &ctx.view.rejected_roles);
         let role_rejection = role_rejection.get(&queued.app.role).map(String::as_str);
         let general_obstacle = ctx.view.launch_blocker.or(role_rejection);
@@ -143,9 +92,14 @@ impl<'a> QueueItemJson<'a> {
             delay: DelayJson::new(queued.delayed_until, now),
             since: queued.since,
             processed_offers_summary: OffersSummaryJson::new(&queued.offers, mismatches),
-            obstacle: queued.launch_blocker.as_deref().or(general_obstacle),
+            obstacle: queued
+                .launch_blocker
+                .as_deref()
+                .or(general_obstacle)
+                .map(Cow::Borrowed),
             unplaceable: queued.unplaceable(),
-            definition: SingleKey(if queued.app.is_pod() { "pod" } else { "app" }, &queued.app),
+            app: Some(&*queued.app).filter(|app| !app.is_pod()),
+            pod: Some(&*queued.app).filter(|app| app.is_pod()),
             last_unused_offers: embed_offers.then(|| {
                 let unused = mismatches
                     .iter()
@@ -168,7 +122,8 @@ pub(super) fn list(ctx: &RequestContext<'_>) -> HandlerResult {
             QueueItemJson::new(ctx, it, &mismatches, embed_offers)
         })
     };
-    Ok(response::ok(&SingleKey("queue", LazySeq(items))).into())
+    let queue = LazySeq(items);
+    Ok(response::ok(&QueueJson { queue }).into())
 }
 
 /// Handles `/tepui/v1/queue/ID`: the queue entry of one app or pod, with its unused offers. The list is
@@ -182,7 +137,8 @@ pub(super) fn get(ctx: &RequestContext<'_>) -> HandlerResult {
             .collect();
         QueueItemJson::new(ctx, it, &mismatches, true)
     });
-    Ok(response::ok(&SingleKey("queue", Vec::from_iter(item))).into())
+    let queue = item.as_slice();
+    Ok(response::ok(&QueueJson { queue }).into())
 }
 
 /// Reports the placed and pending instances to the cluster autoscaler.

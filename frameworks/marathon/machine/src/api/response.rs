@@ -1,5 +1,6 @@
 //! Responses that name a deployment, and serialization helpers.
 
+use super::types::DeploymentResultJson;
 use crate::{DeploymentId, Version};
 use http::{HeaderName, StatusCode};
 use serde::Serialize;
@@ -18,15 +19,9 @@ pub(super) fn deployment_result(
     id: DeploymentId,
     version: Version,
 ) -> ApiResponse {
-    #[derive(Serialize)]
-    #[serde(rename_all = "camelCase")]
-    struct DeploymentResultJson {
-        deployment_id: AsString<DeploymentId>,
-        version: Version,
-    }
     let body = DeploymentResultJson {
-        deployment_id: AsString(id),
-        version,
+        deployment_id: id.to_string(),
+        version: Some(version),
     };
     with_deployment_id(json(status, &body), id)
 }

@@ -2,43 +2,30 @@
 
 use super::{
     embed::EmbedOptions,
-    response::{AsString, SingleKey},
+    response::AsString,
+    types::{
+        AppCountsJson, AppJson, HealthCheckResultJson, IdJson, LastFailureJson,
+        ReadinessResultJson, TaskJson,
+    },
 };
 use crate::{
     App, DeploymentId, Instance, InstanceId, PathId, State, Version,
     instance::{Condition, LocalVolume, ReadinessResponse, TaskCheckResult, TaskFailure},
 };
 use serde::{Serialize, Serializer, ser::SerializeMap};
-use std::{collections::BTreeMap, sync::Arc};
+use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 use tepui_framework_machine::Timestamp;
-use tepui_marathon_records::id::{APP_TASK_NAME, format_task_id};
 use tepui_model::id::Uuid;
 
-/// An app definition with the fields selected by `embed`.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct AppJson<'a> {
-    #[serde(flatten, serialize_with = "serialize_app_fields")]
-    app: &'a App,
-    #[serde(flatten)]
-    counts: Option<AppCountsJson>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    deployments: Option<Vec<SingleKey<AsString<DeploymentId>>>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    readiness_check_results: Option<Vec<ReadinessResultJson<'a>>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    tasks: Option<Vec<TaskJson<'a>>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    last_task_failure: Option<LastFailureJson<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    tasks_stats: Option<StatsByVersionJson>,
-}
+/// The fields of an app, or those that a pod shares with apps.
+pub(super) struct AppFields<'a>(&'a App);
 
-/// Serializes the fields of an app, or those that a pod shares with apps.
-fn serialize_app_fields<S: Serializer>(app: &App, serializer: S) -> Result<S::Ok, S::Error> {
-    let mut map = serializer.serialize_map(None)?;
-    app.serialize_fields(&mut map)?;
-    map.end()
+impl Serialize for AppFields<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(None)?;
+        self.0.serialize_fields(&mut map)?;
+        map.end()
+    }
 }
 
 /// Renders the apps of one response.
@@ -67,18 +54,18 @@ impl<'a> AppRenderer<'a> {
     }
 
     /// Returns the JSON form of an app.
-    pub(super) fn render(&self, app: &'a App) -> AppJson<'a> {
+    pub(super) fn render(&self, app: &'a App) -> AppJson<'a, AppFields<'a>> {
         let embed = self.embed;
         let instances = || app_instances(self.state, &app.id);
         let deployments = || {
             let ids = self.deployments.get(&app.id);
             ids.into_iter()
                 .flatten()
-                .map(|id| SingleKey("id", AsString(*id)))
+                .map(|id| IdJson { id: id.to_string() })
         };
         let failure = self.state.failures.get(&app.id);
         AppJson {
-            app,
+            definition: AppFields(app),
             counts: embed
                 .counts
                 .then(|| TaskCounts::from_instances(instances()).into()),
@@ -105,9 +92,11 @@ impl<'a> AppRenderer<'a> {
 /// Returns the JSON form of a newly created app, which has no instances yet.
 pub(super) fn created_app_json(app: &App, deployment: DeploymentId) -> impl Serialize {
     AppJson {
-        app,
+        definition: AppFields(app),
         counts: Some(TaskCounts::default().into()),
-        deployments: Some(vec![SingleKey("id", AsString(deployment))]),
+        deployments: Some(vec![IdJson {
+            id: deployment.to_string(),
+        }]),
         readiness_check_results: None,
         tasks: None,
         last_task_failure: None,
@@ -139,35 +128,6 @@ pub(super) fn service_ports(app: &App) -> Arc<[u32]> {
     defined.chain(mapped).collect()
 }
 
-/// A task in Marathon's format.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct TaskJson<'a> {
-    app_id: &'a PathId,
-    health_check_results: Vec<HealthCheckResultJson<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    check_result: Option<CheckResultJson>,
-    host: &'a str,
-    id: AsString<InstanceTaskId<'a>>,
-    ip_addresses: Vec<IpAddressJson<'a>>,
-    ports: &'a [u16],
-    service_ports: Arc<[u32]>,
-    slave_id: &'a str,
-    state: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    staged_at: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    started_at: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    version: Option<Version>,
-    local_volumes: Vec<LocalVolumeJson<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    region: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    zone: Option<&'a str>,
-    role: &'a str,
-}
-
 impl<'a> TaskJson<'a> {
     /// Returns the instance's current or last task, or `None` if it has never been launched.
     pub(super) fn new(instance: &'a Instance, service_ports: &Arc<[u32]>) -> Option<TaskJson<'a>> {
@@ -179,20 +139,20 @@ impl<'a> TaskJson<'a> {
         let if_active = |it: Option<Timestamp>| it.filter(|_| is_active);
         let volumes = instance.reservation.iter().flat_map(|it| &it.volumes);
         Some(TaskJson {
-            app_id: &instance.id.app,
+            app_id: instance.id.app.as_str(),
             health_check_results: health_check_results(instance).collect(),
             check_result: instance.check.and_then(CheckResultJson::new),
-            host: &placement.agent.hostname,
-            id: AsString(InstanceTaskId(&instance.id, instance.incarnation)),
+            host: Cow::Borrowed(&placement.agent.hostname),
+            id: instance.id.task_id(instance.incarnation),
             ip_addresses: instance
                 .addresses
                 .iter()
                 .map(|it| IpAddressJson::new(it))
                 .collect(),
-            ports: if is_active { &placement.ports } else { &[] },
+            ports: Cow::Borrowed(if is_active { &placement.ports } else { &[] }),
             service_ports: service_ports.clone(),
-            slave_id: &placement.agent_id,
-            state: task_state(instance.condition),
+            slave_id: Cow::Borrowed(&placement.agent_id),
+            state: task_state(instance.condition).into(),
             staged_at: if_active(instance.staged_at),
             started_at: if_active(instance.started_at),
             version: if_active(Some(instance.app.version)),
@@ -202,17 +162,8 @@ impl<'a> TaskJson<'a> {
             region: placement.agent.region.as_deref(),
             zone: placement.agent.zone.as_deref(),
             role: &instance.app.role,
+            containers: Vec::new(),
         })
-    }
-}
-
-/// The ID of an instance's nth task.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct InstanceTaskId<'a>(pub(super) &'a InstanceId, pub(super) u32);
-
-impl std::fmt::Display for InstanceTaskId<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        format_task_id(self.0, Some(APP_TASK_NAME), self.1).fmt(f)
     }
 }
 
@@ -240,7 +191,7 @@ impl IpAddressJson<'_> {
 /// The result of the app's `check`, which is only reported and never acted on.
 #[derive(Serialize)]
 #[serde(rename_all = "lowercase")]
-enum CheckResultJson {
+pub(super) enum CheckResultJson {
     #[serde(rename_all = "camelCase")]
     Http {
         status_code: u16,
@@ -288,26 +239,9 @@ impl<'a> LocalVolumeJson<'a> {
     }
 }
 
-/// The result of a health check.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct HealthCheckResultJson<'a> {
-    alive: bool,
-    consecutive_failures: u32,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    first_success: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    last_failure: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    last_success: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    last_failure_cause: Option<&'a str>,
-    instance_id: AsString<BracketedInstanceId<'a>>,
-}
-
 /// An instance ID as Marathon prints it in health check results: `instance [ID]`.
 #[derive(Clone, Copy, Debug)]
-struct BracketedInstanceId<'a>(&'a InstanceId);
+pub(super) struct BracketedInstanceId<'a>(&'a InstanceId);
 
 impl std::fmt::Display for BracketedInstanceId<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -331,26 +265,15 @@ fn health_check_results(instance: &Instance) -> impl Iterator<Item = HealthCheck
             first_success: it.first_success,
             last_failure: it.last_failure,
             last_success: it.last_success,
-            last_failure_cause: it.last_failure_cause.as_deref(),
-            instance_id: AsString(BracketedInstanceId(&instance.id)),
+            last_failure_cause: it.last_failure_cause.as_deref().map(Cow::Borrowed),
+            instance_id: Some(AsString(BracketedInstanceId(&instance.id))),
         })
-}
-
-/// The result of an instance's readiness check.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct ReadinessResultJson<'a> {
-    name: &'a str,
-    task_id: AsString<InstanceTaskId<'a>>,
-    ready: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    last_response: Option<ReadinessResponseJson<'a>>,
 }
 
 /// The last HTTP response to a readiness check.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct ReadinessResponseJson<'a> {
+pub(super) struct ReadinessResponseJson<'a> {
     status: u16,
     content_type: &'a str,
     body: &'a str,
@@ -376,36 +299,21 @@ pub(super) fn readiness_results<'a>(
         let result = it.readiness.as_ref()?;
         Some(ReadinessResultJson {
             name: &check?.name,
-            task_id: AsString(InstanceTaskId(&it.id, it.incarnation)),
+            task_id: it.id.task_id(it.incarnation),
             ready: result.is_ready,
             last_response: result.response.as_ref().map(ReadinessResponseJson::from),
         })
     })
 }
 
-/// An app's most recent task failure.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct LastFailureJson<'a> {
-    app_id: &'a PathId,
-    host: &'a str,
-    message: &'a str,
-    state: &'a str,
-    task_id: &'a str,
-    timestamp: Timestamp,
-    version: Version,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    slave_id: Option<&'a str>,
-}
-
 impl<'a> LastFailureJson<'a> {
     fn new(app: &'a PathId, failure: &'a TaskFailure) -> LastFailureJson<'a> {
         LastFailureJson {
-            app_id: app,
-            host: &failure.host,
-            message: &failure.message,
+            app_id: app.as_str(),
+            host: Cow::Borrowed(&failure.host),
+            message: Cow::Borrowed(&failure.message),
             state: &failure.state,
-            task_id: &failure.task_id,
+            task_id: Cow::Borrowed(&failure.task_id),
             timestamp: failure.failed_at,
             version: failure.version,
             slave_id: failure.agent_id.as_deref(),
@@ -444,16 +352,6 @@ impl TaskCounts {
     }
 }
 
-/// [`TaskCounts`] under the field names used in an app.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct AppCountsJson {
-    tasks_staged: u32,
-    tasks_running: u32,
-    tasks_healthy: u32,
-    tasks_unhealthy: u32,
-}
-
 impl From<TaskCounts> for AppCountsJson {
     fn from(counts: TaskCounts) -> AppCountsJson {
         AppCountsJson {
@@ -468,7 +366,7 @@ impl From<TaskCounts> for AppCountsJson {
 /// Task counts and ages, grouped by app version. Empty groups are omitted.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct StatsByVersionJson {
+pub(super) struct StatsByVersionJson {
     #[serde(skip_serializing_if = "Option::is_none")]
     started_after_last_scaling: Option<StatsWrapperJson>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -6,7 +6,8 @@ use super::{
     groups::current_tree,
     request::{HandlerResult, RequestContext, render_deployment},
     response::{self, LazySeq, SingleKey},
-    serialize::{TaskJson, app_instances, service_ports},
+    serialize::{app_instances, service_ports},
+    types::TaskJson,
 };
 use crate::{
     App, Instance, InstanceId, OrderedJson, State,

@@ -4,7 +4,8 @@ use super::{
     apps::only_apps,
     error::ErrorResponse,
     request::{HandlerResult, RequestContext},
-    response::{self, LazySeq, SingleKey},
+    response,
+    types::VersionListJson,
 };
 use crate::Version;
 
@@ -21,11 +22,9 @@ pub(super) fn parse_version(ctx: &RequestContext<'_>) -> Result<Version, ErrorRe
 pub(super) fn list(ctx: &RequestContext<'_>) -> HandlerResult {
     let app = ctx.app()?;
     let history = ctx.view.state.history.apps.get(&app.id);
-    let versions = || {
-        let apps = only_apps(history.into_iter().flat_map(|it| it.values().rev()));
-        apps.map(|it| it.version)
-    };
-    Ok(response::ok(&SingleKey("versions", LazySeq(versions))).into())
+    let apps = only_apps(history.into_iter().flat_map(|it| it.values().rev()));
+    let versions = apps.map(|app| app.version).collect();
+    Ok(response::ok(&VersionListJson { versions }).into())
 }
 
 pub(super) fn get(ctx: &RequestContext<'_>) -> HandlerResult {

@@ -1,16 +1,15 @@
 //! Tests `/v2/pods`, and pods in the other routes, with the scheduler's state machine behind the
 //! API.
 
+mod summary;
 mod validation;
 
-use crate::{
-    definitions::compare,
-    support::{self, SchedulerHarness},
-};
+use crate::support::{self, SchedulerHarness};
 use bytes::Bytes;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tepui_framework_machine::{RequestId, Scheduler, SchedulerInput};
+use tepui_framework_testing::compare;
 use tepui_marathon_machine::api::{self, ApiAction, ApiSnapshot, ClientInfo, ServerInfo};
 
 struct Server {

@@ -42,11 +42,26 @@ impl MismatchReason {
         MismatchReason::InsufficientPorts,
         MismatchReason::DeclinedScarceResources,
     ];
+
+    /// Returns the name that appears in the API.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            MismatchReason::UnfulfilledRole => "UnfulfilledRole",
+            MismatchReason::UnfulfilledConstraint => "UnfulfilledConstraint",
+            MismatchReason::NoCorrespondingReservationFound => "NoCorrespondingReservationFound",
+            MismatchReason::AgentMaintenance => "AgentMaintenance",
+            MismatchReason::InsufficientCpus => "InsufficientCpus",
+            MismatchReason::InsufficientMemory => "InsufficientMemory",
+            MismatchReason::InsufficientDisk => "InsufficientDisk",
+            MismatchReason::InsufficientGpus => "InsufficientGpus",
+            MismatchReason::InsufficientPorts => "InsufficientPorts",
+            MismatchReason::DeclinedScarceResources => "DeclinedScarceResources",
+        }
+    }
 }
 
 impl fmt::Display for MismatchReason {
-    /// Writes the variant's name, which appears in the API.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(self, f)
+        f.write_str(self.as_str())
     }
 }
