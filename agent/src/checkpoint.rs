@@ -308,7 +308,7 @@ fn encode_frame(records: &[Record]) -> Vec<u8> {
     let payload = &frame[FRAME_HEADER_LEN..];
     // A 4 GB batch would take millions of inputs at once.
     let length = u32::try_from(payload.len()).unwrap_or(u32::MAX);
-    let checksum = crc32(payload);
+    let checksum = crc32fast::hash(payload);
     frame[..4].copy_from_slice(&length.to_le_bytes());
     frame[4..FRAME_HEADER_LEN].copy_from_slice(&checksum.to_le_bytes());
     frame
@@ -324,7 +324,7 @@ fn read_frame(bytes: &[u8], offset: usize) -> Option<(&[u8], usize)> {
     let checksum = read_u32(offset + 4)?;
     let begin = offset + FRAME_HEADER_LEN;
     let payload = bytes.get(begin..begin.checked_add(length)?)?;
-    (length > 0 && crc32(payload) == checksum).then_some((payload, begin + length))
+    (length > 0 && crc32fast::hash(payload) == checksum).then_some((payload, begin + length))
 }
 
 /// Parses a log. Returns its records and the length of the valid prefix.
@@ -368,31 +368,6 @@ fn is_followed_by_valid_frame(bytes: &[u8], offset: usize) -> bool {
     next < bytes.len() && read_frame(bytes, next).is_some()
 }
 
-/// CRC-32 as in IEEE 802.3: polynomial 0x04C11DB7, reflected.
-fn crc32(bytes: &[u8]) -> u32 {
-    const TABLE: [u32; 256] = {
-        let mut table = [0; 256];
-        let mut index = 0;
-        while index < 256 {
-            let mut value = index as u32;
-            let mut bit = 0;
-            while bit < 8 {
-                value = match value & 1 {
-                    1 => 0xedb8_8320 ^ (value >> 1),
-                    _ => value >> 1,
-                };
-                bit += 1;
-            }
-            table[index] = value;
-            index += 1;
-        }
-        table
-    };
-    !bytes.iter().fold(!0, |checksum: u32, byte| {
-        TABLE[((checksum ^ u32::from(*byte)) & 0xff) as usize] ^ (checksum >> 8)
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -415,7 +390,9 @@ mod tests {
 
     #[test]
     fn crc32_matches_the_standard_check_value() {
-        assert_eq!(crc32(b"123456789"), 0xcbf4_3926);
+        // The length, the IEEE 802.3 check value 0xcbf43926, and the payload.
+        let frame = b"\x09\0\0\0\x26\x39\xf4\xcb123456789";
+        assert_eq!(read_frame(frame, 0), Some((&b"123456789"[..], frame.len())));
     }
 
     #[test]

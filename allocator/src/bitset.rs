@@ -1,82 +1,76 @@
 //! A bit set of ordinals.
 
-/// A growable set of small integers, one bit each.
+use fixedbitset::{Block, FixedBitSet};
+
+/// A set of small integers, one bit each. Unlike a bare [`FixedBitSet`], it accepts any bit.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct BitSet(Vec<u64>);
+pub(crate) struct BitSet(FixedBitSet);
 
 impl BitSet {
     pub(crate) fn contains(&self, bit: u32) -> bool {
-        let word = self.0.get(bit as usize / 64).copied().unwrap_or(0);
-        word >> (bit % 64) & 1 == 1
+        self.0.contains(bit as usize)
     }
 
     pub(crate) fn insert(&mut self, bit: u32) {
-        let word = bit as usize / 64;
-        if self.0.len() <= word {
-            self.0.resize(word + 1, 0);
-        }
-        self.0[word] |= 1 << (bit % 64);
+        self.0.grow_and_insert(bit as usize);
     }
 
     pub(crate) fn remove(&mut self, bit: u32) {
-        if let Some(word) = self.0.get_mut(bit as usize / 64) {
-            *word &= !(1 << (bit % 64));
+        if (bit as usize) < self.0.len() {
+            self.0.remove(bit as usize);
         }
     }
 
     pub(crate) fn assign(&mut self, bit: u32, is_member: bool) {
-        match is_member {
-            true => self.insert(bit),
-            false => self.remove(bit),
+        if is_member {
+            self.insert(bit);
+        } else {
+            self.remove(bit);
         }
     }
 
     pub(crate) fn clear(&mut self) {
-        self.0.fill(0);
+        self.0.clear();
     }
 
     /// Replaces the contents with those of `other`.
     pub(crate) fn copy_from(&mut self, other: &BitSet) {
-        self.0.clear();
-        self.0.extend_from_slice(&other.0);
+        self.0.clone_from(&other.0);
     }
 
     /// Adds all members of `other`.
     pub(crate) fn union_with(&mut self, other: &BitSet) {
-        if self.0.len() < other.0.len() {
-            self.0.resize(other.0.len(), 0);
-        }
-        for (word, other_word) in self.0.iter_mut().zip(&other.0) {
-            *word |= other_word;
-        }
+        self.0.union_with(&other.0);
     }
 
     /// Adds the members of `included` that are not in `excluded`.
     pub(crate) fn union_with_difference(&mut self, included: &BitSet, excluded: &BitSet) {
-        if self.0.len() < included.0.len() {
-            self.0.resize(included.0.len(), 0);
-        }
-        let common = included.0.len().min(excluded.0.len());
-        let (head, tail) = self.0.split_at_mut(common);
-        for ((word, included), excluded) in head.iter_mut().zip(&included.0).zip(&excluded.0) {
-            *word |= included & !excluded;
-        }
-        for (word, included) in tail.iter_mut().zip(&included.0[common..]) {
-            *word |= included;
+        self.0.grow(included.0.len());
+        let words = self.0.as_mut_slice().iter_mut();
+        for (word, added) in words.zip(included.difference_words(excluded)) {
+            *word |= added;
         }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.iter().all(|it| *it == 0)
+        self.0.is_clear()
     }
 
     pub(crate) fn word_count(&self) -> usize {
-        self.0.len()
+        self.0.as_slice().len()
     }
 
     /// Reads both ends of the set; see [`crate::agents::prefetch`].
     pub(crate) fn prefetch(&self) -> u64 {
-        self.0.first().unwrap_or(&0) ^ self.0.last().unwrap_or(&0)
+        let words = self.0.as_slice();
+        (words.first().unwrap_or(&0) ^ words.last().unwrap_or(&0)) as u64
+    }
+
+    /// Subtracts a word at a time, whereas [`FixedBitSet::difference`] tests each member.
+    fn difference_words(&self, other: &BitSet) -> impl Iterator<Item = Block> {
+        let (words, excluded) = (self.0.as_slice().iter(), other.0.as_slice());
+        let subtract = |(index, word): (usize, &Block)| word & !excluded.get(index).unwrap_or(&0);
+        words.enumerate().map(subtract)
     }
 
     /// Collects the members that are not in `other`, in ascending order. Returns `false` if there
@@ -89,8 +83,7 @@ impl BitSet {
     ) -> bool {
         members.resize(limit + 1, 0);
         let mut len = 0;
-        for (word_index, word) in self.0.iter().enumerate() {
-            let mut rest = word & !other.0.get(word_index).copied().unwrap_or(0);
+        for (word_index, mut rest) in self.difference_words(other).enumerate() {
             // Counting bits is slow without a dedicated instruction, and rarely needed.
             let has_several = rest & rest.wrapping_sub(1) != 0;
             if has_several && len + rest.count_ones() as usize > limit {
@@ -98,7 +91,7 @@ impl BitSet {
             }
             // An empty word is written too, but not counted, which saves an unpredictable branch.
             loop {
-                members[len] = word_index as u32 * 64 + rest.trailing_zeros();
+                members[len] = word_index as u32 * Block::BITS + rest.trailing_zeros();
                 len += usize::from(rest != 0);
                 rest &= rest.wrapping_sub(1);
                 if rest == 0 {
@@ -118,12 +111,12 @@ impl BitSet {
         &'a self,
         other: &'a BitSet,
     ) -> impl Iterator<Item = u32> + 'a {
-        self.0.iter().enumerate().flat_map(|(word_index, word)| {
-            let mut rest = word & !other.0.get(word_index).copied().unwrap_or(0);
+        let words = self.difference_words(other).enumerate();
+        words.flat_map(|(word_index, mut rest)| {
             core::iter::from_fn(move || {
                 let bit = (rest != 0).then(|| rest.trailing_zeros())?;
                 rest &= rest - 1;
-                Some(word_index as u32 * 64 + bit)
+                Some(word_index as u32 * Block::BITS + bit)
             })
         })
     }

@@ -1,6 +1,8 @@
 //! A hash table from IDs to ordinals. It supports only point lookups, not iteration, so its order
 //! cannot affect any output.
 
+use hashbrown::HashTable;
+
 /// Returns the 64-bit FNV-1a hash of `id`.
 pub(crate) fn hash(id: &str) -> u64 {
     id.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
@@ -8,92 +10,27 @@ pub(crate) fn hash(id: &str) -> u64 {
     })
 }
 
-const EMPTY_SLOT: u32 = u32::MAX;
-
-/// An open-addressing table of hashes and ordinals with linear probing. The IDs are stored by their
-/// owners and compared through the `is_match` callback.
+/// A table of hashes and ordinals. The IDs are stored by their owners and compared through the
+/// `is_match` callback.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct IdIndex {
-    /// The length is a power of two, and the load factor is at most 0.5.
-    slots: Vec<(u64, u32)>,
-    length: usize,
-}
+pub(crate) struct IdIndex(HashTable<(u64, u32)>);
 
 impl IdIndex {
-    fn home_slot(&self, hash: u64) -> usize {
-        // The low bits of FNV depend mostly on the last bytes, which is where sequential IDs
-        // differ.
-        (hash ^ hash >> 32) as usize & (self.slots.len() - 1)
-    }
-
     /// Returns the ordinal with this hash for which `is_match` is true.
     pub(crate) fn get(&self, hash: u64, is_match: impl Fn(u32) -> bool) -> Option<u32> {
-        let slot = self.find_slot(hash, is_match)?;
-        Some(self.slots[slot].1)
-    }
-
-    fn find_slot(&self, hash: u64, is_match: impl Fn(u32) -> bool) -> Option<usize> {
-        if self.slots.is_empty() {
-            return None;
-        }
-        let mut slot = self.home_slot(hash);
-        loop {
-            let (slot_hash, ordinal) = self.slots[slot];
-            if ordinal == EMPTY_SLOT {
-                return None;
-            }
-            if slot_hash == hash && is_match(ordinal) {
-                return Some(slot);
-            }
-            slot = (slot + 1) & (self.slots.len() - 1);
-        }
+        let is_entry = |&(stored, ordinal): &(u64, u32)| stored == hash && is_match(ordinal);
+        self.0.find(hash, is_entry).map(|&(_, ordinal)| ordinal)
     }
 
     /// Inserts an ID that is not yet present.
     pub(crate) fn insert(&mut self, hash: u64, ordinal: u32) {
-        if 2 * (self.length + 1) > self.slots.len() {
-            let size = (4 * (self.length + 1)).next_power_of_two();
-            let old_slots = std::mem::replace(&mut self.slots, vec![(0, EMPTY_SLOT); size]);
-            self.length = 0;
-            for (hash, ordinal) in old_slots {
-                if ordinal != EMPTY_SLOT {
-                    self.insert(hash, ordinal);
-                }
-            }
-        }
-        let mut slot = self.home_slot(hash);
-        while self.slots[slot].1 != EMPTY_SLOT {
-            slot = (slot + 1) & (self.slots.len() - 1);
-        }
-        self.slots[slot] = (hash, ordinal);
-        self.length += 1;
+        self.0.insert_unique(hash, (hash, ordinal), |entry| entry.0);
     }
 
     /// Removes an ordinal.
     pub(crate) fn remove(&mut self, hash: u64, ordinal: u32) {
-        let Some(mut hole) = self.find_slot(hash, |it| it == ordinal) else {
-            return;
-        };
-        self.length -= 1;
-        // Backward-shift deletion: move up the later entries that the hole would make unreachable.
-        let mask = self.slots.len() - 1;
-        let mut slot = hole;
-        loop {
-            self.slots[hole].1 = EMPTY_SLOT;
-            loop {
-                slot = (slot + 1) & mask;
-                let (hash, ordinal) = self.slots[slot];
-                if ordinal == EMPTY_SLOT {
-                    return;
-                }
-                let start = self.home_slot(hash);
-                let distance = |from: usize, to: usize| to.wrapping_sub(from) & mask;
-                if distance(start, slot) >= distance(hole, slot) {
-                    self.slots[hole] = (hash, ordinal);
-                    hole = slot;
-                    break;
-                }
-            }
+        if let Ok(entry) = self.0.find_entry(hash, |entry| *entry == (hash, ordinal)) {
+            entry.remove();
         }
     }
 }
