@@ -22,7 +22,6 @@
 //! Both directions go through the wire format, so payloads that are stored as bytes are written as
 //! JSON without being decoded first.
 
-mod escape;
 mod read;
 mod sink;
 mod size;

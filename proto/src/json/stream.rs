@@ -5,7 +5,7 @@
 //! `read`. It reports no errors. It gives up on invalid input, duplicate keys, escaped keys, several
 //! members of a oneof and deep nesting, and the caller then reads the whole text as a tree.
 
-use super::{escape::find_special, read};
+use super::read;
 use crate::descriptor::{Field, Kind, Label, Message, Registry, registry};
 use prost::encoding::WireType;
 use serde_json::{Deserializer, Value};
@@ -145,7 +145,8 @@ impl<'a> StreamReader<'a> {
     #[inline(always)]
     fn read_plain_string(&mut self) -> Option<&'a [u8]> {
         self.expect(b'"')?;
-        let (content, rest) = self.rest.split_at(find_special(self.rest));
+        let is_special = |byte: &u8| matches!(byte, ..0x20 | b'"' | b'\\');
+        let (content, rest) = self.rest.split_at(self.rest.iter().position(is_special)?);
         self.rest = rest.strip_prefix(b"\"")?;
         Some(content)
     }
@@ -225,6 +226,15 @@ mod tests {
             r#""unknown":{"a":[1,"]"]},"check":{"type":"UNKNOWN_NAME"}"#,
         ] {
             assert!(is_streamed(TASK, &task(members)), "{members}");
+        }
+    }
+
+    #[test]
+    fn every_ascii_character_in_a_string_is_classified() {
+        for character in '\0'..='\x7f' {
+            let text = format!(r#"{{"value":"a{character}z"}}"#);
+            let is_valid = character >= ' ' && !matches!(character, '"' | '\\');
+            assert_eq!(is_streamed("mesos.v1.TaskID", &text), is_valid, "{text:?}");
         }
     }
 
