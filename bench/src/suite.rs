@@ -1,4 +1,4 @@
-//! `tour`: runs a suite of workloads, sized to finish in about a quarter of an hour, and writes an HTML report.
+//! `suite`: runs a suite of workloads, sized to finish in about a quarter of an hour, and writes an HTML report.
 
 use crate::{
     cluster_workloads::{leader_failover, peers},
@@ -8,7 +8,7 @@ use crate::{
 use anyhow::{Context, Result};
 use std::{path::PathBuf, time::Instant};
 
-/// Options of `tepui-bench tour`.
+/// Options of `tepui-bench suite`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct SuiteOptions {
     /// Output directory for the HTML report and the result files
@@ -99,7 +99,7 @@ const SUITE: &[SuiteEntry] = &[
         quick_sizes: &["80"],
     },
     SuiteEntry {
-        workload: "picky",
+        workload: "constraints",
         parameters: &[],
         sizes: &["10000"],
         quick_sizes: &["500"],
@@ -196,12 +196,17 @@ const SUITE: &[SuiteEntry] = &[
     },
 ];
 
-/// Runs the suite and returns the process exit code.
+/// Runs the suite and returns the process exit code. `name_of` maps a workload's name to the one
+/// in `--only` and in the results.
 ///
 /// # Errors
 /// Fails if the output directory cannot be written. A failed workload is listed in the report
 /// instead.
-pub(crate) fn run(workloads: &[&'static Workload], options: &SuiteOptions) -> Result<i32> {
+pub(crate) fn run(
+    workloads: &[&'static Workload],
+    options: &SuiteOptions,
+    name_of: fn(&str) -> &str,
+) -> Result<i32> {
     let out_dir = &options.out;
     std::fs::create_dir_all(out_dir)
         .with_context(|| format!("cannot create {}", out_dir.display()))?;
@@ -211,7 +216,10 @@ pub(crate) fn run(workloads: &[&'static Workload], options: &SuiteOptions) -> Re
     let is_selected = |name: &str| {
         options.only.is_empty() || options.only.iter().any(|it| name.contains(it.as_str()))
     };
-    let entries: Vec<&SuiteEntry> = SUITE.iter().filter(|it| is_selected(it.workload)).collect();
+    let entries: Vec<&SuiteEntry> = SUITE
+        .iter()
+        .filter(|entry| is_selected(name_of(entry.workload)))
+        .collect();
     let started = Instant::now();
     for (index, entry) in entries.iter().enumerate() {
         let Some(workload) = workloads.iter().find(|it| it.name == entry.workload) else {
@@ -240,8 +248,9 @@ pub(crate) fn run(workloads: &[&'static Workload], options: &SuiteOptions) -> Re
             .then_some(3)
             .filter(|_| entry.samples_take_one_second());
         match runner::run_with(workload, entry.parameters, sizes, repeats) {
-            Ok(results) => {
-                let file = format!("{:02}-{}.json", index + 1, entry.workload);
+            Ok(mut results) => {
+                results.workload = name_of(entry.workload).to_owned();
+                let file = format!("{:02}-{}.json", index + 1, results.workload);
                 results.write(&out_dir.join(file))?;
                 all_results.push(results);
             }

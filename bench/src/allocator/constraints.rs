@@ -1,4 +1,4 @@
-//! `picky`: frameworks use offer constraints to select a small subset of the agents.
+//! `constraints`: frameworks use offer constraints to select a small subset of the agents.
 
 use super::{
     baseline,
@@ -29,7 +29,7 @@ const CONSTRAINED: &str = "first round with constraints";
 const CONSTRAINED_SECOND_ROUND: &str = "second round with constraints";
 
 pub(super) static WORKLOAD: Workload = Workload {
-    name: "picky",
+    name: "constraints",
     description: "each framework selects one class of agents by a constraint on an attribute or the \
          hostname; compared with the same cluster without constraints",
     parameters: &[

@@ -1,21 +1,24 @@
 //! Workloads that run a whole cluster over real sockets.
 //!
 //! The masters are the binaries in this executable's directory. Except in `tasks`, `pods`, `peers`,
-//! `docker-instances` and the upgrades of `discovery`, the agents are [`crate::noop_agent`]s, which
+//! the Docker workloads and the upgrades of `discovery`, the agents are [`crate::noop_agent`]s, which
 //! start no processes, so only the cost of masters, agent links and frameworks is measured.
 //! Frameworks use only the public v1 API, so `-p master=HOST:PORT` can measure any Mesos v1
 //! master with its own agents.
 
 mod client;
 mod cluster;
+mod commit;
 mod containers;
 pub(crate) mod discovery;
 mod docker_instances;
+mod docker_launch;
 mod elasticity;
 mod external;
 mod hostile;
 mod http_framework;
 mod jobs;
+pub(crate) mod json_commands;
 mod latency;
 mod launch;
 pub(crate) mod launch_command;
@@ -32,6 +35,7 @@ mod raw_http;
 mod readers;
 mod scale;
 mod services;
+mod snapshot;
 mod tasks;
 mod trace;
 mod wait;
@@ -58,4 +62,7 @@ pub(crate) static ALL: &[&Workload] = &[
     &elasticity::WORKLOAD,
     &leader_failover::WORKLOAD,
     &peers::WORKLOAD,
+    &commit::WORKLOAD,
+    &snapshot::WORKLOAD,
+    &docker_launch::WORKLOAD,
 ];

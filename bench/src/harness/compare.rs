@@ -11,6 +11,7 @@ use super::{
     result::{MetricSamples, MetricUnit, RunResults},
     statistics::{self, ConfidenceInterval},
     table,
+    workload::current_name,
 };
 use anyhow::{Context, Result, bail};
 use indicatif::{ProgressBar, ProgressStyle};
@@ -149,7 +150,7 @@ pub(crate) fn compare_results(
     a_name: &str,
     b_name: &str,
 ) -> Result<ComparisonReport> {
-    if a.workload != b.workload {
+    if current_name(&a.workload) != current_name(&b.workload) {
         bail!(
             "cannot compare different workloads: {a_name} is from {}, {b_name} from {}",
             a.workload,

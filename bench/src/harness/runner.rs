@@ -9,14 +9,14 @@ use super::{
     result::{FORMAT_VERSION, GoalResult, GoalStatus, RunResults, SizeResult},
     statistics::quantile,
     table,
-    workload::{GoalStatistic, NO_LIMIT, PerformanceGoal, Workload},
+    workload::{GoalStatistic, NO_LIMIT, PerformanceGoal, Workload, current_name},
 };
 use anyhow::{Context, Result, bail};
 use std::{
     path::PathBuf,
     time::{Instant, SystemTime, UNIX_EPOCH},
 };
-use tepui_cli::ConnectionOptions;
+use tepui_cli_connection::ConnectionOptions;
 
 /// Fraction of the available memory that a run may use. The rest is left for its child processes
 /// and other programs.
@@ -59,6 +59,8 @@ pub(crate) struct WorkloadRunOptions {
 
 /// A validated run request.
 struct RunPlan {
+    /// The name as given, which may be an alias.
+    name: String,
     workload: &'static Workload,
     points: Vec<(Option<u64>, ParameterValues)>,
     repeats: u64,
@@ -171,7 +173,8 @@ fn build_plan(
     options: &WorkloadRunOptions,
     available: Option<u64>,
 ) -> Result<RunPlan> {
-    let Some(workload) = workloads.iter().find(|it| it.name == options.name) else {
+    let name = current_name(&options.name);
+    let Some(workload) = workloads.iter().find(|workload| workload.name == name) else {
         let names: Vec<&str> = workloads.iter().map(|it| it.name).collect();
         bail!(
             "unknown workload {:?}; available workloads: {}",
@@ -191,6 +194,7 @@ fn build_plan(
         }
     }
     Ok(RunPlan {
+        name: options.name.clone(),
         workload,
         points,
         repeats,
@@ -300,7 +304,7 @@ fn execute_plan(
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
     let mut results = RunResults {
         format: FORMAT_VERSION,
-        workload: workload.name.to_owned(),
+        workload: plan.name.clone(),
         about: workload.description.to_owned(),
         seed,
         repeats: plan.repeats,

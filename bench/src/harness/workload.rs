@@ -57,6 +57,21 @@ pub(crate) const fn goal(
     }
 }
 
+/// The old and the current name of each renamed workload. Results have the name that was used.
+const RENAMED: [(&str, &str); 1] = [("picky", "constraints")];
+
+/// Returns the current name of a workload, given either name.
+pub(crate) fn current_name(name: &str) -> &str {
+    let renamed = RENAMED.iter().find(|(old, _)| *old == name);
+    renamed.map_or(name, |(_, current)| current)
+}
+
+/// Returns the old name of a workload, or `name` if it has none.
+pub(crate) fn old_name(name: &str) -> &str {
+    let renamed = RENAMED.iter().find(|(_, current)| *current == name);
+    renamed.map_or(name, |(old, _)| old)
+}
+
 /// The definition of a workload.
 pub(crate) struct Workload {
     /// The name used in `run NAME`.

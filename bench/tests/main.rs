@@ -1,0 +1,4 @@
+//! The integration tests of this crate, linked as one program.
+
+mod aliases;
+mod replay;
