@@ -15,6 +15,7 @@ use tepui_agent_machine::model::{
     task::is_terminal,
     wire::{self, TaskState, task_status::Reason, task_status::Source},
 };
+use tepui_test_support::process::Signal;
 
 /// Polls until a condition holds, for changes that no message announces.
 async fn eventually(description: &str, mut condition: impl FnMut() -> bool) {
@@ -266,7 +267,7 @@ async fn sigterm_keeps_tasks_and_sigusr1_kills_them() {
     master.accept_registration().await;
     master.launch(TestTask::new("t", "sleep 1000")).await;
     let pid = executor_pid(&master.wait_for_state("t", TaskState::TaskRunning).await);
-    assert_eq!(agent.signal("-TERM"), Some(0));
+    assert_eq!(agent.signal(Signal::TERM), Some(0));
     assert!(is_alive(pid));
 
     let mut agent = AgentProcess::start(dir.path(), &master);
@@ -276,7 +277,7 @@ async fn sigterm_keeps_tasks_and_sigusr1_kills_them() {
         agent.get("/metrics/snapshot")["slave/registered"] == 1.0
     })
     .await;
-    assert_eq!(agent.signal("-USR1"), Some(0));
+    assert_eq!(agent.signal(Signal::USR1), Some(0));
     let unregistered = |it| matches!(it, agent_message::Kind::Unregister(_)).then_some(());
     master
         .wait_for_message("unregistration", unregistered)
@@ -324,10 +325,10 @@ async fn full_disk_rejects_tasks_until_space_is_freed() {
         .args(["-t", "tmpfs", "-o", "size=24m", "tmpfs"])
         .arg(dir.path())
         .status();
-    if !mounted.is_ok_and(|it| it.success()) {
-        eprintln!("skipped: mounting a small tmpfs requires root");
-        return;
-    }
+    assert!(
+        mounted.is_ok_and(|status| status.success()),
+        "this test mounts a tmpfs: run it as root"
+    );
     let mut master = FakeMaster::start().await;
     let agent = AgentProcess::start(dir.path(), &master);
     master.accept_registration().await;

@@ -4,6 +4,7 @@
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 use std::{collections::BTreeMap, net::SocketAddr};
+use tepui_test_support::http;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -17,21 +18,24 @@ pub(crate) async fn send_request(
     body: &str,
 ) -> Result<(u16, String)> {
     let mut stream = TcpStream::connect(address).await?;
-    let length = body.len();
-    let request = format!(
-        "{method} {path} HTTP/1.0\r\nHost: {address}\r\nAccept: application/json\r\n\
-         Content-Type: application/json\r\nContent-Length: {length}\r\n\r\n{body}"
-    );
-    stream.write_all(request.as_bytes()).await?;
-    let mut response = String::new();
-    stream.read_to_string(&mut response).await?;
-    let (head, body) = response
-        .split_once("\r\n\r\n")
-        .with_context(|| format!("{address} sent a truncated response to {path}"))?;
-    let status = head.split(' ').nth(1).and_then(|it| it.parse().ok());
-    let status = status
-        .with_context(|| format!("{address} sent an invalid response to {path}: {head:?}"))?;
-    Ok((status, body.to_owned()))
+    let request = json_request(address, method, path, body);
+    stream.write_all(&request).await?;
+    let mut bytes = Vec::new();
+    stream.read_to_end(&mut bytes).await?;
+    let response = http::read_response(&mut bytes.as_slice(), &request)?
+        .with_context(|| format!("{address} sent no response to {path}"))?;
+    Ok((response.status, response.text()))
+}
+
+/// Serializes the only request of a connection.
+pub(crate) fn json_request(address: SocketAddr, method: &str, path: &str, body: &str) -> Vec<u8> {
+    let headers = [
+        ("Connection", "close"),
+        ("Accept", "application/json"),
+        ("Content-Type", "application/json"),
+        ("Content-Length", &body.len().to_string()),
+    ];
+    (http::request_head(&address.to_string(), method, path, &headers) + body).into_bytes()
 }
 
 /// Returns the master's metrics snapshot, keyed by metric name.

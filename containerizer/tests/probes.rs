@@ -168,9 +168,7 @@ async fn labelled_probes_connect_as_clients_do_also_after_restart() {
     let docker = spec.container.as_mut().and_then(|it| it.docker.as_mut());
     let docker = docker.expect("Docker info");
     docker.network = Some(Network::Bridge as i32);
-    let free = TcpListener::bind("0.0.0.0:0").await.expect("bind");
-    let mapped = free.local_addr().expect("local address").port();
-    drop(free);
+    let mapped = tepui_test_support::ports::free_port().expect("a free port");
     docker.port_mappings.push(PortMapping {
         host_port: mapped.into(),
         container_port: 8080,

@@ -6,7 +6,6 @@
 //! the idempotency key.
 
 use crate::{
-    checkers::registers::{RegisterRequest, RegisterResponse, WriteEffect},
     clock::{MILLI, SECOND},
     core::{SimContext, SimEvent as WorldEvent},
     network::{ConnEnd, ConnId, OpenRequest, SimFrame, SimHost, address, addresses, master_at},
@@ -15,6 +14,7 @@ use crate::{
 };
 use bytes::Bytes;
 use std::{collections::BTreeMap, time::Duration};
+use tepui_linearizability::{RegisterRequest, RegisterResponse, WriteEffect};
 use tepui_master_machine::{
     input::{IdempotencyKey, StateRequest, VariableWrite, VersionCondition},
     output::{StateEvent, StateRejection, StateResponse},

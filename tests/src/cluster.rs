@@ -1,43 +1,21 @@
 //! A test cluster of the built binaries, on loopback and in a temporary directory.
 
 use crate::{cleanup, http};
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use std::{
-    fs::File,
-    net::{Ipv4Addr, SocketAddr, TcpListener},
+    net::{Ipv4Addr, SocketAddr},
+    ops::{Deref, DerefMut},
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
-    sync::atomic::{AtomicU16, Ordering},
-    time::{Duration, Instant},
+    process::Command,
 };
 use tempfile::TempDir;
+use tepui_test_support::server::{ServerProcess, daemon_command};
 
-/// Returns the directory of the built binaries, derived from the path of this test executable.
-///
-/// # Panics
-/// If the path of the test executable cannot be determined.
-pub fn binary_dir() -> PathBuf {
-    let mut dir = std::env::current_exe().expect("path of the test executable is unknown");
-    dir.pop();
-    if dir.ends_with("deps") {
-        dir.pop();
-    }
-    dir
-}
-
-/// Returns the path of a built binary.
-///
-/// # Panics
-/// If it has not been built. `make test` builds all binaries before it runs the tests.
-pub fn binary(name: &str) -> PathBuf {
-    let path = binary_dir().join(name);
-    assert!(
-        path.exists(),
-        "{} is missing: run `cargo build --workspace --bins` first",
-        path.display()
-    );
-    path
-}
+pub use tepui_test_support::{
+    binaries::{binary, binary_dir, product_dir},
+    ports::{free_address, free_port, free_ports},
+    wait::wait_for,
+};
 
 /// Returns a Python interpreter with the unmodified PyPI releases of pymesos, kazoo and a Chronos
 /// client, installing them if needed.
@@ -79,121 +57,25 @@ pub fn require_program(program: &str, package: &str) -> Result<()> {
     }
 }
 
-/// Ports below the kernel's ephemeral range, so that another test's outgoing connection cannot take
-/// a port between its selection and the `listen` call.
-const TEST_PORT_RANGE: std::ops::Range<u16> = 11_000..31_000;
-
-/// Returns a currently free port that this process has not returned before.
-///
-/// # Errors
-/// If no loopback port in the range is free.
-pub fn free_port() -> Result<u16> {
-    static NEXT_OFFSET: AtomicU16 = AtomicU16::new(0);
-    let size = u32::from(TEST_PORT_RANGE.end - TEST_PORT_RANGE.start);
-    // Tests run as concurrent processes, so each starts at a different offset.
-    let start_offset = std::process::id().wrapping_mul(7919);
-    for _ in 0..size {
-        let next = u32::from(NEXT_OFFSET.fetch_add(1, Ordering::Relaxed));
-        let port = TEST_PORT_RANGE.start + (start_offset.wrapping_add(next) % size) as u16;
-        if TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
-            return Ok(port);
-        }
-    }
-    bail!("loopback has no free port in {TEST_PORT_RANGE:?}")
-}
-
-/// Polls `condition` until it returns a value.
-///
-/// # Errors
-/// If `timeout` expires. The error includes that of the last attempt, if any.
-pub fn wait_for<T>(
-    description: &str,
-    timeout: Duration,
-    mut condition: impl FnMut() -> Result<Option<T>>,
-) -> Result<T> {
-    let started = Instant::now();
-    loop {
-        let result = condition();
-        if let Ok(Some(value)) = result {
-            return Ok(value);
-        }
-        if started.elapsed() > timeout {
-            return match result {
-                Err(error) => Err(error.context(format!("timed out waiting for {description}"))),
-                _ => bail!("timed out waiting for {description}"),
-            };
-        }
-        // Poll interval.
-        std::thread::park_timeout(Duration::from_millis(10));
-    }
-}
-
 /// A master or agent process, killed on drop.
 #[derive(Debug)]
 pub struct DaemonProcess {
-    child: Child,
-    /// The listen address.
-    pub address: SocketAddr,
+    server: ServerProcess,
     /// The value of `--work_dir`.
     pub work_dir: PathBuf,
-    /// The file that captures stdout and stderr.
-    pub log: PathBuf,
 }
 
-impl DaemonProcess {
-    /// Returns the process ID.
-    pub fn id(&self) -> u32 {
-        self.child.id()
-    }
+impl Deref for DaemonProcess {
+    type Target = ServerProcess;
 
-    /// Sends `SIGKILL` and waits for the process to exit.
-    ///
-    /// # Errors
-    /// If waiting fails.
-    pub fn kill(&mut self) -> Result<()> {
-        // The process may have exited already.
-        let _ = self.child.kill();
-        self.child.wait()?;
-        Ok(())
-    }
-
-    /// Sends a signal.
-    ///
-    /// # Errors
-    /// If the process does not exist.
-    pub fn signal(&self, signal: rustix::process::Signal) -> Result<()> {
-        let pid = rustix::process::Pid::from_child(&self.child);
-        Ok(rustix::process::kill_process(pid, signal)?)
-    }
-
-    /// Returns the exit status, or `None` while the process is running.
-    ///
-    /// # Errors
-    /// If the status cannot be queried.
-    pub fn exit_status(&mut self) -> Result<Option<std::process::ExitStatus>> {
-        Ok(self.child.try_wait()?)
-    }
-
-    /// Returns the last 60 lines of the log, for diagnosing a failed test.
-    pub fn log_tail(&self) -> String {
-        let output = self.output();
-        let lines: Vec<&str> = output.lines().collect();
-        let tail = lines[lines.len().saturating_sub(60)..].join("\n");
-        format!("--- tail of {} ---\n{tail}", self.log.display())
-    }
-
-    /// Returns everything logged so far.
-    pub fn output(&self) -> String {
-        std::fs::read_to_string(&self.log).unwrap_or_default()
+    fn deref(&self) -> &ServerProcess {
+        &self.server
     }
 }
 
-impl Drop for DaemonProcess {
-    fn drop(&mut self) {
-        let _ = self.kill();
-        if std::thread::panicking() {
-            eprintln!("{}", self.log_tail());
-        }
+impl DerefMut for DaemonProcess {
+    fn deref_mut(&mut self) -> &mut ServerProcess {
+        &mut self.server
     }
 }
 
@@ -334,26 +216,10 @@ pub(crate) fn spawn_daemon(
     flags: &[String],
     environment: &[(String, String)],
 ) -> Result<DaemonProcess> {
-    std::fs::create_dir_all(dir)?;
-    let log = dir.join(format!("{name}-{}.log", address.port()));
-    let file = File::options().create(true).append(true).open(&log)?;
-    let child = Command::new(binary(name))
-        .args(flags)
-        .envs(environment.iter().cloned())
-        .arg(format!("--work_dir={}", work_dir.display()))
-        .arg(format!("--ip={}", address.ip()))
-        .arg(format!("--port={}", address.port()))
-        .stdin(Stdio::null())
-        .stdout(file.try_clone()?)
-        .stderr(file)
-        .spawn()
-        .with_context(|| format!("starting {name}"))?;
-    Ok(DaemonProcess {
-        child,
-        address,
-        work_dir,
-        log,
-    })
+    let mut command = daemon_command(name, &work_dir, address, flags)?;
+    command.envs(environment.iter().cloned());
+    let server = ServerProcess::spawn(&mut command, dir, address)?;
+    Ok(DaemonProcess { server, work_dir })
 }
 
 fn start_master(dir: &Path, port: u16, raft_port: u16, flags: &[String]) -> Result<DaemonProcess> {

@@ -4,19 +4,25 @@ use crate::{
     cluster::{binary, free_port, require_program},
     masters::MultiMasterCluster,
 };
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use rustix::process::{Pid, Signal, kill_process};
 use std::{
-    fs::File,
     net::{IpAddr, Ipv4Addr, SocketAddr},
-    path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    path::PathBuf,
+    process::Command,
+    sync::LazyLock,
 };
+use tepui_test_support::{ports::free_loopback_ip, process::Process};
+
+pub use tepui_test_support::process::log_tail;
 
 /// Returns the loopback address of a simulated host. Concurrent test processes get different ones.
 pub fn host_address(host: u8) -> IpAddr {
-    let [.., high, low] = std::process::id().to_be_bytes();
-    Ipv4Addr::new(127, high.clamp(1, 254), low, host).into()
+    static NETWORK: LazyLock<Ipv4Addr> =
+        LazyLock::new(|| free_loopback_ip().expect("a free loopback network"));
+    let mut octets = NETWORK.octets();
+    octets[3] = host;
+    octets.into()
 }
 
 /// Returns the `cmd` of an app that runs `tests/src/bin/echo_server.rs`.
@@ -26,10 +32,7 @@ pub fn echo_server_command() -> String {
 
 /// A process that logs to a file. It is killed on drop, with its descendants.
 #[derive(Debug)]
-pub struct ProcessTree {
-    child: Child,
-    log: PathBuf,
-}
+pub struct ProcessTree(Process);
 
 impl ProcessTree {
     /// Spawns a command, without waiting for it.
@@ -37,32 +40,20 @@ impl ProcessTree {
     /// # Errors
     /// If the process cannot be spawned.
     pub fn spawn(command: &mut Command, log: PathBuf) -> Result<ProcessTree> {
-        let file = File::options().create(true).append(true).open(&log)?;
-        command.stdin(Stdio::null());
-        let child = command.stdout(file.try_clone()?).stderr(file).spawn();
-        let child = child.with_context(|| format!("starting {command:?}"))?;
-        Ok(ProcessTree { child, log })
+        Process::spawn(command, log).map(ProcessTree)
     }
 
-    /// Returns the last 40 lines of the log, for diagnosing a failed test.
+    /// Returns the end of the log, for diagnosing a failed test.
     pub fn log_tail(&self) -> String {
-        log_tail(&self.log)
+        self.0.log_tail()
     }
-}
-
-/// Returns the last 40 lines of a log file, under a heading.
-pub fn log_tail(log: &Path) -> String {
-    let output = std::fs::read_to_string(log).unwrap_or_default();
-    let lines: Vec<&str> = output.lines().collect();
-    let tail = lines[lines.len().saturating_sub(40)..].join("\n");
-    format!("--- tail of {} ---\n{tail}\n", log.display())
 }
 
 impl Drop for ProcessTree {
     fn drop(&mut self) {
         let all = procfs::process::all_processes().into_iter().flatten();
         let all: Vec<_> = all.filter_map(|it| it.ok()?.stat().ok()).collect();
-        let mut remaining = vec![Pid::from_child(&self.child).as_raw_nonzero().get()];
+        let mut remaining = vec![self.0.id().cast_signed()];
         while let Some(parent) = remaining.pop() {
             remaining.extend(all.iter().filter(|it| it.ppid == parent).map(|it| it.pid));
             if let Some(pid) = Pid::from_raw(parent) {
@@ -70,7 +61,6 @@ impl Drop for ProcessTree {
                 let _ = kill_process(pid, Signal::KILL);
             }
         }
-        let _ = self.child.wait();
     }
 }
 

@@ -1,29 +1,34 @@
 //! Runs a built-in scheduler (Marathon or Chronos) as a process.
 
-use crate::{cluster::binary, http};
+use crate::http;
 use anyhow::{Result, ensure};
-use rustix::process::Signal;
 use serde_json::Value;
 use std::{
-    fs::File,
     net::SocketAddr,
+    ops::{Deref, DerefMut},
     path::Path,
-    process::{Child, Command, Stdio},
 };
+use tepui_test_support::{process::Process, server::scheduler_command};
 
 /// A built-in scheduler process, killed on drop.
 #[derive(Debug)]
 pub struct SchedulerProcess {
-    child: Child,
+    process: Process,
     /// The listen address.
     pub address: SocketAddr,
 }
 
-impl Drop for SchedulerProcess {
-    fn drop(&mut self) {
-        // The process may have exited already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+impl Deref for SchedulerProcess {
+    type Target = Process;
+
+    fn deref(&self) -> &Process {
+        &self.process
+    }
+}
+
+impl DerefMut for SchedulerProcess {
+    fn deref_mut(&mut self) -> &mut Process {
+        &mut self.process
     }
 }
 
@@ -41,26 +46,9 @@ impl SchedulerProcess {
         flags: &[&str],
     ) -> Result<SchedulerProcess> {
         let log = log_dir.join(format!("{name}.log"));
-        let file = File::options().create(true).append(true).open(log)?;
-        let child = Command::new(binary(name))
-            .arg(format!("--master={master}"))
-            .arg(format!("--http_port={port}"))
-            .args(flags)
-            .stdin(Stdio::null())
-            .stdout(file.try_clone()?)
-            .stderr(file)
-            .spawn()?;
+        let process = Process::spawn(&mut scheduler_command(name, master, port, flags)?, log)?;
         let address = SocketAddr::from(([127, 0, 0, 1], port));
-        Ok(SchedulerProcess { child, address })
-    }
-
-    /// Sends a signal.
-    ///
-    /// # Errors
-    /// If the process does not exist.
-    pub fn signal(&self, signal: Signal) -> Result<()> {
-        let pid = rustix::process::Pid::from_child(&self.child);
-        Ok(rustix::process::kill_process(pid, signal)?)
+        Ok(SchedulerProcess { process, address })
     }
 
     /// Sends a request that must succeed. Returns the JSON response, or null if the body is empty.

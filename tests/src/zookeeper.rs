@@ -4,19 +4,19 @@ use crate::cluster::{free_port, pymesos_python, wait_for};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use std::{
-    fs::File,
     io::{Read, Write},
     net::{Ipv4Addr, Shutdown, TcpStream},
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
     time::{Duration, Instant},
 };
 use tempfile::TempDir;
+use tepui_test_support::process::Process;
 
 /// A ZooKeeper server with its own data directory.
 #[derive(Debug)]
 pub struct ZooKeeperServer {
-    child: Option<Child>,
+    process: Option<Process>,
     /// The client port.
     pub port: u16,
     temp_dir: TempDir,
@@ -49,7 +49,7 @@ impl ZooKeeperServer {
     pub fn configure() -> Result<ZooKeeperServer> {
         kazoo_python()?;
         Ok(ZooKeeperServer {
-            child: None,
+            process: None,
             port: free_port()?,
             temp_dir: tempfile::Builder::new().prefix("tepui-zk-").tempdir()?,
         })
@@ -81,21 +81,13 @@ impl ZooKeeperServer {
             self.port
         );
         std::fs::write(&config, settings)?;
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(dir.join("log"))?;
-        let child = Command::new("java")
+        let mut command = Command::new("java");
+        command
             .args(["-Xmx128m", "-XX:TieredStopAtLevel=1", "-cp"])
             .arg("/usr/share/java/zookeeper.jar")
             .arg("org.apache.zookeeper.server.quorum.QuorumPeerMain")
-            .arg(&config)
-            .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log)
-            .spawn()
-            .context("java")?;
-        self.child = Some(child);
+            .arg(&config);
+        self.process = Some(Process::spawn(&mut command, dir.join("log"))?);
         let port = self.port;
         wait_for("ZooKeeper", Duration::from_secs(60), || {
             let mut socket = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
@@ -115,12 +107,9 @@ impl ZooKeeperServer {
     /// # Errors
     /// If waiting for the process fails.
     pub fn kill(&mut self) -> Result<()> {
-        if let Some(mut child) = self.child.take() {
-            // The process may have exited already.
-            let _ = child.kill();
-            child.wait()?;
-        }
-        Ok(())
+        self.process
+            .take()
+            .map_or(Ok(()), |mut process| process.kill())
     }
 
     /// Deletes the data directory, which invalidates all sessions.
@@ -129,7 +118,7 @@ impl ZooKeeperServer {
     /// If the server is running or the directory cannot be deleted.
     pub fn wipe(&self) -> Result<()> {
         ensure!(
-            self.child.is_none(),
+            self.process.is_none(),
             "ZooKeeper must be stopped before it is wiped"
         );
         Ok(std::fs::remove_dir_all(self.temp_dir.path().join("data"))?)
@@ -198,30 +187,18 @@ impl ZooKeeperServer {
             .temp_dir
             .path()
             .join(format!("client-{}", free_port()?));
-        let file = File::create(&log)?;
-        let client = client.stdin(Stdio::null()).stdout(file.try_clone()?);
-        let child = client.stderr(file).spawn()?;
-        Ok(LegacyZkClient { child, log })
-    }
-}
-
-impl Drop for ZooKeeperServer {
-    fn drop(&mut self) {
-        let _ = self.kill();
+        Process::spawn(&mut client, log).map(LegacyZkClient)
     }
 }
 
 /// A running ZooKeeper client that logs its observations as JSON lines.
 #[derive(Debug)]
-pub struct LegacyZkClient {
-    child: Child,
-    log: PathBuf,
-}
+pub struct LegacyZkClient(Process);
 
 impl LegacyZkClient {
     /// Returns the client's observations, oldest first.
     pub fn observations(&self) -> Vec<Value> {
-        let text = std::fs::read_to_string(&self.log).unwrap_or_default();
+        let text = self.0.output();
         text.lines()
             .filter_map(|it| serde_json::from_str(it).ok())
             .collect()
@@ -229,7 +206,7 @@ impl LegacyZkClient {
 
     /// Returns the client's raw output.
     pub fn output(&self) -> String {
-        std::fs::read_to_string(&self.log).unwrap_or_default()
+        self.0.output()
     }
 
     /// Waits until the client sees the master on this port as the leader. Returns the znode's name,
@@ -294,13 +271,5 @@ impl LegacyZkClient {
             Ok((last["nodes"].as_array().is_some_and(Vec::is_empty)).then_some(()))
         })?;
         Ok(started.elapsed())
-    }
-}
-
-impl Drop for LegacyZkClient {
-    fn drop(&mut self) {
-        // The process may have exited already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

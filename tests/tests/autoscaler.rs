@@ -4,57 +4,50 @@ use anyhow::{Context as _, Result, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use std::{
-    fs::{self, File},
+    fs,
     net::SocketAddr,
     path::{Path, PathBuf},
-    process::{Child, Command, Output, Stdio},
+    process::{Command, Output},
     time::Duration,
 };
 use tepui_tests::{
     cluster::{Cluster, binary, free_port, wait_for},
-    discovery::log_tail,
-    http,
+    http, process,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A `tepui` process that is killed on drop. Its log is then printed, which shows if a test fails.
-struct Process {
-    child: Child,
-    log: PathBuf,
-}
+struct Process(process::Process);
 
 impl Process {
     fn spawn(command: &mut Command, log: PathBuf) -> Result<Process> {
-        let file = File::create(&log)?;
-        command.stdin(Stdio::null()).stdout(file.try_clone()?);
-        let child = command.stderr(file).spawn()?;
-        Ok(Process { child, log })
+        // The output of an earlier process must not satisfy a wait.
+        fs::write(&log, "")?;
+        process::Process::spawn(command, log).map(Process)
     }
 
     fn wait_for_output(&self, text: &str) -> Result<()> {
         wait_for(text, TIMEOUT, || {
-            Ok(fs::read_to_string(&self.log)?.contains(text).then_some(()))
+            Ok(self.0.output().contains(text).then_some(()))
         })
     }
 
     fn wait_for_success(&mut self) -> Result<()> {
-        let status = wait_for("the exit", TIMEOUT, || Ok(self.child.try_wait()?))?;
+        let status = self.0.wait_for_exit(TIMEOUT)?;
         ensure!(status.success(), "{status}");
         Ok(())
     }
 
     fn stop(&mut self) -> Result<()> {
-        kill_process(Pid::from_child(&self.child), Signal::TERM)?;
+        self.0.signal(Signal::TERM)?;
         self.wait_for_success()
     }
 }
 
 impl Drop for Process {
     fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-        eprintln!("{}", log_tail(&self.log));
+        eprintln!("{}", self.0.log_tail());
     }
 }
 
@@ -284,7 +277,7 @@ fn a_local_cluster_adds_an_agent_and_stops_it_at_exit() -> Result<()> {
     command.arg(dir.path().join("cluster"));
     let mut local = Process::spawn(&mut command, dir.path().join("local.log"))?;
     local.wait_for_output("the cluster is up")?;
-    let output = fs::read_to_string(&local.log)?;
+    let output = local.0.output();
     let (_, rest) = output.split_once("master   http://").context("no master")?;
     let master = rest.split(' ').next().unwrap_or_default().parse()?;
     let task = start_task(master, dir.path())?;

@@ -6,12 +6,10 @@
 //! set up the next ones; some are repeated `until` the response has the given values. Behavior that
 //! needs no tasks is compared in `frameworks/marathon/machine/tests/definitions`.
 
-#[path = "../../frameworks/marathon/machine/tests/definitions/compare.rs"]
-mod compare;
-
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
+use tepui_framework_testing::compare;
 use tepui_tests::{
     cluster::{Cluster, free_port, wait_for},
     http::{self, DEFAULT_TIMEOUT, Response},

@@ -606,15 +606,16 @@ fn corrupt_store_is_refetched_and_corrupt_log_is_fatal() -> Result<()> {
 struct SmallDisk(std::path::PathBuf);
 
 impl SmallDisk {
-    /// Mounts an 8 MiB tmpfs at `path`. Returns `None` unless running as root.
-    fn mount(path: &std::path::Path) -> Result<Option<SmallDisk>> {
-        if !rustix::process::geteuid().is_root() {
-            return Ok(None);
-        }
+    /// Mounts an 8 MiB tmpfs at `path`.
+    fn mount(path: &std::path::Path) -> Result<SmallDisk> {
+        ensure!(
+            rustix::process::geteuid().is_root(),
+            "this test mounts a tmpfs: run it as root"
+        );
         std::fs::create_dir_all(path)?;
         let disk = SmallDisk(path.to_owned());
         disk.run("mount", &["-t", "tmpfs", "-o", "size=8M", "tmpfs"])?;
-        Ok(Some(disk))
+        Ok(disk)
     }
 
     fn run(&self, program: &str, arguments: &[&str]) -> Result<()> {
@@ -638,10 +639,7 @@ impl Drop for SmallDisk {
 #[test]
 fn full_disk_stops_only_its_own_master() -> Result<()> {
     let mut masters = MultiMasterCluster::configure(3, &[])?;
-    let Some(disk) = SmallDisk::mount(&masters.masters[2].work_dir)? else {
-        eprintln!("not run: only root may mount a small disk");
-        return Ok(());
-    };
+    let disk = SmallDisk::mount(&masters.masters[2].work_dir)?;
     for index in 0..3 {
         masters.start_master(index)?;
     }

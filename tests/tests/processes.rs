@@ -347,7 +347,7 @@ fn health_checks_are_reported_and_kill_unhealthy_tasks() -> Result<()> {
 fn probe_statuses_are_reported_individually() -> Result<()> {
     let (_cluster, mut scheduler, offer) = start_cluster("probed")?;
     let mut task = scheduler::command_task("probed", &offer, 0.2, 32.0, "touch up; sleep 1000");
-    let closed_addr = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+    let closed_addr = tepui_tests::cluster::free_address()?;
     task["probes"] = json!([
         { "name": "up", "command": { "value": "test -e up" }, "health": true, "delay_seconds": 0,
           "interval_seconds": 0.2, "grace_period_seconds": 0 },

@@ -4,16 +4,16 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 use std::{
     collections::BTreeSet,
-    fs::File,
     io::Write as _,
     net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
-    process::{Child, Command, Output, Stdio},
+    process::{Command, Output, Stdio},
 };
 use tepui_tests::{
     cluster::{self, Cluster, free_port, wait_for},
     http::{self, DEFAULT_TIMEOUT},
     marathon::MarathonProcess,
+    process::Process,
     scheduler::{TestScheduler, command_task, scalar_amount},
 };
 
@@ -76,16 +76,8 @@ fn each_alert_fires_when_it_should() -> Result<()> {
 
 /// A Prometheus process, killed on drop.
 struct Prometheus {
-    child: Child,
+    _process: Process,
     address: SocketAddr,
-}
-
-impl Drop for Prometheus {
-    fn drop(&mut self) {
-        // The process may already have exited.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
 
 impl Prometheus {
@@ -114,18 +106,19 @@ impl Prometheus {
         });
         let file = cluster.dir().join("prometheus.yml");
         std::fs::write(&file, config.to_string())?;
-        let log = File::create(cluster.dir().join("prometheus.log"))?;
-        let child = Command::new("prometheus")
+        let mut command = Command::new("prometheus");
+        command
             .arg(format!("--config.file={}", file.display()))
             .arg(format!("--web.listen-address={address}"))
             .arg(format!(
                 "--storage.tsdb.path={}/data",
                 cluster.dir().display()
-            ))
-            .stdout(Stdio::null())
-            .stderr(log)
-            .spawn()?;
-        Ok(Prometheus { child, address })
+            ));
+        let process = Process::spawn(&mut command, cluster.dir().join("prometheus.log"))?;
+        Ok(Prometheus {
+            _process: process,
+            address,
+        })
     }
 
     fn get(&self, path: &str) -> Result<Value> {

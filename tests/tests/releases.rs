@@ -9,7 +9,7 @@ use std::{
     path::{Path, PathBuf},
     process::Command,
 };
-use tepui_tests::cluster::{binary_dir, install_packages};
+use tepui_tests::cluster::{install_packages, product_dir};
 
 fn releases_directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("releases")
@@ -22,7 +22,7 @@ fn run_script(script: &str, arguments: &[&str]) -> Result<()> {
     }
     let output = Command::new("python3")
         .arg(releases_directory().join(script))
-        .arg(binary_dir())
+        .arg(product_dir())
         .args(arguments)
         .output()?;
     ensure!(
@@ -31,6 +31,7 @@ fn run_script(script: &str, arguments: &[&str]) -> Result<()> {
         String::from_utf8_lossy(&output.stdout),
         String::from_utf8_lossy(&output.stderr)
     );
+    print!("{}", String::from_utf8_lossy(&output.stdout));
     Ok(())
 }
 
@@ -61,4 +62,9 @@ fn data_stored_by_every_release_opens_unchanged() -> Result<()> {
 #[test]
 fn no_flag_command_route_or_metric_of_a_release_is_removed() -> Result<()> {
     run_script("surface.py", &[])
+}
+
+#[test]
+fn new_feature_waits_for_older_schedulers_and_then_keeps_them_from_leading() -> Result<()> {
+    run_script("feature_gate.py", &[])
 }

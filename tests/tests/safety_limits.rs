@@ -2,17 +2,13 @@
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
-use std::{
-    net::SocketAddr,
-    path::Path,
-    process::{Child, Command},
-    sync::mpsc,
-};
+use std::{net::SocketAddr, path::Path, process::Command, sync::mpsc};
 use tepui_proto::tepui::operator::v1::operator_client::OperatorClient;
 use tepui_scheduler_api::{Event, Options, Session, Transport, task, v1};
 use tepui_tests::{
     cluster::{Cluster, binary, free_port, wait_for},
     http::{self, DEFAULT_TIMEOUT},
+    process::Process,
     scheduler::{TestScheduler, command_task, scalar_amount},
 };
 
@@ -286,43 +282,31 @@ fn agent_endpoints_are_also_disabled_through_the_proxy() -> Result<()> {
     assert_status(master, "GET", "/flags", 200)
 }
 
-/// A server that is started without `--ip`. Killed on drop.
-struct Server(Child);
-
-impl Server {
-    /// Starts a server whose `--ip_discovery_command` prints 127.0.0.2, and waits until it responds.
-    fn start(name: &str, dir: &Path, flags: &[&str]) -> Result<(Server, SocketAddr)> {
-        let address = SocketAddr::from(([127, 0, 0, 2], free_port()?));
-        let child = Command::new(binary(name))
-            .env("LIBPROCESS_IP", "127.0.0.3")
-            .arg("--ip_discovery_command=echo 127.0.0.$((1 + 1))")
-            .arg("--quiet")
-            .args(flags)
-            .arg(format!("--work_dir={}", dir.join(name).display()))
-            .arg(format!("--port={}", address.port()))
-            .spawn()?;
-        let server = Server(child);
-        wait_for(name, DEFAULT_TIMEOUT, || {
-            http::get(address, "/version").map(Some)
-        })?;
-        Ok((server, address))
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+/// Starts a server whose `--ip_discovery_command` prints 127.0.0.2, and waits until it responds.
+fn start_without_ip(name: &str, dir: &Path, flags: &[&str]) -> Result<(Process, SocketAddr)> {
+    let address = SocketAddr::from(([127, 0, 0, 2], free_port()?));
+    let mut command = Command::new(binary(name));
+    command
+        .env("LIBPROCESS_IP", "127.0.0.3")
+        .arg("--ip_discovery_command=echo 127.0.0.$((1 + 1))")
+        .args(flags)
+        .arg(format!("--work_dir={}", dir.join(name).display()))
+        .arg(format!("--port={}", address.port()));
+    let server = Process::spawn(&mut command, dir.join(format!("{name}.log")))?;
+    wait_for(name, DEFAULT_TIMEOUT, || {
+        http::get(address, "/version").map(Some)
+    })
+    .with_context(|| server.log_tail())?;
+    Ok((server, address))
 }
 
 #[test]
 fn discovered_address_is_bound_and_advertised() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let raft_port = format!("--raft_port={}", free_port()?);
-    let (_master, master) = Server::start("tepui-master", dir.path(), &[&raft_port])?;
+    let (_master, master) = start_without_ip("tepui-master", dir.path(), &[&raft_port])?;
     let flags = [AGENT[0], &format!("--master={master}")];
-    let (_agent, agent) = Server::start("tepui-agent", dir.path(), &flags)?;
+    let (_agent, agent) = start_without_ip("tepui-agent", dir.path(), &flags)?;
     wait_for("the agent", DEFAULT_TIMEOUT, || {
         let state = http::get(master, "/state")?;
         ensure!(state["pid"] == format!("master@{master}"), "{state}");
@@ -360,7 +344,7 @@ fn grpc_service_is_disabled_with_its_http_endpoint() -> Result<()> {
         format!("--raft_port={}", free_port()?),
         firewall_flag(&["/api/v1"]),
     );
-    let (_master, master) = Server::start("tepui-master", dir.path(), &[&raft_port, &firewall])?;
+    let (_master, master) = start_without_ip("tepui-master", dir.path(), &[&raft_port, &firewall])?;
     tokio::runtime::Runtime::new()?.block_on(async {
         let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{master}"))?;
         let mut client = OperatorClient::new(endpoint.connect().await?);

@@ -5,9 +5,8 @@ mod gateway;
 
 use anyhow::{Context, Result, ensure};
 use std::{
-    fs::File,
     net::SocketAddr,
-    process::{Child, Command, Stdio},
+    process::Command,
     time::{Duration, Instant},
 };
 use tepui_framework_runtime::{
@@ -19,44 +18,29 @@ use tepui_framework_runtime::{
 };
 
 use tepui_tests::{
-    cluster::{binary_dir, free_port, wait_for},
+    cluster::{binary, free_port, wait_for},
     http,
     masters::MultiMasterCluster,
+    process::Process,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(40);
 
 struct CounterProcess {
-    child: Child,
+    process: Process,
     address: SocketAddr,
-}
-
-impl Drop for CounterProcess {
-    fn drop(&mut self) {
-        // The process may already have exited.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
 
 impl CounterProcess {
     fn start(masters: &MultiMasterCluster, port: u16) -> Result<CounterProcess> {
-        let example = binary_dir().join("examples/count");
-        ensure!(
-            example.exists(),
-            "{} is missing: run `cargo build --workspace --bins --examples` first",
-            example.display()
-        );
-        let log = masters.dir().join(format!("count-{port}.log"));
-        let file = File::options().create(true).append(true).open(log)?;
-        let child = Command::new(example)
-            .args([masters.addresses(), port.to_string()])
-            .stdin(Stdio::null())
-            .stdout(file.try_clone()?)
-            .stderr(file)
-            .spawn()?;
+        let mut command = Command::new(binary("examples/count"));
+        command.args([masters.addresses(), port.to_string()]);
+        let process = Process::spawn(
+            &mut command,
+            masters.dir().join(format!("count-{port}.log")),
+        )?;
         let address = ([127, 0, 0, 1], port).into();
-        Ok(CounterProcess { child, address })
+        Ok(CounterProcess { process, address })
     }
 
     /// Increments the counter and returns the new value, or `None` if the outcome is unknown.
@@ -104,14 +88,13 @@ fn scheduler_survives_leader_and_master_failures() -> Result<()> {
     // Kill the leader three times. Each restarted process rejoins.
     for _ in 0..3 {
         let dead = wait_for_leader(&counters)?;
-        counters[dead].child.kill()?;
+        counters[dead].process.kill()?;
         let other = &counters[(dead + 1) % 3];
         let elapsed = increment_with_retry(other, &mut last)?;
         ensure!(
             elapsed < Duration::from_secs(4),
             "failover waited for the lease to expire: {elapsed:?}"
         );
-        counters[dead].child.wait()?;
         counters[dead] = CounterProcess::start(&masters, ports[dead])?;
         increment_with_retry(&counters[dead], &mut last)?;
     }

@@ -6,8 +6,8 @@ use std::{
     collections::BTreeSet,
     fs::File,
     io::Write,
-    path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    path::Path,
+    process::{Command, Stdio},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -19,8 +19,9 @@ use tepui_scheduler_api::{
     state::{Change, Commit, Committed, Expect, Options, State, Variable, Watch, Written},
 };
 use tepui_tests::{
-    cluster::{binary, binary_dir, wait_for},
+    cluster::{binary, wait_for},
     masters::MultiMasterCluster,
+    process::Process,
 };
 use tokio::sync::watch;
 
@@ -52,45 +53,21 @@ fn describe_change(change: &Change) -> Vec<String> {
 }
 
 /// One instance of `examples/elect.rs`.
-struct Candidate {
-    child: Child,
-    log: PathBuf,
-}
-
-impl Drop for Candidate {
-    fn drop(&mut self) {
-        // The process may already have exited.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
+struct Candidate(Process);
 
 impl Candidate {
     fn start(name: &str, masters: &str, directory: &Path) -> Result<Candidate> {
-        let example = binary_dir().join("examples/elect");
-        ensure!(
-            example.exists(),
-            "{} is missing: run `cargo build --workspace --bins --examples` first",
-            example.display()
-        );
+        let mut command = Command::new(binary("examples/elect"));
         let log = directory.join(format!("candidate-{name}"));
-        let file = File::create(&log)?;
-        let child = Command::new(example)
-            .args([masters, name])
-            .stdin(Stdio::null())
-            .stdout(file.try_clone()?)
-            .stderr(file)
-            .spawn()?;
-        Ok(Candidate { child, log })
+        Process::spawn(command.args([masters, name]), log).map(Candidate)
     }
 
     fn output(&self) -> String {
-        std::fs::read_to_string(&self.log).unwrap_or_default()
+        self.0.output()
     }
 
     fn signal(&self, signal: rustix::process::Signal) -> Result<()> {
-        let pid = rustix::process::Pid::from_child(&self.child);
-        Ok(rustix::process::kill_process(pid, signal)?)
+        self.0.signal(signal)
     }
 
     /// Returns the candidate's fencing token if its output shows that it currently leads.
@@ -161,7 +138,7 @@ fn election_survives_master_and_candidate_failures() -> Result<()> {
     masters.start_master(master)?;
 
     // Kill the elected candidate.
-    candidates[first].child.kill()?;
+    candidates[first].0.kill()?;
     let (second, next) = wait_for_leader(&candidates, &[first])?;
     ensure!(next > token, "token {next} after {token}");
     wait_for_progress(&candidates[second])?;

@@ -2,11 +2,11 @@
 
 use anyhow::Result;
 use rustix::process::{Signal, kill_process};
-use tepui_tests::{cluster::binary_dir, virtual_ip::BalancerPair};
+use tepui_tests::virtual_ip::BalancerPair;
 
 #[test]
 fn the_virtual_ip_follows_the_living_balancer_and_is_never_left_behind() -> Result<()> {
-    let mut pair = BalancerPair::start(&binary_dir())?;
+    let mut pair = BalancerPair::start()?;
     println!("takeover after {:?}", pair.measure_takeover()?);
 
     // Stopped first, so that no process of keepalived can release the address itself.

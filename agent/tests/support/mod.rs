@@ -3,19 +3,27 @@
 use prost::Message;
 use std::{
     collections::BTreeMap,
-    io::{BufRead, BufReader, Read, Write},
-    net::{SocketAddr, TcpStream},
+    net::SocketAddr,
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
-    sync::{Arc, Mutex, OnceLock},
+    process::{Command, Stdio},
+    sync::{Arc, Mutex},
     time::Duration,
 };
+use tempfile::TempDir;
 use tepui_agent_machine::model::{
     Resources,
     link::{self, AgentMessage, MasterMessage, agent_message, master_message},
     log, wire,
 };
 use tepui_service::proto::tepui::agent::v1::agent_link_server::{AgentLink, AgentLinkServer};
+use tepui_test_support::{
+    binaries::binary,
+    http,
+    ports::free_address,
+    process::Signal,
+    server::{ServerProcess, daemon_command},
+    wait::wait_for,
+};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
@@ -97,6 +105,8 @@ impl<'a> TestTask<'a> {
 pub struct FakeMaster {
     pub address: SocketAddr,
     pub term: u64,
+    /// The address of its only agent. It is part of the agent's identity, so a restart keeps it.
+    agent_address: SocketAddr,
     frames: mpsc::Receiver<(u64, AgentMessage)>,
     links: Arc<Mutex<BTreeMap<u64, LinkSender>>>,
     link: u64,
@@ -122,6 +132,7 @@ impl FakeMaster {
         FakeMaster {
             address,
             term: 1,
+            agent_address: free_address().unwrap(),
             frames: received,
             links,
             link: 0,
@@ -309,47 +320,26 @@ impl FakeMaster {
     }
 }
 
-/// Builds the shim once, next to the agent binary, and returns its directory.
-fn launcher_dir() -> PathBuf {
-    static SHIM: OnceLock<PathBuf> = OnceLock::new();
-    SHIM.get_or_init(|| {
-        let agent = Path::new(env!("CARGO_BIN_EXE_tepui-agent"));
-        let profile = agent.parent().expect("profile directory");
-        let target = profile.parent().expect("target directory");
-        let mut build = Command::new(std::env::var("CARGO").unwrap_or("cargo".into()));
-        build
-            .args(["build", "-q", "-p", "tepui-shim", "--target-dir"])
-            .arg(target);
-        if profile.file_name().is_some_and(|it| it == "release") {
-            build.arg("--release");
-        }
-        assert!(
-            build.status().expect("run cargo").success(),
-            "build the shim"
-        );
-        profile.to_owned()
-    })
-    .clone()
-}
-
 /// A running agent process.
 pub struct AgentProcess {
-    child: Child,
-    pub address: SocketAddr,
+    server: ServerProcess,
     work_dir: PathBuf,
     master: SocketAddr,
+    /// Apart from the work directory, which one test fills up.
+    _log_dir: TempDir,
 }
 
-fn agent_command(work_dir: &Path, master: SocketAddr) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_tepui-agent"));
-    command
-        .arg(format!("--work_dir={}", work_dir.display()))
-        .arg(format!("--master={master}"))
-        .arg(format!("--launcher_dir={}", launcher_dir().display()))
-        .args(["--port=0", "--containerizers=process"])
-        .args(["--resources=cpus:4;mem:1024;disk:1000;ports:[31000-31009]"])
-        .arg("--registration_backoff_factor=50ms");
-    command
+fn agent_command(work_dir: &Path, address: SocketAddr, master: SocketAddr) -> Command {
+    let mut launcher_dir = binary("tepui-shim");
+    launcher_dir.pop();
+    let flags = [
+        "--containerizers=process",
+        "--resources=cpus:4;mem:1024;disk:1000;ports:[31000-31009]",
+        "--registration_backoff_factor=50ms",
+        &format!("--master={master}"),
+        &format!("--launcher_dir={}", launcher_dir.display()),
+    ];
+    daemon_command("tepui-agent", work_dir, address, &flags).unwrap()
 }
 
 impl AgentProcess {
@@ -358,59 +348,31 @@ impl AgentProcess {
     }
 
     pub fn start_with(work_dir: &Path, master: &FakeMaster, flags: &[&str]) -> AgentProcess {
-        // The port is part of the agent's registered identity, so a restarted agent advertises the
-        // same one.
-        let saved_port = std::fs::read_to_string(work_dir.join("port-of-test"));
-        let port = saved_port.ok().and_then(|it| it.parse::<u16>().ok());
-        let mut command = agent_command(work_dir, master.address);
-        command.args(flags);
-        if let Some(port) = port {
-            command.arg(format!("--advertise_port={port}"));
-        }
-        let mut child = command
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("the agent starts");
-        let mut line = String::new();
-        let stdout = child.stdout.take().expect("piped");
-        BufReader::new(stdout)
-            .read_line(&mut line)
-            .expect("the agent's first line");
-        let address = line
-            .split_once("http://")
-            .and_then(|(_, rest)| rest.split_whitespace().next())
-            .and_then(|it| it.parse().ok())
-            .unwrap_or_else(|| panic!("unexpected first line from the agent: {line:?}"));
-        let agent = AgentProcess {
-            child,
-            address,
+        let (address, log_dir) = (master.agent_address, tempfile::tempdir().unwrap());
+        let mut command = agent_command(work_dir, address, master.address);
+        let server = ServerProcess::spawn(command.args(flags), log_dir.path(), address);
+        let server = server.and_then(ServerProcess::listening).unwrap();
+        wait_for("the agent", TIMEOUT, || {
+            http::get(address, "/version").map(Some)
+        })
+        .unwrap();
+        AgentProcess {
+            server,
             work_dir: work_dir.to_owned(),
             master: master.address,
-        };
-        if port.is_none() {
-            let _ = std::fs::write(work_dir.join("port-of-test"), address.port().to_string());
+            _log_dir: log_dir,
         }
-        agent
-    }
-
-    pub fn pid(&self) -> u32 {
-        self.child.id()
     }
 
     /// Kills the agent with SIGKILL.
     pub fn crash(&mut self) {
-        self.child.kill().expect("kill the agent");
-        self.child.wait().expect("wait for the agent");
+        self.server.kill().unwrap();
     }
 
     /// Sends a signal, waits for the agent to exit, and returns its exit code.
-    pub fn signal(&mut self, name: &str) -> Option<i32> {
-        let status = Command::new("kill")
-            .arg(name)
-            .arg(self.pid().to_string())
-            .status();
-        assert!(status.is_ok_and(|it| it.success()));
-        self.child.wait().expect("wait for the agent").code()
+    pub fn signal(&mut self, signal: Signal) -> Option<i32> {
+        self.server.signal(signal).unwrap();
+        self.server.wait_for_exit(TIMEOUT).unwrap().code()
     }
 
     /// Sends an HTTP request and returns the status code and body.
@@ -421,32 +383,14 @@ impl AgentProcess {
         headers: &[(&str, &str)],
         body: &str,
     ) -> (u16, String) {
-        let mut socket = TcpStream::connect(self.address).expect("the agent listens");
-        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
-        let mut head = format!("{method} {path} HTTP/1.1\r\nHost: agent\r\nConnection: close\r\n");
-        for (name, value) in headers {
-            head.push_str(&format!("{name}: {value}\r\n"));
-        }
-        head.push_str(&format!("Content-Length: {}\r\n\r\n{body}", body.len()));
-        socket.write_all(head.as_bytes()).expect("send the request");
-        let mut response = Vec::new();
-        socket
-            .read_to_end(&mut response)
-            .expect("read the response");
-        let response = String::from_utf8_lossy(&response).into_owned();
-        let status = response.split(' ').nth(1).and_then(|it| it.parse().ok());
-        let body = response.split_once("\r\n\r\n").map_or("", |(_, body)| body);
-        (
-            status.unwrap_or_else(|| panic!("invalid HTTP response: {response:?}")),
-            body.to_owned(),
-        )
+        let response =
+            http::send(self.server.address, method, path, headers, body.as_bytes()).unwrap();
+        (response.status, response.text())
     }
 
     /// Sends a GET request and returns the JSON response.
     pub fn get(&self, path: &str) -> serde_json::Value {
-        let (status, body) = self.request("GET", path, &[], "");
-        assert_eq!(status, 200, "{path}: {body}");
-        serde_json::from_str(&body).unwrap_or_else(|error| panic!("{path}: {error}: {body}"))
+        http::get(self.server.address, path).unwrap()
     }
 
     /// Sends an operator API call and returns the JSON response.
@@ -461,9 +405,10 @@ impl AgentProcess {
 impl Drop for AgentProcess {
     /// Kills the agent and cleans up its tasks.
     fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-        let mut cleanup = agent_command(&self.work_dir, self.master);
+        let _ = self.server.kill();
+        // A restarted agent may hold the old port.
+        let address = (self.server.address.ip(), 0).into();
+        let mut cleanup = agent_command(&self.work_dir, address, self.master);
         let _ = cleanup
             .arg("--recover=cleanup")
             .stdout(Stdio::null())

@@ -3,7 +3,7 @@
 use super::http_framework::{self, Encoding, HttpCalls, HttpEvents};
 use anyhow::{Context as _, Result, anyhow};
 use std::sync::Arc;
-use tepui_cli::Context;
+use tepui_cli_connection::Context;
 use tepui_proto::mesos::v1::scheduler;
 use tepui_scheduler_api::{Driver, Event, Events, Session, Transport, call, task, v1};
 

@@ -21,7 +21,7 @@ use std::{
     time::{Duration, Instant},
 };
 use tempfile::TempDir;
-use tepui_cli::Context;
+use tepui_cli_connection::Context;
 use tepui_scheduler_api::v1;
 use tokio::task::JoinSet;
 

@@ -311,7 +311,7 @@ async fn unread_responses(endpoint: MasterEndpoint) -> Result<()> {
     let mut connections = Vec::new();
     for _ in 0..20 {
         let mut stream = endpoint.connect().await?;
-        let request = endpoint.request_head("GET /state", "").repeat(50);
+        let request = endpoint.request_head("GET", "/state", &[]).repeat(50);
         stream.write_all(request.as_bytes()).await?;
         stream.flush().await?;
         connections.push(stream);
@@ -356,8 +356,12 @@ async fn post(
 ) -> Result<Box<dyn Io>> {
     let mut stream = endpoint.connect().await?;
     let json = "application/json";
-    let headers = format!("Content-Type: {json}\r\nAccept: {json}\r\nContent-Length: {length}\r\n");
-    let head = endpoint.request_head(&format!("POST {path}"), &headers);
+    let headers = [
+        ("Content-Type", json),
+        ("Accept", json),
+        ("Content-Length", &length.to_string()),
+    ];
+    let head = endpoint.request_head("POST", path, &headers);
     stream.write_all(head.as_bytes()).await?;
     stream.write_all(body.as_bytes()).await?;
     // TLS buffers encrypted data until it is flushed.

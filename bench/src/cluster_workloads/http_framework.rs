@@ -15,7 +15,7 @@ use std::{
     sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
-use tepui_cli::Context;
+use tepui_cli_connection::Context;
 use tepui_proto::{json, mesos::v1::scheduler, recordio};
 use tepui_scheduler_api::{Credentials, call, v1};
 

@@ -7,7 +7,7 @@ use super::{
     load,
 };
 use crate::{
-    cluster::{ChildProcess, start_chronos},
+    cluster::{ServerProcess, start_chronos},
     cpu,
     harness::{
         interrupt,
@@ -27,7 +27,7 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 use tempfile::TempDir;
-use tepui_cli::Context;
+use tepui_cli_connection::Context;
 
 const POST_LATENCY: &str = "a POST of a job";
 const POST_RATE: &str = "jobs posted, 32 at a time";
@@ -247,7 +247,7 @@ fn now_millis() -> Result<u64> {
 
 /// Two `tepui-chronos` processes. The first is the leader until it is killed.
 struct ChronosPair {
-    processes: Vec<ChildProcess>,
+    processes: Vec<ServerProcess>,
     client: reqwest::Client,
     _temp_dir: TempDir,
 }

@@ -1,6 +1,6 @@
 //! A client of `tepui-marathon` for the workloads that deploy apps.
 
-use crate::cluster::ChildProcess;
+use crate::cluster::ServerProcess;
 use anyhow::{Context as _, Result, bail, ensure};
 use futures_util::StreamExt as _;
 use reqwest::{Method, header};
@@ -17,7 +17,7 @@ pub(super) struct MarathonBenchClient {
 }
 
 impl MarathonBenchClient {
-    pub(super) fn for_process(process: &ChildProcess) -> Result<MarathonBenchClient> {
+    pub(super) fn for_process(process: &ServerProcess) -> Result<MarathonBenchClient> {
         tepui_tls::install_crypto();
         let http = reqwest::Client::builder()
             .tcp_nodelay(true)

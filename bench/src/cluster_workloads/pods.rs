@@ -2,7 +2,7 @@
 
 use super::{cluster, marathon::MarathonBenchClient};
 use crate::{
-    cluster::{ChildProcess, LocalMasters, binary_path, start_agent, start_marathon},
+    cluster::{LocalMasters, ServerProcess, binary_path, start_agent, start_marathon},
     cpu,
     harness::{
         measurement::Measurement,
@@ -72,8 +72,8 @@ pub(super) static WORKLOAD: Workload = Workload {
 /// A master, a scheduler and an agent.
 struct PodCluster {
     client: MarathonBenchClient,
-    marathon: ChildProcess,
-    agent: ChildProcess,
+    marathon: ServerProcess,
+    agent: ServerProcess,
     masters: LocalMasters,
     _dir: tempfile::TempDir,
 }

@@ -2,7 +2,8 @@
 
 use anyhow::{Context as _, Result, bail};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use tepui_cli::Context;
+use tepui_cli_connection::Context;
+use tepui_test_support::http;
 use tepui_tls::stream::{self, Io};
 
 /// One master's address and connection settings.
@@ -40,17 +41,23 @@ impl MasterEndpoint {
         connection.with_context(|| self.master.clone())
     }
 
-    /// Builds a request head: the request line, `Host`, `Authorization` if configured, and
-    /// `extra_headers`.
-    pub(super) fn request_head(&self, request_line: &str, extra_headers: &str) -> String {
-        let authorization = self.context.credentials.as_ref().map(|it| {
-            let pair = BASE64_STANDARD.encode(format!("{}:{}", it.principal, it.secret));
-            format!("Authorization: Basic {pair}\r\n")
+    /// Builds a request head, adding `Host` and, if configured, `Authorization`.
+    pub(super) fn request_head(
+        &self,
+        method: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+    ) -> String {
+        let authorization = self.context.credentials.as_ref().map(|account| {
+            let pair = format!("{}:{}", account.principal, account.secret);
+            format!("Basic {}", BASE64_STANDARD.encode(pair))
         });
-        let authorization = authorization.unwrap_or_default();
-        format!(
-            "{request_line} HTTP/1.1\r\nHost: {}\r\n{authorization}{extra_headers}\r\n",
-            self.master
-        )
+        let mut headers = headers.to_vec();
+        headers.extend(
+            authorization
+                .as_deref()
+                .map(|value| ("Authorization", value)),
+        );
+        http::request_head(&self.master, method, path, &headers)
     }
 }

@@ -24,7 +24,8 @@ use std::{
     },
     time::{Duration, Instant},
 };
-use tepui_cli::Context;
+use tepui_cli_connection::Context;
+use tepui_test_support::http::request_head;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -347,9 +348,12 @@ async fn run_viewer(
     reader_counters: Arc<ReaderCounters>,
 ) -> Result<()> {
     let sort = ["-since", "mem", "name", "host,-cpus"][number as usize % 4];
-    let request = format!(
-        "GET /tepui/v1/list/tasks?where=id!={number}&sort={sort}&limit=100 HTTP/1.1\r\n\
-         Host: {master}\r\nAccept: text/event-stream\r\n\r\n"
+    let path = format!("/tepui/v1/list/tasks?where=id!={number}&sort={sort}&limit=100");
+    let request = request_head(
+        &master.to_string(),
+        "GET",
+        &path,
+        &[("Accept", "text/event-stream")],
     );
     let mut stream = TcpStream::connect(master).await?;
     stream.write_all(request.as_bytes()).await?;
@@ -406,13 +410,9 @@ async fn run_poller(master: SocketAddr, reader_counters: Arc<ReaderCounters>) ->
 /// Subscribes to the operator event stream and never reads it.
 async fn run_stalled_subscriber(master: SocketAddr) -> Result<()> {
     let body = r#"{"type":"SUBSCRIBE"}"#;
-    let request = format!(
-        "POST /api/v1 HTTP/1.1\r\nHost: {master}\r\nContent-Type: application/json\r\n\
-         Accept: application/json\r\nContent-Length: {}\r\n\r\n{body}",
-        body.len()
-    );
+    let request = crate::http_client::json_request(master, "POST", "/api/v1", body);
     let mut stream = TcpStream::connect(master).await?;
-    stream.write_all(request.as_bytes()).await?;
+    stream.write_all(&request).await?;
     std::future::pending::<()>().await;
     Ok(())
 }

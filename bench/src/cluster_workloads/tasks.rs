@@ -9,7 +9,7 @@ use crate::{
     baseline,
     baseline_isolated::SandboxRoot,
     baseline_spawn::{self, SpawnKind},
-    cluster::{ChildProcess, LocalMasters, start_agent},
+    cluster::{LocalMasters, ServerProcess, start_agent},
     cpu,
     harness::{
         interrupt,
@@ -25,7 +25,7 @@ use std::{
     collections::VecDeque,
     time::{Duration, Instant},
 };
-use tepui_cli::Context;
+use tepui_cli_connection::Context;
 use tepui_scheduler_api::{task, v1};
 
 const TASK_RATE: &str = "tasks";
@@ -176,7 +176,7 @@ async fn run(measure: &mut Measurement) -> Result<()> {
         }
     }
     // Count system calls in a separate run, because tracing slows the agents down.
-    let pids: Vec<u32> = agents.iter().map(ChildProcess::id).collect();
+    let pids: Vec<u32> = agents.iter().map(|process| process.id()).collect();
     if let Some(tracer) = SyscallCounter::start(&pids, dir.path())? {
         framework.run(tasks).await?;
         let syscalls = tracer.finish()? as f64 / tasks as f64;
@@ -239,7 +239,7 @@ struct ComponentCpuTimes {
 }
 
 impl ComponentCpuTimes {
-    fn take(masters: &LocalMasters, agents: &[ChildProcess]) -> Result<ComponentCpuTimes> {
+    fn take(masters: &LocalMasters, agents: &[ServerProcess]) -> Result<ComponentCpuTimes> {
         let masters = masters.ids().map(cpu::process_cpu_time);
         let agents = agents.iter().map(|it| cpu::process_cpu_time(it.id()));
         Ok(ComponentCpuTimes {

@@ -13,7 +13,7 @@ use std::{
     io::IsTerminal,
     time::{Duration, Instant},
 };
-use tepui_cli::ConnectionOptions;
+use tepui_cli_connection::ConnectionOptions;
 
 /// The inputs and collected samples of a workload run at one size.
 pub(crate) struct Measurement {

@@ -22,27 +22,9 @@ use tokio::sync::mpsc;
 /// Timeout for every wait in these tests.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Returns the path of the shim, building it on first use.
+/// Returns the path of the shim.
 pub fn shim_path() -> PathBuf {
-    static SHIM: OnceLock<PathBuf> = OnceLock::new();
-    SHIM.get_or_init(|| {
-        let test = std::env::current_exe().expect("path of this test");
-        // <target>/<profile>/deps/<test>
-        let profile = test.ancestors().nth(2).expect("profile directory");
-        let target = profile.parent().expect("target directory");
-        let mut build = Command::new(std::env::var("CARGO").unwrap_or("cargo".into()));
-        build.args(["build", "-q", "-p", "tepui-shim", "--target-dir"]);
-        build.arg(target);
-        if profile.file_name().is_some_and(|it| it == "release") {
-            build.arg("--release");
-        }
-        assert!(
-            build.status().expect("run cargo").success(),
-            "failed to build the shim"
-        );
-        profile.join("tepui-shim")
-    })
-    .clone()
+    tepui_test_support::binaries::binary("tepui-shim")
 }
 
 /// Returns the cgroup v2 mount point, on both unified and hybrid hosts.

@@ -19,7 +19,6 @@ pub mod nodes;
 pub mod offers;
 pub mod operator_requests;
 pub mod outbox;
-pub mod registers;
 pub mod services;
 pub mod single_task;
 pub mod tasks;
@@ -63,7 +62,7 @@ pub struct Checkers {
     /// Acknowledged operator requests persist.
     pub operator_requests: operator_requests::OperatorRequestChecker,
     /// The state service is linearizable.
-    pub registers: registers::LinearizabilityChecker,
+    pub registers: tepui_linearizability::LinearizabilityChecker,
     /// Elections through the state service have one leader at a time.
     pub leaders: leaders::LeaseElectionChecker,
     /// Each service instance and each job run has one task at a time.
@@ -95,7 +94,7 @@ impl Checkers {
             endpoints: endpoints::EndpointChecker::default(),
             frameworks: frameworks::FrameworkChecker::new(shape),
             operator_requests: operator_requests::OperatorRequestChecker::default(),
-            registers: registers::LinearizabilityChecker::new(drift, leaps),
+            registers: tepui_linearizability::LinearizabilityChecker::new(drift, leaps),
             leaders: leaders::LeaseElectionChecker::new(drift, leaps),
             single_task: single_task::SingleTaskChecker::default(),
             services: services::ServiceChecker::default(),

@@ -4,7 +4,7 @@ use super::nodes::TortureCluster;
 use anyhow::{Context, Result};
 use rustix::process::Signal;
 use std::{fs::File, io::Write, time::Duration};
-use tepui_sim::random::SimRng;
+use tepui_allocator::random::SplitMix64;
 
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -102,7 +102,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 pub async fn inject(
     fault: Fault,
     nodes: &mut TortureCluster,
-    random: &mut SimRng,
+    random: &mut SplitMix64,
 ) -> Result<String> {
     let leader = nodes.wait_for_leader(SETTLE_TIMEOUT).await?;
     let masters = nodes.masters.len() as u64;

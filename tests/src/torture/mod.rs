@@ -20,7 +20,7 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use tepui_sim::random::SimRng;
+use tepui_allocator::random::SplitMix64;
 
 /// Configuration of a torture run.
 #[derive(Debug, Clone)]
@@ -168,7 +168,7 @@ async fn inject_faults(
     if options.faults.is_empty() {
         bail!("no fault kinds are configured");
     }
-    let mut random = SimRng::new(options.seed, "faults");
+    let mut random = SplitMix64::new(options.seed);
     let mut counts: BTreeMap<&'static str, (u32, f64)> = BTreeMap::new();
     let end = Instant::now() + Duration::from_secs(options.seconds);
     let mut round = 0;

@@ -97,13 +97,14 @@ impl NetworkNamespace {
         Ipv4Addr::new(10, 77, 0, self.last_octet)
     }
 
-    /// Returns a command that runs in this network namespace. The mount namespace is unchanged.
-    pub fn command(self, program: &std::path::Path) -> Command {
+    /// Wraps a command line to run in this network namespace. The mount namespace is unchanged.
+    pub fn command(self, inner: &Command) -> Command {
         let mut command = Command::new("nsenter");
         command
             .arg(format!("--net=/run/netns/{}", self.name()))
             .arg("--")
-            .arg(program);
+            .arg(inner.get_program())
+            .args(inner.get_args());
         command
     }
 

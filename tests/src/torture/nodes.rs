@@ -1,16 +1,18 @@
 //! The master and agent processes of a torture run, each in its own network namespace.
 
 use super::{TortureOptions, net, net::NetworkNamespace};
-use crate::{cluster::binary, http};
-use anyhow::{Context, Result, bail};
-use rustix::process::{Pid, Signal, kill_process};
+use crate::http;
+use anyhow::{Result, bail};
 use serde_json::Value;
 use std::{
-    fs::File,
     net::SocketAddr,
     path::{Path, PathBuf},
-    process::{Child, Stdio},
+    process::Command,
     time::{Duration, Instant},
+};
+use tepui_test_support::{
+    process::{Process, Signal},
+    server::daemon_command,
 };
 
 const MASTER_PORT: u16 = 5050;
@@ -29,10 +31,9 @@ pub struct TortureNode {
     pub netns: NetworkNamespace,
     /// The name used in reports.
     pub name: String,
-    program: PathBuf,
-    flags: Vec<String>,
+    command: Command,
     log: PathBuf,
-    child: Option<Child>,
+    process: Option<Process>,
     /// The value of `--work_dir`.
     pub work_dir: PathBuf,
 }
@@ -46,17 +47,7 @@ impl TortureNode {
         if self.is_running()? {
             return Ok(());
         }
-        let log = File::options().create(true).append(true).open(&self.log)?;
-        let child = self
-            .netns
-            .command(&self.program)
-            .args(&self.flags)
-            .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log)
-            .spawn()
-            .with_context(|| format!("starting {}", self.name))?;
-        self.child = Some(child);
+        self.process = Some(Process::spawn(&mut self.command, self.log.clone())?);
         Ok(())
     }
 
@@ -65,9 +56,9 @@ impl TortureNode {
     /// # Errors
     /// If its status cannot be queried.
     pub fn is_running(&mut self) -> Result<bool> {
-        match &mut self.child {
+        match &mut self.process {
             None => Ok(false),
-            Some(child) => Ok(child.try_wait()?.is_none()),
+            Some(process) => Ok(process.exit_status()?.is_none()),
         }
     }
 
@@ -77,9 +68,9 @@ impl TortureNode {
     /// If the signal cannot be sent.
     pub fn signal(&mut self, signal: Signal) -> Result<()> {
         if self.is_running()?
-            && let Some(child) = &self.child
+            && let Some(process) = &self.process
         {
-            kill_process(Pid::from_child(child), signal)?;
+            process.signal(signal)?;
         }
         Ok(())
     }
@@ -104,22 +95,13 @@ impl TortureNode {
     /// # Errors
     /// If waiting fails.
     pub fn kill(&mut self) -> Result<()> {
-        if let Some(mut child) = self.child.take() {
-            // The process may have exited already.
-            let _ = child.kill();
-            child.wait()?;
-        }
-        Ok(())
+        self.process
+            .take()
+            .map_or(Ok(()), |mut process| process.kill())
     }
 
     fn log_text(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap_or_default()
-    }
-}
-
-impl Drop for TortureNode {
-    fn drop(&mut self) {
-        let _ = self.kill();
     }
 }
 
@@ -160,12 +142,8 @@ impl TortureCluster {
                 "mount -t tmpfs -o size={DISK_MB}m tmpfs {}",
                 work_dir.display()
             ))?;
-            let mut flags = vec![
-                format!("--ip={}", netns.address()),
-                format!("--port={MASTER_PORT}"),
-                format!("--raft_port={RAFT_PORT}"),
-                format!("--work_dir={}", work_dir.display()),
-            ];
+            let address = (netns.address(), MASTER_PORT).into();
+            let mut flags = vec![format!("--raft_port={RAFT_PORT}")];
             if options.masters > 1 {
                 flags.push(format!("--peers={peers}"));
                 flags.push("--insecure_peers".to_owned());
@@ -173,10 +151,14 @@ impl TortureCluster {
             masters.push(TortureNode {
                 netns: *netns,
                 name: format!("m{index}"),
-                program: binary("tepui-master"),
-                flags,
+                command: netns.command(&daemon_command(
+                    "tepui-master",
+                    &work_dir,
+                    address,
+                    &flags,
+                )?),
                 log: options.dir.join(format!("master-{index}.log")),
-                child: None,
+                process: None,
                 work_dir,
             });
         }
@@ -184,23 +166,21 @@ impl TortureCluster {
         for index in 0..options.agents {
             let netns = NetworkNamespace::new(31 + u8::try_from(index)?)?;
             let work_dir = options.dir.join(format!("agent-{index}"));
+            let address = (netns.address(), AGENT_PORT).into();
+            let flags: [&str; 3] = [
+                &format!("--master={api}"),
+                match options.docker_percent {
+                    0 => "--containerizers=process",
+                    _ => "--containerizers=docker,process",
+                },
+                "--resources=cpus:8;mem:4096;disk:4096;ports:[31000-32000]",
+            ];
             agents.push(TortureNode {
                 netns,
                 name: format!("a{index}"),
-                program: binary("tepui-agent"),
-                flags: vec![
-                    format!("--ip={}", netns.address()),
-                    format!("--port={AGENT_PORT}"),
-                    format!("--master={api}"),
-                    format!("--work_dir={}", work_dir.display()),
-                    match options.docker_percent {
-                        0 => "--containerizers=process".to_owned(),
-                        _ => "--containerizers=docker,process".to_owned(),
-                    },
-                    "--resources=cpus:8;mem:4096;disk:4096;ports:[31000-32000]".to_owned(),
-                ],
+                command: netns.command(&daemon_command("tepui-agent", &work_dir, address, &flags)?),
                 log: options.dir.join(format!("agent-{index}.log")),
-                child: None,
+                process: None,
                 work_dir,
             });
         }

@@ -7,13 +7,13 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
+use tepui_allocator::random::SplitMix64;
+use tepui_linearizability::{
+    LinearizabilityChecker, RegisterRequest, RegisterResponse, WriteEffect,
+};
 use tepui_scheduler_api::{
     Error, Result,
     state::{Expect, Options, State, Variable, Written},
-};
-use tepui_sim::{
-    checkers::registers::{LinearizabilityChecker, RegisterRequest, RegisterResponse, WriteEffect},
-    random::SimRng,
 };
 use tokio::sync::watch;
 
@@ -94,7 +94,7 @@ pub async fn run(
     stopped: watch::Receiver<bool>,
 ) -> anyhow::Result<()> {
     let state = State::with(Options::new(masters).timeout(CALL_TIMEOUT))?;
-    let mut random = SimRng::new(seed ^ client << 40, "registers");
+    let mut random = SplitMix64::new(seed ^ ((client + 1) << 40));
     let mut known_versions: BTreeMap<String, Option<u64>> = BTreeMap::new();
     let mut write_count = 0;
     while !*stopped.borrow() {

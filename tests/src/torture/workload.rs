@@ -12,8 +12,8 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
+use tepui_allocator::random::SplitMix64;
 use tepui_scheduler_api::{Driver, Event, Options, Session, Transport, call, task, v1};
-use tepui_sim::random::SimRng;
 use tokio::sync::watch;
 
 /// Configuration of one framework.
@@ -74,7 +74,8 @@ pub async fn run(
     let options = Options::new(config.masters.clone(), info).transport(transport);
     let Session { driver, mut events } = Session::start(options)?;
     let mut framework = WorkloadFramework {
-        random: SimRng::new(config.seed, "workload"),
+        // Inverted, so that the stream differs from that of the faults.
+        random: SplitMix64::new(!config.seed),
         settings: config,
         history,
         driver,
@@ -107,7 +108,7 @@ struct WorkloadFramework {
     settings: WorkloadConfig,
     history: Arc<WorkloadHistory>,
     driver: Driver,
-    random: SimRng,
+    random: SplitMix64,
     active_tasks: BTreeMap<String, ActiveTask>,
     next_task_number: u64,
     stopping: bool,

@@ -9,7 +9,7 @@ use std::{
 };
 use tepui_tests::{
     chronos::ChronosProcess,
-    cluster::{Cluster, binary, free_port, require_program, wait_for},
+    cluster::{Cluster, binary, free_port, free_ports, require_program, wait_for},
     discovery::ProcessTree,
     http::{self, DEFAULT_TIMEOUT},
     marathon::MarathonProcess,
@@ -55,7 +55,7 @@ fn templates_and_definitions_are_applied() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
     let master = cluster.master.address.to_string();
-    let port = free_port()?;
+    let port = free_ports(2)?.start;
     let (min, max) = (
         format!("--local_port_min={port}"),
         format!("--local_port_max={}", port + 1),

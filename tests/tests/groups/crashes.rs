@@ -13,7 +13,7 @@ use std::{
     sync::mpsc,
     time::Duration,
 };
-use tepui_sim::random::SimRng;
+use tepui_allocator::random::SplitMix64;
 use tepui_tests::{
     cluster::{Cluster, wait_for},
     cni::{self, CniNetworks},
@@ -43,13 +43,13 @@ fn agent_crashes_leak_no_process_namespace_address_or_mount() -> Result<()> {
         ];
         cluster.add_agent(&flags)?;
         let work_dir = cluster.agents[0].work_dir.clone();
-        let mut scheduler = TestScheduler::subscribe_default(cluster.master.address, "crashes")?;
+        let mut scheduler = TestScheduler::subscribe_default(cluster.master.address)?;
         let (statuses, crashes) = std::thread::scope(|scope| {
             // Launches trigger the crashes, so that a slow host still makes progress between them.
             let (trigger, triggers) = mpsc::sync_channel::<()>(1);
             let (cluster, flags) = (&mut cluster, &flags);
             let killer = scope.spawn(move || {
-                let mut random = SimRng::new(u64::from(std::process::id()), "crashes");
+                let mut random = SplitMix64::new(u64::from(std::process::id()));
                 let mut crashes = 0;
                 for () in triggers {
                     std::thread::park_timeout(Duration::from_millis(random.below(600)));

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     baseline,
-    cluster::ChildProcess,
+    cluster::ServerProcess,
     cluster_workloads::external::find_program,
     cpu::{self, CpuStopwatch},
     harness::{measurement::Measurement, result::MetricUnit},
@@ -25,7 +25,7 @@ use std::{
     path::Path,
     time::{Duration, Instant},
 };
-use tepui_cli::Context;
+use tepui_cli_connection::Context;
 use tepui_endpoints::EndpointState;
 
 /// The service that changes.
@@ -64,7 +64,7 @@ impl View {
 struct Followers {
     dns: DnsServer,
     balancer: Balancer,
-    bridge: ChildProcess,
+    bridge: ServerProcess,
 }
 
 impl Followers {

@@ -2,7 +2,7 @@
 
 use super::wait_for;
 use crate::{
-    cluster::{ChildProcess, binary_path, free_address, start_program},
+    cluster::{ServerProcess, binary_path, free_address, start_program},
     cluster_workloads::external::{find_program, http_client},
 };
 use anyhow::Result;
@@ -11,7 +11,7 @@ use std::{
     net::{Ipv4Addr, SocketAddr},
     path::Path,
 };
-use tepui_cli::Context;
+use tepui_cli_connection::Context;
 
 /// Returns the command line of `tepui COMMAND` for this cluster.
 fn tepui_flags(command: &str, masters: &Context, flags: &[String]) -> Vec<String> {
@@ -21,7 +21,7 @@ fn tepui_flags(command: &str, masters: &Context, flags: &[String]) -> Vec<String
 
 /// `tepui dns`, without forwarding.
 pub(super) struct DnsServer {
-    pub(super) process: ChildProcess,
+    pub(super) process: ServerProcess,
     pub(super) http_address: SocketAddr,
 }
 
@@ -44,7 +44,7 @@ impl DnsServer {
 }
 
 /// Starts dnsmasq with no other names than those in the file `hosts`, and without forwarding.
-pub(super) async fn start_dnsmasq(dir: &Path, hosts: &Path) -> Result<ChildProcess> {
+pub(super) async fn start_dnsmasq(dir: &Path, hosts: &Path) -> Result<ServerProcess> {
     let address = free_address()?;
     let fixed = "--no-daemon --conf-file=/dev/null --no-resolv --no-hosts --bind-interfaces";
     let mut flags: Vec<String> = fixed.split(' ').map(str::to_owned).collect();
@@ -58,7 +58,7 @@ pub(super) async fn start_dnsmasq(dir: &Path, hosts: &Path) -> Result<ChildProce
 
 /// `tepui lb` with its HAProxy.
 pub(super) struct Balancer {
-    pub(super) process: ChildProcess,
+    pub(super) process: ServerProcess,
     pub(super) client: BalancerClient,
 }
 
@@ -120,7 +120,7 @@ impl BalancerClient {
 
 /// A Consul server that keeps its data in memory.
 pub(super) struct Consul {
-    pub(super) process: ChildProcess,
+    pub(super) process: ServerProcess,
     http: reqwest::Client,
 }
 
@@ -149,7 +149,11 @@ impl Consul {
     }
 
     /// Starts `tepui consul` for this Consul.
-    pub(super) async fn start_bridge(&self, dir: &Path, masters: &Context) -> Result<ChildProcess> {
+    pub(super) async fn start_bridge(
+        &self,
+        dir: &Path,
+        masters: &Context,
+    ) -> Result<ServerProcess> {
         let address = self.process.address;
         let flags = tepui_flags("consul", masters, &[format!("--consul=http://{address}")]);
         // The bridge has no port of its own to wait for.

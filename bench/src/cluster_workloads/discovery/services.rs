@@ -6,7 +6,7 @@ use super::{
     wait_for,
 };
 use crate::{
-    cluster::{ChildProcess, start_marathon},
+    cluster::{ServerProcess, start_marathon},
     harness::measurement::Measurement,
     noop_agent::{AgentProfile, TaskLifetime, TaskServers},
 };
@@ -39,7 +39,7 @@ pub(super) fn web_app(name: &str, command: &str, instances: u64) -> Value {
 pub(super) struct ServiceCluster {
     pub(super) watch: TableWatch,
     pub(super) marathon: MarathonBenchClient,
-    _scheduler: ChildProcess,
+    _scheduler: ServerProcess,
     pub(super) cluster: BenchCluster,
     pub(super) servers: Arc<TaskServers>,
     /// The names of the services that [`Self::fill`] has created.

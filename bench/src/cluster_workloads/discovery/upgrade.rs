@@ -7,7 +7,7 @@ use super::{
     wait_for, wait_until,
 };
 use crate::{
-    cluster::{ChildProcess, LocalMasters, start_agent, start_marathon},
+    cluster::{LocalMasters, ServerProcess, start_agent, start_marathon},
     cluster_workloads::external::find_program,
     harness::{measurement::Measurement, result::MetricUnit},
     http_client::find_leader,
@@ -77,8 +77,8 @@ pub(crate) fn run_web_app(options: WebAppOptions) -> Result<()> {
 struct Setup<'a> {
     watch: TableWatch,
     balancer: Balancer,
-    schedulers: Vec<ChildProcess>,
-    _agent: ChildProcess,
+    schedulers: Vec<ServerProcess>,
+    _agent: ServerProcess,
     masters: LocalMasters,
     dir: &'a Path,
     instances: u64,

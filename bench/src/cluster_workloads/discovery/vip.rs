@@ -1,14 +1,9 @@
 //! The part `vip`: how long a virtual IP is silent when the balancer that holds it is cut off.
 
-// The end-to-end tests use more of it.
-#[allow(dead_code, unreachable_pub)]
-#[path = "../../../../tests/src/virtual_ip.rs"]
-mod namespaces;
-
 use crate::cluster_workloads::external::find_program;
-use crate::{cluster::binary_path, harness::measurement::Measurement};
-use anyhow::{Context as _, Result, ensure};
-use namespaces::BalancerPair;
+use crate::harness::measurement::Measurement;
+use anyhow::{Result, ensure};
+use tepui_test_support::virtual_ip::BalancerPair;
 
 pub(super) const TAKEOVER: &str = "takeover of the virtual IP";
 
@@ -20,8 +15,7 @@ pub(super) fn run(measure: &mut Measurement) -> Result<()> {
     for program in ["haproxy", "keepalived", "ip"] {
         find_program(program)?;
     }
-    let tepui = binary_path("tepui")?;
-    let pair = BalancerPair::start(tepui.parent().context("tepui is in no directory")?)?;
+    let pair = BalancerPair::start()?;
     measure.begin_phase("cutting a balancer off", measure.number("takeovers"));
     for _ in 0..measure.number("takeovers") {
         measure.record_duration(TAKEOVER, pair.measure_takeover()?);

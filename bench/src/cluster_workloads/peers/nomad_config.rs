@@ -4,10 +4,8 @@
 use super::system::TaskKind;
 use crate::docker::DEFAULT_SOCKET;
 use anyhow::Result;
-use std::{
-    net::{Ipv4Addr, TcpListener},
-    path::Path,
-};
+use std::path::Path;
+use tepui_test_support::ports::free_port;
 
 /// The fingerprints that read only the host. The others query Consul, Vault or the metadata
 /// services of clouds, or run plugins.
@@ -24,15 +22,8 @@ pub(super) struct AgentPorts {
 impl AgentPorts {
     /// Returns distinct unused ports for `count` agents.
     pub(super) fn unused(count: usize) -> Result<Vec<AgentPorts>> {
-        let mut listeners = Vec::new();
-        let mut port = || -> Result<u16> {
-            let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-            let port = listener.local_addr()?.port();
-            listeners.push(listener);
-            Ok(port)
-        };
         let ports = |_| {
-            let (http, rpc, serf) = (port()?, port()?, port()?);
+            let (http, rpc, serf) = (free_port()?, free_port()?, free_port()?);
             Ok(AgentPorts { http, rpc, serf })
         };
         (0..count).map(ports).collect()

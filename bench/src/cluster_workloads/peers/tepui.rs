@@ -5,7 +5,7 @@ use super::{
     system::{COMMAND, SERVERS, System, TASK_MEMORY_MB, TaskKind, send},
 };
 use crate::{
-    cluster::{ChildProcess, LocalMasters, start_agent, start_marathon},
+    cluster::{LocalMasters, ServerProcess, start_agent, start_marathon},
     cluster_workloads::{
         cluster::local_context, containers::LABEL, external::http_client, wait::wait_for,
     },
@@ -20,8 +20,8 @@ pub(super) struct Tepui {
     http: reqwest::Client,
     /// The `container` of every app.
     container: Value,
-    marathon: ChildProcess,
-    _agent: ChildProcess,
+    marathon: ServerProcess,
+    _agent: ServerProcess,
     masters: LocalMasters,
 }
 

@@ -7,9 +7,8 @@ use hickory_proto::{
 use serde_json::{Value, json};
 use std::{
     fs,
-    net::{TcpListener, UdpSocket},
+    net::UdpSocket,
     process::{Child, Command, Stdio},
-    sync::atomic::{AtomicU8, Ordering},
     time::{Duration, Instant},
 };
 
@@ -18,17 +17,9 @@ pub const ROOT_TOKEN: &str = "management-token";
 
 /// Returns an address that no other test uses, so that Consul can have its default ports.
 pub fn new_address() -> String {
-    static NEXT: AtomicU8 = AtomicU8::new(1);
-    loop {
-        let (process, number) = (
-            std::process::id() % 250,
-            NEXT.fetch_add(1, Ordering::Relaxed),
-        );
-        let address = format!("127.85.{process}.{number}");
-        if TcpListener::bind((&*address, 8301)).is_ok() {
-            return address;
-        }
-    }
+    tepui_test_support::ports::free_loopback_ip()
+        .unwrap()
+        .to_string()
 }
 
 /// Waits until `read` returns `expected`.

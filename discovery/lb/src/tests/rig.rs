@@ -3,10 +3,7 @@
 use crate::{Options, report};
 use axum::{Router, extract::Request};
 use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicU16, Ordering},
-    },
+    sync::Arc,
     time::{Duration, Instant},
 };
 use tepui_endpoints::Table;
@@ -19,14 +16,8 @@ use tokio::{
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Returns a free port below the range from which the kernel picks.
 pub fn free_port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let first = 20_000 + (std::process::id() % 100) as u16 * 100;
-    let mut ports = std::iter::repeat_with(|| first + NEXT.fetch_add(1, Ordering::Relaxed));
-    ports
-        .find(|it| std::net::TcpStream::connect(("127.0.0.1", *it)).is_err())
-        .unwrap()
+    tepui_test_support::ports::free_port().unwrap()
 }
 
 pub async fn until(what: &str, mut is_done: impl AsyncFnMut() -> bool) {

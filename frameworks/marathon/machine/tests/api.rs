@@ -4,7 +4,6 @@
 mod pods;
 mod reports;
 
-use crate::definitions::compare;
 use bytes::Bytes;
 use http::StatusCode;
 use serde_json::{Value, json};

@@ -3,8 +3,7 @@
 
 #![allow(dead_code)] // each test binary uses only some of the helpers
 
-#[path = "../../../../marathon/machine/tests/support/cluster.rs"]
-pub mod cluster;
+pub use tepui_framework_testing::cluster;
 
 use bytes::Bytes;
 use cluster::{FakeCluster, framework_id};

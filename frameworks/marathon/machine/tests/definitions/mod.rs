@@ -1,7 +1,6 @@
 //! Tests app and group definitions, from the client's request to the next root group, without
 //! instances or deployments.
 
-pub(crate) mod compare;
 mod harness;
 mod limits;
 mod random;

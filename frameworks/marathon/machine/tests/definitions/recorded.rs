@@ -5,16 +5,14 @@
 //! rejected fields. Only data determined by definitions is compared; tasks and deployments are
 //! omitted.
 
-use super::{
-    compare,
-    harness::{DefinitionHarness, TestResponse},
-};
+use super::harness::{DefinitionHarness, TestResponse};
 use serde::Deserialize;
 use serde_json::Value;
 use std::{
     collections::BTreeMap,
     fmt::{Display, Write as _},
 };
+use tepui_framework_testing::compare;
 use tepui_marathon_machine::OrderedJson;
 
 #[derive(Deserialize)]

@@ -3,8 +3,9 @@
 
 #![allow(dead_code)] // each test binary uses only part of this module
 
-pub mod cluster;
 pub mod trace;
+
+pub use tepui_framework_testing::cluster;
 
 use cluster::{FakeCluster, framework_id};
 use serde_json::Value;

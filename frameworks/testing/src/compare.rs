@@ -1,7 +1,7 @@
 //! Compares two JSON responses, ignoring differences that do not matter to clients.
 
 use serde_json::Value;
-use tepui_marathon_machine::Version;
+use tepui_framework_machine::Timestamp;
 
 /// Appends the differences between `want` and `got` to `diffs`. `**.port` in `ignore` skips that
 /// key at any depth. All timestamps compare equal, as do all UUIDs. Lists of objects with an ID or
@@ -37,7 +37,7 @@ fn normalize(value: &Value, ignored: &[&str]) -> Value {
             }
             Value::Array(items)
         }
-        Value::String(text) if text.parse::<Version>().is_ok() => "<time>".into(),
+        Value::String(text) if text.parse::<Timestamp>().is_ok() => "<time>".into(),
         Value::String(text) => mask_uuids(text).into(),
         Value::Number(number) => number.as_f64().into(),
         other => other.clone(),

@@ -1,10 +1,10 @@
-//! A minimal blocking HTTP/1.1 client for tests. It sends exactly the headers it is given and
+//! A minimal blocking HTTP/1.1 client. It sends exactly the headers it is given and
 //! exposes chunk boundaries.
 
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 use std::{
-    io::{BufRead, BufReader, ErrorKind, Read, Write},
+    io::{BufRead, BufReader, ErrorKind, Write},
     net::{SocketAddr, TcpStream},
     time::Duration,
 };
@@ -54,19 +54,27 @@ fn find_header<'a>(headers: &'a [(String, String)], name: &str) -> Option<&'a st
         .map(|(_, value)| value.as_str())
 }
 
-/// Serializes a request, adding `Host` and `Content-Length`.
-pub fn request_bytes(method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Vec<u8> {
-    let mut head = format!("{method} {path} HTTP/1.1\r\nHost: test\r\n");
+/// Serializes a request line, `Host` and exactly these other headers.
+pub fn request_head(host: &str, method: &str, path: &str, headers: &[(&str, &str)]) -> String {
+    let mut head = format!("{method} {path} HTTP/1.1\r\nHost: {host}\r\n");
     for (name, value) in headers {
         head.push_str(&format!("{name}: {value}\r\n"));
     }
+    head + "\r\n"
+}
+
+/// Serializes a request, adding `Host` and `Content-Length`.
+pub fn request_bytes(method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Vec<u8> {
+    let length = body.len().to_string();
+    let mut headers = headers.to_vec();
     if !body.is_empty() || matches!(method, "POST" | "PUT" | "PATCH") {
-        head.push_str(&format!("Content-Length: {}\r\n", body.len()));
+        headers.push(("Content-Length", &length));
     }
-    head.push_str("\r\n");
-    let mut bytes = head.into_bytes();
-    bytes.extend_from_slice(body);
-    bytes
+    [
+        request_head("test", method, path, &headers).as_bytes(),
+        body,
+    ]
+    .concat()
 }
 
 /// A connection that is reused for sequential requests.
@@ -93,30 +101,36 @@ impl KeepAliveConnection {
         let reader = &mut self.0;
         // The server may reject the request and close the connection before reading all of it.
         let _ = reader.get_mut().write_all(request);
-        let Some((status, headers)) = read_head(reader)? else {
-            return Ok(None);
-        };
-        let mut body = Vec::new();
-        if request.starts_with(b"HEAD ") || status == 204 || status == 304 {
-            // These responses have no body, regardless of their headers.
-        } else if find_header(&headers, "transfer-encoding")
-            .is_some_and(|it| it.contains("chunked"))
-        {
-            while let Some(chunk) = read_chunk(reader)? {
-                body.extend_from_slice(&chunk);
-            }
-        } else if let Some(length) = find_header(&headers, "content-length") {
-            body.resize(length.parse().context("content-length")?, 0);
-            reader
-                .read_exact(&mut body)
-                .context("reading the response body")?;
-        }
-        Ok(Some(Response {
-            status,
-            headers,
-            body,
-        }))
+        read_response(reader, request)
     }
+}
+
+/// Reads the response to `request`. Returns `None` if there is none.
+///
+/// # Errors
+/// If the response is not valid HTTP.
+pub fn read_response(reader: &mut impl BufRead, request: &[u8]) -> Result<Option<Response>> {
+    let Some((status, headers)) = read_head(reader)? else {
+        return Ok(None);
+    };
+    let mut body = Vec::new();
+    if request.starts_with(b"HEAD ") || status == 204 || status == 304 {
+        // These responses have no body, regardless of their headers.
+    } else if find_header(&headers, "transfer-encoding").is_some_and(|it| it.contains("chunked")) {
+        while let Some(chunk) = read_chunk(reader)? {
+            body.extend_from_slice(&chunk);
+        }
+    } else if let Some(length) = find_header(&headers, "content-length") {
+        body.resize(length.parse().context("content-length")?, 0);
+        reader
+            .read_exact(&mut body)
+            .context("reading the response body")?;
+    }
+    Ok(Some(Response {
+        status,
+        headers,
+        body,
+    }))
 }
 
 /// Calls [`KeepAliveConnection::exchange`] on a new connection.

@@ -18,9 +18,11 @@ use tepui_model::{
 
 /// A simulated agent.
 pub struct FakeAgent {
+    /// The attributes in its offers.
     pub attributes: Vec<wire::Attribute>,
     /// Unused resources, including their reservations and volumes.
     pub free: Resources,
+    /// Whether the master can reach it.
     pub is_reachable: bool,
     /// Whether the agent is in a graceful drain, and so sends no offers.
     pub is_draining: bool,
@@ -32,9 +34,13 @@ pub struct FakeAgent {
 
 /// A task on an agent.
 pub struct FakeTask {
+    /// The task as it was launched.
     pub info: Arc<TaskInfo>,
+    /// The resources that it uses.
     pub resources: Resources,
+    /// Its latest state.
     pub state: TaskState,
+    /// The latest results of its probes.
     pub probes: Vec<ProbeStatus>,
     /// Whether the framework has sent KILL for it, or another task of its group has failed.
     pub is_killed: bool,
@@ -45,7 +51,9 @@ pub struct FakeTask {
 /// A simulated master with its agents.
 #[derive(Default)]
 pub struct FakeCluster {
+    /// The agents by ID.
     pub agents: BTreeMap<String, FakeAgent>,
+    /// The tasks by ID.
     pub tasks: BTreeMap<String, FakeTask>,
     /// Outstanding offers by ID: agent, role and resources.
     offers: BTreeMap<String, (String, String, Resources)>,
@@ -428,6 +436,7 @@ fn validate_group(operation: &wire::offer::Operation, agent: &str) {
     validation::group(executor, tasks, &context).expect("the group is valid");
 }
 
+/// Returns the ID of the only framework.
 pub fn framework_id() -> wire::FrameworkId {
     wire::FrameworkId {
         value: "framework".into(),

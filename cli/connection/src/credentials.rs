@@ -8,11 +8,11 @@ use tepui_scheduler_api::Credentials;
 use tepui_text_file::JsonFile;
 
 /// Hint appended to authentication errors.
-pub(crate) const CREDENTIALS_HINT: &str = "pass --principal NAME with --secret_file FILE, or set \
+pub const CREDENTIALS_HINT: &str = "pass --principal NAME with --secret_file FILE, or set \
                                  TEPUI_PRINCIPAL with TEPUI_SECRET_FILE or TEPUI_SECRET";
 
 /// Adds [`CREDENTIALS_HINT`] to the error if the master responded with 401.
-pub(crate) fn add_credentials_hint(error: anyhow::Error) -> anyhow::Error {
+pub fn add_credentials_hint(error: anyhow::Error) -> anyhow::Error {
     use tepui_scheduler_api::Error::Rejected;
     match error.downcast_ref() {
         Some(Rejected { status: 401, .. }) => error.context(CREDENTIALS_HINT),
@@ -22,10 +22,10 @@ pub(crate) fn add_credentials_hint(error: anyhow::Error) -> anyhow::Error {
 
 /// Global authentication options.
 #[derive(Debug, Clone, Default, clap::Args)]
-pub(crate) struct CredentialOptions {
+pub struct CredentialOptions {
     /// Principal to authenticate as, if masters or agents require authentication
     #[arg(long, global = true, env = "TEPUI_PRINCIPAL", value_name = "NAME")]
-    pub(crate) principal: Option<String>,
+    pub principal: Option<String>,
     /// File containing the secret, or both principal and secret in the format of the agent's
     /// --credential flag (`NAME SECRET` or JSON). Alternatively, set TEPUI_SECRET to the secret
     #[arg(
@@ -41,10 +41,7 @@ pub(crate) struct CredentialOptions {
 
 impl CredentialOptions {
     /// Creates the options as if `--principal` and `--secret_file` had been passed.
-    pub(crate) fn new(
-        principal: Option<String>,
-        secret_file: Option<PathBuf>,
-    ) -> CredentialOptions {
+    pub fn new(principal: Option<String>, secret_file: Option<PathBuf>) -> CredentialOptions {
         CredentialOptions {
             principal,
             secret_file,

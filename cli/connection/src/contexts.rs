@@ -29,39 +29,42 @@ const SECRET_COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 /// One context in the configuration file.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct SavedContext {
+pub struct SavedContext {
     /// Master addresses, in the format of `--master`.
-    pub(crate) masters: String,
-    /// This and the next field are the defaults of `--services` and `--jobs`.
-    pub(crate) services: Option<String>,
-    pub(crate) jobs: Option<String>,
+    pub masters: String,
+    /// The default of `--services`.
+    pub services: Option<String>,
+    /// The default of `--jobs`.
+    pub jobs: Option<String>,
     /// Principal to authenticate as.
-    pub(crate) principal: Option<String>,
+    pub principal: Option<String>,
     /// Shell command that prints the principal's secret.
-    pub(crate) secret_command: Option<String>,
-    /// This and the next two fields correspond to `--tls_ca_file`, `--tls_cert_file` and
-    /// `--tls_key_file`.
-    pub(crate) ca_file: Option<PathBuf>,
-    pub(crate) cert_file: Option<PathBuf>,
-    pub(crate) key_file: Option<PathBuf>,
+    pub secret_command: Option<String>,
+    /// The default of `--tls_ca_file`.
+    pub ca_file: Option<PathBuf>,
+    /// The default of `--tls_cert_file`.
+    pub cert_file: Option<PathBuf>,
+    /// The default of `--tls_key_file`.
+    pub key_file: Option<PathBuf>,
     /// Whether every change to the cluster requires confirmation.
     #[serde(default)]
-    pub(crate) confirm: bool,
+    pub confirm: bool,
 }
 
 /// Contents of the configuration file.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct ContextsFile {
+pub struct ContextsFile {
     /// Name of the default context.
-    pub(crate) current: Option<String>,
+    pub current: Option<String>,
+    /// The contexts by name.
     #[serde(default, rename = "context")]
-    pub(crate) all: BTreeMap<String, SavedContext>,
+    pub all: BTreeMap<String, SavedContext>,
 }
 
 /// Returns the path of the configuration file, or `None` if neither `XDG_CONFIG_HOME` nor `HOME` is
 /// set.
-pub(crate) fn config_path() -> Option<PathBuf> {
+pub fn config_path() -> Option<PathBuf> {
     let non_empty_var = |name: &str| std::env::var_os(name).filter(|it| !it.is_empty());
     let dir = non_empty_var("XDG_CONFIG_HOME").map(PathBuf::from);
     let dir = dir.or_else(|| Some(PathBuf::from(non_empty_var("HOME")?).join(".config")))?;
@@ -84,7 +87,7 @@ fn read_config_text() -> Result<String> {
 ///
 /// # Errors
 /// The file cannot be read or parsed.
-pub(crate) fn load() -> Result<ContextsFile> {
+pub fn load() -> Result<ContextsFile> {
     let parsed = toml_edit::de::from_str(&read_config_text()?);
     parsed.with_context(|| {
         let path = config_path().unwrap_or_default();
@@ -97,7 +100,7 @@ impl ContextsFile {
     ///
     /// # Errors
     /// No context has that name.
-    pub(crate) fn select(mut self, requested: Option<&str>) -> Result<Option<SavedContext>> {
+    pub fn select(mut self, requested: Option<&str>) -> Result<Option<SavedContext>> {
         let Some(name) = requested.or(self.current.as_deref()) else {
             return Ok(None);
         };
@@ -184,7 +187,7 @@ fn edit_config(change: impl FnOnce(&mut DocumentMut) -> Result<()>) -> Result<Pa
 ///
 /// # Errors
 /// No context has that name, or the file cannot be written.
-pub(crate) fn set_current(name: &str) -> Result<PathBuf> {
+pub fn set_current(name: &str) -> Result<PathBuf> {
     load()?.select(Some(name))?;
     edit_config(|file| {
         file["current"] = value(name);
@@ -196,16 +199,12 @@ pub(crate) fn set_current(name: &str) -> Result<PathBuf> {
 ///
 /// # Errors
 /// The file cannot be written.
-pub(crate) fn save(name: &str, saved: &SavedContext) -> Result<PathBuf> {
+pub fn save(name: &str, saved: &SavedContext) -> Result<PathBuf> {
     edit_config(|file| insert_context(file, name, saved))
 }
 
 /// Applies [`save`] to a parsed document.
-pub(crate) fn insert_context(
-    file: &mut DocumentMut,
-    name: &str,
-    saved: &SavedContext,
-) -> Result<()> {
+pub fn insert_context(file: &mut DocumentMut, name: &str, saved: &SavedContext) -> Result<()> {
     let mut table = Table::new();
     table["masters"] = value(&saved.masters);
     let mut set_optional = |name: &str, it: Option<String>| {

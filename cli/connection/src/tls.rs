@@ -8,19 +8,19 @@ use tepui_scheduler_api::Tls;
 
 /// TLS options accepted by every command.
 #[derive(Debug, Clone, Default, clap::Args)]
-pub(crate) struct TlsOptions {
+pub struct TlsOptions {
     /// CA certificates (PEM) for verifying masters and agents; enables TLS
     #[arg(long = "tls_ca_file", alias = "tls-ca-file", global = true, env = "TEPUI_TLS_CA_FILE",
           value_parser = clap::builder::OsStringValueParser::new().map(PathBuf::from), value_name = "FILE")]
-    pub(crate) ca: Option<PathBuf>,
+    pub ca: Option<PathBuf>,
     /// Client certificate (PEM), for masters and agents that require one
     #[arg(long = "tls_cert_file", alias = "tls-cert-file", global = true, env = "TEPUI_TLS_CERT_FILE",
           value_parser = clap::builder::OsStringValueParser::new().map(PathBuf::from), value_name = "FILE")]
-    pub(crate) certificate: Option<PathBuf>,
+    pub certificate: Option<PathBuf>,
     /// Private key (PEM) of the client certificate
     #[arg(long = "tls_key_file", alias = "tls-key-file", global = true, env = "TEPUI_TLS_KEY_FILE",
           value_parser = clap::builder::OsStringValueParser::new().map(PathBuf::from), value_name = "FILE")]
-    pub(crate) key: Option<PathBuf>,
+    pub key: Option<PathBuf>,
 }
 
 impl TlsOptions {
@@ -37,7 +37,7 @@ impl TlsOptions {
     ///
     /// # Errors
     /// A required file is missing or unusable.
-    pub(crate) fn client_config(self) -> Result<Option<Tls>> {
+    pub fn client_config(self) -> Result<Option<Tls>> {
         // An empty environment variable counts as unset.
         let is_set = |it: &PathBuf| !it.as_os_str().is_empty();
         let identity = (self.certificate.filter(is_set), self.key.filter(is_set));

@@ -12,6 +12,7 @@ use anyhow::{Context as _, Result};
 use std::time::Duration;
 use tepui_operator_api::Api;
 use tepui_scheduler_api::{Credentials, Tls, state, v1};
+use tepui_zookeeper::{LeaderDetector, ZkUrl};
 
 /// Environment variable for `--master`.
 const MASTER_ENV: &str = "TEPUI_MASTER";
@@ -23,10 +24,12 @@ const ZOOKEEPER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Authentication and TLS options, shared by all client programs of masters and agents.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct ConnectionOptions {
+    /// The principal and its secret.
     #[command(flatten)]
-    pub(crate) account: CredentialOptions,
+    pub account: CredentialOptions,
+    /// The certificate files.
     #[command(flatten)]
-    pub(crate) tls: tls::TlsOptions,
+    pub tls: tls::TlsOptions,
 }
 
 impl ConnectionOptions {
@@ -47,30 +50,31 @@ impl ConnectionOptions {
 /// Options accepted by every command.
 #[derive(Debug, Clone, Default, clap::Args)]
 #[command(next_help_heading = "Global options")]
-pub(crate) struct GlobalOptions {
+pub struct GlobalOptions {
     /// Comma-separated master addresses. One master is enough; listing more allows failover when
     /// one is down. Also accepts zk://[USER:PASSWORD@]HOST:PORT,.../PATH to find the leader in
     /// ZooKeeper, or file://PATH to read the value from a file (default: from the context,
     /// otherwise 127.0.0.1:5050)
     #[arg(long, global = true, env = MASTER_ENV, value_name = "HOST:PORT,...")]
-    pub(crate) master: Option<String>,
+    pub master: Option<String>,
     /// Name of the saved context to use (see `tepui context list`)
     #[arg(long, global = true, env = "TEPUI_CONTEXT", value_name = "NAME")]
-    pub(crate) context: Option<String>,
+    pub context: Option<String>,
+    /// Authentication and TLS.
     #[command(flatten)]
-    pub(crate) access: ConnectionOptions,
+    pub access: ConnectionOptions,
     /// Print output as JSON; later releases may add fields but never remove them
     #[arg(long, global = true)]
-    pub(crate) json: bool,
+    pub json: bool,
     /// Skip confirmation prompts
     #[arg(short, long, global = true)]
-    pub(crate) yes: bool,
+    pub yes: bool,
 }
 
 impl GlobalOptions {
     /// Creates a context without masters, for commands that work offline or start their own
     /// cluster.
-    pub(crate) fn without_cluster(self) -> Result<Context> {
+    pub fn without_cluster(self) -> Result<Context> {
         let secret = std::env::var("TEPUI_SECRET").ok();
         Ok(Context {
             credentials: self.access.account.credentials(secret)?,
@@ -84,7 +88,7 @@ impl GlobalOptions {
     /// Resolves the options into a context. Flags take precedence over environment variables, and
     /// those over a saved context. A saved context's credentials are sent only to its own masters.
     /// `secret` is the value of a command's `--secret` flag.
-    pub(crate) async fn resolve(mut self, secret: Option<String>) -> Result<Context> {
+    pub async fn resolve(mut self, secret: Option<String>) -> Result<Context> {
         self.context = self.context.filter(|it| !it.is_empty());
         let explicit = std::env::var(MASTER_ENV).ok();
         // `TEPUI_MASTER` is ignored if it is empty or if a context is selected by name.
@@ -151,30 +155,48 @@ async fn resolve_masters(addresses: &str, tls: Option<&Tls>) -> Result<String> {
     };
     let addresses = addresses.trim();
     if addresses.starts_with("zk://") {
-        let leader = tepui_master::leader_from_zookeeper(addresses, ZOOKEEPER_TIMEOUT).await;
+        let leader = leader_from_zookeeper(addresses).await;
         return leader.context(FailureKind::NoMaster.with_message("--master"));
     }
     tls::check_https_has_ca(addresses, tls)?;
     Ok(address::parse_masters(addresses)?.join(","))
 }
 
+/// Returns the `host:port` of the leading master, as published at a `zk://` URL.
+async fn leader_from_zookeeper(url: &str) -> Result<String> {
+    let url = ZkUrl::parse(url)?;
+    let mut detector = LeaderDetector::start(url.clone(), ZOOKEEPER_TIMEOUT);
+    let lookup = async {
+        loop {
+            if let Some(leader) = detector.leader() {
+                return leader;
+            }
+            detector.changed().await;
+        }
+    };
+    let leader = tokio::time::timeout(ZOOKEEPER_TIMEOUT, lookup).await;
+    leader.with_context(|| format!("no leading master is published in ZooKeeper at {url}"))
+}
+
 /// Connection and output settings passed to every command.
 #[derive(Debug, Clone, Default)]
 pub struct Context {
     /// Comma-separated master addresses (`host:port`).
-    pub(crate) master: String,
+    pub master: String,
     /// Credentials to authenticate with.
     pub credentials: Option<Credentials>,
     /// TLS settings, or `None` for plaintext.
     pub tls: Option<Tls>,
-    pub(crate) json: bool,
+    /// Whether to print JSON.
+    pub json: bool,
     /// Whether to skip all confirmation prompts.
-    pub(crate) yes: bool,
+    pub yes: bool,
     /// Whether every change to the cluster requires confirmation.
-    pub(crate) confirm: bool,
-    /// This and the next field are the schedulers' addresses in the saved context.
-    pub(crate) services: Option<String>,
-    pub(crate) jobs: Option<String>,
+    pub confirm: bool,
+    /// The service scheduler's address in the saved context.
+    pub services: Option<String>,
+    /// The job scheduler's address in the saved context.
+    pub jobs: Option<String>,
 }
 
 impl Context {
@@ -222,7 +244,7 @@ impl Context {
     }
 
     /// Returns the options for a client of the state service.
-    pub(crate) fn state_options(&self) -> state::Options {
+    pub fn state_options(&self) -> state::Options {
         let mut options = state::Options::new(self.masters());
         options.tls.clone_from(&self.tls);
         match &self.credentials {
@@ -232,7 +254,7 @@ impl Context {
     }
 
     /// Returns the connections that the DNS server, the Consul bridge and the load balancer use.
-    pub(crate) fn cluster(&self) -> Result<tepui_discovery::Cluster> {
+    pub fn cluster(&self) -> Result<tepui_discovery::Cluster> {
         Ok(tepui_discovery::Cluster {
             api: self.api()?,
             state: self.state_options(),

@@ -1,8 +1,7 @@
 //! Two `tepui lb` that share a virtual IP, each in a network namespace of its own. A third
 //! namespace holds the switch between them, a master and the client. Needs root.
-//!
-//! `tepui-bench` includes this file, so it uses nothing else from this crate.
 
+use crate::{binaries::binary_path, process::Process};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use rustix::{
     process::{Pid, Signal, kill_process},
@@ -13,8 +12,7 @@ use std::{
     io::{Read, Write},
     net::{Ipv4Addr, TcpStream},
     os::fd::AsFd,
-    path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    process::Command,
     sync::atomic::{AtomicU32, Ordering},
     time::{Duration, Instant},
 };
@@ -32,25 +30,23 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The balancers 0 and 1, of which 0 has the higher priority. Everything is removed on drop.
 #[derive(Debug)]
 pub struct BalancerPair {
-    bin_dir: PathBuf,
     dir: TempDir,
     /// Prefix of the namespaces' names.
     prefix: String,
-    master: Option<Child>,
-    balancers: Vec<Child>,
+    master: Option<Process>,
+    balancers: Vec<Process>,
 }
 
 impl BalancerPair {
-    /// Starts the binaries in `bin_dir`. Returns once balancer 0 answers at the virtual IP and
+    /// Starts the master and the balancers. Returns once balancer 0 answers at the virtual IP and
     /// balancer 1 stands by.
     ///
     /// # Errors
     /// If the namespaces cannot be created or the balancers do not start.
-    pub fn start(bin_dir: &Path) -> Result<BalancerPair> {
+    pub fn start() -> Result<BalancerPair> {
         static NEXT_ID: AtomicU32 = AtomicU32::new(0);
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
         let mut pair = BalancerPair {
-            bin_dir: bin_dir.to_owned(),
             dir: tempfile::Builder::new().prefix("tepui-vip-").tempdir()?,
             prefix: format!("tepui-{}-{id}-", std::process::id()),
             master: None,
@@ -100,11 +96,11 @@ impl BalancerPair {
         run_ip(&format!("-n {}{namespace} {arguments}", self.prefix))
     }
 
-    fn spawn(&self, namespace: &str, program: &str, flags: &str) -> Result<Child> {
-        let log = File::create(self.dir.path().join(format!("{namespace}.log")))?;
-        let child = Command::new("ip")
+    fn spawn(&self, namespace: &str, program: &str, flags: &str) -> Result<Process> {
+        let mut command = Command::new("ip");
+        command
             .args(["netns", "exec", &format!("{}{namespace}", self.prefix)])
-            .arg(self.bin_dir.join(program))
+            .arg(binary_path(program)?)
             .args(flags.split(' '))
             .arg(format!(
                 "--work_dir={}",
@@ -113,12 +109,11 @@ impl BalancerPair {
             // Keeps the user's proxies and CLI contexts out.
             .env_clear()
             .envs(std::env::var_os("PATH").map(|it| ("PATH", it)))
-            .env("HOME", self.dir.path())
-            .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log)
-            .spawn();
-        child.with_context(|| format!("starting {program}"))
+            .env("HOME", self.dir.path());
+        Process::spawn(
+            &mut command,
+            self.dir.path().join(format!("{namespace}.log")),
+        )
     }
 
     fn log(&self, namespace: &str) -> String {
@@ -201,8 +196,8 @@ impl BalancerPair {
     /// # Errors
     /// If the process does not exist.
     pub fn stop(&mut self, index: usize, signal: Signal) -> Result<std::process::ExitStatus> {
-        kill_process(Pid::from_child(&self.balancers[index]), signal)?;
-        Ok(self.balancers[index].wait()?)
+        self.balancers[index].signal(signal)?;
+        self.balancers[index].wait_for_exit(TIMEOUT)
     }
 
     /// Returns the keepalived processes of a balancer.
@@ -229,10 +224,8 @@ impl BalancerPair {
 
 impl Drop for BalancerPair {
     fn drop(&mut self) {
-        for child in self.balancers.iter_mut().chain(&mut self.master) {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        self.balancers.clear();
+        self.master = None;
         for name in BALANCERS {
             for pid in self.pids(name).unwrap_or_default() {
                 let _ = kill_process(pid, Signal::KILL);

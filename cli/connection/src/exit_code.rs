@@ -6,7 +6,7 @@ use tepui_operator_api::Error;
 
 /// Failures that have their own exit status. Any other error exits with status 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum FailureKind {
+pub enum FailureKind {
     /// Invalid command line or configuration.
     Usage,
     /// The task, framework, variable or other object does not exist.
@@ -25,7 +25,7 @@ pub(crate) enum FailureKind {
 
 impl FailureKind {
     /// Returns the process exit status.
-    pub(crate) fn exit_status(self) -> u8 {
+    pub fn exit_status(self) -> u8 {
         match self {
             FailureKind::Usage => 2,
             FailureKind::NotFound => 3,
@@ -38,12 +38,12 @@ impl FailureKind {
     }
 
     /// Creates an error of this kind.
-    pub(crate) fn error(self, message: impl Into<String>) -> anyhow::Error {
+    pub fn error(self, message: impl Into<String>) -> anyhow::Error {
         anyhow::Error::new(self.with_message(message))
     }
 
     /// Creates a value for [`anyhow::Context`] that adds this kind and a message to another error.
-    pub(crate) fn with_message(self, message: impl Into<String>) -> ClassifiedError {
+    pub fn with_message(self, message: impl Into<String>) -> ClassifiedError {
         ClassifiedError {
             kind: self,
             message: message.into(),
@@ -51,7 +51,7 @@ impl FailureKind {
     }
 
     /// Returns the kind of an error, if it has one.
-    pub(crate) fn from_error(error: &anyhow::Error) -> Option<FailureKind> {
+    pub fn from_error(error: &anyhow::Error) -> Option<FailureKind> {
         if let Some(classified) = error.downcast_ref::<ClassifiedError>() {
             return Some(classified.kind);
         }
@@ -64,7 +64,7 @@ impl FailureKind {
 
 /// Formats an error and its causes on one line, adding hints for connection and authentication
 /// errors.
-pub(crate) fn format_error(error: &anyhow::Error) -> String {
+pub fn format_error(error: &anyhow::Error) -> String {
     let parts = error
         .chain()
         .map(|cause| match cause.downcast_ref::<Error>() {
@@ -80,7 +80,7 @@ pub(crate) fn format_error(error: &anyhow::Error) -> String {
 
 /// An error message tagged with a [`FailureKind`].
 #[derive(Debug)]
-pub(crate) struct ClassifiedError {
+pub struct ClassifiedError {
     kind: FailureKind,
     message: String,
 }

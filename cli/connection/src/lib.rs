@@ -1,0 +1,11 @@
+//! How `tepui` and `tepui-bench` reach a cluster: flags, environment variables and saved contexts
+//! resolve to a [`Context`], and failures map to exit statuses. It depends on no server.
+
+mod address;
+pub mod context;
+pub mod contexts;
+pub mod credentials;
+pub mod exit_code;
+pub mod tls;
+
+pub use context::{ConnectionOptions, Context};
