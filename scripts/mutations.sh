@@ -28,9 +28,21 @@ first_of() {
     "$target/debug/tepui-sim" "$@" | grep -m1 FAILED || true
 }
 
+# The first test that fails among those of "PACKAGE FILTER".
+first_failed_test() {
+    (cd "$tree" && $cargo test $fast --tests -p "${1% *}" "${1#* }" 2>&1) |
+        sed -n 's/^\(test .*\) \.\.\. FAILED$/\1/p' | head -n 1
+}
+
 for name in $names; do
     git -C "$tree" checkout --quiet .
     "$plain/tepui-sim" mutations "$name" "$tree"
+    detector=$(sed -n '3s/^test: //p' "sim/mutations/$name.txt")
+    if [ -n "$detector" ]; then
+        found=$(first_failed_test "$detector")
+        echo "| \`$name\` | ${found:-not found, or does not build} | $detector | |"
+        continue
+    fi
     if ! (cd "$tree" && $cargo build --quiet -p tepui-sim $fast 2>"$plain/errors"); then
         echo "| \`$name\` | does not build | | $(grep -m1 '^error' "$plain/errors") |"
         continue

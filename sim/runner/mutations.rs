@@ -1,7 +1,8 @@
 //! Mutation testing: bugs that are injected one at a time to show that the simulator detects them.
 //!
 //! A mutation is a file in `sim/mutations`. It holds a description of the bug, the path of a source
-//! file, a snippet that must occur exactly once in that file, and the snippet's replacement.
+//! file, a snippet that must occur exactly once in that file, and the snippet's replacement. An
+//! optional third line, `test: PACKAGE FILTER`, is for `scripts/mutations.sh`.
 
 use std::path::{Path, PathBuf};
 
@@ -18,7 +19,8 @@ pub(crate) struct Mutation {
 impl Mutation {
     fn parse(name: &str, text: &str) -> Option<Mutation> {
         let (head, rest) = text.split_once("\n<<<<\n")?;
-        let (description, file) = head.split_once('\n')?;
+        let mut head = head.lines();
+        let (description, file) = (head.next()?, head.next()?);
         let (find, rest) = rest.split_once("\n====\n")?;
         let replace = rest
             .strip_suffix("\n>>>>\n")

@@ -3,4 +3,5 @@
 mod fault_free;
 mod frame_order;
 mod mutations;
+mod regressions;
 mod seeds;

@@ -1,7 +1,7 @@
 //! Checks that every mutation applies to the current sources.
 
 #[path = "../runner/mutations.rs"]
-mod mutations;
+mod runner;
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ fn every_mutation_applies() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"))
         .parent()
         .expect("root");
-    let all = mutations::load_all().expect("mutations");
+    let all = runner::load_all().expect("mutations");
     assert!(all.len() >= 20, "only {} mutations found", all.len());
     for mutation in &all {
         assert!(

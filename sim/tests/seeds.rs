@@ -62,24 +62,6 @@ fn nodes_follow_the_demand_for_the_first_seeds() {
     );
 }
 
-#[test]
-fn daemons_do_not_make_the_autoscaler_repeat_a_futile_consolidation() {
-    let outcome = run(SimPlan::draw(25, PlanProfile::Autoscaler), RunOptions::FAST);
-    assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
-}
-
-#[test]
-fn a_kill_that_is_answered_with_task_unknown_need_not_take_effect() {
-    let outcome = run(SimPlan::draw(8309430, PlanProfile::Small), RunOptions::FAST);
-    assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
-}
-
-#[test]
-fn a_slow_framework_may_read_offers_that_predate_its_suppress() {
-    let outcome = run(SimPlan::draw(8309173, PlanProfile::Small), RunOptions::FAST);
-    assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
-}
-
 fn run_scenarios(filter: impl Fn(usize) -> bool) {
     let all = scenarios::ALL.iter().enumerate();
     for (_, scenario) in all.filter(|(number, _)| filter(*number)) {

@@ -928,3 +928,19 @@ fn attach_message_fits_in_64_bytes() {
     };
     assert!(message.encoded_len() <= 64, "{}", message.encoded_len());
 }
+
+#[test]
+fn compacted_checkpoints_still_fence_an_old_leader() {
+    let (mut agent, _) = TestAgent::new();
+    agent.term = 5;
+    for line in ["recovered", "up", "registered S0"] {
+        agent.run_command(line);
+    }
+    agent.disk = agent.machine.snapshot();
+    for line in ["crash", "recovered", "up"] {
+        agent.run_command(line);
+    }
+    agent.term = 4;
+    let trace = agent.run_command("registered S0");
+    assert!(trace.contains("fence refused"), "{trace}");
+}

@@ -190,3 +190,15 @@ fn offers_are_delayed_only_for_a_lagging_framework() {
         assert_eq!(leader.can_delay_flush(harness.now), can_delay);
     }
 }
+
+#[test]
+fn panicked_machine_is_rebuilt_only_after_its_entries_are_committed() {
+    let mut harness = MasterHarness::new();
+    let mut leader = begin_term(&harness);
+    subscribe(&mut leader, &mut harness, "c1");
+    leader.handle_panic(harness.connection("c2"), &MasterInput::Tick);
+    let flush = leader.flush(harness.now);
+    assert!(!flush.needs_committed_state, "it would lack the framework");
+    let proposal = flush.proposal.expect("the flush proposes an entry");
+    assert!(leader.on_committed(proposal.sequence).needs_committed_state);
+}

@@ -756,6 +756,32 @@ fn lagging_node_gets_snapshot_after_log_compaction() {
 }
 
 #[test]
+fn snapshot_brings_the_membership_change_that_a_node_missed() {
+    let mut cluster = SimCluster::new(3, 3);
+    cluster.log_retention = Some(2);
+    let (leader, _) = cluster.await_leader();
+    let lagging = (1..=3).find(|id| *id != leader).expect("follower");
+    cluster.crash(lagging);
+    cluster.add_host(4);
+    for round in 0..80 {
+        if round == 10 {
+            let host = cluster.hosts.get_mut(&leader).expect("host");
+            let node = host.node.as_mut().expect("up");
+            node.propose_member_change(&[MemberChange::AddVoter(4)])
+                .expect("leads");
+        }
+        cluster.propose();
+        cluster.tick();
+    }
+    cluster.start(lagging);
+    cluster.run_until("installed snapshot", |cluster| {
+        cluster.hosts[&lagging].state.from_snapshot
+    });
+    let node = cluster.hosts[&lagging].node.as_ref().expect("up");
+    assert_eq!(node.members().voters, BTreeSet::from([1, 2, 3, 4]));
+}
+
+#[test]
 fn node_does_not_campaign_while_installing_snapshot() {
     let mut cluster = SimCluster::new(3, 3);
     cluster.log_retention = Some(2);

@@ -131,10 +131,7 @@ fn symlink_race_cannot_redirect_pin() {
     let fixture = SandboxFixture::new();
     let mount_dir = fixture.path("names");
     fs::create_dir(&mount_dir).expect("create");
-    if !is_root() {
-        // Only root may mount.
-        return;
-    }
+    assert!(is_root(), "run this test as root");
     fixture.race(|it| {
         let pin = it.pin(Path::new("here"), mount_dir.join("name"));
         pin.is_ok_and(|it| {
@@ -149,9 +146,7 @@ fn symlink_race_cannot_redirect_pin() {
 /// `pin` returns `None` only if mounting is not permitted. Other permission errors are reported.
 #[test]
 fn pin_distinguishes_inaccessible_path_from_denied_mount() {
-    if !is_root() {
-        return;
-    }
+    assert!(is_root(), "run this test as root");
     let fixture = SandboxFixture::new();
     let (mount_dir, closed) = (fixture.path("names"), fixture.path("sandbox/closed"));
     fs::create_dir(&mount_dir).expect("create");
@@ -188,9 +183,7 @@ fn symlink_race_cannot_modify_outside() {
 
 #[test]
 fn hard_links_to_other_users_files_are_rejected() {
-    if !is_root() {
-        return;
-    }
+    assert!(is_root(), "run this test as root");
     let fixture = SandboxFixture::new();
     // `nobody` can create this link if `fs.protected_hardlinks` is off.
     fs::hard_link(fixture.path("outside/file"), fixture.path("sandbox/name")).expect("link");

@@ -114,6 +114,21 @@ fn a_drain_that_fails_is_canceled_and_not_repeated_under_steady_demand() {
 }
 
 #[test]
+fn daemons_do_not_make_the_autoscaler_repeat_a_futile_consolidation() {
+    let mut cluster = Cluster::with_nodes(2);
+    cluster.place(with_outcome(DrainOutcome::Moves), &[0, 1]);
+    cluster.run(120 * MINUTE);
+    assert_eq!(cluster.texts(EventKind::NodeDraining).len(), 2);
+    let daemon = WorkloadDemand {
+        on_drain: DrainOutcome::Daemon,
+        ..workload("daemon", 0.1, 0)
+    };
+    cluster.place(daemon, &[0, 1]);
+    cluster.run(120 * MINUTE);
+    assert_eq!(cluster.texts(EventKind::NodeDraining).len(), 2);
+}
+
+#[test]
 fn job_runs_may_finish_and_new_demand_takes_the_draining_node() {
     let mut cluster = Cluster::with_nodes(2);
     cluster.place(with_outcome(DrainOutcome::Finishes), &[0, 0, 1]);
