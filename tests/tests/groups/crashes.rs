@@ -43,7 +43,7 @@ fn agent_crashes_leak_no_process_namespace_address_or_mount() -> Result<()> {
         ];
         cluster.add_agent(&flags)?;
         let work_dir = cluster.agents[0].work_dir.clone();
-        let mut scheduler = TestScheduler::subscribe_default(cluster.master.address)?;
+        let mut scheduler = TestScheduler::subscribe_default(cluster.master.address, "groups")?;
         let (statuses, crashes) = std::thread::scope(|scope| {
             // Launches trigger the crashes, so that a slow host still makes progress between them.
             let (trigger, triggers) = mpsc::sync_channel::<()>(1);
