@@ -343,10 +343,10 @@ async fn tasks_of_a_group_share_its_ipc_objects() {
     group.kind = ContainerizerKind::Group;
     env.launch(&group).await;
     let name = &group.container_id;
-    let create = format!("ipcmk -M 100777 && touch /dev/shm/{name}");
+    let create = format!("ipcmk -M 100904 && touch /dev/shm/{name}");
     run_in(&mut env, &group, LinuxInfo::default(), &create).await;
     let list = format!(
-        "echo $(ipcs -m | grep -c 100777) $(ls /dev/shm | grep -c {name}) \
+        "echo $(ipcs -m | grep -c 100904) $(ls /dev/shm | grep -c {name}) \
          $(df --output=size /dev/shm | tail -1)"
     );
     let shared = ipc(IpcMode::ShareParent, None);

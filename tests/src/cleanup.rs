@@ -39,8 +39,10 @@ pub fn remove_leftovers_of(work_dirs: impl IntoIterator<Item = PathBuf>) {
         }
         std::thread::yield_now();
     }
-    let ids: BTreeSet<String> = agents.iter().flat_map(DeadAgent::container_ids).collect();
     for agent in &agents {
+        if agent.has_containers() {
+            remove_containers(&agent.owner);
+        }
         for group in agent.cgroups() {
             let _ = fs::remove_dir(group);
         }
@@ -58,7 +60,6 @@ pub fn remove_leftovers_of(work_dirs: impl IntoIterator<Item = PathBuf>) {
             let _ = fs::remove_dir_all(tmpfs_dir);
         }
     }
-    remove_containers(&ids);
 }
 
 /// The runtime state left behind by a killed agent.
@@ -90,10 +91,9 @@ impl DeadAgent {
         [&self.runtime_dir].into_iter().chain(&self.tmpfs_dirs)
     }
 
-    fn container_ids(&self) -> BTreeSet<String> {
-        let dirs = self.runtime_dirs().filter_map(|it| fs::read_dir(it).ok());
-        let names = dirs.flatten().flatten().map(|it| it.file_name());
-        names.filter_map(|it| it.into_string().ok()).collect()
+    fn has_containers(&self) -> bool {
+        let dirs = self.runtime_dirs().filter_map(|dir| fs::read_dir(dir).ok());
+        dirs.flatten().next().is_some()
     }
 
     /// Returns the containers' cgroups, in both the v1 and v2 hierarchies.
@@ -137,23 +137,18 @@ fn find_processes(agents: &[DeadAgent]) -> BTreeSet<i32> {
     pids
 }
 
-fn remove_containers(ids: &BTreeSet<String>) {
-    if ids.is_empty() {
-        return;
-    }
-    let names = Command::new("docker")
-        .args(["ps", "--all", "--format", "{{.Names}}"])
+/// Selects by label, because the containers of concurrent tests are on the same engine.
+fn remove_containers(owner: &str) {
+    let list = Command::new("docker")
+        .args(["ps", "--all", "--quiet"])
+        .arg(format!("--filter=label=tepui.owner={owner}"))
         .output();
-    let Ok(names) = names else { return };
-    let names = String::from_utf8_lossy(&names.stdout).into_owned();
-    let leftover_names: Vec<&str> = names
-        .lines()
-        .filter(|name| ids.iter().any(|id| name.contains(id.as_str())))
-        .collect();
-    if !leftover_names.is_empty() {
+    let Ok(list) = list else { return };
+    let ids = String::from_utf8_lossy(&list.stdout);
+    if !ids.is_empty() {
         let _ = Command::new("docker")
             .args(["rm", "--force", "--volumes"])
-            .args(leftover_names)
+            .args(ids.lines())
             .output();
     }
 }

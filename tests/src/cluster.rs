@@ -34,6 +34,30 @@ pub fn pymesos_python() -> Result<String> {
     Ok(String::from_utf8(output.stdout)?.trim().to_owned())
 }
 
+/// Starts Docker and builds the image `tepui-test:1`, if needed. Call this before entering other
+/// namespaces.
+///
+/// # Errors
+/// If either fails, so that no test is skipped silently.
+pub fn prepare_docker() -> Result<()> {
+    let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts");
+    for script in ["docker.sh", "test-image.sh"] {
+        let output = Command::new(scripts.join(script)).output()?;
+        ensure!(output.status.success(), "scripts/{script}: {output:?}");
+    }
+    Ok(())
+}
+
+/// Returns the `--resources` flag of an agent whose tasks listen on ports that no other test gets.
+///
+/// # Errors
+/// If all ports are taken.
+pub fn resources_with_free_ports(scalars: &str) -> Result<String> {
+    let ports = free_ports(25)?;
+    let (first, last) = (ports.start, ports.end - 1);
+    Ok(format!("--resources={scalars};ports:[{first}-{last}]"))
+}
+
 /// Installs the Debian packages that a test needs.
 ///
 /// # Errors

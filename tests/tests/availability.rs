@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 use tepui_tests::{
-    cluster::{Cluster, binary, free_port, wait_for},
+    cluster::{Cluster, binary, free_port, resources_with_free_ports, wait_for},
     http::{self, DEFAULT_TIMEOUT},
     marathon::MarathonProcess,
 };
@@ -84,8 +84,8 @@ fn release_roll_back_and_drain(cluster: &Cluster, services: &MarathonProcess) ->
 #[test]
 fn service_answers_throughout_a_crashing_release_and_drains() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
-    for ports in ["31700-31749", "31750-31799"] {
-        let resources = format!("--resources=cpus:4;mem:2048;disk:4096;ports:[{ports}]");
+    for _ in 0..2 {
+        let resources = resources_with_free_ports("cpus:4;mem:2048;disk:4096")?;
         cluster.add_agent(&["--containerizers=process", &resources])?;
     }
     let services = MarathonProcess::start(&cluster, free_port()?)?;

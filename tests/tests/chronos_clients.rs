@@ -305,7 +305,9 @@ fn manual_job_operations_take_effect() -> Result<()> {
 #[test]
 fn job_can_use_custom_executor() -> Result<()> {
     let (_cluster, jobs) = start()?;
-    let executor = format!("exec {}", binary("trial_executor").display());
+    // The argument tells this executor from those of concurrent tests.
+    let marker = format!("job-executor-{}", std::process::id());
+    let executor = format!("exec {} {marker}", binary("trial_executor").display());
     let job = json!({
         "name": "boxed",
         "command": "true",
@@ -315,12 +317,10 @@ fn job_can_use_custom_executor() -> Result<()> {
     });
     jobs.request("POST", "/v1/scheduler/iso8601", &job)?;
     jobs.wait_for_runs("boxed", &["succeeded"])?;
-    let name = format!("{}", binary("trial_executor").display());
     wait_for("the executor to exit", http::DEFAULT_TIMEOUT, || {
         let mut all = procfs::process::all_processes()?.flatten();
-        let is_executor = |it: procfs::process::Process| {
-            it.cmdline().is_ok_and(|argv| argv.first() == Some(&name))
-        };
+        let is_executor =
+            |it: procfs::process::Process| it.cmdline().is_ok_and(|argv| argv.contains(&marker));
         Ok((!all.any(is_executor)).then_some(()))
     })
 }

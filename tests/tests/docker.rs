@@ -4,12 +4,9 @@ mod apply;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use std::{
-    collections::BTreeMap, net::SocketAddr, path::Path, process::Command, sync::Once,
-    time::Duration,
-};
+use std::{collections::BTreeMap, net::SocketAddr, process::Command, time::Duration};
 use tepui_tests::{
-    cluster::{Cluster, wait_for},
+    cluster::{Cluster, prepare_docker, wait_for},
     http,
     scheduler::{self, TestScheduler},
 };
@@ -22,30 +19,8 @@ const AGENT: &[&str] = &[
 /// Test image, built once from busybox.
 const IMAGE: &str = "tepui-test:1";
 
-/// Ensures that Docker is running and the test image exists. Panics if no engine is available:
-/// these tests are never skipped.
-fn ensure_test_image() {
-    static ONCE: Once = Once::new();
-    ONCE.call_once(|| {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR"))
-            .parent()
-            .expect("the workspace root");
-        for script in ["docker.sh", "test-image.sh"] {
-            let output = Command::new(root.join("scripts").join(script))
-                .output()
-                .expect("the script runs");
-            assert!(
-                output.status.success(),
-                "scripts/{script}: {}{}",
-                String::from_utf8_lossy(&output.stdout),
-                String::from_utf8_lossy(&output.stderr)
-            );
-        }
-    });
-}
-
 fn start_cluster(name: &str) -> Result<(Cluster, TestScheduler, Value)> {
-    ensure_test_image();
+    prepare_docker()?;
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
     let info = json!({ "user": "root", "name": name, "failover_timeout": 600.0 });
@@ -183,16 +158,13 @@ fn containers_survive_agent_restart() -> Result<()> {
     }]);
     tasks.push(ends);
     scheduler.launch(&offer, tasks)?;
+    let mut other_names = Vec::new();
     for n in 0..count {
-        scheduler.wait_for_state(&format!("stays-{n}"), "TASK_RUNNING")?;
+        let running = scheduler.wait_for_state(&format!("stays-{n}"), "TASK_RUNNING")?;
+        other_names.push(container_name(&running)?);
     }
     let ends = scheduler.wait_for_state("ends", "TASK_RUNNING")?;
-    let name = format!(
-        "mesos-{}",
-        ends["container_status"]["container_id"]["value"]
-            .as_str()
-            .context("a container")?
-    );
+    let name = container_name(&ends)?;
     let before = container_pids()?;
 
     cluster.agents[0].kill()?;
@@ -209,15 +181,12 @@ fn containers_survive_agent_restart() -> Result<()> {
         "{ended}"
     );
     let after = container_pids()?;
-    let other_names: Vec<String> = before.keys().filter(|it| **it != name).cloned().collect();
-    let unchanged = other_names
-        .iter()
-        .filter(|it| after.get(*it) == before.get(*it))
-        .count();
-    ensure!(
-        unchanged >= count,
-        "{unchanged} of {count} containers kept their PID: {before:?} {after:?}"
-    );
+    for other in &other_names {
+        ensure!(
+            before.contains_key(other) && after.get(other) == before.get(other),
+            "{other} did not keep its PID: {before:?} {after:?}"
+        );
+    }
     teardown_and_wait_for_removal(&scheduler, &[name])
 }
 
@@ -227,7 +196,7 @@ const ADD_ROW: &str = "echo row-1 >> /var/lib/mysql/rows; cat /var/lib/mysql/row
 
 #[test]
 fn persistent_volume_keeps_data_across_tasks() -> Result<()> {
-    ensure_test_image();
+    prepare_docker()?;
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
     let info = json!({
@@ -319,8 +288,7 @@ fn orphan_container_is_killed_after_work_dir_removal() -> Result<()> {
     let address = &running["container_status"]["network_infos"][0]["ip_addresses"][0]["ip_address"];
     let label = json!({ "key": "Docker.NetworkSettings.IPAddress", "value": address });
     ensure!(running["labels"]["labels"] == json!([label]), "{running}");
-    let id = &running["container_status"]["container_id"]["value"];
-    let name = format!("mesos-{}", id.as_str().context("a container")?);
+    let name = container_name(&running)?;
     ensure!(container_pids()?.contains_key(&name), "{running}");
     cluster.agents[0].kill()?;
     std::fs::remove_dir_all(&cluster.agents[0].work_dir)?;
@@ -329,6 +297,11 @@ fn orphan_container_is_killed_after_work_dir_removal() -> Result<()> {
         Ok((!container_pids()?.contains_key(&name)).then_some(()))
     })?;
     scheduler.call_expecting_accepted(json!({ "type": "TEARDOWN" }))
+}
+
+fn container_name(status: &Value) -> Result<String> {
+    let id = &status["container_status"]["container_id"]["value"];
+    Ok(format!("mesos-{}", id.as_str().context("a container")?))
 }
 
 /// Returns the PID of every running `mesos-` container, by container name.

@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 use tepui_tests::{
-    cluster::{Cluster, binary, wait_for},
+    cluster::{Cluster, binary, prepare_docker, wait_for},
     http,
     masters::MultiMasterCluster,
 };
@@ -319,6 +319,7 @@ fn check_run(cli: Cli, image: &[&str]) -> Result<()> {
 
 #[test]
 fn sessions_work_through_every_master() -> Result<()> {
+    prepare_docker()?;
     let mut cluster = MultiMasterCluster::start(3, &[])?;
     cluster.add_agent(&[RESOURCES])?;
     let leader = cluster.wait_for_leader()?;

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 use tepui_tests::{
-    cluster::{Cluster, binary, wait_for},
+    cluster::{Cluster, binary, prepare_docker, wait_for},
     scheduler::{self, TestScheduler},
 };
 
@@ -21,6 +21,7 @@ const IMAGE: &str = "tepui-test:1";
 const LINE_COUNT: u32 = 10_000_000;
 
 fn start_cluster() -> Result<Cluster> {
+    prepare_docker()?;
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
     Ok(cluster)

@@ -1,6 +1,6 @@
 //! `tepui apply` with the TOSCA examples, both schedulers and a real balancer.
 
-use super::{AGENT, IMAGE, ensure_test_image};
+use super::IMAGE;
 use anyhow::{Context as _, Result, anyhow, ensure};
 use serde_json::{Value, json};
 use std::{
@@ -9,7 +9,10 @@ use std::{
 };
 use tepui_tests::{
     chronos::ChronosProcess,
-    cluster::{Cluster, binary, free_port, free_ports, require_program, wait_for},
+    cluster::{
+        Cluster, binary, free_port, free_ports, prepare_docker, require_program,
+        resources_with_free_ports, wait_for,
+    },
     discovery::ProcessTree,
     http::{self, DEFAULT_TIMEOUT},
     marathon::MarathonProcess,
@@ -50,10 +53,11 @@ fn apply(name: &str, options: &str) -> String {
 
 #[test]
 fn templates_and_definitions_are_applied() -> Result<()> {
-    ensure_test_image();
+    prepare_docker()?;
     require_program("haproxy", "haproxy")?;
     let mut cluster = Cluster::start(&[])?;
-    cluster.add_agent(AGENT)?;
+    let resources = resources_with_free_ports("cpus:8;mem:8192;disk:8192")?;
+    cluster.add_agent(&["--containerizers=docker", &resources])?;
     let master = cluster.master.address.to_string();
     let port = free_ports(2)?.start;
     let (min, max) = (

@@ -1,8 +1,6 @@
 //! Kills the agent at random points while groups with networks and volumes launch and end.
 
-use super::support::{
-    RclonePlugin, launch_group, member, mounts_below, prepare_docker, with_image,
-};
+use super::support::{RclonePlugin, launch_group, member, mounts_below, with_image};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use std::{
@@ -15,7 +13,7 @@ use std::{
 };
 use tepui_allocator::random::SplitMix64;
 use tepui_tests::{
-    cluster::{Cluster, wait_for},
+    cluster::{Cluster, prepare_docker, wait_for},
     cni::{self, CniNetworks},
     http::DEFAULT_TIMEOUT,
     scheduler::{self, TestScheduler},

@@ -1,10 +1,10 @@
 //! The life of a task group on the host network.
 
-use super::support::{launch_group, member, prepare_docker, with_image};
+use super::support::{launch_group, member, with_image};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tepui_tests::{
-    cluster::{Cluster, wait_for},
+    cluster::{Cluster, prepare_docker, wait_for},
     http::{self, DEFAULT_TIMEOUT},
     scheduler::{self, TestScheduler},
 };

@@ -1,12 +1,11 @@
 //! Builders for task groups, and a real Docker volume plugin.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use serde_json::{Value, json};
 use std::{
     fs,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
-    sync::OnceLock,
 };
 use tempfile::TempDir;
 use tepui_tests::{
@@ -15,20 +14,6 @@ use tepui_tests::{
     scheduler::{self, TestScheduler},
     torture::net::run_command,
 };
-
-/// Starts Docker and builds the test image. Call this before entering other namespaces.
-pub(crate) fn prepare_docker() -> Result<()> {
-    static IS_READY: OnceLock<bool> = OnceLock::new();
-    let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts");
-    let succeeds = |name: &&str| {
-        Command::new(scripts.join(name))
-            .status()
-            .is_ok_and(|it| it.success())
-    };
-    let is_ready = IS_READY.get_or_init(|| ["docker.sh", "test-image.sh"].iter().all(succeeds));
-    ensure!(*is_ready, "Docker or the test image is unavailable");
-    Ok(())
-}
 
 /// Returns a task that mounts the group's shared directory at `shared`.
 pub(crate) fn member(id: &str, offer: &Value, command: &str) -> Value {
