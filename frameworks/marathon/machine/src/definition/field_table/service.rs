@@ -156,6 +156,7 @@ pub static SERVICE: Type = Object(&[
     field("versions", Status),
     field("balancers", Status),
     field("route_errors", Status),
+    field("autoscale_status", Status),
 ]);
 
 pub(super) const SECRETS: Type = Map(&SECRET);
