@@ -96,7 +96,7 @@ enum Command {
     Wait(commands::wait::WaitOptions),
     /// Check the masters or a scheduler, and print the result for zabbix_sender
     Probe(commands::probe::ProbeOptions),
-    /// Open the web UI, or print its URL
+    /// Open the console, or print its URL
     Ui(commands::ui::UiOptions),
     /// Deploy TOSCA templates, services, pods and jobs from files
     Apply(commands::apply::ApplyOptions),

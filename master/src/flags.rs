@@ -176,7 +176,7 @@ flags! {
         /// Initial role weights for a new cluster, such as one=2,two=0.5. Use the API to change
         /// them later.
         pub weights: RoleWeights,
-        /// Make the web UI read-only.
+        /// Make the console read-only.
         pub webui_readonly: bool = "false",
         /// File with the hostnames of the agents whose resources may be offered, one per line.
         pub whitelist: Option<PathBuf>,
@@ -249,7 +249,7 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::ignored("registry_store_timeout", BUILT_IN_LOG),
     UnsupportedFlag::ignored("registry_strict", BUILT_IN_LOG),
     UnsupportedFlag::allow_only("role_sorter", &["drf"], DRF_ONLY).alias("user_sorter"),
-    UnsupportedFlag::ignored("webui_dir", "the web UI is embedded in the binary"),
+    UnsupportedFlag::ignored("webui_dir", "the console is embedded in the binary"),
 ];
 
 /// The flag table of `tepui-master`.

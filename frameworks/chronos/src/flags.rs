@@ -111,7 +111,7 @@ flags! {
         pub state_quota: ByteSize = "64MB",
         /// Default user to run tasks as.
         pub user: String = "root",
-        /// URL of this scheduler's web UI. Defaults to a URL built from --hostname and --http_port.
+        /// URL of this scheduler's console. Defaults to a URL built from --hostname and --http_port.
         pub webui_url: Option<String>,
     }
 }

@@ -96,7 +96,7 @@ flags! {
         pub mesos_authentication_secret_file: Option<PathBuf>,
         /// Network name for containers in container/bridge mode that are not run by Docker.
         pub mesos_bridge_name: String = "mesos-bridge",
-        /// URL of the masters' web UI, reported in /v2/info. Defaults to the leading master's
+        /// URL of the masters' console, reported in /v2/info. Defaults to the leading master's
         /// address.
         pub mesos_leader_ui_url: Option<String>,
         /// Default role of apps.
@@ -128,7 +128,7 @@ flags! {
         pub task_launch_timeout: Millis = "300000",
         /// Time in milliseconds between checks for unreachable tasks to expunge.
         pub task_lost_expunge_interval: Millis = "30000",
-        /// URL of the web UI to advertise. By default, derived from --hostname and --http_port.
+        /// URL of the console to advertise. By default, derived from --hostname and --http_port.
         pub webui_url: Option<String>,
         /// Number of versions to keep per app.
         pub zk_max_versions: u64 = "50" from "1",
@@ -165,7 +165,7 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
         "artifact_store",
         "there is no artifact store: serve artifacts from any web server",
     ),
-    UnsupportedFlag::ignored("assets_path", "the web UI is embedded in the binary"),
+    UnsupportedFlag::ignored("assets_path", "the console is embedded in the binary"),
     UnsupportedFlag::rejected(
         "backup_location",
         "state is stored by the masters: back it up with `tepui master backup`",

@@ -16,6 +16,7 @@ use crate::{
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use std::{process::ExitCode, time::Duration};
+use tepui_marathon_records::id::format_task_id;
 use tepui_operator_api::text;
 
 /// Number of lines of each stream in a failure report.
@@ -59,7 +60,8 @@ impl InstanceSelection {
         }
         let launches = tasks.iter().map(|it| instance::launch_id(it));
         let ids = launches.flat_map(|(instance, incarnation)| {
-            (names.iter()).map(move |name| format!("{instance}.{name}.{incarnation}"))
+            (names.iter())
+                .map(move |name| format_task_id(instance, Some(name), incarnation).to_string())
         });
         Ok(ids.collect())
     }

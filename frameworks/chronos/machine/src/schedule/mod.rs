@@ -567,11 +567,6 @@ impl Schedule {
         self.end_time.map(|end| self.zone.format(end))
     }
 
-    /// Returns the job's own excluded days, without those of its calendars.
-    pub fn excluded_days(&self) -> &ExcludedDays {
-        &self.excluded_days
-    }
-
     /// Returns the names of the calendars whose days are excluded.
     pub fn calendars(&self) -> &[String] {
         &self.calendars
