@@ -15,4 +15,6 @@ scripts/docker.sh --quiet
 scripts/test-image.sh
 old=$(scripts/build-release.sh "$@")
 [ -n "${TEPUI_BIN:-}" ] || scripts/build-dev.sh
-exec python3 tests/releases/rolling_upgrade.py "$old" "${TEPUI_BIN:-${CARGO_TARGET_DIR:-target}/debug}"
+new=${TEPUI_BIN:-${CARGO_TARGET_DIR:-target}/debug}
+python3 tests/releases/feature_gate.py "$new" "$old"
+exec python3 tests/releases/rolling_upgrade.py "$old" "$new"

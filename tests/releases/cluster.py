@@ -56,6 +56,11 @@ def has_schedulers(binaries: Path) -> bool:
     return (binaries / "tepui-marathon").exists()
 
 
+def has_autoscaler(binaries: Path) -> bool:
+    """Releases with the autoscaler also have pods, CNI networks and external volumes."""
+    return bool(help_text(binaries / "tepui", "autoscaler"))
+
+
 @dataclass(eq=False)
 class Server:
     """A server that keeps its port, flags and directory across restarts."""
@@ -65,6 +70,7 @@ class Server:
     port: int
     flags: list[str]
     log: Path
+    variables: dict[str, str] = field(default_factory=dict)
     binaries: Path = field(init=False)
     process: "subprocess.Popen[bytes] | None" = None
 
@@ -79,7 +85,8 @@ class Server:
             command.append("--operators=operator")
         with self.log.open("a") as log:
             print("starting", *command, file=log, flush=True)
-            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=ENVIRONMENT)
+            environment = ENVIRONMENT | self.variables
+            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment)
 
     def stop(self, signal_number: int = signal.SIGTERM) -> None:
         process, self.process = self.process, None
@@ -201,14 +208,14 @@ class Cluster:
             self.add_node(f"master{index}", "tepui-master", [f"--raft_port={port}", *flags])
         return self.masters
 
-    def add_agent(self, *flags: str) -> Server:
+    def add_agent(self, *flags: str, attributes: str = "") -> Server:
         index = len(self.agents)
         ports = f"[{45000 + 100 * index}-{45099 + 100 * index}]"
         common = [
             f"--master={self.master_addresses()}",
             f"--credential={self.set_agent_principal('agent')}",
             f"--resources=cpus:8;mem:4096;disk:2048;ports:{ports};cpus(static):1",
-            f"--attributes=rack:r{index}",
+            f"--attributes={attributes or f'rack:r{index}'}",
         ]
         return self.add_node(f"agent{index}", "tepui-agent", [*common, *flags])
 
@@ -227,7 +234,17 @@ class Cluster:
             f"--mesos_authentication_secret_file={self.write('secret', SECRET)}",
             "--failover_timeout=2000000000",
         ]
-        return self.add_server(name, f"tepui-{name}", port, [*common, *flags])
+        program = f"tepui-{name}"
+        others = sum(server.program == program for server in self.servers)
+        return self.add_server(f"{name}{others or ''}", program, port, [*common, *flags])
+
+    def add_daemon(self, command: str, port_flag: str, *flags: str) -> Server:
+        """Adds a server that is a command of `tepui`."""
+        port = self.reserve_port()
+        arguments = [command, f"--master={self.master_addresses()}", f"{port_flag}={port}", *flags]
+        server = Server(command, "tepui", port, arguments, self.directory / f"{command}.log", self.cli_variables())
+        self.servers.append(server)
+        return server
 
     def master_addresses(self) -> str:
         return ",".join(master.address for master in self.masters)
@@ -266,8 +283,11 @@ class Cluster:
         call = {"type": call_type} if body is None else {"type": call_type, call_type.lower(): body}
         return json.loads(self.request(self.leader(), "POST", "/api/v1", call) or "null")
 
+    def cli_variables(self) -> dict[str, str]:
+        return {"TEPUI_PRINCIPAL": "operator", "TEPUI_SECRET": SECRET, "XDG_CONFIG_HOME": str(self.directory)}
+
     def cli(self, binaries: Path, *arguments: str, stdin: bytes = b"") -> bytes:
-        variables = {"TEPUI_PRINCIPAL": "operator", "TEPUI_SECRET": SECRET, "XDG_CONFIG_HOME": str(self.directory)}
+        variables = self.cli_variables()
         command = [str(binaries / "tepui"), f"--master={self.master_addresses()}", *self.tls_flags[:1], *arguments]
         result = subprocess.run(
             command, input=stdin, capture_output=True, env=ENVIRONMENT | variables, timeout=TIMEOUT, check=False
@@ -317,8 +337,11 @@ class Cluster:
 
     def sandboxes(self, task_id: str) -> list[Path]:
         """Returns one directory for each time that the task was started, named after its container."""
-        executors = self.directory.glob("agent*/slaves/*/frameworks/*/executors")
-        return [run for path in executors for run in (path / task_id).glob("runs/*") if run.name != "latest"]
+        executors = list(self.directory.glob("agent*/slaves/*/frameworks/*/executors"))
+        runs = [run for path in executors for run in (path / task_id).glob("runs/*")]
+        # A pod's tasks have links in their executor's sandbox.
+        links = (link for path in executors for link in path.glob(f"instance-*/runs/*/tasks/{task_id}"))
+        return list({path.resolve() for path in runs or links})
 
 
 def authorization(principal: str) -> dict[str, str]:

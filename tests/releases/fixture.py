@@ -16,9 +16,11 @@ import zlib
 from pathlib import Path
 from typing import Any
 
+import node_pool
+import plugins
 from cluster import CheckError, Cluster, Server, StatusError, require
 from framework import Framework
-from snapshot import Snapshot, read_jobs, read_services, read_settings, require_unchanged
+from snapshot import Snapshot, read_jobs, read_pods, read_services, read_settings, require_unchanged
 from workload import add_schedulers
 
 FIXTURES = Path(__file__).resolve().parent / "fixtures"
@@ -125,7 +127,7 @@ def read_agent(cluster: Cluster, framework_id: str) -> Snapshot:
     cluster.wait_for_agents()
     state = cluster.get(cluster.agents[0], "/state")
     snapshot = {f"agent {key}": state[key] for key in ("id", "attributes", "resources", "reserved_resources_full")}
-    [entry] = cluster.get_from_leader("/slaves")["slaves"]
+    [entry] = [entry for entry in cluster.get_from_leader("/slaves")["slaves"] if entry["id"] == state["id"]]
     snapshot["reservations on the master"] = entry["reserved_resources_full"]
     framework = Framework(cluster, "main", framework_id)
     snapshot["unacknowledged update"] = framework.wait_for_state("unacknowledged", "TASK_FAILED")
@@ -136,6 +138,21 @@ def read_agent(cluster: Cluster, framework_id: str) -> Snapshot:
         snapshot[f"container of {name}"] = status["container_status"]["container_id"]
     framework.close()
     return snapshot
+
+
+def require_pod_recovered(cluster: Cluster) -> None:
+    """Its tasks exited while the agent was down. The first failure that the agent finds ends the other task."""
+
+    def has_failed() -> bool:
+        tasks = [
+            task
+            for task in cluster.operator_call("GET_TASKS")["get_tasks"]["tasks"]
+            if task["name"] in ("web", "sidecar")
+        ]
+        states = sorted(task["state"] for task in tasks)
+        return states in (["TASK_FAILED", "TASK_FAILED"], ["TASK_FAILED", "TASK_KILLED"])
+
+    cluster.wait_for("the failure of the pod's tasks", has_failed)
 
 
 def read_fixture(binaries: Path, fixture: Path) -> Snapshot:
@@ -155,12 +172,24 @@ def read_fixture(binaries: Path, fixture: Path) -> Snapshot:
             chronos.start(binaries)
             snapshot["services"] = read_services(cluster, marathon)
             snapshot["jobs"] = read_jobs(cluster, chronos)
+            if manifest.get("pods"):
+                snapshot["pods"] = read_pods(cluster, marathon)
             marathon.stop()
             chronos.stop()
+        if nodes := manifest.get("autoscaler_nodes"):
+            snapshot["autoscaler"] = node_pool.read_nodes(cluster, binaries, nodes)
+        if mount := manifest.get("volume_mount"):
+            agent.flags += plugins.install_cni_plugin(cluster)
+            plugins.rename_driver(cluster)
         if manifest["agent_principal"]:
             require_principal_enforced(cluster, agent, binaries)
         agent.start(binaries)
         snapshot["agent"] = read_agent(cluster, manifest["framework_id"])
+        if manifest.get("pods"):
+            require_pod_recovered(cluster)
+        if mount:
+            snapshot["network"] = plugins.read_network_release(cluster)
+            plugins.require_volume_release(cluster, mount)
         agent.stop()
         master.stop()
 

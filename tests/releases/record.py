@@ -6,17 +6,22 @@ With OLDER_BINARIES, the older release creates the cluster, so that it stays at 
 scripts/record-release.sh runs this in namespaces that hide the host name and the boot id.
 """
 
+import contextlib
 import json
 import shutil
 import signal
 import socket
+import subprocess
 import sys
 import tarfile
 import time
 from pathlib import Path
+from typing import Any
 
+import node_pool
+import plugins
 import workload
-from cluster import CheckError, Cluster, has_schedulers, require
+from cluster import CheckError, Cluster, has_autoscaler, has_schedulers, require
 from fixture import (
     BOOT_ID_FILE,
     FIXTURES,
@@ -44,7 +49,7 @@ def create_running_tasks(cluster: Cluster, framework: Framework, agent_id: str) 
 
 def end_running_tasks(cluster: Cluster) -> None:
     """Lets the tasks exit while the agent is down, so that their shims leave complete runtime records."""
-    for path in cluster.directory.glob("agent0/slaves/*/frameworks/*/executors/*/runs/latest/running"):
+    for path in cluster.directory.glob("agent0/slaves/**/running"):
         container_id = path.parent.resolve().name
         path.unlink()
         cluster.wait_for(f"{container_id} to exit", (cluster.directory / f"agent0/runtime/{container_id}/exit").exists)
@@ -64,8 +69,11 @@ def pack(cluster: Cluster, path: Path) -> None:
         member.mtime = 0
         return member
 
+    # A pinned network namespace cannot be copied. A reboot leaves the same empty file.
+    for pin in cluster.directory.glob("agent0/networks/*/ns"):
+        subprocess.run(["umount", pin], check=True)
     staging = cluster.directory / "staging"
-    shutil.copytree(cluster.directory / "agent0", staging, symlinks=True)
+    shutil.copytree(cluster.directory / "agent0", staging, symlinks=True, ignore=shutil.ignore_patterns("socket"))
     master = f"127.0.0.1:{cluster.masters[0].port}".encode()
     replace_in_agent_files(staging, {master: RECORDED_MASTER}, {bytes(cluster.directory): RECORDED_DIRECTORY})
     with tarfile.open(path, "w:gz") as archive:
@@ -75,7 +83,8 @@ def pack(cluster: Cluster, path: Path) -> None:
 
 
 def write_fixture(fixture: Path, binaries: Path, older: Path | None) -> None:
-    with Cluster() as cluster:
+    # The volume plugin outlives the cluster, whose clean-up unmounts the volume.
+    with contextlib.ExitStack() as stack, Cluster() as cluster:
         master, agent = add_servers(cluster, "docker,mesos")
         master.start(older or binaries)
         agent.start(older or binaries)
@@ -83,23 +92,35 @@ def write_fixture(fixture: Path, binaries: Path, older: Path | None) -> None:
         workload.create_settings(cluster, older or binaries, agent_id)
         framework = Framework(cluster, "main")
         workload.create_completed_tasks(cluster, framework, agent_id)
+        if has_autoscaler(binaries):
+            agent.flags += plugins.install_cni_plugin(cluster)
         # After a restart the store has both table files and a write-ahead log.
         for server in (master, agent):
             server.stop()
             server.start(binaries)
         cluster.wait_for_agents()
         create_running_tasks(cluster, framework, agent_id)
+        manifest: dict[str, Any] = {}
         if has_schedulers(binaries):
             marathon, chronos = workload.add_schedulers(cluster)
             marathon.start(binaries)
             chronos.start(binaries)
             workload.create_services(cluster, marathon)
             workload.create_jobs(cluster, chronos)
+            if has_autoscaler(binaries):
+                workload.create_pods(cluster, marathon)
+                manifest["pods"] = True
             marathon.stop()
             chronos.stop()
+        if has_autoscaler(binaries):
+            requests = stack.enter_context(plugins.volume_plugin(cluster))
+            framework.launch(plugins.task_with_plugins(cluster, agent_id))
+            framework.wait_for_state("with-plugins", "TASK_RUNNING")
+            manifest["volume_mount"] = requests["/VolumeDriver.Mount"]
+            manifest["autoscaler_nodes"] = node_pool.create_nodes(cluster, binaries)
         # The first release stored neither an event history nor the principals of agents.
         is_first_release = fixture.name == "1bcbccf"
-        manifest = {
+        manifest |= {
             "framework_id": framework.id,
             "schedulers": has_schedulers(binaries),
             "history_until": None if is_first_release else time.time(),

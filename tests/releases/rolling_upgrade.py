@@ -14,10 +14,10 @@ import sys
 from pathlib import Path
 
 import workload
-from cluster import CheckError, Cluster, Server, has_schedulers, help_text, require
+from cluster import CheckError, Cluster, Server, has_autoscaler, has_schedulers, help_text, require
 from framework import Framework
 from load import TASK_KINDS, Load
-from snapshot import Snapshot, read_jobs, read_services, read_settings, require_unchanged, without
+from snapshot import Snapshot, read_jobs, read_pods, read_services, read_settings, require_unchanged, without
 
 
 class RollingUpgrade:
@@ -62,6 +62,8 @@ class RollingUpgrade:
             self.cluster, marathon, {"id": "/docker", "cmd": workload.COUNTER, "container": container}
         )
         workload.create_jobs(self.cluster, chronos)
+        if has_autoscaler(binaries):
+            workload.create_pods(self.cluster, marathon)
 
     def read_stored_data(self, binaries: Path) -> Snapshot:
         """Reads what the load does not change."""
@@ -80,6 +82,8 @@ class RollingUpgrade:
                 snapshot[f"task {task['task_id']['value']}"] = without(task, {"statuses", "status_update_uuid"})
         if self.schedulers:
             snapshot |= read_services(cluster, self.schedulers[0]) | read_jobs(cluster, self.schedulers[1])
+            if has_autoscaler(self.old):
+                snapshot |= read_pods(cluster, self.schedulers[0])
             snapshot["/v1/scheduler/jobs"] = [
                 job for job in snapshot["/v1/scheduler/jobs"] if job["name"] != "periodic"
             ]

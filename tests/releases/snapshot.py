@@ -25,8 +25,14 @@ def read_services(cluster: Cluster, marathon: Server) -> Snapshot:
     paths += [f"/v2/apps/idle/versions/{version}" for version in cluster.get(marathon, paths[-1])["versions"]]
     snapshot = {path: cluster.get(marathon, path) for path in paths}
     snapshot["marathon framework id"] = cluster.get(marathon, "/v2/info")["frameworkId"]
-    # The time of the last health check is not stored.
-    return dict(without(snapshot, {"healthCheckResults"}))
+    # The time of the last health check is not stored, and a pod's `lastUpdated` is the time of the request.
+    return dict(without(snapshot, {"healthCheckResults", "lastUpdated"}))
+
+
+def read_pods(cluster: Cluster, marathon: Server) -> Snapshot:
+    paths = ("/v2/pods", "/v2/pods/front::versions", "/v2/pods/front::status")
+    snapshot = {path: cluster.get(marathon, path) for path in paths}
+    return dict(without(snapshot, {"lastUpdated"}))
 
 
 def read_jobs(cluster: Cluster, chronos: Server) -> Snapshot:

@@ -15,8 +15,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import workload
-from cluster import ENVIRONMENT, CheckError, Cluster, Server, help_text
+from cluster import ENVIRONMENT, HOST, CheckError, Cluster, Server, help_text
 from framework import Framework
+from node_pool import add_autoscaler
 
 SURFACE = Path(__file__).resolve().parent / "surface.txt"
 SERVER_COMMANDS = (
@@ -89,7 +90,8 @@ def read_metrics(cluster: Cluster, name: str, server: Server) -> Iterator[str]:
     json_path, prometheus_path = (
         ("/metrics", "/metrics/prometheus") if is_scheduler else ("/metrics/snapshot", "/metrics")
     )
-    for key, value in json.loads(cluster.request(server, "GET", json_path)).items():
+    snapshot = {} if name == "autoscaler" else json.loads(cluster.request(server, "GET", json_path))
+    for key, value in snapshot.items():
         for metric in value if isinstance(value, dict) else [key]:
             yield f"metric {name} " + re.sub(r"frameworks/[^/]+/[0-9a-f-]{36}-\d+/", "frameworks/NAME/ID/", metric)
     text = cluster.request(server, "GET", prometheus_path, headers={"Accept": "text/plain"}).decode()
@@ -104,6 +106,9 @@ def read_servers(binaries: Path, expected: set[str]) -> set[str]:
         agent = cluster.add_agent("--containerizers=mesos")
         marathon, chronos = workload.add_schedulers(cluster)
         servers = {"master": master, "agent": agent, "marathon": marathon, "chronos": chronos}
+        servers["autoscaler"] = add_autoscaler(cluster)
+        dns_flags = (f"--listen={HOST}", f"--port={cluster.reserve_port()}", "--resolvers=none")
+        servers["dns"] = cluster.add_daemon("dns", "--http_port", *dns_flags)
         for server in servers.values():
             server.start(binaries)
         # Many metrics exist only while there is a quota, a framework, a service or a job.
@@ -112,6 +117,9 @@ def read_servers(binaries: Path, expected: set[str]) -> set[str]:
         framework = Framework(cluster, "main")
         workload.create_services(cluster, marathon)
         workload.create_jobs(cluster, chronos)
+        workload.create_pods(cluster, marathon)
+        cluster.get(servers["dns"], "/v1/version")
+        cluster.get_from_leader("/tepui/v1/autoscaler")
 
         for line in expected:
             kind, name, *arguments = line.split()
@@ -121,8 +129,8 @@ def read_servers(binaries: Path, expected: set[str]) -> set[str]:
                 lines.add(line)
 
         def has_all_metrics() -> bool:
-            for name, server in servers.items():
-                lines.update(read_metrics(cluster, name, server))
+            for name in servers.keys() - {"dns"}:
+                lines.update(read_metrics(cluster, name, servers[name]))
             return all(line in lines for line in expected if line.startswith(("metric ", "prometheus ")))
 
         # Percentiles appear after the first samples. The caller reports the metrics that never do.

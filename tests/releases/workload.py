@@ -1,4 +1,4 @@
-"""Stores one of everything in a cluster: operator settings, variables, tasks, services and jobs."""
+"""Stores one of everything in a cluster: operator settings, variables, tasks, services, pods and jobs."""
 
 from pathlib import Path
 from typing import Any
@@ -146,6 +146,32 @@ def create_services(cluster: Cluster, marathon: Server, *extra_apps: Any) -> Non
     wait_for_deployments()
     # Its deployment stays in progress.
     create({"id": "/unplaceable", "cmd": COUNTER, "constraints": [["rack", "IS", "none"]]})
+
+
+def create_pods(cluster: Cluster, marathon: Server) -> None:
+    def container(name: str, **fields: Any) -> Any:
+        mounts = [{"name": volume, "mountPath": volume} for volume in ("scratch", "data")]
+        return {
+            "name": name,
+            "resources": SMALL,
+            "exec": {"command": {"shell": COUNTER}},
+            "volumeMounts": mounts,
+            **fields,
+        }
+
+    pod = {
+        "id": "/front",
+        "labels": {"tier": "front"},
+        "environment": {"TOKEN": {"secret": "token"}},
+        "secrets": {"token": {"source": "token"}},
+        "volumes": [{"name": "scratch"}, {"name": "data", "persistent": {"size": 16}}],
+        "containers": [container("web", endpoints=[{"name": "http", "hostPort": 0}]), container("sidecar")],
+    }
+    cluster.request(marathon, "POST", "/v2/pods", pod)
+    cluster.wait_for(
+        "the pod's deployment",
+        lambda: not any(deployment["affectedPods"] for deployment in cluster.get(marathon, "/v2/deployments")),
+    )
 
 
 def create_job(cluster: Cluster, chronos: Server, name: str, command: str, **fields: Any) -> None:
