@@ -81,9 +81,14 @@ class GateCheck:
         require("plain-definition" in stored and FEATURE not in stored, f"after the downgrade: {stored}")
         self.define(old, "after-downgrade")
 
+        # After a change of master, the feature is accepted once its list of watchers is complete.
         old.stop()
+        [master] = self.cluster.masters
+        master.stop()
+        master.start(binaries)
         new.start(binaries)
         self.cluster.wait_for("the feature to be accepted", lambda: not self.refusal())
+        require(self.state_call("watchers", "leader")["complete"], "accepted before standbys could reconnect")
         require(self.format_version() > 1, "the first use did not raise the format")
 
         # Now it does not lead, even if it is alone. Release 343276d names the record that it does not know.

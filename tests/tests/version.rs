@@ -31,10 +31,7 @@ const COPIES: &[(&str, &str)] = &[
     ("docs/operate/salt.md", FILE_NAME),
     ("docs/operate/tosca-heat.md", FILE_NAME),
     ("tests/deploy/ansible/test_roles.py", r"tepui/\{.*\}:"),
-    (
-        "tests/deploy/cluster/test_guide.py",
-        r#"tepui(?:[-_]|\\t)|edit_inventory\("|-1", ""#,
-    ),
+    ("tests/deploy/cluster/test_guide.py", r"tepui(?:[-_]|\\t)"),
 ];
 
 fn root() -> &'static Path {

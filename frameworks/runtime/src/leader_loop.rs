@@ -168,7 +168,7 @@ impl<S: SendScheduler> LeaderLoop<S> {
         if journal.feature_gate().has_pending_features()
             && let Some(list) = candidates.next().await
         {
-            observe_candidates(&mut journal, &clock, list);
+            observe_candidates(&mut journal, list);
         }
         let session = MasterSession::new(options, writer.clone(), framework_id).await;
         let session = session.map_err(commit_error_to_term_end)?;
@@ -285,7 +285,7 @@ impl<S: SendScheduler> LeaderLoop<S> {
                 }
             }
             LoopEvent::Candidates(list) => {
-                observe_candidates(&mut self.journal, &self.clock, list);
+                observe_candidates(&mut self.journal, list);
                 return Ok(None);
             }
             LoopEvent::Tick => SchedulerInput::Tick,
@@ -364,12 +364,11 @@ impl<S: SendScheduler> LeaderLoop<S> {
 /// Passes a list of candidates to the feature gate, and logs it if the decision changes.
 fn observe_candidates<S: SendScheduler>(
     journal: &mut Journal<S>,
-    clock: &SchedulerClock,
     list: Result<Candidates, String>,
 ) {
     let (gate, version) = (journal.feature_gate(), features::supported_version::<S>());
     let before = gate.blocker(version);
-    gate.observe(clock.now().monotonic, list);
+    gate.observe(list);
     match gate.blocker(version) {
         blocker if blocker == before => {}
         Some(reason) => tracing::warn!(version, reason, "new features are refused"),

@@ -6,13 +6,16 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
 };
 use tepui_master_machine::{input::ConnectionId, model::Principal};
 use tepui_service::security::access::ClientIdentity;
 
 const LABEL_HEADER: &str = "tepui-label";
 const MAX_LABEL_BYTES: usize = 512;
+/// How long clients get to reconnect to a new leader. A watch restarts within 2 s.
+const RECONNECT_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 struct Watcher {
@@ -67,8 +70,11 @@ pub(super) fn list(app: &AppContext, principal: Option<&Principal>, prefix: &str
     let watchers: Vec<Value> = watchers.collect();
     let cluster_version = app.replica.get()?.cluster_version();
     // Checked last, because a master that steps down closes its watches.
-    let leadership = app.leadership.borrow();
-    leadership.is_leader.then(|| {
-        json!({"term": leadership.term, "cluster_version": cluster_version, "watchers": watchers})
-    })
+    if !app.shared.is_leading.load(Ordering::Acquire) || !app.leadership.borrow().is_leader {
+        return None;
+    }
+    let is_first_leader = app.leadership.borrow().term == 1;
+    let elected_at = app.shared.status().elected_at?;
+    let complete = is_first_leader || elected_at.elapsed() >= RECONNECT_GRACE_PERIOD;
+    Some(json!({"complete": complete, "cluster_version": cluster_version, "watchers": watchers}))
 }

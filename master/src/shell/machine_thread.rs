@@ -107,6 +107,8 @@ pub(crate) struct MachineStatus {
     pub(crate) master_info: wire::MasterInfo,
     /// Start of the term, in seconds since the Unix epoch.
     pub(crate) elected_time: f64,
+    /// Start of the term, on the monotonic clock.
+    pub(crate) elected_at: Option<SystemInstant>,
     /// The state machine's counters, sampled after each flush.
     pub(crate) counters: Option<MasterCounters>,
     /// Number of offer filters per role.
@@ -419,6 +421,7 @@ impl MachineThread {
         self.deps.shared.with_status(|status| {
             status.master_info = leader_term.machine().config().master_info.clone();
             status.elected_time = wall.0;
+            status.elected_at = Some(SystemInstant::now());
         });
         let flush = leader_term.flush(now);
         self.execute_flush_actions(&mut leader_term, flush);

@@ -7,15 +7,13 @@
 //! The gate examines records and not requests, so that no route, import or rollback bypasses it.
 //! It is part of the checks of the [`StorageQuota`](crate::StorageQuota).
 
-use crate::{Instant, InvalidRecord, RecordWrite, StoredRecord, format};
+use crate::{InvalidRecord, RecordWrite, StoredRecord, format};
 use serde::Deserialize;
-use std::{collections::BTreeSet, time::Duration};
+use std::collections::BTreeSet;
 
 /// The record of a raised format version. It also stops release 343276d, which ignores the format
 /// marker but rejects records of an unknown kind.
 const VERSION_RECORD: &str = "~format";
-/// How long processes get to reconnect to a newly elected master. A watch restarts within 2 s.
-const RECONNECT_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// Something stored that older releases would drop, ignore or misread.
 #[derive(Clone, Copy, Debug)]
@@ -41,8 +39,8 @@ pub fn supported_version(features: &[Feature]) -> u32 {
 /// of every release does so, whether it leads or stands by.
 #[derive(Clone, Debug, Default, Deserialize)]
 pub struct Candidates {
-    /// The master's Raft term.
-    pub term: u64,
+    /// Whether the clients of the previous leading master have had time to reconnect.
+    pub complete: bool,
     /// The masters' cluster version.
     pub cluster_version: u64,
     /// The clients.
@@ -95,8 +93,6 @@ pub struct FeatureGate {
     raised_version: Option<u32>,
     /// The latest list, or why there is none.
     candidates: Option<Result<Candidates, String>>,
-    /// The latest term of the masters, and when its lists count as complete.
-    master_term: Option<(u64, Instant)>,
 }
 
 impl FeatureGate {
@@ -130,16 +126,7 @@ impl FeatureGate {
     }
 
     /// Takes the latest list of candidates, or the error of the request for it.
-    pub fn observe(&mut self, now: Instant, mut candidates: Result<Candidates, String>) {
-        if let Ok(list) = &candidates {
-            let (term, complete_at) = self.master_term.get_or_insert((list.term, now));
-            if *term != list.term {
-                (*term, *complete_at) = (list.term, now + RECONNECT_GRACE_PERIOD);
-            }
-            if now < *complete_at {
-                candidates = Err("the leading master has just changed".to_owned());
-            }
-        }
+    pub fn observe(&mut self, candidates: Result<Candidates, String>) {
         self.candidates = Some(candidates);
     }
 
@@ -173,7 +160,8 @@ impl FeatureGate {
             )
         };
         let candidates = match &self.candidates {
-            Some(Ok(candidates)) => candidates,
+            Some(Ok(candidates)) if candidates.complete => candidates,
+            Some(Ok(_)) => return Some(unknown("the leading master has just changed")),
             Some(Err(cause)) => return Some(unknown(cause)),
             None => return Some(unknown("no response yet")),
         };
@@ -264,13 +252,13 @@ mod tests {
         vec![RecordWrite::Put(record("jobs/a", value))]
     }
 
-    fn candidates(term: u64, cluster_version: u64, labels: &[&str]) -> Candidates {
+    fn candidates(complete: bool, cluster_version: u64, labels: &[&str]) -> Candidates {
         let watchers = labels.iter().map(|label| Candidate {
             address: "10.0.0.7:40000".to_owned(),
             label: (*label).to_owned(),
         });
         Candidates {
-            term,
+            complete,
             cluster_version,
             watchers: watchers.collect(),
         }
@@ -278,7 +266,7 @@ mod tests {
 
     fn gate_with(cluster_version: u64, labels: &[&str]) -> FeatureGate {
         let mut gate = FeatureGate::recover(&[FILES, GANG], &mut Vec::new()).unwrap();
-        gate.observe(Instant::ZERO, Ok(candidates(1, cluster_version, labels)));
+        gate.observe(Ok(candidates(true, cluster_version, labels)));
         gate
     }
 
@@ -317,15 +305,12 @@ mod tests {
     fn refuses_while_the_list_is_missing_or_may_be_incomplete() {
         let mut gate = FeatureGate::recover(&[FILES], &mut Vec::new()).unwrap();
         assert_refused(&gate, "files", "no response yet");
-        gate.observe(Instant::ZERO, Ok(candidates(1, 1, &[])));
-        gate.observe(Instant::ZERO, Err("timed out".to_owned()));
+        gate.observe(Ok(candidates(true, 1, &[])));
+        gate.observe(Err("timed out".to_owned()));
         assert_refused(&gate, "files", "timed out");
-        gate.observe(Instant::ZERO, Ok(candidates(2, 1, &[])));
+        gate.observe(Ok(candidates(false, 1, &[])));
         assert_refused(&gate, "files", "has just changed");
-        gate.observe(
-            Instant::ZERO + RECONNECT_GRACE_PERIOD,
-            Ok(candidates(2, 1, &[])),
-        );
+        gate.observe(Ok(candidates(true, 1, &[])));
         assert_eq!(gate.check(&FILES), Ok(()));
     }
 
@@ -351,7 +336,7 @@ mod tests {
         let mut gate = FeatureGate::recover(&[FILES, GANG], &mut records).unwrap();
         assert_eq!(records, [record("jobs/a", "files")]);
         assert_eq!(gate.check(&FILES), Ok(()));
-        gate.observe(Instant::ZERO, Ok(candidates(1, 4, &[""])));
+        gate.observe(Ok(candidates(true, 4, &[""])));
         assert_eq!(gate.check(&GANG), Ok(()));
     }
 }

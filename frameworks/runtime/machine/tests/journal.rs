@@ -557,12 +557,11 @@ fn gated_write_is_refused_or_stored_together_with_its_format_version() {
         let (mut journal, _) =
             Journal::<Counter>::recover_with_features(&features, (), Vec::new(), NOW, 1).unwrap();
         let candidates = Candidates {
+            complete: true,
             cluster_version,
             ..Candidates::default()
         };
-        journal
-            .feature_gate()
-            .observe(NOW.monotonic, Ok(candidates));
+        journal.feature_gate().observe(Ok(candidates));
         journal.step(NOW, SchedulerInput::Command(RequestId(1), 1))
     };
     // `Counter` checks nothing itself.

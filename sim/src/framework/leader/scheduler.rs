@@ -159,12 +159,11 @@ pub(super) fn recover<S: SimulatedScheduler>(
     let (mut journal, output) = Journal::<S>::recover(settings, records, now, seed)?;
     // Every simulated scheduler runs this release.
     let candidates = tepui_framework_machine::feature_gate::Candidates {
+        complete: true,
         cluster_version: tepui_state::VERSION,
         ..Default::default()
     };
-    journal
-        .feature_gate()
-        .observe(now.monotonic, Ok(candidates));
+    journal.feature_gate().observe(Ok(candidates));
     let verdict = S::validate_recovery(core, framework, &journal.machine().view());
     core.report_if_err(S::CHECKER, verdict);
     let scheduler = JournaledScheduler {
