@@ -108,6 +108,9 @@ fn services_follow_a_url_and_their_usage() -> Result<()> {
     let output = service(&["show", "worker"])?;
     let summary = "0 to 5 instances; the metric is 25 (target 10 per instance)";
     ensure!(output.contains(summary), "{output}");
+    std::fs::write(&file, service(&["show", "worker", "--json"])?)?;
+    let output = service(&apply)?;
+    ensure!(output.contains("no changes"), "{output}");
     length.store(10, Relaxed);
     wait_for_count(&marathon, "/worker", 1)?;
     wait_for("the events", TIMEOUT, || {
