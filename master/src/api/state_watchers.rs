@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, atomic::Ordering},
+    sync::Arc,
     time::Duration,
 };
 use tepui_master_machine::{input::ConnectionId, model::Principal};
@@ -70,7 +70,7 @@ pub(super) fn list(app: &AppContext, principal: Option<&Principal>, prefix: &str
     let watchers: Vec<Value> = watchers.collect();
     let cluster_version = app.replica.get()?.cluster_version();
     // Checked last, because a master that steps down closes its watches.
-    if !app.shared.is_leading.load(Ordering::Acquire) || !app.leadership.borrow().is_leader {
+    if !app.shared.is_leading() || !app.leadership.borrow().is_leader {
         return None;
     }
     let is_first_leader = app.leadership.borrow().term == 1;
