@@ -6,8 +6,8 @@ nextest=$(scripts/tool.sh cargo-nextest)
 echo "==> building the binaries"
 scripts/build-dev.sh --tests
 echo "==> testing"
-# Most tests wait for other processes, so a core has three slots (.config/nextest.toml).
-export NEXTEST_TEST_THREADS="${NEXTEST_TEST_THREADS:-$(($(nproc) * 3))}"
+# Many tests wait for other processes, so a core has two slots (.config/nextest.toml).
+export NEXTEST_TEST_THREADS="${NEXTEST_TEST_THREADS:-$(($(nproc) * 2))}"
 "$nextest" nextest run --workspace "$@"
 if [ $# = 0 ]; then
     echo "==> testing the examples in the documentation"

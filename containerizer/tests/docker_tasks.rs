@@ -433,13 +433,13 @@ async fn mesos_container_image_runs_with_mesos_semantics() {
         });
     };
     // The task runs in its sandbox, which it owns, and on the host network.
-    let command = "pwd; id -u; echo x > own && stat -c %U /bin/sh; ls /sys/class/net | wc -l";
+    let command = "pwd; id -u; echo x > own && stat -c %U /bin/sh; readlink /proc/self/ns/net";
     let mut spec = env.spec(ContainerizerKind::Docker, "line", command);
     use_mesos_image(&mut spec);
     let termination = env.run(&spec).await;
     assert!(termination.exit.is_success(), "{termination:?}");
-    let networks = fs::read_dir("/sys/class/net").expect("networks").count();
-    let expected = format!("/mnt/mesos/sandbox\n65534\nroot\n{networks}\n");
+    let network = fs::read_link("/proc/self/ns/net").expect("network namespace");
+    let expected = format!("/mnt/mesos/sandbox\n65534\nroot\n{}\n", network.display());
     assert_eq!(read(spec.sandbox.join("stdout")), expected);
     // The first element of `arguments` is `argv[0]`.
     let mut spec = env.spec(ContainerizerKind::Docker, "program", "/bin/echo");
