@@ -79,16 +79,26 @@ class Framework:
         with contextlib.closing(connection):
             while response.status == 200:
                 event = json.loads(response.read(int(response.readline())))
-                if event["type"] == "SUBSCRIBED":
-                    self.id = event["subscribed"]["framework_id"]["value"]
-                    self.subscription = (master, response.headers["Mesos-Stream-Id"])
-                    if self.launching:
-                        self.call("RECONCILE", {"tasks": [{"task_id": {"value": name}} for name in self.launching]})
-                elif event["type"] == "OFFERS":
-                    for offer in event["offers"]["offers"]:
-                        self.handle_offer(offer)
-                elif event["type"] == "UPDATE":
-                    self.handle_update(event["update"]["status"])
+                try:
+                    self.handle_event(event, master, response.headers["Mesos-Stream-Id"])
+                except TRANSIENT_ERRORS:
+                    # A call failed. Read the rest of the stream before subscribing again: it may hold the rejection
+                    # of an earlier launch, which no master repeats.
+                    self.subscription = None
+                    if self.socket:
+                        self.socket.settimeout(1)
+
+    def handle_event(self, event: Any, master: Server, stream_id: str) -> None:
+        if event["type"] == "SUBSCRIBED":
+            self.id = event["subscribed"]["framework_id"]["value"]
+            self.subscription = (master, stream_id)
+            if self.launching:
+                self.call("RECONCILE", {"tasks": [{"task_id": {"value": name}} for name in self.launching]})
+        elif event["type"] == "OFFERS":
+            for offer in event["offers"]["offers"]:
+                self.handle_offer(offer)
+        elif event["type"] == "UPDATE":
+            self.handle_update(event["update"]["status"])
 
     def handle_offer(self, offer: Any) -> None:
         available = amounts(offer["resources"])
