@@ -8,7 +8,7 @@ use super::{
     parameters::PullPolicy,
     pause, placement,
     relay::OutputRelay,
-    removal::remove_after_ambiguous_create,
+    removal::{create_over_leftover, remove_after_ambiguous_create},
     task_files::read_parameter_file,
     unified, volumes,
 };
@@ -138,17 +138,8 @@ impl DockerBackend {
         let name = spec.docker_name();
         let platform = request.platform.unwrap_or_default();
         let create = || self.client.create(&name, &platform, &body, &is_killed);
-        let mut created = create().await;
+        let created = create_over_leftover(create, || self.remove(&spec.container_id)).await;
         let mut is_outcome_known = !created.as_ref().is_err_and(EngineError::is_outcome_unknown);
-        if created.as_ref().is_err_and(EngineError::is_conflict) {
-            // The name belongs to this agent, so the container is left from a launch that an agent
-            // crash interrupted.
-            self.remove(&spec.container_id)
-                .await
-                .map_err(engine_error)?;
-            created = create().await;
-            is_outcome_known &= !created.as_ref().is_err_and(EngineError::is_outcome_unknown);
-        }
         let mut relay = None;
         let result = match created {
             Ok(()) => {

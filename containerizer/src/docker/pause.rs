@@ -71,12 +71,8 @@ impl PauseContainers {
             placement::place_in_slice(&self.client, &mut request).await;
         }
         let body = request.to_json(minor)?;
-        let mut created = self.client.create(&name, "", &body, &is_killed).await;
-        if created.as_ref().is_err_and(EngineError::is_conflict) {
-            // Left from a launch that an agent crash interrupted.
-            self.remove(id).await.map_err(failed)?;
-            created = self.client.create(&name, "", &body, &is_killed).await;
-        }
+        let create = || self.client.create(&name, "", &body, &is_killed);
+        let created = removal::create_over_leftover(create, || self.remove(id)).await;
         if created.as_ref().is_err_and(EngineError::is_outcome_unknown) {
             let (client, id) = (self.client.clone(), format!("{id}{PAUSE_SUFFIX}"));
             tokio::spawn(removal::remove_after_ambiguous_create(client, id));

@@ -13,6 +13,10 @@ const CLEANUP_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Number of 404 responses after which such a container is assumed not to exist.
 const CLEANUP_NOT_FOUND_COUNT: u32 = 3;
 
+/// Interval between attempts to take the name of a leftover container, and their number.
+const NAME_RETRY_INTERVAL: Duration = Duration::from_millis(250);
+const NAME_ATTEMPTS: u32 = 120;
+
 impl DockerBackend {
     /// Returns the IDs of all containers that are labeled with `owner`.
     pub async fn list_owned(&self, owner: &str) -> Result<Vec<String>, EngineError> {
@@ -51,6 +55,29 @@ pub(super) async fn remove(client: &EngineClient, id: &str) -> Result<(), Engine
     }
 }
 
+/// Creates a container whose name a launch that an agent crash interrupted may still hold. While the
+/// engine is creating or removing that container, its name is taken, but it cannot be removed.
+pub(super) async fn create_over_leftover<Create, Remove>(
+    create: impl Fn() -> Create,
+    remove: impl Fn() -> Remove,
+) -> Result<(), EngineError>
+where
+    Create: Future<Output = Result<(), EngineError>>,
+    Remove: Future<Output = Result<(), EngineError>>,
+{
+    for attempt in 1..NAME_ATTEMPTS {
+        match create().await {
+            Err(error) if error.is_conflict() => {}
+            result => return result,
+        }
+        if attempt > 1 {
+            tokio::time::sleep(NAME_RETRY_INTERVAL).await;
+        }
+        remove().await?;
+    }
+    create().await
+}
+
 async fn force_remove(client: &EngineClient, id: &str) -> Result<(), EngineError> {
     let name = format!("mesos-{id}");
     let options = RemoveContainerOptions {
@@ -78,5 +105,32 @@ pub(super) async fn remove_after_ambiguous_create(client: EngineClient, id: Stri
                 tracing::debug!(container = id, %error, "failed to remove a possibly created container; retrying")
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::Cell;
+
+    #[tokio::test]
+    async fn create_waits_until_the_leftover_can_be_removed() {
+        // The first removal comes while the engine is still creating the leftover.
+        let removals = Cell::new(0);
+        let create = || async {
+            match removals.get() {
+                0 | 1 => Err(EngineError::Rejected {
+                    status: 409,
+                    message: "the name is in use".to_owned(),
+                }),
+                _ => Ok(()),
+            }
+        };
+        let remove = || async {
+            removals.set(removals.get() + 1);
+            Ok(())
+        };
+        create_over_leftover(create, remove).await.unwrap();
+        assert_eq!(removals.get(), 2);
     }
 }
