@@ -175,13 +175,15 @@ agent)
         export TEPUI_ELSE_RESOURCES
     fi
     # The agent API runs commands as root, so other hosts need an account for it, unless a flag turns that off.
-    if ! setting authenticate_http_readwrite "$@" >/dev/null && TEPUI_CHECK=true tepui-agent "$@" 2>&1 | grep -q 'the agent is open'; then
+    is_open() { TEPUI_CHECK=true tepui-agent "$@" 2>&1 | grep -q 'the agent is open'; }
+    if ! setting authenticate_http_readwrite "$@" >/dev/null && is_open "$@"; then
         export TEPUI_ELSE_AUTHENTICATE_HTTP_READWRITE=true
         if ! setting http_credentials "$@" >/dev/null; then
-            say "the agent API admits only the account ${PRINCIPAL:-root}; set MESOS_HTTP_CREDENTIALS for others"
             [ -n "${SECRET:-}" ] || SECRET=$(cat /proc/sys/kernel/random/uuid)
             printf '{"credentials": [%s]}' "$(credential)" | save accounts
             export TEPUI_ELSE_HTTP_CREDENTIALS="$state.accounts"
+            # --no-authenticate_http_readwrite outranks these defaults.
+            is_open "$@" || say "the agent API admits only the account ${PRINCIPAL:-root}; set MESOS_HTTP_CREDENTIALS for others"
         fi
     fi
     check_at "$(setting ip "$@" || echo 127.0.0.1)" "$(setting port "$@" || echo 5051)" /health
