@@ -4,9 +4,10 @@
 set -eu
 cd "$(dirname "$0")/.."
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+commit=$(git rev-parse HEAD)
 sources=$({
     echo "${PROFILE:-release}"
-    git rev-parse HEAD
+    echo "$commit"
     git diff HEAD
     git ls-files -z --others --exclude-standard | xargs -0 -r sha256sum
 } | sha256sum | cut -c 1-12)
