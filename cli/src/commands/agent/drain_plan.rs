@@ -168,7 +168,11 @@ impl DrainPlan {
         let fetch_apps = async {
             let client = MarathonClient::connect(context, scheduler_address).await?;
             let query = [("embed", "apps.tasks"), ("embed", "apps.deployments")];
-            client.fetch_apps(&query).await
+            match client.fetch_apps(&query).await {
+                // A proxy may refuse the route for pods alone.
+                Err(_) => client.fetch_apps_without_pods(&query).await,
+                apps => apps,
+            }
         };
         let apps = tokio::time::timeout(SCHEDULER_TIMEOUT, fetch_apps).await??;
         let query = ListQuery {

@@ -113,6 +113,15 @@ impl MarathonClient {
         Ok(apps)
     }
 
+    /// Fetches only the apps.
+    pub(crate) async fn fetch_apps_without_pods(
+        &self,
+        query: &[(&str, &str)],
+    ) -> Result<Vec<Service>> {
+        let list: AppListJson<Vec<Service>> = self.0.get("/v2/apps", query).await?;
+        Ok(list.apps)
+    }
+
     /// Fetches a service without its tasks, by its full ID or a unique suffix of path segments.
     pub(super) async fn resolve(&self, name: &str) -> Result<Service> {
         let apps = self.fetch_apps(&[]).await?;
