@@ -1,4 +1,5 @@
-//! Reads and decodes key presses from a terminal in raw mode.
+//! Reads and decodes key presses from a terminal in raw mode. The event reader of crossterm is not
+//! used, because it spins once its terminal has closed.
 
 use std::io::Read as _;
 use tokio::sync::mpsc;
