@@ -38,6 +38,7 @@ use crate::{
     nested::NestedContainers,
     shell::{
         clock::AgentClock,
+        conditions::{ConditionMonitor, HostConditions},
         container_spec::ContainerLaunchContext,
         containers::{self, ContainerManager},
         counters::AgentCounters,
@@ -287,6 +288,7 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
 
     let (inbox, events) = machine_thread::channel();
     let counters = Arc::new(AgentCounters::default());
+    let (condition_sender, conditions) = watch::channel(HostConditions::default());
     let links = MasterLinks::new(
         inbox.clone(),
         settings.authorization.clone(),
@@ -314,7 +316,14 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
         volumes.clone(),
         settings.flags.docker_remove_delay,
     );
+    let monitor = ConditionMonitor {
+        conditions: condition_sender,
+        containerizer: containerizer.clone(),
+        work_dir: settings.work_dir.clone(),
+        checkpoints_failing: Arc::default(),
+    };
     let sinks = OutputSinks {
+        checkpoints_failing: monitor.checkpoints_failing.clone(),
         links: links.clone(),
         executors: executors.clone(),
         containers: containers.clone(),
@@ -333,6 +342,7 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
         )
         .abort_handle(),
         tokio::spawn(collector.clone().run(settings.disk_watch_interval)).abort_handle(),
+        tokio::spawn(monitor.run()).abort_handle(),
     ];
     let recovery_start = std::time::Instant::now();
     let shutdown_signal = ShutdownSignal::new();
@@ -363,6 +373,7 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
         files,
         SharedComponents {
             collector,
+            conditions: conditions.clone(),
             counters: counters.clone(),
             executors,
             nested: nested.clone(),

@@ -4,7 +4,10 @@
 use crate::own_cgroup::ResourceLimits;
 use anyhow::{Context, Result};
 use std::path::Path;
-use tepui_agent_machine::model::{Resources, role};
+use tepui_agent_machine::{
+    disk_pressure::{DiskAmount, DiskSpace},
+    model::{Resources, role},
+};
 
 /// Megabytes per gigabyte. Memory and disk are measured in megabytes.
 const GB: u64 = 1024;
@@ -119,6 +122,19 @@ fn detect_disk_mb(work_dir: &Path) -> u64 {
 pub(crate) fn disk_usage(dir: &Path) -> Option<f64> {
     let stats = rustix::fs::statvfs(dir).ok()?;
     (stats.f_blocks > 0).then(|| 1.0 - stats.f_bavail as f64 / stats.f_blocks as f64)
+}
+
+/// Measures the file system that holds `dir`. Returns `None` if it is not on this host.
+pub(crate) fn disk_space(dir: &Path) -> Option<DiskSpace> {
+    let stats = rustix::fs::statvfs(dir).ok()?;
+    let amount = |blocks: u64, inodes| DiskAmount {
+        bytes: blocks.saturating_mul(stats.f_frsize),
+        inodes,
+    };
+    Some(DiskSpace {
+        total: amount(stats.f_blocks, stats.f_files),
+        free: amount(stats.f_bavail, stats.f_favail),
+    })
 }
 
 /// Counts GPUs. The NVIDIA driver has one directory for each.

@@ -10,6 +10,7 @@ use crate::{
         state::AgentMetadata,
     },
     shell::{
+        conditions::HostConditions,
         counters::AgentCounters,
         executors::ExecutorRegistry,
         gc::SandboxCollector,
@@ -49,6 +50,7 @@ use tepui_service::{
         accounts,
     },
 };
+use tokio::sync::watch;
 
 /// Maximum number of containers queried for statistics concurrently. More would only compete for
 /// the same few CPUs.
@@ -57,6 +59,7 @@ const MAX_CONCURRENT_STATISTICS: usize = 8;
 /// Components that the handlers share with the rest of the agent.
 pub(crate) struct SharedComponents {
     pub(crate) collector: Arc<SandboxCollector>,
+    pub(crate) conditions: watch::Receiver<HostConditions>,
     pub(crate) counters: Arc<AgentCounters>,
     pub(crate) executors: Arc<ExecutorRegistry>,
     pub(crate) nested: Arc<NestedContainers>,
@@ -73,6 +76,7 @@ pub(crate) struct ApiContext {
     pub(crate) containerizer: Containerizer,
     pub(crate) files: AttachedFiles,
     pub(crate) collector: Arc<SandboxCollector>,
+    pub(crate) conditions: watch::Receiver<HostConditions>,
     pub(crate) counters: Arc<AgentCounters>,
     pub(crate) executors: Arc<ExecutorRegistry>,
     pub(crate) nested: Arc<NestedContainers>,
@@ -102,6 +106,7 @@ impl ApiContext {
             containerizer,
             files,
             collector: shared.collector,
+            conditions: shared.conditions,
             counters: shared.counters,
             executors: shared.executors,
             nested: shared.nested,

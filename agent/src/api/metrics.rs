@@ -51,6 +51,9 @@ pub(crate) fn collect(app: &ApiContext, view: &AgentView) -> BTreeMap<String, f6
     let counters = &app.counters;
     put("slave/registered", f64::from(u8::from(view.registered)));
     put("tepui/open", f64::from(u8::from(app.settings.is_open)));
+    let conditions = *app.conditions.borrow();
+    put("tepui/disk_pressure", f64::from(conditions.disk_pressure));
+    put("tepui/engine_down", f64::from(conditions.engine_down));
     put(
         "slave/uptime_secs",
         (system::now() - app.start_time).max(0.0),

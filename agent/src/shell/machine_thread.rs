@@ -12,7 +12,13 @@ use crate::{
         executors::ExecutorRegistry, master_links::MasterLinks, volumes::VolumeManager,
     },
 };
-use std::{io, sync::Arc};
+use std::{
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 use tepui_agent_machine::{
     ExecutorStatus,
     checkpoint_barrier::{self, CheckpointBarrier, DiskRequest},
@@ -102,6 +108,8 @@ pub(crate) struct OutputSinks {
     pub(crate) volumes: Arc<VolumeManager>,
     /// Counters for the metrics endpoint.
     pub(crate) counters: Arc<AgentCounters>,
+    /// Set while the disk has no room for checkpoints, or for their reserve.
+    pub(crate) checkpoints_failing: Arc<AtomicBool>,
 }
 
 /// Receiving side of [`MachineInbox`].
@@ -264,6 +272,10 @@ impl MachineLoop {
                 tracing::warn!(%error, "cannot compact the checkpoint log; it will keep growing");
             }),
         };
+        let is_failing = self.disk_state != DiskState::Healthy;
+        self.sinks
+            .checkpoints_failing
+            .store(is_failing, Ordering::Relaxed);
         match result {
             Ok(()) => checkpoint_barrier::BarrierInput::DiskDone {
                 needs_compaction: self.log.needs_compaction(),

@@ -41,6 +41,7 @@ use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     net::IpAddr,
+    path::PathBuf,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -202,6 +203,17 @@ impl Containerizer {
     /// Returns why the containerizer of this kind is unavailable, or `None` if it is available.
     pub fn unavailable_reason(&self, kind: ContainerizerKind) -> Option<String> {
         self.inner.unavailable.get(kind_name(kind)).cloned()
+    }
+
+    /// Returns whether the Docker engine answers, or `None` if Docker is disabled.
+    pub async fn ping_engine(&self) -> Option<bool> {
+        Some(self.inner.docker.as_ref()?.refresh().await.is_ok())
+    }
+
+    /// Returns where the Docker engine stores images and containers, once it has answered
+    /// [`ping_engine`](Containerizer::ping_engine). The path need not exist for this process.
+    pub fn engine_data_root(&self) -> Option<PathBuf> {
+        self.inner.docker.as_ref()?.data_root()
     }
 
     /// Returns why CPU and memory limits cannot be enforced for process tasks. Returns `None` if

@@ -121,6 +121,8 @@ pub(crate) struct EngineSettings {
     /// The default log driver.
     pub log_driver: Option<String>,
     pub cgroup_driver: Option<SystemInfoCgroupDriverEnum>,
+    /// Where the engine stores images and containers.
+    pub data_root: Option<PathBuf>,
 }
 
 /// A negotiated API version, and what is known of the engine that runs with it.
@@ -241,6 +243,7 @@ impl EngineClient {
             Ok::<_, EngineError>(EngineSettings {
                 log_driver: info.logging_driver,
                 cgroup_driver: info.cgroup_driver,
+                data_root: info.docker_root_dir.map(PathBuf::from),
             })
         };
         let settings = self.connection().await?.settings;

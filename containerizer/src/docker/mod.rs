@@ -46,6 +46,7 @@ use engine::EngineClient;
 use events::EventHub;
 use gpus::GpuAllocator;
 use mapping::HostInfo;
+use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
 use tokio::task::JoinHandle;
 use volume_pins::VolumePinner;
@@ -64,6 +65,8 @@ pub(crate) struct DockerBackend {
     volume_pinner: VolumePinner,
     gpu_allocator: GpuAllocator,
     event_task: JoinHandle<()>,
+    /// The engine's data root when it last answered.
+    data_root: Mutex<Option<PathBuf>>,
     pub(crate) pull_times: pull_times::PullTimes,
 }
 
@@ -101,6 +104,7 @@ impl DockerBackend {
             volume_pinner: VolumePinner::new(runtime_dir, &config.socket),
             gpu_allocator: GpuAllocator::new(config.gpu_devices.clone()),
             event_task,
+            data_root: Mutex::default(),
             pull_times: pull_times::PullTimes::default(),
         }
     }
@@ -108,6 +112,20 @@ impl DockerBackend {
     /// Checks that the engine responds.
     pub async fn ping(&self) -> Result<(), EngineError> {
         self.client.ping().await
+    }
+
+    /// Like [`ping`](Self::ping), and also learns the engine's data root.
+    pub async fn refresh(&self) -> Result<(), EngineError> {
+        self.client.ping().await?;
+        if let Ok(settings) = self.client.settings().await {
+            *self.data_root.lock() = settings.data_root;
+        }
+        Ok(())
+    }
+
+    /// Returns the data root as of the last [`refresh`](Self::refresh).
+    pub fn data_root(&self) -> Option<PathBuf> {
+        self.data_root.lock().clone()
     }
 
     /// Updates the CPU and memory limits of a running container. The memory limit is only ever

@@ -594,6 +594,22 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         ),
     ),
     (
+        "tepui/disk_pressure",
+        metric(
+            Gauge,
+            "tepui_agent_disk_pressure",
+            "1 if the disk of the work directory or of Docker's data root is nearly full.",
+        ),
+    ),
+    (
+        "tepui/engine_down",
+        metric(
+            Gauge,
+            "tepui_agent_engine_down",
+            "1 if the agent uses a Docker engine that does not answer.",
+        ),
+    ),
+    (
         "tepui/registrations_failed",
         metric(
             Counter,
