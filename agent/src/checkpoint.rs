@@ -1,25 +1,29 @@
 //! The checkpoint log: all state that the agent needs to recover after a restart.
 //!
-//! `<work_dir>/meta/checkpoint.log` is a sequence of frames. Each has the length and the CRC-32 of
-//! its payload (both little-endian `u32`), followed by the payload: length-delimited
-//! `tepui.agent.v1.Record` messages. A frame is synced before the next one is written, so only the
-//! last frame can be torn. It is truncated at the next start, which is safe because no output that
-//! depends on it was sent. A corrupt frame followed by a valid one indicates a disk fault rather
-//! than a crash, and the agent refuses to start.
+//! `<work_dir>/meta/checkpoint.log` is a sequence of [frames](crate::checkpoint_frames). A frame is
+//! synced before the next one is written, so only the last frame can be torn. It is truncated at
+//! the next start, which is safe because no output that depends on it was sent.
+//!
+//! A log alone cannot show that it has lost its end, so each frame is also written to
+//! `checkpoint.mirror`, and either file repairs the other. The mirror is written second, and is not
+//! synced: it can only fall behind in a crash of the host, which no task survives.
+//!
+//! If the two files differ, records may be missing from both. The agent then changes nothing until
+//! [`StoredLog::check_complete`] has compared the records with what is on the host.
 
+use crate::checkpoint_frames::{self, MAGIC, RecoveredLog, Unreadable, encode_frame};
 use prost::Message;
 use std::{
+    collections::BTreeSet,
     fs::{File, OpenOptions},
-    io::{self, Read, Seek, SeekFrom, Write},
+    io::{self, Seek, SeekFrom, Write},
     path::{Path, PathBuf},
 };
-use tepui_agent_machine::model::link::Record;
+use tepui_agent_machine::model::link::{Record, record::Kind};
 use tepui_safe_fs::ensure_private_dir;
 
-/// Magic bytes at the start of the file, including the format version.
-pub(crate) const MAGIC: &[u8; 8] = b"TEPUIAG1";
-/// Size of the length and checksum that precede each payload.
-const FRAME_HEADER_LEN: usize = 8;
+const LOG_FILE: &str = "checkpoint.log";
+const MIRROR_FILE: &str = "checkpoint.mirror";
 /// Maximum size of the records in one frame of a compacted log. A larger record gets its own frame.
 const MAX_FRAME_BYTES: usize = 16 << 20;
 /// Logs smaller than this are not compacted.
@@ -44,19 +48,20 @@ pub(crate) enum CheckpointError {
     #[error("{} is in use by another agent: each agent needs its own --work_dir", .0.display())]
     InUse(PathBuf),
     /// The file is not a checkpoint log, or has a newer format.
-    #[error("{} is not a checkpoint log, or was written by a newer release", .0.display())]
-    UnknownFormat(PathBuf),
-    /// A frame is corrupt in a way that a crash cannot explain.
     #[error(
-        "{} is corrupt at byte {offset}: restore it from a backup, or move the work directory \
-         away to start as a new agent (its tasks are lost)",
-        path.display()
+        "{} is not a checkpoint log, or was written by a newer release: install that release, or, \
+         if the file is damaged, move it away to recover from {MIRROR_FILE}",
+        .0.display()
     )]
-    Corrupt {
-        path: PathBuf,
-        /// Offset of the corrupt frame.
-        offset: usize,
-    },
+    UnknownFormat(PathBuf),
+    /// Records are lost.
+    #[error(
+        "{dir}/{LOG_FILE} {problem}. No task or volume was touched. To keep the tasks, restore the \
+         file from a copy; to start as a new agent, which stops them and leaves the data of \
+         volumes on disk, move {dir} away",
+        dir = dir.display()
+    )]
+    Damaged { dir: PathBuf, problem: String },
 }
 
 fn file_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> CheckpointError {
@@ -68,12 +73,163 @@ fn file_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Ch
     }
 }
 
+/// The checkpoints as they were found at startup, and the exclusive lock on the work directory.
+#[derive(Debug)]
+pub(crate) struct StoredLog {
+    work_dir: PathBuf,
+    dir: PathBuf,
+    /// Contents of the log file.
+    found: Vec<u8>,
+    recovered: RecoveredLog,
+    is_confirmed: bool,
+    lock: File,
+}
+
+impl StoredLog {
+    /// Reads the checkpoints in `work_dir` without changing them. A new directory gets empty ones.
+    ///
+    /// # Errors
+    /// See [`CheckpointError`].
+    pub(crate) fn read(work_dir: &Path) -> Result<StoredLog, CheckpointError> {
+        let dir = work_dir.join("meta");
+        let is_new = !["lock", LOG_FILE, MIRROR_FILE]
+            .iter()
+            .any(|it| dir.join(it).exists());
+        // Checkpointed tasks contain secrets, and other users run processes on this host.
+        ensure_private_dir(&dir).map_err(file_error("create", &dir))?;
+        let lock = lock_work_dir(&dir, work_dir)?;
+        let read = |name: &str| {
+            let path = dir.join(name);
+            if is_new {
+                std::fs::write(&path, MAGIC).map_err(file_error("write", &path))?;
+            }
+            match std::fs::read(&path) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+                other => other.map_err(file_error("read", &path)),
+            }
+        };
+        let found = read(LOG_FILE)?;
+        let mirror = read(MIRROR_FILE).unwrap_or_else(|error| {
+            tracing::warn!(%error, "ignoring the mirror of the checkpoint log");
+            Vec::new()
+        });
+        let recovered = checkpoint_frames::recover(&found, &mirror).map_err(|it| match it {
+            Unreadable::UnknownFormat => CheckpointError::UnknownFormat(dir.join(LOG_FILE)),
+            Unreadable::Corrupt(offset) => CheckpointError::Damaged {
+                dir: dir.clone(),
+                problem: format!("is corrupt at byte {offset}"),
+            },
+        })?;
+        Ok(StoredLog {
+            work_dir: work_dir.to_owned(),
+            dir,
+            is_confirmed: found == recovered.bytes && mirror == found,
+            found,
+            recovered,
+            lock,
+        })
+    }
+
+    /// Returns whether both files are intact and equal, so that no record can be missing.
+    pub(crate) fn is_confirmed(&self) -> bool {
+        self.is_confirmed
+    }
+
+    /// Checks an unconfirmed log against the host. `running` has the IDs of the running containers
+    /// of tasks and executors, each of which was checkpointed before it was launched.
+    ///
+    /// # Errors
+    /// Fails if records are missing, so that recovery would kill containers or forget volumes.
+    pub(crate) fn check_complete(&self, running: &[String]) -> Result<(), CheckpointError> {
+        let records = &self.recovered.records;
+        let known = records.iter().filter_map(|it| match it.kind.as_ref()? {
+            Kind::Task(it) => Some(&it.container_id),
+            Kind::Executor(it) => Some(&it.container_id),
+            Kind::Container(it) => Some(&it.container_id),
+            _ => None,
+        });
+        let known: BTreeSet<&String> = known.collect();
+        let has_id =
+            |it: &Record| matches!(&it.kind, Some(Kind::Identity(it)) if !it.agent_id.is_empty());
+        let problem = match running.iter().find(|it| !known.contains(it)) {
+            Some(id) => format!("is incomplete: it lacks the running container {id}"),
+            None if self.found != self.recovered.bytes
+                && !records.iter().any(has_id)
+                && has_volumes(&self.work_dir) =>
+            {
+                "is incomplete: it lacks the persistent volumes of this agent".to_owned()
+            }
+            None => return Ok(()),
+        };
+        let dir = self.dir.clone();
+        Err(CheckpointError::Damaged { dir, problem })
+    }
+
+    /// Repairs the files if necessary, and returns the open log with its records.
+    ///
+    /// # Errors
+    /// Fails if the log cannot be written.
+    pub(crate) fn open(self) -> Result<(CheckpointLog, Vec<Record>), CheckpointError> {
+        let RecoveredLog { bytes, records } = self.recovered;
+        let (dir, synced_len) = (self.dir, bytes.len() as u64);
+        // Remove the temporary file of a compaction that a crash interrupted.
+        let _ = std::fs::remove_file(dir.join("checkpoint.new"));
+        let path = dir.join(LOG_FILE);
+        let open = || {
+            let mut options = OpenOptions::new();
+            options.write(true).create(true).truncate(false);
+            let mut file = options.open(&path)?;
+            if !self.found.starts_with(&bytes) {
+                tracing::warn!("the checkpoint log is damaged; repairing it; check the disk");
+                // In place, which needs no free space. Valid frames do not change.
+                file.write_all(&bytes)?;
+            } else if self.found.len() > bytes.len() {
+                tracing::warn!(
+                    bytes = self.found.len() - bytes.len(),
+                    "discarding the last checkpoint, which a crash left incomplete; no sent \
+                     message depends on it"
+                );
+            }
+            file.set_len(synced_len)?;
+            file.sync_all()?;
+            sync_dir(&dir)?;
+            file.seek(SeekFrom::Start(synced_len))?;
+            Ok(file)
+        };
+        let mut log = CheckpointLog {
+            file: open().map_err(file_error("write", &path))?,
+            work_dir: self.work_dir,
+            mirror: None,
+            dir,
+            synced_len,
+            has_torn_tail: false,
+            needs_dir_sync: false,
+            compact_at: MIN_COMPACTION_BYTES.max(synced_len.saturating_mul(2)),
+            _lock: self.lock,
+        };
+        if self.is_confirmed {
+            let path = log.dir.join(MIRROR_FILE);
+            log.mirror = OpenOptions::new().append(true).open(path).ok();
+        }
+        log.ensure_mirror();
+        Ok((log, records))
+    }
+}
+
+/// Returns whether the work directory has a `volumes/roles/<role>/<ID>`.
+fn has_volumes(work_dir: &Path) -> bool {
+    let entries = |dir: PathBuf| std::fs::read_dir(dir).into_iter().flatten().flatten();
+    entries(work_dir.join("volumes/roles")).any(|role| entries(role.path()).next().is_some())
+}
+
 /// An open checkpoint log. It also holds the exclusive lock on the work directory.
 #[derive(Debug)]
 pub(crate) struct CheckpointLog {
     work_dir: PathBuf,
     dir: PathBuf,
     file: File,
+    /// `None` while the disk has no room for it.
+    mirror: Option<File>,
     /// Length of the synced prefix. Any bytes beyond it are invalid.
     synced_len: u64,
     /// The last append failed and may have left bytes beyond `synced_len`.
@@ -87,61 +243,6 @@ pub(crate) struct CheckpointLog {
 }
 
 impl CheckpointLog {
-    /// Opens the log in `work_dir`, creating it if necessary, and returns it with its records.
-    ///
-    /// # Errors
-    /// See [`CheckpointError`].
-    pub(crate) fn open(work_dir: &Path) -> Result<(CheckpointLog, Vec<Record>), CheckpointError> {
-        let dir = work_dir.join("meta");
-        // Checkpointed tasks contain secrets, and other users run processes on this host.
-        ensure_private_dir(&dir).map_err(file_error("create", &dir))?;
-        let lock = lock_work_dir(&dir, work_dir)?;
-        // Remove the temporary file of a compaction that a crash interrupted.
-        let _ = std::fs::remove_file(dir.join("checkpoint.new"));
-        let path = dir.join("checkpoint.log");
-        if !path.exists() {
-            replace_log(&dir, &[])
-                .and_then(|_| sync_dir(&dir))
-                .map_err(file_error("write", &path))?;
-        }
-        let mut file = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .open(&path)
-            .map_err(file_error("open", &path))?;
-        let mut bytes = Vec::new();
-        file.read_to_end(&mut bytes)
-            .map_err(file_error("read", &path))?;
-        if !bytes.starts_with(MAGIC) {
-            return Err(CheckpointError::UnknownFormat(path));
-        }
-        let (records, valid_len) = parse(&bytes, &path)?;
-        if valid_len < bytes.len() {
-            tracing::warn!(
-                bytes = bytes.len() - valid_len,
-                "discarding the last checkpoint, which a crash left incomplete; no sent message \
-                 depends on it"
-            );
-            file.set_len(valid_len as u64)
-                .and_then(|()| file.sync_all())
-                .map_err(file_error("truncate", &path))?;
-        }
-        let synced_len = valid_len as u64;
-        file.seek(SeekFrom::Start(synced_len))
-            .map_err(file_error("seek in", &path))?;
-        let log = CheckpointLog {
-            work_dir: work_dir.to_owned(),
-            dir,
-            file,
-            synced_len,
-            has_torn_tail: false,
-            needs_dir_sync: false,
-            compact_at: MIN_COMPACTION_BYTES.max(synced_len.saturating_mul(2)),
-            _lock: lock,
-        };
-        Ok((log, records))
-    }
-
     /// Returns the work directory that contains the log.
     pub(crate) fn work_dir(&self) -> &Path {
         &self.work_dir
@@ -167,7 +268,35 @@ impl CheckpointLog {
         self.file.sync_data()?;
         self.has_torn_tail = false;
         self.synced_len += frame.len() as u64;
+        if let Some(Err(error)) = self.mirror.as_mut().map(|it| it.write_all(&frame)) {
+            tracing::warn!(%error, "cannot write the mirror of the checkpoint log; removing it");
+            self.remove_mirror();
+        }
         Ok(())
+    }
+
+    /// Removes the mirror, so that an outdated one is not mistaken for a copy of the log.
+    fn remove_mirror(&mut self) {
+        self.mirror = None;
+        let _ = std::fs::remove_file(self.dir.join(MIRROR_FILE));
+    }
+
+    /// Copies the log to a new mirror, unless there is one. The log works without it.
+    fn ensure_mirror(&mut self) {
+        let copy = || {
+            let mut log = io::Read::take(File::open(self.dir.join(LOG_FILE))?, self.synced_len);
+            let mut mirror = File::create(self.dir.join(MIRROR_FILE))?;
+            io::copy(&mut log, &mut mirror).map(|_| mirror)
+        };
+        if self.mirror.is_none() {
+            match copy() {
+                Ok(mirror) => self.mirror = Some(mirror),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot write the mirror of the checkpoint log");
+                    self.remove_mirror();
+                }
+            }
+        }
     }
 
     /// Reserves space for checkpoints on a full disk. Writes real bytes, because a sparse file
@@ -175,7 +304,7 @@ impl CheckpointLog {
     ///
     /// # Errors
     /// Fails if the disk is full.
-    pub(crate) fn allocate_reserve(&self) -> io::Result<()> {
+    pub(crate) fn allocate_reserve(&mut self) -> io::Result<()> {
         let path = self.dir.join("reserve");
         let write = || {
             let mut file = File::create(&path)?;
@@ -184,7 +313,9 @@ impl CheckpointLog {
         };
         write().inspect_err(|_| {
             let _ = std::fs::remove_file(&path);
-        })
+        })?;
+        self.ensure_mirror();
+        Ok(())
     }
 
     /// Frees the reserved space.
@@ -208,8 +339,11 @@ impl CheckpointLog {
     pub(crate) fn compact(&mut self, records: &[Record]) -> io::Result<()> {
         // Raise the threshold first, so that a failure is not retried immediately.
         self.compact_at = self.synced_len.saturating_mul(2).max(MIN_COMPACTION_BYTES);
-        let (file, length) = replace_log(&self.dir, records)?;
-        self.switch_to(file, length)
+        self.remove_mirror();
+        let replaced = replace_log(&self.dir, records);
+        let result = replaced.and_then(|(file, length)| self.switch_to(file, length));
+        self.ensure_mirror();
+        result
     }
 
     /// Continues in the file that has replaced the log. This takes effect even if the directory
@@ -269,7 +403,7 @@ fn replace_log(dir: &Path, records: &[Record]) -> io::Result<(File, u64)> {
             return Err(error);
         }
     };
-    std::fs::rename(&temp_path, dir.join("checkpoint.log"))?;
+    std::fs::rename(&temp_path, dir.join(LOG_FILE))?;
     Ok((file, length))
 }
 
@@ -300,84 +434,21 @@ fn write_log(file: &mut File, records: &[Record]) -> io::Result<u64> {
     Ok(length)
 }
 
-fn encode_frame(records: &[Record]) -> Vec<u8> {
-    let mut frame = vec![0; FRAME_HEADER_LEN];
-    for record in records {
-        frame.extend_from_slice(&record.encode_length_delimited_to_vec());
-    }
-    let payload = &frame[FRAME_HEADER_LEN..];
-    // A 4 GB batch would take millions of inputs at once.
-    let length = u32::try_from(payload.len()).unwrap_or(u32::MAX);
-    let checksum = crc32fast::hash(payload);
-    frame[..4].copy_from_slice(&length.to_le_bytes());
-    frame[4..FRAME_HEADER_LEN].copy_from_slice(&checksum.to_le_bytes());
-    frame
-}
-
-/// Returns the payload of the frame at `offset` and the offset of the next frame, or `None` if the
-/// frame is incomplete or fails its checksum.
-fn read_frame(bytes: &[u8], offset: usize) -> Option<(&[u8], usize)> {
-    let read_u32 = |at: usize| -> Option<u32> {
-        Some(u32::from_le_bytes(bytes.get(at..at + 4)?.try_into().ok()?))
-    };
-    let length = read_u32(offset)? as usize;
-    let checksum = read_u32(offset + 4)?;
-    let begin = offset + FRAME_HEADER_LEN;
-    let payload = bytes.get(begin..begin.checked_add(length)?)?;
-    (length > 0 && crc32fast::hash(payload) == checksum).then_some((payload, begin + length))
-}
-
-/// Parses a log. Returns its records and the length of the valid prefix.
-pub(crate) fn parse(bytes: &[u8], path: &Path) -> Result<(Vec<Record>, usize), CheckpointError> {
-    let corrupt = |offset: usize| CheckpointError::Corrupt {
-        path: path.to_owned(),
-        offset,
-    };
-    let mut records = Vec::new();
-    let mut offset = MAGIC.len();
-    while offset < bytes.len() {
-        let Some((mut payload_bytes, next)) = read_frame(bytes, offset) else {
-            // Only the last frame can be torn by a crash.
-            return match is_followed_by_valid_frame(bytes, offset) {
-                true => Err(corrupt(offset)),
-                false => Ok((records, offset)),
-            };
-        };
-        while !payload_bytes.is_empty() {
-            let record = Record::decode_length_delimited(&mut payload_bytes);
-            records.push(record.map_err(|_| corrupt(offset))?);
-        }
-        offset = next;
-    }
-    Ok((records, offset))
-}
-
-/// Returns whether a valid frame follows the invalid one at `offset`, going by the length in its
-/// header.
-fn is_followed_by_valid_frame(bytes: &[u8], offset: usize) -> bool {
-    let Some(length) = bytes
-        .get(offset..offset + 4)
-        .and_then(|it| it.try_into().ok())
-    else {
-        return false;
-    };
-    let length = u32::from_le_bytes(length) as usize;
-    let next = offset
-        .saturating_add(FRAME_HEADER_LEN)
-        .saturating_add(length);
-    next < bytes.len() && read_frame(bytes, next).is_some()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tepui_agent_machine::model::link::{Boot, record::Kind};
+    use crate::checkpoint_frames::{
+        FRAME_HEADER_LEN, read_frame,
+        tests::{every_damage, record},
+    };
+    use tepui_agent_machine::model::link::LaunchedTask;
 
-    fn record(text: &str) -> Record {
-        let boot_id = text.to_owned();
-        Record {
-            kind: Some(Kind::Boot(Boot { boot_id })),
-        }
+    fn open(work_dir: &Path) -> Result<(CheckpointLog, Vec<Record>), CheckpointError> {
+        StoredLog::read(work_dir)?.open()
+    }
+
+    fn mirror_path(dir: &tempfile::TempDir) -> PathBuf {
+        dir.path().join("meta/checkpoint.mirror")
     }
 
     fn log_path(dir: &tempfile::TempDir) -> PathBuf {
@@ -385,20 +456,13 @@ mod tests {
     }
 
     fn reopen(dir: &tempfile::TempDir) -> Vec<Record> {
-        CheckpointLog::open(dir.path()).unwrap().1
-    }
-
-    #[test]
-    fn crc32_matches_the_standard_check_value() {
-        // The length, the IEEE 802.3 check value 0xcbf43926, and the payload.
-        let frame = b"\x09\0\0\0\x26\x39\xf4\xcb123456789";
-        assert_eq!(read_frame(frame, 0), Some((&b"123456789"[..], frame.len())));
+        open(dir.path()).unwrap().1
     }
 
     #[test]
     fn records_are_read_back_in_order() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut log, records) = CheckpointLog::open(dir.path()).unwrap();
+        let (mut log, records) = open(dir.path()).unwrap();
         assert!(records.is_empty());
         log.append(&[record("a"), record("b")]).unwrap();
         log.append(&[]).unwrap();
@@ -410,14 +474,14 @@ mod tests {
     #[test]
     fn compaction_splits_a_large_log_into_frames() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut log, _) = CheckpointLog::open(dir.path()).unwrap();
+        let (mut log, _) = open(dir.path()).unwrap();
         let long = |it: &str| record(&it.repeat(MAX_FRAME_BYTES / 2 + 1));
         let records = [long("a"), long("b"), record("c"), long("d"), record("e")];
         log.compact(&records).unwrap();
         log.append(&[record("f")]).unwrap();
         drop(log);
         let bytes = std::fs::read(log_path(&dir)).unwrap();
-        let (_, second) = read_frame(&bytes, MAGIC.len()).unwrap();
+        let second = read_frame(&bytes, MAGIC.len()).unwrap().len();
         assert!(
             second < MAX_FRAME_BYTES + 100,
             "the first frame has {second} bytes"
@@ -429,7 +493,7 @@ mod tests {
     #[test]
     fn frame_torn_at_any_byte_is_truncated() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut log, _) = CheckpointLog::open(dir.path()).unwrap();
+        let (mut log, _) = open(dir.path()).unwrap();
         log.append(&[record("kept")]).unwrap();
         let valid_len = log.synced_len as usize;
         log.append(&[record("torn, and rather long")]).unwrap();
@@ -437,8 +501,9 @@ mod tests {
         let contents = std::fs::read(log_path(&dir)).unwrap();
         for end in valid_len..contents.len() {
             std::fs::write(log_path(&dir), &contents[..end]).unwrap();
+            std::fs::write(mirror_path(&dir), &contents[..valid_len]).unwrap();
             assert_eq!(reopen(&dir), [record("kept")], "truncated at {end}");
-            let (mut log, _) = CheckpointLog::open(dir.path()).unwrap();
+            let (mut log, _) = open(dir.path()).unwrap();
             log.append(&[record("later")]).unwrap();
             drop(log);
             assert_eq!(reopen(&dir), [record("kept"), record("later")]);
@@ -447,13 +512,14 @@ mod tests {
         let mut zeros = contents[..valid_len + FRAME_HEADER_LEN].to_vec();
         zeros.resize(contents.len(), 0);
         std::fs::write(log_path(&dir), zeros).unwrap();
+        std::fs::write(mirror_path(&dir), &contents[..valid_len]).unwrap();
         assert_eq!(reopen(&dir), [record("kept")]);
     }
 
     #[test]
     fn append_truncates_remains_of_a_failed_append() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut log, _) = CheckpointLog::open(dir.path()).unwrap();
+        let (mut log, _) = open(dir.path()).unwrap();
         log.append(&[record("kept")]).unwrap();
         let part = b"a part, and longer than what follows it";
         log.file.write_all(part).unwrap();
@@ -464,31 +530,86 @@ mod tests {
     }
 
     #[test]
-    fn corruption_before_a_valid_frame_is_an_error() {
+    fn either_file_repairs_the_other() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut log, _) = CheckpointLog::open(dir.path()).unwrap();
-        log.append(&[record("first")]).unwrap();
-        log.append(&[record("second")]).unwrap();
+        let (mut log, _) = open(dir.path()).unwrap();
+        log.append(&[record("old")]).unwrap();
+        log.compact(&[record("a")]).unwrap();
+        log.append(&[record("b")]).unwrap();
         drop(log);
-        let mut bytes = std::fs::read(log_path(&dir)).unwrap();
-        bytes[MAGIC.len() + FRAME_HEADER_LEN + 3] ^= 1;
-        std::fs::write(log_path(&dir), bytes).unwrap();
-        let error = CheckpointLog::open(dir.path()).unwrap_err();
-        assert!(
-            matches!(error, CheckpointError::Corrupt { offset: 8, .. }),
-            "{error}"
-        );
-        std::fs::write(log_path(&dir), "something else").unwrap();
-        assert!(matches!(
-            CheckpointLog::open(dir.path()),
-            Err(CheckpointError::UnknownFormat(_))
-        ));
+        assert!(StoredLog::read(dir.path()).unwrap().is_confirmed());
+        let intact = std::fs::read(log_path(&dir)).unwrap();
+        for path in [log_path(&dir), mirror_path(&dir)] {
+            for damaged in [None, Some(&intact[..20]), Some(&[0; 99])] {
+                match damaged {
+                    Some(bytes) => std::fs::write(&path, bytes).unwrap(),
+                    None => std::fs::remove_file(&path).unwrap(),
+                }
+                assert_eq!(reopen(&dir), [record("a"), record("b")]);
+                assert_eq!(std::fs::read(&path).unwrap(), intact);
+            }
+        }
+    }
+
+    #[test]
+    fn without_a_good_mirror_no_damage_hides_a_running_container() {
+        let dir = tempfile::tempdir().unwrap();
+        let running = ["one".to_owned(), "two".to_owned()];
+        let (mut log, _) = open(dir.path()).unwrap();
+        let tasks = running.clone().map(|container_id| Record {
+            kind: Some(Kind::Task(LaunchedTask {
+                container_id,
+                ..Default::default()
+            })),
+        });
+        tasks.chunks(1).for_each(|it| log.append(it).unwrap());
+        drop(log);
+        let intact = std::fs::read(log_path(&dir)).unwrap();
+        let start = || {
+            let stored = StoredLog::read(dir.path())?;
+            assert!(!stored.is_confirmed());
+            stored.check_complete(&running)
+        };
+        std::fs::remove_file(mirror_path(&dir)).unwrap();
+        start().unwrap();
+        for damaged in every_damage(&intact) {
+            std::fs::write(log_path(&dir), &damaged).unwrap();
+            assert!(start().is_err(), "{damaged:?}");
+            assert_eq!(std::fs::read(log_path(&dir)).unwrap(), damaged);
+        }
+        std::fs::remove_file(log_path(&dir)).unwrap();
+        assert!(start().is_err() && !log_path(&dir).exists());
+    }
+
+    #[test]
+    fn lost_log_does_not_make_a_new_agent_of_one_with_volumes() {
+        let dir = tempfile::tempdir().unwrap();
+        drop(open(dir.path()).unwrap());
+        std::fs::remove_file(log_path(&dir)).unwrap();
+        std::fs::remove_file(mirror_path(&dir)).unwrap();
+        let check = || StoredLog::read(dir.path())?.check_complete(&[]);
+        check().unwrap();
+        std::fs::create_dir_all(dir.path().join("volumes/roles/db/data")).unwrap();
+        assert!(check().unwrap_err().to_string().contains("persistent"));
+    }
+
+    #[test]
+    fn mirror_that_cannot_be_written_is_dropped_until_there_is_space() {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut log, _) = open(dir.path()).unwrap();
+        log.mirror = Some(File::open(mirror_path(&dir)).unwrap());
+        log.append(&[record("a")]).unwrap();
+        assert!(!mirror_path(&dir).exists());
+        log.allocate_reserve().unwrap();
+        log.append(&[record("b")]).unwrap();
+        drop(log);
+        assert!(StoredLog::read(dir.path()).unwrap().is_confirmed());
     }
 
     #[test]
     fn a_compacted_log_holds_the_snapshot_and_what_follows() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut log, _) = CheckpointLog::open(dir.path()).unwrap();
+        let (mut log, _) = open(dir.path()).unwrap();
         let large = record(&"x".repeat(MIN_COMPACTION_BYTES as usize));
         log.append(&[large]).unwrap();
         assert!(log.needs_compaction());
@@ -502,8 +623,9 @@ mod tests {
     #[test]
     fn appends_go_to_the_new_log_after_a_failed_directory_sync() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut log, _) = CheckpointLog::open(dir.path()).unwrap();
+        let (mut log, _) = open(dir.path()).unwrap();
         log.append(&[record("old")]).unwrap();
+        log.remove_mirror();
         let (file, length) = replace_log(&log.dir, &[record("snapshot")]).unwrap();
         // The directory cannot be synced while it has another name.
         let moved = dir.path().join("moved");
@@ -519,7 +641,7 @@ mod tests {
     #[test]
     fn reserve_file_occupies_space_until_released() {
         let dir = tempfile::tempdir().unwrap();
-        let (log, _) = CheckpointLog::open(dir.path()).unwrap();
+        let (mut log, _) = open(dir.path()).unwrap();
         let file = dir.path().join("meta/reserve");
         log.allocate_reserve().unwrap();
         assert_eq!(
@@ -534,10 +656,7 @@ mod tests {
     #[test]
     fn two_agents_cannot_share_a_work_dir() {
         let dir = tempfile::tempdir().unwrap();
-        let _log = CheckpointLog::open(dir.path()).unwrap();
-        assert!(matches!(
-            CheckpointLog::open(dir.path()),
-            Err(CheckpointError::InUse(_))
-        ));
+        let _log = open(dir.path()).unwrap();
+        assert!(matches!(open(dir.path()), Err(CheckpointError::InUse(_))));
     }
 }

@@ -531,6 +531,10 @@ impl AgentSettings {
                 kill_orphans: flags.docker_kill_orphans,
                 gpu_devices: gpus.map(|it| it.0.iter().copied().collect()),
                 dns: dns.clone(),
+                pulled_images_file: Some(self.work_dir.join("pulled-images.json")),
+                excluded_images: (flags.image_gc_config.iter())
+                    .flat_map(|it| it.excluded_images.clone())
+                    .collect(),
                 ..Default::default()
             }),
             false => None,

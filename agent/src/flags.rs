@@ -7,6 +7,7 @@ use crate::{
         ContainerizerSelection, EnvironmentVariables, MasterList, NumberRanges,
         ReconfigurationPolicy, RecoverMode,
     },
+    image_gc_config::ImageGcConfig,
     isolation_flags::{CapabilitiesFlag, DefaultContainer, GpuDevices},
     shell::estimator::ResourceEstimator,
 };
@@ -87,7 +88,7 @@ flags! {
         pub disallow_sharing_agent_ipc_namespace: bool = "false",
         /// Fail process tasks that would share the agent's PID namespace.
         pub disallow_sharing_agent_pid_namespace: bool = "false",
-        /// Interval between checks of the overall disk usage.
+        /// Interval between garbage collections of sandboxes. Disk pressure is noticed sooner.
         pub disk_watch_interval: Duration = "1mins",
         /// Docker config.json with registry credentials. Defaults to that of the user running the
         /// agent.
@@ -153,6 +154,9 @@ flags! {
         /// Leave the cluster permanently after this long without tasks, executors or persistent
         /// volumes.
         pub idle_timeout: Option<Duration>,
+        /// When to remove unused images that the agent pulled, as a JSON ImageGcConfig. Without it,
+        /// they are removed only when the disk is nearly full.
+        pub image_gc_config: Option<ImageGcConfig>,
         /// IP address to listen on; 0.0.0.0 for all interfaces.
         pub ip: IpAddr = "127.0.0.1",
         /// Shell command that prints the IP address to listen on. Runs once at startup, and cannot
@@ -318,7 +322,6 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::ignored("http_command_executor", EXECUTORS_REASON),
     UnsupportedFlag::ignored("http_executor_domain_sockets", EXECUTORS_REASON),
     UnsupportedFlag::ignored("http_heartbeat_interval", "the heartbeat interval is fixed"),
-    UnsupportedFlag::ignored("image_gc_config", IMAGES_REASON),
     UnsupportedFlag::ignored("image_providers", IMAGES_REASON),
     UnsupportedFlag::ignored("image_provisioner_backend", IMAGES_REASON),
     UnsupportedFlag::ignored("ingress_burst", PORT_MAPPING_REASON),

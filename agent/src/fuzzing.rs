@@ -2,21 +2,19 @@
 //! public API.
 
 use crate::{
-    checkpoint,
+    checkpoint_frames,
     container_dns::ContainerDns,
     entries::{AttributesFlag, ResourcesFlag},
     flags::FLAG_TABLE,
 };
-use std::path::Path;
 use tepui_service::flags::FlagValue;
 
 /// Parses the input as a checkpoint log, as a restarting agent does.
 pub fn checkpoints(data: &[u8]) {
-    if !data.starts_with(checkpoint::MAGIC) {
-        return;
-    }
-    if let Ok((_, valid_len)) = checkpoint::parse(data, Path::new("checkpoint")) {
-        assert!(valid_len <= data.len());
+    if let Ok(recovered) = checkpoint_frames::recover(data, &[]) {
+        // A repaired log needs no second repair.
+        let again = checkpoint_frames::recover(&recovered.bytes, data);
+        assert_eq!(again.map(|it| it.bytes), Ok(recovered.bytes));
     }
 }
 

@@ -10,10 +10,12 @@
 //!   engine or HTTP clients.
 //! - Every channel is bounded, or holds at most a few messages per task.
 //! - Tasks survive the exit of this process and are recovered at the next start.
+//! - A damaged checkpoint log is repaired, or the agent does not start; it never costs a task.
 //! - Only one agent at a time uses a work directory.
 
 mod api;
 mod checkpoint;
+mod checkpoint_frames;
 mod config;
 mod container_dns;
 mod entries;
@@ -22,6 +24,7 @@ mod flag_values;
 mod flags;
 #[doc(hidden)]
 pub mod fuzzing;
+mod image_gc_config;
 mod isolation_flags;
 mod nested;
 mod own_cgroup;
@@ -31,7 +34,7 @@ mod shell;
 
 use crate::{
     api::context::{ApiContext, SharedComponents},
-    checkpoint::CheckpointLog,
+    checkpoint::StoredLog,
     config::{AgentIdentity, AgentSettings},
     flag_values::RecoverMode,
     flags::FLAG_TABLE,
@@ -42,6 +45,7 @@ use crate::{
         container_spec::ContainerLaunchContext,
         containers::{self, ContainerManager},
         counters::AgentCounters,
+        disk_reclaimer::DiskReclaimer,
         estimator,
         executors::ExecutorRegistry,
         gc::SandboxCollector,
@@ -237,7 +241,7 @@ fn exit_after_timeout() {
 async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<AgentHandle>> {
     let clock = AgentClock::start();
     let started_at = clock.wall();
-    let (mut log, records) = CheckpointLog::open(&settings.work_dir)?;
+    let stored_log = StoredLog::read(&settings.work_dir)?;
     let listener = Listener::bind(settings.listen)
         .await
         .context("cannot listen on --ip and --port")?;
@@ -252,6 +256,14 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
         containerizer.detach();
         return Ok(None);
     }
+    if !stored_log.is_confirmed() {
+        let mut running = containerizer.find_running().await?;
+        // Containers that were launched through the API have records of their own.
+        running.retain(|it| !nested::is_launched(it));
+        let checked = stored_log.check_complete(&running);
+        checked.inspect_err(|_| containerizer.detach())?;
+    }
+    let (mut log, records) = stored_log.open()?;
     let listener = listener
         .with_host_name(&identity.hostname)
         .with_tls(settings.tls.clone())
@@ -365,6 +377,14 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
         work_dir: settings.work_dir.clone(),
     };
     tasks.push(tokio::spawn(usage_reporter.run()).abort_handle());
+    let reclaimer = DiskReclaimer {
+        conditions: conditions.clone(),
+        containerizer: containerizer.clone(),
+        collector: collector.clone(),
+        counters: counters.clone(),
+        work_dir: settings.work_dir.clone(),
+        image_gc: settings.flags.image_gc_config.clone(),
+    };
     let app = Arc::new(ApiContext::new(
         settings,
         identity,
@@ -393,6 +413,8 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
         containers.detach();
         return Err(error).context("cannot recover the containers of the previous run");
     }
+    // Not before recovery, which tells it what is in use.
+    tasks.push(tokio::spawn(reclaimer.run()).abort_handle());
     let recovery_us = u64::try_from(recovery_start.elapsed().as_micros()).unwrap_or(u64::MAX);
     counters.recovery_us.store(recovery_us, Ordering::Relaxed);
     links.set_learned(&known_masters);

@@ -41,6 +41,18 @@ fn is_alive(pid: u32) -> bool {
     Path::new(&format!("/proc/{pid}/exe")).exists()
 }
 
+/// Mounts a file system of 24 MB.
+fn mount_tmpfs(dir: &Path) {
+    let mounted = Command::new("mount")
+        .args(["-t", "tmpfs", "-o", "size=24m", "tmpfs"])
+        .arg(dir)
+        .status();
+    assert!(
+        mounted.is_ok_and(|status| status.success()),
+        "this test mounts a tmpfs: run it as root"
+    );
+}
+
 /// The delay doubles with each attempt, and jitter shortens it by up to half.
 #[tokio::test(flavor = "multi_thread")]
 async fn rejected_agent_backs_off_exponentially() {
@@ -241,6 +253,107 @@ async fn tasks_survive_an_agent_crash() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn damaged_checkpoint_never_costs_a_task() {
+    let dir = tempfile::tempdir().unwrap();
+    let meta = dir.path().join("meta");
+    let log = meta.join("checkpoint.log");
+    let mut master = FakeMaster::start().await;
+    let mut first = AgentProcess::start(dir.path(), &master);
+    master.accept_registration().await;
+    // It ends at a frame boundary, so it looks intact.
+    let before_launch = std::fs::read(&log).unwrap();
+    master.launch(TestTask::new("t", "sleep 1000")).await;
+    let pid = executor_pid(&master.wait_for_state("t", TaskState::TaskRunning).await);
+    first.crash();
+
+    std::fs::write(&log, &before_launch).unwrap();
+    let mut repaired = AgentProcess::start(dir.path(), &master);
+    assert_eq!(master.accept_registration().await.tasks.len(), 1);
+    repaired.crash();
+
+    std::fs::write(&log, &before_launch).unwrap();
+    std::fs::remove_file(meta.join("checkpoint.mirror")).unwrap();
+    for _ in 0..2 {
+        let error = AgentProcess::refusal(dir.path(), &master);
+        assert!(error.contains("running container container-t"), "{error}");
+        assert!(is_alive(pid));
+    }
+
+    // The remedy in the message.
+    std::fs::rename(&meta, dir.path().join("damaged")).unwrap();
+    let _new = AgentProcess::start(dir.path(), &master);
+    assert_eq!(master.accept_registration().await.agent_id, "");
+    eventually("the orphan is killed", || !is_alive(pid)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn disk_pressure_frees_old_sandboxes_and_then_stops_only_the_hog() {
+    let dir = tempfile::tempdir().unwrap();
+    mount_tmpfs(dir.path());
+    let mut master = FakeMaster::start().await;
+    let flags = ["--disk_watch_interval=1days", "--gc_disk_headroom=0"];
+    let agent = AgentProcess::start_with(dir.path(), &master, &flags);
+    master.accept_registration().await;
+    let metric = |name: &str| agent.get("/metrics/snapshot")[name].as_f64().unwrap();
+    let with_request = |id, command| TestTask {
+        edit: |task| {
+            let resources = Resources::parse("cpus:0.1;mem:64;disk:1", "*");
+            task.resources = resources.unwrap().to_wire();
+        },
+        ..TestTask::new(id, command)
+    };
+    master
+        .launch(with_request("old", "head -c 8M /dev/zero >data"))
+        .await;
+    master.wait_for_state("old", TaskState::TaskFinished).await;
+    let write = "head -c 8M /dev/zero >data; sleep 1000";
+    master.launch(with_request("hog", write)).await;
+    master.wait_for_state("hog", TaskState::TaskRunning).await;
+    master.launch(with_request("modest", "sleep 1000")).await;
+    let pid = executor_pid(
+        &master
+            .wait_for_state("modest", TaskState::TaskRunning)
+            .await,
+    );
+    assert_eq!(metric("tepui/disk_pressure"), 0.0);
+
+    // Leaves 1 MB free, as soon as the tasks' files are complete.
+    let fill = async |name: &str, used_mb: u64| {
+        let free = || {
+            rustix::fs::statvfs(dir.path())
+                .map(|it| it.f_bavail * it.f_frsize)
+                .unwrap()
+        };
+        eventually("the files are written", || free() < (24 - used_mb) << 20).await;
+        std::fs::write(dir.path().join(name), vec![1; free() as usize - (1 << 20)]).unwrap();
+    };
+    fill("first", 17).await;
+    eventually("the old sandbox is deleted", || {
+        metric("gc/path_removals_succeeded") == 1.0
+    })
+    .await;
+    assert_eq!(metric("tepui/tasks_evicted"), 0.0);
+
+    fill("second", 0).await;
+    let failed = master.wait_for_state("hog", TaskState::TaskFailed).await;
+    assert_eq!(failed.reason(), Reason::ContainerLimitationDisk);
+    assert!(failed.message().contains("disk pressure"), "{failed:?}");
+    eventually("the hog's sandbox is deleted", || {
+        metric("gc/path_removals_succeeded") == 2.0
+    })
+    .await;
+
+    // No task is to blame for this.
+    fill("third", 0).await;
+    eventually("pressure", || metric("tepui/disk_pressure") == 1.0).await;
+    std::fs::remove_file(dir.path().join("third")).unwrap();
+    eventually("no pressure", || metric("tepui/disk_pressure") == 0.0).await;
+    assert!(is_alive(pid) && metric("tepui/tasks_evicted") == 1.0);
+    drop(agent);
+    let _ = Command::new("umount").arg("-l").arg(dir.path()).status();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn updates_are_resent_until_acknowledged() {
     let dir = tempfile::tempdir().unwrap();
     let mut master = FakeMaster::start().await;
@@ -321,14 +434,7 @@ async fn commands_from_a_deposed_leader_are_fenced() {
 #[tokio::test(flavor = "multi_thread")]
 async fn full_disk_rejects_tasks_until_space_is_freed() {
     let dir = tempfile::tempdir().unwrap();
-    let mounted = Command::new("mount")
-        .args(["-t", "tmpfs", "-o", "size=24m", "tmpfs"])
-        .arg(dir.path())
-        .status();
-    assert!(
-        mounted.is_ok_and(|status| status.success()),
-        "this test mounts a tmpfs: run it as root"
-    );
+    mount_tmpfs(dir.path());
     let mut master = FakeMaster::start().await;
     let agent = AgentProcess::start(dir.path(), &master);
     master.accept_registration().await;

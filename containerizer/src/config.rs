@@ -57,6 +57,10 @@ pub struct DockerConfig {
     pub dns: DefaultDns,
     /// `--nvidia_gpu_devices`: the indices of the GPUs that containers get; `None` for all.
     pub gpu_devices: Option<Vec<usize>>,
+    /// File that lists the images that the agent pulled. Without it, a restart forgets them.
+    pub pulled_images_file: Option<PathBuf>,
+    /// `excluded_images` of `--image_gc_config`: images that are never removed.
+    pub excluded_images: Vec<String>,
 }
 
 impl Default for DockerConfig {
@@ -72,6 +76,8 @@ impl Default for DockerConfig {
             kill_orphans: true,
             dns: DefaultDns::default(),
             gpu_devices: None,
+            pulled_images_file: None,
+            excluded_images: Vec::new(),
         }
     }
 }

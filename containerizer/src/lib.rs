@@ -15,7 +15,7 @@
 //! ```text
 //! containerizer/          container map, per-container driver task, recovery, usage
 //! process/                shim spec and state files, pidfds, launch, reattach
-//! docker/                 engine API calls, option mapping, events, output, image pulls
+//! docker/                 engine API calls, option mapping, events, output, images
 //! volume_plugins/         external volumes, through Docker volume plugins
 //! network/                CNI networks and pinned network namespaces
 //! cgroups/                cgroups v1 and v2
@@ -92,7 +92,7 @@ pub mod users;
 mod volume_plugins;
 
 pub use config::{ContainerizerConfig, DockerConfig, LogLimits, PortWatchConfig, ProcessConfig};
-pub use containerizer::{ContainerDescription, Containerizer};
+pub use containerizer::{ContainerDescription, Containerizer, MeasuredSandbox};
 pub use dns::{DefaultDns, DnsNetwork, DnsSettings};
 pub use error::ContainerizerError;
 pub use event::{

@@ -6,8 +6,11 @@
 //! use the disk when the tmpfs is full.
 
 use crate::{
-    config::ContainerizerConfig, error::ContainerizerError, runtime::ContainerDir,
-    spec::ContainerizerKind, tmpfs, users,
+    config::ContainerizerConfig,
+    error::ContainerizerError,
+    runtime::{ContainerDir, validate_id},
+    spec::{ContainerSpec, ContainerizerKind},
+    tmpfs, users,
 };
 use rustix::fs::FsWord;
 use std::{
@@ -135,6 +138,17 @@ impl RuntimeDirs {
             names.extend(dirs.filter_map(|it| it.file_name().into_string().ok()));
         }
         Ok(names)
+    }
+
+    /// Returns the launch records of the containers that have not been removed.
+    ///
+    /// # Errors
+    /// A parent directory cannot be read.
+    pub fn read_specs(&self) -> Result<Vec<ContainerSpec>, ContainerizerError> {
+        let mut ids = self.list()?;
+        ids.retain(|it| validate_id(it).is_ok());
+        let specs = ids.iter().filter_map(|it| self.find(it).read_spec().ok()?);
+        Ok(specs.collect())
     }
 }
 

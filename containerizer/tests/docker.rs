@@ -7,7 +7,10 @@ use tepui_containerizer::{
     ContainerEvent, ContainerSpec, ContainerizerKind, DockerConfig, Exit, FailureClass, Limitation,
     LogLimits, RecoveredState, Termination,
 };
-use tepui_model::wire::{self, container_info::docker_info::Network};
+use tepui_model::{
+    probes::Probe,
+    wire::{self, container_info::docker_info::Network},
+};
 
 fn docker_info(spec: &mut ContainerSpec) -> &mut wire::container_info::DockerInfo {
     spec.container
@@ -437,6 +440,61 @@ async fn private_registry_requires_credentials() {
 }
 
 #[tokio::test]
+async fn only_unused_images_that_the_agent_pulled_are_pruned() {
+    // The engine has the contents of the first image already, and lacks those of the second.
+    let present = registry::start(test_image()).await;
+    let unique = format!("tepui-test-prune:{}", std::process::id());
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/test-image.sh");
+    assert!(
+        Command::new(script)
+            .arg(&unique)
+            .status()
+            .expect("run")
+            .success()
+    );
+    let new = registry::start(&unique).await;
+    let rmi = |name: &str| drop(Command::new("docker").args(["rmi", name]).output());
+    rmi(&unique);
+
+    let dir = tempfile::tempdir().expect("create temp dir");
+    let login = dir.path().join("config.json");
+    let mut env = TestEnv::with_config(|it| {
+        it.docker = Some(DockerConfig {
+            login_config_path: Some(login.clone()),
+            pulled_images_file: Some(dir.path().join("pulled-images.json")),
+            ..DockerConfig::default()
+        });
+    })
+    .await;
+    let mut ids = Vec::new();
+    for (name, registry) in [("present", &present), ("new", &new)] {
+        std::fs::write(&login, registry.docker_config()).expect("write");
+        let mut spec = env.spec(ContainerizerKind::Docker, name, "true");
+        docker_info(&mut spec).image = registry.image.clone();
+        assert!(env.run(&spec).await.exit.is_success());
+        ids.push(spec.container_id);
+    }
+    let survives = async |env: &TestEnv, excluded: &[String], is_enough: bool| {
+        let pruned = env
+            .containerizer
+            .prune_images(excluded, || std::future::ready(is_enough));
+        pruned.await.expect("prune");
+        container_exists(&new.image)
+    };
+    assert!(survives(&env, &[], false).await, "a container uses it");
+    for id in &ids {
+        env.containerizer.remove(id).await.expect("remove");
+    }
+    env.restart().await;
+    assert!(survives(&env, &[], true).await, "there is enough space");
+    assert!(survives(&env, std::slice::from_ref(&new.image), false).await);
+    assert!(!survives(&env, &[], false).await);
+    assert_eq!(env.containerizer.removed_images(), 1);
+    assert!(container_exists(&present.image));
+    rmi(&present.image);
+}
+
+#[tokio::test]
 async fn checks_run_in_the_container_network() {
     let mut env = TestEnv::new().await;
     let mut spec = env.spec(
@@ -551,6 +609,85 @@ async fn start_proxy(socket: &std::path::Path) -> tokio::sync::watch::Sender<boo
         }
     });
     switch
+}
+
+#[tokio::test]
+async fn engine_outage_fails_no_check() {
+    let dir = tempfile::tempdir().expect("create temp dir");
+    let socket = dir.path().join("docker.sock");
+    let switch = start_proxy(&socket).await;
+    let mut env = TestEnv::with_config(|it| {
+        it.docker = Some(DockerConfig {
+            socket: socket.clone(),
+            ..DockerConfig::default()
+        });
+    })
+    .await;
+    let mut spec = env.spec(ContainerizerKind::Docker, "outage", "httpd -f -p 8080");
+    docker_info(&mut spec).network = Some(Network::Bridge as i32);
+    let command = Some("test ! -e $MESOS_SANDBOX/sick".to_owned());
+    spec.health_check = Some(wire::HealthCheck {
+        command: Some(wire::CommandInfo {
+            value: command.clone(),
+            ..Default::default()
+        }),
+        delay_seconds: Some(0.0),
+        interval_seconds: Some(0.2),
+        ..Default::default()
+    });
+    let probe = |name: &str| Probe {
+        name: name.into(),
+        delay_seconds: Some(0.0),
+        interval_seconds: Some(0.2),
+        grace_period_seconds: Some(600.0),
+        ..Default::default()
+    };
+    let (mut exec, mut tcp) = (probe("exec"), probe("tcp"));
+    exec.command.get_or_insert_default().value = "true".into();
+    tcp.tcp.get_or_insert_default().port = 8080;
+    spec.probes = vec![exec, tcp];
+    env.launch(&spec).await;
+    let is_success = |event: &ContainerEvent| match event {
+        ContainerEvent::Health { healthy, .. } => *healthy,
+        ContainerEvent::Probe { status, .. } => status.success,
+        _ => false,
+    };
+    for _ in 0..3 {
+        assert!(is_success(&env.next_event().await));
+    }
+
+    switch.send_replace(false);
+    let checks = env
+        .config
+        .runtime_dir
+        .join(&spec.container_id)
+        .join("checks");
+    for _ in 0..2 {
+        let before = read(&checks);
+        eventually("the checks run", || read(&checks) != before).await;
+    }
+    assert_eq!(env.events.try_recv().ok(), None);
+
+    // The agent restarts too, and cannot learn the container's PID.
+    env.restart().await;
+    let containerizer = &env.containerizer;
+    assert_eq!(containerizer.unavailable_reason(spec.kind), None);
+    assert_eq!(containerizer.ping_engine().await, Some(false));
+    let expected = [spec.container_id.clone()];
+    assert_eq!(containerizer.find_running().await.expect("list"), expected);
+    containerizer.recover(&expected).await.expect("recover");
+    switch.send_replace(true);
+
+    // The first failure is the task's own.
+    std::fs::write(spec.sandbox.join("sick"), "").expect("write");
+    let mut event = env.next_event().await;
+    while is_success(&event) {
+        event = env.next_event().await;
+    }
+    assert!(
+        matches!(&event, ContainerEvent::Health { message, .. } if message.contains("status 1")),
+        "{event:?}"
+    );
 }
 
 #[tokio::test]

@@ -58,6 +58,7 @@ def replace_in_agent_files(work_dir: Path, checkpoint: dict[bytes, bytes], runti
         frames.append(struct.pack("<II", length, zlib.crc32(payload)) + payload)
         offset += 8 + length
     path.write_bytes(b"".join(frames))
+    path.with_suffix(".mirror").unlink(missing_ok=True)
     for record in (work_dir / "runtime").rglob("*"):
         if record.is_file():
             for old, new in runtime.items():

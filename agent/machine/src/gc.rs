@@ -31,9 +31,9 @@ impl SandboxGcSchedule {
         self.paths.insert(path.into(), modified);
     }
 
-    /// Unschedules a path that is in use again.
-    pub fn cancel(&mut self, path: &str) {
-        self.paths.remove(path);
+    /// Unschedules a path, and returns whether it was scheduled.
+    pub fn cancel(&mut self, path: &str) -> bool {
+        self.paths.remove(path).is_some()
     }
 
     /// Returns the number of scheduled paths.
@@ -50,6 +50,13 @@ impl SandboxGcSchedule {
     pub fn max_age(&self, usage: f64) -> Duration {
         let fraction = (1.0 - self.headroom - usage).clamp(0.0, 1.0);
         self.delay.mul_f64(fraction)
+    }
+
+    /// Returns the scheduled paths, oldest first.
+    pub fn oldest_first(&self) -> Vec<String> {
+        let mut paths: Vec<_> = self.paths.iter().collect();
+        paths.sort_by(|a, b| a.1.as_secs().total_cmp(&b.1.as_secs()));
+        paths.into_iter().map(|it| it.0.clone()).collect()
     }
 
     /// Removes and returns the paths that are due for deletion. Without `usage`, the full
@@ -110,6 +117,7 @@ mod tests {
     #[test]
     fn canceled_or_modified_sandbox_is_kept() {
         let mut schedule = schedule();
+        assert_eq!(schedule.oldest_first(), ["old", "new"]);
         schedule.cancel("old");
         schedule.add("new", WallTime(20.0 * DAY));
         assert!(schedule.take_due(WallTime(21.0 * DAY), None).is_empty());

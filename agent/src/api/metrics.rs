@@ -54,6 +54,11 @@ pub(crate) fn collect(app: &ApiContext, view: &AgentView) -> BTreeMap<String, f6
     let conditions = *app.conditions.borrow();
     put("tepui/disk_pressure", f64::from(conditions.disk_pressure));
     put("tepui/engine_down", f64::from(conditions.engine_down));
+    put("tepui/tasks_evicted", read(&counters.evictions));
+    put(
+        "tepui/images_removed",
+        app.containerizer.removed_images() as f64,
+    );
     put(
         "slave/uptime_secs",
         (system::now() - app.start_time).max(0.0),

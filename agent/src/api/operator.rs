@@ -179,8 +179,16 @@ async fn execute_call(
             }
             return Ok(None);
         }
-        // The agent has no image store of its own to prune.
-        Type::PruneImages => return Ok(None),
+        Type::PruneImages => {
+            let excluded = call.prune_images.unwrap_or_default().excluded_images;
+            let excluded = crate::image_gc_config::docker_names(excluded);
+            let pruned = app.containerizer.prune_images(&excluded, async || false);
+            pruned.await.map_err(|error| {
+                let message = format!("cannot prune images: {error}\n");
+                ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message)
+            })?;
+            return Ok(None);
+        }
         Type::ListFiles => {
             let path = call.list_files.map(|it| it.path).unwrap_or_default();
             let file_infos = common_endpoints::list_files(&**app, client, path)

@@ -98,7 +98,7 @@ enum Target {
 }
 
 /// Returns whether a runtime ID belongs to a container that was launched through the API.
-fn is_launched(runtime_id: &str) -> bool {
+pub(crate) fn is_launched(runtime_id: &str) -> bool {
     let last = runtime_id.rsplit('.').next();
     last.is_some_and(|it| it.starts_with(RUNTIME_ID_PREFIX))
 }

@@ -10,17 +10,12 @@ use std::{
     time::Duration,
 };
 use tepui_containerizer::{Containerizer, ContainerizerKind};
-use tokio::{
-    sync::watch,
-    time::{sleep, timeout},
-};
+use tokio::{sync::watch, time::sleep};
 
 /// Interval between measurements of free space. Each is one system call for each file system.
 pub(crate) const DISK_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between pings of the Docker engine.
 const ENGINE_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the engine may take to answer.
-const ENGINE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Consecutive failed pings after which the engine is down. A busy one can miss a single ping.
 const ENGINE_FAILURES: u32 = 2;
 
@@ -85,13 +80,7 @@ impl ConditionMonitor {
             .unavailable_reason(ContainerizerKind::Docker);
         let mut is_used = reason.is_none();
         let mut failures = 0_u32;
-        loop {
-            let ping = timeout(ENGINE_TIMEOUT, self.containerizer.ping_engine()).await;
-            let answers = match ping {
-                Ok(None) => return,
-                Ok(Some(answers)) => answers,
-                Err(_) => false,
-            };
+        while let Some(answers) = self.containerizer.ping_engine().await {
             is_used |= answers;
             failures = match answers {
                 true => 0,

@@ -19,6 +19,8 @@ pub(crate) struct AgentCounters {
     /// Tasks by terminal state.
     pub(crate) terminal_tasks: Mutex<BTreeMap<i32, u64>>,
     pub(crate) launch_errors: AtomicU64,
+    /// Containers killed under disk pressure.
+    pub(crate) evictions: AtomicU64,
     /// Executors' status updates that failed validation.
     pub(crate) malformed_status_updates: AtomicU64,
     /// A copy of the state machine's counters, as of its latest view.

@@ -5,7 +5,7 @@ use super::group_members::LINK_DIRS;
 use crate::{config::AgentSettings, resources::disk_usage};
 use parking_lot::{Mutex, MutexGuard};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs,
     path::{Path, PathBuf},
     sync::atomic::{AtomicU64, Ordering::Relaxed},
@@ -24,6 +24,8 @@ struct GcState {
     live: BTreeMap<String, PathBuf>,
     /// Sandboxes of terminated containers, with their termination times.
     ended: SandboxGcSchedule,
+    /// Those of `ended` whose last deletion failed.
+    undeletable: BTreeSet<String>,
     /// Mount points of the attached volumes, by sandbox.
     volume_paths: BTreeMap<PathBuf, Vec<PathBuf>>,
 }
@@ -50,6 +52,7 @@ impl SandboxCollector {
             state: Mutex::new(GcState {
                 live: BTreeMap::new(),
                 volume_paths: BTreeMap::new(),
+                undeletable: BTreeSet::new(),
                 ended: SandboxGcSchedule::new(flags.gc_delay, flags.gc_disk_headroom),
             }),
             succeeded: AtomicU64::new(0),
@@ -214,24 +217,42 @@ impl SandboxCollector {
         let usage = disk_usage(&self.work_dir);
         let due = self.lock().ended.take_due(now, usage);
         let mut remover = sandbox::SandboxRemover::new();
-        for run in due.into_iter().map(PathBuf::from) {
-            self.detach(&run);
-            match remover.remove(&run) {
-                Err(error) => {
-                    self.failed.fetch_add(1, Relaxed);
-                    tracing::warn!(sandbox = %run.display(), %error, "cannot delete the sandbox; will retry");
-                    // Reschedule. Unless the disk fills, the retry comes after another full GC
-                    // delay.
-                    self.lock().ended.add(schedule_key(&run), now);
-                    continue;
-                }
-                Ok(()) => {
-                    self.succeeded.fetch_add(1, Relaxed);
-                    tracing::info!(sandbox = %run.display(), "deleted sandbox");
-                }
-            }
-            remove_empty_parents(&run, &self.work_dir.join("slaves"));
+        for run in due {
+            self.delete(&mut remover, Path::new(&run));
         }
+    }
+
+    /// Deletes the sandboxes of terminated containers, oldest first, until `has_room`. Blocks on
+    /// disk I/O.
+    pub(crate) fn collect_until(&self, has_room: impl Fn() -> bool) {
+        let runs = self.lock().ended.oldest_first();
+        let mut remover = sandbox::SandboxRemover::new();
+        for run in runs.iter().take_while(|_| !has_room()) {
+            let mut state = self.lock();
+            // This is called twice a second, so failures are left to the periodic collection.
+            if !state.undeletable.contains(run) && state.ended.cancel(run) {
+                drop(state);
+                self.delete(&mut remover, Path::new(run));
+            }
+        }
+    }
+
+    fn delete(&self, remover: &mut sandbox::SandboxRemover, run: &Path) {
+        self.detach(run);
+        let key = schedule_key(run);
+        if let Err(error) = remover.remove(run) {
+            self.failed.fetch_add(1, Relaxed);
+            tracing::warn!(sandbox = %run.display(), %error, "cannot delete the sandbox; will retry");
+            // Reschedule. Unless the disk fills, the retry comes after another full GC delay.
+            let mut state = self.lock();
+            state.ended.add(&key, to_wall_time(SystemTime::now()));
+            state.undeletable.insert(key);
+            return;
+        }
+        self.lock().undeletable.remove(&key);
+        self.succeeded.fetch_add(1, Relaxed);
+        tracing::info!(sandbox = %run.display(), "deleted sandbox");
+        remove_empty_parents(run, &self.work_dir.join("slaves"));
     }
 
     /// Runs garbage collection at every `interval`, until aborted.
@@ -346,6 +367,7 @@ mod tests {
             state: Mutex::new(GcState {
                 live: BTreeMap::new(),
                 volume_paths: BTreeMap::new(),
+                undeletable: BTreeSet::new(),
                 ended: SandboxGcSchedule::new(delay, 0.0),
             }),
             succeeded: AtomicU64::new(0),

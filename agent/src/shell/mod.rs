@@ -8,6 +8,7 @@ pub(crate) mod container_spec;
 pub(crate) mod containers;
 pub(crate) mod counters;
 pub(crate) mod detector;
+pub(crate) mod disk_reclaimer;
 pub(crate) mod estimator;
 pub(crate) mod executors;
 pub(crate) mod gc;

@@ -364,6 +364,15 @@ impl AgentProcess {
         }
     }
 
+    /// Starts an agent that must refuse to run, and returns its error output.
+    pub fn refusal(work_dir: &Path, master: &FakeMaster) -> String {
+        let (address, log_dir) = (master.agent_address, tempfile::tempdir().unwrap());
+        let mut command = agent_command(work_dir, address, master.address);
+        let mut server = ServerProcess::spawn(&mut command, log_dir.path(), address).unwrap();
+        assert_eq!(server.wait_for_exit(TIMEOUT).unwrap().code(), Some(1));
+        server.output()
+    }
+
     /// Kills the agent with SIGKILL.
     pub fn crash(&mut self) {
         self.server.kill().unwrap();

@@ -2,6 +2,8 @@
 //!
 //! [`machine`] and [`probe`] decide when a check is due and what its result means, and `runner`
 //! executes it. This module is the loop that connects them, which ends with the container.
+//!
+//! A check that fails because the Docker engine is down has no result: the task keeps its last one.
 
 mod checkpoint;
 mod curl;
@@ -24,7 +26,10 @@ use machine::{CheckMachine, HealthCheckMachine};
 use probe::ProbeMachine;
 use rate_limit::CheckRateLimiter;
 use runner::CheckRunner;
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 use tepui_model::{probes, wire};
 
 /// Returns whether the task has a health check, a check or any probes.
@@ -122,11 +127,16 @@ async fn run_health_check(
     }
     loop {
         sleep_until_ms(machine.due_ms()).await;
+        let start = Instant::now();
         let result = runner
             .run_health_check(check, machine.schedule.timeout())
             .await;
         if result.is_err() && has_task_exited(runner.started.pid).await {
             return;
+        }
+        if result.is_err() && check.command.is_some() && runner.is_engine_at_fault(start).await {
+            machine.state.last_ms = now_ms();
+            continue;
         }
         let report = machine.handle_result(now_ms(), result.is_ok());
         let state = machine.state;
@@ -140,6 +150,7 @@ async fn run_health_check(
 async fn run_check(runner: &CheckRunner<'_>, check: &wire::CheckInfo, mut machine: CheckMachine) {
     loop {
         sleep_until_ms(machine.due_ms()).await;
+        let start = Instant::now();
         let status = runner.run_check(check, machine.schedule.timeout()).await;
         // Only a command that could not run or was killed can be a symptom of the task's exit.
         let was_aborted =
@@ -148,6 +159,11 @@ async fn run_check(runner: &CheckRunner<'_>, check: &wire::CheckInfo, mut machin
             && has_task_exited(runner.started.pid).await
         {
             return;
+        }
+        let has_failed = status.command.is_some_and(|it| it.exit_code != Some(0));
+        if has_failed && runner.is_engine_at_fault(start).await {
+            machine.last_ms = now_ms();
+            continue;
         }
         let now = now_ms();
         runner.checkpointer.update(|it| it.check_last_ms = now);
@@ -180,9 +196,16 @@ async fn run_probe(
     }
     while !machine.is_done() {
         sleep_until_ms(machine.due_ms()).await;
-        let outcome = runner.run_probe(config, machine.schedule.timeout()).await;
+        let start = Instant::now();
+        let mut outcome = runner.run_probe(config, machine.schedule.timeout()).await;
         if outcome.success == Some(false) && has_task_exited(runner.started.pid).await {
             return;
+        }
+        if outcome.success == Some(false)
+            && runner.needs_engine(config)
+            && runner.is_engine_at_fault(start).await
+        {
+            outcome.success = None;
         }
         let report = machine.handle_result(now_ms(), outcome);
         runner.checkpointer.update(|it| {

@@ -13,7 +13,10 @@ use crate::{
     event::{ContainerEvent, Exit, StartedContainer},
     messages,
 };
-use std::{net::IpAddr, time::Duration};
+use std::{
+    net::IpAddr,
+    time::{Duration, Instant},
+};
 use tepui_model::{
     probe_address::{self, ProbeAddress},
     probes::{self, probe, probe_status},
@@ -35,6 +38,22 @@ impl CheckRunner<'_> {
         self.rate_limiter.acquire().await;
         self.checkpointer.flush();
         self.inner.emit(event).await;
+    }
+
+    /// Returns whether the Docker engine may have caused a failure of a check that depends on it,
+    /// and that began at `start`. Such a failure says nothing about the task.
+    pub async fn is_engine_at_fault(&self, start: Instant) -> bool {
+        self.inner.had_engine_outage(&self.handle.spec, start).await
+    }
+
+    /// Returns whether a probe depends on the Docker engine, which runs commands in containers and
+    /// whose proxy serves mapped ports.
+    pub fn needs_engine(&self, probe: &probes::Probe) -> bool {
+        match self.probe_address(&probe.name) {
+            _ if probe.command.is_some() => true,
+            Ok(Some(ProbeAddress::Agent(port))) => self.mapped_port(port).is_some(),
+            _ => false,
+        }
     }
 
     /// Runs a Mesos health check once. The error is the reason for the failure.

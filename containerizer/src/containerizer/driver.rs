@@ -32,6 +32,9 @@ const OOM_WATCH_DELAY: Duration = Duration::from_millis(50);
 /// volumes. A disk may hang forever.
 const VOLUME_MOVE_TIMEOUT: Duration = Duration::from_secs(600);
 
+/// Interval between attempts to learn the PID of a Docker container.
+const PID_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
 /// A running container, under either the Docker or the process containerizer.
 pub(super) enum RunningContainer {
     Docker(docker::AttachedContainer),
@@ -111,6 +114,7 @@ impl ContainerizerInner {
             Box::pin(self.join_network(handle)).await?;
             return Ok(RunningContainer::Group);
         }
+        let _image = self.docker.as_ref().and_then(|it| it.images.lease(spec));
         // Fetching and pulling can be slow and are cancel safe, so a kill aborts them.
         let user = tokio::select! {
             fetched = self.prepare_sandbox(spec) => fetched?,
@@ -318,7 +322,11 @@ impl ContainerizerInner {
         let started = handle.require_running().ok();
         let checks = match started.clone() {
             Some(started) if checks::has_checks(&handle.spec) => {
-                let checks = checks::run(self.clone(), handle.clone(), started);
+                let (inner, handle) = (self.clone(), handle.clone());
+                let checks = async move {
+                    let started = inner.with_pid(&handle, started).await;
+                    checks::run(inner, handle, started).await;
+                };
                 Some(AbortOnDrop(tokio::spawn(checks).abort_handle()))
             }
             _ => None,
@@ -357,6 +365,30 @@ impl ContainerizerInner {
             termination,
         })
         .await;
+    }
+
+    /// Waits for the PID and addresses of a Docker container that was started or recovered while the
+    /// engine did not answer. Its network cannot be checked without them.
+    async fn with_pid(
+        &self,
+        handle: &ContainerHandle,
+        mut started: StartedContainer,
+    ) -> StartedContainer {
+        while let (0, ContainerizerKind::Docker, Some(engine)) =
+            (started.pid, handle.spec.kind, &self.docker)
+        {
+            match engine.inspect_running(&handle.spec).await {
+                Ok(Some(found)) if found.pid != 0 => {
+                    (started.pid, started.ip_addresses) = (found.pid, found.ip_addresses);
+                    started = self.with_addresses(&handle.spec, started);
+                    if let ContainerPhase::Running(known) = &mut *handle.phase.lock() {
+                        known.clone_from(&started);
+                    }
+                }
+                _ => tokio::time::sleep(PID_RETRY_INTERVAL).await,
+            }
+        }
+        started
     }
 
     async fn watch_process(&self, handle: &ContainerHandle, mut shim: Shim) -> Termination {
@@ -609,7 +641,7 @@ async fn enforce_disk_quota(handle: &ContainerHandle, period: Option<Duration>) 
     };
     loop {
         tokio::time::sleep(period).await;
-        let limit_bytes = (handle.amounts.lock().disk * (1 << 20) as f64) as u64;
+        let limit_bytes = handle.disk_request_bytes();
         if limit_bytes == 0 {
             continue;
         }
@@ -625,6 +657,7 @@ async fn enforce_disk_quota(handle: &ContainerHandle, period: Option<Duration>) 
             let limitation = Limitation::Disk {
                 limit_bytes,
                 used_bytes,
+                evicted: false,
             };
             handle.kill(Duration::ZERO, Some(limitation));
         }

@@ -6,13 +6,13 @@ use crate::{
     event::{Exit, Limitation, StartedContainer},
     runtime::{ContainerDir, now_ms},
     session::SessionSender,
-    spec::{ContainerSpec, ResourceAmounts},
+    spec::{ContainerSpec, ContainerizerKind, ResourceAmounts},
 };
 use parking_lot::Mutex;
 use std::{
     sync::{
         OnceLock,
-        atomic::{AtomicBool, AtomicU64},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -84,6 +84,20 @@ impl ContainerHandle {
                 self.spec.container_id.clone(),
             )),
         }
+    }
+
+    /// Returns the disk request in bytes; 0 if there is none.
+    pub(super) fn disk_request_bytes(&self) -> u64 {
+        (self.amounts.lock().disk * (1 << 20) as f64) as u64
+    }
+
+    /// Returns whether this is a custom executor whose `amounts` may lack those of its tasks. They
+    /// are unknown until the agent resizes the container.
+    pub(super) fn awaits_resize(&self) -> bool {
+        self.spec.kind != ContainerizerKind::Group
+            && self.spec.task_id.is_empty()
+            && !self.spec.executor_id.is_empty()
+            && !self.was_resized.load(Ordering::Acquire)
     }
 
     /// Requests that the container be killed. A repeated call can shorten the grace period but not

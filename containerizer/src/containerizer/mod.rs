@@ -5,6 +5,7 @@
 //! only ever becomes stricter, so kills are idempotent and cannot be lost.
 
 mod description;
+mod disk_space;
 mod driver;
 mod handle;
 mod isolation;
@@ -16,6 +17,7 @@ mod sessions;
 mod usage;
 
 pub use description::ContainerDescription;
+pub use disk_space::MeasuredSandbox;
 pub(crate) use handle::ContainerHandle;
 
 use crate::{
@@ -46,7 +48,7 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 use tepui_model::wire;
 use tokio::sync::{OnceCell, mpsc};
@@ -142,6 +144,14 @@ impl Containerizer {
                 }
             }
         }
+        // Tasks keep running while the engine restarts, and are lost if their agent stays away.
+        if docker.is_some()
+            && let Some(reason) = unavailable.get("docker")
+            && (runtime_dirs.read_specs()?.iter()).any(|it| it.kind == ContainerizerKind::Docker)
+        {
+            tracing::warn!(reason, "recovering Docker tasks without their engine");
+            unavailable.remove("docker");
+        }
         let mut process = None;
         match &config.process {
             None => {
@@ -205,9 +215,9 @@ impl Containerizer {
         self.inner.unavailable.get(kind_name(kind)).cloned()
     }
 
-    /// Returns whether the Docker engine answers, or `None` if Docker is disabled.
+    /// Returns whether the Docker engine answers within a few seconds, or `None` if Docker is disabled.
     pub async fn ping_engine(&self) -> Option<bool> {
-        Some(self.inner.docker.as_ref()?.refresh().await.is_ok())
+        Some(self.inner.docker.as_ref()?.refresh().await)
     }
 
     /// Returns where the Docker engine stores images and containers, once it has answered
@@ -436,6 +446,14 @@ impl ContainerizerInner {
     pub(crate) async fn emit(&self, event: ContainerEvent) {
         // The receiver is dropped only when the agent shuts down.
         let _ = self.events.send(event).await;
+    }
+
+    /// Returns whether a container's engine is down, or has been since shortly before `start`.
+    pub(crate) async fn had_engine_outage(&self, spec: &ContainerSpec, start: Instant) -> bool {
+        match (spec.kind, &self.docker) {
+            (ContainerizerKind::Docker, Some(engine)) => engine.had_outage_since(start).await,
+            _ => false,
+        }
     }
 
     /// Returns [`ContainerizerConfig::hostname`].

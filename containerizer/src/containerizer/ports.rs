@@ -13,7 +13,7 @@ use procfs::{
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::RangeInclusive,
-    sync::{Arc, Weak, atomic::Ordering},
+    sync::{Arc, Weak},
     time::Duration,
 };
 
@@ -91,14 +91,8 @@ fn top_level_id(handle: &ContainerHandle) -> &str {
 }
 
 fn is_checked(handle: &ContainerHandle, all: &[Arc<ContainerHandle>]) -> bool {
-    // The ports of a custom executor's tasks are unknown until the agent resizes its container.
     let awaits_resize = |it: &Arc<ContainerHandle>| {
-        let spec = &it.spec;
-        spec.container_id == top_level_id(handle)
-            && spec.kind != ContainerizerKind::Group
-            && spec.task_id.is_empty()
-            && !spec.executor_id.is_empty()
-            && !it.was_resized.load(Ordering::Acquire)
+        it.spec.container_id == top_level_id(handle) && it.awaits_resize()
     };
     let is_mesos =
         handle.spec.kind == ContainerizerKind::Process || docker::is_unified(&handle.spec);

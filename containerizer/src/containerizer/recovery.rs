@@ -25,6 +25,36 @@ const MAX_CONCURRENT_RECOVERIES: usize = 16;
 const RELEASE_WAIT: Duration = Duration::from_secs(10);
 
 impl Containerizer {
+    /// Returns the running containers of a previous run that [`recover`](Containerizer::recover)
+    /// would kill unless they are expected. While the Docker engine does not answer, all of its
+    /// containers count as running.
+    ///
+    /// # Errors
+    /// Fails if the runtime directory cannot be read.
+    pub async fn find_running(&self) -> Result<Vec<String>, ContainerizerError> {
+        let inner = &self.inner;
+        let (mut running, mut engine_answers) = (Vec::new(), true);
+        for spec in inner.runtime_dirs.read_specs()? {
+            let is_running = match (spec.kind, &inner.docker, &inner.process) {
+                (kind, _, _) if !inner.should_remove_orphans(kind) => false,
+                (ContainerizerKind::Docker, Some(engine), _) if engine_answers => {
+                    let is_running = engine.inspect_running(&spec).await;
+                    engine_answers = is_running.is_ok();
+                    !matches!(is_running, Ok(None))
+                }
+                (ContainerizerKind::Docker, _, _) => true,
+                (ContainerizerKind::Process, _, Some(launcher)) => {
+                    let found = launcher.find(&spec, &inner.runtime_dirs.find(&spec.container_id));
+                    matches!(found, Ok(process::RecoveredShim::Running(_)))
+                }
+                // A group has no process. Its tasks count.
+                _ => false,
+            };
+            running.extend(is_running.then_some(spec.container_id));
+        }
+        Ok(running)
+    }
+
     /// Recovers the containers of a previous run of this agent. Reattaches to those in `expected`,
     /// and kills and removes all others that are labeled with the configured `owner` or
     /// `legacy_owner`.

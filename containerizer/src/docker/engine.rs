@@ -31,6 +31,12 @@ use tokio::{
 const BOLLARD_TIMEOUT_SECONDS: u64 = 3600;
 /// Maximum duration of a slow call while the engine still responds to pings.
 const MAX_CALL_DURATION: Duration = Duration::from_secs(600);
+/// How long [`EngineClient::answers`] waits.
+const PING_TIMEOUT: Duration = Duration::from_secs(5);
+/// A ping that takes longer than this shows that the engine was stalled or still starting.
+const SLOW_PING: Duration = Duration::from_secs(2);
+/// How long the effects of an outage may last after it was last seen.
+const OUTAGE_SLACK: Duration = Duration::from_secs(5);
 /// Maximum size of the response headers that precede a raw stream.
 const MAX_RESPONSE_HEAD_BYTES: usize = 4 << 10;
 
@@ -139,6 +145,8 @@ pub(crate) struct EngineClient {
     timeout: Duration,
     connection: Arc<Mutex<Option<Connection>>>,
     http: Result<reqwest::Client, String>,
+    /// When the engine was last seen to be down or stalled.
+    last_outage: Arc<Mutex<Option<Instant>>>,
 }
 
 impl EngineClient {
@@ -155,6 +163,7 @@ impl EngineClient {
             socket,
             timeout,
             connection: Arc::default(),
+            last_outage: Arc::default(),
         }
     }
 
@@ -234,6 +243,29 @@ impl EngineClient {
         Ok(())
     }
 
+    /// Pings the engine with a short timeout, and remembers an outage.
+    pub async fn answers(&self) -> bool {
+        let started_at = Instant::now();
+        let ping = tokio::time::timeout(PING_TIMEOUT, self.ping()).await;
+        let answers = matches!(ping, Ok(Ok(())));
+        if !answers || started_at.elapsed() > SLOW_PING {
+            self.record_outage();
+        }
+        answers
+    }
+
+    /// Remembers that the engine is down now, or has broken a connection.
+    pub fn record_outage(&self) {
+        *self.last_outage.lock() = Some(Instant::now());
+    }
+
+    /// Returns whether the engine is down, or has been since shortly before `start`.
+    pub async fn had_outage_since(&self, start: Instant) -> bool {
+        self.answers().await;
+        let last_outage = *self.last_outage.lock();
+        last_outage.is_some_and(|it| it + OUTAGE_SLACK >= start)
+    }
+
     /// Returns the engine's settings, cached until it restarts.
     pub async fn settings(&self) -> Result<EngineSettings, EngineError> {
         let query = async || {
@@ -268,6 +300,12 @@ impl EngineClient {
         let body = async { Ok::<_, EngineError>(send(request).await?.bytes().await?) };
         let body = self.with_timeout(call, body).await?;
         Ok(String::from_utf8_lossy(&body).into_owned())
+    }
+
+    /// Sends a DELETE request. `call` identifies it in errors.
+    pub async fn delete(&self, call: &'static str, path: &str) -> Result<(), EngineError> {
+        let request = self.request(Method::DELETE, path, &[]).await?;
+        self.with_timeout(call, send(request)).await.map(drop)
     }
 
     /// Builds a request that bypasses Bollard. Empty query parameters are omitted.

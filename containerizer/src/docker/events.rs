@@ -159,7 +159,10 @@ impl EventHub {
                     }
                     self.disconnected_at_ms.store(now_ms(), Ordering::Relaxed);
                 }
-                Err(error) => tracing::debug!(%error, "cannot connect to the Docker engine"),
+                Err(error) => {
+                    client.record_outage();
+                    tracing::debug!(%error, "cannot connect to the Docker engine");
+                }
             }
             tokio::time::sleep(backoff).await;
             backoff = (backoff * 2).min(MAX_BACKOFF);

@@ -56,10 +56,13 @@ impl DockerBackend {
                 return Err(format!("timed out after {limit} ms"));
             }
         }
-        let state = exec.inspect().await.map_err(|it| it.to_string())?;
-        Ok(state
-            .exit_code
-            .map_or(Exit::Unknown, |it| Exit::Code(it as i32)))
+        let exit_code = exec.inspect().await.map(|it| it.exit_code);
+        if !matches!(exit_code, Ok(Some(_))) {
+            // The output ended before the command, or a restarted engine has forgotten it.
+            self.client.record_outage();
+        }
+        let exit_code = exit_code.map_err(|it| it.to_string())?;
+        Ok(exit_code.map_or(Exit::Unknown, |it| Exit::Code(it as i32)))
     }
 }
 

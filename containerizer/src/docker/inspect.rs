@@ -55,6 +55,17 @@ impl DockerBackend {
         })
     }
 
+    /// Returns the details of a container, or `None` if it is not running.
+    pub async fn inspect_running(
+        &self,
+        spec: &ContainerSpec,
+    ) -> Result<Option<StartedContainer>, EngineError> {
+        Ok(match self.inspect_state(&spec.docker_name()).await? {
+            InspectedState::Running(it, json) => Some(started_from_inspect(&it, &json, spec)),
+            _ => None,
+        })
+    }
+
     pub(super) async fn inspect_json(&self, spec: &ContainerSpec) -> Option<String> {
         let json = self.client.inspect_json(&spec.docker_name()).await;
         status_data(&json.ok()?, spec)

@@ -8,6 +8,7 @@ mod events;
 mod exec;
 mod exec_processes;
 mod gpus;
+mod images;
 mod inspect;
 mod launch;
 mod logs;
@@ -68,6 +69,7 @@ pub(crate) struct DockerBackend {
     /// The engine's data root when it last answered.
     data_root: Mutex<Option<PathBuf>>,
     pub(crate) pull_times: pull_times::PullTimes,
+    pub(crate) images: images::PulledImages,
 }
 
 impl Drop for DockerBackend {
@@ -93,6 +95,7 @@ impl DockerBackend {
         // 0 if unknown; every burstable task then gets an `oom_score_adj` of 999.
         let memory = total_memory();
         DockerBackend {
+            images: images::PulledImages::load(client.clone(), config),
             client,
             events,
             config: config.clone(),
@@ -114,13 +117,18 @@ impl DockerBackend {
         self.client.ping().await
     }
 
-    /// Like [`ping`](Self::ping), and also learns the engine's data root.
-    pub async fn refresh(&self) -> Result<(), EngineError> {
-        self.client.ping().await?;
-        if let Ok(settings) = self.client.settings().await {
+    /// Returns whether the engine answers within a few seconds, and learns its data root.
+    pub async fn refresh(&self) -> bool {
+        let answers = self.client.answers().await;
+        if answers && let Ok(settings) = self.client.settings().await {
             *self.data_root.lock() = settings.data_root;
         }
-        Ok(())
+        answers
+    }
+
+    /// Returns whether the engine is down, or has been since shortly before `start`.
+    pub async fn had_outage_since(&self, start: std::time::Instant) -> bool {
+        self.client.had_outage_since(start).await
     }
 
     /// Returns the data root as of the last [`refresh`](Self::refresh).

@@ -78,21 +78,38 @@ impl DockerBackend {
         let (credentials, errors) =
             credentials::find_credentials(&sources, registry, timeout).await;
         let started_at = Instant::now();
-        pull_image(
-            &self.client,
-            image,
-            &platform,
-            credentials,
-            self.config.pull_idle_timeout,
-        )
-        .await
-        .inspect(|()| self.pull_times.record(started_at.elapsed()))
-        .map_err(|mut cause| {
-            for error in read_errors.iter().chain(&errors) {
-                cause.push_str(&format!("; cannot use credentials from {error}"));
-            }
-            pull_error(cause)
-        })
+        let idle_timeout = self.config.pull_idle_timeout;
+        let pull = || {
+            let pull = pull_image(
+                &self.client,
+                image,
+                &platform,
+                credentials.clone(),
+                idle_timeout,
+            );
+            self.images.record_pull(image, pull)
+        };
+        let mut result = pull().await;
+        // An image can be too large for a disk that is not under pressure.
+        if result
+            .as_ref()
+            .is_err_and(|it| it.contains("no space left on device"))
+            && self
+                .images
+                .prune(&[], async || false)
+                .await
+                .is_ok_and(|it| it > 0)
+        {
+            result = pull().await;
+        }
+        result
+            .inspect(|()| self.pull_times.record(started_at.elapsed()))
+            .map_err(|mut cause| {
+                for error in read_errors.iter().chain(&errors) {
+                    cause.push_str(&format!("; cannot use credentials from {error}"));
+                }
+                pull_error(cause)
+            })
     }
 }
 

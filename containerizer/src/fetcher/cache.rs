@@ -79,6 +79,12 @@ impl Cache {
         self.index.lock().used_bytes()
     }
 
+    /// Drops the files that no fetch is using. Blocks while their space is freed.
+    pub fn clear(&self) {
+        let evicted = self.index.lock().evict_unused();
+        drop(evicted);
+    }
+
     /// Returns a transfer from the cached file, which is downloaded first on a miss, or from the
     /// source if the file cannot be cached. Keep the lease until the transfer ends. Cancel safe.
     pub async fn open(

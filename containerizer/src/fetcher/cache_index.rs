@@ -92,6 +92,12 @@ impl<K: PartialEq, V: Clone> CacheIndex<K, V> {
         Some(evicted.map(|it| it.value).collect())
     }
 
+    /// Evicts all entries that are not in use, and returns their values.
+    pub fn evict_unused(&mut self) -> Vec<V> {
+        let evicted = self.entries.extract_if(.., |it| it.references == 0);
+        evicted.map(|it| it.value).collect()
+    }
+
     /// Marks an entry with reserved space as complete, so that it outlives its references.
     pub fn complete(&mut self, id: EntryId) {
         if let Some(index) = self.position(id) {
@@ -157,6 +163,7 @@ mod tests {
         assert_eq!(add(&mut index, 'd', 10), Some(vec!['b']));
         index.release(copying);
         assert_eq!(add(&mut index, 'e', 20), Some(vec!['d', 'a']));
+        assert_eq!(index.evict_unused(), ['e']);
     }
 
     #[test]

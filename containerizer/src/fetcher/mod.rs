@@ -125,6 +125,11 @@ impl Fetcher {
         }
     }
 
+    /// Drops the cached files that no fetch is using. Blocks while their space is freed.
+    pub(crate) fn clear_cache(&self) {
+        self.cache.clear();
+    }
+
     /// Returns the `containerizer/fetcher/*` metrics of Mesos.
     pub fn metrics(&self) -> [(&'static str, f64); 4] {
         let (total, used) = (self.config.cache_size, self.cache.used_bytes());

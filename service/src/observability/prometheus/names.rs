@@ -610,6 +610,22 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         ),
     ),
     (
+        "tepui/tasks_evicted",
+        metric(
+            Counter,
+            "tepui_agent_tasks_evicted_total",
+            "Tasks and executors that were stopped under disk pressure.",
+        ),
+    ),
+    (
+        "tepui/images_removed",
+        metric(
+            Counter,
+            "tepui_agent_images_removed_total",
+            "Unused images that the agent pulled and has removed.",
+        ),
+    ),
+    (
         "tepui/registrations_failed",
         metric(
             Counter,

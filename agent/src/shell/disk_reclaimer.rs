@@ -1,0 +1,135 @@
+//! Frees disk space. Under disk pressure it deletes old sandboxes, the fetcher cache and unused
+//! images, in this order, and as a last resort evicts a task. With `--image_gc_config` it also
+//! removes images earlier.
+
+use crate::{
+    image_gc_config::ImageGcConfig,
+    nested,
+    resources::{disk_space, disk_usage},
+    shell::{
+        conditions::{DISK_INTERVAL, HostConditions},
+        counters::AgentCounters,
+        gc::SandboxCollector,
+    },
+};
+use std::{
+    path::{Path, PathBuf},
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+use tepui_agent_machine::disk_pressure::{SandboxUsage, choose_eviction};
+use tepui_containerizer::Containerizer;
+use tokio::{
+    sync::watch,
+    task::spawn_blocking,
+    time::{Instant, sleep, timeout},
+};
+
+/// How long an eviction waits for the removal of images. The engine may hang on a full disk.
+const IMAGE_TIMEOUT: Duration = Duration::from_secs(10);
+/// A scan of the images and sandboxes is followed by a pause this many times as long, because pressure that
+/// no task has caused can last for days.
+const SCAN_PAUSE_FACTOR: u32 = 4;
+const MAX_SCAN_PAUSE: Duration = Duration::from_secs(30);
+
+/// Frees disk space in the background.
+pub(crate) struct DiskReclaimer {
+    pub(crate) conditions: watch::Receiver<HostConditions>,
+    pub(crate) containerizer: Containerizer,
+    pub(crate) collector: Arc<SandboxCollector>,
+    pub(crate) counters: Arc<AgentCounters>,
+    pub(crate) work_dir: PathBuf,
+    pub(crate) image_gc: Option<ImageGcConfig>,
+}
+
+impl DiskReclaimer {
+    /// Runs until aborted.
+    pub(crate) async fn run(self) {
+        let this = Arc::new(self);
+        tokio::join!(this.relieve_pressure(), this.keep_image_headroom());
+    }
+
+    async fn relieve_pressure(self: &Arc<Self>) {
+        let mut conditions = self.conditions.clone();
+        let mut next_scan = Instant::now();
+        while conditions.wait_for(|it| it.disk_pressure).await.is_ok() {
+            // The panic hook has already reported any panic; do not propagate it.
+            let this = self.clone();
+            let _ = spawn_blocking(move || this.free_files()).await;
+            let (this, start) = (self.clone(), Instant::now());
+            if start >= next_scan {
+                let _ = timeout(IMAGE_TIMEOUT, self.remove_images_until(has_room)).await;
+                let _ = spawn_blocking(move || this.evict()).await;
+                next_scan =
+                    Instant::now() + (start.elapsed() * SCAN_PAUSE_FACTOR).min(MAX_SCAN_PAUSE);
+            }
+            sleep(DISK_INTERVAL).await;
+        }
+    }
+
+    async fn keep_image_headroom(&self) {
+        let Some(config) = &self.image_gc else { return };
+        let max_usage = 1.0 - config.headroom;
+        loop {
+            sleep(config.interval).await;
+            self.remove_images_until(move |dir| disk_usage(dir).is_none_or(|it| it <= max_usage))
+                .await;
+        }
+    }
+
+    /// Deletes old sandboxes and then the fetcher cache, as far as needed. Blocks on disk I/O.
+    fn free_files(&self) {
+        self.collector.collect_until(|| has_room(&self.work_dir));
+        if !has_room(&self.work_dir) {
+            self.containerizer.clear_fetcher_cache();
+        }
+    }
+
+    /// Removes unused images until `is_enough` holds for Docker's data root.
+    async fn remove_images_until(&self, is_enough: impl Fn(&Path) -> bool + Copy + Send + 'static) {
+        let Some(root) = self.containerizer.engine_data_root() else {
+            return;
+        };
+        if self.conditions.borrow().engine_down {
+            return;
+        }
+        let is_enough = move || {
+            let root = root.clone();
+            async move {
+                spawn_blocking(move || is_enough(&root))
+                    .await
+                    .unwrap_or(true)
+            }
+        };
+        if let Err(error) = self.containerizer.prune_images(&[], is_enough).await {
+            tracing::debug!(%error, "cannot remove unused images");
+        }
+    }
+
+    /// Evicts a task if [`choose_eviction`] names one. Blocks on disk I/O.
+    fn evict(&self) {
+        if !disk_space(&self.work_dir).is_some_and(|it| it.is_nearly_full()) {
+            return;
+        }
+        let mut sandboxes = self.containerizer.measure_sandboxes();
+        // The sandbox of a container that was launched through the API outlives it.
+        sandboxes.retain(|it| !nested::is_launched(&it.container_id));
+        let usage = sandboxes.iter().map(|it| SandboxUsage {
+            request_bytes: it.request_bytes,
+            used_bytes: it.used_bytes,
+            is_stopping: it.is_stopping,
+        });
+        // Containers may have been removed during the scan.
+        self.free_files();
+        let space = disk_space(&self.work_dir).unwrap_or_default();
+        if let Some(index) = choose_eviction(space, &usage.collect::<Vec<_>>()) {
+            self.counters.evictions.fetch_add(1, Ordering::Relaxed);
+            self.containerizer.evict(&sandboxes[index]);
+        }
+    }
+}
+
+/// Returns whether the file system of `dir` is clear of pressure, or cannot be measured.
+fn has_room(dir: &Path) -> bool {
+    disk_space(dir).is_none_or(|it| it.has_room())
+}
