@@ -3,10 +3,12 @@
 //! The HTTP handlers in `api` depend on this module, never the reverse.
 
 pub(crate) mod clock;
+pub(crate) mod conditions;
 pub(crate) mod container_spec;
 pub(crate) mod containers;
 pub(crate) mod counters;
 pub(crate) mod detector;
+pub(crate) mod disk_reclaimer;
 pub(crate) mod estimator;
 pub(crate) mod executors;
 pub(crate) mod gc;

@@ -5,6 +5,7 @@
 //! only ever becomes stricter, so kills are idempotent and cannot be lost.
 
 mod description;
+mod disk_space;
 mod driver;
 mod handle;
 mod isolation;
@@ -16,6 +17,7 @@ mod sessions;
 mod usage;
 
 pub use description::ContainerDescription;
+pub use disk_space::MeasuredSandbox;
 pub(crate) use handle::ContainerHandle;
 
 use crate::{
@@ -41,11 +43,12 @@ use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     net::IpAddr,
+    path::PathBuf,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 use tepui_model::wire;
 use tokio::sync::{OnceCell, mpsc};
@@ -141,6 +144,14 @@ impl Containerizer {
                 }
             }
         }
+        // Tasks keep running while the engine restarts, and are lost if their agent stays away.
+        if docker.is_some()
+            && let Some(reason) = unavailable.get("docker")
+            && (runtime_dirs.read_specs()?.iter()).any(|it| it.kind == ContainerizerKind::Docker)
+        {
+            tracing::warn!(reason, "recovering Docker tasks without their engine");
+            unavailable.remove("docker");
+        }
         let mut process = None;
         match &config.process {
             None => {
@@ -202,6 +213,17 @@ impl Containerizer {
     /// Returns why the containerizer of this kind is unavailable, or `None` if it is available.
     pub fn unavailable_reason(&self, kind: ContainerizerKind) -> Option<String> {
         self.inner.unavailable.get(kind_name(kind)).cloned()
+    }
+
+    /// Returns whether the Docker engine answers within a few seconds, or `None` if Docker is disabled.
+    pub async fn ping_engine(&self) -> Option<bool> {
+        Some(self.inner.docker.as_ref()?.refresh().await)
+    }
+
+    /// Returns where the Docker engine stores images and containers, once it has answered
+    /// [`ping_engine`](Containerizer::ping_engine). The path need not exist for this process.
+    pub fn engine_data_root(&self) -> Option<PathBuf> {
+        self.inner.docker.as_ref()?.data_root()
     }
 
     /// Returns why CPU and memory limits cannot be enforced for process tasks. Returns `None` if
@@ -424,6 +446,14 @@ impl ContainerizerInner {
     pub(crate) async fn emit(&self, event: ContainerEvent) {
         // The receiver is dropped only when the agent shuts down.
         let _ = self.events.send(event).await;
+    }
+
+    /// Returns whether a container's engine is down, or has been since shortly before `start`.
+    pub(crate) async fn had_engine_outage(&self, spec: &ContainerSpec, start: Instant) -> bool {
+        match (spec.kind, &self.docker) {
+            (ContainerizerKind::Docker, Some(engine)) => engine.had_outage_since(start).await,
+            _ => false,
+        }
     }
 
     /// Returns [`ContainerizerConfig::hostname`].

@@ -8,6 +8,7 @@ mod events;
 mod exec;
 mod exec_processes;
 mod gpus;
+mod images;
 mod inspect;
 mod launch;
 mod logs;
@@ -46,6 +47,7 @@ use engine::EngineClient;
 use events::EventHub;
 use gpus::GpuAllocator;
 use mapping::HostInfo;
+use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
 use tokio::task::JoinHandle;
 use volume_pins::VolumePinner;
@@ -64,7 +66,10 @@ pub(crate) struct DockerBackend {
     volume_pinner: VolumePinner,
     gpu_allocator: GpuAllocator,
     event_task: JoinHandle<()>,
+    /// The engine's data root when it last answered.
+    data_root: Mutex<Option<PathBuf>>,
     pub(crate) pull_times: pull_times::PullTimes,
+    pub(crate) images: images::PulledImages,
 }
 
 impl Drop for DockerBackend {
@@ -90,6 +95,7 @@ impl DockerBackend {
         // 0 if unknown; every burstable task then gets an `oom_score_adj` of 999.
         let memory = total_memory();
         DockerBackend {
+            images: images::PulledImages::load(client.clone(), config),
             client,
             events,
             config: config.clone(),
@@ -101,6 +107,7 @@ impl DockerBackend {
             volume_pinner: VolumePinner::new(runtime_dir, &config.socket),
             gpu_allocator: GpuAllocator::new(config.gpu_devices.clone()),
             event_task,
+            data_root: Mutex::default(),
             pull_times: pull_times::PullTimes::default(),
         }
     }
@@ -108,6 +115,25 @@ impl DockerBackend {
     /// Checks that the engine responds.
     pub async fn ping(&self) -> Result<(), EngineError> {
         self.client.ping().await
+    }
+
+    /// Returns whether the engine answers within a few seconds, and learns its data root.
+    pub async fn refresh(&self) -> bool {
+        let answers = self.client.answers().await;
+        if answers && let Ok(settings) = self.client.settings().await {
+            *self.data_root.lock() = settings.data_root;
+        }
+        answers
+    }
+
+    /// Returns whether the engine is down, or has been since shortly before `start`.
+    pub async fn had_outage_since(&self, start: std::time::Instant) -> bool {
+        self.client.had_outage_since(start).await
+    }
+
+    /// Returns the data root as of the last [`refresh`](Self::refresh).
+    pub fn data_root(&self) -> Option<PathBuf> {
+        self.data_root.lock().clone()
     }
 
     /// Updates the CPU and memory limits of a running container. The memory limit is only ever

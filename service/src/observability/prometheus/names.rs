@@ -594,6 +594,38 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         ),
     ),
     (
+        "tepui/disk_pressure",
+        metric(
+            Gauge,
+            "tepui_agent_disk_pressure",
+            "1 if the disk of the work directory or of Docker's data root is nearly full.",
+        ),
+    ),
+    (
+        "tepui/engine_down",
+        metric(
+            Gauge,
+            "tepui_agent_engine_down",
+            "1 if the agent uses a Docker engine that does not answer.",
+        ),
+    ),
+    (
+        "tepui/tasks_evicted",
+        metric(
+            Counter,
+            "tepui_agent_tasks_evicted_total",
+            "Tasks and executors that were stopped under disk pressure.",
+        ),
+    ),
+    (
+        "tepui/images_removed",
+        metric(
+            Counter,
+            "tepui_agent_images_removed_total",
+            "Unused images that the agent pulled and has removed.",
+        ),
+    ),
+    (
         "tepui/registrations_failed",
         metric(
             Counter,
