@@ -257,6 +257,7 @@ impl AgentSettings {
                 .iter()
                 .flat_map(|acls| acls.warnings(EnforcedBy::Agent)),
         );
+        warnings.extend(flags.image_gc_config.iter().filter_map(|it| it.warning()));
         let is_open =
             !flags.ip.to_canonical().is_loopback() && !auth_config.requires_auth(Realm::ReadWrite);
         if is_open {
@@ -533,6 +534,7 @@ impl AgentSettings {
                 dns: dns.clone(),
                 pulled_images_file: Some(self.work_dir.join("pulled-images.json")),
                 excluded_images: (flags.image_gc_config.iter())
+                    .filter_map(|it| it.config())
                     .flat_map(|it| it.excluded_images.clone())
                     .collect(),
                 ..Default::default()

@@ -7,7 +7,7 @@ use crate::{
         ContainerizerSelection, EnvironmentVariables, MasterList, NumberRanges,
         ReconfigurationPolicy, RecoverMode,
     },
-    image_gc_config::ImageGcConfig,
+    image_gc_config::ImageGcFlag,
     isolation_flags::{CapabilitiesFlag, DefaultContainer, GpuDevices},
     shell::estimator::ResourceEstimator,
 };
@@ -156,7 +156,7 @@ flags! {
         pub idle_timeout: Option<Duration>,
         /// When to remove unused images that the agent pulled, as a JSON ImageGcConfig. Without it,
         /// they are removed only when the disk is nearly full.
-        pub image_gc_config: Option<ImageGcConfig>,
+        pub image_gc_config: Option<ImageGcFlag>,
         /// IP address to listen on; 0.0.0.0 for all interfaces.
         pub ip: IpAddr = "127.0.0.1",
         /// Shell command that prints the IP address to listen on. Runs once at startup, and cannot

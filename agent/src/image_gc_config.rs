@@ -23,9 +23,32 @@ pub(crate) struct ImageGcConfig {
     pub(crate) excluded_images: Vec<String>,
 }
 
-impl FlagValue for ImageGcConfig {
+/// The flag's value, or what is wrong with it. Releases before 0.2.0 accept any value, so an invalid
+/// one only causes a warning.
+#[derive(Debug, Clone)]
+pub(crate) struct ImageGcFlag(Result<ImageGcConfig, String>);
+
+impl FlagValue for ImageGcFlag {
     const KIND: ValueKind = ValueKind::Json;
 
+    fn parse(text: &str) -> Result<ImageGcFlag, FlagValueError> {
+        let config = ImageGcConfig::parse(text);
+        Ok(ImageGcFlag(config.map_err(|error| error.to_string())))
+    }
+}
+
+impl ImageGcFlag {
+    pub(crate) fn config(&self) -> Option<&ImageGcConfig> {
+        self.0.as_ref().ok()
+    }
+
+    pub(crate) fn warning(&self) -> Option<String> {
+        let error = self.0.as_ref().err()?;
+        Some(format!("--image_gc_config is ignored: {error}"))
+    }
+}
+
+impl ImageGcConfig {
     fn parse(text: &str) -> Result<ImageGcConfig, FlagValueError> {
         let expected = "expected ImageGcConfig as JSON, such as {\"image_disk_headroom\": 0.1}";
         let file = JsonFile::parse(text).map_err(|error| format!("{expected}: {error}"))?;
@@ -90,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_name_the_key() {
+    fn invalid_value_is_a_warning_that_names_the_key() {
         for (key, value) in [
             ("image_disk_headroom", "40"),
             ("image_disk_watch_interval", "\"1mins\""),
@@ -98,8 +121,9 @@ mod tests {
             ("excluded_images", "[\"base:1\"]"),
             ("exclude_images", "[]"),
         ] {
-            let error = ImageGcConfig::parse(&format!("{{\"{key}\": {value}}}")).unwrap_err();
-            assert!(error.to_string().contains(&format!("{key}: ")), "{error}");
+            let flag = ImageGcFlag::parse(&format!("{{\"{key}\": {value}}}")).unwrap();
+            let warning = flag.warning().unwrap();
+            assert!(warning.contains(&format!("{key}: ")), "{warning}");
         }
         assert!(ImageGcConfig::parse("{}").is_err());
     }

@@ -383,7 +383,7 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
         collector: collector.clone(),
         counters: counters.clone(),
         work_dir: settings.work_dir.clone(),
-        image_gc: settings.flags.image_gc_config.clone(),
+        image_gc: (settings.flags.image_gc_config.as_ref()).and_then(|it| it.config().cloned()),
     };
     let app = Arc::new(ApiContext::new(
         settings,
