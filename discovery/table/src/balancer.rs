@@ -70,7 +70,7 @@ pub struct Ack {
     pub pending: BTreeSet<Arc<str>>,
 }
 
-/// Tells a scheduler which of its draining tasks it may stop.
+/// Tells a scheduler which of its draining tasks it may stop, and which agents have failed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DrainStatus {
@@ -79,4 +79,23 @@ pub struct DrainStatus {
     pub balanced: Option<Vec<String>>,
     /// The IDs of the draining tasks that all their balancers have released.
     pub drained: Vec<Arc<str>>,
+    /// The health of the agents, or `None` if it is unchanged. The first message of a stream has it,
+    /// unless the master is of an earlier release.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub agents: Option<AgentHealth>,
+}
+
+/// What the leading master knows about failed agents before it marks them unreachable.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AgentHealth {
+    /// The IDs of the admitted agents whose hosts are down: the agent is silent, and its tasks do
+    /// not answer probes either.
+    pub down: Vec<String>,
+    /// The IDs of the admitted agents that have been silent for longer than the ping timeout,
+    /// counted across elections.
+    pub timed_out: Vec<String>,
+    /// Whether so many agents are silent or recently unreachable that the network is the likely
+    /// cause.
+    pub is_partition_suspected: bool,
 }

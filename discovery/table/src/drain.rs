@@ -137,6 +137,7 @@ impl DrainState {
         (!has_same_services || !has_same_tasks).then(|| DrainStatus {
             balanced: (!has_same_services).then(|| self.balanced_of(framework).cloned().collect()),
             drained: self.drained_of(framework).cloned().collect(),
+            agents: None,
         })
     }
 }

@@ -73,6 +73,7 @@ async fn follow_term(handle: &Handle, api: &Api) {
                         DrainStatus {
                             balanced,
                             drained: Vec::new(),
+                            agents: None,
                         },
                     )
                     .await;
