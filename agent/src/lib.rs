@@ -365,6 +365,8 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
         work_dir: settings.work_dir.clone(),
     };
     tasks.push(tokio::spawn(usage_reporter.run()).abort_handle());
+    let reports = shell::condition_reports::run(links.clone(), conditions.clone());
+    tasks.push(tokio::spawn(reports).abort_handle());
     let app = Arc::new(ApiContext::new(
         settings,
         identity,

@@ -248,6 +248,8 @@ pub(crate) struct AgentEntry {
     pub(crate) total: Arc<Resources>,
     pub(crate) total_summary: Arc<ResourceSummary>,
     pub(crate) unavailability: Option<Box<wire::Unavailability>>,
+    /// The fault that makes the agent inactive, for explanations.
+    pub(crate) condition: Option<&'static str>,
 }
 
 impl AgentEntry {

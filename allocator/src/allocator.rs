@@ -428,6 +428,7 @@ impl Allocator {
             last_trimmed_round: 0,
             last_shared_round: 0,
             claim: None,
+            condition: None,
             spec: Box::new(spec),
         };
         let mut agent = agent;
@@ -516,6 +517,13 @@ impl Allocator {
     /// Stops offers of the agent's resources. Its filters are kept.
     pub fn deactivate_agent(&mut self, id: &AgentId) {
         self.set_active(id, false);
+    }
+
+    /// Sets the fault that explanations give as the reason while the agent is inactive.
+    pub fn set_agent_condition(&mut self, id: &AgentId, description: Option<&'static str>) {
+        if let Some(agent) = self.find_agent(id) {
+            self.agent_mut(agent).condition = description;
+        }
     }
 
     /// Offers the agent only to `framework` in `role` until the deadline, as long as the framework

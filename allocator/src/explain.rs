@@ -25,6 +25,8 @@ pub enum AllocationReason {
     OfferedNextCycle,
     /// The agent is deactivated, draining or disconnected.
     AgentInactive,
+    /// The agent is inactive because of the fault that this text describes.
+    AgentCondition(&'static str),
     /// The agent's host is not on the whitelist.
     NotWhitelisted,
     /// The agent is claimed for another framework, for which tasks on it were preempted.
@@ -106,7 +108,9 @@ impl AllocationReason {
         match self {
             AllocationReason::Offered => "GETS",
             AllocationReason::OfferedNextCycle => "GETS_NEXT",
-            AllocationReason::AgentInactive => "AGENT_INACTIVE",
+            AllocationReason::AgentInactive | AllocationReason::AgentCondition(_) => {
+                "AGENT_INACTIVE"
+            }
             AllocationReason::NotWhitelisted => "NOT_WHITELISTED",
             AllocationReason::Claimed { .. } => "CLAIMED",
             AllocationReason::AgentLacksCapability(_) => "AGENT_NOT_CAPABLE",
@@ -152,6 +156,7 @@ impl std::fmt::Display for AllocationReason {
             AllocationReason::AgentInactive => {
                 f.write_str("the agent is deactivated, draining or disconnected")
             }
+            AllocationReason::AgentCondition(it) => f.write_str(it),
             AllocationReason::NotWhitelisted => {
                 f.write_str("the agent's host is not on the whitelist")
             }
@@ -459,7 +464,8 @@ impl Allocator {
     ) -> AllocationReason {
         let agent = self.agent(ordinal);
         if !agent.active {
-            return AllocationReason::AgentInactive;
+            let condition = agent.condition.map(AllocationReason::AgentCondition);
+            return condition.unwrap_or(AllocationReason::AgentInactive);
         }
         if !agent.whitelisted {
             return AllocationReason::NotWhitelisted;

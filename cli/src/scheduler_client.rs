@@ -392,7 +392,7 @@ pub(crate) fn describe_decline_reason(reason: &str) -> &str {
         "UnfulfilledRole" => "resources are reserved for other roles",
         "UnfulfilledConstraint" => "placement constraint not satisfied",
         "NoCorrespondingReservationFound" => "persistent volumes are on another agent",
-        "AgentMaintenance" => "host is in or scheduled for maintenance",
+        "AgentMaintenance" => "host is in or scheduled for maintenance, or its Docker is down",
         "InsufficientCpus" => "insufficient CPU",
         "InsufficientMemory" => "insufficient memory",
         "InsufficientDisk" => "insufficient disk",

@@ -121,6 +121,71 @@ tests:
             exp_annotations:
               summary: '3 agents are unreachable'
               description: 'The state of their tasks is unknown. Run `tepui agents` to list the agents.'
+  - name: agents silent
+    interval: 1m
+    input_series:
+      - { series: 'tepui_master_agents_silent{instance="a"}', values: '0 0 1x5' }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: TepuiAgentSilent, exp_alerts: [] }
+      - eval_time: 4m
+        alertname: TepuiAgentSilent
+        exp_alerts:
+          - exp_labels: { severity: 'warning', instance: 'a' }
+            exp_annotations:
+              summary: '1 agents do not answer pings'
+              description: 'They get no new tasks. Run `tepui agents --where conditions=silent` to list them.'
+  - name: agents host down
+    interval: 1m
+    input_series:
+      - { series: 'tepui_master_agents_host_down{instance="a"}', values: '0 0 1x5' }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: TepuiAgentHostDown, exp_alerts: [] }
+      - eval_time: 4m
+        alertname: TepuiAgentHostDown
+        exp_alerts:
+          - exp_labels: { severity: 'warning', instance: 'a' }
+            exp_annotations:
+              summary: 'The hosts of 1 agents are down'
+              description: 'Their endpoints are withdrawn. Run `tepui agents --where conditions=host_down` to list them.'
+  - name: agents disk pressure
+    interval: 1m
+    input_series:
+      - { series: 'tepui_master_agents_disk_pressure{instance="a"}', values: '0 0 1x5' }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: TepuiAgentDiskPressure, exp_alerts: [] }
+      - eval_time: 4m
+        alertname: TepuiAgentDiskPressure
+        exp_alerts:
+          - exp_labels: { severity: 'warning', instance: 'a' }
+            exp_annotations:
+              summary: '1 agents are under disk pressure'
+              description: 'They get no new tasks until disk space is freed. Run `tepui agents --where conditions=disk_pressure` to list them.'
+  - name: agents engine down
+    interval: 1m
+    input_series:
+      - { series: 'tepui_master_agents_engine_down{instance="a"}', values: '0 0 1x5' }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: TepuiAgentEngineDown, exp_alerts: [] }
+      - eval_time: 4m
+        alertname: TepuiAgentEngineDown
+        exp_alerts:
+          - exp_labels: { severity: 'warning', instance: 'a' }
+            exp_annotations:
+              summary: 'Docker is down on 1 agents'
+              description: 'They start only process tasks. Run `tepui agents --where conditions=engine_down` to list them.'
+  - name: partition suspected
+    interval: 1m
+    input_series:
+      - { series: 'tepui_master_partition_suspected{instance="a"}', values: '0 0 1x5' }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: TepuiPartitionSuspected, exp_alerts: [] }
+      - eval_time: 4m
+        alertname: TepuiPartitionSuspected
+        exp_alerts:
+          - exp_labels: { severity: 'critical', instance: 'a' }
+            exp_annotations:
+              summary: 'Most agents are silent or unreachable'
+              description: 'Their tasks are replaced slowly. See "Suspected partitions" in docs/operate/agent-health.md.'
   - name: agent removal is paused
     interval: 1m
     input_series:

@@ -60,6 +60,41 @@ groups:
         annotations:
           summary: "{{ $value }} agents are unreachable"
           description: The state of their tasks is unknown. Run `tepui agents` to list the agents.
+      - alert: TepuiAgentSilent
+        expr: tepui_master_agents_silent > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} agents do not answer pings"
+          description: They get no new tasks. Run `tepui agents --where conditions=silent` to list them.
+      - alert: TepuiAgentHostDown
+        expr: tepui_master_agents_host_down > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The hosts of {{ $value }} agents are down"
+          description: Their endpoints are withdrawn. Run `tepui agents --where conditions=host_down` to list them.
+      - alert: TepuiAgentDiskPressure
+        expr: tepui_master_agents_disk_pressure > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} agents are under disk pressure"
+          description: They get no new tasks until disk space is freed. Run `tepui agents --where conditions=disk_pressure` to list them.
+      - alert: TepuiAgentEngineDown
+        expr: tepui_master_agents_engine_down > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Docker is down on {{ $value }} agents"
+          description: They start only process tasks. Run `tepui agents --where conditions=engine_down` to list them.
+      - alert: TepuiPartitionSuspected
+        expr: tepui_master_partition_suspected == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Most agents are silent or unreachable"
+          description: Their tasks are replaced slowly. See "Suspected partitions" in docs/operate/agent-health.md.
       - alert: TepuiAgentRemovalPaused
         expr: tepui_master_agent_removal_paused == 1
         for: 1m

@@ -241,6 +241,7 @@ async fn start_with_settings(mut settings: MasterSettings) -> Result<MasterHandl
         tables_cache: Arc::default(),
         series: Arc::default(),
         agent_relay: Arc::default(),
+        agent_monitor: Default::default(),
         endpoints: Default::default(),
         history: Arc::default(),
         sessions: Arc::new(SchedulerSessions::new(unsubscribed_producer)),
@@ -301,6 +302,7 @@ async fn start_with_settings(mut settings: MasterSettings) -> Result<MasterHandl
         });
     }
     tokio::spawn(usage::run_series_sampler(app.clone()));
+    tokio::spawn(api::agent_monitor::run(app.clone()));
     tokio::spawn(set_initial_weights(app.clone()));
     tokio::spawn(watch_acls(app.clone()));
     tokio::spawn(app.settings.reloader.clone().run(stop.clone()));

@@ -127,6 +127,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-framework-runtime",
         &[
+            "tepui-discovery",
+            "tepui-endpoints",
             "tepui-framework-machine",
             "tepui-operator-api",
             "tepui-scheduler-api",

@@ -1,5 +1,6 @@
 //! The integration tests of this crate, linked as one program.
 
+mod agent_conditions;
 mod agent_proxy;
 mod authorization;
 mod autoscaler;

@@ -603,11 +603,11 @@ fn corrupt_store_is_refetched_and_corrupt_log_is_fatal() -> Result<()> {
 }
 
 /// A small tmpfs mount, unmounted on drop.
-struct SmallDisk(std::path::PathBuf);
+pub(crate) struct SmallDisk(std::path::PathBuf);
 
 impl SmallDisk {
     /// Mounts an 8 MiB tmpfs at `path`.
-    fn mount(path: &std::path::Path) -> Result<SmallDisk> {
+    pub(crate) fn mount(path: &std::path::Path) -> Result<SmallDisk> {
         ensure!(
             rustix::process::geteuid().is_root(),
             "this test mounts a tmpfs: run it as root"

@@ -30,8 +30,11 @@ const resource = (name: 'cpus' | 'mem' | 'disk', title: string): Choice<Agent> =
   ),
 });
 
+/** Returns the most specific condition of an agent, or else its state. */
+const agentState = ({ state, conditions = [] }: Agent): string => (conditions.includes('host_down') ? 'host_down' : (conditions[0] ?? state));
+
 export const agentColumns: Choice<Agent>[] = [
-  { name: 'state', title: 'State', width: 120, sort: 'state', line: 1, show: (it) => <State of={it.state} /> },
+  { name: 'state', title: 'State', width: 120, sort: 'state', line: 1, fields: ['state', 'conditions'], show: (it) => <State of={agentState(it)} /> },
   { name: 'host', title: 'Host', sort: 'host', line: 1, isWide: true, show: (it) => <AgentLink id={it.id} host={it.host} /> },
   resource('cpus', 'CPUs'),
   resource('mem', 'Memory'),

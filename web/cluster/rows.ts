@@ -8,6 +8,7 @@ export interface Agent extends Row {
   host: string;
   state: string;
   since?: number;
+  conditions?: string[];
   drain_deadline?: number;
   tasks: number;
   cpus_total: number;

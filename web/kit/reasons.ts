@@ -4,7 +4,7 @@ const REASONS: Record<string, string> = {
   UnfulfilledRole: 'resources reserved for another role',
   UnfulfilledConstraint: 'constraint not satisfied',
   NoCorrespondingReservationFound: 'no matching reservation or volume',
-  AgentMaintenance: 'maintenance scheduled or in progress',
+  AgentMaintenance: 'maintenance scheduled or in progress, or Docker down',
   InsufficientCpus: 'insufficient CPU',
   InsufficientMemory: 'insufficient memory',
   InsufficientDisk: 'insufficient disk',

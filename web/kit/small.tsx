@@ -11,9 +11,9 @@ const MARKS: Record<Mark, string[]> = {
   running: ['running', 'active', 'leader', 'voter', 'connected', 'up', 'true', 'healthy', 'detached'],
   changing: [
     ...['staging', 'starting', 'killing', 'unreachable', 'disconnected', 'recovering', 'deactivated'],
-    ...['draining', 'drained', 'inactive', 'learner', 'warning', 'false'],
+    ...['draining', 'drained', 'inactive', 'silent', 'learner', 'warning', 'false'],
   ],
-  failed: ['failed', 'lost', 'error', 'gone', 'gone_by_operator', 'dropped', 'down', 'unhealthy'],
+  failed: ['failed', 'lost', 'error', 'gone', 'gone_by_operator', 'dropped', 'down', 'unhealthy', 'host_down', 'disk_pressure', 'engine_down'],
   ended: ['finished', 'killed', 'completed', 'info'],
 };
 

@@ -6,7 +6,8 @@
 //! invitation.
 
 use crate::shell::{
-    counters::AgentCounters, machine_thread::MachineInbox, reverse_proxy::ReverseProxy,
+    condition_reports::build_report, conditions::HostConditions, counters::AgentCounters,
+    machine_thread::MachineInbox, reverse_proxy::ReverseProxy,
 };
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream::BoxStream};
 use parking_lot::{Mutex, MutexGuard};
@@ -81,6 +82,15 @@ struct ActiveLink {
     control: Arc<LinkControl>,
 }
 
+impl ActiveLink {
+    /// Queues a report, or closes the link, so that the next one carries it.
+    fn send_report(&self, report: AgentMessage) {
+        if self.frames.try_send(report).is_err() {
+            self.control.close(Duration::ZERO);
+        }
+    }
+}
+
 /// Signals a link's task to close the link.
 #[derive(Default)]
 struct LinkControl {
@@ -112,6 +122,10 @@ struct LinkTable {
     hinted: VecDeque<String>,
     /// Maps each connected master's advertised address to the address that its link dialed.
     linked: BTreeMap<String, String>,
+    /// The conditions that were reported last, which every new leader is told.
+    conditions: HostConditions,
+    /// The ID under which the agent last registered.
+    agent_id: String,
     stopped: bool,
 }
 
@@ -381,6 +395,15 @@ impl MasterLinks {
         }
     }
 
+    /// Reports the host's conditions to the current leader and to all later ones.
+    pub(crate) fn report_conditions(&self, conditions: HostConditions) {
+        let mut state = self.lock();
+        state.conditions = conditions;
+        for active in state.active.values() {
+            active.send_report(build_report(conditions, &state.agent_id));
+        }
+    }
+
     /// Closes a link, and reconnects to its master after `retry_delay`.
     pub(crate) fn close(&self, link: LinkId, retry_delay: Duration) {
         if let Some(active) = self.lock().active.get(&link) {
@@ -472,6 +495,10 @@ impl LeaderSession {
                 frames: connection.frames.clone(),
                 control: connection.control.clone(),
             };
+            // Before the registration, so that the leader never offers a faulty host.
+            if state.conditions != HostConditions::default() {
+                active.send_report(build_report(state.conditions, &state.agent_id));
+            }
             state.active.insert(link, active);
             link
         };
@@ -582,10 +609,12 @@ async fn maintain_link(links: Arc<MasterLinks>, address: String, wake: Arc<Notif
     }
 }
 
-/// Returns the payload size of an executor message, or 0 for other frames.
+/// Returns the payload size of an executor's message, or 0 for other frames and condition reports.
 fn executor_message_len(frame: &AgentMessage) -> usize {
     match &frame.kind {
-        Some(agent_message::Kind::ExecutorMessage(it)) => it.data.len(),
+        Some(agent_message::Kind::ExecutorMessage(it)) if !it.framework_id.is_empty() => {
+            it.data.len()
+        }
         _ => 0,
     }
 }
@@ -722,6 +751,7 @@ async fn receive_messages(
             Some(master_message::Kind::Registered(it)) => {
                 tracing::info!(master, agent_id = it.agent_id, "registered");
                 is_registering = false;
+                links.lock().agent_id.clone_from(&it.agent_id);
                 links
                     .registered_master
                     .send_replace(Some(master.to_owned()));

@@ -3,6 +3,7 @@
 //! The HTTP handlers in `api` depend on this module, never the reverse.
 
 pub(crate) mod clock;
+pub(crate) mod condition_reports;
 pub(crate) mod conditions;
 pub(crate) mod container_spec;
 pub(crate) mod containers;

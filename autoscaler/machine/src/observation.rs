@@ -30,6 +30,8 @@ pub struct Agent {
     pub fields: AgentFields,
     /// The state.
     pub state: AgentState,
+    /// Whether it has a condition, such as silence or disk pressure. It then counts as no capacity.
+    pub has_condition: bool,
     /// All resources.
     pub total: Amounts,
     /// The resources that tasks and executors hold. Offered resources are not included.

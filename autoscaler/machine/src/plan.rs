@@ -351,6 +351,7 @@ fn classify(
     match (node.map(Node::phase), snapshot.agent(agent).state) {
         (_, Unreachable | Gone) | (Some(NodePhase::Removing), _) => None,
         (Some(NodePhase::Draining), _) => Some(BinKind::Draining),
+        _ if snapshot.agent(agent).has_condition => None,
         (_, Disconnected) => Some(BinKind::Returning),
         (None, Active) => Some(BinKind::Unmanaged),
         (_, Active) if snapshot.runs_more_than(agent, &[DrainOutcome::Daemon]) => {

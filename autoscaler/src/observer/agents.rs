@@ -21,9 +21,6 @@ use tepui_model::{
 };
 use tepui_operator_api::Api;
 
-const COLUMNS: &str = "id,host,state,attributes,region,zone,cpus_total,mem_total,disk_total,\
-                       gpus_total,cpus_used,mem_used,disk_used,gpus_used,disk_reserved";
-
 #[derive(Deserialize)]
 struct Page {
     rows: Vec<ListedAgent>,
@@ -36,6 +33,7 @@ struct ListedAgent {
     id: String,
     host: String,
     state: String,
+    conditions: Vec<String>,
     attributes: BTreeMap<String, String>,
     region: Option<Arc<str>>,
     zone: Option<Arc<str>>,
@@ -55,7 +53,8 @@ impl ListedAgent {
 pub(super) async fn read_agents(api: &Api) -> Result<Vec<Agent>> {
     let (mut listed, mut cursor) = (Vec::new(), None::<String>);
     loop {
-        let mut query = vec![("sort", "id"), ("limit", "1000"), ("columns", COLUMNS)];
+        // All columns, because a master of an earlier release rejects a request for `conditions`.
+        let mut query = vec![("sort", "id"), ("limit", "1000")];
         query.extend(cursor.as_deref().map(|it| ("after", it)));
         let page: Page = get(api, "/tepui/v1/list/agents", &query).await?;
         listed.extend(page.rows);
@@ -82,10 +81,12 @@ fn merge(listed: Vec<ListedAgent>, current: GetAgents) -> Result<Vec<Agent>> {
     }
     for info in &current.recovered_agents {
         let total = Resources::from_wire(&info.resources)?;
+        let row = take_row(info);
         agents.push(Agent {
             state: AgentState::Disconnected,
+            has_condition: !row.conditions.is_empty(),
             total: sum(&total.filter(is_plain)),
-            allocated: take_row(info).amounts("used"),
+            allocated: row.amounts("used"),
             free: capacity(&total),
             ..identity(info)
         });
@@ -109,6 +110,7 @@ fn registered_agent(agent: &get_agents::Agent, row: &ListedAgent) -> Result<Agen
     );
     let state = match agent.drain_info.as_ref().map(|it| it.state()) {
         _ if !agent.active && !was_connected => AgentState::Disconnected,
+        _ if row.conditions.iter().any(|it| it == "silent") => AgentState::Disconnected,
         Some(DrainState::Drained) => AgentState::Drained,
         Some(_) => AgentState::Draining,
         None if agent.deactivated() => AgentState::Deactivated,
@@ -131,6 +133,7 @@ fn registered_agent(agent: &get_agents::Agent, row: &ListedAgent) -> Result<Agen
     let is_claimed = |it: &Resource| it.is_persistent_volume() || it.is_dynamically_reserved();
     Ok(Agent {
         state,
+        has_condition: !row.conditions.is_empty(),
         total: sum(&total.filter(is_plain)),
         allocated: sum(&allocated) + hidden_use,
         free,
@@ -149,6 +152,7 @@ fn absent_agent(row: ListedAgent) -> Agent {
     let total = row.amounts("total");
     Agent {
         state,
+        has_condition: !row.conditions.is_empty(),
         total,
         allocated: row.amounts("used"),
         free: Capacity {
@@ -256,6 +260,18 @@ mod tests {
         let unreachable = json!({"state": "unreachable", "disk_reserved": 10});
         assert!(merged(unreachable, None).has_reservations);
         assert_eq!(hidden.allocated, Amounts::new(1.0, 0.0, 0.0, 0.0));
+    }
+
+    #[test]
+    fn conditions_are_read() {
+        let mut agent = registered(&resources("cpus:1"), "");
+        agent.active = false;
+        let row = json!({"state": "inactive", "conditions": ["silent"]});
+        let agent = merged(row, Some(agent));
+        assert_eq!(
+            (agent.state, agent.has_condition),
+            (AgentState::Disconnected, true)
+        );
     }
 
     #[test]

@@ -144,7 +144,11 @@ pub(crate) static AGENTS: ListSpec = ListSpec {
     columns: &[
         column!("AGENT", "id"),
         column!("ADDRESS", "address"),
-        column!("STATE", ["state", "drain_deadline"], format_agent_state),
+        column!(
+            "STATE",
+            ["state", "drain_deadline", "conditions"],
+            format_agent_state
+        ),
         column!("AGE", "registered"),
         column!("CPUS USED", ["cpus_used", "cpus_total"], |it| format_usage(
             it, "cpus"
@@ -284,12 +288,16 @@ fn format_scalar(value: &Value) -> String {
     }
 }
 
-/// Formats an agent's state, with the deadline of a graceful drain.
+/// Formats an agent's state, with the deadline of a graceful drain and its conditions.
 fn format_agent_state(row: &Value) -> String {
     let state = format_field(row, "state");
-    match format_field(row, "drain_deadline").as_str() {
+    let state = match format_field(row, "drain_deadline").as_str() {
         "" => state,
         deadline => format!("{state} until {deadline}"),
+    };
+    match format_field(row, "conditions").as_str() {
+        "" => state,
+        conditions => format!("{state} ({conditions})"),
     }
 }
 

@@ -67,6 +67,8 @@ impl ListOptions {
             _ if self.quiet => list.id_field.to_owned(),
             Some(requested) => requested.clone(),
             None if json => String::new(),
+            // A master of an earlier release rejects a request for `conditions`.
+            None if list.path == columns::AGENTS.path => String::new(),
             None => list.required_fields(),
         };
         ListQuery {

@@ -136,8 +136,15 @@ impl DrainState {
             before.is_some_and(|it| it.drained_of(framework).eq(self.drained_of(framework)));
         (!has_same_services || !has_same_tasks).then(|| DrainStatus {
             balanced: (!has_same_services).then(|| self.balanced_of(framework).cloned().collect()),
-            drained: self.drained_of(framework).cloned().collect(),
-            agents: None,
+            ..self.unchanged_status(framework)
         })
+    }
+
+    /// Returns a status with only what every message has: the framework's drained tasks.
+    pub fn unchanged_status(&self, framework: &str) -> DrainStatus {
+        DrainStatus {
+            drained: self.drained_of(framework).cloned().collect(),
+            ..DrainStatus::default()
+        }
     }
 }

@@ -1,22 +1,26 @@
-//! Finds dead hosts long before the master declares their agents unreachable.
+//! Finds silent agents and dead hosts long before the master declares them unreachable.
 //!
 //! A silent agent proves little: its process may be restarting, or looking for a new leader, while
 //! its tasks serve. So the master connects to the tasks of an agent that does not answer pings, and
 //! the host is down only if they do not respond either.
+//!
+//! Time is counted in rounds, so a master that stalls does not find its agents silent.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
-use tepui_model::{id::AgentId, time::Instant};
+use tepui_model::id::AgentId;
 
-/// The interval of pings, and of [`HostMonitor::due_probes`].
-pub const PING_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval of [`HostMonitor::next_round`].
+pub const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// The time allowed for a connection.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
-/// How long an agent must be silent before its host is probed.
-const SILENCE_BEFORE_PROBE: Duration = Duration::from_secs(3);
-/// A host is down after this many failed probes in a row: at most 3 + 1 + 2 x 2 seconds after its
+/// The agents of a larger cluster take turns, which bounds the cost of pings.
+const PINGS_PER_ROUND: usize = 3000;
+/// An agent is silent once a ping has been unanswered for this many rounds.
+const SILENT_ROUNDS: usize = 3;
+/// A host has failed after this many failed probes in a row: at most 1 + 3 + 2 x 2 seconds after its
 /// last answer.
 const FAILED_PROBES: u32 = 2;
 
@@ -31,79 +35,127 @@ pub enum Connection {
     Silent,
 }
 
-/// Returns whether a host's tasks still serve, from connections to some of them and to its agent.
-/// If no task answers at all, the master may have no route to them, and the agent's port decides.
-pub fn is_serving(tasks: &[Connection], agent: Connection) -> bool {
-    tasks.contains(&Connection::Accepted)
-        || !tasks.contains(&Connection::Refused) && agent != Connection::Silent
+/// What a probe has found out about a silent agent's host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HostState {
+    /// Its tasks serve, or nothing says that they do not.
+    Serving,
+    /// It is up, but its tasks refuse connections. They may never have listened.
+    Refusing,
+    /// It does not answer, or tasks that did listen have ended.
+    Down,
 }
 
-#[derive(Debug)]
+impl HostState {
+    /// Judges the connections to some tasks, each with whether the task is known to listen, and the
+    /// one to the agent. If no task answers at all, the master may have no route to them, and the
+    /// agent's port decides.
+    pub fn from_probe(tasks: &[(Connection, bool)], agent: Connection) -> HostState {
+        let has = |wanted| tasks.iter().any(|(it, _)| *it == wanted);
+        match agent {
+            _ if has(Connection::Accepted) => HostState::Serving,
+            _ if tasks.contains(&(Connection::Refused, true)) => HostState::Down,
+            _ if has(Connection::Refused) => HostState::Refusing,
+            Connection::Silent => HostState::Down,
+            Connection::Accepted | Connection::Refused => HostState::Serving,
+        }
+    }
+}
+
+#[derive(Debug, Default)]
 struct Host {
-    last_heard: Instant,
+    /// The rounds since the oldest unanswered ping, if there is one.
+    unanswered: Option<usize>,
     is_probing: bool,
+    /// The latest probes in a row that found the host not serving, and that found it down.
     failed_probes: u32,
+    down_probes: u32,
 }
 
-/// Decides which hosts to probe, and which are down.
+impl Host {
+    fn is_silent_for(&self, rounds: usize) -> bool {
+        self.unanswered >= Some(SILENT_ROUNDS + rounds)
+    }
+}
+
+/// The work of one round.
+#[derive(Debug, Default)]
+pub struct Round {
+    /// The agents to ping.
+    pub pings: Vec<AgentId>,
+    /// The agents whose hosts to probe.
+    pub probes: Vec<AgentId>,
+}
+
+/// Decides which agents to ping, which hosts to probe, and which of them have failed.
 #[derive(Debug, Default)]
 pub struct HostMonitor {
     hosts: BTreeMap<AgentId, Host>,
-    down: BTreeSet<AgentId>,
+    round: usize,
 }
 
 impl HostMonitor {
-    /// Takes all registered agents, each with the time of its last pong. Returns those whose hosts
-    /// must be probed now. An agent that has never answered is counted from when it was first seen.
-    pub fn due_probes<'a>(
-        &mut self,
-        now: Instant,
-        agents: impl Iterator<Item = (&'a AgentId, Option<Instant>)>,
-    ) -> Vec<AgentId> {
-        let (mut known, mut due) = (std::mem::take(&mut self.hosts), Vec::new());
-        for (id, last_pong) in agents {
-            let mut host = known.remove(id).unwrap_or(Host {
-                last_heard: now,
-                is_probing: false,
-                failed_probes: 0,
-            });
-            host.last_heard = host.last_heard.max(last_pong.unwrap_or(host.last_heard));
-            if now.saturating_since(host.last_heard) < SILENCE_BEFORE_PROBE {
-                (host.failed_probes, host.is_probing) = (0, false);
-            } else if !std::mem::replace(&mut host.is_probing, true) {
-                due.push(id.clone());
-            }
-            self.hosts.insert(id.clone(), host);
+    /// Records a sign of life from an agent, and monitors it from now on. An agent that was admitted
+    /// under an earlier leader is added in the same way.
+    pub fn record_heard(&mut self, agent: &AgentId) {
+        match self.hosts.get_mut(agent) {
+            Some(host) => *host = Host::default(),
+            None => drop(self.hosts.insert(agent.clone(), Host::default())),
         }
-        let hosts = &self.hosts;
-        self.down.retain(|it| {
-            hosts
-                .get(it)
-                .is_some_and(|it| it.failed_probes >= FAILED_PROBES)
-        });
-        due
+    }
+
+    /// Stops monitoring the silent agents that are no longer admitted.
+    pub fn retain_admitted(&mut self, is_admitted: impl Fn(&AgentId) -> bool) {
+        self.hosts
+            .retain(|id, host| !host.is_silent_for(0) || is_admitted(id));
+    }
+
+    /// Returns the number of rounds in which every agent is pinged once.
+    fn ping_period(&self) -> usize {
+        self.hosts.len().div_ceil(PINGS_PER_ROUND)
+    }
+
+    /// Starts the next round.
+    pub fn next_round(&mut self) -> Round {
+        let (period, mut round) = (self.ping_period(), Round::default());
+        self.round += 1;
+        for (index, (id, host)) in self.hosts.iter_mut().enumerate() {
+            let is_turn = (self.round + index).is_multiple_of(period);
+            host.unanswered = host.unanswered.map(|it| it + 1).or(is_turn.then_some(0));
+            if is_turn {
+                round.pings.push(id.clone());
+            }
+            if host.is_silent_for(0) && !std::mem::replace(&mut host.is_probing, true) {
+                round.probes.push(id.clone());
+            }
+        }
+        round
     }
 
     /// Records the result of a probe. It is ignored if the agent has answered in the meantime.
-    pub fn record_probe(&mut self, agent: &AgentId, is_serving: bool) {
+    pub fn record_probe(&mut self, agent: &AgentId, state: HostState) {
         let Some(host) = self.hosts.get_mut(agent).filter(|it| it.is_probing) else {
             return;
         };
+        let count = |before: u32, goes_on| if goes_on { before.saturating_add(1) } else { 0 };
         host.is_probing = false;
-        host.failed_probes = if is_serving {
-            0
-        } else {
-            host.failed_probes.saturating_add(1)
-        };
-        match host.failed_probes >= FAILED_PROBES {
-            true => self.down.insert(agent.clone()),
-            false => self.down.remove(agent),
-        };
+        host.failed_probes = count(host.failed_probes, state != HostState::Serving);
+        host.down_probes = count(host.down_probes, state == HostState::Down);
     }
 
-    /// Returns the agents whose hosts are down.
-    pub fn down(&self) -> &BTreeSet<AgentId> {
-        &self.down
+    /// Returns the silent agents, each with whether its host is down. No host is down before all
+    /// agents that fell silent with it have been pinged and found silent too.
+    pub fn silent(&self) -> BTreeMap<AgentId, bool> {
+        let period = self.ping_period();
+        let is_down = |it: &Host| it.down_probes >= FAILED_PROBES && it.is_silent_for(period);
+        let silent = self.hosts.iter().filter(|(_, it)| it.is_silent_for(0));
+        silent.map(|(id, it)| (id.clone(), is_down(it))).collect()
+    }
+
+    /// Returns the agents whose endpoints must be withdrawn: their hosts are down or refusing.
+    pub fn not_serving(&self) -> BTreeSet<AgentId> {
+        let failed = (self.hosts.iter()).filter(|(_, it)| it.failed_probes >= FAILED_PROBES);
+        failed.map(|(id, _)| id.clone()).collect()
     }
 }
 
@@ -114,24 +166,56 @@ mod tests {
     #[test]
     fn host_is_down_only_if_neither_its_agent_nor_its_tasks_respond() {
         let (mut monitor, agent) = (HostMonitor::default(), AgentId::from("a"));
-        let at = |seconds| Instant::ZERO + Duration::from_secs(seconds);
         let mut history = String::new();
         for second in 0..12 {
             // The agent is silent from second 1 to 10, and its tasks from second 6.
-            let last_pong = at(if second < 10 { 0 } else { second });
-            for due in monitor.due_probes(at(second), [(&agent, Some(last_pong))].into_iter()) {
-                monitor.record_probe(&due, second < 6);
+            if second == 0 || second >= 10 {
+                monitor.record_heard(&agent);
             }
-            history.push(if monitor.down().is_empty() { '.' } else { 'D' });
+            for due in monitor.next_round().probes {
+                let state = [HostState::Serving, HostState::Down][usize::from(second >= 6)];
+                monitor.record_probe(&due, state);
+            }
+            let is_down = monitor.silent().get(&agent).copied();
+            assert_eq!(is_down == Some(true), !monitor.not_serving().is_empty());
+            history.push(is_down.map_or('.', |it| if it { 'D' } else { 's' }));
         }
-        assert_eq!(history, ".......DDD..");
+        assert_eq!(history, "...ssssDDD..");
+    }
+
+    #[test]
+    fn all_agents_of_a_large_cut_are_silent_before_any_host_is_down() {
+        let mut monitor = HostMonitor::default();
+        (0..15_000).for_each(|it| monitor.record_heard(&it.to_string().as_str().into()));
+        while !monitor.silent().values().any(|is_down| *is_down) {
+            let round = monitor.next_round();
+            assert_eq!(round.pings.len(), PINGS_PER_ROUND);
+            for due in round.probes {
+                monitor.record_probe(&due, HostState::Down);
+            }
+        }
+        assert_eq!(monitor.silent().len(), 15_000);
     }
 
     #[test]
     fn tasks_decide_unless_none_answers() {
-        assert!(is_serving(&[Refused, Accepted], Refused));
-        assert!(!is_serving(&[Refused, Silent], Accepted));
-        assert!(is_serving(&[Silent], Refused));
-        assert!(!is_serving(&[], Silent));
+        for (tasks, agent, expected) in [
+            (
+                &[(Refused, true), (Accepted, false)][..],
+                Refused,
+                HostState::Serving,
+            ),
+            (
+                &[(Refused, true), (Silent, false)],
+                Accepted,
+                HostState::Down,
+            ),
+            // The agent is restarting, and its task has a port that it does not use.
+            (&[(Refused, false)], Refused, HostState::Refusing),
+            (&[(Silent, true)], Refused, HostState::Serving),
+            (&[], Silent, HostState::Down),
+        ] {
+            assert_eq!(HostState::from_probe(tasks, agent), expected, "{tasks:?}");
+        }
     }
 }

@@ -9,6 +9,7 @@ pub mod balancer;
 mod drain;
 pub mod host_monitor;
 mod marathon_records;
+mod probe_targets;
 pub mod prometheus;
 pub mod route_list;
 mod row_tasks;
@@ -19,6 +20,7 @@ mod types;
 mod update;
 
 pub use drain::DrainState;
+pub use probe_targets::{ProbeTarget, probe_targets};
 pub use table::{Change, Table};
 pub use tracker::EndpointTracker;
 pub use types::{

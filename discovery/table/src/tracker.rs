@@ -2,8 +2,8 @@
 //! changed, so its cost does not grow with the table.
 
 use crate::{
-    Agent, DrainState, EndpointState, Framework, Masters, Protocol, Service, ServicePort, Table,
-    Task, Version,
+    Agent, DrainState, EndpointState, Framework, Masters, Service, ServicePort, Table, Task,
+    Version,
     drain::Balancers,
     marathon_records::{self, Records},
     row_tasks::RowTasks,
@@ -13,7 +13,6 @@ use crate::{
 use prost::Message;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::SocketAddr,
     sync::Arc,
 };
 use tepui_marathon_records::{
@@ -83,7 +82,7 @@ fn service_key(framework: &str, name: &str) -> Arc<str> {
 }
 
 /// Returns an agent's row. Tasks may bind only to the address that is their agent's host name.
-fn agent_row(record: &AgentRecord) -> Option<Agent> {
+pub(crate) fn agent_row(record: &AgentRecord) -> Option<Agent> {
     let host = Host::from_payload(&record.info_payload).hostname;
     let (ip, port) = record.address.rsplit_once(':')?;
     let address = host
@@ -134,31 +133,6 @@ impl EndpointTracker {
     /// Returns whether any balancer is alive.
     pub fn has_balancers(&self) -> bool {
         !self.balancers.is_empty()
-    }
-
-    /// Returns one TCP endpoint of each task on an agent that was ready when it was last heard of.
-    pub fn endpoints_to_probe(&self, agent: &AgentId) -> impl Iterator<Item = SocketAddr> {
-        let tasks = self.state.tasks_of_agent(agent);
-        let keys =
-            tasks.map(|(framework, task, _)| (framework.as_str().into(), task.as_str().into()));
-        let rows: BTreeSet<TaskKey> = keys.map(|it| self.row_key(it)).collect();
-        rows.into_iter().filter_map(|key| {
-            let (service, _) = self
-                .standings
-                .get(&key)
-                .filter(|it| it.1 != Standing::Other)?;
-            let mut endpoints = self
-                .table
-                .tasks
-                .get(&(service.clone(), key.1))?
-                .endpoints
-                .iter();
-            Some(
-                endpoints
-                    .find(|it| it.protocol == Protocol::Tcp)?
-                    .socket_address(),
-            )
-        })
     }
 
     /// Brings the table up to date. Its version advances if it has changed.

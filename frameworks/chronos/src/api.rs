@@ -26,6 +26,7 @@ use tepui_framework_runtime::{
         response::{body_size, encode_response, text_error_to_json},
         web_ui::WebUi,
     },
+    drain_status::DrainStatusFollower,
     machine::Timestamp,
     metrics::{CONTENT_TYPE, HttpMetrics},
     process::{SchedulerProgram as _, ServerContext},
@@ -60,8 +61,8 @@ struct ChronosApiState {
     shutdown: ShutdownSignal,
 }
 
-/// Builds the HTTP router, and starts the background task that updates metrics and sends
-/// notifications.
+/// Builds the HTTP router, and starts the background task that updates metrics, sends notifications
+/// and follows the agents' health.
 pub(crate) fn router(config: ChronosConfig, context: ServerContext<ChronosScheduler>) -> Router {
     let settings = config.settings(&context.url);
     let web_ui = WebUi::new(
@@ -80,8 +81,20 @@ pub(crate) fn router(config: ChronosConfig, context: ServerContext<ChronosSchedu
         shutdown: context.stop,
     });
     let (background, scheduler) = (state.clone(), state.handle().clone());
+    let agent_health = DrainStatusFollower {
+        handle: scheduler.clone(),
+        api: state.cluster.clone(),
+        framework_id: |view| view.framework_id,
+        command: |status| {
+            status.agents.map(|it| ChronosCommand::ReportAgentHealth {
+                timed_out: it.timed_out.into_iter().collect(),
+                is_partition_suspected: it.is_partition_suspected,
+            })
+        },
+    };
     tokio::spawn(async move {
         tokio::select! {
+            () = agent_health.run() => {}
             () = background.http_metrics.run_ticker() => {}
             () = config.notifier.run(scheduler, webui_url) => {}
             () = background.shutdown.stopped() => {}

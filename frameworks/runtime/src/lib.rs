@@ -27,6 +27,7 @@ mod activity_writer;
 pub mod api;
 mod clock;
 mod counters;
+pub mod drain_status;
 mod event_buffer;
 mod features;
 mod handle;

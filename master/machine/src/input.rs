@@ -7,6 +7,7 @@
 //! [`step`](crate::Machine::step).
 
 use core::time::Duration;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -84,6 +85,9 @@ pub enum MasterInput {
         /// The link's connection.
         connection: ConnectionId,
     },
+    /// All agents that do not answer the I/O shell's pings, each with whether its host is down too.
+    /// Sent every second while there are any, and once more afterwards.
+    SilentAgents(Arc<BTreeMap<AgentId, bool>>),
     /// An operator write, received through `/api/v1`, gRPC or an HTTP endpoint.
     Operator(OperatorInput),
     /// A request to the state service.

@@ -80,6 +80,7 @@ impl Machine {
         );
         assert!(
             !agent.has_connected
+                || self.silence.is_silent(agent_id)
                 || agent.connection.is_some() == record.disconnected_at_ns.is_none(),
             "{agent_id}: table entry and record disagree on the connection state"
         );

@@ -48,6 +48,8 @@ mod tasks;
 mod tick;
 mod timers;
 
+pub use agents::conditions::{AgentCondition, AgentConditions, is_condition_report};
 pub use agents::removal_limits::AgentRemovalStatus;
+pub use agents::silence::AgentHealthSummary;
 pub use config::MachineConfig;
 pub use machine::Machine;

@@ -20,7 +20,9 @@ use tepui_state::{ClusterState, TaskRecord, is_being_removed};
 
 use crate::agents::agent_gc;
 use crate::agents::agent_table::{AgentAddr, AgentFeatures, AgentTable, AgentTableEntry};
+use crate::agents::conditions::ConditionTable;
 use crate::agents::removal_limits::PendingRemovals;
+use crate::agents::silence::SilenceTable;
 use crate::config::MachineConfig;
 use crate::counters::MasterCounters;
 use crate::frameworks::framework_table::FrameworkTable;
@@ -55,6 +57,10 @@ pub struct Machine {
     /// Each framework's `FrameworkInfo`, decoded once from its record because every call needs it.
     pub(crate) framework_infos: BTreeMap<FrameworkId, Arc<FrameworkInfo>>,
     pub(crate) agents: AgentTable,
+    pub(crate) conditions: ConditionTable,
+    pub(crate) silence: SilenceTable,
+    /// See [`Machine::agent_health_version`].
+    pub(crate) health_version: u64,
     pub(crate) pending_removals: PendingRemovals,
     pub(crate) offers: OfferTable,
     pub(crate) inverse_offers: InverseOfferTable,
@@ -87,7 +93,8 @@ impl Machine {
     /// incarnation) and `BeginTerm`.
     ///
     /// No agent or framework is connected yet. Those that were connected to the previous leader get
-    /// their full timeout again, and at least `agent_reregister_timeout`.
+    /// their full timeout again, and at least `agent_reregister_timeout`. The timeouts of the others
+    /// continue.
     ///
     /// `seed` is random, supplied by the I/O shell and never replicated. `master_id` is a fresh
     /// UUID that prefixes every ID generated in this term.
@@ -146,6 +153,9 @@ impl Machine {
             frameworks: FrameworkTable::new(),
             framework_infos: BTreeMap::new(),
             agents: AgentTable::new(),
+            conditions: ConditionTable::default(),
+            silence: SilenceTable::new(),
+            health_version: 0,
             pending_removals: PendingRemovals::new(now),
             offers: OfferTable::default(),
             inverse_offers: InverseOfferTable::default(),
@@ -169,6 +179,7 @@ impl Machine {
         machine.recover_weights_and_quotas();
         machine.recover_frameworks();
         machine.recover_agents();
+        machine.recover_silences();
         machine.recover_deactivated_agents();
         machine.recover_drain_deadlines();
         machine.recover_leases();
@@ -208,6 +219,7 @@ impl Machine {
                 message,
             } => self.handle_agent_message(connection, principal, *message),
             MasterInput::AgentDisconnected { connection } => self.agent_disconnected(connection),
+            MasterInput::SilentAgents(agents) => self.handle_silent_agents(&agents),
             MasterInput::Operator(input) => self.handle_operator_call(input),
             MasterInput::State(input) => self.handle_state_request(input),
             MasterInput::StateWatch {
@@ -231,6 +243,7 @@ impl Machine {
         [
             self.frameworks.next_deadline(),
             self.agents.next_deadline(),
+            self.silence.next_deadline(),
             self.pending_removals.next_deadline(),
             self.offers.next_deadline(),
             self.inverse_offers.next_deadline(),
@@ -607,7 +620,7 @@ impl Machine {
     /// Publishes an agent's connection and activation status to the read view.
     pub(crate) fn publish_agent_status(&mut self, agent_id: &AgentId) {
         let connected = self.agents.is_connected(agent_id);
-        let active = connected && !self.is_deactivated(agent_id);
+        let active = connected && !self.is_withdrawn(agent_id);
         self.output.view_changes.push(ViewChange::Agent {
             agent_id: agent_id.clone(),
             connected,

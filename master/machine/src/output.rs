@@ -316,6 +316,13 @@ pub enum ViewChange {
         /// Whether its resources are offered.
         active: bool,
     },
+    /// An agent's conditions changed.
+    AgentConditions {
+        /// The agent.
+        agent_id: AgentId,
+        /// All its conditions.
+        conditions: crate::AgentConditions,
+    },
     /// An agent became unreachable, was marked gone or was removed.
     AgentRemoved(AgentId),
     /// An agent's oversubscribed resources changed. They are in addition to the total in its

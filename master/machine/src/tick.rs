@@ -16,6 +16,7 @@ impl Machine {
         self.run_pending_removals();
         self.ping_agents();
         self.expire_agents();
+        self.run_silence_timers();
         self.expire_frameworks();
         self.continue_incremental_removal();
         self.expire_offers();

@@ -345,7 +345,17 @@ impl RandomHistory {
                 ])
             ),
             90 => format!("whitelist{}", random.choose(&["", "", " hosts=h0,h1"])),
-            91..=96 => self.operator(random),
+            91..=95 => self.operator(random),
+            96 if random.below(2) == 0 => format!(
+                "report a{} conditions={}",
+                random.below(6),
+                random.choose(&["", "disk_pressure", "engine_down"])
+            ),
+            96 => {
+                let agents = self.harness.replica.agents().map(|(id, _)| id.as_str());
+                let silent: Vec<_> = agents.filter(|_| random.below(2) == 0).collect();
+                format!("silent agents={}", silent.join(","))
+            }
             _ => self.invalid_input(random),
         }
     }

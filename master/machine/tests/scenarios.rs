@@ -4,6 +4,7 @@
 
 use std::fmt::Write as _;
 use std::{env, fs, path::Path};
+use tepui_model::id::AgentId;
 use tepui_model::log::operation::Kind;
 
 use crate::support::command::{self, CommandArgs};
@@ -90,6 +91,16 @@ fn execute(harness: &mut MasterHarness, text: &str) -> String {
                 .iter()
                 .map(|output| trace::format_output(harness, output))
                 .collect()
+        }
+        "health" => {
+            let health = harness.machine().agent_health();
+            let ids = |ids: &[AgentId]| Vec::from_iter(ids.iter().map(AgentId::as_str)).join(" ");
+            format!(
+                "down=[{}] timed_out=[{}] suspected={}\n",
+                ids(&health.down),
+                ids(&health.timed_out),
+                health.is_partition_suspected
+            )
         }
         // Makes the named agents answer all further pings.
         "pongs" => {

@@ -14,6 +14,7 @@
 use crate::{
     api::{
         agent_frames::MessageReassembler,
+        agent_monitor::LinkActivity,
         context::AppContext,
         grpc::{EventStream, MAX_MESSAGE_BYTES, authenticate},
     },
@@ -33,13 +34,14 @@ use std::{
     convert::Infallible,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     task::{Context, Poll},
     time::Duration,
 };
 use tepui_master_machine::{
     input::{ConnectionId, MasterInput},
+    is_condition_report,
     model::{AgentId, Principal, link, link::master_message::Kind},
     output::MessageBody,
 };
@@ -226,12 +228,16 @@ struct AgentSession {
     metadata: AgentMetadata,
     /// Set once the agent has registered.
     agent_id: OnceLock<AgentId>,
+    activity: Arc<LinkActivity>,
+    /// Whether the state machine waits for a pong. It is spared those for the monitor's pings.
+    is_pong_awaited: AtomicBool,
 }
 
 impl AgentSession {
     /// Records the agent's ID, so that client requests can be relayed to the agent.
-    fn on_registered(&self, id: &str) {
+    fn on_registered(&self, app: &AppContext, id: &str) {
         let id = self.agent_id.get_or_init(|| id.into());
+        (app.agent_monitor).on_agent_connected(id, self.connection, self.activity.clone());
         self.relay.on_agent_connected(id, self.connection);
         self.usages
             .on_agent_connected(id, self.connection, self.metadata.clone());
@@ -459,17 +465,24 @@ async fn read_agent_messages(
         // early. An agent identifies itself once it is invited, and a follower keeps no agent
         // messages.
         if let Some(session) = shared.session() {
-            if let (Some(agent_message::Kind::Pong(_)), Some(id)) =
-                (&message.kind, session.agent_id.get())
+            // Like usage, conditions are reported even if the agent's state machine hangs.
+            let is_report = matches!(&message.kind, Some(agent_message::Kind::ExecutorMessage(it)) if is_condition_report(it));
+            if !is_report {
+                session.activity.record_heard();
+            }
+            if matches!(message.kind, Some(agent_message::Kind::Pong(_)))
+                && !session.is_pong_awaited.swap(false, Ordering::Relaxed)
             {
-                session.relay.on_pong(id);
+                continue;
             }
             let input = || MasterInput::AgentMessage {
                 connection: session.connection,
                 principal: principal.clone(),
                 message,
             };
+            session.activity.set_blocked(!is_report);
             session.producer.send_with(input).await;
+            session.activity.set_blocked(false);
         }
     }
 }
@@ -560,7 +573,14 @@ impl LinkWriter {
                 if let (Some(Kind::Registered(it)), Some(session)) =
                     (&message.kind, self.shared.session())
                 {
-                    session.on_registered(&it.agent_id);
+                    session.on_registered(&self.app, &it.agent_id);
+                }
+                // The monitor's pings have no fence.
+                if message.fence.is_some()
+                    && matches!(message.kind, Some(Kind::Ping(_)))
+                    && let Some(session) = self.shared.session()
+                {
+                    session.is_pong_awaited.store(true, Ordering::Relaxed);
                 }
                 if matches!(message.kind, Some(Kind::Registered(_) | Kind::Refused(_))) {
                     self.invitation = None;
@@ -673,6 +693,8 @@ impl LinkWriter {
             usages: self.app.tables_cache.usages.clone(),
             metadata: self.metadata.clone(),
             agent_id: OnceLock::new(),
+            activity: Arc::default(),
+            is_pong_awaited: AtomicBool::new(false),
         };
         // The end of a term closes only the streams that exist at that moment, and this one may
         // have been opened just afterward.

@@ -1,5 +1,6 @@
 //! Alerts that cannot be derived from the listing tables: disconnected or lagging masters, paused
-//! agent removal, open ACLs, and flapping agents, which only the event history reveals.
+//! agent removal, a suspected partition, open ACLs, and flapping agents, which only the event
+//! history reveals.
 
 use super::context::AppContext;
 use crate::shell::peers::{PeerContext, member_metadata};
@@ -41,6 +42,7 @@ pub(super) fn collect_alerts(app: &AppContext, approver: &Approver) -> Vec<Alert
             format!("--acls: {warning}"),
         ));
     }
+    alerts.extend(partition_alert(app));
     alerts.extend(paused_removal_alert(app));
     alerts.extend(flapping_agent_alerts(app));
     alerts
@@ -84,6 +86,24 @@ fn follower_alerts(peers: &PeerContext) -> Vec<Alert> {
         Some(master_alert(AlertLevel::Error, message))
     });
     alerts.collect()
+}
+
+/// Returns an alert while so many agents are missing that the network is the likely cause.
+fn partition_alert(app: &AppContext) -> Option<Alert> {
+    let health = app.shared.agent_health();
+    health.is_partition_suspected.then(|| Alert {
+        level: AlertLevel::Error,
+        list: "agents",
+        message: format!(
+            "a network partition is suspected (silent or unreachable agents: {}), so their services \
+             and jobs are replaced slowly; restore the network, or run `tepui agent gone` for \
+             agents that will not return",
+            health.missing
+        ),
+        filter: "state!=active,gone".to_owned(),
+        count: health.missing,
+        since: None,
+    })
 }
 
 /// Returns an alert while `--recovery_agent_removal_limit` holds back the removal of agents.

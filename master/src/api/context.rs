@@ -106,6 +106,8 @@ pub(crate) struct AppContext {
     pub(crate) series: Arc<ClusterTimeSeries>,
     /// Relays proxied reads over the agent links.
     pub(crate) agent_relay: Arc<AgentRelay>,
+    /// Finds silent agents and dead hosts.
+    pub(crate) agent_monitor: crate::api::agent_monitor::AgentMonitor,
     /// The endpoint table.
     pub(crate) endpoints: crate::api::endpoint_hub::EndpointHub,
     /// The event history.

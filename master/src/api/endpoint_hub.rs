@@ -1,39 +1,28 @@
-//! The I/O shell of the endpoint table: feeds the tracker with the view's changes, pings agents and
-//! probes the hosts of silent ones.
+//! The I/O shell of the endpoint table: feeds the tracker with the view's changes and with the hosts
+//! that do not serve.
 //!
 //! The table is maintained only on the leader, and only while it has clients or balancers, so a
 //! cluster without service discovery pays nothing for it.
 
 use crate::api::context::AppContext;
-use futures_util::future::join_all;
 use parking_lot::{Mutex, MutexGuard};
 use std::{
-    io,
-    net::SocketAddr,
     sync::Arc,
     time::{Duration, Instant},
 };
-use tepui_endpoints::{
-    Address, DrainState, EndpointTracker, Masters, Table,
-    host_monitor::{self, CONNECT_TIMEOUT, Connection, HostMonitor, PING_INTERVAL},
-};
-use tepui_master_machine::model::{AgentId, log, time};
+use tepui_endpoints::{Address, DrainState, EndpointTracker, Masters, Table};
 use tepui_master_query::view::View;
 use tepui_service::observability::system;
 use tokio::{
-    net::TcpStream,
-    sync::{Semaphore, watch},
-    task::JoinSet,
+    sync::watch,
     time::{MissedTickBehavior, sleep, timeout},
 };
 
 /// The table is kept for this long after its last use. It exceeds the usual polling intervals of
-/// Prometheus, so that dead hosts stay known.
+/// Prometheus, so that the table is not rebuilt for each poll.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
-/// Limits on the tasks of a host and on the hosts that are probed at once, which bound the number of
-/// open sockets when many agents fall silent together.
-const PROBES_PER_HOST: usize = 4;
-const MAX_PROBED_HOSTS: usize = 128;
+/// The interval at which idleness and the list of masters are checked.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// After an update, the next one waits this many times as long as it took, so that a busy cluster
 /// spends a bounded share of one core on the table.
 const PAUSE_FACTOR: u32 = 3;
@@ -116,14 +105,14 @@ async fn maintain(app: Arc<AppContext>) -> Option<()> {
     let mut view = app.view.snapshot().await?;
     // Float-to-integer casts saturate.
     let mut tracker = EndpointTracker::new((system::now() * 1e6) as u64);
-    let mut hosts = HostProber::new();
-    let mut pings = tokio::time::interval(PING_INTERVAL);
-    pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut not_serving = app.agent_monitor.subscribe_not_serving();
+    let mut checks = tokio::time::interval(CHECK_INTERVAL);
+    checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let started = Instant::now();
         let (state, down, masters) = (
             view.clone(),
-            hosts.monitor.down().clone(),
+            not_serving.borrow_and_update().clone(),
             masters(&app, &view),
         );
         let update = tokio::task::spawn_blocking(move || {
@@ -145,90 +134,14 @@ async fn maintain(app: Arc<AppContext>) -> Option<()> {
         sleep(MAX_PAUSE.min(started.elapsed() * PAUSE_FACTOR)).await;
         tokio::select! {
             next = app.view.next_snapshot(view.clone()) => view = next?,
-            Some(probed) = hosts.probes.join_next() => hosts.record(probed),
-            _ = pings.tick() => {
+            changed = not_serving.changed() => changed.ok()?,
+            _ = checks.tick() => {
                 let is_idle = app.endpoints.last_used().is_none_or(|it| it.elapsed() > IDLE_TIMEOUT);
                 if is_idle && !tracker.has_balancers() {
                     return None;
                 }
-                hosts.start_due_probes(&app, &view, &tracker);
-                app.agent_relay.ping_all(&app.dispatcher);
             }
             () = app.stop.stopped() => return None,
         }
-    }
-}
-
-/// Runs the probes that the [`HostMonitor`] asks for.
-struct HostProber {
-    monitor: HostMonitor,
-    probes: JoinSet<(AgentId, bool)>,
-    permits: Arc<Semaphore>,
-    origin: Instant,
-}
-
-impl HostProber {
-    fn new() -> HostProber {
-        HostProber {
-            monitor: HostMonitor::default(),
-            probes: JoinSet::new(),
-            permits: Arc::new(Semaphore::new(MAX_PROBED_HOSTS)),
-            origin: Instant::now(),
-        }
-    }
-
-    /// Records a finished probe, and all others that have finished too.
-    fn record(&mut self, first: Result<(AgentId, bool), tokio::task::JoinError>) {
-        let rest = std::iter::from_fn(|| self.probes.try_join_next());
-        for (agent, is_serving) in [first].into_iter().chain(rest).flatten() {
-            self.monitor.record_probe(&agent, is_serving);
-        }
-    }
-
-    fn start_due_probes(&mut self, app: &AppContext, view: &View, tracker: &EndpointTracker) {
-        let origin = self.origin;
-        let convert = |it: Instant| time::Instant::ZERO + it.saturating_duration_since(origin);
-        let pongs = app.agent_relay.last_pongs();
-        let agents = view
-            .state()
-            .agents()
-            .filter(|(_, it)| it.state() == log::AgentState::Admitted);
-        let agents = agents.map(|(id, _)| (id, pongs.get(id).copied().map(convert)));
-        for agent in self.monitor.due_probes(convert(Instant::now()), agents) {
-            let tasks: Vec<_> = tracker.endpoints_to_probe(&agent).collect();
-            let address = view
-                .state()
-                .agent(&agent)
-                .and_then(|it| it.address.parse().ok());
-            let permits = self.permits.clone();
-            self.probes.spawn(async move {
-                let _permit = permits.acquire().await;
-                let (tasks, of_agent) = tokio::join!(connect_to_tasks(&tasks), connect(address));
-                (agent, host_monitor::is_serving(&tasks, of_agent))
-            });
-        }
-    }
-}
-
-/// Goes on for as long as connections are refused, because a task need not listen on its port.
-async fn connect_to_tasks(tasks: &[SocketAddr]) -> Vec<Connection> {
-    let mut results = Vec::new();
-    for batch in tasks.chunks(PROBES_PER_HOST) {
-        results.extend(join_all(batch.iter().map(|it| connect(Some(*it)))).await);
-        if results.iter().any(|it| *it != Connection::Refused) {
-            break;
-        }
-    }
-    results
-}
-
-async fn connect(address: Option<SocketAddr>) -> Connection {
-    let Some(address) = address else {
-        return Connection::Silent;
-    };
-    match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
-        Ok(Ok(_)) => Connection::Accepted,
-        Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => Connection::Refused,
-        _ => Connection::Silent,
     }
 }

@@ -1,5 +1,5 @@
 //! Handlers of `/tepui/v1/endpoints`: the table as a snapshot, a stream or Prometheus targets, and
-//! the stream that tells a scheduler which tasks are drained.
+//! the stream that tells a scheduler which tasks are drained and which agents have failed.
 //!
 //! Nothing is queued for a slow client. Its next event is the difference between the table that it
 //! got last and the current one.
@@ -15,9 +15,14 @@ use http::{StatusCode, request::Parts};
 use serde::Serialize;
 use std::{sync::Arc, time::Duration};
 use tepui_endpoints::{
-    DrainState, Framework, Selection, Service, Table, Task, balancer, prometheus,
+    DrainState, Framework, Selection, Service, Table, Task,
+    balancer::{self, AgentHealth, DrainStatus},
+    prometheus,
 };
-use tepui_master_machine::model::Principal;
+use tepui_master_machine::{
+    AgentHealthSummary,
+    model::{AgentId, Principal},
+};
 use tepui_master_query::view::authorization::{Approver, user_of_framework};
 use tepui_service::{
     auth::acls::Authorizer,
@@ -234,9 +239,26 @@ struct DrainStream {
     had_balancers: bool,
     updates: watch::Receiver<Option<Published>>,
     sent: Option<DrainState>,
+    health: watch::Receiver<Arc<AgentHealthSummary>>,
+    sent_health: Option<Arc<AgentHealthSummary>>,
 }
 
 impl DrainStream {
+    /// Returns the agents' health if it differs from what was sent last.
+    fn take_changed_health(&mut self) -> Option<AgentHealth> {
+        let health = self.health.borrow_and_update().clone();
+        let is_same = self.sent_health.replace(health.clone()).is_some_and(|it| {
+            (&it.down, &it.timed_out) == (&health.down, &health.timed_out)
+                && it.is_partition_suspected == health.is_partition_suspected
+        });
+        let ids = |ids: &[AgentId]| ids.iter().map(AgentId::to_string).collect();
+        (!is_same).then(|| AgentHealth {
+            down: ids(&health.down),
+            timed_out: ids(&health.timed_out),
+            is_partition_suspected: health.is_partition_suspected,
+        })
+    }
+
     async fn next_event(&mut self) -> Option<String> {
         let deadline = Instant::now() + HEARTBEAT_INTERVAL;
         loop {
@@ -254,13 +276,30 @@ impl DrainStream {
                 return None;
             }
             let state = published.unwrap_or_default();
+            let agents = self.take_changed_health();
+            // The health is reset when the term ends, which does not mean that the agents are well.
+            if !self.app.shared.is_leading() {
+                return None;
+            }
             let status = state.status_since(self.sent.as_ref(), &self.framework);
+            let status = match agents {
+                None => status,
+                agents => Some(DrainStatus {
+                    agents,
+                    ..status.unwrap_or_else(|| state.unchanged_status(&self.framework))
+                }),
+            };
             self.sent = Some(state);
             if let Some(status) = status {
                 return Some(format_sse_event("status", &to_json(&status)));
             }
-            if !wait_for_change(&self.app, &mut self.updates, deadline).await? {
-                return Some(HEARTBEAT.to_owned());
+            tokio::select! {
+                has_changed = wait_for_change(&self.app, &mut self.updates, deadline) => {
+                    if !has_changed? {
+                        return Some(HEARTBEAT.to_owned());
+                    }
+                }
+                changed = self.health.changed() => changed.ok()?,
             }
         }
     }
@@ -296,6 +335,8 @@ async fn stream_drain_status(
     }
     let state = DrainStream {
         updates: app.endpoints.subscribe(),
+        health: app.shared.subscribe_agent_health(),
+        sent_health: None,
         app,
         framework,
         rules: query.rules,

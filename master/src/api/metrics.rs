@@ -181,6 +181,15 @@ pub(crate) async fn collect(app: &AppContext) -> BTreeMap<String, f64> {
         f64::from(removals.is_paused),
     );
     metrics.insert("tepui/agent_removal/queued".into(), removals.queued as f64);
+    let health = app.shared.agent_health();
+    for (condition, count) in tepui_master_machine::AgentCondition::ALL
+        .into_iter()
+        .zip(health.counts)
+    {
+        metrics.insert(format!("tepui/agents/{}", condition.name()), count as f64);
+    }
+    let is_suspected = f64::from(health.is_partition_suspected);
+    metrics.insert("tepui/partition_suspected".into(), is_suspected);
     let is_diverged = app.peers.divergence.is_diverged.load(Ordering::Relaxed);
     let replacements = app.peers.divergence.replacements.load(Ordering::Relaxed);
     metrics.insert("tepui/raft/diverged".into(), f64::from(is_diverged));

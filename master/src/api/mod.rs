@@ -5,6 +5,7 @@ mod agent_call_acls;
 mod agent_calls;
 mod agent_frames;
 mod agent_links;
+pub(crate) mod agent_monitor;
 mod agent_proxy;
 mod alerts;
 mod audit_names;

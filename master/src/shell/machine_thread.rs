@@ -27,7 +27,7 @@ use std::{
     time::{Duration, Instant as SystemInstant},
 };
 use tepui_master_machine::{
-    AgentRemovalStatus,
+    AgentHealthSummary, AgentRemovalStatus,
     config::MachineConfig,
     counters::{Counter, MasterCounters},
     input::{ConnectionId, MasterInput},
@@ -84,6 +84,8 @@ pub(crate) struct MachineThreadShared {
     is_leading: AtomicBool,
     /// The fencing token for messages to agents. `None` while no state machine is serving.
     fence: watch::Sender<Option<link::Fence>>,
+    /// The default unless this master is the leader.
+    agent_health: watch::Sender<Arc<AgentHealthSummary>>,
     status: Mutex<MachineStatus>,
     blocked_principals: Mutex<Vec<(Option<String>, SystemInstant)>>,
     timers: Mutex<MachineTimers>,
@@ -151,6 +153,16 @@ impl MachineThreadShared {
     pub(crate) fn agent_removals(&self) -> AgentRemovalStatus {
         let status = self.status.lock();
         status.agent_removals
+    }
+
+    /// Returns the agents' health; the default unless this master is the leader.
+    pub(crate) fn agent_health(&self) -> Arc<AgentHealthSummary> {
+        self.agent_health.borrow().clone()
+    }
+
+    /// Follows the agents' health. It is reset only after [`Self::is_leading`] has turned false.
+    pub(crate) fn subscribe_agent_health(&self) -> watch::Receiver<Arc<AgentHealthSummary>> {
+        self.agent_health.subscribe()
     }
 
     /// Returns a copy of the timers.
@@ -226,6 +238,7 @@ pub(crate) fn run(deps: MachineThreadDeps) {
         clock,
         consecutive_tick_panics: 0,
         filter_count_schedule: (clock.now(), false),
+        health_version: None,
         invariant_checker: InvariantChecker::new(clock.started_at),
     };
     let mut leader_term: Option<LeaderTerm> = None;
@@ -257,6 +270,8 @@ struct MachineThread {
     /// The earliest time at which offer filters may be counted again, and whether a count is
     /// pending.
     filter_count_schedule: (Instant, bool),
+    /// The version of the published health, if the current state machine has published any.
+    health_version: Option<u64>,
     invariant_checker: InvariantChecker,
 }
 
@@ -397,6 +412,7 @@ impl MachineThread {
                     self.deps.dispatcher.close_watches();
                     let config = self.deps.current_config();
                     leader_term.recover_from_panic(*state, self.clock.now(), wall_now(), config);
+                    self.health_version = None;
                     let flush = leader_term.flush(self.clock.now());
                     self.execute_flush_actions(leader_term, flush);
                 }
@@ -426,6 +442,7 @@ impl MachineThread {
         let flush = leader_term.flush(now);
         self.execute_flush_actions(&mut leader_term, flush);
         self.filter_count_schedule = (now, true);
+        self.publish_agent_health(&leader_term);
         self.deps.shared.is_leading.store(true, Ordering::Release);
         let cluster = leader_term.machine().state().cluster();
         let fence = link::Fence {
@@ -451,6 +468,8 @@ impl MachineThread {
         self.deps.shared.is_leading.store(false, Ordering::Release);
         // Clear the fence first, so that a task that finds its stream closed can tell why.
         self.deps.shared.fence.send_replace(None);
+        self.health_version = None;
+        self.deps.shared.agent_health.send_replace(Arc::default());
         self.deps.view.send(ViewMessage::LeadershipLost);
         self.deps.dispatcher.close_all();
     }
@@ -636,7 +655,27 @@ impl MachineThread {
         }
     }
 
+    fn publish_agent_health(&mut self, leader_term: &LeaderTerm) {
+        let version = Some(leader_term.machine().agent_health_version());
+        if leader_term.has_panicked()
+            || std::mem::replace(&mut self.health_version, version) == version
+        {
+            return;
+        }
+        let health = Arc::new(leader_term.machine().agent_health());
+        let before = self.deps.shared.agent_health.send_replace(health.clone());
+        match (before.is_partition_suspected, health.is_partition_suspected) {
+            (false, true) => tracing::error!(
+                missing = health.missing,
+                "a network partition is suspected: most agents are silent or unreachable"
+            ),
+            (true, false) => tracing::info!("a network partition is no longer suspected"),
+            _ => {}
+        }
+    }
+
     fn update_status(&mut self, leader_term: &LeaderTerm) {
+        self.publish_agent_health(leader_term);
         let counters = leader_term.machine().counters().clone();
         let now = self.clock.now();
         let is_count_due = self.filter_count_schedule.0 <= now;

@@ -8,12 +8,7 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream, stream::BoxStream};
 use http::StatusCode;
 use parking_lot::Mutex;
-use std::{
-    collections::HashMap,
-    io,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{collections::HashMap, io, sync::Arc, time::Duration};
 use tepui_master_machine::{
     input::ConnectionId,
     model::AgentId,
@@ -22,7 +17,7 @@ use tepui_master_machine::{
 use tepui_service::{
     http::api_error::ApiError,
     proto::tepui::agent::v1::{
-        AnswerHead, AnswerPart, Fetch, MasterMessage, Ping, RequestPart, answer_part::Kind,
+        AnswerHead, AnswerPart, Fetch, MasterMessage, RequestPart, answer_part::Kind,
         master_message,
     },
 };
@@ -48,8 +43,6 @@ const FIRST_PART_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(crate) struct AgentRelay {
     links: Mutex<HashMap<AgentId, ConnectionId>>,
-    /// When each connected agent last answered a ping.
-    last_pongs: Mutex<HashMap<AgentId, Instant>>,
     /// Requests that wait for a response, by token.
     pending: Mutex<HashMap<String, oneshot::Sender<RelayedResponse>>>,
     /// POST requests whose body the agent has yet to fetch, by token.
@@ -64,7 +57,6 @@ impl Default for AgentRelay {
     fn default() -> AgentRelay {
         AgentRelay {
             links: Mutex::default(),
-            last_pongs: Mutex::default(),
             pending: Mutex::default(),
             pending_posts: Mutex::default(),
             link_guards: Mutex::default(),
@@ -86,31 +78,7 @@ impl AgentRelay {
         self.link_guards.lock().remove(&connection);
         if links.get(agent) == Some(&connection) {
             links.remove(agent);
-            self.last_pongs.lock().remove(agent);
         }
-    }
-
-    /// Pings all connected agents, in addition to the state machine's much slower pings.
-    pub(crate) fn ping_all(&self, dispatcher: &Dispatcher) {
-        let ping = |connection: &ConnectionId| OutboxMessage {
-            to: Destination::Agent(*connection),
-            message: MessageBody::ToAgent(Box::new(MasterMessage {
-                fence: None,
-                kind: Some(master_message::Kind::Ping(Ping { connected: true })),
-            })),
-            condition: SendCondition::Committed,
-        };
-        let pings = self.links.lock().values().map(ping).collect();
-        dispatcher.deliver(pings);
-    }
-
-    pub(crate) fn on_pong(&self, agent: &AgentId) {
-        self.last_pongs.lock().insert(agent.clone(), Instant::now());
-    }
-
-    /// Returns when each connected agent last answered a ping.
-    pub(crate) fn last_pongs(&self) -> HashMap<AgentId, Instant> {
-        self.last_pongs.lock().clone()
     }
 
     /// Sends a request to an agent and waits for the head of the response. The token in `fetch` is

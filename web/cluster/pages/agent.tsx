@@ -78,6 +78,7 @@ export default function Page({ id }: { id: string }) {
           ['Disk', <Amount unit="megabytes" share={share('disk')} />],
           ['GPUs', agent.gpus_total && `${agent.gpus_used ?? 0} of ${agent.gpus_total}`],
           ['Host usage', agent.cpus_measured !== undefined && `${count(agent.cpus_measured)} CPUs, ${megabytes(agent.mem_measured ?? 0)}`],
+          ['Conditions', agent.conditions?.join(', ').replaceAll('_', ' ')],
           ['Time in state', <Ago at={agent.since} />],
           ['Attributes', agent.attributes && <Pairs of={agent.attributes} />],
           ['Zone', [agent.region, agent.zone].filter(Boolean).join(' / ')],

@@ -187,3 +187,18 @@ fn a_node_smaller_than_its_shape_does_not_fill_the_pool() {
     cluster.run(5 * MINUTE);
     assert_eq!((cluster.created.len(), cluster.count("p")), (2, 1));
 }
+
+#[test]
+fn agent_with_a_condition_is_no_capacity() {
+    for (has_condition, nodes) in [(false, 0), (true, 1)] {
+        let mut cluster = Cluster::new(vec![pool("p", 4.0, 10)]);
+        cluster.join("p", "static");
+        cluster.agents[0].fields.attributes.clear();
+        cluster.agents[0].state = AgentState::Disconnected;
+        cluster.agents[0].has_condition = has_condition;
+        cluster.nodes_join = false;
+        cluster.workloads = vec![workload("web", 1.0, 1)];
+        cluster.run(10);
+        assert_eq!(cluster.created.len(), nodes);
+    }
+}

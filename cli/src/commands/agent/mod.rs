@@ -175,6 +175,7 @@ pub(crate) async fn show(context: &Context, api: &Api, mut agent: Value) -> Resu
         ("host", field("host")),
         ("address", field("address")),
         ("state", state),
+        ("conditions", field("conditions")),
         ("deadline", field("drain_deadline")),
         ("cpus", amounts("cpus", "")),
         ("memory", amounts("mem", " MB")),

@@ -280,7 +280,16 @@ impl TaskSpec {
     /// by the agent and is assumed to be free.
     pub(super) fn fits(&self, offer: &v1::Offer, agent_port_ranges: &[(u64, u64)]) -> bool {
         let has = |name, required| task::amount(&offer.resources, name) >= required;
+        let needs_engine = self
+            .container
+            .as_ref()
+            .is_some_and(|it| it.docker.is_some());
+        let lacks_engine = offer
+            .attributes
+            .iter()
+            .any(|it| it.name == tepui_framework_machine::offer_matching::ENGINE_DOWN_ATTRIBUTE);
         has("cpus", self.cpus)
+            && !(needs_engine && lacks_engine)
             && has("mem", self.mem)
             && self.attributes.iter().all(|(name, value)| {
                 let mut named = offer.attributes.iter().filter(|it| it.name == *name);

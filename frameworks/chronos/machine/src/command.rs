@@ -11,7 +11,10 @@ use crate::{
     state::VersionId,
 };
 use serde_json::Value;
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 use tepui_framework_machine::Timestamp;
 
 /// A state change requested by a client.
@@ -51,6 +54,13 @@ pub enum ChronosCommand {
     SetCalendar(Arc<str>, Option<ExcludedDays>),
     /// Marks all notifications up to and including this time as delivered.
     AcknowledgeNotifications(Timestamp),
+    /// Passes on the master's report of failed agents.
+    ReportAgentHealth {
+        /// The IDs of the agents that have been silent for longer than the ping timeout.
+        timed_out: BTreeSet<String>,
+        /// Whether so many agents are missing that the network is the likely cause.
+        is_partition_suspected: bool,
+    },
     /// Adds to the number of elements that a task has processed.
     ReportProgress {
         /// The task's job.

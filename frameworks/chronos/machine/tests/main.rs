@@ -1,5 +1,6 @@
 //! The integration tests of this crate, linked as one program.
 
+mod agent_health;
 mod api;
 mod calendar;
 mod clock_skew;

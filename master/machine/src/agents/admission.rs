@@ -355,6 +355,7 @@ impl Machine {
             oversubscribed: None,
         };
         self.cancel_unreachable(agent_id);
+        self.reset_conditions(agent_id, registration.connection);
         self.agents.insert_connected(
             agent_id,
             registration.connection,

@@ -5,6 +5,7 @@ use tepui_model::link::agent_message::Kind as FromAgent;
 use tepui_model::log::operation::Kind;
 use tepui_model::{link, log};
 
+use crate::agents::conditions::is_condition_report;
 use crate::agents::registration::RegistrationRejection;
 use crate::agents::unreachable::AgentRemovalReason;
 use crate::authorization::agent_authz_requests;
@@ -45,6 +46,12 @@ impl Machine {
         }
         if let FromAgent::Attach(attach) = kind {
             self.handle_fast_reregistration(connection, principal.as_ref(), attach);
+            return;
+        }
+        if let FromAgent::ExecutorMessage(message) = &kind
+            && is_condition_report(message)
+        {
+            self.handle_condition_report(connection, principal.as_ref(), message);
             return;
         }
         // Ignore messages before registration, and after the link was replaced or the agent

@@ -12,7 +12,7 @@ impl Machine {
     pub(crate) fn is_offerable(&self, agent_id: &AgentId) -> bool {
         let is_below = |limit| self.state.executors_of_agent(agent_id).count() < limit;
         self.agents.is_connected(agent_id)
-            && !self.is_deactivated(agent_id)
+            && !self.is_withdrawn(agent_id)
             && self.config.max_executors_per_agent.is_none_or(is_below)
     }
 

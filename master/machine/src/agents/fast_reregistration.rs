@@ -93,6 +93,7 @@ impl Machine {
         }
         self.counters.increment(Counter::SlaveReregistrations);
         self.cancel_unreachable(agent_id);
+        self.reset_conditions(agent_id, connection);
         let interval = self.config.agent_ping_timeout;
         self.agents
             .mark_connected(agent_id, connection, self.now, interval);

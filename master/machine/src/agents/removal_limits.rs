@@ -145,6 +145,11 @@ impl Machine {
         }
     }
 
+    /// Returns whether a limit may keep an agent that times out from being marked unreachable.
+    pub(crate) fn is_removal_limited(&self) -> bool {
+        !self.config.agent_removal_interval.is_zero() || self.is_recovery_limit_exceeded()
+    }
+
     fn is_recovery_limit_exceeded(&self) -> bool {
         let missing = self.agents.recovered_count() as f64;
         let total = self.pending_removals.agents_at_recovery as f64;

@@ -37,6 +37,7 @@ impl Machine {
     /// Unlike Mesos agents, Tepui agents checkpoint for every framework, so a lost link terminates
     /// no task, whether or not `checkpoint` is set.
     pub(crate) fn agent_disconnected(&mut self, connection: ConnectionId) {
+        self.conditions.forget_link(connection);
         if let Some(agent_id) = self.agents.find_by_connection(connection).cloned() {
             self.detach_agent(&agent_id);
         }
@@ -48,10 +49,7 @@ impl Machine {
         }
         self.agents
             .mark_disconnected(agent_id, self.now + self.config.agent_reregister_timeout);
-        self.log_operation(Kind::AgentDisconnected(log::AgentDisconnected {
-            agent_id: agent_id.as_str().to_owned(),
-            cluster_time_ns: self.cluster_time(self.now).as_nanos(),
-        }));
+        self.log_disconnection(agent_id);
         self.rescind_agent_offers(agent_id);
         self.rescind_inverse_offers(agent_id);
         self.allocator.deactivate_agent(agent_id);
@@ -88,6 +86,8 @@ impl Machine {
         let Some(link) = self.agents.remove(agent_id) else {
             return;
         };
+        self.clear_conditions(agent_id);
+        self.count_as_recently_unreachable(agent_id);
         self.update_buffer.remove_agent(agent_id);
         self.log_operation(Kind::MarkUnreachable(log::MarkUnreachable {
             agent_id: agent_id.as_str().to_owned(),
@@ -131,6 +131,7 @@ impl Machine {
         self.rescind_inverse_offers(agent_id);
         self.cancel_unreachable(agent_id);
         let link = self.agents.remove(agent_id);
+        self.clear_conditions(agent_id);
         self.update_buffer.remove_agent(agent_id);
         let (state, reason, message) = match removal_reason {
             AgentRemovalReason::Unregistered => (

@@ -27,14 +27,16 @@ impl Machine {
             return;
         }
         self.next_timestamp_at = self.now + TIMESTAMP_INTERVAL;
-        self.output.needs_timestamp = self.has_logged_disconnection();
+        self.output.needs_timestamp |=
+            self.silence.is_counting() || self.has_logged_disconnection();
     }
 
-    /// Returns when to check again, or `None` while no agent or framework is disconnected.
+    /// Returns when to check again, or `None` while no agent or framework is disconnected or silent.
     pub(crate) fn next_timestamp_deadline(&self) -> Option<Instant> {
         let mut frameworks = self.frameworks.disconnected();
-        let any_disconnected =
-            frameworks.next().is_some() || self.agents.disconnected().next().is_some();
+        let any_disconnected = frameworks.next().is_some()
+            || self.silence.is_counting()
+            || self.agents.disconnected().next().is_some();
         any_disconnected.then_some(self.next_timestamp_at)
     }
 

@@ -119,6 +119,8 @@ impl Machine {
                 wall_time: self.wall.as_secs(),
             }));
         }
+        // The I/O shell and the agent repeat their reports.
+        self.reset_conditions(agent_id, connection);
         let interval = self.config.agent_ping_timeout;
         self.agents
             .insert_connected(agent_id, connection, link, self.now, interval);

@@ -140,6 +140,11 @@ impl AllocationSchedule {
         self.load_pacing_ends_at = now + AGENT_LOAD_PACING;
     }
 
+    /// Returns whether the agent has been added to the allocator.
+    pub(crate) fn is_loaded(&self, agent_id: &AgentId) -> bool {
+        self.loaded_agents.contains(agent_id)
+    }
+
     /// Schedules a run after a change that may make an offer possible.
     pub(crate) fn trigger(&mut self, now: Instant) {
         self.trigger_at(now + COALESCE_DELAY);
@@ -217,7 +222,7 @@ impl Machine {
         };
         let spec = AgentSpec {
             hostname: agent.host.hostname.clone(),
-            attributes: agent.host.attributes.clone(),
+            attributes: self.offer_attributes(agent_id, &agent.host.attributes),
             domain: agent.host.domain.clone(),
             capabilities: agent.capabilities.mesos,
             total: agent.offerable_resources(),
@@ -240,6 +245,8 @@ impl Machine {
             }
         }
         self.allocator.set_unavailability(agent_id, unavailability);
+        let condition = self.conditions.get(agent_id).offer_blocker();
+        self.allocator.set_agent_condition(agent_id, condition);
         self.allocation_schedule.trigger(self.now);
     }
 
@@ -312,6 +319,11 @@ impl Machine {
         self.state
             .agent(agent_id)
             .is_some_and(|record| record.deactivated || record.drain.is_some())
+    }
+
+    /// Returns whether an operator or a condition keeps the agent from being offered.
+    pub(crate) fn is_withdrawn(&self, agent_id: &AgentId) -> bool {
+        self.is_deactivated(agent_id) || self.conditions.get(agent_id).offer_blocker().is_some()
     }
 
     /// Returns the resources of a finished task or executor to the allocator.
@@ -545,7 +557,7 @@ impl Machine {
                 true => Arc::new(resources.filter(|it| !is_hidden_from_frameworks(it))),
                 false => resources.clone(),
             },
-            attributes: agent.host.attributes.clone(),
+            attributes: self.offer_attributes(agent_id, &agent.host.attributes),
             executor_ids,
             role: role.clone(),
             domain: agent.host.domain.clone(),

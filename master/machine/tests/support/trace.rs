@@ -482,6 +482,13 @@ fn format_view_change(change: &ViewChange) -> String {
         } => {
             format!("agent {agent_id} connected={connected} active={active}")
         }
+        ViewChange::AgentConditions {
+            agent_id,
+            conditions,
+        } => {
+            let names: Vec<_> = conditions.iter().map(|it| it.name()).collect();
+            format!("agent {agent_id} conditions=[{}]", names.join(" "))
+        }
         ViewChange::AgentRemoved(id) => format!("-agent {id}"),
         ViewChange::Oversubscribed {
             agent_id,

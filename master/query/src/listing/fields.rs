@@ -236,6 +236,13 @@ impl ListRow for AgentRow {
                     .unwrap_or(row.wall_registered),
             )
         }),
+        ListField::new("conditions", TextList, |_, it| {
+            let names = it.conditions.iter().map(|it| Cow::from(it.name()));
+            match it.conditions.is_empty() {
+                true => FieldValue::Null,
+                false => FieldValue::TextList(names.collect()),
+            }
+        }),
         ListField::new("drain_deadline", Time, |_, it| {
             let deadline = it.info.record.drain_deadline();
             let deadline = deadline.filter(|_| it.state() != "gone");

@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{json::JsonWriter, view::authorization::Approver};
 use std::collections::BTreeMap;
+use tepui_master_machine::AgentCondition;
 
 /// A remaining failover timeout of more than a year is considered intentional and raises no alert.
 const UNLIMITED_FAILOVER_SECS: f64 = 365.0 * 86_400.0;
@@ -135,6 +136,45 @@ fn add_agent_alerts(tables: &ListingTables, alerts: &mut Vec<Alert>) {
     }
 }
 
+/// Adds an alert for each condition that some agents have.
+fn add_condition_alerts(tables: &ListingTables, alerts: &mut Vec<Alert>) {
+    for condition in AgentCondition::ALL {
+        // A host that is down has its own alert.
+        let is_superseded = |it: &AgentRow| {
+            condition == AgentCondition::Silent && it.conditions.has(AgentCondition::HostDown)
+        };
+        let agents = tables.agents().iter();
+        let agents = agents.filter(|it| it.conditions.has(condition) && !is_superseded(it));
+        let agents: Vec<_> = agents.collect();
+        if agents.is_empty() {
+            continue;
+        }
+        let (level, predicate) = match condition {
+            AgentCondition::Silent => (AlertLevel::Warning, "silent: no answer to pings"),
+            AgentCondition::HostDown => (
+                AlertLevel::Error,
+                "silent and down: no answer from the agent, its tasks or its host",
+            ),
+            AgentCondition::DiskPressure => (
+                AlertLevel::Error,
+                "under disk pressure: no new tasks start there until disk space is freed",
+            ),
+            AgentCondition::EngineDown => (
+                AlertLevel::Error,
+                "without a container engine: Docker is down, so only process tasks start there",
+            ),
+        };
+        alerts.push(Alert {
+            level,
+            list: "agents",
+            message: format!("{} {predicate}", describe_agents(&agents)),
+            filter: format!("conditions={}", condition.name()),
+            count: agents.len(),
+            since: None,
+        });
+    }
+}
+
 fn open_agents_alert(tables: &ListingTables) -> Option<Alert> {
     let agents: Vec<_> = tables
         .agents()
@@ -239,6 +279,7 @@ pub fn render_overview(
 ) -> String {
     let mut alerts = cluster.alerts;
     add_agent_alerts(tables, &mut alerts);
+    add_condition_alerts(tables, &mut alerts);
     alerts.extend(open_agents_alert(tables));
     add_framework_alerts(tables, approver, &mut alerts);
     add_quota_alerts(tables, approver, &mut alerts);

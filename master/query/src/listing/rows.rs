@@ -136,6 +136,7 @@ impl ParsedAgentInfo {
 pub(crate) struct AgentRow {
     pub(crate) info: Arc<ParsedAgentInfo>,
     pub(crate) link: Option<AgentConnection>,
+    pub(crate) conditions: tepui_master_machine::AgentConditions,
     pub(crate) total: ColumnAmounts,
     pub(crate) reserved: ColumnAmounts,
     pub(crate) used: ColumnAmounts,

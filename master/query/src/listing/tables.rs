@@ -164,6 +164,7 @@ impl ListingTables {
                 info.reserved.iter().for_each(|(_, it)| reserved += *it);
                 Some(AgentRow {
                     link: self.view.agent_connection(id),
+                    conditions: self.view.agent_conditions(id),
                     total: info.total,
                     reserved,
                     used: it.totals.used,

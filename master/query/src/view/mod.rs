@@ -11,6 +11,7 @@ pub mod totals;
 use imbl::{OrdMap, OrdSet, ordmap::DiffItem};
 use std::{collections::BTreeMap, sync::Arc};
 use tepui_master_machine::{
+    AgentConditions,
     frameworks::framework_metrics::FrameworkMetrics,
     model::{
         Resources,
@@ -60,6 +61,8 @@ pub enum InverseOfferResponse {
 pub struct View {
     state: ClusterState,
     agents: OrdMap<AgentId, AgentConnection>,
+    /// The conditions of the agents that have any.
+    conditions: OrdMap<AgentId, AgentConditions>,
     frameworks: OrdMap<FrameworkId, FrameworkConnection>,
     offers: OrdMap<OfferId, Arc<Offer>>,
     // Sets of pairs instead of maps of sets, which would need a set per agent: an idle cluster has
@@ -80,6 +83,7 @@ impl View {
         View {
             state,
             agents: OrdMap::new(),
+            conditions: OrdMap::new(),
             frameworks: OrdMap::new(),
             offers: OrdMap::new(),
             offers_by_agent: OrdSet::new(),
@@ -188,6 +192,16 @@ impl View {
                 };
                 self.agents.insert(agent_id.clone(), connection);
             }
+            ViewChange::AgentConditions {
+                agent_id,
+                conditions,
+            } => {
+                if conditions.is_empty() {
+                    self.conditions.remove(agent_id);
+                } else {
+                    self.conditions.insert(agent_id.clone(), *conditions);
+                }
+            }
             ViewChange::AgentRemoved(id) => {
                 self.agents.remove(id);
                 self.oversubscribed.remove(id);
@@ -239,6 +253,11 @@ impl View {
     /// Returns the connection state of an agent, or `None` if it has not connected in this term.
     pub fn agent_connection(&self, id: &AgentId) -> Option<AgentConnection> {
         self.agents.get(id).copied()
+    }
+
+    /// Returns an agent's conditions.
+    pub fn agent_conditions(&self, id: &AgentId) -> AgentConditions {
+        self.conditions.get(id).copied().unwrap_or_default()
     }
 
     /// Returns an agent's total resources, including oversubscribed ones.

@@ -561,6 +561,46 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         ),
     ),
     (
+        "tepui/agents/silent",
+        metric(
+            Gauge,
+            "tepui_master_agents_silent",
+            "Admitted agents that do not answer pings.",
+        ),
+    ),
+    (
+        "tepui/agents/host_down",
+        metric(
+            Gauge,
+            "tepui_master_agents_host_down",
+            "Silent agents whose hosts do not answer probes either.",
+        ),
+    ),
+    (
+        "tepui/agents/disk_pressure",
+        metric(
+            Gauge,
+            "tepui_master_agents_disk_pressure",
+            "Agents that get no new tasks because a disk is nearly full.",
+        ),
+    ),
+    (
+        "tepui/agents/engine_down",
+        metric(
+            Gauge,
+            "tepui_master_agents_engine_down",
+            "Agents whose Docker engine does not answer.",
+        ),
+    ),
+    (
+        "tepui/partition_suspected",
+        metric(
+            Gauge,
+            "tepui_master_partition_suspected",
+            "1 while so many agents are silent or unreachable that the network is the likely cause.",
+        ),
+    ),
+    (
         "tepui/raft/diverged",
         metric(
             Gauge,

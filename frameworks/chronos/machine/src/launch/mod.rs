@@ -57,6 +57,10 @@ pub(crate) fn requirements(
         mem: amount("mem", resources.mem),
         disk: amount("disk", resources.disk),
         gpus: Scalar::from_units(resources.gpus.into()),
+        needs_engine: job
+            .container
+            .as_ref()
+            .is_some_and(|it| !it.image.is_empty()),
         ..ResourceRequirements::new(Role::from(role.as_str()))
     };
     let mappings = job.container.iter().flat_map(container::all_port_mappings);

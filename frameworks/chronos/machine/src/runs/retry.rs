@@ -85,6 +85,7 @@ impl Run {
     ) -> AttemptOutcome {
         let attempt = self.last_attempt();
         let has_status = attempt.is_some_and(|it| it.last.is_some());
+        let has_started = attempt.is_some_and(|it| it.started_at.is_some());
         match (task_outcome, reason) {
             (TaskOutcome::Finished, _) if policy.is_async => match attempt.and_then(|it| it.report)
             {
@@ -107,6 +108,23 @@ impl Run {
             {
                 AttemptOutcome::NotCounted
             }
+            // The same, but the agent was missing, so the master could not tell at first.
+            (TaskOutcome::Gone, Some(Reason::Reconciliation))
+                if !has_started && attempt.is_some_and(|it| it.is_lost()) =>
+            {
+                AttemptOutcome::NotCounted
+            }
+            // The agent did not start the task, for a reason that is unrelated to the job. `GcError`
+            // stands for a full disk.
+            (
+                TaskOutcome::Dropped,
+                Some(
+                    Reason::GcError
+                    | Reason::AgentRestarted
+                    | Reason::AgentDisconnected
+                    | Reason::AgentRemoved,
+                ),
+            ) if !has_started => AttemptOutcome::NotCounted,
             (TaskOutcome::Killed, _) => AttemptOutcome::Killed,
             _ => AttemptOutcome::Failure,
         }
@@ -223,6 +241,8 @@ mod tests {
             (TaskUnknown, reconciled, 1, false, relaunch),
             (TaskDropped, None, 0, false, retry_later),
             (TaskDropped, Some(Reason::InvalidOffers), 1, false, relaunch),
+            (TaskDropped, Some(Reason::GcError), 1, false, relaunch),
+            (TaskDropped, reconciled, 0, false, retry_later),
             (TaskKilled, None, 0, true, over(RunOutcome::Killed)),
             (TaskKilled, Some(Reason::AgentDraining), 1, true, relaunch),
             (TaskUnreachable, None, 1, true, RunState::Active),

@@ -79,6 +79,13 @@ impl ChronosScheduler {
                 self.acknowledge_notifications(until);
                 Ok(ChronosReply::Done)
             }
+            ChronosCommand::ReportAgentHealth {
+                timed_out,
+                is_partition_suspected,
+            } => {
+                self.handle_agent_health(timed_out, is_partition_suspected);
+                Ok(ChronosReply::Done)
+            }
             ChronosCommand::ReportProgress {
                 job,
                 task_id,

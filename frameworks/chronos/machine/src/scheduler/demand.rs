@@ -25,6 +25,7 @@ pub(super) struct DemandKey {
     /// `cpus`, `mem`, `disk` and `gpus`.
     amounts: [Scalar; 4],
     ports: Vec<PortRequest>,
+    needs_engine: bool,
     constraints: Vec<Constraint>,
 }
 
@@ -90,6 +91,7 @@ impl DemandCache {
                 resources.gpus,
             ],
             ports: resources.ports.clone(),
+            needs_engine: resources.needs_engine,
             constraints,
         };
         let run_demand = self.by_key.get(&key).cloned().unwrap_or_else(|| {

@@ -13,12 +13,14 @@
 //! | `completion`, `workflows` | handles the end of a run: counters, children, history |
 //! | `offers`, `queue`, `demand` | matches ready runs with offers and launches them |
 //! | `statuses`, `session` | handles status updates and the subscription to the master |
+//! | `agent_health` | handles silent agents and suspected partitions |
 //! | `store`, `records`, `recovery` | changes, writes and loads stored state; no other module does |
 //! | `due_queue`, `timers` | schedules wake-ups |
 //! | `activity` | describes events for the cluster's history |
 //! | `invariants` | checks invariants |
 
 mod activity;
+mod agent_health;
 mod clock_skew;
 mod commands;
 mod completion;
@@ -99,6 +101,7 @@ pub struct ChronosScheduler {
     /// The pending timeout of each run that has one.
     deadlines: BTreeMap<RunId, reconcile::RunDeadline>,
     session: session::SubscriptionState,
+    agent_health: agent_health::AgentHealth,
     /// The timestamp of the latest notification in this leader term.
     last_notification_at: Option<Timestamp>,
     kills: KillQueue,
@@ -261,6 +264,7 @@ impl ChronosScheduler {
             match timer {
                 timers::ChronosTimer::Job(job) => drop(self.dirty_jobs.insert(job)),
                 timers::ChronosTimer::ReconcileTasks => self.reconcile_tasks(),
+                timers::ChronosTimer::ReconcileUnanswered => self.reconcile_unanswered_tasks(),
             }
         }
     }

@@ -1,6 +1,6 @@
 //! The per-job reconciler, which decides the next action for every run of a job.
 
-use super::{ChronosScheduler, timers::ChronosTimer};
+use super::{ChronosScheduler, agent_health, timers::ChronosTimer};
 use crate::{
     Job,
     graph::JobName,
@@ -239,6 +239,11 @@ impl ChronosScheduler {
     fn reconcile_active_run(&mut self, job: Option<&Job>, run: &Arc<Run>) -> Option<Instant> {
         let (now, policy) = (self.now.wall, self.completion_policy(run));
         let attempt = run.last_attempt()?;
+        let has_timed_out = self.session.is_subscribed && self.agent_health.has_timed_out(attempt);
+        if has_timed_out && run.has_task() && !attempt.is_lost() {
+            self.handle_status_update(&agent_health::unreachable_status(attempt));
+            return None;
+        }
         let unreachable = attempt
             .last
             .as_ref()
@@ -266,7 +271,7 @@ impl ChronosScheduler {
             self.kill_task(run);
         }
         if let Some(unreachable) = unreachable {
-            if !self.session.is_confirmed_unreachable(&attempt.task_id) {
+            if !has_timed_out && !self.session.is_confirmed_unreachable(&attempt.task_id) {
                 // Wait for the master to confirm this through reconciliation.
                 return None;
             }
@@ -274,6 +279,11 @@ impl ChronosScheduler {
             let deadline = self.deadline(run, unreachable.since, unreachable_timeout);
             if deadline > self.now.monotonic {
                 return Some(deadline);
+            }
+            if run.stop.is_none()
+                && let Some(later) = self.agent_health.delay_give_up(self.now.monotonic)
+            {
+                return Some(later);
             }
             // If the task comes back, it is killed as unknown.
             let mut run = (**run).clone();

@@ -50,6 +50,7 @@ pub(super) fn recover(
         runs_by_task: BTreeMap::new(),
         deadlines: BTreeMap::new(),
         session: SubscriptionState::default(),
+        agent_health: Default::default(),
         last_notification_at: None,
         timers: ChronosTimerQueue::default(),
         seed,

@@ -1,8 +1,11 @@
 //! The subscription to the master: framework identity, task reconciliation and kills.
 
 use super::{ChronosScheduler, timers::ChronosTimer};
-use crate::{ChronosSettings, runs::Run};
-use std::collections::BTreeSet;
+use crate::{
+    ChronosSettings,
+    runs::{Attempt, Run},
+};
+use std::{collections::BTreeSet, time::Duration};
 use tepui_framework_machine::{call, gateway_labels};
 use tepui_model::wire::{
     self, FrameworkInfo, framework_info::Capability, scheduler::call::reconcile,
@@ -10,6 +13,9 @@ use tepui_model::wire::{
 
 /// Maximum number of tasks in one RECONCILE call.
 const RECONCILE_BATCH_SIZE: usize = 1000;
+/// The interval at which an unanswered reconciliation is repeated. A new leader says nothing about a
+/// task that it does not know until the task's agent has re-registered.
+const RECONCILE_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The state of the subscription to the master.
 #[derive(Debug, Default)]
@@ -22,11 +28,15 @@ pub(super) struct SubscriptionState {
     pub is_subscribed: bool,
     /// Tasks that the master has reported as unreachable during the current subscription.
     unreachable_tasks: BTreeSet<String>,
+    /// Tasks that were not known to have started when they were reconciled, and have had no status
+    /// since.
+    unanswered_tasks: BTreeSet<String>,
 }
 
 impl SubscriptionState {
     /// Records whether the latest status update reports a task as unreachable.
     pub fn record_status(&mut self, task_id: &str, is_unreachable: bool) {
+        self.unanswered_tasks.remove(task_id);
         match is_unreachable {
             true => drop(self.unreachable_tasks.insert(task_id.to_owned())),
             false => drop(self.unreachable_tasks.remove(task_id)),
@@ -52,7 +62,7 @@ impl ChronosScheduler {
             framework_id: Some(framework_id.value),
             region,
             is_subscribed: true,
-            unreachable_tasks: BTreeSet::new(),
+            ..SubscriptionState::default()
         };
         self.kills.handle_subscribed();
         self.offer_demand.handle_subscribed(self.now.monotonic);
@@ -73,26 +83,36 @@ impl ChronosScheduler {
         if !self.session.is_subscribed {
             return;
         }
-        let runs = self
-            .runs_by_task
-            .values()
-            .filter_map(|it| self.state.runs.get(it));
-        let attempts = runs
-            .filter(|it| it.has_task())
-            .filter_map(|it| it.last_attempt());
-        let tasks = attempts.map(|it| reconcile::Task {
-            task_id: wire::TaskId {
-                value: it.task_id.clone(),
-            },
-            agent_id: Some(wire::AgentId {
-                value: it.agent_id.clone(),
-            }),
-        });
-        let tasks: Vec<reconcile::Task> = tasks.collect();
-        let batches = tasks.chunks(RECONCILE_BATCH_SIZE);
-        let batches = batches.map(|it| call::reconcile(it.to_vec()));
-        self.output.calls.extend(batches);
+        let runs = self.runs_by_task.values();
+        let runs = runs.filter_map(|it| self.state.runs.get(it));
+        let attempts = runs.filter(|it| it.has_task());
+        let attempts: Vec<&Attempt> = attempts.filter_map(|it| it.last_attempt()).collect();
+        let unstarted = attempts.iter().filter(|it| it.started_at.is_none());
+        self.session.unanswered_tasks = unstarted.map(|it| it.task_id.clone()).collect();
+        self.output.calls.extend(reconcile_calls(&attempts));
         self.output.calls.push(call::reconcile(Vec::new()));
+        self.schedule_reconcile_retry();
+    }
+
+    /// Repeats the reconciliation of launches that may have been lost.
+    pub(super) fn reconcile_unanswered_tasks(&mut self) {
+        if !self.session.is_subscribed {
+            return;
+        }
+        let tasks = self.session.unanswered_tasks.iter();
+        let runs = tasks.filter_map(|it| self.state.runs.get(self.runs_by_task.get(it)?));
+        let attempts = runs.filter(|it| it.has_task());
+        let attempts: Vec<&Attempt> = attempts.filter_map(|it| it.last_attempt()).collect();
+        self.session.unanswered_tasks = attempts.iter().map(|it| it.task_id.clone()).collect();
+        self.output.calls.extend(reconcile_calls(&attempts));
+        self.schedule_reconcile_retry();
+    }
+
+    fn schedule_reconcile_retry(&mut self) {
+        if !self.session.unanswered_tasks.is_empty() {
+            let at = self.now.monotonic + RECONCILE_RETRY_INTERVAL;
+            self.timers.reset(at, ChronosTimer::ReconcileUnanswered);
+        }
     }
 
     /// Queues a kill of the run's task, if it has one.
@@ -117,6 +137,21 @@ impl ChronosScheduler {
         });
         self.output.calls.extend(calls);
     }
+}
+
+/// Returns the calls that reconcile the tasks of `attempts` explicitly.
+fn reconcile_calls(attempts: &[&Attempt]) -> Vec<wire::scheduler::Call> {
+    let task = |it: &&Attempt| reconcile::Task {
+        task_id: wire::TaskId {
+            value: it.task_id.clone(),
+        },
+        agent_id: Some(wire::AgentId {
+            value: it.agent_id.clone(),
+        }),
+    };
+    let batches = attempts.chunks(RECONCILE_BATCH_SIZE);
+    let calls = batches.map(|it| call::reconcile(it.iter().map(task).collect()));
+    calls.collect()
 }
 
 /// Returns the `FrameworkInfo` without ID and roles.

@@ -34,6 +34,10 @@ impl ChronosScheduler {
             }
             return;
         };
+        if (run.last_attempt()).is_some_and(|it| self.agent_health.is_outdated(status, it)) {
+            self.dirty_jobs.insert(run.id.job.clone());
+            return;
+        }
         let mut run = (**run).clone();
         let job = self.state.jobs.get(&run.id.job);
         if outcome.is_terminal()

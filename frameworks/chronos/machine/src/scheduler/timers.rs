@@ -10,6 +10,8 @@ pub(super) enum ChronosTimer {
     Job(JobName),
     /// Reconcile all tasks with the master.
     ReconcileTasks,
+    /// Ask again about the launches that the master has not confirmed.
+    ReconcileUnanswered,
 }
 
 pub(super) type ChronosTimerQueue = TimerQueue<ChronosTimer>;

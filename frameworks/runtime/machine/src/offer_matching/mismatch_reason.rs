@@ -12,7 +12,8 @@ pub enum MismatchReason {
     UnfulfilledConstraint,
     /// The offer does not contain the instance's reservation.
     NoCorrespondingReservationFound,
-    /// The host is in maintenance or soon will be.
+    /// The host is in maintenance or soon will be, or the container engine that the instance needs is
+    /// down. Marathon's API has no other reason for that.
     AgentMaintenance,
     /// Not enough CPU.
     InsufficientCpus,

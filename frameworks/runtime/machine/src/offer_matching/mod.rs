@@ -30,6 +30,9 @@ use tepui_model::{
     wire::{self, offer::operation},
 };
 
+/// The attribute that the master adds to offers while their agent's container engine is down.
+pub const ENGINE_DOWN_ATTRIBUTE: &str = "tepui_engine_down";
+
 /// The inputs to offer matching other than the offer and the instance.
 #[derive(Clone, Debug, Default)]
 pub struct MatchContext {
@@ -58,6 +61,7 @@ pub struct OfferRemainder {
     pub role: Role,
     is_remote_region: bool,
     is_draining: bool,
+    is_engine_down: bool,
     has_gpus: bool,
     pools: Vec<ResourcePool>,
     /// The port at which the next search for a free port starts.
@@ -102,13 +106,16 @@ impl OfferRemainder {
         pools.sort_by_key(|it| it.remaining.is_unreserved());
         let allocation = offer.allocation_info.as_ref();
         let role = allocation.and_then(|it| it.role.as_deref());
-        let agent = AgentFields::from(offer);
+        let mut agent = AgentFields::from(offer);
+        // Instances store their agent's attributes, and this one is transient.
+        let is_engine_down = agent.attributes.remove(ENGINE_DOWN_ATTRIBUTE).is_some();
         let is_remote_region = match (&context.region, &agent.region) {
             (Some(local_region), Some(region)) => **region != **local_region,
             _ => false,
         };
         Ok(OfferRemainder {
             is_remote_region,
+            is_engine_down,
             is_draining: is_draining(offer, context),
             has_gpus: resources.gpus().is_some_and(|it| !it.is_zero()),
             next_port: random_start_port(
@@ -201,7 +208,7 @@ impl OfferRemainder {
         {
             return Err(MismatchReason::UnfulfilledConstraint);
         }
-        if self.is_draining {
+        if self.is_draining || self.is_engine_down && requirements.needs_engine {
             return Err(MismatchReason::AgentMaintenance);
         }
         plan.match_scalar("cpus", requirements.cpus, MismatchReason::InsufficientCpus)?;

@@ -30,6 +30,8 @@ pub struct ResourceRequirements {
     pub ports: Vec<PortRequest>,
     /// Whether the instance may use an offer that has GPUs although it needs none.
     pub may_waste_gpus: bool,
+    /// Whether the instance runs an image, which takes the agent's container engine.
+    pub needs_engine: bool,
     /// The instance's own reservation. An instance without one never uses those of other instances.
     pub reservation: Option<InstanceReservation>,
 }
@@ -112,6 +114,7 @@ impl ResourceRequirements {
             gpus: Scalar::ZERO,
             ports: Vec::new(),
             may_waste_gpus: false,
+            needs_engine: false,
             reservation: None,
         }
     }

@@ -190,6 +190,11 @@ pub(super) fn parse_agent_message(
             })
         }
         "refused" => Kind::FenceRefused(link::FenceRefused { seen: None }),
+        "report" => Kind::ExecutorMessage(link::ExecutorMessage {
+            framework_id: String::new(),
+            executor_id: args.get("id").unwrap_or_default().to_owned(),
+            data: args.list("conditions").join(" ").into(),
+        }),
         "hello" => Kind::ExecutorMessage(link::ExecutorMessage {
             framework_id: args.arg(2).to_owned(),
             executor_id: args.arg(3).to_owned(),

@@ -181,7 +181,14 @@ pub fn parse_input(harness: &mut MasterHarness, text: &str) -> Option<MasterInpu
             connection: harness.connection(args.arg(1)),
         },
         "pong" | "done" | "update" | "unregister" | "exited" | "opupdate" | "refused" | "hello"
-        | "oversubscribe" => agent::parse_agent_message(harness, &args),
+        | "oversubscribe" | "report" => agent::parse_agent_message(harness, &args),
+        // silent agents=m1-S0,m1-S1 down=m1-S1
+        "silent" => {
+            let down = args.list("down");
+            let agents = args.list("agents").into_iter();
+            let agents = agents.map(|it| (it.as_str().into(), down.contains(&it)));
+            MasterInput::SilentAgents(Arc::new(agents.collect()))
+        }
         "whitelist" => MasterInput::UpdateWhitelist(args.get("hosts").map(|_| args.list("hosts"))),
         "operator" => operator::operator_request(harness, &args),
         _ => scheduler::scheduler_call(harness, &args, &operations)?,

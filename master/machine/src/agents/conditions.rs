@@ -1,0 +1,224 @@
+//! Agent conditions: what is wrong with an admitted agent, and what it may still be offered for.
+//!
+//! The agent reports disk pressure and a failed container engine. [`silence`](super::silence) sets
+//! the other conditions. None of them is replicated.
+
+use std::collections::BTreeMap;
+
+use tepui_model::attribute::{Attribute, AttributeValue, Attributes};
+use tepui_model::id::{AgentId, Principal};
+use tepui_model::link;
+
+use crate::authorization::agent_authz_requests;
+use crate::input::ConnectionId;
+use crate::machine::Machine;
+use crate::output::ViewChange;
+
+/// The attribute that offers carry while their agent's container engine is down.
+const ENGINE_DOWN_ATTRIBUTE: &str = "tepui_engine_down";
+/// Longer reports are ignored.
+const MAX_REPORT_BYTES: usize = 1024;
+
+/// A fault of an agent or its host.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum AgentCondition {
+    /// The agent has not answered pings for a few seconds.
+    Silent,
+    /// The agent is silent, and its host does not answer probes either.
+    HostDown,
+    /// A file system that the agent needs is nearly full.
+    DiskPressure,
+    /// The agent's Docker engine does not answer.
+    EngineDown,
+}
+
+impl AgentCondition {
+    /// All conditions, in the order of their discriminants.
+    pub const ALL: [AgentCondition; 4] = [
+        AgentCondition::Silent,
+        AgentCondition::HostDown,
+        AgentCondition::DiskPressure,
+        AgentCondition::EngineDown,
+    ];
+
+    /// Returns the name in lists, metrics and an agent's report.
+    pub fn name(self) -> &'static str {
+        match self {
+            AgentCondition::Silent => "silent",
+            AgentCondition::HostDown => "host_down",
+            AgentCondition::DiskPressure => "disk_pressure",
+            AgentCondition::EngineDown => "engine_down",
+        }
+    }
+}
+
+/// A set of conditions. It is empty for a healthy agent.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct AgentConditions(u8);
+
+impl AgentConditions {
+    /// Returns whether the set contains `condition`.
+    pub fn has(self, condition: AgentCondition) -> bool {
+        self.0 & (1 << condition as u8) != 0
+    }
+
+    /// Returns the set with `condition` added or removed.
+    #[must_use]
+    pub fn with(self, condition: AgentCondition, is_set: bool) -> AgentConditions {
+        let bit = 1 << condition as u8;
+        AgentConditions(if is_set { self.0 | bit } else { self.0 & !bit })
+    }
+
+    /// Returns the conditions in the set.
+    pub fn iter(self) -> impl Iterator<Item = AgentCondition> {
+        AgentCondition::ALL
+            .into_iter()
+            .filter(move |it| self.has(*it))
+    }
+
+    /// Returns whether there are no conditions.
+    pub fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+
+    /// Describes the condition that rules out all offers, if there is one.
+    pub(crate) fn offer_blocker(self) -> Option<&'static str> {
+        self.iter().find_map(|it| match it {
+            AgentCondition::Silent => Some("the agent is silent: it does not answer pings"),
+            AgentCondition::DiskPressure => Some("the agent is under disk pressure"),
+            AgentCondition::HostDown | AgentCondition::EngineDown => None,
+        })
+    }
+
+    /// Returns the set with the conditions that an agent reports taken from `report`.
+    fn with_report(self, report: AgentConditions) -> AgentConditions {
+        [AgentCondition::DiskPressure, AgentCondition::EngineDown]
+            .into_iter()
+            .fold(self, |all, it| all.with(it, report.has(it)))
+    }
+}
+
+/// The conditions in this term. Healthy agents have no entries.
+#[derive(Debug, Default)]
+pub(crate) struct ConditionTable {
+    by_agent: BTreeMap<AgentId, AgentConditions>,
+    /// The latest report on each link. It precedes the registration, so that no offer slips through.
+    reports: BTreeMap<ConnectionId, AgentConditions>,
+    /// The number of agents with each of [`AgentCondition::ALL`].
+    pub(crate) counts: [usize; 4],
+}
+
+impl ConditionTable {
+    pub(crate) fn get(&self, agent_id: &AgentId) -> AgentConditions {
+        self.by_agent.get(agent_id).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn forget_link(&mut self, connection: ConnectionId) {
+        self.reports.remove(&connection);
+    }
+}
+
+/// Returns whether a message from an agent is a report of its conditions.
+///
+/// The link protocol cannot be extended without breaking the Rust API, so a report is an executor
+/// message without a framework, which masters of earlier releases drop. `data` lists the names of
+/// the conditions, separated by spaces. `executor_id` is the agent's ID, if it knows that.
+pub fn is_condition_report(message: &link::ExecutorMessage) -> bool {
+    message.framework_id.is_empty()
+}
+
+impl Machine {
+    /// Handles an agent's report. Names that this release does not know are ignored.
+    pub(crate) fn handle_condition_report(
+        &mut self,
+        connection: ConnectionId,
+        principal: Option<&Principal>,
+        message: &link::ExecutorMessage,
+    ) {
+        if message.data.len() > MAX_REPORT_BYTES {
+            return;
+        }
+        let names = message.data.split(|it| *it == b' ');
+        let named = AgentCondition::ALL
+            .into_iter()
+            .filter(|it| names.clone().any(|name| name == it.name().as_bytes()));
+        let report = named.fold(AgentConditions::default(), |all, it| all.with(it, true));
+        match report.is_empty() {
+            true => self.conditions.reports.remove(&connection),
+            false => self.conditions.reports.insert(connection, report),
+        };
+        // An agent that cannot write its checkpoint cannot register either, and only names itself.
+        let named_agent = || {
+            let agent_id = AgentId::from(message.executor_id.as_str());
+            let is_accepted = self.agents.get(&agent_id)?.connection.is_none()
+                && self.is_agent_owner(&agent_id, principal)
+                && self.authorize(principal, &agent_authz_requests()).is_ok();
+            is_accepted.then_some(agent_id)
+        };
+        let bound = self.agents.find_by_connection(connection).cloned();
+        if let Some(agent_id) = bound.or_else(named_agent) {
+            let conditions = self.conditions.get(&agent_id).with_report(report);
+            self.set_conditions(&agent_id, conditions);
+        }
+    }
+
+    /// Resets the conditions of an agent that has just registered to those reported on its link.
+    pub(crate) fn reset_conditions(&mut self, agent_id: &AgentId, connection: ConnectionId) {
+        self.end_silence(agent_id);
+        let report = self.conditions.reports.get(&connection).copied();
+        let conditions = AgentConditions::default().with_report(report.unwrap_or_default());
+        self.set_conditions(agent_id, conditions);
+    }
+
+    /// Forgets the conditions of an agent that is no longer admitted.
+    pub(crate) fn clear_conditions(&mut self, agent_id: &AgentId) {
+        self.end_silence(agent_id);
+        self.set_conditions(agent_id, AgentConditions::default());
+    }
+
+    /// Replaces an agent's conditions, and brings its offers and the read view into line.
+    pub(crate) fn set_conditions(&mut self, agent_id: &AgentId, new: AgentConditions) {
+        let old = self.conditions.get(agent_id);
+        if old == new {
+            return;
+        }
+        let table = &mut self.conditions;
+        match new.is_empty() {
+            true => table.by_agent.remove(agent_id),
+            false => table.by_agent.insert(agent_id.clone(), new),
+        };
+        old.iter().for_each(|it| table.counts[it as usize] -= 1);
+        new.iter().for_each(|it| table.counts[it as usize] += 1);
+        self.health_version += 1;
+        self.output.view_changes.push(ViewChange::AgentConditions {
+            agent_id: agent_id.clone(),
+            conditions: new,
+        });
+        // Offers are either ruled out now, or have outdated attributes.
+        self.rescind_agent_offers(agent_id);
+        if self.allocation_schedule.is_loaded(agent_id) {
+            self.sync_agent_to_allocator(agent_id);
+        }
+        let was_blocked = old.offer_blocker().is_some();
+        if self.agents.is_connected(agent_id) && was_blocked != new.offer_blocker().is_some() {
+            self.publish_agent_status(agent_id);
+        }
+    }
+
+    /// Returns the attributes for an agent's offers. A change of them also ends the agent's offer
+    /// filters, so frameworks see it at once when its container engine is back.
+    pub(crate) fn offer_attributes(&self, agent_id: &AgentId, own: &Attributes) -> Attributes {
+        if !self
+            .conditions
+            .get(agent_id)
+            .has(AgentCondition::EngineDown)
+        {
+            return own.clone();
+        }
+        let marker = Attribute {
+            name: ENGINE_DOWN_ATTRIBUTE.into(),
+            value: AttributeValue::Text("true".into()),
+        };
+        own.iter().cloned().chain([marker]).collect()
+    }
+}
