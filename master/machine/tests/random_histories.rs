@@ -93,11 +93,18 @@ const SETUP_COMMANDS: &[&str] = &[
     "tick 2ms",
 ];
 
-/// Commands that clear the whitelist and the quota, and subscribe a framework that can be offered
-/// whatever is free.
+/// Commands that clear the whitelist, the quota and the agents' conditions, and subscribe a framework
+/// that can be offered whatever is free.
 const FINAL_COMMANDS: &[&str] = &[
     "whitelist",
     "operator quota a",
+    "silent",
+    "report a0",
+    "report a1",
+    "report a2",
+    "report a3",
+    "report a4",
+    "report a5",
     "subscribe c9 failover=1000",
     "tick 2ms",
 ];
