@@ -385,6 +385,8 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
         work_dir: settings.work_dir.clone(),
         image_gc: (settings.flags.image_gc_config.as_ref()).and_then(|it| it.config().cloned()),
     };
+    let reports = shell::condition_reports::run(links.clone(), conditions.clone());
+    tasks.push(tokio::spawn(reports).abort_handle());
     let app = Arc::new(ApiContext::new(
         settings,
         identity,

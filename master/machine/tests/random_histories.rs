@@ -93,11 +93,18 @@ const SETUP_COMMANDS: &[&str] = &[
     "tick 2ms",
 ];
 
-/// Commands that clear the whitelist and the quota, and subscribe a framework that can be offered
-/// whatever is free.
+/// Commands that clear the whitelist, the quota and the agents' conditions, and subscribe a framework
+/// that can be offered whatever is free.
 const FINAL_COMMANDS: &[&str] = &[
     "whitelist",
     "operator quota a",
+    "silent",
+    "report a0",
+    "report a1",
+    "report a2",
+    "report a3",
+    "report a4",
+    "report a5",
     "subscribe c9 failover=1000",
     "tick 2ms",
 ];
@@ -345,7 +352,17 @@ impl RandomHistory {
                 ])
             ),
             90 => format!("whitelist{}", random.choose(&["", "", " hosts=h0,h1"])),
-            91..=96 => self.operator(random),
+            91..=95 => self.operator(random),
+            96 if random.below(2) == 0 => format!(
+                "report a{} conditions={}",
+                random.below(6),
+                random.choose(&["", "disk_pressure", "engine_down"])
+            ),
+            96 => {
+                let agents = self.harness.replica.agents().map(|(id, _)| id.as_str());
+                let silent: Vec<_> = agents.filter(|_| random.below(2) == 0).collect();
+                format!("silent agents={}", silent.join(","))
+            }
             _ => self.invalid_input(random),
         }
     }
