@@ -49,6 +49,7 @@ mod public_api_343276d;
 mod public_api_7a815cf6;
 mod releases;
 mod restarts;
+mod restored_services;
 mod run_steps;
 mod safety_limits;
 mod scheduler_client;

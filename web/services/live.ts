@@ -9,6 +9,13 @@ import { names } from '../kit/known';
 import type { Row } from '../kit/list';
 import { call } from './links';
 
+/** An alert that the scheduler raises about a service. */
+export interface Alert {
+  level: 'error' | 'warning';
+  service: string;
+  text: string;
+}
+
 /** An app in a few words; what is zero or false is left out. */
 interface Told {
   id: string;
@@ -21,6 +28,7 @@ interface Told {
   waiting?: number;
   /** Why a waiting instance can never be placed: `fits on no agent: ...`. */
   unplaceable?: string;
+  alert?: Alert;
   delayed_until?: number;
   failed_at?: number;
   deploying?: boolean;
@@ -60,6 +68,7 @@ interface Page {
   gone?: string[];
   groups?: string[];
   deployments?: Underway[];
+  orphans?: Alert[];
   framework?: string;
   past?: boolean;
   at: number;
@@ -77,6 +86,8 @@ export interface News {
 export const apps: Signal<App[] | undefined> = signal(undefined);
 export const groups: Signal<string[]> = signal([]);
 export const deployments: Signal<Underway[]> = signal([]);
+/** One alert for each service with tasks or volumes that the scheduler has no record of. */
+export const orphans: Signal<Alert[]> = signal([]);
 /** Whose tasks these are to masters and agents. */
 export const framework = signal('');
 export const problem: Signal<Refused | undefined> = signal(undefined);
@@ -117,6 +128,7 @@ function take(page: Page, isAll: boolean): void {
     apps.value = isMoved ? [...known.values()].sort((one, other) => names.compare(one.key, other.key)) : before.map((it) => known.get(it.id)!);
     if (page.groups) groups.value = page.groups;
     if (page.deployments) deployments.value = page.deployments;
+    if (page.orphans || isAll) orphans.value = page.orphans ?? [];
     if (page.framework) framework.value = page.framework;
     problem.value = undefined;
     news.value = { apps: new Set([...page.apps.map((it) => it.id), ...(page.gone ?? [])]), deployments: page.deployments !== undefined, all: isAll };

@@ -1,18 +1,22 @@
 //! The services section: its pages and data, for the console and for the scheduler's own port.
 
-import { count, counted } from '../kit/format';
+import { count } from '../kit/format';
 import '../kit/forms.css';
 import { page } from '../kit/load';
 import type { Section, SummaryRow } from '../kit/section';
 import { jumps, MARKS } from './apps';
-import { serviceAddress } from './links';
-import { apps, feed, type App } from './live';
+import { serviceAddress, to } from './links';
+import { apps, feed, orphans, type Alert, type App } from './live';
 import Apps from './pages/apps';
 import './services.css';
 
-function alertOf({ id, state, waiting, unplaceable }: App): SummaryRow['alert'] {
-  if (unplaceable) return { level: 'error', text: `${id} ${unplaceable}` };
-  return state === 'waiting' ? { level: 'warning', text: `${id} has ${counted(waiting, 'instance')} waiting for resources` } : undefined;
+function alertOf({ id, alert, unplaceable }: App): SummaryRow['alert'] {
+  // A scheduler of an earlier release reports only `unplaceable`.
+  return alert ?? (unplaceable ? { level: 'error', text: `${id} ${unplaceable}` } : undefined);
+}
+
+function summaryOfOrphans(alert: Alert): SummaryRow {
+  return { name: alert.service, address: to([], { orphans: alert.service }), state: 'orphaned', mark: 'changing', detail: 'not in the records', alert };
 }
 
 function summaryOf(app: App): SummaryRow {
@@ -38,7 +42,7 @@ const section: Section = {
   ],
   feed,
   jumps,
-  summary: () => apps.value?.map(summaryOf),
+  summary: () => apps.value?.map(summaryOf).concat(orphans.value.map(summaryOfOrphans)),
 };
 
 export default section;

@@ -164,6 +164,17 @@ impl Machine {
         }
     }
 
+    /// Repeats the status of every running task for masters that were restored from a backup. They
+    /// may know neither its health nor its addresses, without which it gets no requests.
+    pub(crate) fn report_running_tasks(&mut self) {
+        let tasks = self.state.tasks.iter();
+        let running = tasks.filter(|(_, it)| it.progress.state == TaskState::TaskRunning as i32);
+        let running = running.filter(|(_, it)| !it.progress.silent && !it.progress.kill_ordered);
+        for key in running.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.report_check_result(&key, Reason::AgentReregistered, None, false);
+        }
+    }
+
     /// Returns the task's progress if its check results should still be reported. As in Mesos,
     /// reporting stops once the task is terminal or being killed.
     fn reportable_progress(&self, key: &TaskKey) -> Option<link::TaskProgress> {

@@ -115,8 +115,12 @@ impl Machine {
             );
             return false;
         }
+        let is_restored = knows_cluster && fence.incarnation > highest.incarnation;
         if *highest != fence {
             self.record(Kind::Fence(fence));
+        }
+        if is_restored {
+            self.report_running_tasks();
         }
         true
     }

@@ -29,6 +29,7 @@ struct TestAgent {
     now: u64,
     boot_id: String,
     term: u64,
+    incarnation: u64,
     /// The link that scenario commands apply to.
     link: LinkId,
     resources: String,
@@ -72,6 +73,7 @@ impl TestAgent {
             now: 0,
             boot_id: "boot-1".into(),
             term: 1,
+            incarnation: 1,
             link: LinkId(1),
             resources,
             departure: DeparturePolicy::default(),
@@ -97,7 +99,7 @@ impl TestAgent {
         let message = link::MasterMessage {
             fence: Some(link::Fence {
                 cluster_id: "c".into(),
-                incarnation: 1,
+                incarnation: self.incarnation,
                 term: self.term,
             }),
             kind: Some(kind),
@@ -514,6 +516,10 @@ impl TestAgent {
             }
             "resources" => {
                 self.resources = words[1].into();
+                String::new()
+            }
+            "incarnation" => {
+                self.incarnation = number(1);
                 String::new()
             }
             "term" => {

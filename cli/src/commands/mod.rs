@@ -24,6 +24,7 @@ pub(crate) mod probe;
 pub(crate) mod quota;
 pub(crate) mod role;
 pub(crate) mod run;
+mod scheduler_alerts;
 pub(crate) mod schema;
 pub(crate) mod secret;
 pub(crate) mod server;

@@ -3,7 +3,7 @@
 
 use crate::{
     Context,
-    commands::{self, service::client::MARATHON_PROFILE},
+    commands::{self, scheduler_alerts},
     exit_code::FailureKind,
     ids,
     lists::{
@@ -11,17 +11,12 @@ use crate::{
         pages::get_json,
     },
     output::{self, TableColumn},
-    scheduler_client::select_service,
 };
 use anyhow::Result;
 use serde_json::{Value, json};
-use std::{process::ExitCode, time::Duration};
+use std::process::ExitCode;
 use tepui_marathon_records::id::INSTANCE_SEPARATOR;
 use tepui_operator_api::{Api, list, text};
-use tokio::time::timeout;
-
-/// How long the summary waits for the service scheduler's alerts.
-const SCHEDULER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Options of `tepui status`.
 #[derive(Debug, clap::Args)]
@@ -59,8 +54,8 @@ pub(crate) async fn run(context: &Context, options: StatusOptions) -> Result<Exi
         match context.json {
             true => output::print_line(format_args!("{overview:#}"))?,
             false => {
-                let unplaceable = timeout(SCHEDULER_TIMEOUT, unplaceable_services(&api)).await;
-                print_overview(&overview, unplaceable.ok().flatten().unwrap_or_default())?;
+                let all = scheduler_alerts::fetch_all(&api, &overview).await;
+                print_overview(&overview, all)?;
             }
         }
         return Ok(ExitCode::SUCCESS);
@@ -186,6 +181,7 @@ pub(crate) fn alerts(overview: &Value) -> Vec<(String, String, String)> {
             (Some(list), _) => format!("tepui {} list {filter}", list.singular),
             (None, "masters") => "tepui master list".to_owned(),
             (None, "services") => format!("tepui service explain {}", quote(text(it, "service"))),
+            (None, "orphans") => "tepui service orphans".to_owned(),
             (None, "jobs") => format!("tepui job history {}", quote(text(it, "job"))),
             (None, _) => format!("tepui events {filter}"),
         };
@@ -195,28 +191,9 @@ pub(crate) fn alerts(overview: &Value) -> Vec<(String, String, String)> {
     rows.collect()
 }
 
-/// Returns alerts for the services that fit on no agent, which only their scheduler knows. Returns
-/// `None` if the gateway does not reach the scheduler for this user.
-async fn unplaceable_services(api: &Api) -> Option<Vec<Value>> {
-    let gateway = get_json(api, "gateway", &[]).await.ok()?;
-    let scheduler = select_service(gateway["services"].as_array()?, &MARATHON_PROFILE)?;
-    if scheduler["available"] != true || scheduler["kind"] != MARATHON_PROFILE.workload {
-        return None;
-    }
-    let scheduler = api.service(text(scheduler, "name"));
-    let summary = get_json(&scheduler, "services", &[]).await.ok()?;
-    let alerts = summary["apps"].as_array()?.iter().filter_map(|app| {
-        let (id, reason) = (text(app, "id"), app["unplaceable"].as_str()?);
-        let message = format!("{id} {reason}");
-        Some(json!({ "level": "error", "about": "services", "service": id, "text": message }))
-    });
-    Some(alerts.collect())
-}
-
-fn print_overview(overview: &Value, service_alerts: Vec<Value>) -> Result<()> {
+fn print_overview(overview: &Value, all_alerts: Vec<Value>) -> Result<()> {
     output::print_fields(&summary_fields(overview))?;
-    let mut alert_rows = alerts(&json!({ "attention": service_alerts }));
-    alert_rows.extend(alerts(overview));
+    let alert_rows = alerts(&json!({ "attention": all_alerts }));
     output::print_line(format_args!(""))?;
     if alert_rows.is_empty() {
         return Ok(output::print_line(format_args!("no alerts"))?);

@@ -379,6 +379,7 @@ impl EndpointTracker {
             task.version = instance.as_ref().map(|it| it.version);
         }
         let was_ready = task.state == EndpointState::Ready;
+        // A reachable task without an instance serves until its scheduler adopts or kills it.
         let is_abandoned = app.is_some() && instance.is_none();
         let is_stopping = tasks.is_ending()
             || is_killing_tasks(agent_record)
@@ -388,7 +389,7 @@ impl EndpointTracker {
             let is_wanted = records?.wants_instances(app.as_ref()?);
             (was_ready && is_wanted && !is_stopping)
                 .then_some((EndpointState::Unreachable, Standing::Abandoned))?
-        } else if (is_stopping || is_abandoned) && !is_unreachable {
+        } else if is_stopping && !is_unreachable {
             (EndpointState::Draining, Standing::Other)
         } else if is_unreachable || self.down.contains(&record.agent_id) {
             let standing = if was_ready && !is_stopping {

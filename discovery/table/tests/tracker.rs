@@ -289,6 +289,13 @@ fn tasks_of_an_agent_that_kills_them_are_draining() {
 }
 
 #[test]
+fn task_without_an_instance_serves_until_its_scheduler_decides() {
+    let mut cluster = Cluster::with_two_tasks();
+    cluster.remove(&format!("marathon/rows/instances/{}", instance(1)));
+    assert_eq!(cluster.states(), [Ready, Ready]);
+}
+
+#[test]
 fn abandoned_task_stays_only_until_it_is_replaced() {
     let mut cluster = Cluster::new();
     cluster.launch(1, json!([]));

@@ -13,7 +13,7 @@ import { Ago, Command, Pairs } from '../../kit/small';
 import { createGroup, destroyGroup, scaleGroup } from '../actions';
 import { groupPage, isWithin, lineOf, parentOf, totalsOf, tree, type Line } from '../apps';
 import { to } from '../links';
-import { apps, groups, problem } from '../live';
+import { apps, groups, orphans, problem } from '../live';
 import { AppLink, AppState, GroupLink, Health, Instances, States } from '../small';
 
 /** Groups that somebody has opened or closed. */
@@ -106,6 +106,9 @@ export default function Page({ id }: { id?: string }) {
           </>
         )}
       </Head>
+      {orphans.value.filter((it) => isWithin(it.service, group)).map((it) => (
+        <p key={it.service} class="callout changing">{it.text}</p>
+      ))}
       {(!isRoot || totals.apps > 0) && (
         <p class="sum">
           {!isRoot && parentOf(group) !== '/' && (

@@ -11,8 +11,8 @@ use anyhow::Result;
 use serde_json::Value;
 use std::{collections::BTreeMap, fmt::Display};
 use tepui_marathon::responses::{
-    AppJson, AppListJson, AutoscaleStatusJson, DeploymentJson, QueueItemJson, QueueJson,
-    SingleAppJson, Version, VersionListJson,
+    AppJson, AppListJson, AutoscaleStatusJson, DeploymentJson, OrphanJson, OrphanListJson,
+    QueueItemJson, QueueJson, SingleAppJson, Version, VersionListJson,
 };
 
 /// An app or a pod, with its status.
@@ -188,6 +188,12 @@ impl MarathonClient {
         let mut deployments: Vec<Deployment> = self.0.get("/v2/deployments", &[]).await?;
         deployments.sort_by_key(|deployment| deployment.version);
         Ok(deployments)
+    }
+
+    /// Fetches the instances that the scheduler has no record of.
+    pub(super) async fn fetch_orphans(&self) -> Result<Vec<OrphanJson>> {
+        let list: OrphanListJson = self.0.get(super::orphans::ORPHANS_PATH, &[]).await?;
+        Ok(list.orphans)
     }
 
     /// Fetches the launch queue, keyed by service ID.

@@ -14,6 +14,7 @@ mod endpoints;
 pub(crate) mod hello;
 pub(crate) mod instance;
 pub(crate) mod logs;
+mod orphans;
 mod progress;
 mod rollback;
 pub(crate) mod routing;
@@ -91,6 +92,11 @@ enum SchedulerCommand {
     Deployments {
         #[command(subcommand)]
         command: Option<deployments::DeploymentsCommand>,
+    },
+    /// List or discard the tasks and volumes that the scheduler has no record of, as after a restore
+    Orphans {
+        #[command(subcommand)]
+        command: Option<orphans::OrphansCommand>,
     },
     /// Print the logs of a failing instance, or else of the newest
     Logs {
@@ -182,6 +188,7 @@ pub(crate) async fn run(context: &Context, options: ServiceOptions) -> Result<Ex
         SchedulerCommand::Deployments { command } => {
             deployments::run(context, client, command).await?
         }
+        SchedulerCommand::Orphans { command } => orphans::run(context, client, command).await?,
         SchedulerCommand::Logs {
             one,
             instances,

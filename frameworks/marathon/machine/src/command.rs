@@ -8,7 +8,7 @@ use crate::{
     deployment::DeploymentStep, instance::InstanceId,
 };
 use bytes::Bytes;
-use std::{fmt, sync::Arc};
+use std::{collections::BTreeSet, fmt, sync::Arc};
 use tepui_framework_machine::StorageLimitError;
 
 /// A client's write command.
@@ -79,6 +79,8 @@ pub enum RequestedChange {
         /// The IDs of the tasks that all their balancers have released.
         drained: Vec<String>,
     },
+    /// The master's report on failed agents. It does not come from a client.
+    ReportAgentFailures(AgentFailures),
     /// The load of an app with `autoscale`. It does not come from a client.
     ReportMeasurements(Measurements),
     /// `DELETE /v2/apps/ID`
@@ -121,9 +123,22 @@ pub enum RequestedChange {
     CancelDeployment(DeploymentId),
     /// `DELETE /v2/queue/ID/delay`: resets the restart backoff.
     ResetDelay(PathId),
+    /// `DELETE /tepui/v1/orphans/ID`
+    DiscardOrphans(PathId),
     /// Sets the named secret, or deletes it if the value is `None`. Tasks receive the value that is
     /// current at launch.
     SetSecret(String, Option<SecretValue>),
+}
+
+/// The agents that have failed, but that the master has not marked unreachable yet.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AgentFailures {
+    /// The IDs of the silent agents whose tasks do not answer either.
+    pub down: BTreeSet<String>,
+    /// The IDs of the agents that have been silent for the ping timeout.
+    pub timed_out: BTreeSet<String>,
+    /// Whether so many agents are silent that the network is the likely cause.
+    pub is_partition_suspected: bool,
 }
 
 /// A secret value. Its `Debug` output is redacted so that it never reaches a log.

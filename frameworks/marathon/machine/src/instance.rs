@@ -100,7 +100,7 @@ pub struct Instance {
     pub incarnation: u32,
     /// Where the task runs or last ran. `None` before the first launch.
     pub location: Option<Arc<TaskLocation>>,
-    /// When the task was launched.
+    /// When the task was launched. `None` for a [leftover](Instance::is_leftover).
     pub staged_at: Option<Timestamp>,
     /// When the task was first seen running.
     pub started_at: Option<Timestamp>,

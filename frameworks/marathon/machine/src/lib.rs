@@ -35,6 +35,7 @@ pub mod fuzzing;
 pub mod instance;
 mod launch;
 pub mod offer_rejections;
+pub mod orphan;
 pub mod path;
 pub mod scheduler;
 pub mod settings;

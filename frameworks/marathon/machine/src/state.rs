@@ -7,7 +7,8 @@ use crate::{
     App, Deployment, DeploymentId, PathId, Settings, Version,
     autoscale::AutoscaleState,
     command::SecretValue,
-    instance::{Instance, TaskFailure},
+    instance::{Instance, InstanceId, TaskFailure},
+    orphan::Orphan,
     update::ServicePorts,
 };
 use bytes::Bytes;
@@ -179,6 +180,8 @@ pub struct SchedulerView {
     pub autoscaling: OrdMap<PathId, Arc<AutoscaleState>>,
     /// The number of autoscaling decisions in this leader term.
     pub autoscale_decisions: u64,
+    /// The tasks and volumes without a record that are kept until an operator decides.
+    pub orphans: OrdMap<InstanceId, Arc<Orphan>>,
 }
 
 /// A launch queue entry: the instances of one app that wait to be launched.

@@ -4,6 +4,7 @@ mod api;
 mod autoscale;
 mod availability;
 mod connection_draining;
+mod control_plane_faults;
 mod definitions;
 mod failover;
 mod random;

@@ -1,5 +1,6 @@
 //! What `tepui-marathon` shares with the masters, service discovery and the CLI: its task IDs
-//! ([`id`]), the names of its records ([`keys`]), and readers for the records that affect endpoints.
+//! ([`id`]), the names of its records ([`keys`]), readers for the records that affect endpoints, and
+//! the additions to [`reconciliation`].
 //!
 //! A master may be older or newer than the scheduler, so the readers take only the fields that they
 //! need and ignore unknown ones. A new service field needs no change here.
@@ -11,6 +12,7 @@ pub mod id;
 mod instance;
 pub mod keys;
 mod pod;
+pub mod reconciliation;
 
 pub use definition::{DefinitionSummary, PortSummary, current_version};
 pub use instance::InstanceSummary;

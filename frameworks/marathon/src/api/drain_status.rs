@@ -1,5 +1,5 @@
-//! Passes the master's reports on the load balancers to the state machine, while this process
-//! leads.
+//! Passes the master's reports on the load balancers and on failed agents to the state machine,
+//! while this process leads.
 
 use std::time::Duration;
 use tepui_discovery::EventStream;
@@ -7,7 +7,7 @@ use tepui_endpoints::balancer::DrainStatus;
 use tepui_framework_runtime::{LeaderLocation, SchedulerHandle};
 use tepui_marathon_machine::{
     MarathonCommand, MarathonScheduler, PathId,
-    command::{RequestOrigin, RequestedChange},
+    command::{AgentFailures, RequestOrigin, RequestedChange},
 };
 use tepui_operator_api::{Api, Error};
 
@@ -85,12 +85,24 @@ async fn follow_term(handle: &Handle, api: &Api) {
 }
 
 async fn report(handle: &Handle, status: DrainStatus) {
+    if let Some(agents) = status.agents {
+        let failures = AgentFailures {
+            down: agents.down.into_iter().collect(),
+            timed_out: agents.timed_out.into_iter().collect(),
+            is_partition_suspected: agents.is_partition_suspected,
+        };
+        submit(handle, RequestedChange::ReportAgentFailures(failures)).await;
+    }
     let change = RequestedChange::ReportDrained {
         balanced: status
             .balanced
             .map(|it| it.iter().map(|it| PathId::new(it)).collect()),
         drained: status.drained.iter().map(|it| it.to_string()).collect(),
     };
+    submit(handle, change).await;
+}
+
+async fn submit(handle: &Handle, change: RequestedChange) {
     let command = MarathonCommand {
         change,
         force: false,

@@ -81,7 +81,7 @@ impl MarathonMetrics {
     /// Returns the current values of all metrics.
     pub(super) fn snapshot(&self, view: &SchedulerView, streams: usize) -> MetricsSnapshot<'_> {
         let state = &view.state;
-        let (mut running, mut staged, mut killing) = (0.0, 0.0, 0.0);
+        let (mut running, mut staged, mut killing, mut unreachable) = (0.0, 0.0, 0.0, 0.0);
         let instances = state.instances.values().flat_map(|it| it.values());
         for instance in instances {
             match instance.condition {
@@ -90,6 +90,7 @@ impl MarathonMetrics {
                 _ => {}
             }
             killing += f64::from(instance.is_restarting);
+            unreachable += f64::from(instance.condition.is_unreachable());
         }
         let pods = state.apps.values().filter(|it| it.is_pod()).count();
         let term = self.lock_term();
@@ -103,8 +104,10 @@ impl MarathonMetrics {
             ("groups.active.gauge", state.groups.len() as f64),
             ("http.event-streams.active.gauge", streams as f64),
             ("instances.inflight-kills.gauge", killing),
+            ("instances.orphaned.gauge", view.orphans.len() as f64),
             ("instances.running.gauge", running),
             ("instances.staged.gauge", staged),
+            ("instances.unreachable.gauge", unreachable),
             ("leadership.duration.gauge.seconds", leader_seconds),
             ("pods.active.gauge", pods as f64),
         ]);
@@ -167,7 +170,15 @@ mod tests {
                 "inflight_kills",
                 "Instances that are being killed for a restart.",
             ),
+            (
+                "instances_orphaned",
+                "Instances without a record whose tasks or volumes are kept.",
+            ),
             ("instances_running", "Running instances."),
+            (
+                "instances_unreachable",
+                "Instances whose agent is unreachable.",
+            ),
             (
                 "instances_staged",
                 "Instances that are launched but not yet running.",

@@ -161,11 +161,22 @@ impl Machine {
                 fence.is_some_and(|fence| fence.incarnation < self.state.cluster().incarnation)
             }
         };
-        let total = match &known {
+        // If the log has forgotten the agent or is older than it, continue from the agent's
+        // reservations, volumes and command sequence number. The agent treats a command with a
+        // number it has already seen as done.
+        let commands_done = registration.register.commands_done;
+        let is_agent_ahead = should_adopt
+            && known
+                .as_ref()
+                .is_none_or(|record| record.last_command < commands_done);
+        let total = match known.as_ref().filter(|_| !is_agent_ahead) {
             None => registration.total.clone(),
-            Some(record) => total_after_reregistration(record, &registration)?,
+            Some(record) => {
+                let total = total_after_reregistration(record, &registration)?;
+                self.check_usage_fits_total(&agent_id, &total)?;
+                total
+            }
         };
-        self.check_usage_fits_total(&agent_id, &total)?;
         if let Some(other) = self.agents.find_by_address(&registration.address).cloned()
             && other != agent_id
         {
@@ -179,13 +190,6 @@ impl Machine {
         let was_unreachable = known
             .as_ref()
             .is_some_and(|record| record.state() == log::AgentState::Unreachable);
-        // If the log has forgotten the agent or is older than it, continue from the agent's command
-        // sequence number. The agent treats a command with a number it has already seen as done.
-        let commands_done = registration.register.commands_done;
-        let is_agent_ahead = should_adopt
-            && known
-                .as_ref()
-                .is_none_or(|record| record.last_command < commands_done);
         let changed = is_agent_ahead
             || self.needs_principal_stored(&agent_id, registration.principal.as_ref())
             || known
@@ -210,10 +214,14 @@ impl Machine {
         self.confirm_commands(&agent_id, registration.register.commands_done);
         self.supersede_stale_totals(&agent_id, &total);
         self.counters.increment(Counter::SlaveReregistrations);
+        if should_adopt {
+            // Before the allocator gets the total, which may lack what these used.
+            self.reconcile_agent_executors(&agent_id, &registration);
+            self.release_tasks_ended_since_backup(&agent_id, &registration);
+        }
         self.bind_agent_link(&agent_id, &registration, total, true);
         self.reconcile_agent_executors(&agent_id, &registration);
         if should_adopt {
-            self.release_tasks_ended_since_backup(&agent_id, &registration);
             self.adopt_reported_state(&agent_id, &registration);
         }
         self.reconcile_agent_tasks(&agent_id, &registration, was_unreachable || known.is_none());

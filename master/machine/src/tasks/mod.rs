@@ -6,6 +6,7 @@ pub(crate) mod lifecycle;
 pub(crate) mod privileged;
 pub(crate) mod reconcile;
 pub(crate) mod secrets;
+pub(crate) mod service_instances;
 pub(crate) mod statuses;
 pub(crate) mod update_buffer;
 pub(crate) mod updates;

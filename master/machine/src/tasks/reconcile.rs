@@ -13,6 +13,7 @@ use tepui_model::id::{AgentId, FrameworkId, TaskId};
 use tepui_model::wire::task_status::Reason;
 use tepui_model::wire::{self, OperationState, TaskState};
 use tepui_model::{log, time::WallTime};
+use tepui_state::TaskRecord;
 
 use crate::counters::Counter;
 use crate::input::ConnectionId;
@@ -159,7 +160,7 @@ impl Machine {
                         .tasks_of_framework_after(framework_id, after.as_ref());
                     let next = remaining.map(|(task_id, _)| task_id).next().cloned();
                     if let Some(task_id) = &next {
-                        self.reconcile_known_task(framework_id, task_id);
+                        self.reconcile_known_task(framework_id, task_id, true);
                     }
                     if let Some(pending) = self.frameworks.reconciliation_mut(framework_id) {
                         pending.advance_scan(next);
@@ -192,7 +193,7 @@ impl Machine {
         task_id: &TaskId,
         agent_id: Option<&AgentId>,
     ) {
-        if self.reconcile_known_task(framework_id, task_id) {
+        if self.reconcile_known_task(framework_id, task_id, agent_id.is_some()) {
             return;
         }
         let awaiting_reregistration = match agent_id {
@@ -243,7 +244,12 @@ impl Machine {
         );
     }
 
-    fn reconcile_known_task(&mut self, framework_id: &FrameworkId, task_id: &TaskId) -> bool {
+    fn reconcile_known_task(
+        &mut self,
+        framework_id: &FrameworkId,
+        task_id: &TaskId,
+        is_brief: bool,
+    ) -> bool {
         let Some(record) = self
             .state
             .task(framework_id, task_id)
@@ -251,26 +257,30 @@ impl Machine {
         else {
             return false;
         };
-        // Report the state last sent to the framework; newer states arrive as regular status
-        // updates.
-        let state = record
-            .last_status()
-            .map_or(record.state, |status| status.state);
-        let master_status = MasterStatus {
-            task_id: task_id.as_str(),
-            agent_id: Some(record.agent_id.as_str()),
-            state: TaskState::TaskStaging,
-            reason: Reason::Reconciliation,
-            message: "Reconciliation: Latest task state",
-            wall: self.wall,
-        };
-        let status = statuses::known_task_status(record, state, &master_status);
+        let mut status = self.latest_status(record);
+        self.add_service_details(record, is_brief, &mut status);
         self.send_event_when(
             framework_id,
             Event::Update(Box::new(status)),
             SendCondition::LeadershipConfirmed,
         );
         true
+    }
+
+    /// Returns the state last sent to the framework; newer states arrive as regular status updates.
+    pub(crate) fn latest_status(&self, record: &TaskRecord) -> wire::TaskStatus {
+        let state = record
+            .last_status()
+            .map_or(record.state, |status| status.state);
+        let master_status = MasterStatus {
+            task_id: record.task_id.as_str(),
+            agent_id: Some(record.agent_id.as_str()),
+            state: TaskState::TaskStaging,
+            reason: Reason::Reconciliation,
+            message: "Reconciliation: Latest task state",
+            wall: self.wall,
+        };
+        statuses::known_task_status(record, state, &master_status)
     }
 
     /// Handles RECONCILE_OPERATIONS: reports the named operations, or all of the framework's if

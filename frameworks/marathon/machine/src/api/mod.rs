@@ -8,6 +8,7 @@
 //! `apps`, `tasks`, `groups`, `deployments`, `queue` and so on. They share the JSON forms of apps
 //! and tasks in `serialize`. The response bodies that the CLI reads too are in [`types`].
 
+mod alerts;
 mod apply;
 mod apps;
 mod autoscale;
@@ -17,6 +18,7 @@ mod error;
 pub mod events;
 mod groups;
 mod offers;
+mod orphans;
 mod pod_status;
 mod pods;
 mod pods_as_apps;

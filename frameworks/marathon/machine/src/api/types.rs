@@ -449,3 +449,41 @@ pub struct DecisionJson<'a> {
     /// The count after.
     pub to: u32,
 }
+
+/// The response of `/tepui/v1/orphans`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct OrphanListJson {
+    /// Ordered by service.
+    pub orphans: Vec<OrphanJson>,
+}
+
+/// An instance that exists on an agent, but not in the scheduler's records.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct OrphanJson {
+    /// The ID of the service that it belonged to.
+    pub service: String,
+    /// The instance's ID.
+    pub instance: String,
+    /// The agent's ID.
+    pub agent: String,
+    /// The agent's host name.
+    pub host: String,
+    /// The IDs of its live tasks.
+    pub tasks: Vec<String>,
+    /// The persistence IDs of its volumes.
+    pub volumes: Vec<String>,
+}
+
+/// An alert about a service, in `/tepui/v1/services`.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AlertJson {
+    /// `error` or `warning`.
+    pub level: String,
+    /// The service's ID.
+    pub service: String,
+    /// A full sentence.
+    pub text: String,
+}

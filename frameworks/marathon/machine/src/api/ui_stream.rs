@@ -2,8 +2,10 @@
 //! app, then only the rows that changed.
 
 use super::{
+    alerts,
     response::AsString,
     serialize::{TaskCounts, app_instances},
+    types::AlertJson,
 };
 use crate::{
     App, Deployment, DeploymentId, PathId, State,
@@ -30,6 +32,10 @@ struct UiUpdate<'a> {
     /// The complete list of active deployments. A delta omits it if it is unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]
     deployments: Option<Vec<DeploymentProgress>>,
+    /// An alert for each service with orphans. A delta omits the list if it is unchanged, and a
+    /// snapshot if it is empty.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    orphans: Option<Vec<AlertJson>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     framework: Option<&'a str>,
     /// There is no leader, so this is the last known state.
@@ -61,6 +67,8 @@ struct AppRow<'a> {
     /// Why the next instance fits on no agent.
     #[serde(skip_serializing_if = "Option::is_none")]
     unplaceable: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    alert: Option<AlertJson>,
     /// The end of the restart backoff.
     #[serde(skip_serializing_if = "Option::is_none")]
     delayed_until: Option<f64>,
@@ -115,10 +123,13 @@ pub fn full_snapshot(view: &SchedulerView, now: Timestamp, is_stale: bool) -> Ve
     let deploying = deploying_apps(state);
     let apps = state.apps.values();
     encode(&UiUpdate {
-        apps: apps.map(|it| AppRow::new(view, it, &deploying)).collect(),
+        apps: apps
+            .map(|it| AppRow::new(view, it, &deploying, now))
+            .collect(),
         gone: BTreeSet::new(),
         groups: Some(state.groups.keys().collect()),
         deployments: Some(deployment_progress(state)),
+        orphans: Some(alerts::of_orphans(view)).filter(|it| !it.is_empty()),
         framework: view.framework_id.as_deref(),
         past: is_stale,
         at: epoch_seconds(now),
@@ -142,13 +153,15 @@ pub fn delta(before: &SchedulerView, view: &SchedulerView, now: Timestamp) -> Op
     }
     let groups_changed = old.groups.diff(&new.groups).next().is_some();
     let framework_id_changed = before.framework_id != view.framework_id;
-    if changed_apps.is_empty() && !deployments_changed && !groups_changed && !framework_id_changed {
+    let orphans = Some(alerts::of_orphans(view)).filter(|it| *it != alerts::of_orphans(before));
+    let lists_changed = deployments_changed || groups_changed || orphans.is_some();
+    if changed_apps.is_empty() && !lists_changed && !framework_id_changed {
         return None;
     }
     let deploying = deploying_apps(new);
     let existing = changed_apps.iter().filter_map(|it| new.apps.get(*it));
     let apps = existing
-        .map(|it| AppRow::new(view, it, &deploying))
+        .map(|it| AppRow::new(view, it, &deploying, now))
         .collect();
     changed_apps.retain(|it| !new.apps.contains_key(*it));
     Some(encode(&UiUpdate {
@@ -156,6 +169,7 @@ pub fn delta(before: &SchedulerView, view: &SchedulerView, now: Timestamp) -> Op
         gone: changed_apps,
         groups: groups_changed.then(|| new.groups.keys().collect()),
         deployments: deployments_changed.then(|| deployment_progress(new)),
+        orphans,
         framework: view
             .framework_id
             .as_deref()
@@ -187,7 +201,12 @@ fn deployment_progress(state: &State) -> Vec<DeploymentProgress> {
 }
 
 impl<'a> AppRow<'a> {
-    fn new(view: &'a SchedulerView, app: &'a App, deploying: &BTreeSet<&PathId>) -> AppRow<'a> {
+    fn new(
+        view: &'a SchedulerView,
+        app: &'a App,
+        deploying: &BTreeSet<&PathId>,
+        now: Timestamp,
+    ) -> AppRow<'a> {
         let state = &view.state;
         let counts = TaskCounts::from_instances(app_instances(state, &app.id));
         let renewed_at = app.version_info.renewed_at;
@@ -206,6 +225,7 @@ impl<'a> AppRow<'a> {
             old: u32::try_from(old.count()).unwrap_or(u32::MAX),
             waiting: queued.map_or(0, |it| it.count),
             unplaceable: queued.and_then(LaunchQueueEntry::unplaceable),
+            alert: alerts::of_service(view, app, now),
             delayed_until: queued.and_then(delayed_until),
             failed_at: state
                 .failures

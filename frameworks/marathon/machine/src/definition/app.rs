@@ -157,6 +157,12 @@ impl App {
         let label = self.labels.get(SINGLE_INSTANCE_LABEL);
         !self.is_pod() && label.is_some_and(|it| it == "true")
     }
+
+    /// Returns whether a second copy of an instance would do harm: the app is marked as
+    /// single-instance, or has an unshared external volume.
+    pub fn must_not_overlap(&self) -> bool {
+        self.is_single_instance() || self.has_unshared_external_volume()
+    }
 }
 
 /// The kind of change between two definitions of an app.

@@ -56,9 +56,19 @@ pub enum UnreachableStrategy {
     Replace {
         /// Time after which a replacement is launched.
         inactive_after: Duration,
-        /// Time after which the instance is expunged. Its task is killed if it comes back later.
+        /// Time after which the instance is expunged.
         expunge_after: Duration,
     },
+}
+
+impl UnreachableStrategy {
+    /// Returns whether both times are 0, which leaves the timing to the scheduler.
+    pub fn is_default(self) -> bool {
+        self == UnreachableStrategy::Replace {
+            inactive_after: Duration::ZERO,
+            expunge_after: Duration::ZERO,
+        }
+    }
 }
 
 /// `unhealthyStrategy`: how instances that fail their health checks are handled.

@@ -109,6 +109,10 @@ pub(super) struct AppState {
     pub migrating_count: u32,
     /// Whether instances may have to start or stop migrating.
     pub is_migration_stale: bool,
+    /// Whether the master's report on failed agents has yet to be applied to the instances.
+    pub is_reachability_stale: bool,
+    /// The number of [leftovers](Instance::is_leftover), including those that are being stopped.
+    pub leftover_count: u32,
     /// For a daemon app: the number of instances on each agent that has any.
     pub daemon_agents: BTreeMap<String, u32>,
     /// The resources that one instance needs from an agent.
@@ -142,6 +146,8 @@ impl AppState {
             exclusion_tracker: ConstraintTracker::default(),
             migrating_count: 0,
             is_migration_stale: false,
+            is_reachability_stale: false,
+            leftover_count: 0,
             daemon_agents: BTreeMap::new(),
             requirements: None,
             launch_backoff: None,
@@ -180,6 +186,7 @@ impl AppState {
         let exclusions: Vec<Constraint> = exclusions.cloned().collect();
         self.exclusion_tracker = ConstraintTracker::new(&exclusions).unwrap_or_default();
         self.migrating_count = 0;
+        self.leftover_count = 0;
         self.is_migration_stale = true;
         self.requirements = app
             .as_ref()
@@ -205,6 +212,7 @@ impl AppState {
             self.exclusion_tracker.add(&location.agent);
         }
         self.migrating_count += u32::from(instance.is_migrating);
+        self.leftover_count += u32::from(instance.is_leftover());
         if let Some(agent_id) = self.daemon_agent_id(instance) {
             *self.daemon_agents.entry(agent_id.to_owned()).or_default() += 1;
         }
@@ -235,6 +243,7 @@ impl AppState {
             self.exclusion_tracker.remove(&location.agent);
         }
         self.migrating_count -= u32::from(instance.is_migrating);
+        self.leftover_count -= u32::from(instance.is_leftover());
         if let Some(agent_id) = self.daemon_agent_id(instance)
             && let Some(count) = self.daemon_agents.get_mut(agent_id)
         {
@@ -288,7 +297,7 @@ impl AppState {
     /// Returns whether `instance` runs the configuration that new instances are launched with.
     pub fn is_current(&self, instance: &Instance) -> bool {
         let renewed_at = self.app.as_ref().map(|it| it.version_info.renewed_at);
-        renewed_at == Some(instance.app.version_info.renewed_at)
+        renewed_at == Some(instance.app.version_info.renewed_at) && !instance.is_leftover()
     }
 
     /// Returns the desired number of instances.
@@ -354,6 +363,7 @@ impl Instance {
         let renewed_at = app.map(|it| it.version_info.renewed_at);
         renewed_at == Some(self.app.version_info.renewed_at)
             && !self.is_migrating
+            && !self.is_leftover()
             && (self.reachable_location().is_some() || self.reservation.is_some())
     }
 }

@@ -67,6 +67,11 @@ impl MarathonScheduler {
                 self.handle_drain_status(balanced.as_deref(), drained);
                 CommandReply::Done
             }
+            RequestedChange::ReportAgentFailures(report) => {
+                self.handle_agent_failures(report);
+                CommandReply::Done
+            }
+            RequestedChange::DiscardOrphans(id) => self.discard_orphans(id),
             RequestedChange::ReportMeasurements(measurements) => {
                 self.autoscale(measurements);
                 CommandReply::Done

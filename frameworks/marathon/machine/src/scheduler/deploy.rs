@@ -72,6 +72,9 @@ impl MarathonScheduler {
         self.cancel_migrations(&action.app);
         let change = deployment.changes.apps.get(&action.app);
         let new_app = change.and_then(|it| it.to.clone());
+        if let (ActionKind::Start, Some(new_app)) = (action.kind, &new_app) {
+            self.adopt_orphans(new_app);
+        }
         let existing = self.app_states.get(&action.app);
         let existing = existing.map_or(0, |it| it.instance_index.active_count());
         let target = match (action.kind, &new_app) {
@@ -82,6 +85,9 @@ impl MarathonScheduler {
             (ActionKind::Stop, _) | (_, None) => AppTarget::Stop,
         };
         self.set_app_target(&action.app, new_app.clone(), target, Some(active_action));
+        if target == AppTarget::Stop {
+            self.abandon_awaited_tasks(&action.app);
+        }
         match &new_app {
             Some(new_app) => self.emit_checks_added(new_app),
             None => self.emit_checks_removed(&action.app),

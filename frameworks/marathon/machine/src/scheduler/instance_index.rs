@@ -18,8 +18,8 @@ enum InstanceStage {
     Waiting,
     /// Its task is being killed and will be relaunched.
     Restarting,
-    /// Its agent is unreachable and holds its reservation.
-    UnreachableResident,
+    /// Its agent is unreachable, and it holds a reservation or must not run twice.
+    UnreachablePinned,
     /// Its agent is unreachable.
     Unreachable,
     /// Its task has been launched.
@@ -103,6 +103,7 @@ impl InstanceIndex {
                 InstanceCategory::Inactive
             }
             Goal::Running if instance.needs_replacement() => InstanceCategory::Outgoing,
+            Goal::Running if instance.is_leftover() => InstanceCategory::Old,
             Goal::Running => match self.renewed_at == Some(instance.app.version_info.renewed_at) {
                 true => InstanceCategory::New,
                 false => InstanceCategory::Old,
@@ -168,7 +169,7 @@ impl InstanceIndex {
         InstanceCounts {
             old_up: self.old.count(&[Up]),
             old_unhealthy: self.old.count(&[Running]) + self.outgoing.len()
-                - self.outgoing.count(&[UnreachableResident]),
+                - self.outgoing.count(&[UnreachablePinned]),
             old_not_running: self.old.count(&[
                 Waiting,
                 Restarting,
@@ -176,8 +177,8 @@ impl InstanceIndex {
                 Launched,
                 Starting,
             ]),
-            old_unreachable_resident: self.old.count(&[UnreachableResident])
-                + self.outgoing.count(&[UnreachableResident]),
+            old_unreachable_pinned: self.old.count(&[UnreachablePinned])
+                + self.outgoing.count(&[UnreachablePinned]),
             new: self.new.len(),
             new_up: self.new.count(&[Up]),
             terminating: self.terminating_count(),
@@ -218,11 +219,11 @@ impl InstanceIndex {
             .collect()
     }
 
-    /// Returns the first `count` old or outgoing instances in kill order. Unreachable resident
-    /// instances are skipped, because a replacement would start without their volumes.
+    /// Returns the first `count` old or outgoing instances in kill order. Unreachable pinned
+    /// instances are skipped, because a replacement would lack their volumes or run beside them.
     pub fn old_instances_to_kill(&self, count: u32) -> Vec<u128> {
         let candidates = merge_sorted(&self.old, &self.outgoing)
-            .filter(|(stage, ..)| *stage != InstanceStage::UnreachableResident);
+            .filter(|(stage, ..)| *stage != InstanceStage::UnreachablePinned);
         candidates
             .take(count as usize)
             .map(|(.., uuid)| uuid)
@@ -282,8 +283,11 @@ impl InstanceStage {
     fn from_instance(instance: &Instance) -> InstanceStage {
         match instance.condition {
             condition if !condition.has_task() => InstanceStage::Waiting,
-            condition if condition.is_unreachable() && instance.reservation.is_some() => {
-                InstanceStage::UnreachableResident
+            condition
+                if condition.is_unreachable()
+                    && (instance.reservation.is_some() || instance.waits_until_gone()) =>
+            {
+                InstanceStage::UnreachablePinned
             }
             condition if condition.is_unreachable() => InstanceStage::Unreachable,
             Condition::Killing => InstanceStage::Restarting,

@@ -97,6 +97,7 @@ impl MarathonScheduler {
                 "instance index of {id} is inconsistent"
             );
             assert_eq!(app_state.migrating_count, rebuilt.migrating_count, "{id}");
+            assert_eq!(app_state.leftover_count, rebuilt.leftover_count, "{id}");
             let is_defined = self.state.apps.contains_key(id);
             assert!(
                 is_defined || !app_state.is_idle() || self.dirty_apps.contains(id),

@@ -14,7 +14,13 @@ impl MarathonScheduler {
         let instances = self.find_instances(ids);
         for instance in &instances {
             match wipe {
-                true => self.set_goal(&instance.id, Goal::Decommissioned),
+                true => {
+                    self.set_goal(&instance.id, Goal::Decommissioned);
+                    // As in Marathon, this is how a client gives up an unreachable task.
+                    if instance.condition.is_unreachable() {
+                        self.expunge_instance(&instance.id);
+                    }
+                }
                 false => self.restart_instance(&instance.id),
             }
         }

@@ -16,7 +16,7 @@ impl MarathonScheduler {
         self.departure(&instance.reachable_location()?.agent_id)
     }
 
-    fn instances_of(&self, id: &PathId) -> impl Iterator<Item = &Arc<Instance>> {
+    pub(super) fn instances_of(&self, id: &PathId) -> impl Iterator<Item = &Arc<Instance>> {
         self.state
             .instances
             .get(id)

@@ -25,12 +25,15 @@
 //! | `launch_backoff` | exponential launch delay after task failures |
 //! | `reservations`, `orphaned_reservations` | reservations of resident instances and of deleted ones |
 //! | `statuses`, `health`, `unreachable` | status updates, check results and unreachable agents |
+//! | `failed_agents` | dead hosts and suspected network partitions, as the master reports them |
+//! | `orphans`, `adoption` | tasks and volumes that belong to no recorded instance |
 //! | `task_reconciliation` | the session with the master, and task reconciliation |
 //! | `activity` | events for the cluster's history |
 //! | `invariants`, `upgrade_invariants` | invariant checks |
 //! | `store`, `records`, `recovery` | changing, encoding and recovering the stored state |
 
 mod activity;
+mod adoption;
 mod app_state;
 mod autoscale;
 mod cancel;
@@ -38,6 +41,7 @@ mod commands;
 mod connection_draining;
 mod departing_agents;
 mod deploy;
+mod failed_agents;
 mod health;
 mod history;
 mod ids;
@@ -49,6 +53,7 @@ mod launch_queue;
 mod migration;
 mod offers;
 mod orphaned_reservations;
+mod orphans;
 mod outdated_agents;
 mod placement;
 mod placement_preference;
@@ -69,11 +74,12 @@ pub mod upgrade_invariants;
 mod warm_up;
 
 use crate::{
-    CommandReply, DeploymentId, Instance, MarathonCommand, PathId, Settings, State,
+    CommandReply, DeploymentId, Instance, InstanceId, MarathonCommand, PathId, Settings, State,
     TimestampedEvent, Version,
     autoscale::AutoscaleState,
     command::SecretValue,
     event::MarathonEvent,
+    orphan::Orphan,
     state::{LaunchQueueEntry, SchedulerView},
 };
 use app_state::AppState;
@@ -87,7 +93,8 @@ use std::{
 use store::PendingChanges;
 use tepui_framework_machine::{
     Now, Scheduler, SchedulerInput, SchedulerOutput, StorageQuota, StoredRecord,
-    activity::Activity, kill_queue::KillQueue, offer_demand::OfferDemand, scheduler::InvalidRecord,
+    activity::Activity, kill_queue::KillQueue, offer_demand::OfferDemand,
+    offer_matching::FreedPorts, scheduler::InvalidRecord,
 };
 use tepui_model::{time::Instant, wire};
 use timers::TimerQueue;
@@ -120,6 +127,11 @@ pub struct MarathonScheduler {
     autoscale_decisions: u64,
     /// Reservations of deleted instances that still have to be released.
     orphaned_reservations: orphaned_reservations::OrphanedReservations,
+    orphans: OrdMap<InstanceId, Arc<Orphan>>,
+    description_requests: orphans::DescriptionRequests,
+    failed_agents: failed_agents::FailedAgents,
+    /// The ports that tasks have given up in this leader term, by agent ID.
+    freed_ports: BTreeMap<String, Arc<FreedPorts>>,
     departing_agents: departing_agents::DepartingAgents,
     outdated_agents: outdated_agents::OutdatedAgents,
     session: task_reconciliation::MasterSubscription,
@@ -199,7 +211,11 @@ impl Scheduler for MarathonScheduler {
             SchedulerInput::Rescind(_) => {}
             SchedulerInput::InverseOffers(offers) => self.handle_inverse_offers(&offers),
             SchedulerInput::RescindInverseOffer(id) => self.expire_inverse_offers(Some(&id)),
-            SchedulerInput::AgentLost(agent) => self.forget_vacated_agent(&agent.value),
+            SchedulerInput::AgentLost(agent) => {
+                self.forget_vacated_agent(&agent.value);
+                self.forget_orphans_on(&agent.value);
+                self.freed_ports.remove(&agent.value);
+            }
             SchedulerInput::StatusUpdate(status) => self.handle_status_update(&status),
             SchedulerInput::Command(request_id, command) => {
                 let reply = self.handle_command(&command);
@@ -257,6 +273,7 @@ impl Scheduler for MarathonScheduler {
             settings: self.settings.clone(),
             autoscaling: self.autoscaling.clone(),
             autoscale_decisions: self.autoscale_decisions,
+            orphans: self.orphans.clone(),
         }
     }
 

@@ -53,14 +53,17 @@ impl MarathonScheduler {
         let (mut open, mut unusable) = (Vec::with_capacity(offers.len()), Vec::new());
         for offer in offers {
             match OfferRemainder::new(&offer, &context) {
-                Ok(remainder) => open.push(OfferInUse {
-                    remainder,
-                    operations: Vec::new(),
-                    releases_reservation: false,
-                    tasks: Vec::new(),
-                    group_count: 0,
-                    task_bytes: 0,
-                }),
+                Ok(mut remainder) => {
+                    remainder.freed_ports = self.freed_ports.get(&offer.agent_id.value).cloned();
+                    open.push(OfferInUse {
+                        remainder,
+                        operations: Vec::new(),
+                        releases_reservation: false,
+                        tasks: Vec::new(),
+                        group_count: 0,
+                        task_bytes: 0,
+                    });
+                }
                 Err(_) => unusable.push(offer.id.clone()),
             }
             let agent = &offer.agent_id.value;
@@ -187,7 +190,8 @@ impl MarathonScheduler {
         let app_state = self
             .app_states
             .get(id)
-            .filter(|it| it.can_launch(self.now.monotonic))?;
+            .filter(|it| it.can_launch(self.now.monotonic))
+            .filter(|_| !self.description_requests.blocks_launch(id))?;
         Some((app_state.app.clone()?, app_state.requirements.clone()?))
     }
 

@@ -4,18 +4,15 @@ use super::{
     MarathonScheduler, launch_queue::OfferWaiter, offers::OfferInUse,
     records::OrphanedReservationRecord, reservations,
 };
-use crate::{
-    Instance,
-    instance::{InstanceId, Reservation},
-};
+use crate::{instance::InstanceId, orphan::Orphan};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 use tepui_framework_machine::{RecordWrite, Timestamp};
 
-/// How long offers are requested solely to release a reservation. One that shows up in a later
-/// offer is still released.
+/// How long offers are requested solely to release a reservation. Volumes that show up in a later
+/// offer are listed as orphans.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(7 * 86_400);
 
 /// A reservation that is not offered for this long, with no status update from a task using it, is
@@ -44,23 +41,24 @@ impl OrphanedReservations {
         let all = self.0.values().flat_map(|it| it.values());
         all.map(|it| it.record.role.as_str())
     }
+
+    fn get_mut(&mut self, id: &InstanceId, agent: &str) -> Option<&mut OrphanedReservation> {
+        let on_agent = self.0.range_mut((agent.to_owned(), String::new())..);
+        let mut on_agent = on_agent.take_while(|((it, _), _)| it == agent);
+        on_agent.find_map(|(_, it)| it.get_mut(id))
+    }
 }
 
 impl MarathonScheduler {
     /// Records that an instance's reservation is to be released the next time its agent offers it.
-    pub(super) fn schedule_release(&mut self, instance: &Instance, reservation: &Reservation) {
-        let Some(location) = &instance.location else {
-            return;
-        };
+    pub(super) fn schedule_release(&mut self, id: &InstanceId, agent: &str, role: &str) {
         let record = OrphanedReservationRecord {
-            agent: location.agent_id.clone(),
-            role: reservation.role.clone(),
+            agent: agent.to_owned(),
+            role: role.to_owned(),
             since: self.now.wall,
         };
-        self.out
-            .writes
-            .push(RecordWrite::Put(record.to_record(&instance.id)));
-        self.track_orphaned_reservation(instance.id.clone(), record);
+        self.out.writes.push(RecordWrite::Put(record.to_record(id)));
+        self.track_orphaned_reservation(id.clone(), record);
     }
 
     /// Tracks an orphaned reservation, and requests offers until it is released.
@@ -98,13 +96,23 @@ impl MarathonScheduler {
         for owner in owners.filter(|it| it.framework_id == framework_id) {
             let id = reservations::owning_instance(&owner);
             let instance = id.as_ref().and_then(|it| self.instance(it));
-            if instance.is_none_or(|it| it.reservation.is_none()) {
-                offer
-                    .operations
-                    .extend(offer.remainder.release_reservation(&owner));
-                offer.releases_reservation = true;
-                offered.extend(id);
+            if instance.is_some_and(|it| it.reservation.is_some()) {
+                continue;
             }
+            let agent = &offer.remainder.agent_id.value;
+            if let Some(id) = id.clone().filter(|_| instance.is_none())
+                && self.orphaned_reservations.get_mut(&id, agent).is_none()
+                && let orphan = Orphan::idle(id, offer.remainder.reserved_for(&owner))
+                && orphan.has_volumes()
+            {
+                self.keep_offered_volumes(orphan);
+                continue;
+            }
+            offer
+                .operations
+                .extend(offer.remainder.release_reservation(&owner));
+            offer.releases_reservation = true;
+            offered.extend(id);
         }
         let remainder = &offer.remainder;
         let key = (remainder.agent_id.value.clone(), remainder.role.to_string());
@@ -123,14 +131,11 @@ impl MarathonScheduler {
         self.remove_orphaned_reservations(&key, finished);
     }
 
-    /// Records that a task of a deleted instance is still using its reservation.
-    pub(super) fn mark_reservation_in_use(&mut self, id: &InstanceId, agent: &str) {
-        let first = (agent.to_owned(), String::new());
-        let on_agent = self.orphaned_reservations.0.range_mut(first..);
-        let on_agent = on_agent.take_while(|((it, _), _)| it == agent);
-        for orphan in on_agent.filter_map(|(_, it)| it.get_mut(id)) {
-            orphan.last_activity = self.now.wall;
-        }
+    /// Records that a task of a deleted instance is still using its reservation. Returns whether
+    /// there is one to release.
+    pub(super) fn mark_reservation_in_use(&mut self, id: &InstanceId, agent: &str) -> bool {
+        let orphan = self.orphaned_reservations.get_mut(id, agent);
+        orphan.map(|it| it.last_activity = self.now.wall).is_some()
     }
 
     /// Stops tracking reservations whose agent has not returned within [`RELEASE_TIMEOUT`].

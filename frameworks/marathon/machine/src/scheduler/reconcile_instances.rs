@@ -18,11 +18,17 @@ use tepui_framework_machine::constraint;
 impl MarathonScheduler {
     /// Moves an app's instances toward its target, as far as is possible in this step.
     pub(super) fn reconcile_app(&mut self, id: &PathId) {
+        self.update_reachability(id);
         let Some(app_state) = self.app_states.get(id) else {
             return;
         };
         match app_state.target {
             AppTarget::Stop => self.decommission_all(id),
+            AppTarget::Maintain(count)
+                if app_state.leftover_count > 0 && app_state.active_action.is_none() =>
+            {
+                self.roll_out(id, count)
+            }
             AppTarget::Maintain(count) => {
                 self.update_migrations(id);
                 self.scale_to(id, count);
@@ -82,8 +88,16 @@ impl MarathonScheduler {
             return;
         }
         let active = app_state.instance_index.active_count();
+        let overlapping = match app_state
+            .app
+            .as_ref()
+            .is_some_and(|it| it.must_not_overlap())
+        {
+            true => app_state.instance_index.terminating_count(),
+            false => 0,
+        };
         match active < target {
-            true => self.start_instances(id, target - active),
+            true => self.start_instances(id, (target - active).saturating_sub(overlapping)),
             false => self.stop_instances(id, active - target),
         }
         self.retire_replaced(id, target);
@@ -141,7 +155,7 @@ impl MarathonScheduler {
                 }
                 false => target,
             };
-            let in_place = app.is_resident() || app.daemon;
+            let in_place = app.is_resident() || app.daemon || app.must_not_overlap();
             let limits = rollout::capacity_limits(target, &app.upgrade, in_place);
             let RolloutStep { start, stop } = counts.next_step(target, limits);
             let surplus = counts.new.saturating_sub(target);
@@ -349,7 +363,12 @@ impl MarathonScheduler {
         let (mut placed, mut victims) = (Vec::new(), Vec::new());
         for uuid in kill_order {
             let instance = self.instance(&instance_id(id, uuid));
-            let instance = instance.filter(|it| it.condition.has_task());
+            // Without a deployment, the surplus is due to instances that have returned, and one that
+            // serves must not make way for one that does not.
+            let instance = instance.filter(|it| match app_state.active_action {
+                Some(_) => it.condition.has_task(),
+                None => it.is_up(),
+            });
             match instance.and_then(|it| it.location.as_ref()) {
                 Some(placement) => placed.push((uuid, &placement.agent)),
                 None => victims.push(uuid),

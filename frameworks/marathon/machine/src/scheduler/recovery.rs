@@ -18,11 +18,16 @@ use crate::{
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+    time::Duration,
 };
 use tepui_framework_machine::{
     InvalidRecord, Now, SchedulerOutput, StorageQuota, StoredRecord, kill_queue::KillQueue,
     offer_demand::OfferDemand,
 };
+
+/// How long a new leader leaves unreachable instances as they are, so that the master can report a
+/// suspected partition first.
+const AGENT_REPORT_WAIT: Duration = Duration::from_secs(5);
 
 /// Stored records, grouped by name prefix.
 #[derive(Default)]
@@ -121,6 +126,10 @@ pub(super) fn recover(
         autoscaling: imbl::OrdMap::new(),
         autoscale_decisions: 0,
         orphaned_reservations: super::orphaned_reservations::OrphanedReservations::default(),
+        orphans: imbl::OrdMap::new(),
+        description_requests: super::orphans::DescriptionRequests::default(),
+        failed_agents: super::failed_agents::FailedAgents::default(),
+        freed_ports: BTreeMap::new(),
         draining: super::connection_draining::ConnectionDraining::default(),
         departing_agents: super::departing_agents::DepartingAgents::default(),
         outdated_agents: super::outdated_agents::OutdatedAgents::default(),
@@ -331,7 +340,8 @@ impl MarathonScheduler {
 
     fn resume_instance(&mut self, instance: &Instance) {
         if instance.condition.is_unreachable() {
-            return self.set_unreachable_timer(instance);
+            let timer = SchedulerTimer::Unreachable(instance.id.clone());
+            return self.timers.set_after(self.now, AGENT_REPORT_WAIT, timer);
         }
         if !instance.condition.has_task() {
             return;

@@ -9,10 +9,11 @@ use crate::{
 use tepui_framework_machine::{
     constraint::ConstraintTracker,
     offer_matching::{
-        DiskType, InstanceReservation, ReservationOwner, ResourceRequirements, VolumeRequest,
+        DiskType, InstanceReservation, OfferRemainder, ReservationOwner, ResourceRequirements,
+        VolumeRequest,
     },
 };
-use tepui_model::{PersistenceId, Principal, Scalar};
+use tepui_model::{PersistenceId, Principal, Scalar, id::Uuid};
 
 /// Returns the app's persistent volumes, each with its container path.
 fn persistent_volumes(app: &App) -> impl Iterator<Item = (&str, &PersistentVolume)> {
@@ -33,6 +34,24 @@ pub(super) fn new_reservation(app: &App, mut next_uuid: impl FnMut() -> u128) ->
         role: app.role.clone(),
         volumes: volumes.collect(),
     }
+}
+
+/// Reads a reservation from the resources that an instance holds. Returns `None` unless its volumes
+/// are those of the app.
+pub(super) fn held_reservation(app: &App, holdings: &OfferRemainder) -> Option<Reservation> {
+    let volumes = persistent_volumes(app).map(|(path, _)| {
+        holdings.volume_ids().find_map(|id| {
+            let uuid = Uuid::parse(id.rsplit_once('#')?.1)?;
+            let volume = LocalVolume {
+                container_path: path.to_owned(),
+                uuid: u128::from_be_bytes(*uuid.as_bytes()),
+            };
+            (volume.persistence_id(&app.id) == id).then_some(volume)
+        })
+    });
+    let volumes: Vec<LocalVolume> = volumes.collect::<Option<_>>()?;
+    let role = holdings.reservation_role()?.as_str().to_owned();
+    (volumes.len() == holdings.volume_ids().count()).then_some(Reservation { role, volumes })
 }
 
 /// Returns the requirements of a new instance, including a reservation template if the app is
@@ -108,7 +127,7 @@ pub(super) fn reservation_for_instance(
 }
 
 /// Converts a reservation to the form used for offer matching.
-fn to_instance_reservation(
+pub(super) fn to_instance_reservation(
     settings: &Settings,
     app: &App,
     reservation: &Reservation,

@@ -14,8 +14,8 @@ pub(super) struct InstanceCounts {
     pub old_unhealthy: u32,
     /// Old instances that are not running: not yet, not anymore, or unreachable.
     pub old_not_running: u32,
-    /// Old instances that are unreachable and are expected to return to their reservation.
-    pub old_unreachable_resident: u32,
+    /// Old instances that are unreachable and are waited for.
+    pub old_unreachable_pinned: u32,
     /// New instances in any state.
     pub new: u32,
     /// New instances that are up.
@@ -63,7 +63,7 @@ pub(super) fn capacity_limits(
 impl InstanceCounts {
     /// Returns the number of instances with an outdated configuration.
     pub fn old(&self) -> u32 {
-        self.old_up + self.old_unhealthy + self.old_not_running + self.old_unreachable_resident
+        self.old_up + self.old_unhealthy + self.old_not_running + self.old_unreachable_pinned
     }
 
     /// Returns the starts and stops that stay within the capacity limits.

@@ -12,7 +12,10 @@ use tepui_framework_machine::{
     Timestamp,
     task_outcome::{self, TaskOutcome},
 };
-use tepui_marathon_records::id::{APP_TASK_NAME, TaskId};
+use tepui_marathon_records::{
+    id::{APP_TASK_NAME, TaskId},
+    reconciliation,
+};
 use tepui_model::{
     truncate::{MAX_MESSAGE, truncate_str},
     wire::{TaskState, TaskStatus, task_status::Reason},
@@ -49,11 +52,12 @@ impl MarathonScheduler {
     pub(super) fn handle_status_update(&mut self, status: &TaskStatus) {
         let task_id = &status.task_id.value;
         let condition = Condition::from(TaskOutcome::from_status(status));
+        self.failed_agents.confirm(task_id);
         let Some((id, incarnation)) = InstanceId::from_task_id(task_id) else {
             return self.handle_unknown_task_status(status, condition, None);
         };
         let Some(instance) = self.instance(&id).cloned() else {
-            return self.handle_unknown_task_status(status, condition, Some(id));
+            return self.handle_unknown_task_status(status, condition, Some((id, incarnation)));
         };
         let name = TaskId::split(task_id)
             .and_then(|task| task.name)
@@ -63,7 +67,16 @@ impl MarathonScheduler {
             && instance.condition.has_task()
             && (container.is_some() || !instance.app.is_pod() && name == APP_TASK_NAME);
         if !is_current {
-            return self.handle_unknown_task_status(status, condition, None);
+            return self.handle_unknown_task_status(status, condition, Some((id, incarnation)));
+        }
+        self.end_description_request(&id.app, task_id);
+        // What the master remembers of a silent agent does not show that the task is back.
+        if instance.condition.is_unreachable()
+            && condition.has_task()
+            && reconciliation::is_unconfirmed(status)
+            && let Some(location) = &instance.location
+        {
+            return self.await_confirmation(task_id, &location.agent_id);
         }
         // A late update of a finished container must not cause a kill, which ends the whole group.
         if container.is_none_or(|it| instance.containers[it].condition.has_task()) {
@@ -73,32 +86,6 @@ impl MarathonScheduler {
                 container,
             };
             self.apply_status_update(&instance, update);
-        }
-    }
-
-    /// Handles an update for a task that is not the current task of any instance, because it was
-    /// expunged or has already been reported as terminal. If the task is still active, it is
-    /// killed.
-    fn handle_unknown_task_status(
-        &mut self,
-        status: &TaskStatus,
-        condition: Condition,
-        unknown_instance: Option<InstanceId>,
-    ) {
-        if condition.is_unreachable() {
-            return;
-        }
-        if condition.has_task() {
-            let agent = status.agent_id.as_ref().map(|it| it.value.as_str());
-            if let (Some(id), Some(agent)) = (&unknown_instance, agent) {
-                self.mark_reservation_in_use(id, agent);
-            }
-            return self.kills.kill(&status.task_id.value, agent, None);
-        }
-        let was_killed = self.kills.contains(&status.task_id.value);
-        self.kills.remove(&status.task_id.value);
-        if let Some(id) = unknown_instance.filter(|_| was_killed) {
-            self.emit_event(MarathonEvent::UnknownInstanceTerminated(id, condition));
         }
     }
 
@@ -226,6 +213,10 @@ impl MarathonScheduler {
             let cleanup_calls =
                 launch::executor_shutdown_call(&before.app, &before.task_id(), &placement.agent_id);
             self.out.calls.extend(cleanup_calls);
+            for port in &placement.ports {
+                let freed = self.freed_ports.entry(placement.agent_id.clone());
+                Arc::make_mut(freed.or_default()).push(*port);
+            }
             if after.condition == Condition::Unknown {
                 // The master does not know the agent. If the host still exists, it has a new agent
                 // ID.
@@ -260,6 +251,10 @@ impl MarathonScheduler {
         } else if after.goal == Goal::Running && after.app.daemon {
             // The replacement is created when an agent without an instance sends an offer.
             self.retire_instance(id);
+        } else if after.reservation.is_none() && has_vanished(before, status) {
+            // The next incarnation's task ID may be in use already, by a task that is newer than a
+            // restored backup. The replacement is therefore a new instance.
+            self.retire_instance(id);
         }
     }
 
@@ -292,6 +287,14 @@ impl MarathonScheduler {
         };
         self.set_last_task_failure(&instance.id.app, Some(failure));
     }
+}
+
+/// Returns whether a task that has run turned out not to exist, without its agent reporting an end.
+fn has_vanished(before: &Instance, status: &TaskStatus) -> bool {
+    use TaskState::*;
+    before.started_at.is_some()
+        && status.reason() == Reason::Reconciliation
+        && matches!(status.state(), TaskDropped | TaskGone | TaskUnknown)
 }
 
 /// Returns whether the instance's reservation may never have been made. If its first task is

@@ -97,8 +97,8 @@ impl MarathonScheduler {
         if before.condition.has_task() {
             self.cancel_kill(&before);
         }
-        if let Some(reservation) = &before.reservation {
-            self.schedule_release(&before, reservation);
+        if let (Some(reservation), Some(location)) = (&before.reservation, &before.location) {
+            self.schedule_release(id, &location.agent_id, &reservation.role);
         }
         self.update_role_refs(Some(&before), None);
         self.revive_for_constrained_app(&before);
@@ -130,12 +130,12 @@ impl MarathonScheduler {
                     self.expunge_instance(id);
                 }
             }
-            // An unreachable task cannot be killed. If it comes back, it is killed as an unknown
-            // task.
-            condition if condition.is_unreachable() && goal == Goal::Decommissioned => {
-                self.expunge_instance(id)
+            // An unreachable task cannot be killed.
+            condition if condition.is_unreachable() => {
+                if goal == Goal::Decommissioned && self.may_abandon(&after) {
+                    self.expunge_instance(id);
+                }
             }
-            condition if condition.is_unreachable() => {}
             _ => self.kill_task(&after),
         }
     }

@@ -150,7 +150,9 @@ fn to_reconcile_tasks(instance: &Instance) -> impl Iterator<Item = reconcile::Ta
     })
 }
 
-fn reconcile_calls(tasks: &[reconcile::Task]) -> impl Iterator<Item = wire::scheduler::Call> {
+pub(super) fn reconcile_calls(
+    tasks: &[reconcile::Task],
+) -> impl Iterator<Item = wire::scheduler::Call> {
     let calls = tasks.chunks(MAX_TASKS_PER_RECONCILE);
     calls.map(|it| call::reconcile(it.to_vec()))
 }

@@ -22,6 +22,12 @@ pub(super) enum SchedulerTimer {
     DepartingAgents,
     /// The next deadline of the instance's unreachable strategy may have passed.
     Unreachable(InstanceId),
+    /// One more agent's instances may be replaced, although a partition is suspected.
+    WriteOffAgent,
+    /// Ask the master again about the tasks of silent agents.
+    ConfirmTasks,
+    /// The master should have described the unknown task with this ID by now.
+    Description(String),
     /// The deployment may have exceeded its deadline.
     DeploymentDeadline(DeploymentId),
     /// Reconcile all tasks with the master.

@@ -1,15 +1,63 @@
 //! Unreachable instances, launch timeouts and timer dispatch.
 
-use super::{MarathonScheduler, statuses::TaskUpdate, timers::SchedulerTimer};
+use super::{
+    MarathonScheduler, app_state::AppTarget, statuses::TaskUpdate, timers::SchedulerTimer,
+};
 use crate::{
-    Instance,
+    Instance, PathId,
     definition::UnreachableStrategy,
     instance::{Condition, Goal, InstanceId},
 };
 use std::{sync::Arc, time::Duration};
 use tepui_framework_machine::Timestamp;
 
+impl Instance {
+    /// Returns whether nothing may start in the instance's place until its task is known to be gone.
+    /// Only explicit times in `unreachableStrategy` override this.
+    pub(super) fn waits_until_gone(&self) -> bool {
+        let strategy = self.app.unreachable;
+        self.app.must_not_overlap()
+            && (strategy.is_default() || strategy == UnreachableStrategy::Disabled)
+    }
+
+    /// Returns the times after which the unreachable instance is replaced and expunged, or `None` if
+    /// it is waited for.
+    pub(crate) fn unreachable_timeouts(&self) -> Option<(Duration, Duration)> {
+        match self.app.unreachable {
+            UnreachableStrategy::Replace {
+                inactive_after,
+                expunge_after,
+            } if !self.waits_until_gone() => Some((inactive_after, expunge_after)),
+            _ => None,
+        }
+    }
+
+    /// Returns whether its strategy replaces an instance that has been unreachable `since` then.
+    pub(super) fn is_due_for_replacement(&self, since: Timestamp, now: Timestamp) -> bool {
+        let timeouts = self.unreachable_timeouts();
+        timeouts.is_some_and(|(inactive_after, _)| since.after(inactive_after) <= now)
+    }
+}
+
 impl MarathonScheduler {
+    /// Returns whether an unreachable instance that is to be removed can be forgotten at once. Its
+    /// task is dealt with as an unknown one if it comes back.
+    pub(super) fn may_abandon(&self, instance: &Instance) -> bool {
+        let app_state = self.app_states.get(&instance.id.app);
+        !instance.waits_until_gone() || app_state.is_none_or(|it| it.target == AppTarget::Stop)
+    }
+
+    /// Stops waiting for the unreachable tasks that an earlier change of a deleted app has removed.
+    pub(super) fn abandon_awaited_tasks(&mut self, app: &PathId) {
+        let removed = self
+            .instances_of(app)
+            .filter(|it| it.goal == Goal::Decommissioned);
+        let awaited = removed.filter(|it| it.condition.is_unreachable());
+        for id in awaited.map(|it| it.id.clone()).collect::<Vec<_>>() {
+            self.expunge_instance(&id);
+        }
+    }
+
     /// Handles a status update that reports the instance's agent as unreachable.
     pub(super) fn handle_unreachable(&mut self, before: &Arc<Instance>, update: TaskUpdate<'_>) {
         let (now, status) = (self.now.wall, update.status);
@@ -29,20 +77,18 @@ impl MarathonScheduler {
             true => (before.condition, before.since),
             false => (Condition::Unreachable, since),
         };
-        let condition = match before.app.unreachable {
-            UnreachableStrategy::Replace { inactive_after, .. }
-                if since.after(inactive_after) <= self.now.wall =>
-            {
-                Condition::UnreachableInactive
-            }
-            _ => condition,
+        let is_replaced = before.is_due_for_replacement(since, now)
+            && self.failed_agents.allows_replacement(&before);
+        let condition = match is_replaced {
+            true => Condition::UnreachableInactive,
+            false => condition,
         };
         if condition == before.condition {
             return;
         }
         // Do not wait for a decommissioned instance. Its reservation, if any, is released when the
         // agent returns.
-        if before.goal == Goal::Decommissioned {
+        if before.goal == Goal::Decommissioned && self.may_abandon(&before) {
             return self.expunge_instance(&before.id);
         }
         let after = self.put_instance(Instance {
@@ -62,12 +108,8 @@ impl MarathonScheduler {
 
     /// Sets the timer for the next transition of an unreachable instance: becoming inactive, or
     /// being expunged.
-    pub(super) fn set_unreachable_timer(&mut self, instance: &Instance) {
-        let UnreachableStrategy::Replace {
-            inactive_after,
-            expunge_after,
-        } = instance.app.unreachable
-        else {
+    fn set_unreachable_timer(&mut self, instance: &Instance) {
+        let Some((inactive_after, expunge_after)) = instance.unreachable_timeouts() else {
             return;
         };
         let next = match instance.condition {
@@ -96,6 +138,9 @@ impl MarathonScheduler {
                 SchedulerTimer::RelaxPlacement(app) => self.request_offers_again(&app),
                 SchedulerTimer::DepartingAgents => self.update_departing_agents(),
                 SchedulerTimer::Unreachable(id) => self.check_unreachable_timeout(&id),
+                SchedulerTimer::WriteOffAgent => self.write_off_next_agent(),
+                SchedulerTimer::ConfirmTasks => self.handle_confirmation_timer(),
+                SchedulerTimer::Description(task_id) => self.repeat_description_request(&task_id),
                 SchedulerTimer::DeploymentDeadline(id) => self.check_deployment_deadline(id),
                 SchedulerTimer::Reconcile => self.reconcile_tasks(),
                 SchedulerTimer::SilentAgents => self.forget_silent_vacated_agents(),
@@ -142,7 +187,7 @@ impl MarathonScheduler {
 
     /// Marks an unreachable instance inactive, or expunges it, if the respective timeout has
     /// passed.
-    fn check_unreachable_timeout(&mut self, id: &InstanceId) {
+    pub(super) fn check_unreachable_timeout(&mut self, id: &InstanceId) {
         let Some(before) = self
             .instance(id)
             .filter(|it| it.condition.is_unreachable())
@@ -150,17 +195,16 @@ impl MarathonScheduler {
         else {
             return;
         };
-        let UnreachableStrategy::Replace {
-            inactive_after,
-            expunge_after,
-        } = before.app.unreachable
-        else {
+        let Some((inactive_after, expunge_after)) = before.unreachable_timeouts() else {
             return;
         };
         let now = self.now.wall;
         if before.condition == Condition::Unreachable {
             if before.since.after(inactive_after) > now {
                 return self.set_unreachable_timer(&before);
+            }
+            if !self.failed_agents.allows_replacement(&before) {
+                return;
             }
             let after = self.put_instance(Instance {
                 condition: Condition::UnreachableInactive,
@@ -172,7 +216,7 @@ impl MarathonScheduler {
         if before.since.after(expunge_after) > now {
             return self.set_unreachable_timer(&before);
         }
-        // If the task comes back, it is killed as an unknown task.
+        // If the task comes back, it is adopted again.
         self.emit_instance_changed_as(&before, Condition::Killed);
         self.expunge_instance(id);
     }

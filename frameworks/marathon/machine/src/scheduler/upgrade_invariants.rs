@@ -31,7 +31,8 @@ pub fn check(before: &SchedulerView, after: &SchedulerView) -> Result<(), String
             let Some(app) = new_app.filter(|it| !it.daemon) else {
                 continue;
             };
-            let limits = capacity_limits(app.instances, &app.upgrade, app.is_resident());
+            let in_place = app.is_resident() || app.must_not_overlap();
+            let limits = capacity_limits(app.instances, &app.upgrade, in_place);
             let (old, new) = (
                 app_instances(before, &app.id),
                 app_instances(after, &app.id),
@@ -82,13 +83,13 @@ fn check_step(
 }
 
 /// Returns the minimum healthy and maximum total instance counts, as Marathon computes them. If
-/// they are equal, the maximum is raised by one, or, for a resident app, which is replaced in
+/// they are equal, the maximum is raised by one, or, for an app that is replaced in
 /// place, the minimum is lowered by one.
-fn capacity_limits(target: u32, upgrade: &UpgradeStrategy, is_resident: bool) -> (u32, u32) {
+fn capacity_limits(target: u32, upgrade: &UpgradeStrategy, in_place: bool) -> (u32, u32) {
     let target = f64::from(target);
     let min_healthy = (target * upgrade.minimum_health_capacity).ceil() as u32;
     let max_total = (target * (1.0 + upgrade.maximum_over_capacity)).floor() as u32;
-    match (min_healthy == max_total, is_resident) {
+    match (min_healthy == max_total, in_place) {
         (true, true) => (min_healthy.saturating_sub(1), max_total),
         (true, false) => (min_healthy, max_total + 1),
         _ => (min_healthy, max_total),

@@ -22,7 +22,7 @@ impl MarathonScheduler {
     pub(super) fn start_warm_up(&mut self, instance: &Instance) -> bool {
         let is_replacement = self.app_states.get(&instance.id.app).is_some_and(|it| {
             let is_upgrading = matches!(it.target, AppTarget::Replace(_));
-            it.is_current(instance) && (is_upgrading || it.migrating_count > 0)
+            it.is_current(instance) && (is_upgrading || it.migrating_count + it.leftover_count > 0)
         });
         let duration = self.warm_up_time(&instance.app);
         if !is_replacement || duration.is_zero() {

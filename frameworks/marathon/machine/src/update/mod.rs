@@ -130,6 +130,8 @@ fn apply_change(
         | RequestedChange::CancelDeployment(_)
         | RequestedChange::ResetDelay(_)
         | RequestedChange::ReportDrained { .. }
+        | RequestedChange::ReportAgentFailures(_)
+        | RequestedChange::DiscardOrphans(_)
         | RequestedChange::ReportMeasurements(_)
         | RequestedChange::SetSecret(..) => Err(CommandRejection::Malformed(
             "this command does not change any app or group definition".into(),

@@ -3,6 +3,7 @@
 
 #![allow(dead_code)] // each test binary uses only part of this module
 
+mod reconciliation;
 pub mod trace;
 
 pub use tepui_framework_testing::cluster;
@@ -10,7 +11,7 @@ pub use tepui_framework_testing::cluster;
 use cluster::{FakeCluster, framework_id};
 use serde_json::Value;
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     time::Duration,
 };
 use tepui_framework_machine::{
@@ -36,6 +37,12 @@ pub struct SchedulerHarness {
     pub settings: Settings,
     pub records: BTreeMap<String, StoredRecord>,
     pub cluster: FakeCluster,
+    /// The agents that the master has lost contact with, but not marked unreachable.
+    pub silent_agents: BTreeSet<String>,
+    /// Whether the master was restored from a backup.
+    pub is_restored: bool,
+    /// `false` for a master of an earlier release.
+    pub describes_tasks: bool,
     pub now: Now,
     pub seed: u64,
     /// Output accumulated since the test last cleared it.
@@ -102,6 +109,9 @@ impl SchedulerHarness {
             settings,
             records: BTreeMap::new(),
             cluster: FakeCluster::default(),
+            silent_agents: BTreeSet::new(),
+            is_restored: false,
+            describes_tasks: true,
             now,
             seed: 1,
             output: SchedulerOutput::default(),
@@ -134,10 +144,7 @@ impl SchedulerHarness {
         match self.crash.take() {
             None => {
                 self.store(&output.writes);
-                output
-                    .calls
-                    .iter()
-                    .for_each(|it| self.cluster.handle_call(it));
+                output.calls.iter().for_each(|it| self.send_call(it));
                 self.output.append(output);
                 self.activity.extend(self.scheduler.take_activity());
             }

@@ -8,10 +8,12 @@
 //! dynamically reserved for it alone. The reservation is created in the same ACCEPT as the first
 //! launch, and later launches must use it.
 
+mod freed_ports;
 mod mismatch_reason;
 mod plan;
 mod requirements;
 
+pub use freed_ports::FreedPorts;
 pub use mismatch_reason::MismatchReason;
 pub use requirements::{
     DiskType, InstanceReservation, PortRequest, ReservationOwner, ResourceRequirements,
@@ -23,7 +25,7 @@ use crate::{
     constraint::{AgentFields, ConstraintTracker},
 };
 use plan::MatchPlan;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 use tepui_model::{
     Resource, Resources, Role, Scalar, hash,
     resources::{Error, Ranges},
@@ -56,6 +58,8 @@ pub struct OfferRemainder {
     pub agent: AgentFields,
     /// The role that the offer is allocated to.
     pub role: Role,
+    /// Ports that are chosen only if no other is free.
+    pub freed_ports: Option<Arc<FreedPorts>>,
     is_remote_region: bool,
     is_draining: bool,
     has_gpus: bool,
@@ -108,6 +112,7 @@ impl OfferRemainder {
             _ => false,
         };
         Ok(OfferRemainder {
+            freed_ports: None,
             is_remote_region,
             is_draining: is_draining(offer, context),
             has_gpus: resources.gpus().is_some_and(|it| !it.is_zero()),
@@ -229,6 +234,27 @@ impl OfferRemainder {
         owners
     }
 
+    /// Returns the part of the offer that is reserved for an owner, whether or not the agent takes
+    /// new instances now.
+    pub fn reserved_for(&self, owner: &ReservationOwner) -> OfferRemainder {
+        let mut part = self.clone();
+        part.pools.retain(|it| it.owner.as_ref() == Some(owner));
+        (part.is_remote_region, part.is_draining) = (false, false);
+        part
+    }
+
+    /// Returns the role of the first instance reservation in this offer.
+    pub fn reservation_role(&self) -> Option<&Role> {
+        let pool = self.pools.iter().find(|it| it.owner.is_some())?;
+        pool.remaining.reservation_role()
+    }
+
+    /// Returns the persistence IDs of the volumes in this offer.
+    pub fn volume_ids(&self) -> impl Iterator<Item = &str> {
+        let ids = self.pools.iter();
+        ids.filter_map(|it| Some(it.remaining.persistence_id()?.as_str()))
+    }
+
     /// Releases an owner's reservation, including its volumes and their data. Returns the DESTROY
     /// and UNRESERVE operations for an ACCEPT, or none if the offer holds nothing of that owner.
     pub fn release_reservation(&mut self, owner: &ReservationOwner) -> Vec<wire::offer::Operation> {
@@ -281,8 +307,8 @@ fn hash_offer_id(seed: u64, id: &wire::OfferId) -> u64 {
     hash::bytes(seed, id.value.as_bytes())
 }
 
-/// Picks a random port from `ports`. This avoids reusing a port right after its task has
-/// terminated, when load balancers may still route to it.
+/// Picks a random port from `ports`. A port that was freed by another framework or leader term,
+/// and so is not among the [`FreedPorts`], is then unlikely to be reused at once.
 fn random_start_port(ports: &Ranges, random: u64) -> u64 {
     let mut nth = random % ports.count().max(1);
     for range in ports.iter() {

@@ -223,29 +223,33 @@ impl<'a> MatchPlan<'a> {
         let mut taken: BTreeMap<usize, Vec<(u64, u64)>> = BTreeMap::new();
         let start = self.offer.next_port;
         let (mut from, mut wrapped) = (start, false);
+        let freed = self.offer.freed_ports.as_deref();
+        let is_skipped = |it: u64| exact.contains(&it) || freed.is_some_and(|all| all.contains(it));
+        let holder = |number: u64| {
+            let mut holding = pools.iter().filter(|(_, it)| it.contains_number(number));
+            holding.next().map(|(pool, _)| (number, *pool))
+        };
+        let reusable = freed.into_iter().flat_map(|it| it.oldest_first());
+        let mut reusable = reusable.filter(|it| !exact.contains(it)).filter_map(holder);
         for port in requested {
             let found = match port {
                 PortRequest::None => {
                     self.ports.push(None);
                     continue;
                 }
-                PortRequest::Exactly(number) => {
-                    let number = u64::from(*number);
-                    let mut holding = pools.iter().filter(|(_, it)| it.contains_number(number));
-                    holding.next().map(|(pool, _)| (number, *pool))
-                }
+                PortRequest::Exactly(number) => holder(u64::from(*number)),
                 PortRequest::Any => {
-                    let mut found = next_free_port(&pools, from, &exact);
+                    let mut found = next_free_port(&pools, from, &is_skipped);
                     if found.is_none() && !wrapped {
                         wrapped = true;
-                        found = next_free_port(&pools, 1, &exact);
+                        found = next_free_port(&pools, 1, &is_skipped);
                     }
                     let found = found.filter(|(number, _)| !wrapped || *number < start);
                     if let Some((number, _)) = found {
                         from = number + 1;
                         self.last_port = Some(number);
                     }
-                    found
+                    found.or_else(|| reusable.next())
                 }
             };
             let Some((number, pool)) = found else {
@@ -268,17 +272,17 @@ impl<'a> MatchPlan<'a> {
     }
 }
 
-/// Returns the lowest port from `from` upward that is not explicitly requested, with its pool.
+/// Returns the lowest port from `from` upward that is not skipped, with its pool.
 fn next_free_port(
     pools: &[(usize, &Ranges)],
     from: u64,
-    exact: &BTreeSet<u64>,
+    is_skipped: &impl Fn(u64) -> bool,
 ) -> Option<(u64, usize)> {
     let lowest = |(pool, ranges): &(usize, &Ranges)| {
         let mut ranges = ranges.iter();
         let number = ranges.find_map(|it| {
             let end = it.end.min(u64::from(u16::MAX));
-            (it.begin.max(from)..=end).find(|it| !exact.contains(it))
+            (it.begin.max(from)..=end).find(|it| !is_skipped(*it))
         });
         number.map(|it| (it, *pool))
     };

@@ -601,7 +601,7 @@ const UNREACHABLE_TIMEOUTS: Type = Object(&[
     field("inactiveAfterSeconds", Integer).default("0")
         .doc("Time until a replacement is launched. It cannot exceed `expungeAfterSeconds`."),
     field("expungeAfterSeconds", Integer).default("0")
-        .doc("Time until the instance is removed. Its task is killed if it comes back later."),
+        .doc("Time until the instance is removed. Unless this is 0, a task that comes back later is stopped once its replacement is ready."),
 ]);
 
 #[rustfmt::skip]

@@ -1,0 +1,70 @@
+//! The alerts that only this scheduler can raise. The CLI and the console show their text as it is.
+
+use super::{serialize::app_instances, types::AlertJson};
+use crate::{App, PathId, state::SchedulerView};
+use std::collections::BTreeMap;
+use tepui_framework_machine::Timestamp;
+
+fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+fn alert(level: &str, service: &PathId, text: String) -> AlertJson {
+    AlertJson {
+        level: level.to_owned(),
+        service: service.to_string(),
+        text,
+    }
+}
+
+/// Returns the most severe alert about a service.
+pub(super) fn of_service(view: &SchedulerView, app: &App, now: Timestamp) -> Option<AlertJson> {
+    let id = &app.id;
+    let stranded = app_instances(&view.state, id)
+        .find(|it| it.condition.is_unreachable() && it.unreachable_timeouts().is_none());
+    if let Some(instance) = stranded
+        && let Some(location) = &instance.location
+    {
+        let (host, agent) = (&location.agent.hostname, &location.agent_id);
+        let loss = match instance.reservation {
+            Some(_) => ", which gives up its volumes",
+            None => "",
+        };
+        let text = format!(
+            "{id} waits for its instance on the unreachable host {host}; if that host is off for \
+             good, run `tepui agent gone {agent}`{loss}"
+        );
+        return Some(alert("error", id, text));
+    }
+    let queued = view.queue.get(id)?;
+    if let Some(reason) = queued.unplaceable() {
+        return Some(alert("error", id, format!("{id} {reason}")));
+    }
+    let instances = counted(queued.count as usize, "instance");
+    let text = format!("{id} has {instances} waiting for resources");
+    let is_delayed = queued.delayed_until.is_some_and(|it| it > now);
+    (!is_delayed).then(|| alert("warning", id, text))
+}
+
+/// Returns an alert for each service that has orphans.
+pub(super) fn of_orphans(view: &SchedulerView) -> Vec<AlertJson> {
+    let mut counts: BTreeMap<&PathId, (usize, usize)> = BTreeMap::new();
+    for orphan in view.orphans.values() {
+        let (tasks, volumes) = counts.entry(&orphan.id.app).or_default();
+        *tasks += orphan.tasks.len();
+        *volumes += orphan.holdings.volume_ids().count();
+    }
+    let alerts = counts.into_iter().map(|(id, (tasks, volumes))| {
+        let (tasks, volumes) = (counted(tasks, "task"), counted(volumes, "volume"));
+        let remedy = match view.state.apps.contains_key(id) {
+            true => "the service cannot use them",
+            false => "apply the service's file to adopt them",
+        };
+        let text = format!(
+            "{id} has {tasks} and {volumes} that the scheduler has no record of: {remedy}; \
+             `tepui service orphans discard {id}` removes them"
+        );
+        alert("warning", id, text)
+    });
+    alerts.collect()
+}

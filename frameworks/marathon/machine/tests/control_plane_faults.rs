@@ -1,0 +1,468 @@
+//! Partitions, dead hosts and restores stop no instance that still serves, and double none that
+//! must run alone.
+
+use crate::support::{self, SchedulerHarness};
+use serde_json::{Value, json};
+use std::{collections::BTreeMap, time::Duration};
+use tepui_framework_machine::{Scheduler, StoredRecord};
+use tepui_marathon_machine::{
+    PathId,
+    api::ui_stream,
+    command::{AgentFailures, RequestedChange},
+};
+use tepui_model::wire::TaskState;
+
+const AGENTS: [&str; 3] = ["a", "b", "c"];
+
+fn cluster() -> SchedulerHarness {
+    let mut world = SchedulerHarness::new(support::settings());
+    for agent in AGENTS {
+        add_agent(&mut world, agent);
+    }
+    world.subscribe();
+    world
+}
+
+fn add_agent(world: &mut SchedulerHarness, name: &str) {
+    let resources = "cpus:8;mem:4096;disk:4096;ports:[31000-31009]";
+    world.cluster.add_agent(name, resources, "rack:r1");
+}
+
+fn deploy(world: &mut SchedulerHarness, id: &str, fields: Value) {
+    let mut body = json!({"cmd": "serve", "cpus": 0.1, "mem": 16});
+    body.as_object_mut()
+        .unwrap()
+        .extend(fields.as_object().unwrap().clone());
+    world.put_app(id, body, "force");
+    run_for(world, 1);
+}
+
+/// Three instances with a health check, one on each agent.
+fn web() -> Value {
+    json!({"instances": 3, "healthChecks": [{"protocol": "TCP"}]})
+}
+
+fn database() -> Value {
+    let volume = json!({"containerPath": "data", "mode": "RW", "persistent": {"size": 10}});
+    json!({"role": "dev", "acceptedResourceRoles": ["*"], "container": {"type": "MESOS", "volumes": [volume]}})
+}
+
+fn single_instance_apps() -> [Value; 2] {
+    let external = json!({"name": "data", "provider": "dvdi", "options": {"dvdi/driver": "nfs"}});
+    let volume = json!({"containerPath": "data", "mode": "RW", "external": external});
+    [
+        json!({
+            "labels": {"MARATHON_SINGLE_INSTANCE_APP": "true"},
+            "upgradeStrategy": {"minimumHealthCapacity": 0, "maximumOverCapacity": 0},
+        }),
+        json!({"container": {"type": "MESOS", "volumes": [volume]}}),
+    ]
+}
+
+fn run_for(world: &mut SchedulerHarness, seconds: u32) {
+    for _ in 0..seconds {
+        world.deliver_status_updates();
+        world.run_until_idle();
+        world.advance(Duration::from_millis(900));
+    }
+}
+
+/// Returns the IDs of the tasks that are not being killed, whether or not they are reachable.
+fn tasks(world: &SchedulerHarness) -> Vec<String> {
+    let live = world.cluster.tasks.iter().filter(|(_, it)| !it.is_killed);
+    live.map(|(id, _)| id.clone()).collect()
+}
+
+/// Returns the agent and host ports of each task of an instance that is up.
+fn instances_up(world: &SchedulerHarness) -> BTreeMap<String, (String, Vec<u16>)> {
+    let view = world.scheduler.view();
+    let instances = view.state.instances.values().flat_map(|it| it.values());
+    let tasks = instances.filter(|it| it.is_up()).flat_map(|it| {
+        let place = it.location.as_deref().unwrap();
+        it.live_task_ids()
+            .map(|id| (id, (place.agent_id.clone(), place.ports.clone())))
+    });
+    tasks.collect()
+}
+
+fn agent_of_first_task(world: &SchedulerHarness) -> String {
+    instances_up(world).into_values().next().unwrap().0
+}
+
+/// Has the master mark agents unreachable, or see them return.
+fn set_reachable(world: &mut SchedulerHarness, agents: &[&str], is_reachable: bool) {
+    for agent in agents {
+        world.cluster.agents.get_mut(*agent).unwrap().is_reachable = is_reachable;
+        for task in world.cluster.tasks_on_agent(agent) {
+            world.cluster.report_task(&task, None);
+        }
+    }
+    world.deliver_status_updates();
+}
+
+fn set_silent(world: &mut SchedulerHarness, agent: &str, is_silent: bool) {
+    // A silent agent gets no offers either.
+    world.cluster.agents.get_mut(agent).unwrap().is_draining = is_silent;
+    match is_silent {
+        true => world.silent_agents.insert(agent.to_owned()),
+        false => world.silent_agents.remove(agent),
+    };
+}
+
+fn report(world: &mut SchedulerHarness, down: &[&str], timed_out: &[&str], is_partition: bool) {
+    let failures = AgentFailures {
+        down: down.iter().map(|it| it.to_string()).collect(),
+        timed_out: timed_out.iter().map(|it| it.to_string()).collect(),
+        is_partition_suspected: is_partition,
+    };
+    world.send_command(RequestedChange::ReportAgentFailures(failures), "");
+}
+
+fn restore(world: &mut SchedulerHarness, backup: BTreeMap<String, StoredRecord>) {
+    (world.records, world.is_restored) = (backup, true);
+    world.fail_over();
+    world.deliver_status_updates();
+}
+
+fn summary(world: &SchedulerHarness) -> Value {
+    let snapshot = ui_stream::full_snapshot(&world.scheduler.view(), world.now.wall, false);
+    serde_json::from_slice(&snapshot).unwrap()
+}
+
+fn volume_count(world: &SchedulerHarness) -> usize {
+    let free = world.cluster.agents.values().map(|it| &it.free);
+    let all = free.chain(world.cluster.tasks.values().map(|it| &it.resources));
+    all.map(|it| it.persistent_volumes().iter().count()).sum()
+}
+
+#[test]
+fn expunged_instances_are_adopted_when_all_agents_return() {
+    let mut world = cluster();
+    deploy(&mut world, "/web", web());
+    deploy(&mut world, "/log", json!({"daemon": true}));
+    let container = |name| {
+        json!({"name": name, "exec": {"command": {"shell": "serve"}},
+            "resources": {"cpus": 0.1, "mem": 16}, "endpoints": [{"name": name, "hostPort": 0}]})
+    };
+    let containers = ["web", "proxy"].map(container);
+    world.put_pod("/pod", json!({"containers": containers}), "");
+    run_for(&mut world, 6);
+    let (before, up_before) = (tasks(&world), instances_up(&world));
+    assert_eq!(before.len(), 8);
+
+    set_reachable(&mut world, &AGENTS, false);
+    run_for(&mut world, 60);
+    assert!(!world.records.keys().any(|it| it.starts_with("instances/")));
+    set_reachable(&mut world, &AGENTS, true);
+    run_for(&mut world, 10);
+    assert_eq!((tasks(&world), instances_up(&world)), (before, up_before));
+}
+
+#[test]
+fn returning_original_stays_and_its_replacement_goes() {
+    for constraints in [json!([]), json!([["rack", "GROUP_BY"]])] {
+        let mut world = cluster();
+        let mut app = web();
+        app["constraints"] = constraints;
+        deploy(&mut world, "/web", app);
+        let before = tasks(&world);
+        set_reachable(&mut world, &["a"], false);
+        run_for(&mut world, 60);
+        assert_eq!((tasks(&world).len(), instances_up(&world).len()), (4, 3));
+        set_reachable(&mut world, &["a"], true);
+        run_for(&mut world, 2);
+        assert_eq!(instances_up(&world).len(), 3);
+        assert!(before.iter().all(|it| tasks(&world).contains(it)));
+    }
+}
+
+#[test]
+fn outdated_instances_serve_until_their_replacements_are_up() {
+    let mut world = cluster();
+    deploy(&mut world, "/web", web());
+    let before = tasks(&world);
+    set_reachable(&mut world, &AGENTS, false);
+    deploy(&mut world, "/web", json!({"cmd": "next"}));
+    run_for(&mut world, 60);
+    set_reachable(&mut world, &AGENTS, true);
+    world.advance(Duration::from_secs(6));
+    world.send_offers();
+    assert_eq!(
+        tasks(&world).len(),
+        6,
+        "nothing is killed before it is replaced"
+    );
+    run_for(&mut world, 2);
+    assert_eq!(instances_up(&world).len(), 3);
+    assert!(tasks(&world).iter().all(|it| !before.contains(it)));
+}
+
+#[test]
+fn returning_task_of_a_deleted_service_is_killed() {
+    for is_restored in [false, true] {
+        let mut world = cluster();
+        world.is_restored = is_restored;
+        deploy(&mut world, "/web", web());
+        set_reachable(&mut world, &AGENTS, false);
+        world.send_command(RequestedChange::DeleteApp(PathId::new("/web")), "force");
+        run_for(&mut world, 60);
+        set_reachable(&mut world, &AGENTS, true);
+        run_for(&mut world, 1);
+        assert!(world.cluster.tasks.is_empty());
+    }
+}
+
+#[test]
+fn unknown_task_is_left_alone_until_a_master_describes_it() {
+    let mut world = cluster();
+    deploy(&mut world, "/web", web());
+    let before = tasks(&world);
+    set_reachable(&mut world, &AGENTS, false);
+    run_for(&mut world, 60);
+    world.describes_tasks = false;
+    set_reachable(&mut world, &AGENTS, true);
+    run_for(&mut world, 20);
+    assert_eq!(tasks(&world).len(), 6, "replacements do not wait for long");
+    world.describes_tasks = true;
+    run_for(&mut world, 10);
+    assert_eq!(tasks(&world), before);
+}
+
+#[test]
+fn instances_newer_than_the_backup_are_replaced_as_in_an_upgrade() {
+    let mut world = cluster();
+    deploy(&mut world, "/web", web());
+    let backup = world.records.clone();
+    deploy(&mut world, "/web", json!({"cmd": "next"}));
+    let newer = tasks(&world);
+    restore(&mut world, backup);
+    // What is still to be replaced survives a failover.
+    world.fail_over();
+    world.deliver_status_updates();
+    assert_eq!(Vec::from_iter(instances_up(&world).into_keys()), newer);
+    assert_eq!(tasks(&world), newer);
+    run_for(&mut world, 10);
+    let commands = world.cluster.tasks.values();
+    let commands = commands.map(|it| it.info.command.as_ref().unwrap().value());
+    assert_eq!(Vec::from_iter(commands), ["serve"; 3]);
+}
+
+#[test]
+fn tasks_relaunched_since_the_backup_stay() {
+    let mut world = cluster();
+    deploy(&mut world, "/web", web());
+    deploy(&mut world, "/dev/db", database());
+    run_for(&mut world, 6);
+    let backup = world.records.clone();
+    for task in tasks(&world) {
+        world
+            .cluster
+            .set_task_state(&task, TaskState::TaskFailed, "");
+    }
+    run_for(&mut world, 10);
+    let relaunched = instances_up(&world);
+    assert_eq!(relaunched.len(), 4);
+    restore(&mut world, backup);
+    run_for(&mut world, 10);
+    assert_eq!(instances_up(&world), relaunched);
+    assert_eq!((tasks(&world).len(), volume_count(&world)), (4, 1));
+}
+
+/// Returns a restored cluster in which a database runs that the backup does not know.
+fn cluster_with_orphaned_database() -> SchedulerHarness {
+    let mut world = cluster();
+    // Its role keeps the offers for the database coming.
+    deploy(&mut world, "/dev/huge", json!({"role": "dev", "cpus": 100}));
+    let backup = world.records.clone();
+    deploy(&mut world, "/dev/db", database());
+    run_for(&mut world, 6);
+    let before = tasks(&world);
+    restore(&mut world, backup);
+    run_for(&mut world, 10);
+    assert_eq!((before.len(), tasks(&world)), (1, before));
+    let alert = summary(&world)["orphans"][0]["text"].to_string();
+    assert!(alert.contains("/dev/db has 1 task and 1 volume"), "{alert}");
+    world
+}
+
+#[test]
+fn orphans_are_kept_until_their_service_is_created_again() {
+    for has_ended in [false, true] {
+        let mut world = cluster_with_orphaned_database();
+        if has_ended {
+            let task = tasks(&world).remove(0);
+            world
+                .cluster
+                .set_task_state(&task, TaskState::TaskFailed, "");
+            world.fail_over();
+            run_for(&mut world, 10);
+        }
+        let orphan = world.scheduler.view().orphans.keys().next().cloned();
+        deploy(&mut world, "/dev/db", database());
+        run_for(&mut world, 10);
+        let expected = orphan.unwrap().task_id(2);
+        assert_eq!(Vec::from_iter(instances_up(&world).into_keys()), [expected]);
+        assert_eq!(
+            (volume_count(&world), &summary(&world)["orphans"]),
+            (1, &Value::Null)
+        );
+    }
+}
+
+#[test]
+fn service_that_cannot_use_an_orphaned_volume_leaves_it_alone() {
+    let mut world = cluster_with_orphaned_database();
+    let orphan = tasks(&world).remove(0);
+    let mut larger = database();
+    larger["cpus"] = json!(2);
+    deploy(&mut world, "/dev/db", larger);
+    run_for(&mut world, 10);
+    assert!(tasks(&world).contains(&orphan));
+    assert_eq!(
+        (volume_count(&world), world.scheduler.view().orphans.len()),
+        (2, 1)
+    );
+}
+
+#[test]
+fn discarded_orphans_are_killed_and_destroyed() {
+    let mut world = cluster_with_orphaned_database();
+    world.send_command(RequestedChange::DiscardOrphans(PathId::new("/dev/db")), "");
+    run_for(&mut world, 10);
+    assert_eq!((world.cluster.tasks.len(), volume_count(&world)), (0, 0));
+    assert!(world.scheduler.view().orphans.is_empty());
+}
+
+#[test]
+fn single_instance_waits_until_its_task_is_gone() {
+    let changes = [json!({}), json!({"cmd": "next"}), json!({"instances": 0})];
+    for app in single_instance_apps() {
+        for change in &changes {
+            let mut world = cluster();
+            deploy(&mut world, "/solo", app.clone());
+            let (before, agent) = (tasks(&world), agent_of_first_task(&world));
+            set_reachable(&mut world, &[&agent], false);
+            deploy(&mut world, "/solo", change.clone());
+            world.put_app("/solo", json!({"instances": 1}), "force");
+            world.fail_over();
+            run_for(&mut world, 60);
+            assert_eq!(tasks(&world), before, "{app} after {change}");
+            let alert = summary(&world)["apps"][0]["alert"]["text"].to_string();
+            assert!(
+                alert.contains(&format!("`tepui agent gone {agent}`")),
+                "{alert}"
+            );
+
+            world.cluster.remove_task(&before[0]);
+            world.cluster.report_task(&before[0], None);
+            run_for(&mut world, 10);
+            assert_eq!(instances_up(&world).len(), 1, "{app} after {change}");
+        }
+    }
+}
+
+#[test]
+fn single_instance_is_stopped_before_its_upgrade_starts() {
+    for app in single_instance_apps() {
+        let mut world = cluster();
+        deploy(&mut world, "/solo", app);
+        world.advance(Duration::from_secs(10));
+        world.put_app("/solo", json!({"cmd": "next"}), "");
+        world.send_offers();
+        assert_eq!((world.cluster.tasks.len(), tasks(&world).len()), (1, 0));
+    }
+}
+
+#[test]
+fn deletion_does_not_wait_for_an_unreachable_single_instance() {
+    let mut world = cluster();
+    deploy(&mut world, "/solo", single_instance_apps()[0].clone());
+    set_reachable(&mut world, &AGENTS, false);
+    deploy(&mut world, "/solo", json!({"instances": 0}));
+    world.send_command(RequestedChange::DeleteApp(PathId::new("/solo")), "force");
+    assert!(world.scheduler.view().state.deployments.is_empty());
+}
+
+#[test]
+fn dead_host_loses_only_interchangeable_instances_before_the_ping_timeout() {
+    let mut world = cluster();
+    deploy(&mut world, "/only", json!({}));
+    let agent = agent_of_first_task(&world);
+    deploy(&mut world, "/web", web());
+    let mut explicit = web();
+    explicit["unreachableStrategy"] =
+        json!({"inactiveAfterSeconds": 0, "expungeAfterSeconds": 600});
+    deploy(&mut world, "/explicit", explicit);
+    run_for(&mut world, 6);
+    assert_eq!(tasks(&world).len(), 7);
+
+    set_silent(&mut world, &agent, true);
+    report(&mut world, &[&agent], &[], false);
+    run_for(&mut world, 6);
+    assert_eq!(tasks(&world).len(), 8);
+    report(&mut world, &[&agent], &[&agent], false);
+    run_for(&mut world, 6);
+    assert_eq!(tasks(&world).len(), 10);
+    assert!(instances_up(&world).values().all(|it| it.0 != agent));
+}
+
+#[test]
+fn replacement_outlasts_elections_and_goes_when_the_host_returns() {
+    // With the longer outage, the original has been expunged.
+    for seconds in [6, 60] {
+        let mut world = cluster();
+        deploy(&mut world, "/web", web());
+        let before = tasks(&world);
+        set_silent(&mut world, "a", true);
+        report(&mut world, &["a"], &[], false);
+        run_for(&mut world, seconds);
+        let replaced = instances_up(&world);
+        // Neither a new master nor a new scheduler knows yet that the host is down.
+        report(&mut world, &[], &[], false);
+        run_for(&mut world, 3);
+        world.fail_over();
+        run_for(&mut world, 3);
+        assert_eq!((tasks(&world).len(), instances_up(&world)), (4, replaced));
+
+        set_silent(&mut world, "a", false);
+        run_for(&mut world, 4);
+        assert_eq!(tasks(&world), before);
+    }
+}
+
+#[test]
+fn suspected_partition_slows_replacement_down() {
+    let mut world = cluster();
+    deploy(&mut world, "/web", web());
+    add_agent(&mut world, "spare");
+    report(&mut world, &[], &[], true);
+    set_reachable(&mut world, &AGENTS, false);
+    run_for(&mut world, 10);
+    world.fail_over();
+    report(&mut world, &[], &[], true);
+    run_for(&mut world, 40);
+    assert_eq!(instances_up(&world).len(), 0);
+    run_for(&mut world, 30);
+    assert_eq!(instances_up(&world).len(), 1);
+    report(&mut world, &[], &[], false);
+    run_for(&mut world, 6);
+    assert_eq!(instances_up(&world).len(), 3);
+}
+
+#[test]
+fn freed_ports_are_reused_last() {
+    let mut world = cluster();
+    world.cluster.agents.retain(|name, _| name == "a");
+    deploy(&mut world, "/web", json!({}));
+    let mut ports = Vec::new();
+    for _ in 0..20 {
+        ports.extend(instances_up(&world).into_values().flat_map(|it| it.1));
+        world.send_command(RequestedChange::RestartApp(PathId::new("/web")), "");
+        run_for(&mut world, 6);
+    }
+    let (first_round, second_round) = ports.split_at(10);
+    assert_eq!(first_round, second_round);
+    let mut distinct = first_round.to_vec();
+    distinct.sort_unstable();
+    assert_eq!(distinct, Vec::from_iter(31000..=31009));
+}

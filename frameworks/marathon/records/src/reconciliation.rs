@@ -1,0 +1,79 @@
+//! What a master adds to its reconciliation replies for a service scheduler, beyond the Mesos API.
+//!
+//! - A reply about a task whose agent is silent [says so](is_unconfirmed), because it only repeats
+//!   what the agent last reported.
+//! - A reply to a request that names no agent has an [`InstanceDescription`] as its `data`.
+
+use prost::Message;
+use tepui_model::wire::{self, TaskStatus, task_status::Reason};
+
+const SILENT_AGENT_LABEL: &str = "tepui.silent_agent";
+
+/// Returns whether a framework is a service scheduler, by its label for the gateway.
+pub fn is_service_scheduler(info: &wire::FrameworkInfo) -> bool {
+    let mut labels = info.labels.iter().flat_map(|it| &it.labels);
+    labels.any(|it| it.key == "tepui.gateway" && it.value() == "services")
+}
+
+/// Marks a reply as being about a task whose agent is silent.
+pub fn mark_unconfirmed(status: &mut TaskStatus) {
+    let labels = status.labels.get_or_insert_default();
+    labels.labels.push(wire::Label {
+        key: SILENT_AGENT_LABEL.to_owned(),
+        value: None,
+    });
+}
+
+/// Returns whether a status is a reply about a task whose agent is silent.
+pub fn is_unconfirmed(status: &TaskStatus) -> bool {
+    let mut labels = status.labels.iter().flat_map(|it| &it.labels);
+    labels.any(|it| it.key == SILENT_AGENT_LABEL)
+}
+
+/// Everything that a scheduler needs to adopt an instance of which it has no record. Field numbers
+/// are permanent.
+#[derive(Clone, PartialEq, Message)]
+pub struct InstanceDescription {
+    /// The agent that runs it.
+    #[prost(message, required, tag = "1")]
+    pub agent: wire::AgentInfo,
+    /// The task of an app, or the tasks of a pod that have not terminated.
+    #[prost(message, repeated, tag = "2")]
+    pub tasks: Vec<TaskDescription>,
+    /// The resources of the tasks and of their executor.
+    #[prost(message, repeated, tag = "3")]
+    pub resources: Vec<wire::Resource>,
+    /// The version of the definition that it was launched with.
+    #[prost(string, tag = "4")]
+    pub version: String,
+    /// When the master first knew of it, in seconds since the Unix epoch.
+    #[prost(double, tag = "5")]
+    pub launched_at: f64,
+    /// Whether the cluster has ever been restored or recovered, and so may have lost records.
+    #[prost(bool, tag = "6")]
+    pub is_cluster_restored: bool,
+}
+
+/// One task of an [`InstanceDescription`].
+#[derive(Clone, PartialEq, Message)]
+pub struct TaskDescription {
+    /// Its latest status.
+    #[prost(message, required, tag = "1")]
+    pub status: TaskStatus,
+    /// The ports of its `DiscoveryInfo`.
+    #[prost(message, repeated, tag = "2")]
+    pub ports: Vec<wire::Port>,
+}
+
+impl InstanceDescription {
+    /// Adds the description to a reply.
+    pub fn attach_to(&self, status: &mut TaskStatus) {
+        status.data = Some(self.encode_to_vec().into());
+    }
+
+    /// Reads the description from a reply. The `data` of any other status is its executor's.
+    pub fn from_status(status: &TaskStatus) -> Option<InstanceDescription> {
+        let is_reply = status.reason() == Reason::Reconciliation && status.uuid.is_none();
+        InstanceDescription::decode(status.data.clone().filter(|_| is_reply)?).ok()
+    }
+}

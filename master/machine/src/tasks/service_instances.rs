@@ -1,0 +1,85 @@
+//! The additions to reconciliation replies with which a service scheduler adopts tasks, and tells a
+//! task that has returned from one that is only remembered.
+
+use prost::Message as _;
+use tepui_marathon_records::VERSION_VARIABLE;
+use tepui_marathon_records::id::TaskId as ServiceTaskId;
+use tepui_marathon_records::reconciliation::{self, InstanceDescription, TaskDescription};
+use tepui_model::wire;
+use tepui_state::TaskRecord;
+
+use crate::machine::Machine;
+use crate::tasks::statuses::is_terminal;
+
+impl Machine {
+    /// Completes the reply about a known task, if its framework is a service scheduler. A brief reply
+    /// has no description.
+    pub(crate) fn add_service_details(
+        &self,
+        task: &TaskRecord,
+        is_brief: bool,
+        status: &mut wire::TaskStatus,
+    ) {
+        let framework = self.framework_infos.get(&task.framework_id);
+        if !framework.is_some_and(|it| reconciliation::is_service_scheduler(&it.wire)) {
+            return;
+        }
+        if !self.agents.is_connected(&task.agent_id) {
+            reconciliation::mark_unconfirmed(status);
+        } else if !is_brief && let Some(description) = self.describe_instance(task) {
+            description.attach_to(status);
+        }
+    }
+
+    fn describe_instance(&self, task: &TaskRecord) -> Option<InstanceDescription> {
+        let (framework_id, agent_id) = (&task.framework_id, &task.agent_id);
+        let id = ServiceTaskId::split(task.task_id.as_str())?;
+        let agent = self.state.agent(agent_id)?;
+        let executor_id = task.executor_id().into();
+        let executor = self.state.executor(framework_id, agent_id, &executor_id);
+        let mut description = InstanceDescription {
+            agent: wire::AgentInfo::decode(agent.info_payload.clone()).ok()?,
+            resources: executor.map_or_else(Vec::new, |it| it.resources.clone()),
+            launched_at: task.wall_launched,
+            is_cluster_restored: self.state.cluster().incarnation > 1,
+            ..InstanceDescription::default()
+        };
+        let prefix = format!("{}.", id.instance);
+        let members = self
+            .state
+            .tasks_of_framework_after(framework_id, Some(&prefix.as_str().into()))
+            .take_while(|(it, _)| it.as_str().starts_with(&prefix))
+            .filter(|(it, _)| {
+                ServiceTaskId::split(it.as_str()).is_some_and(|it| it.incarnation == id.incarnation)
+            });
+        for (_, member) in members {
+            let status = self.latest_status(member);
+            if is_terminal(status.state) {
+                continue;
+            }
+            let info = wire::TaskInfo::decode(member.info_payload()).ok()?;
+            if let Some(version) = definition_version(&info) {
+                description.version = version.to_owned();
+            }
+            description.resources.extend(member.resources());
+            let ports = info.discovery.and_then(|it| it.ports);
+            let ports = ports.map_or_else(Vec::new, |it| it.ports);
+            description.tasks.push(TaskDescription { status, ports });
+        }
+        Some(description)
+    }
+}
+
+fn definition_version(task: &wire::TaskInfo) -> Option<&str> {
+    let of_executor = task.executor.as_ref().and_then(|it| it.command.as_ref());
+    let environment = task
+        .command
+        .as_ref()
+        .or(of_executor)?
+        .environment
+        .as_ref()?;
+    // `--env_vars_prefix` may precede the name.
+    let mut variables = environment.variables.iter();
+    let variable = variables.find(|it| it.name.ends_with(VERSION_VARIABLE))?;
+    variable.value.as_deref()
+}
