@@ -213,6 +213,7 @@ fn lost_instances_are_replaced_while_new_launches_are_blocked() {
             false => TaskState::TaskFailed,
         };
         world.cluster.set_task_state(task, state, "");
+        world.cluster.remove_task(task);
     }
     world.deliver_status_updates();
     world.advance(Duration::from_secs(600));

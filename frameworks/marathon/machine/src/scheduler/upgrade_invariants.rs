@@ -5,7 +5,7 @@ use crate::{
     Instance,
     definition::UpgradeStrategy,
     deployment::ActionKind,
-    instance::{Goal, InstanceId},
+    instance::{Condition, Goal, InstanceId},
     state::SchedulerView,
 };
 use std::{collections::BTreeMap, sync::Arc};
@@ -73,7 +73,11 @@ fn check_step(
         is_live && !it.condition.is_unreachable()
     };
     let total = after.values().filter(|it| exists(it)).count();
-    let has_new_instance = after.keys().any(|it| !before.contains_key(it));
+    // An adopted instance has existed before, and comes with the state of its tasks.
+    let is_created =
+        |it: &Instance| matches!(it.condition, Condition::Scheduled | Condition::Provisioned);
+    let mut added = after.values().filter(|it| !before.contains_key(&it.id));
+    let has_new_instance = added.any(|it| is_created(it));
     match has_new_instance && total > max_total as usize {
         true => Err(format!(
             "{total} instances, above the maximum of {max_total}"
