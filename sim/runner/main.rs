@@ -59,6 +59,7 @@ struct RunTotals {
     compute_time: Duration,
     tasks_run: usize,
     events: u64,
+    longest_recovery_ms: u64,
 }
 
 fn run_seeds(arguments: &SimArguments) -> bool {
@@ -87,7 +88,8 @@ fn run_seeds(arguments: &SimArguments) -> bool {
     let compute_secs = totals.compute_time.as_secs_f64().max(1e-9);
     println!(
         "{} seeds from {first}: {} failed; {:.0} s simulated in {compute_secs:.0} s of run time \
-         ({:.0} times real time), {:.0} seeds per CPU minute, {} tasks ran, {} events",
+         ({:.0} times real time), {:.0} seeds per CPU minute, {} tasks ran, {} events, \
+         longest recovery {:.0} s",
         totals.seeds,
         totals.failed,
         totals.simulated_time.as_secs_f64(),
@@ -95,6 +97,7 @@ fn run_seeds(arguments: &SimArguments) -> bool {
         totals.seeds as f64 * 60.0 / compute_secs,
         totals.tasks_run,
         totals.events,
+        totals.longest_recovery_ms as f64 / 1000.0,
     );
     totals.failed > 0
 }
@@ -118,6 +121,7 @@ fn run_seed(arguments: &SimArguments, seed: u64, totals: &Mutex<RunTotals>) {
         totals.compute_time += elapsed;
         totals.tasks_run += outcome.stats.tasks_run;
         totals.events += outcome.stats.events;
+        totals.longest_recovery_ms = totals.longest_recovery_ms.max(outcome.stats.recovery_ms);
     }
     if arguments.verbose {
         println!(

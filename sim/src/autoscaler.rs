@@ -14,7 +14,9 @@ use crate::{
     checkers::{nodes::ProtectedAgents, operator_requests::OperatorRequestOutcome},
     clock::{MILLI, SECOND, SimClock},
     core::{SimContext, SimEvent},
-    framework::leader::{acquire_request, list_request, persist_request, stored_record},
+    framework::leader::{
+        OTHER_RECORDS, acquire_request, list_request, persist_request, stored_record,
+    },
     network::{ConnEnd, ConnId, OpenRequest, SimFrame, SimHost},
     random::SimRng,
     trace::note,
@@ -236,11 +238,14 @@ impl SimAutoscaler {
             (Phase::Leading { .. }, Some(StateResponse::Written { .. })) => {}
             (Phase::Acquiring, Some(StateResponse::Written { revision })) => {
                 process.phase = Phase::Loading { token: revision };
-                return process.call_state_service(world, list_request(None));
+                return process.call_state_service(world, list_request(OTHER_RECORDS, None));
             }
             (&Phase::Loading { token }, Some(StateResponse::Variables { variables, .. })) => {
                 // The records of a few nodes fit on one page.
-                let records = variables.iter().map(|it| stored_record(it)).collect();
+                let records = variables
+                    .iter()
+                    .map(|it| stored_record(OTHER_RECORDS, it))
+                    .collect();
                 let seed = self.random.next();
                 match recover(&world.core, &self.config, records, seed) {
                     Ok(machine) => process.phase = Phase::Leading { token, machine },

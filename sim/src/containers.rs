@@ -153,6 +153,7 @@ impl SimContainers {
                 match self.by_id.get_mut(&container_id) {
                     Some(it) if it.is_live() => {
                         it.killed = true;
+                        it.check_kill(core);
                         core.checkers.launches.on_kill_requested(&container_id);
                         // A task that ignores SIGTERM needs a SIGKILL from the agent.
                         let by_agent = core.random.chance(500);
@@ -408,6 +409,7 @@ impl SimContainers {
             .cloned()
             .collect();
         for id in orphans {
+            self.by_id[&id].check_kill(core);
             self.terminate(core, agent, &id);
             self.by_id.remove(&id);
         }
@@ -454,6 +456,8 @@ impl SimContainer {
         if kill {
             core.checkers.tasks.on_kill_requested(&self.task);
         }
+        let availability = &mut core.checkers.availability;
+        availability.on_probe(&self.task, &probe.name, !fails);
         let status = ProbeStatus {
             name: probe.name.clone(),
             success: !fails,
@@ -469,6 +473,10 @@ impl SimContainer {
             false => core.random.between(SECOND, 10 * SECOND),
         };
         (event, next_delay)
+    }
+
+    fn check_kill(&self, core: &mut SimContext) {
+        core.check_availability(|it, truth| it.check_container_killed(truth, &self.task));
     }
 
     fn is_live(&self) -> bool {
@@ -498,7 +506,8 @@ impl SimContainer {
                 let verdict = core
                     .checkers
                     .check_task_started(core.now, agent, &self.task, id);
-                return core.report_if_err("lives", verdict);
+                core.report_if_err("lives", verdict);
+                return core.check_availability(|it, truth| it.check_started(truth, &self.task));
             }
             ContainerContent::DefaultExecutor(framework_id) => framework_id,
             ContainerContent::CustomExecutor(it) => &it.framework_id,

@@ -2,7 +2,7 @@
 //! checked.
 
 use crate::{
-    checkers::{groups::find_partial_group, updates::is_terminal},
+    checkers::{availability::GroundTruth, groups::find_partial_group, updates::is_terminal},
     clock::SECOND,
     framework::SimFramework,
     master::MAX_ELECTION_TIMEOUT,
@@ -19,6 +19,10 @@ use tepui_state::ClusterState;
 /// Time after healing within which a leader must be elected: two election timeouts plus process
 /// startup.
 const ELECTION_DEADLINE: u64 = 2 * MAX_ELECTION_TIMEOUT + SECOND;
+
+/// Time after healing within which every service is at its target and routed, and every job runs on
+/// schedule. Clusters with an autoscaler have their own bound.
+const RECOVERY_DEADLINE: u64 = 60 * SECOND;
 
 impl World {
     /// Heals all faults and waits for the cluster to converge.
@@ -50,6 +54,7 @@ impl World {
         }
         self.core.workload_stopped = true;
         let end = healed + self.plan.cluster.convergence_timeout;
+        let mut has_recovered = false;
         loop {
             let next = self.core.now + SECOND;
             if !self.run_until(next) {
@@ -57,7 +62,11 @@ impl World {
             }
             self.clear_maintenance();
             self.clear_quota_guarantees();
+            self.declare_awaited_agent_gone();
             self.with_autoscaler(|it, world| it.cancel_stale_drains(world));
+            if !has_recovered && self.autoscaler.is_none() {
+                has_recovered = self.check_recovery(idle);
+            }
             match self.unconverged() {
                 None => break,
                 Some(message) if self.core.now >= end => {
@@ -74,6 +83,22 @@ impl World {
         note!(self.core, "CHECKER", "converged");
         self.check_steady_demand();
         self.probe_offers();
+    }
+
+    /// Returns whether the built-in schedulers have recovered from the faults that ended at `since`.
+    fn check_recovery(&mut self, since: u64) -> bool {
+        self.recovery_time = self.core.now.saturating_sub(since);
+        let problem = match self.leader_state() {
+            Some((_, state)) => self.unconverged_schedulers(state),
+            None => Some("there is no leader".to_owned()),
+        };
+        let Some(problem) = problem else { return true };
+        if self.recovery_time > RECOVERY_DEADLINE {
+            let seconds = self.recovery_time / SECOND;
+            let message = format!("{seconds} s after the end of all faults, {problem}");
+            self.core.report_violation("availability", message);
+        }
+        false
     }
 
     pub(crate) fn leader_state(&self) -> Option<(usize, &ClusterState)> {
@@ -350,7 +375,16 @@ impl World {
 
     fn unconverged_schedulers(&self, state: &ClusterState) -> Option<String> {
         let mut frameworks = self.frameworks.iter().filter(|it| !it.retired);
-        frameworks.find_map(|it| it.unconverged_scheduler(&self.core, state))
+        let scheduler = frameworks.find_map(|it| it.unconverged_scheduler(&self.core, state));
+        scheduler.or_else(|| {
+            let checkers = &self.core.checkers;
+            self.discovery.as_ref()?;
+            checkers.availability.find_missing_route(GroundTruth {
+                now: self.core.now,
+                tasks: &checkers.tasks,
+                containers: &checkers.launches,
+            })
+        })
     }
 
     /// Checks that a new framework that holds all its offers is offered every free resource.

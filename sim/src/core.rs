@@ -2,7 +2,10 @@
 //! network, the trace and the checkers.
 
 use crate::{
-    checkers::Checkers,
+    checkers::{
+        Checkers,
+        availability::{AvailabilityChecker, GroundTruth},
+    },
     clock::SECOND,
     network::{ConnEnd, ConnId, FrameArrival, SimFrame, SimHost, SimNetwork},
     plan::ClusterSpec,
@@ -63,6 +66,8 @@ pub enum SimEvent {
     StateClient(usize, crate::state_workload::StateWorkloadEvent),
     /// An event of the cluster autoscaler or its provider.
     Autoscaler(crate::autoscaler::AutoscalerEvent),
+    /// Service discovery polls the leader.
+    Discovery,
     /// The part of the plan with this index is due.
     PlanStep(usize),
     /// A network partition heals.
@@ -103,6 +108,7 @@ impl SimEvent {
             SimEvent::FaultExpired(number) => 0x9000 ^ *number as u64,
             SimEvent::PeriodicCheck => 0xa000,
             SimEvent::Autoscaler(_) => 0xc000,
+            SimEvent::Discovery => 0xd000,
         }
     }
 }
@@ -251,6 +257,20 @@ impl SimContext {
         if let Err(text) = result {
             self.report_violation(checker, text);
         }
+    }
+
+    /// Runs a check of the availability checker, and reports its error.
+    pub fn check_availability(
+        &mut self,
+        check: impl FnOnce(&mut AvailabilityChecker, GroundTruth<'_>) -> Result<(), String>,
+    ) {
+        let truth = GroundTruth {
+            now: self.now,
+            tasks: &self.checkers.tasks,
+            containers: &self.checkers.launches,
+        };
+        let verdict = check(&mut self.checkers.availability, truth);
+        self.report_if_err("availability", verdict);
     }
 
     /// Counts a step and returns whether the state machine should check its invariants after it.

@@ -4,6 +4,7 @@
 use crate::{
     clock::{MILLI, SECOND},
     core::SimEvent,
+    framework::SINGLE_INSTANCE_TASK_PREFIX,
     invalid_requests,
     network::{NetworkQuality, SimHost},
     plan::{Fault, OperatorAction, PlanStep},
@@ -33,7 +34,10 @@ impl World {
             SimHost::Master(number) => Some(&mut self.masters.get_mut(number)?.host.clock),
             SimHost::Agent(number) => Some(&mut self.agents.get_mut(number)?.clock),
             SimHost::Framework(number) => self.frameworks.get_mut(number)?.clock(),
-            SimHost::Operator | SimHost::StateClient(_) | SimHost::Autoscaler => None,
+            SimHost::Operator
+            | SimHost::StateClient(_)
+            | SimHost::Autoscaler
+            | SimHost::Balancer => None,
         }
     }
 
@@ -169,7 +173,8 @@ impl World {
                     SimHost::Framework(_)
                     | SimHost::Operator
                     | SimHost::StateClient(_)
-                    | SimHost::Autoscaler => {}
+                    | SimHost::Autoscaler
+                    | SimHost::Balancer => {}
                 }
                 self.core
                     .schedule_after(duration, SimEvent::FaultExpired(number));
@@ -233,7 +238,7 @@ impl World {
                 .chain(agents)
                 .chain(frameworks)
                 .chain(state_clients)
-                .chain([SimHost::Operator, SimHost::Autoscaler])
+                .chain([SimHost::Operator, SimHost::Autoscaler, SimHost::Balancer])
                 .collect(),
         }
     }
@@ -298,7 +303,8 @@ impl World {
             SimHost::Framework(_)
             | SimHost::Operator
             | SimHost::StateClient(_)
-            | SimHost::Autoscaler => {}
+            | SimHost::Autoscaler
+            | SimHost::Balancer => {}
         }
     }
 
@@ -390,6 +396,14 @@ impl World {
         let incarnation = self.masters[0].host.incarnation + 1;
         for master in &mut self.masters {
             master.crash(&mut self.core, false);
+        }
+        // A built-in scheduler loses its leadership, and starts again from the restored records.
+        for framework in &mut self.frameworks {
+            if framework.style.kind.is_built_in() {
+                framework.crash(&mut self.core);
+                framework.store.tasks.clear();
+                framework.start_after(&mut self.core, duration);
+            }
         }
         self.core.checkers.on_backup_restored();
         self.replacements.clear();
@@ -532,6 +546,10 @@ impl World {
             }
             OperatorAction::MachineDown { agent } => {
                 self.core.checkers.tasks.on_agent_decommissioned(agent);
+                self.core
+                    .checkers
+                    .availability
+                    .on_agent_evicted(agent, true);
                 self.operator.down_agents.insert(agent);
                 OperatorRequest::StartMaintenance {
                     machines: vec![machine_id(agent)],
@@ -547,6 +565,10 @@ impl World {
                 let Some(agent_id) = self.decommission(agent) else {
                     return;
                 };
+                self.core
+                    .checkers
+                    .availability
+                    .on_agent_evicted(agent, mark_gone);
                 OperatorRequest::DrainAgent {
                     agent_id,
                     max_grace_period_ns: Some(SECOND),
@@ -557,6 +579,11 @@ impl World {
                 let Some(agent_id) = self.decommission(agent) else {
                     return;
                 };
+                // Its deadline is so short that it usually ends as a forced drain.
+                self.core
+                    .checkers
+                    .availability
+                    .on_agent_evicted(agent, false);
                 OperatorRequest::DrainAgentGracefully {
                     agent_id,
                     deadline: std::time::Duration::from_secs(deadline),
@@ -568,6 +595,10 @@ impl World {
                 let Some(agent_id) = self.decommission(agent) else {
                     return;
                 };
+                self.core
+                    .checkers
+                    .availability
+                    .on_agent_evicted(agent, true);
                 OperatorRequest::MarkAgentGone { agent_id }
             }
             OperatorAction::Deactivate { agent } => {
@@ -640,6 +671,27 @@ impl World {
             return;
         };
         self.operator.submit(&mut self.core, request);
+    }
+
+    /// Declares an agent gone if a single-instance app waits for it and its host has come back under
+    /// another ID, as the scheduler's alert asks, at the end of a run.
+    pub(crate) fn declare_awaited_agent_gone(&mut self) {
+        let tasks = self.frameworks.iter().flat_map(|it| &it.store.tasks);
+        let mut awaited = tasks.filter(|(id, it)| {
+            id.starts_with(SINGLE_INSTANCE_TASK_PREFIX)
+                && it.state == Some(wire::TaskState::TaskUnreachable)
+        });
+        let is_replaced = |id: &str| {
+            let mut current = self.agents.iter().map(|it| it.id());
+            current.all(|it| !it.is_empty() && it != id)
+        };
+        if let Some((_, task)) = awaited.find(|(_, it)| is_replaced(&it.agent_id))
+            && self.core.checkers.operator_requests.pending_count() == 0
+        {
+            let agent_id = task.agent_id.as_str().into();
+            let request = OperatorRequest::MarkAgentGone { agent_id };
+            self.operator.submit(&mut self.core, request);
+        }
     }
 
     /// Removes all quota guarantees at the end of a run.

@@ -52,6 +52,9 @@ const RESTART_DELAY: u64 = 100 * MILLI;
 /// The CPUs of a daemon instance in an elastic workload, fewer than those of any other task.
 pub(crate) const DAEMON_CPUS: f64 = 0.05;
 
+/// Starts the task IDs of the single-instance app that users define.
+pub(crate) const SINGLE_INSTANCE_TASK_PREFIX: &str = "solo.";
+
 /// A timer or deferred action inside a scheduler.
 #[derive(Debug)]
 pub enum FrameworkEvent {

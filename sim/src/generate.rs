@@ -66,6 +66,12 @@ impl SimPlan {
         if profile == PlanProfile::Jobs {
             steps.extend(draw_clock_changes(&cluster, &mut random));
         }
+        if matches!(
+            profile,
+            PlanProfile::Services | PlanProfile::Pods | PlanProfile::Jobs
+        ) {
+            add_control_plane_faults(&mut cluster, &mut steps);
+        }
         steps.sort_by_key(|(at, _)| *at);
         add_graceful_drains(&mut steps, seed);
         let leaps = steps
@@ -78,6 +84,48 @@ impl SimPlan {
         }
         plan
     }
+}
+
+/// Adds faults that hit most of the cluster at once to a plan with a built-in scheduler.
+fn add_control_plane_faults(cluster: &mut ClusterSpec, steps: &mut Vec<(u64, PlanStep)>) {
+    let mut random = SimRng::new(cluster.seed, "control plane faults");
+    let mut add = |at, fault| steps.push((at, PlanStep::Fault(fault)));
+    let masters: BTreeSet<SimHost> = (0..cluster.masters).map(SimHost::Master).collect();
+    let agents = || (0..cluster.agents).map(SimHost::Agent);
+    let draw_time = |random: &mut SimRng| random.between(8 * SECOND, cluster.duration - SECOND);
+    if random.chance(500) {
+        // It outlasts the ping timeout, and usually the scheduler's timeouts too.
+        let spared = random.chance(400).then(|| random.index(cluster.agents));
+        let cut_off = agents().filter(|it| Some(*it) != spared.map(SimHost::Agent));
+        let partition = Fault::Partition {
+            from: cut_off.collect(),
+            to: masters.clone(),
+            symmetric: random.chance(700),
+            duration: random.between(12 * SECOND, 40 * SECOND),
+        };
+        let at = random.between(6 * SECOND, cluster.duration / 2);
+        add(at, partition);
+    }
+    if random.chance(300) {
+        let (at, duration) = (draw_time(&mut random), random.between(SECOND, 20 * SECOND));
+        let hosts = match random.chance(700) {
+            true => agents().collect(),
+            false => masters,
+        };
+        for host in hosts {
+            add(at, Fault::FullDisk { host, duration });
+        }
+    }
+    let is_service_scheduler = cluster.frameworks[0].kind != WorkloadKind::Jobs;
+    if is_service_scheduler && random.chance(350) {
+        let (at, duration) = (draw_time(&mut random), draw_duration(&mut random));
+        add(random.between(3 * SECOND, at - SECOND), Fault::Backup);
+        add(at, Fault::Restore { duration });
+        // A restore takes acknowledged writes back, and would bring a removed framework back to life.
+        cluster.state_clients = 0;
+        steps.retain(|(_, it)| !matches!(it, PlanStep::Action(OperatorAction::Teardown { .. })));
+    }
+    cluster.frameworks[0].is_calm = random.chance(500);
 }
 
 /// Turns half of the deactivations into graceful drains, unless a master's wall clock is wrong: a

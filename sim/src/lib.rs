@@ -13,7 +13,7 @@
 //!   [`disk`] and [`clock`] model failures; `faults` injects them.
 //! - [`master`], [`agent`] (with [`containers`] and [`executor`]), [`framework`] (with
 //!   [`offer_strategies`], `invalid_requests` and [`workload`]), [`state_workload`], [`autoscaler`]
-//!   and [`operator`] are the hosts.
+//!   and [`operator`] are the hosts. `discovery` connects the service scheduler to a load balancer.
 //! - [`checkers`] verify invariants; [`shrink`] minimizes a failing plan.
 //!
 //! # Invariants
@@ -31,6 +31,7 @@ pub mod clock;
 pub mod containers;
 mod convergence;
 pub mod core;
+mod discovery;
 pub mod disk;
 pub mod executor;
 mod faults;

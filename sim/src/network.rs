@@ -33,6 +33,8 @@ pub enum SimHost {
     StateClient(usize),
     /// The host of the cluster autoscaler's processes.
     Autoscaler,
+    /// The load balancer.
+    Balancer,
 }
 
 impl fmt::Display for SimHost {
@@ -44,6 +46,7 @@ impl fmt::Display for SimHost {
             SimHost::Operator => f.write_str("operator"),
             SimHost::StateClient(it) => write!(f, "client {it}"),
             SimHost::Autoscaler => f.write_str("autoscaler"),
+            SimHost::Balancer => f.write_str("balancer"),
         }
     }
 }

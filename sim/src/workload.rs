@@ -78,6 +78,8 @@ pub struct FrameworkSpec {
     pub rack: Option<usize>,
     /// Whether the users of a built-in scheduler make its demand rise and fall by whole nodes.
     pub is_elastic: bool,
+    /// Whether the users of a service scheduler create every service, and then rarely change one.
+    pub is_calm: bool,
 }
 
 impl FrameworkSpec {
@@ -93,6 +95,7 @@ impl FrameworkSpec {
             max_ack_delay: 0,
             rack: None,
             is_elastic: false,
+            is_calm: false,
         }
     }
 
@@ -125,6 +128,11 @@ impl FrameworkSpec {
             role: format!("{kind:?}").to_lowercase().replace(['(', ')'], ""),
             ..FrameworkSpec::batch()
         }
+    }
+
+    /// Returns whether this is a service scheduler whose services a load balancer routes to.
+    pub fn has_balancer(&self) -> bool {
+        self.kind.is_built_in() && self.kind != WorkloadKind::Jobs && !self.is_elastic
     }
 
     /// Draws a random framework configuration.
@@ -161,6 +169,7 @@ impl FrameworkSpec {
             // A framework that changes its roles would have to resend its offer constraints.
             rack: (kind != WorkloadKind::Rough && random.chance(150)).then(|| random.index(RACKS)),
             is_elastic: false,
+            is_calm: false,
         }
     }
 }

@@ -5,6 +5,7 @@ use crate::{
     autoscaler::SimAutoscaler,
     clock::{MILLI, SECOND},
     core::{InvariantCheckMode, SimContext, SimEvent, Violation},
+    discovery::SimDiscovery,
     framework::SimFramework,
     master::SimMaster,
     network::{
@@ -57,6 +58,8 @@ pub struct RunStats {
     pub offers: u64,
     /// Status updates received by frameworks.
     pub updates: u64,
+    /// Milliseconds from the end of the faults until all services and jobs had recovered.
+    pub recovery_ms: u64,
 }
 
 /// The result of a run.
@@ -88,6 +91,9 @@ pub struct World {
     /// The operator.
     pub operator: SimOperator,
     pub(crate) autoscaler: Option<Box<SimAutoscaler>>,
+    pub(crate) discovery: Option<Box<SimDiscovery>>,
+    /// The time from the end of the faults until the built-in schedulers had recovered.
+    pub(crate) recovery_time: u64,
     pub(crate) plan: SimPlan,
     pub(crate) replacements: Vec<crate::faults::MemberReplacement>,
     pub(crate) next_node: u64,
@@ -204,6 +210,8 @@ impl World {
         }
         core.schedule_at(SECOND, SimEvent::PeriodicCheck);
         let mut world = World {
+            discovery: SimDiscovery::start(&mut core),
+            recovery_time: 0,
             core,
             masters,
             agents,
@@ -247,6 +255,7 @@ impl World {
             tasks_run: checkers.launches.len(),
             offers: checkers.offers.len(),
             updates: checkers.updates.len(),
+            recovery_ms: self.recovery_time / MILLI,
         };
         RunOutcome {
             hash: self.core.trace.hash(),
@@ -332,6 +341,12 @@ impl World {
             SimEvent::Autoscaler(event) => {
                 self.with_autoscaler(|it, world| it.handle(world, event))
             }
+            SimEvent::Discovery => {
+                if let Some(mut discovery) = self.discovery.take() {
+                    discovery.poll(self);
+                    self.discovery = Some(discovery);
+                }
+            }
             SimEvent::PlanStep(number) => self.execute_plan_step(number),
             SimEvent::HealPartition(number) => self.core.heal_partition(number),
             SimEvent::Resume(host, _) => self.resume(host),
@@ -400,6 +415,8 @@ impl World {
             SimHost::Autoscaler => {
                 self.with_autoscaler(|it, world| it.handle_frame(world, conn, frame))
             }
+            // It repeats a report until the leader's state has it.
+            SimHost::Balancer => self.core.send(conn, ConnEnd::Server, SimFrame::Closed),
             SimHost::StateClient(number) => {
                 self.state_clients[number].handle_frame(&mut self.core, conn, frame)
             }

@@ -7,7 +7,10 @@ use super::{
 };
 use crate::{
     clock::SECOND,
-    framework::{DAEMON_CPUS, leader::stored_records},
+    framework::{
+        DAEMON_CPUS,
+        leader::{OTHER_RECORDS, stored_records},
+    },
     trace::note,
     world::World,
 };
@@ -81,7 +84,7 @@ impl SimAutoscaler {
 
     /// Returns the status that the next leader would start with.
     fn stored_status(&self, world: &World, state: &ClusterState) -> Result<Status, String> {
-        let records = stored_records(state, PRINCIPAL);
+        let records = stored_records(state, PRINCIPAL, OTHER_RECORDS);
         Ok(recover(&world.core, &self.config, records, 0)?.status())
     }
 

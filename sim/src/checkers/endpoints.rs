@@ -1,10 +1,12 @@
 //! Runs the endpoint tracker on each leader's state, with a client that follows its updates. The
 //! hosts of disconnected agents count as down.
 
+use super::availability::launch_of_row;
 use std::collections::{BTreeMap, BTreeSet};
-use tepui_endpoints::{EndpointState, EndpointTracker, Masters, Table};
+use tepui_endpoints::{EndpointState, EndpointTracker, Framework, Masters, Selection, Table, Task};
+use tepui_marathon_machine::InstanceId;
 use tepui_model::{id::AgentId, wire::TaskState};
-use tepui_state::{ClusterState, is_being_removed};
+use tepui_state::{ClusterState, TaskRecord, is_being_removed};
 
 /// The tracker is updated after this many changes, since a real one sees them in batches too.
 const CHANGES_PER_UPDATE: u64 = 5;
@@ -18,9 +20,51 @@ pub struct EndpointChecker {
     changes: u64,
 }
 
-/// Returns the state of each task by service key and ID.
-fn states(table: &Table) -> BTreeMap<(&str, &str), EndpointState> {
-    let tasks = table.tasks.values();
+/// A client that gets the definitions of apps too.
+struct Everything;
+
+impl Selection for Everything {
+    fn has_definitions(&self, _: &Framework) -> bool {
+        true
+    }
+}
+
+/// Returns the task of a row, or the tasks of its pod instance.
+fn tasks_of_row<'a>(state: &'a ClusterState, table: &Table, row: &Task) -> Vec<&'a TaskRecord> {
+    let framework = &table.services[&row.service].framework_id;
+    if let Some(task) = state.task_by_str(framework, &row.id) {
+        return vec![task];
+    }
+    tasks_of_launch(state, &AgentId::from(&*row.agent_id), &row.id)
+}
+
+/// Returns the tasks that were launched together for a service instance, given one's ID or their row's.
+fn tasks_of_launch<'a>(state: &'a ClusterState, agent: &AgentId, id: &str) -> Vec<&'a TaskRecord> {
+    let launch = launch_of_row(id);
+    let tasks = state.tasks_of_agent(agent).filter(|_| launch.is_some());
+    let tasks = tasks.filter(|(_, id, _)| InstanceId::from_task_id(id.as_str()) == launch);
+    tasks.map(|(.., it)| &**it).collect()
+}
+
+fn has_run(task: &TaskRecord) -> bool {
+    let mut statuses = task.statuses();
+    statuses.any(|it| it.state == TaskState::TaskRunning as i32)
+}
+
+/// Returns the state of each task by service key and ID. An unreachable task without an instance is
+/// left out: once it has been removed, only a table that is built anew lists it again.
+fn states<'a>(
+    table: &'a Table,
+    state: &ClusterState,
+) -> BTreeMap<(&'a str, &'a str), EndpointState> {
+    let is_abandoned = |row: &Task| {
+        table.services[&row.service].is_app
+            && row.version.is_none()
+            && tasks_of_row(state, table, row)
+                .iter()
+                .any(|it| it.unreachable)
+    };
+    let tasks = table.tasks.values().filter(|it| !is_abandoned(it));
     tasks
         .map(|it| ((&*it.service, &*it.id), it.state))
         .collect()
@@ -49,7 +93,7 @@ impl EndpointChecker {
         let before = tracker.table().clone();
         tracker.update(&state, &down, &Masters::default());
         let table = tracker.table();
-        copy.apply(table.update_since(&before, &()));
+        copy.apply(table.update_since(&before, &Everything));
         if !self.changes.is_multiple_of(CHANGES_PER_CHECK) {
             return Ok(());
         }
@@ -59,11 +103,13 @@ impl EndpointChecker {
         let mut rebuilt = EndpointTracker::new(0);
         rebuilt.update(&state, &down, &Masters::default());
         let rebuilt = rebuilt.table();
-        if states(table) != states(rebuilt) || !table.services.keys().eq(rebuilt.services.keys()) {
+        if states(table, &state) != states(rebuilt, &state)
+            || !table.services.keys().eq(rebuilt.services.keys())
+        {
             return Err(format!(
                 "the table has {:?}, but one built anew has {:?}",
-                states(table),
-                states(rebuilt)
+                states(table, &state),
+                states(rebuilt, &state)
             ));
         }
         check_against_tasks(table, &state, &down)
@@ -81,12 +127,15 @@ fn check_against_tasks(
     for service in table.services.values() {
         let mut ready_is_down = BTreeSet::new();
         for task in table.tasks_of(&service.key) {
-            let Some(record) = state.task_by_str(&service.framework_id, &task.id) else {
+            let records = tasks_of_row(state, table, task);
+            let Some(record) = records.first() else {
                 return Err(format!("task {} has ended, but has endpoints", task.id));
             };
-            listed.insert((&*service.framework_id, &*task.id));
+            let ids = records.iter().map(|it| it.task_id.as_str());
+            listed.extend(ids.map(|it| (&*service.framework_id, it)));
             if task.state == EndpointState::Ready {
-                ready_is_down.insert(record.unreachable || down.contains(&record.agent_id));
+                let is_unreachable = records.iter().any(|it| it.unreachable);
+                ready_is_down.insert(is_unreachable || down.contains(&record.agent_id));
             }
         }
         if ready_is_down.len() > 1 {
@@ -97,14 +146,18 @@ fn check_against_tasks(
         }
     }
     for (framework, task, record) in state.tasks() {
-        let has_run = record
-            .statuses()
-            .any(|it| it.state == TaskState::TaskRunning as i32);
         let is_live = state
             .framework(framework)
             .is_some_and(|it| !is_being_removed(it));
-        let is_serving = has_run && is_live && record.state == TaskState::TaskRunning as i32;
-        if is_serving && !listed.contains(&(framework.as_str(), task.as_str())) {
+        let is_serving =
+            has_run(record) && is_live && record.state == TaskState::TaskRunning as i32;
+        // A pod instance is listed once all its tasks have run.
+        let is_starting_pod = || {
+            let members = tasks_of_launch(state, &record.agent_id, task.as_str());
+            members.iter().any(|it| !has_run(it))
+        };
+        let is_listed = listed.contains(&(framework.as_str(), task.as_str()));
+        if is_serving && !is_listed && !is_starting_pod() {
             return Err(format!("task {task} runs, but has no endpoints"));
         }
     }

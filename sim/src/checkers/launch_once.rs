@@ -47,6 +47,11 @@ impl LaunchOnceChecker {
         self.killing.insert(container.to_owned());
     }
 
+    /// Returns whether the agent has ordered a task's container to be killed.
+    pub fn is_being_killed(&self, execution: &TaskExecution) -> bool {
+        self.killing.contains(&execution.container)
+    }
+
     /// Returns whether `old` is being killed and belongs to another id of the agent than `new`. The
     /// master frees the resources of a replaced id at once, as it does for a removed framework.
     fn is_superseded(&self, old: &str, new: &str) -> bool {

@@ -5,6 +5,7 @@
 //! machines: resource totals are recomputed, task launches are counted where containers start, and
 //! durability is looked up on the simulated disks.
 
+pub mod availability;
 pub mod commands;
 pub mod durability;
 pub mod endpoints;
@@ -69,6 +70,8 @@ pub struct Checkers {
     pub single_task: single_task::SingleTaskChecker,
     /// Acknowledged Marathon changes survive failover.
     pub services: services::ServiceChecker,
+    /// Services keep the ready instances that they require.
+    pub availability: availability::AvailabilityChecker,
     /// Job runs that readers have seen survive failover.
     pub jobs: jobs::JobChecker,
     /// The cluster autoscaler doubles no node and removes none that is in use.
@@ -98,6 +101,7 @@ impl Checkers {
             leaders: leaders::LeaseElectionChecker::new(drift, leaps),
             single_task: single_task::SingleTaskChecker::default(),
             services: services::ServiceChecker::default(),
+            availability: availability::AvailabilityChecker::default(),
             jobs: jobs::JobChecker::default(),
             nodes: nodes::NodeChecker::default(),
         }
@@ -126,6 +130,8 @@ impl Checkers {
         self.operator_requests.on_backup_restored();
         self.tasks.on_backup_restored();
         self.updates.on_backup_restored();
+        self.services = services::ServiceChecker::default();
+        self.availability.on_backup_restored();
     }
 
     /// Checks the output of one step of a master's state machine. Returns violations with their

@@ -66,7 +66,7 @@ impl SimulatedScheduler for ChronosScheduler {
     }
 
     fn validate_recovery(
-        core: &SimContext,
+        core: &mut SimContext,
         framework: usize,
         view: &ChronosView,
     ) -> Result<(), String> {
@@ -74,6 +74,7 @@ impl SimulatedScheduler for ChronosScheduler {
     }
 
     fn check_transition(
+        _: &mut SimContext,
         _: Option<&ChronosCommand>,
         _: &ChronosView,
         _: &ChronosView,

@@ -27,6 +27,7 @@ use std::{
     sync::Arc,
 };
 use tepui_chronos_machine::ChronosScheduler;
+use tepui_endpoints::balancer::DrainStatus;
 use tepui_framework_machine::{
     Now, RecordWrite, SchedulerInput, StoredRecord, Timestamp, demand::DemandReport,
 };
@@ -44,8 +45,12 @@ use tepui_state::ClusterState;
 
 /// The variable that holds the leadership. Its last writer is the leader.
 const LEADER_KEY: &str = "leader";
-/// Name prefix of the scheduler's stored records.
-const RECORD_PREFIX: &str = "rows/";
+/// The variable by which the masters recognize Marathon's records, as in `frameworks/runtime/src/keys.rs`.
+const MARATHON_FRAMEWORK_ID: &str = "marathon/framework";
+/// The name prefix of Marathon's records.
+const MARATHON_RECORDS: &str = "marathon/rows/";
+/// The name prefix of the records that the masters do not read.
+pub(crate) const OTHER_RECORDS: &str = "rows/";
 /// Maximum number of calls in flight on a session; further calls are queued.
 const MAX_OPEN_CALLS: usize = 256;
 /// Probability of a crash, per thousand steps that persist records.
@@ -78,6 +83,8 @@ pub(super) struct LeaderProcess {
     /// Agent numbers by agent ID, learned from offers.
     agents: BTreeMap<String, usize>,
     wakes_at: u64,
+    /// The framework ID that this process has written to the state service.
+    stored_id: Option<String>,
 }
 
 /// The progress of a process toward leadership.
@@ -125,10 +132,17 @@ impl LeaderProcess {
 impl SimFramework {
     /// Returns the scheduler's principal at the state service, which is also the namespace of its
     /// variables.
-    fn state_principal(&self) -> &'static str {
+    pub(super) fn state_principal(&self) -> &'static str {
         match self.style.kind {
             WorkloadKind::Jobs => "jobs",
             _ => "services",
+        }
+    }
+
+    fn record_prefix(&self) -> &'static str {
+        match self.style.kind {
+            WorkloadKind::Jobs => OTHER_RECORDS,
+            _ => MARATHON_RECORDS,
         }
     }
 
@@ -150,6 +164,7 @@ impl SimFramework {
             pending_calls: VecDeque::new(),
             agents: BTreeMap::new(),
             wakes_at: u64::MAX,
+            stored_id: None,
         }));
         self.send_state_request(core, acquire_request(self.epoch));
         self.schedule_user_command(core);
@@ -222,6 +237,7 @@ impl SimFramework {
         core: &mut SimContext,
         response: super::state_client::StateCallResult,
     ) {
+        let prefix = self.record_prefix();
         let Some(leader) = &mut self.leader else {
             return;
         };
@@ -230,7 +246,7 @@ impl SimFramework {
             (LeaderPhase::Acquiring, Ok(StateResponse::Written { revision: token })) => {
                 let records = Vec::new();
                 leader.phase = LeaderPhase::Loading { token, records };
-                self.send_state_request(core, list_request(None));
+                self.send_state_request(core, list_request(prefix, None));
             }
             (
                 LeaderPhase::Loading { records, .. },
@@ -240,11 +256,12 @@ impl SimFramework {
                     ..
                 }),
             ) => {
-                records.extend(variables.iter().map(|it| stored_record(it)));
+                records.extend(variables.iter().map(|it| stored_record(prefix, it)));
                 match variables.last().filter(|_| has_more) {
-                    Some(last) => {
-                        self.send_state_request(core, list_request(Some(last.name.as_str().into())))
-                    }
+                    Some(last) => self.send_state_request(
+                        core,
+                        list_request(prefix, Some(last.name.as_str().into())),
+                    ),
                     None => self.begin_leading(core),
                 }
             }
@@ -366,7 +383,7 @@ impl SimFramework {
             let crashes = !core.healed && self.random.chance(CRASHES_PER_MILLE);
             let persists = !crashes || self.random.chance(500);
             if persists {
-                self.send_state_request(core, persist_request(token, writes));
+                self.persist(core, token, writes);
             }
             if crashes {
                 self.crash(core);
@@ -375,6 +392,43 @@ impl SimFramework {
         }
         self.send_pending_calls(core);
         self.schedule_wakeup(core);
+    }
+
+    /// Writes a step's records, and with them Marathon's framework ID if it is new.
+    fn persist(&mut self, core: &mut SimContext, token: u64, records: Vec<RecordWrite>) {
+        let prefix = self.record_prefix();
+        let mut writes = variable_writes(prefix, records);
+        if let (Some(leader), Some(id)) = (&mut self.leader, &self.store.id)
+            && prefix == MARATHON_RECORDS
+            && leader.stored_id.replace(id.clone()).as_ref() != Some(id)
+        {
+            writes.push(StateWrite::Set {
+                name: MARATHON_FRAMEWORK_ID.into(),
+                value: id.clone().into(),
+                lease_id: 0,
+            });
+        }
+        self.send_state_request(core, fenced_commit(Some(token), writes));
+    }
+
+    /// Returns whether the scheduler leads and has room for a command.
+    pub(crate) fn takes_commands(&self) -> bool {
+        let scheduler = self.leader.as_ref().and_then(|it| it.scheduler());
+        scheduler.is_some_and(|it| !it.is_full())
+    }
+
+    /// Passes on either the agents' health or the balancers' progress, as the master reports them.
+    pub(crate) fn report_drain_status(&mut self, core: &mut SimContext, status: DrainStatus) {
+        let Some(leader) = &mut self.leader else {
+            return;
+        };
+        let now = leader.now(core);
+        if let LeaderPhase::Leading { scheduler, .. } = &mut leader.phase
+            && let Some(output) = scheduler.step_drain_status(core, now, status)
+        {
+            self.apply_step_output(core, output);
+            self.poll_client(core);
+        }
     }
 
     fn schedule_wakeup(&mut self, core: &mut SimContext) {
@@ -412,7 +466,7 @@ impl SimFramework {
     }
 
     fn submit_user_command(&mut self, core: &mut SimContext) {
-        let Some(leader) = self.leader.as_mut().filter(|_| !core.workload_stopped) else {
+        let Some(leader) = &mut self.leader else {
             return;
         };
         let now = leader.now(core);
@@ -454,7 +508,7 @@ impl SimFramework {
         if context.usable_agents == 0 && !self.style.is_elastic {
             return None;
         }
-        let records = stored_records(state, self.state_principal());
+        let records = stored_records(state, self.state_principal(), self.record_prefix());
         self.unconverged_tasks(core, &scheduler.tracked_tasks())
             .or_else(|| scheduler.unconverged(&context, &self.style, records))
     }
@@ -478,17 +532,21 @@ impl SimFramework {
     }
 }
 
-pub(crate) fn stored_record(variable: &log::Variable) -> StoredRecord {
+pub(crate) fn stored_record(prefix: &str, variable: &log::Variable) -> StoredRecord {
     StoredRecord {
-        name: variable.name[RECORD_PREFIX.len()..].to_owned(),
+        name: variable.name[prefix.len()..].to_owned(),
         value: variable.value.clone(),
     }
 }
 
 /// Returns the records that a principal has stored.
-pub(crate) fn stored_records(state: &ClusterState, principal: &str) -> Vec<StoredRecord> {
-    let variables = state.variables(principal, RECORD_PREFIX, None);
-    variables.map(|it| stored_record(it)).collect()
+pub(crate) fn stored_records(
+    state: &ClusterState,
+    principal: &str,
+    prefix: &str,
+) -> Vec<StoredRecord> {
+    let variables = state.variables(principal, prefix, None);
+    variables.map(|it| stored_record(prefix, it)).collect()
 }
 
 /// Builds the commit that makes a process the leader. Its revision is the fencing token.
@@ -501,9 +559,9 @@ pub(crate) fn acquire_request(process: u64) -> StateRequest {
     fenced_commit(None, vec![write])
 }
 
-pub(crate) fn list_request(after: Option<Arc<str>>) -> StateRequest {
+pub(crate) fn list_request(prefix: &str, after: Option<Arc<str>>) -> StateRequest {
     StateRequest::List {
-        prefix: RECORD_PREFIX.into(),
+        prefix: prefix.into(),
         after,
         limit: PAGE_SIZE,
     }
@@ -523,7 +581,11 @@ fn fenced_commit(token: Option<u64>, writes: Vec<StateWrite>) -> StateRequest {
 }
 
 pub(crate) fn persist_request(token: u64, writes: Vec<RecordWrite>) -> StateRequest {
-    let name = |it: &str| format!("{RECORD_PREFIX}{it}").into();
+    fenced_commit(Some(token), variable_writes(OTHER_RECORDS, writes))
+}
+
+fn variable_writes(prefix: &str, writes: Vec<RecordWrite>) -> Vec<StateWrite> {
+    let name = |it: &str| format!("{prefix}{it}").into();
     let writes = writes.into_iter().map(|it| match it {
         RecordWrite::Put(record) => StateWrite::Set {
             name: name(&record.name),
@@ -534,5 +596,5 @@ pub(crate) fn persist_request(token: u64, writes: Vec<RecordWrite>) -> StateRequ
             name: name(&record),
         },
     });
-    fenced_commit(Some(token), writes.collect())
+    writes.collect()
 }

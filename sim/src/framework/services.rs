@@ -1,5 +1,6 @@
 //! The Marathon scheduler in the simulator: settings, user commands and convergence checks.
 
+mod calm_users;
 mod elastic_users;
 mod pod_users;
 mod users;
@@ -15,10 +16,13 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
+use tepui_endpoints::balancer::DrainStatus;
 use tepui_framework_machine::{Timestamp, demand::DemandReport};
 use tepui_marathon_machine::{
-    CommandReply, Instance, InstanceId, MarathonCommand, MarathonScheduler, Settings,
-    command::RequestedChange, scheduler::upgrade_invariants, state::SchedulerView,
+    CommandReply, Instance, InstanceId, MarathonCommand, MarathonScheduler, PathId, Settings,
+    command::{AgentFailures, RequestOrigin, RequestedChange},
+    scheduler::upgrade_invariants,
+    state::SchedulerView,
 };
 use tepui_model::wire;
 use tepui_state::ClusterState;
@@ -34,8 +38,11 @@ impl SimulatedScheduler for MarathonScheduler {
             failover_timeout: seconds(spec.failover_timeout_secs),
             max_instances_per_offer: Some(20),
             max_versions: 5,
-            // No balancer reports, so every kill of a running task waits this long.
-            drain_timeout: Duration::from_millis(200),
+            drain_timeout: match spec.has_balancer() {
+                true => seconds(3),
+                // Without a report, every kill of a running task waits this long.
+                false => Duration::from_millis(200),
+            },
             decline_duration: seconds(10),
             revive_interval: seconds(2),
             launch_timeouts: (seconds(20), seconds(20)),
@@ -51,6 +58,9 @@ impl SimulatedScheduler for MarathonScheduler {
         spec: &FrameworkSpec,
         view: &SchedulerView,
     ) -> Option<MarathonCommand> {
+        if spec.is_calm && !random.chance(100) {
+            return calm_users::create_missing(random, spec, view);
+        }
         if spec.kind == WorkloadKind::Pods {
             return pod_users::draw_command(random, view);
         }
@@ -59,6 +69,35 @@ impl SimulatedScheduler for MarathonScheduler {
             true => elastic_users::draw_command(random, has_volumes, view),
             false => users::draw_command(random, has_volumes, view),
         }
+    }
+
+    fn draw_decision(
+        random: &mut SimRng,
+        spec: &FrameworkSpec,
+        view: &SchedulerView,
+    ) -> Option<MarathonCommand> {
+        calm_users::decide_on_orphans(random, spec, view)
+    }
+
+    fn drain_command(status: DrainStatus) -> Option<MarathonCommand> {
+        let change = match status.agents {
+            Some(agents) => RequestedChange::ReportAgentFailures(AgentFailures {
+                down: agents.down.into_iter().collect(),
+                timed_out: agents.timed_out.into_iter().collect(),
+                is_partition_suspected: agents.is_partition_suspected,
+            }),
+            None => RequestedChange::ReportDrained {
+                balanced: (status.balanced).map(|it| it.iter().map(|it| PathId::new(it)).collect()),
+                drained: status.drained.iter().map(|it| it.to_string()).collect(),
+            },
+        };
+        Some(MarathonCommand {
+            change,
+            force: false,
+            dry_run: false,
+            queue: false,
+            origin: RequestOrigin::default(),
+        })
     }
 
     fn demand(view: &SchedulerView, _: &Settings, now: Timestamp) -> DemandReport {
@@ -79,18 +118,25 @@ impl SimulatedScheduler for MarathonScheduler {
     }
 
     fn validate_recovery(
-        core: &SimContext,
+        core: &mut SimContext,
         framework: usize,
         view: &SchedulerView,
     ) -> Result<(), String> {
+        core.check_availability(|it, truth| {
+            it.on_scheduler_recovered(truth, view);
+            Ok(())
+        });
         core.checkers.services.check_recovered(framework, view)
     }
 
     fn check_transition(
+        core: &mut SimContext,
         command: Option<&MarathonCommand>,
         from: &SchedulerView,
         to: &SchedulerView,
     ) -> Result<(), String> {
+        let change = command.map(|it| &it.change);
+        core.check_availability(|it, truth| it.check_step(truth, change, from, to));
         // An explicit kill or a canceled deployment may stop any number of instances.
         let is_exempt = |it: &MarathonCommand| {
             matches!(
@@ -137,6 +183,9 @@ impl SimulatedScheduler for MarathonScheduler {
                 "deployment {} has not finished: {:?}",
                 it.id, it.steps
             ));
+        }
+        if let Some(id) = view.orphans.keys().next() {
+            return Some(format!("the operator has not decided on the orphan {id}"));
         }
         if let Some((id, it)) = view.queue.iter().next() {
             return Some(format!(

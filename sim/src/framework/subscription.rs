@@ -45,7 +45,10 @@ impl SimFramework {
 
     /// Returns the framework's principal.
     pub fn principal(&self) -> String {
-        format!("principal{}", self.number)
+        match self.style.kind.is_built_in() {
+            true => self.state_principal().to_owned(),
+            false => format!("principal{}", self.number),
+        }
     }
 
     /// Picks the roles: the configured one, and for an erratic framework sometimes also a subrole.

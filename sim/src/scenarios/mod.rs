@@ -3,6 +3,7 @@
 
 mod agents;
 mod autoscaler;
+mod availability;
 mod clients;
 mod executors;
 mod jobs;
@@ -95,6 +96,9 @@ pub const ALL: &[Scenario] = &[
     autoscaler::AUTOSCALER,
     autoscaler::AUTOSCALER_FAILOVERS,
     autoscaler::PROVIDER_FAULTS,
+    availability::MASS_PARTITION,
+    availability::RESTORED_SERVICES,
+    availability::SINGLE_INSTANCE,
 ];
 
 // ------------------------------------------------------------ final checks

@@ -79,7 +79,7 @@ pub(super) fn scheduler_failovers(random: &mut SimRng) -> Vec<(u64, PlanStep)> {
 /// with their tasks; the last agent is wiped instead. The masters' clocks are days ahead.
 pub(super) const AGENTS_OF_SERVICES: Scenario = Scenario {
     name: "agents_of_services",
-    invariant: "tasks on returning agents either match the target state or are killed",
+    invariant: "tasks on returning agents are adopted or replaced",
     plan: |seed| {
         let shape = cluster_spec(
             seed,

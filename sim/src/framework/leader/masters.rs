@@ -89,6 +89,7 @@ impl SimFramework {
         if let Some(kill) = &call.kill {
             let task = kill.task_id.value.clone();
             note!(core, self.host(), "kills {task}");
+            core.check_availability(|it, truth| it.check_kill_sent(truth, &task));
             core.checkers.tasks.on_kill_requested(&task);
             return CallContext::Kill(task);
         }

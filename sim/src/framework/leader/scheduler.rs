@@ -4,6 +4,7 @@ use crate::{
     core::SimContext, network::SimHost, random::SimRng, trace::note, workload::FrameworkSpec,
 };
 use std::convert::Infallible;
+use tepui_endpoints::balancer::DrainStatus;
 use tepui_framework_machine::{
     Instant, InvalidRecord, Journal, JournalEffects, JournalOutput, Now, RecordWrite, RequestId,
     Scheduler, SchedulerInput, StoredRecord, Timestamp, demand::DemandReport,
@@ -31,6 +32,17 @@ pub(in super::super) trait SimulatedScheduler:
         view: &Self::View,
     ) -> Option<Self::Command>;
 
+    /// Draws the operator's answer to what the scheduler leaves to them, if any. Unlike users, the
+    /// operator goes on until the end of a run.
+    fn draw_decision(_: &mut SimRng, _: &FrameworkSpec, _: &Self::View) -> Option<Self::Command> {
+        None
+    }
+
+    /// Returns the command that passes a drain status on, if the scheduler reads those.
+    fn drain_command(_: DrainStatus) -> Option<Self::Command> {
+        None
+    }
+
     /// Returns what the scheduler reports to the cluster autoscaler.
     fn demand(view: &Self::View, settings: &Self::Settings, now: Timestamp) -> DemandReport;
 
@@ -45,7 +57,7 @@ pub(in super::super) trait SimulatedScheduler:
     /// # Errors
     /// Fails if acknowledged state was lost.
     fn validate_recovery(
-        core: &SimContext,
+        core: &mut SimContext,
         framework: usize,
         view: &Self::View,
     ) -> Result<(), String>;
@@ -55,6 +67,7 @@ pub(in super::super) trait SimulatedScheduler:
     /// # Errors
     /// Fails if the transition is not allowed.
     fn check_transition(
+        core: &mut SimContext,
         command: Option<&Self::Command>,
         from: &Self::View,
         to: &Self::View,
@@ -127,6 +140,13 @@ pub(super) trait DynScheduler {
         now: Now,
         random: &mut SimRng,
         spec: &FrameworkSpec,
+    ) -> Option<StepOutput>;
+    /// Steps the scheduler with a drain status. Returns `None` if it does not read those.
+    fn step_drain_status(
+        &mut self,
+        core: &mut SimContext,
+        now: Now,
+        status: DrainStatus,
     ) -> Option<StepOutput>;
     fn demand(&self, spec: &FrameworkSpec, now: Now) -> DemandReport;
     fn tracked_tasks(&self) -> Vec<TrackedTask>;
@@ -202,6 +222,14 @@ impl<S: SimulatedScheduler> JournaledScheduler<S> {
         }
     }
 
+    fn step_command(&mut self, core: &mut SimContext, now: Now, command: S::Command) -> StepOutput {
+        let host = SimHost::Framework(self.framework);
+        note!(core, host, "receives command {command:?}");
+        self.last_request_id += 1;
+        let input = SchedulerInput::Command(RequestId(self.last_request_id), command);
+        self.step(core, now, input)
+    }
+
     fn step(
         &mut self,
         core: &mut SimContext,
@@ -214,8 +242,12 @@ impl<S: SimulatedScheduler> JournaledScheduler<S> {
         };
         let before = self.journal.machine().view();
         let output = self.journal.step(now, input);
-        let verdict =
-            S::check_transition(command.as_ref(), &before, &self.journal.machine().view());
+        let verdict = S::check_transition(
+            core,
+            command.as_ref(),
+            &before,
+            &self.journal.machine().view(),
+        );
         core.report_if_err(S::CHECKER, verdict);
         if core.should_check_invariants() {
             self.journal.machine().assert_invariants();
@@ -280,15 +312,22 @@ impl<S: SimulatedScheduler> DynScheduler for JournaledScheduler<S> {
         if self.journal.is_full() {
             return None;
         }
-        let command = S::draw_command(random, spec, &self.journal.machine().view())?;
-        let host = SimHost::Framework(self.framework);
-        note!(core, host, "receives command {command:?}");
-        self.last_request_id += 1;
-        Some(self.step(
-            core,
-            now,
-            SchedulerInput::Command(RequestId(self.last_request_id), command),
-        ))
+        let view = self.journal.machine().view();
+        let command = match S::draw_decision(random, spec, &view) {
+            Some(decision) => decision,
+            None if core.workload_stopped => return None,
+            None => S::draw_command(random, spec, &view)?,
+        };
+        Some(self.step_command(core, now, command))
+    }
+
+    fn step_drain_status(
+        &mut self,
+        core: &mut SimContext,
+        now: Now,
+        status: DrainStatus,
+    ) -> Option<StepOutput> {
+        Some(self.step_command(core, now, S::drain_command(status)?))
     }
 
     fn demand(&self, spec: &FrameworkSpec, now: Now) -> DemandReport {

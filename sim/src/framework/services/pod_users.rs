@@ -10,7 +10,8 @@ use tepui_marathon_machine::{
     MarathonCommand, PathId, command::RequestedChange, state::SchedulerView,
 };
 
-const PODS: [&str; 3] = ["/web", "/shop/front", "/shop/back"];
+/// The IDs of the pods that users define.
+pub(super) const PODS: [&str; 3] = ["/web", "/shop/front", "/shop/back"];
 
 /// Draws the next user command.
 pub(super) fn draw_command(random: &mut SimRng, view: &SchedulerView) -> Option<MarathonCommand> {
@@ -22,17 +23,22 @@ pub(super) fn draw_command(random: &mut SimRng, view: &SchedulerView) -> Option<
         2 => RequestedChange::ScalePod(pod, random.below(4) as u32),
         3 | 4 => draw_kill(random, view)?,
         5 => RequestedChange::CancelDeployment(*view.state.deployments.keys().next()?),
-        _ => RequestedChange::UpdatePod {
-            pod,
-            body: draw_definition(random, id).into(),
-        },
+        _ => draw_update(random, id, 0),
     };
     Some(draw_options(random, change))
 }
 
+/// Draws a change that creates or updates a pod.
+pub(super) fn draw_update(random: &mut SimRng, id: &str, min_instances: u64) -> RequestedChange {
+    RequestedChange::UpdatePod {
+        pod: PathId::new(id),
+        body: draw_definition(random, id, min_instances).into(),
+    }
+}
+
 /// Draws a pod definition, small enough that all pods fit on any one agent. The number of containers
 /// varies between versions.
-fn draw_definition(random: &mut SimRng, id: &str) -> Value {
+fn draw_definition(random: &mut SimRng, id: &str, min_instances: u64) -> Value {
     let container = |name: &&str| {
         json!({
             "name": name,
@@ -55,7 +61,7 @@ fn draw_definition(random: &mut SimRng, id: &str) -> Value {
             "cpus": EXECUTOR_CPUS as f64 / 1000.0, "mem": EXECUTOR_MEM, "disk": EXECUTOR_DISK,
         },
         "environment": {"A": random.below(3).to_string()},
-        "scaling": {"kind": "fixed", "instances": random.below(4)},
+        "scaling": {"kind": "fixed", "instances": random.between(min_instances, 3)},
         "scheduling": {
             "backoff": {"backoff": 1, "backoffFactor": 1.15, "maxLaunchDelay": 3},
             "upgrade": draw_upgrade_strategy(random),

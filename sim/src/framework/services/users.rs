@@ -5,11 +5,24 @@ use serde_json::{Value, json};
 use tepui_marathon_machine::{
     MarathonCommand, PathId,
     command::{RequestOrigin, RequestedChange},
+    definition::SINGLE_INSTANCE_LABEL,
     state::SchedulerView,
 };
 
 /// The IDs of the apps that users define. The last app has a persistent volume.
-const APPS: [&str; 5] = ["/web", "/shop/front", "/shop/back", "/log", "/dev/db"];
+const APPS: [&str; 6] = [
+    "/solo",
+    "/web",
+    "/shop/front",
+    "/shop/back",
+    "/log",
+    "/dev/db",
+];
+
+/// Returns the IDs of the apps that users define.
+pub(super) fn app_ids(has_volumes: bool) -> &'static [&'static str] {
+    &APPS[..APPS.len() - usize::from(!has_volumes)]
+}
 
 /// Draws the next user command.
 pub(super) fn draw_command(
@@ -17,21 +30,25 @@ pub(super) fn draw_command(
     has_volumes: bool,
     view: &SchedulerView,
 ) -> Option<MarathonCommand> {
-    let apps = &APPS[..APPS.len() - usize::from(!has_volumes)];
-    let id = *random.pick(apps);
+    let id = *random.pick(app_ids(has_volumes));
     let change = match random.below(12) {
         0 => RequestedChange::RestartApp(PathId::new(id)),
         1 => RequestedChange::DeleteApp(PathId::new(id)),
         2..=4 => draw_kill(random, view)?,
         5 => RequestedChange::CancelDeployment(*view.state.deployments.keys().next()?),
-        _ => RequestedChange::UpdateApp {
-            app: PathId::new(id),
-            body: draw_app_definition(random, id).into(),
-            partial: true,
-            create: true,
-        },
+        _ => draw_update(random, id, 0),
     };
     Some(draw_options(random, change))
+}
+
+/// Draws a change that creates or updates an app.
+pub(super) fn draw_update(random: &mut SimRng, id: &str, min_instances: u64) -> RequestedChange {
+    RequestedChange::UpdateApp {
+        app: PathId::new(id),
+        body: draw_app_definition(random, id, min_instances).into(),
+        partial: true,
+        create: true,
+    }
 }
 
 /// Draws a kill of one instance.
@@ -64,16 +81,21 @@ pub(super) fn draw_upgrade_strategy(random: &mut SimRng) -> Value {
 }
 
 /// Draws an app definition, small enough that all apps fit on any one agent.
-fn draw_app_definition(random: &mut SimRng, id: &str) -> Value {
+fn draw_app_definition(random: &mut SimRng, id: &str, min_instances: u64) -> Value {
     let upgrade = draw_upgrade_strategy(random);
     let mut body = json!({
         "cmd": "sleep 1000", "cpus": 0.1, "mem": 16, "portDefinitions": [],
-        "instances": random.below(5),
+        "instances": random.between(min_instances, 4),
         "env": {"A": random.below(3).to_string()},
         "backoffSeconds": 1, "maxLaunchDelaySeconds": 3,
         "upgradeStrategy": upgrade,
     });
     match id {
+        "/solo" => {
+            body["instances"] = json!(1);
+            body["labels"] = json!({SINGLE_INSTANCE_LABEL: "true"});
+            body["upgradeStrategy"] = json!({"minimumHealthCapacity": 0, "maximumOverCapacity": 0});
+        }
         "/log" => body["daemon"] = json!(true),
         "/shop/front" => {
             body["portDefinitions"] = json!([{"port": 0}]);

@@ -1,0 +1,247 @@
+//! Service discovery for the service scheduler: the leader's endpoint table, a load balancer that
+//! follows it, and the stream of drain statuses.
+//!
+//! Replaces `master/src/api/endpoint_hub.rs`, the reporter of `discovery/lb` and
+//! `frameworks/marathon/src/api/drain_status.rs`. Both streams are polled, and stand still during a
+//! partition. The balancer's reports are real writes to the state service.
+
+use crate::{
+    clock::{MILLI, SECOND},
+    core::{SimContext, SimEvent},
+    network::{OpenRequest, SimHost},
+    offer_strategies::parse_agent_index,
+    random::SimRng,
+    trace::note,
+    workload::FrameworkSpec,
+    world::World,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use tepui_endpoints::{
+    DrainState, EndpointState, EndpointTracker, Masters, Table,
+    balancer::{Ack, AgentHealth, DrainStatus, Routes, ack_variable, routes_variable},
+};
+use tepui_master_machine::input::{IdempotencyKey, StateRequest, VariableWrite};
+use tepui_model::{AgentId, agent::Host, log::AgentState};
+use tepui_state::ClusterState;
+
+const POLL_INTERVAL: u64 = 100 * MILLI;
+/// The silence after which a host that does not answer probes is down.
+const HOST_DOWN_DELAY: u64 = 2 * SECOND;
+/// The balancer's name and principal.
+const BALANCER: &str = "balancer";
+
+/// The endpoint table of the leading master, and its clients.
+#[derive(Debug)]
+pub(crate) struct SimDiscovery {
+    /// The number of the service scheduler.
+    framework: usize,
+    random: SimRng,
+    /// The cluster's incarnation and the term in which `tracker` was created.
+    term: (u64, u64),
+    tracker: EndpointTracker,
+    /// The hash of the state and the hosts that were down at the tracker's last update.
+    tracked: Option<(u64, BTreeSet<AgentId>)>,
+    /// When each silent agent fell silent.
+    silent_since: BTreeMap<AgentId, u64>,
+    stream: Option<DrainStream>,
+    /// The rows that the balancer sends requests to, or has some in flight at.
+    routed: BTreeSet<String>,
+}
+
+/// What one scheduler process has been told in the current term.
+#[derive(Debug)]
+struct DrainStream {
+    process: u64,
+    drain: DrainState,
+    agents: AgentHealth,
+}
+
+impl SimDiscovery {
+    /// Starts service discovery if the cluster has a service scheduler with a balancer.
+    pub(crate) fn start(core: &mut SimContext) -> Option<Box<SimDiscovery>> {
+        let mut frameworks = core.shape.frameworks.iter();
+        let framework = frameworks.position(FrameworkSpec::has_balancer)?;
+        core.schedule_after(POLL_INTERVAL, SimEvent::Discovery);
+        Some(Box::new(SimDiscovery {
+            framework,
+            random: SimRng::new(core.shape.seed, "discovery"),
+            term: (0, 0),
+            tracker: EndpointTracker::new(0),
+            tracked: None,
+            silent_since: BTreeMap::new(),
+            stream: None,
+            routed: BTreeSet::new(),
+        }))
+    }
+
+    /// Brings the table up to date, and passes it on to the balancer and the scheduler.
+    pub(crate) fn poll(&mut self, world: &mut World) {
+        world
+            .core
+            .schedule_after(POLL_INTERVAL, SimEvent::Discovery);
+        let Some((leader, mut state)) = self.follow_leader(world) else {
+            return;
+        };
+        let hash = state.hash();
+        state.stop_tracking();
+        let agents = self.agent_health(&world.core, leader, &state);
+        let core = &mut world.core;
+        let down = agents.down.iter().map(|it| it.as_str().into()).collect();
+        let inputs = (hash, down);
+        if self.tracked.as_ref() != Some(&inputs) {
+            let before = self.tracker.table().version;
+            self.tracker.update(&state, &inputs.1, &Masters::default());
+            self.tracked = Some(inputs);
+            if self.tracker.table().version != before {
+                let table = self.tracker.table();
+                core.check_availability(|it, truth| it.check_table(truth, table));
+            }
+        }
+        if is_connected(core, SimHost::Balancer, leader) && self.random.chance(500) {
+            self.run_balancer(core, leader, &state);
+        }
+        if is_connected(core, SimHost::Framework(self.framework), leader) {
+            self.report_to_scheduler(world, agents);
+        }
+    }
+
+    /// Returns the newest leader and its committed state. Each term has a table of its own.
+    fn follow_leader(&mut self, world: &World) -> Option<(usize, ClusterState)> {
+        let leader = world.leader()?;
+        let master = &world.masters[leader];
+        let term = (master.host.incarnation, master.leading_term()?);
+        if term < self.term || world.core.is_paused(SimHost::Master(leader)) {
+            return None;
+        }
+        if term > self.term {
+            self.tracker = EndpointTracker::new(self.tracker.table().version.epoch + 1);
+            (self.term, self.tracked, self.stream) = (term, None, None);
+        }
+        Some((leader, master.process.as_ref()?.committed.state.clone()))
+    }
+
+    /// Stands in for the master's pings and probes. An agent is silent while it is disconnected or cut
+    /// off, and its host is down if it is cut off or runs no task.
+    fn agent_health(
+        &mut self,
+        core: &SimContext,
+        leader: usize,
+        state: &ClusterState,
+    ) -> AgentHealth {
+        let timing = core.shape.timing;
+        let ping_timeout = timing.ping_timeout * u64::from(timing.max_ping_timeouts);
+        let silent_before = std::mem::take(&mut self.silent_since);
+        let (mut health, mut missing, mut total) = (AgentHealth::default(), 0, 0);
+        for (id, record) in state.agents() {
+            let is_admitted = record.state() == AgentState::Admitted;
+            let is_unreachable = record.state() == AgentState::Unreachable;
+            let number = parse_agent_index(&Host::from_payload(&record.info_payload).hostname);
+            let is_cut_off = !is_connected(core, SimHost::Agent(number), leader);
+            let is_silent = is_admitted && (is_cut_off || record.disconnected_at_ns.is_some());
+            total += usize::from(is_admitted || is_unreachable);
+            missing += usize::from(is_silent || is_unreachable);
+            if !is_silent {
+                continue;
+            }
+            let since = silent_before.get(id).copied().unwrap_or(core.now);
+            self.silent_since.insert(id.clone(), since);
+            let is_empty = core.checkers.launches.running_on(number).next().is_none();
+            if core.now - since >= HOST_DOWN_DELAY && (is_cut_off || is_empty) {
+                health.down.push(id.as_str().to_owned());
+            }
+            if core.now - since >= ping_timeout {
+                health.timed_out.push(id.as_str().to_owned());
+            }
+        }
+        health.is_partition_suspected = missing >= 2 && missing * 100 >= total * 55;
+        health
+    }
+
+    /// Routes to the ready endpoints, and reports whatever the state service lacks. Requests in flight
+    /// take a while to finish.
+    fn run_balancer(&mut self, core: &mut SimContext, leader: usize, state: &ClusterState) {
+        let table = self.tracker.table();
+        let (mut routed, mut pending) = (BTreeSet::new(), BTreeSet::new());
+        let mut is_awaited = false;
+        for task in table.tasks.values().filter(|it| is_app(table, &it.service)) {
+            let is_draining = task.state == EndpointState::Draining;
+            let is_busy = is_draining && self.routed.contains(&*task.id) && self.random.chance(300);
+            pending.extend(is_busy.then(|| task.id.clone()));
+            if is_busy || task.state == EndpointState::Ready {
+                routed.insert(task.id.to_string());
+            }
+            is_awaited |= is_draining;
+        }
+        if routed != self.routed {
+            note!(core, SimHost::Balancer, "routes to {routed:?}");
+            core.checkers.availability.on_routes_changed(&routed);
+            self.routed = routed;
+        }
+        let services = table.services.keys().filter(|it| is_app(table, it));
+        let routes = Routes {
+            services: services.cloned().collect(),
+            ..Routes::default()
+        };
+        let version = table.version;
+        let routes = (routes_variable(BALANCER), serde_json::to_vec(&routes));
+        let ack = || serde_json::to_vec(&Ack { version, pending });
+        let ack = is_awaited.then(|| (ack_variable(BALANCER), ack()));
+        let writes = [routes].into_iter().chain(ack).filter_map(|(name, value)| {
+            let (stored, value) = (state.variable(BALANCER, &name), value.ok()?);
+            let is_stored = stored.is_some_and(|it| it.value[..] == value[..]);
+            (!is_stored).then(|| VariableWrite::Set {
+                name: name.into(),
+                value: value.into(),
+                lease_id: 0,
+            })
+        });
+        let writes: Vec<_> = writes.collect();
+        if !writes.is_empty() {
+            let request = Box::new(StateRequest::Commit {
+                conditions: Vec::new(),
+                writes,
+                idempotency_key: IdempotencyKey::default(),
+            });
+            let principal = BALANCER;
+            let hello = OpenRequest::State { principal, request };
+            core.open(SimHost::Balancer, leader, hello);
+        }
+    }
+
+    /// Sends the scheduler what has changed since its last drain status.
+    fn report_to_scheduler(&mut self, world: &mut World, agents: AgentHealth) {
+        let scheduler = &mut world.frameworks[self.framework];
+        let id = scheduler.store.id.clone();
+        let Some(id) = id.filter(|_| scheduler.takes_commands()) else {
+            return;
+        };
+        let process = scheduler.epoch;
+        let told = self.stream.take().filter(|it| it.process == process);
+        let drain = self.tracker.drain_state().clone();
+        if told.as_ref().is_none_or(|it| it.agents != agents) {
+            let status = DrainStatus {
+                agents: Some(agents.clone()),
+                ..DrainStatus::default()
+            };
+            scheduler.report_drain_status(&mut world.core, status);
+        }
+        if let Some(status) = drain.status_since(told.as_ref().map(|it| &it.drain), &id) {
+            scheduler.report_drain_status(&mut world.core, status);
+        }
+        self.stream = Some(DrainStream {
+            process,
+            drain,
+            agents,
+        });
+    }
+}
+
+/// Returns whether the tracker has recognized a service by the scheduler's records.
+fn is_app(table: &Table, service: &str) -> bool {
+    table.services.get(service).is_some_and(|it| it.is_app)
+}
+
+fn is_connected(core: &SimContext, host: SimHost, master: usize) -> bool {
+    let master = SimHost::Master(master);
+    !core.net.is_partitioned(host, master) && !core.net.is_partitioned(master, host)
+}
