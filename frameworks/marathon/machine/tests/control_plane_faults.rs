@@ -268,6 +268,34 @@ fn tasks_relaunched_since_the_backup_stay() {
     assert_eq!((tasks(&world).len(), volume_count(&world)), (4, 1));
 }
 
+#[test]
+fn task_ids_used_since_the_backup_are_not_used_again() {
+    // The backup has the instance either waiting for an offer, or launched but not yet started.
+    for is_launched in [false, true] {
+        let mut world = cluster();
+        world.put_app("/web", json!({"cmd": "serve", "cpus": 0.1, "mem": 16}), "");
+        if is_launched {
+            world.send_offers();
+        }
+        let backup = world.records.clone();
+        run_for(&mut world, 1);
+        let mut used = tasks(&world);
+        world
+            .cluster
+            .set_task_state(&used[0], TaskState::TaskFailed, "");
+        run_for(&mut world, 10);
+        used.extend(tasks(&world));
+        for task in &used {
+            world.cluster.remove_task(task);
+        }
+        restore(&mut world, backup);
+        run_for(&mut world, 10);
+        let now = tasks(&world);
+        assert_eq!((used.len(), now.len()), (2, 1));
+        assert!(!used.contains(&now[0]), "{now:?} is among {used:?}");
+    }
+}
+
 /// Returns a restored cluster in which a database runs that the backup does not know.
 fn cluster_with_orphaned_database() -> SchedulerHarness {
     let mut world = cluster();

@@ -130,6 +130,9 @@ pub struct MarathonScheduler {
     orphans: OrdMap<InstanceId, Arc<Orphan>>,
     description_requests: orphans::DescriptionRequests,
     failed_agents: failed_agents::FailedAgents,
+    /// The recovered instances of which no agent has told this leader. The records may be from a
+    /// backup, so their next task IDs may have been used already.
+    inherited_instances: BTreeSet<InstanceId>,
     /// The ports that tasks have given up in this leader term, by agent ID.
     freed_ports: BTreeMap<String, Arc<FreedPorts>>,
     departing_agents: departing_agents::DepartingAgents,

@@ -163,6 +163,11 @@ impl MarathonScheduler {
             true => None,
             false => match self.next_waiting_instance(&pending.app.id) {
                 None => return false,
+                Some(it) if self.inherited_instances.contains(&it.id) => {
+                    // A new instance has task IDs that cannot be in use.
+                    self.retire_instance(&it.id);
+                    Some(self.create_instance(&pending.app))
+                }
                 instance => instance,
             },
         };

@@ -117,6 +117,9 @@ pub(super) fn recover(
         kills: KillQueue::new(super::MAX_CONCURRENT_KILLS, settings.kill_retry_timeout),
         secrets: secrets.collect(),
         settings: Arc::new(settings),
+        inherited_instances: (state.instances.values().flat_map(|it| it.values()))
+            .map(|it| it.id.clone())
+            .collect(),
         state,
         app_states: BTreeMap::new(),
         dirty_apps: BTreeSet::new(),

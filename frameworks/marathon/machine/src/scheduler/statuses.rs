@@ -70,6 +70,11 @@ impl MarathonScheduler {
             return self.handle_unknown_task_status(status, condition, Some((id, incarnation)));
         }
         self.end_description_request(&id.app, task_id);
+        let is_from_agent = status.uuid.is_some() || status.reason.is_none();
+        let is_alive = condition.has_task() && !condition.is_unreachable();
+        if is_from_agent || is_alive && !reconciliation::is_unconfirmed(status) {
+            self.inherited_instances.remove(&id);
+        }
         // What the master remembers of a silent agent does not show that the task is back.
         if instance.condition.is_unreachable()
             && condition.has_task()

@@ -91,6 +91,7 @@ impl MarathonScheduler {
         if instances.is_empty() {
             self.state.instances.remove(&id.app);
         }
+        self.inherited_instances.remove(id);
         if let Some(app_state) = self.app_states.get_mut(&id.app) {
             app_state.expunge_instance(&before);
         }

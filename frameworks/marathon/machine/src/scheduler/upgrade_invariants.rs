@@ -72,13 +72,14 @@ fn check_step(
         let is_live = it.goal == Goal::Running || it.condition.has_task();
         is_live && !it.condition.is_unreachable()
     };
+    let total_before = before.values().filter(|it| exists(it)).count();
     let total = after.values().filter(|it| exists(it)).count();
     // An adopted instance has existed before, and comes with the state of its tasks.
     let is_created =
         |it: &Instance| matches!(it.condition, Condition::Scheduled | Condition::Provisioned);
     let mut added = after.values().filter(|it| !before.contains_key(&it.id));
     let has_new_instance = added.any(|it| is_created(it));
-    match has_new_instance && total > max_total as usize {
+    match has_new_instance && total > total_before.max(max_total as usize) {
         true => Err(format!(
             "{total} instances, above the maximum of {max_total}"
         )),
