@@ -5,7 +5,7 @@ use crate::{
     Instance,
     definition::UpgradeStrategy,
     deployment::ActionKind,
-    instance::{Goal, InstanceId},
+    instance::{Condition, Goal, InstanceId},
     state::SchedulerView,
 };
 use std::{collections::BTreeMap, sync::Arc};
@@ -31,7 +31,8 @@ pub fn check(before: &SchedulerView, after: &SchedulerView) -> Result<(), String
             let Some(app) = new_app.filter(|it| !it.daemon) else {
                 continue;
             };
-            let limits = capacity_limits(app.instances, &app.upgrade, app.is_resident());
+            let in_place = app.is_resident() || app.must_not_overlap();
+            let limits = capacity_limits(app.instances, &app.upgrade, in_place);
             let (old, new) = (
                 app_instances(before, &app.id),
                 app_instances(after, &app.id),
@@ -71,9 +72,14 @@ fn check_step(
         let is_live = it.goal == Goal::Running || it.condition.has_task();
         is_live && !it.condition.is_unreachable()
     };
+    let total_before = before.values().filter(|it| exists(it)).count();
     let total = after.values().filter(|it| exists(it)).count();
-    let has_new_instance = after.keys().any(|it| !before.contains_key(it));
-    match has_new_instance && total > max_total as usize {
+    // An adopted instance has existed before, and comes with the state of its tasks.
+    let is_created =
+        |it: &Instance| matches!(it.condition, Condition::Scheduled | Condition::Provisioned);
+    let mut added = after.values().filter(|it| !before.contains_key(&it.id));
+    let has_new_instance = added.any(|it| is_created(it));
+    match has_new_instance && total > total_before.max(max_total as usize) {
         true => Err(format!(
             "{total} instances, above the maximum of {max_total}"
         )),
@@ -82,13 +88,13 @@ fn check_step(
 }
 
 /// Returns the minimum healthy and maximum total instance counts, as Marathon computes them. If
-/// they are equal, the maximum is raised by one, or, for a resident app, which is replaced in
+/// they are equal, the maximum is raised by one, or, for an app that is replaced in
 /// place, the minimum is lowered by one.
-fn capacity_limits(target: u32, upgrade: &UpgradeStrategy, is_resident: bool) -> (u32, u32) {
+fn capacity_limits(target: u32, upgrade: &UpgradeStrategy, in_place: bool) -> (u32, u32) {
     let target = f64::from(target);
     let min_healthy = (target * upgrade.minimum_health_capacity).ceil() as u32;
     let max_total = (target * (1.0 + upgrade.maximum_over_capacity)).floor() as u32;
-    match (min_healthy == max_total, is_resident) {
+    match (min_healthy == max_total, in_place) {
         (true, true) => (min_healthy.saturating_sub(1), max_total),
         (true, false) => (min_healthy, max_total + 1),
         _ => (min_healthy, max_total),
