@@ -82,6 +82,12 @@ unprivileged() {
     drop="$drop --inh-caps=$keep --ambient-caps=$keep"
 }
 
+# For a directory that holds only generated files.
+hand_over_work_dir() {
+    work_dir=$(argument work_dir "$@")
+    mkdir -p "$work_dir" && chown 65532:65532 "$work_dir"
+}
+
 # Root is kept for what only root can use: the data of an image that ran as root, or a secret file.
 choose_master_user() {
     unprivileged sys_nice
@@ -195,12 +201,18 @@ marathon | chronos)
     set -- "tepui-$component" "$@"
     ;;
 dns)
+    argument work_dir "$@" >/dev/null || set -- --work_dir=/var/lib/tepui/dns "$@"
     check_at "$(argument listen "$@" || dns_setting httplistener "$@" || echo 127.0.0.1)" \
         "$(argument http_port "$@" || dns_setting httpport "$@" || echo 8123)" /health
-    if is_root; then unprivileged net_bind_service; fi
+    if is_root; then
+        unprivileged net_bind_service
+        # The server also runs without a directory that it can write to.
+        hand_over_work_dir "$@" || true
+    fi
     set -- tepui dns "$@"
     ;;
 consul)
+    argument work_dir "$@" >/dev/null || set -- --work_dir=/var/lib/tepui/consul "$@"
     { argument consul "$@" || echo "${CONSUL_HTTP_ADDR:-127.0.0.1:8500}"; } | save health
     set -- tepui consul "$@"
     ;;
@@ -213,10 +225,7 @@ lb)
     check_at "$(argument bind "$@" || echo 127.0.0.1)" "$(argument stats_port "$@" || echo 9090)" /_haproxy_health_check
     if is_root; then
         if argument vip "$@" >/dev/null; then unprivileged net_bind_service net_admin net_raw; else unprivileged net_bind_service; fi
-        # The directory holds only generated files.
-        work_dir=$(argument work_dir "$@")
-        mkdir -p "$work_dir"
-        chown 65532:65532 "$work_dir"
+        hand_over_work_dir "$@"
     fi
     set -- tepui lb "$@"
     ;;

@@ -137,6 +137,8 @@ enum Command {
     Consul(Box<DaemonOptions<tepui_consul::Options>>),
     /// Run HAProxy as a load balancer for the cluster's services (replaces marathon-lb)
     Lb(Box<DaemonOptions<tepui_lb::Options>>),
+    /// Decide which endpoint table balancers, DNS servers and Consul bridges serve
+    Discovery(commands::discovery::DiscoveryOptions),
     /// Run the autoscaler, which adds and removes nodes with demand, or show its status
     Autoscaler(Box<DaemonOptions<commands::autoscaler::AutoscalerOptions>>),
     /// Manage contexts (saved cluster connections)
@@ -226,8 +228,10 @@ async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         }
         Command::Server(options) => commands::server::run(options),
         Command::Dns(options) => daemon::run_dns(global, *options).await,
-        Command::Consul(options) => daemon::run(global, *options, tepui_consul::run).await,
-        Command::Lb(options) => daemon::run(global, *options, tepui_lb::run).await,
+        Command::Consul(options) => {
+            daemon::run_discovery(global, *options, tepui_consul::run).await
+        }
+        Command::Lb(options) => daemon::run_discovery(global, *options, tepui_lb::run).await,
         Command::Autoscaler(options) => commands::autoscaler::run(global, *options).await,
         Command::Context(options) => commands::context::run(global, options),
         Command::Schema { kind } => commands::schema::run(kind),
@@ -279,6 +283,7 @@ async fn dispatch(context: &Context, command: Command) -> anyhow::Result<ExitCod
         Command::Maintenance(options) => commands::maintenance::run(context, options).await,
         Command::Master(options) => commands::master::run(context, options).await,
         Command::State(options) => commands::state::run(context, options).await,
+        Command::Discovery(options) => commands::discovery::run(context, options).await,
         Command::Local(_)
         | Command::Server(_)
         | Command::Dns(_)

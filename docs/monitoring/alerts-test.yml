@@ -222,6 +222,45 @@ tests:
             exp_annotations:
               summary: '1 frameworks are disconnected'
               description: 'The tasks of a disconnected framework are killed when its failover timeout expires.'
+  - name: discovery reports table_stale
+    interval: 1m
+    input_series:
+      - { series: 'tepui_discovery_table_stale{instance="a"}', values: '0 0 1x20' }
+    alert_rule_test:
+      - { eval_time: 2m, alertname: TepuiEndpointTableStale, exp_alerts: [] }
+      - eval_time: 13m
+        alertname: TepuiEndpointTableStale
+        exp_alerts:
+          - exp_labels: { severity: 'critical', instance: 'a' }
+            exp_annotations:
+              summary: 'a serves a stale endpoint table'
+              description: 'It may send clients to tasks that have ended. Check its log and its connection to the masters.'
+  - name: discovery reports other_cluster
+    interval: 1m
+    input_series:
+      - { series: 'tepui_discovery_other_cluster{instance="a"}', values: '0 0 1x20' }
+    alert_rule_test:
+      - { eval_time: 2m, alertname: TepuiOtherClusterAnswers, exp_alerts: [] }
+      - eval_time: 13m
+        alertname: TepuiOtherClusterAnswers
+        exp_alerts:
+          - exp_labels: { severity: 'critical', instance: 'a' }
+            exp_annotations:
+              summary: 'a keeps its table because another cluster answers'
+              description: 'Bring the old masters back, or run the `tepui discovery accept` command from its log.'
+  - name: discovery reports save_failing
+    interval: 1m
+    input_series:
+      - { series: 'tepui_discovery_save_failing{instance="a"}', values: '0 0 1x20' }
+    alert_rule_test:
+      - { eval_time: 2m, alertname: TepuiEndpointTableNotSaved, exp_alerts: [] }
+      - eval_time: 13m
+        alertname: TepuiEndpointTableNotSaved
+        exp_alerts:
+          - exp_labels: { severity: 'warning', instance: 'a' }
+            exp_annotations:
+              summary: 'a cannot save its endpoint table'
+              description: 'After a restart without a master it would serve an old table, or none. Check its disk and --work_dir.'
   - name: memory is fully allocated but CPU is not
     interval: 1m
     input_series:

@@ -93,6 +93,29 @@ groups:
         annotations:
           summary: Agent {{ $labels.instance }} is low on disk space
           description: Sandboxes of terminated tasks are garbage collected after {{ $value | humanizeDuration }} to free space.
+  - name: tepui-discovery
+    rules:
+      - alert: TepuiEndpointTableStale
+        expr: tepui_discovery_table_stale == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} serves a stale endpoint table"
+          description: It may send clients to tasks that have ended. Check its log and its connection to the masters.
+      - alert: TepuiOtherClusterAnswers
+        expr: tepui_discovery_other_cluster == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} keeps its table because another cluster answers"
+          description: Bring the old masters back, or run the `tepui discovery accept` command from its log.
+      - alert: TepuiEndpointTableNotSaved
+        expr: tepui_discovery_save_failing == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot save its endpoint table"
+          description: After a restart without a master it would serve an old table, or none. Check its disk and --work_dir.
   - name: tepui-tasks
     rules:
       - alert: TepuiTasksFail

@@ -199,7 +199,7 @@ impl Api {
         &self,
         request: impl Fn(&str) -> Result<RequestBuilder>,
     ) -> Result<Response> {
-        let mut connection_error = None;
+        let mut connection_error: Option<reqwest::Error> = None;
         // A reason given by a running master is more informative than a connection error from
         // another.
         let mut unavailable_reason = None;
@@ -250,7 +250,11 @@ impl Api {
                 }
                 Err(error) => {
                     let may_be_delivered = !self.path_prefix.is_empty() && !error.is_connect();
-                    connection_error = Some(error.without_url());
+                    // A rejected certificate is more informative than another master being down.
+                    if !(connection_error.as_ref()).is_some_and(|it| tepui_tls::is_tls_failure(it))
+                    {
+                        connection_error = Some(error.without_url());
+                    }
                     // A write to a scheduler, such as starting a run, must not take effect twice.
                     if may_be_delivered && !request(master)?.build()?.method().is_safe() {
                         break;

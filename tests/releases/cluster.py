@@ -284,7 +284,8 @@ class Cluster:
         return json.loads(self.request(self.leader(), "POST", "/api/v1", call) or "null")
 
     def cli_variables(self) -> dict[str, str]:
-        return {"TEPUI_PRINCIPAL": "operator", "TEPUI_SECRET": SECRET, "XDG_CONFIG_HOME": str(self.directory)}
+        home = str(self.directory)
+        return {"TEPUI_PRINCIPAL": "operator", "TEPUI_SECRET": SECRET, "XDG_CONFIG_HOME": home, "XDG_STATE_HOME": home}
 
     def cli(self, binaries: Path, *arguments: str, stdin: bytes = b"") -> bytes:
         variables = self.cli_variables()

@@ -68,6 +68,7 @@ impl Drop for ProcessTree {
 pub fn tepui(cluster: &MultiMasterCluster, args: &[&str]) -> Command {
     let mut command = Command::new(binary("tepui"));
     command.args(["--master", &cluster.addresses()]).args(args);
+    command.env("XDG_STATE_HOME", cluster.dir());
     command
 }
 

@@ -1,5 +1,6 @@
 //! End-to-end tests of the endpoint table, `tepui dns` and `tepui lb`, with `dig` and a real HAProxy.
 
+mod last_good_table;
 mod pods;
 
 use anyhow::{Context as _, Result, ensure};

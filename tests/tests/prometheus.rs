@@ -10,7 +10,7 @@ use std::{
     process::{Command, Output, Stdio},
 };
 use tepui_tests::{
-    cluster::{self, Cluster, free_port, wait_for},
+    cluster::{self, Cluster, binary, free_address, free_port, wait_for},
     http::{self, DEFAULT_TIMEOUT},
     marathon::MarathonProcess,
     process::Process,
@@ -81,17 +81,19 @@ struct Prometheus {
 }
 
 impl Prometheus {
-    fn start(cluster: &Cluster) -> Result<Prometheus> {
-        let job = |name: &str, address: SocketAddr| {
+    fn start(cluster: &Cluster, dns: SocketAddr) -> Result<Prometheus> {
+        let job = |name: &str, address: SocketAddr, path: &str| {
             json!({
                 "job_name": name,
+                "metrics_path": path,
                 "scrape_interval": "1s",
                 "static_configs": [{ "targets": [address.to_string()] }],
             })
         };
         let jobs = json!([
-            job("tepui-master", cluster.master.address),
-            job("tepui-agent", cluster.agents[0].address),
+            job("tepui-master", cluster.master.address, "/metrics"),
+            job("tepui-agent", cluster.agents[0].address, "/metrics"),
+            job("tepui-discovery", dns, "/tepui/metrics"),
         ]);
         Prometheus::start_with_jobs(cluster, &jobs)
     }
@@ -158,10 +160,16 @@ fn metrics_used_by_dashboard_and_alerts_exist() -> Result<()> {
             response.text()
         );
     }
-    let prometheus = Prometheus::start(&cluster)?;
-    wait_for("both to be scraped", DEFAULT_TIMEOUT, || {
+    let (mut dns, status) = (Command::new(binary("tepui")), free_address()?);
+    dns.args(["dns", "--resolvers=none", "--listen=127.0.0.1", "--port=0"]);
+    dns.arg(format!("--master={}", cluster.master.address));
+    dns.arg(format!("--http_port={}", status.port()));
+    dns.arg("--work_dir").arg(cluster.dir().join("dns"));
+    let _dns = Process::spawn(&mut dns, cluster.dir().join("dns.log"))?;
+    let prometheus = Prometheus::start(&cluster, status)?;
+    wait_for("all to be scraped", DEFAULT_TIMEOUT, || {
         let up = prometheus.get("/api/v1/query?query=sum(up)")?;
-        Ok((up["result"][0]["value"][1] == "2").then_some(()))
+        Ok((up["result"][0]["value"][1] == "3").then_some(()))
     })?;
     let scraped = prometheus.get("/api/v1/label/__name__/values")?;
     let scraped: BTreeSet<String> = serde_json::from_value(scraped)?;

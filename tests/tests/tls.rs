@@ -9,8 +9,11 @@ use std::{
     time::Duration,
 };
 use tepui_scheduler_api::{Event, Options, Session, Tls, Transport, state::State, task};
+use tepui_test_support::process::Process;
 use tepui_tests::{
-    cluster::{binary, wait_for},
+    cluster::{binary, free_address, free_port, wait_for},
+    http,
+    marathon::MarathonProcess,
     masters::MultiMasterCluster,
 };
 
@@ -160,6 +163,47 @@ fn tls_works_across_certificate_rotation() -> Result<()> {
     masters.start_master(leader)?;
     masters.wait_for_follower(leader)?;
     run_task(&masters.addresses(), &newer.flags(""))
+}
+
+#[test]
+fn running_clients_trust_a_ca_that_is_added_to_their_file() -> Result<()> {
+    let (old, new) = (
+        CertificateAuthority::new("old")?,
+        CertificateAuthority::new("new")?,
+    );
+    let files = TlsFiles::new(&old, "cluster", 2100)?;
+    let mut flags = files.flags("");
+    // Needed only by the test harness, which queries the master in plaintext.
+    flags.push("--tls_support_downgrade".into());
+    let mut masters = MultiMasterCluster::start(1, &as_strs(&flags))?;
+    let (address, dir) = (masters.address(0), masters.dir().to_owned());
+    let marathon =
+        MarathonProcess::spawn(&dir, &masters.addresses(), free_port()?, &as_strs(&flags))?;
+    let (mut dns, status) = (Command::new(binary("tepui")), free_address()?);
+    dns.args(["dns", "--resolvers=none", "--listen=127.0.0.1", "--port=0"]);
+    dns.args([
+        format!("--master={address}"),
+        format!("--http_port={}", status.port()),
+    ]);
+    dns.args(&flags[..1]).arg("--work_dir").arg(dir.join("dns"));
+    let dns = Process::spawn(&mut dns, dir.join("dns.log"))?;
+    let wait_for_clients = || {
+        wait_for("the gateway and the table", TIMEOUT, || {
+            http::get(address, "/service/marathon/v2/apps")?;
+            Ok(http::get(status, "/tepui/status")?["connected_seconds"].as_u64())
+        })
+        .with_context(|| marathon.log_tail() + &dns.log_tail())
+    };
+    wait_for_clients()?;
+
+    new.sign(files.0.path(), "cluster", 2100)?;
+    masters.restart(0)?;
+    wait_for("the warnings", TIMEOUT, || {
+        let logs = [marathon.output(), dns.output()];
+        Ok((logs.iter().all(|it| it.contains("UnknownIssuer"))).then_some(()))
+    })?;
+    std::fs::write(files.path("ca"), old.certificate + &new.certificate)?;
+    wait_for_clients().map(drop)
 }
 
 fn subscribe(masters: &MultiMasterCluster, files: &TlsFiles, transport: Transport) -> Result<()> {

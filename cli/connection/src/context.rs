@@ -258,6 +258,8 @@ impl Context {
         Ok(tepui_discovery::Cluster {
             api: self.api()?,
             state: self.state_options(),
+            zookeeper: None,
+            found_masters: Default::default(),
         })
     }
 

@@ -3,7 +3,11 @@
 
 use crate::{Context, context::GlobalOptions, exit_code::FailureKind};
 use anyhow::Result;
-use std::{pin::Pin, process::ExitCode};
+use std::{
+    pin::{Pin, pin},
+    process::ExitCode,
+    time::Duration,
+};
 use tepui_discovery::Cluster;
 use tepui_service::{
     observability::{
@@ -16,6 +20,9 @@ use tokio::sync::oneshot;
 
 /// Each thread costs memory in the allocator, so the count does not follow the host's cores.
 pub(crate) const WORKER_THREADS: usize = 2;
+
+/// How long a program that has a saved table waits for ZooKeeper before it starts without a master.
+const ZOOKEEPER_WAIT: Duration = Duration::from_secs(2);
 
 /// Completes when the process is asked to stop.
 type Shutdown = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -55,7 +62,7 @@ pub(crate) async fn run_dns(
     tls.ca = tls.ca.take().or(file.ca_file);
     tls.certificate = tls.certificate.take().or(file.cert_file);
     tls.key = tls.key.take().or(file.key_file);
-    run(
+    run_discovery(
         global,
         options,
         |options, mut cluster: Cluster, shutdown| {
@@ -63,6 +70,7 @@ pub(crate) async fn run_dns(
                 (&cluster.state.credentials, file.credentials)
             {
                 cluster.api = cluster.api.credentials(&principal, &secret);
+                cluster.state = cluster.state.credentials(principal, secret);
             }
             tepui_dns::run(options, cluster, shutdown)
         },
@@ -76,19 +84,54 @@ pub(crate) async fn run<T: clap::Args, F: Future<Output = Result<()>>>(
     options: DaemonOptions<T>,
     serve: impl FnOnce(T, Cluster, Shutdown) -> F,
 ) -> Result<ExitCode> {
-    let format = match options.log_format.as_str() {
-        "json" => LogFormat::Json,
-        _ => LogFormat::Text,
-    };
-    logging::init_stderr(&options.logging_level, format);
-    system::raise_open_file_limit();
-    let mut shutdown = shutdown_signal()?;
+    let mut shutdown = set_up(&options)?;
     let context = tokio::select! {
         context = find_masters(global) => context?,
         () = &mut shutdown => return Ok(ExitCode::SUCCESS),
     };
     serve(options.own, context.cluster()?, shutdown).await?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Like [`run`], but does not wait for ZooKeeper to name a leader: `serve` may have a saved table.
+pub(crate) async fn run_discovery<T: clap::Args, F: Future<Output = Result<()>>>(
+    global: GlobalOptions,
+    options: DaemonOptions<T>,
+    serve: impl FnOnce(T, Cluster, Shutdown) -> F,
+) -> Result<ExitCode> {
+    let zookeeper = global.master.clone().filter(|_| global.context.is_none());
+    let Some(url) = zookeeper.filter(|it| it.trim().starts_with("zk://")) else {
+        return run(global, options, serve).await;
+    };
+    let shutdown = set_up(&options)?;
+    let mut lookup = pin!(find_masters(global.clone()));
+    let found = tokio::time::timeout(ZOOKEEPER_WAIT, &mut lookup).await.ok();
+    let is_found = found.is_some();
+    let mut cluster = found
+        .unwrap_or_else(|| global.without_cluster())?
+        .cluster()?;
+    cluster.zookeeper = Some(url);
+    let found_masters = cluster.found_masters.clone();
+    let mut serving = pin!(serve(options.own, cluster, shutdown));
+    tokio::select! {
+        result = &mut serving => result?,
+        context = lookup, if !is_found => {
+            _ = found_masters.set(context?.masters());
+            serving.await?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Sets up the log, the limits and the signal handlers.
+fn set_up<T: clap::Args>(options: &DaemonOptions<T>) -> Result<Shutdown> {
+    let format = match options.log_format.as_str() {
+        "json" => LogFormat::Json,
+        _ => LogFormat::Text,
+    };
+    logging::init_stderr(&options.logging_level, format);
+    system::raise_open_file_limit();
+    shutdown_signal()
 }
 
 /// Resolves the global options. Waits for as long as a `zk://` URL has no leader.

@@ -9,6 +9,7 @@ pub(crate) mod context;
 pub(crate) mod cp;
 pub(crate) mod daemon;
 pub(crate) mod demo;
+pub(crate) mod discovery;
 pub(crate) mod events;
 pub(crate) mod exec;
 pub(crate) mod explain;

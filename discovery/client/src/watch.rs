@@ -3,7 +3,7 @@
 use crate::EventStream;
 use anyhow::{Context as _, Result};
 use std::{convert::Infallible, time::Duration};
-use tepui_endpoints::{Table, Update};
+use tepui_endpoints::{Masters, Table, Update};
 use tepui_operator_api::{Api, error_for_status};
 use tokio::{sync::watch, task::JoinHandle};
 
@@ -64,54 +64,70 @@ pub async fn fetch_table(api: &Api, query: &[(&str, &str)]) -> Result<Table> {
 }
 
 async fn follow(seed: Api, options: WatchOptions, sender: watch::Sender<Option<Table>>) {
-    let (mut delay, mut last_error) = (MIN_RETRY_DELAY, String::new());
+    let (mut backoff, mut table) = (Backoff::default(), Table::default());
     loop {
         let mut has_connected = false;
-        let api = with_known_masters(&seed, sender.borrow().as_ref());
-        let Err(error) = read_stream(&api, options, &sender, &mut has_connected).await;
+        let api = with_known_masters(&seed, Some(&table.masters));
+        let publish = |table: &Table| {
+            has_connected = true;
+            sender.send_replace(Some(table.clone()));
+        };
+        let Err(error) = read_stream(&api, options, &mut table, publish).await;
+        backoff.wait(&error, has_connected).await;
+    }
+}
+
+/// Paces the attempts to open a stream, and logs their distinct failures.
+#[derive(Debug, Default)]
+pub(crate) struct Backoff {
+    delay: Duration,
+    last_error: String,
+}
+
+impl Backoff {
+    pub async fn wait(&mut self, error: &anyhow::Error, has_connected: bool) {
         let error = format!("{error:#}");
-        if has_connected || error != last_error {
+        if has_connected || error != self.last_error {
             tracing::warn!(error, "cannot watch the endpoint table; retrying");
         }
-        last_error = error;
-        delay = match has_connected {
+        self.last_error = error;
+        self.delay = match has_connected {
             true => MIN_RETRY_DELAY,
-            false => MAX_RETRY_DELAY.min(delay * 2),
+            false => (self.delay * 2).clamp(MIN_RETRY_DELAY, MAX_RETRY_DELAY),
         };
-        tokio::time::sleep(delay).await;
+        tokio::time::sleep(self.delay).await;
     }
 }
 
 /// Adds the masters of the last table, because the configured one may be the one that failed. The
 /// last leader is tried after the others.
-fn with_known_masters(seed: &Api, table: Option<&Table>) -> Api {
-    let Some(masters) = table.map(|it| &it.masters) else {
+pub(crate) fn with_known_masters(seed: &Api, masters: Option<&Masters>) -> Api {
+    let Some(masters) = masters else {
         return seed.clone();
     };
     let followers = masters.members.iter().filter(|it| **it != masters.leader);
     followers.fold(seed.clone(), |api, it| api.first(it.to_string()))
 }
 
-async fn read_stream(
+/// Keeps `table` equal to a master's, and calls `publish` with each version.
+pub(crate) async fn read_stream(
     api: &Api,
     options: WatchOptions,
-    sender: &watch::Sender<Option<Table>>,
-    has_connected: &mut bool,
+    table: &mut Table,
+    mut publish: impl FnMut(&Table),
 ) -> Result<Infallible> {
     let path = format!("{PATH}?watch=true&definitions={}", options.definitions);
     let mut events = EventStream::new(api.stream(&path).await?);
-    let mut table = sender.borrow().clone().unwrap_or_default();
     loop {
         let (name, update) = events.next::<Update>().await?;
         match name.as_str() {
             "snapshot" => {
                 table.replace(update);
-                *has_connected = true;
                 tracing::info!(tasks = table.tasks.len(), "received the endpoint table");
             }
             "change" => table.apply(update),
             _ => continue,
         }
-        sender.send_replace(Some(table.clone()));
+        publish(table);
     }
 }

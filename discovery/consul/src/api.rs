@@ -12,7 +12,11 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use reqwest::Method;
 use serde::{Deserialize, Deserializer, de::Error as _};
 use serde_json::{Value, json};
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 /// The metadata key of services and nodes that holds the cluster's ID.
 const CLUSTER_KEY: &str = "tepui-cluster";
@@ -129,6 +133,32 @@ pub(crate) struct Api {
     pub(crate) http: Http,
     pub(crate) options: Options,
     pub(crate) cluster_id: String,
+    pub(crate) predecessor: Option<Predecessor>,
+}
+
+/// A cluster whose table the bridge has given up. Its entries are overwritten or removed.
+#[derive(Debug)]
+pub(crate) struct Predecessor {
+    cluster_id: String,
+    replaced_at: Instant,
+}
+
+impl Predecessor {
+    /// The takeover ends after this time, since that cluster may still have a bridge of its own.
+    const TAKEOVER_TIME: Duration = Duration::from_secs(60);
+
+    pub(crate) fn new(cluster_id: String) -> Predecessor {
+        Predecessor {
+            cluster_id,
+            replaced_at: Instant::now(),
+        }
+    }
+}
+
+/// Returns the flags that mark a cluster's keys. They have 53 bits, which JavaScript clients such as
+/// Consul's UI preserve.
+fn key_flags(cluster_id: &str) -> u64 {
+    (hash(cluster_id.as_bytes()) >> 12) | (1 << 52)
 }
 
 impl Api {
@@ -156,10 +186,14 @@ impl Api {
         }
     }
 
-    /// Returns the flags that mark the cluster's keys. They have 53 bits, which JavaScript clients
-    /// such as Consul's UI preserve.
     fn flags(&self) -> u64 {
-        (hash(self.cluster_id.as_bytes()) >> 12) | (1 << 52)
+        key_flags(&self.cluster_id)
+    }
+
+    fn predecessor(&self) -> Option<&str> {
+        let predecessor = self.predecessor.as_ref()?;
+        let is_recent = predecessor.replaced_at.elapsed() < Predecessor::TAKEOVER_TIME;
+        is_recent.then_some(&predecessor.cluster_id)
     }
 
     fn adopts(&self, format: Format) -> bool {
@@ -172,7 +206,9 @@ impl Api {
         let is_in_layout = matches!(parts[..], [name] | [_, "tasks", name] if !name.is_empty());
         if row.flags == self.flags() {
             Found::Ours(row.value)
-        } else if self.adopts(Format::Kv) && is_in_layout {
+        } else if (self.adopts(Format::Kv) && is_in_layout)
+            || self.predecessor().map(key_flags) == Some(row.flags)
+        {
             // Differs from every desired value, so that the key gets its mark.
             Found::Ours(Fingerprint::of_value(b""))
         } else {
@@ -200,7 +236,9 @@ impl Api {
         let is_of_mesos = rest.is_some_and(|it| it.starts_with(':'));
         let is_of_marathon = tags.contains(&self.options.consul_tag)
             && tags.iter().any(|it| it.starts_with("marathon-task:"));
-        match (is_of_mesos && self.adopts(Format::Mesos))
+        let owner = meta.and_then(|it| it.cluster.as_deref());
+        match (owner.is_some() && owner == self.predecessor())
+            || (is_of_mesos && self.adopts(Format::Mesos))
             || (is_of_marathon && self.adopts(Format::Marathon))
         {
             true => Found::Ours(Fingerprint { hash: 0, checks }),

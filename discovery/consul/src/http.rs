@@ -4,7 +4,7 @@ use crate::{Options, reconciler::Failure};
 use anyhow::{Context as _, Result, bail, ensure};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use reqwest::{
-    Certificate, Identity, Method, RequestBuilder, Response, StatusCode, Url,
+    Identity, Method, RequestBuilder, Response, StatusCode, Url,
     header::{AUTHORIZATION, HeaderMap, HeaderValue},
 };
 use serde::de::DeserializeOwned;
@@ -38,11 +38,7 @@ impl Http {
             // Neither a proxy nor the target of a redirect may see the credentials.
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none());
-        if let Some(path) = &options.consul_ca_file {
-            tepui_tls::authorities(path).context("invalid --consul_ca_file")?;
-            let pem = read("--consul_ca_file", path)?;
-            builder = builder.tls_certs_only(Certificate::from_pem_bundle(pem.as_bytes())?);
-        } else if url.scheme() == "http" {
+        if url.scheme() == "http" || options.consul_ca_file.is_some() {
             // The system need not have any CA certificates.
             builder = builder.tls_certs_only([]);
         }
@@ -54,6 +50,21 @@ impl Http {
             builder = builder.identity(Identity::from_pem(pem.as_bytes()).context(
                 "--consul_cert_file and --consul_key_file must hold a certificate and its key (PEM)",
             )?);
+        }
+        if let Some(path) = &options.consul_ca_file {
+            tepui_tls::authorities(path).context("invalid --consul_ca_file")?;
+            if !options.consul_skip_verify {
+                // These settings replace the ones above, and follow changes of the files.
+                let mut tls = tepui_tls::Client::new(path);
+                if let Some(certificate) = &options.consul_cert_file {
+                    let key = options.consul_key_file.as_ref().unwrap_or(certificate);
+                    tls = tls.with_client_cert(certificate, key);
+                }
+                let settings = tls.settings(&["h2", "http/1.1"]);
+                builder = builder.tls_backend_preconfigured(
+                    settings.context("invalid TLS settings for Consul")?,
+                );
+            }
         }
         Ok(Http {
             client: builder.build().context("invalid TLS settings for Consul")?,

@@ -19,14 +19,19 @@ mod store;
 pub use options::{Format, Options, Secret, TaskTag};
 
 use anyhow::{Context as _, Result};
-use api::Api;
+use api::{Api, Predecessor};
 use http::Http;
 use nodes::Nodes;
 use reconciler::Reconciler;
 use std::{sync::Arc, time::Duration};
-use tepui_discovery::{Cluster, TableWatch, Tables, WatchOptions, fetch_table};
+use tepui_discovery::{Cluster, Feed, KeeperOptions, StateDir, Status, TableKeeper, WatchOptions};
 use tepui_endpoints::Table;
-use tokio::{sync::mpsc, task::JoinSet, time::sleep};
+use tokio::{
+    net::TcpListener,
+    sync::{mpsc, watch},
+    task::JoinSet,
+    time::sleep,
+};
 
 /// The time between reads of Consul's nodes, which reveal its restarts and failed agents.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -47,39 +52,60 @@ pub async fn run(
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> Result<()> {
     let definitions = options.formats.contains(&Format::Kv);
-    let watch = TableWatch::start(cluster.api.clone(), WatchOptions { definitions });
-    tokio::select! {
-        result = bridge(options, watch.tables(), Some(cluster)) => result,
-        () = shutdown => Ok(()),
-    }
+    // The URL is checked first, since it becomes part of a name and might hold a password.
+    let url = Http::new(&options)?.url;
+    let instance = format!("{url} {}", options.kv_prefix);
+    let dir = StateDir::open(options.work_dir.as_deref(), "consul", &instance, &cluster)?;
+    let keeper = KeeperOptions {
+        name: format!(
+            "consul@{}/{}",
+            tepui_discovery::host_name(),
+            url.authority()
+        ),
+        dir: dir.as_ref().map(|it| it.path.clone()),
+        // Consul still has the entries, and an old table would undo the writes of another bridge.
+        serves_saved: false,
+        watch: WatchOptions { definitions },
+    };
+    let keeper = TableKeeper::start(cluster, keeper);
+    let result = serve(options, keeper.feed(), shutdown).await;
+    keeper.stop().await;
+    result
 }
 
-/// Keeps Consul in step with `tables` until `shutdown` completes.
+/// Keeps Consul in step with `feed` until `shutdown` completes.
 ///
 /// # Errors
-/// An option is invalid, or the sender of `tables` is dropped.
+/// An option is invalid, or the sender of the tables is dropped.
 pub async fn serve(
     options: Options,
-    tables: Tables,
+    feed: impl Into<Feed>,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> Result<()> {
     tokio::select! {
         biased;
         () = shutdown => Ok(()),
-        result = bridge(options, tables, None) => result,
+        result = bridge(options, feed.into()) => result,
     }
 }
 
-async fn bridge(options: Options, mut tables: Tables, cluster: Option<Cluster>) -> Result<()> {
+async fn bridge(options: Options, feed: Feed) -> Result<()> {
     const ENDED: &str = "the watch of the endpoint table has ended";
     let http = Http::new(&options)?;
+    let mut server = JoinSet::new();
+    if let Some(address) = options.status_address {
+        let context = || format!("cannot listen on {address}; choose another --status_address");
+        let listener = TcpListener::bind(address).await.with_context(context)?;
+        server.spawn(axum::serve(listener, feed.routes()).into_future());
+    }
+    let Feed { mut tables, status } = feed;
     tracing::info!(consul = %http.url, formats = ?options.formats, "starting the Consul bridge");
     tepui_systemd::notify_ready();
     // One slot for each of the two timers, which wait until their event is taken.
     let (sender, mut events) = mpsc::channel(2);
     let mut timers = JoinSet::new();
     timers.spawn(poll_nodes(http.clone(), sender.clone()));
-    timers.spawn(pace_refreshes(options.refresh, cluster, sender));
+    timers.spawn(pace_refreshes(options.refresh, status.clone(), sender));
 
     let (mut reconciler, mut jobs) = (Reconciler::default(), JoinSet::new());
     // There is none before the first table, so nothing is sent.
@@ -94,11 +120,12 @@ async fn bridge(options: Options, mut tables: Tables, cluster: Option<Cluster>) 
                 let cluster_id = &table.masters.cluster_id;
                 if api.as_ref().is_none_or(|it| it.cluster_id != *cluster_id) {
                     if api.is_some() {
-                        // The entries of the previous cluster are foreign now.
+                        // Entries have another owner now.
                         (reconciler, jobs) = Default::default();
                     }
                     let (http, options) = (http.clone(), options.clone());
-                    api = Some(Arc::new(Api { http, options, cluster_id: cluster_id.clone() }));
+                    let predecessor = status.borrow().replaced_cluster_id.clone().map(Predecessor::new);
+                    api = Some(Arc::new(Api { http, options, cluster_id: cluster_id.clone(), predecessor }));
                 }
                 unwarned.take_if(|before| warn_without_definitions(before, &table));
                 reconciler.set_table(&options, table);
@@ -157,15 +184,14 @@ async fn poll_nodes(http: Http, events: mpsc::Sender<Event>) {
 
 /// Asks for a refresh at each interval while a master leads. A bridge that is cut off from the
 /// masters has an old table, with which it would undo the writes of another bridge.
-async fn pace_refreshes(seconds: u32, cluster: Option<Cluster>, events: mpsc::Sender<Event>) {
+async fn pace_refreshes(
+    seconds: u32,
+    status: watch::Receiver<Status>,
+    events: mpsc::Sender<Event>,
+) {
     loop {
         sleep(Duration::from_secs(seconds.into())).await;
-        // No app has this ID, so the response has no tasks.
-        if let Some(cluster) = &cluster
-            && fetch_table(&cluster.api, &[("service", "/")])
-                .await
-                .is_err()
-        {
+        if status.borrow().disconnected_seconds.is_some() {
             continue;
         }
         if events.send(Event::Refresh).await.is_err() {

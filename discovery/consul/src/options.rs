@@ -2,7 +2,7 @@
 
 use clap::builder::NonEmptyStringValueParser;
 use regex::Regex;
-use std::path::PathBuf;
+use std::{net::SocketAddr, path::PathBuf};
 
 /// A layout of entries, as one of the original bridges writes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -102,6 +102,16 @@ pub struct Options {
     /// Pass `check_script` labels and COMMAND health checks to the Consul agents, which run them outside any container
     #[arg(long = "script_checks", alias = "script-checks")]
     pub script_checks: bool,
+    /// Directory for the saved endpoint table (default: one of its own in ~/.local/state/tepui)
+    #[arg(long = "work_dir", alias = "work-dir", value_name = "DIR")]
+    pub work_dir: Option<PathBuf>,
+    /// Address on which to serve /tepui/status and /tepui/metrics (default: none)
+    #[arg(
+        long = "status_address",
+        alias = "status-address",
+        value_name = "IP:PORT"
+    )]
+    pub status_address: Option<SocketAddr>,
 
     /// API port of the Consul agents on other hosts (default: the port of --consul)
     #[arg(long = "consul_port", alias = "consul-port", value_name = "PORT")]

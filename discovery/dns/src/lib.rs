@@ -23,7 +23,7 @@ pub use config_file::{ClusterAccess, access_from_config};
 pub use server::Server;
 
 use std::{net::IpAddr, path::PathBuf};
-use tepui_discovery::{Cluster, TableWatch, Tables, WatchOptions};
+use tepui_discovery::{Cluster, KeeperOptions, StateDir, TableKeeper, WatchOptions};
 
 /// The flags of `tepui dns`. A flag overrides the configuration file.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -51,6 +51,9 @@ pub struct Options {
     /// How long clients may cache an answer (default: 60)
     #[arg(long, value_name = "SECONDS")]
     pub ttl: Option<u32>,
+    /// Directory for the saved endpoint table (default: one of its own in ~/.local/state/tepui)
+    #[arg(long = "work_dir", value_name = "DIR")]
+    pub work_dir: Option<PathBuf>,
 }
 
 /// Serves the cluster's names until `shutdown` completes.
@@ -62,18 +65,17 @@ pub async fn run(
     cluster: Cluster,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> anyhow::Result<()> {
-    let watch = TableWatch::start(cluster.api, WatchOptions::default());
-    serve(options, watch.tables(), shutdown).await
-}
-
-/// Serves the names of `tables` until `shutdown` completes.
-///
-/// # Errors
-/// The configuration is invalid, or a port is unavailable.
-pub async fn serve(
-    options: Options,
-    tables: Tables,
-    shutdown: impl Future<Output = ()> + Send + 'static,
-) -> anyhow::Result<()> {
-    Server::bind(&options)?.run(tables, shutdown).await
+    let server = Server::bind(&options)?;
+    let instance = server.instance();
+    let dir = StateDir::open(options.work_dir.as_deref(), "dns", &instance, &cluster)?;
+    let keeper = KeeperOptions {
+        name: format!("dns@{}/{instance}", tepui_discovery::host_name()),
+        dir: dir.as_ref().map(|it| it.path.clone()),
+        serves_saved: true,
+        watch: WatchOptions::default(),
+    };
+    let keeper = TableKeeper::start(cluster, keeper);
+    let result = server.run(keeper.feed(), shutdown).await;
+    keeper.stop().await;
+    result
 }

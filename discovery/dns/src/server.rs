@@ -20,7 +20,7 @@ use std::{
     sync::Arc,
     time::SystemTime,
 };
-use tepui_discovery::Tables;
+use tepui_discovery::{Feed, Tables};
 use tepui_endpoints::Table;
 use tokio::{sync::watch, task::JoinSet};
 
@@ -127,15 +127,22 @@ impl Server {
         self.http.as_ref()?.local_addr().ok()
     }
 
-    /// Serves the names of `tables` until `shutdown` completes.
+    /// Returns the address that tells this server from the others of its host.
+    pub(crate) fn instance(&self) -> String {
+        let address = self.dns_address().or(self.http_address());
+        address.map(|it| it.to_string()).unwrap_or_default()
+    }
+
+    /// Serves the names of `feed` until `shutdown` completes.
     ///
     /// # Errors
     /// The system cannot start a thread or watch a socket.
     pub async fn run(
         self,
-        tables: Tables,
+        feed: impl Into<Feed>,
         shutdown: impl Future<Output = ()> + Send,
     ) -> Result<()> {
+        let feed = feed.into();
         let show = |address: Option<SocketAddr>| address.map_or("off".into(), |it| it.to_string());
         let (dns, http) = (show(self.dns_address()), show(self.http_address()));
         tracing::info!(domain = self.config.domain, %dns, %http, resolvers = ?self.config.resolvers, "serving");
@@ -155,7 +162,7 @@ impl Server {
             }));
         }
         if let Some(listener) = self.http {
-            let routes = http::routes(shared.clone(), tables.clone());
+            let routes = http::routes(shared.clone(), feed.tables.clone()).merge(feed.routes());
             tasks.spawn(tcp::accept(into_async(listener)?, move |it| {
                 http::serve(it, routes.clone())
             }));
@@ -165,7 +172,7 @@ impl Server {
         tepui_systemd::notify_ready();
         let result = tokio::select! {
             () = shutdown => Ok(()),
-            result = follow(tables, wanted, hosts.subscribe(), shared) => result,
+            result = follow(feed.tables, wanted, hosts.subscribe(), shared) => result,
         };
         tasks.shutdown().await;
         tokio::task::spawn_blocking(|| workers.stop()).await?;

@@ -1,6 +1,8 @@
 //! The event loop, which keeps HAProxy in step with the table.
 
 use crate::{
+    config::HEALTH_VARIABLE,
+    fitness::Verdict,
     loader::Loader,
     plan::{Catalog, Plan},
     probes::Prober,
@@ -20,7 +22,10 @@ use std::{
 };
 use tepui_discovery::Tables;
 use tepui_endpoints::{Table, balancer::Ack};
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
+use tokio::{
+    sync::watch,
+    time::{Instant, MissedTickBehavior, interval, sleep_until},
+};
 
 /// The period of retries and of the checks for new certificates and freed ports.
 const TICK: Duration = Duration::from_secs(1);
@@ -88,7 +93,12 @@ impl Balancer {
     }
 
     /// Runs until `shutdown` completes, and stops HAProxy.
-    pub async fn run(mut self, mut tables: Tables, shutdown: impl Future<Output = ()>) {
+    pub async fn run(
+        mut self,
+        mut tables: Tables,
+        mut verdicts: watch::Receiver<Verdict>,
+        shutdown: impl Future<Output = ()>,
+    ) {
         let mut shutdown = std::pin::pin!(shutdown);
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -101,6 +111,7 @@ impl Balancer {
                     let table = tables.borrow_and_update().clone();
                     is_ack_awaited = table.is_some_and(|it| self.apply(it));
                 }
+                Ok(()) = verdicts.changed() => {}
                 results = self.prober.results(&self.servers) => {
                     results.iter().for_each(|it| self.servers.note_probe(&it.0, it.1));
                 }
@@ -113,6 +124,8 @@ impl Balancer {
                 () = sleep_until(self.next_poll), if self.servers.has_pending() => {}
                 _ = ticks.tick() => self.tick().await,
             }
+            let is_healthy = verdicts.borrow_and_update().is_healthy;
+            self.set_health(is_healthy).await;
             self.update_servers().await;
             if (self.needs_plan || self.needs_reload) && !self.has_failed {
                 self.update_plan().await;
@@ -146,6 +159,17 @@ impl Balancer {
         if let Err(error) = result {
             tracing::warn!("reloading HAProxy: {error:#}");
             self.needs_reload = true;
+        }
+    }
+
+    async fn set_health(&mut self, is_healthy: bool) {
+        if std::mem::replace(&mut self.loader.is_healthy, is_healthy) == is_healthy {
+            return;
+        }
+        self.unsaved_since.get_or_insert_with(Instant::now);
+        if let Some(process) = &self.process {
+            let result = process.runtime.set_flag(HEALTH_VARIABLE, is_healthy).await;
+            self.repair_after(result);
         }
     }
 

@@ -12,6 +12,10 @@ pub(crate) const CONFIG_FILE: &str = "haproxy.cfg";
 pub(crate) const RUNTIME_SOCKET: &str = "haproxy.sock";
 pub(crate) const STATUS_SOCKET: &str = "status.sock";
 pub(crate) const HEALTH_PATH: &str = "/_haproxy_health_check";
+/// Fails while the balancer should give the virtual IP up to a current one.
+pub(crate) const PRIORITY_PATH: &str = "/tepui/priority";
+/// HAProxy's health check fails while this variable is false.
+pub(crate) const HEALTH_VARIABLE: &str = "proc.healthy";
 
 /// After a reload, an old worker keeps its idle client connections, because closing one could cut
 /// off a request that is on its way. But its server lists can no longer be changed, so it hands
@@ -62,6 +66,7 @@ pub(crate) struct Config<'a> {
     pub options: &'a Options,
     /// The text of `--extra_config`.
     pub extra: &'a str,
+    pub is_healthy: bool,
     pub plan: &'a Plan,
     pub servers: &'a Servers,
 }
@@ -78,8 +83,10 @@ global
   fd-hard-limit 110000
   hard-stop-after 15m
   spread-checks 5
+  set-var {HEALTH_VARIABLE} bool({})
   ssl-default-bind-options ssl-min-ver TLSv1.2
 {DEFAULTS}{}\n{}{HANDOVER}",
+            u8::from(self.is_healthy),
             self.extra,
             self.stats(),
         );
@@ -116,6 +123,7 @@ global
   stats enable
   monitor-uri {HEALTH_PATH}
   monitor fail if {fails}
+  monitor fail unless {{ var({HEALTH_VARIABLE}) -m bool }}
   http-request use-service prometheus-exporter if {{ path /metrics }}
   http-request deny if {{ path_beg /_mlb_signal }} !{{ src_is_local }}
   server tepui unix@{STATUS_SOCKET}

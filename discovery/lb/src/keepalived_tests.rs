@@ -38,7 +38,7 @@ fn the_interface_defaults_to_the_one_on_the_subnet() {
 fn all_balancers_can_share_one_list_of_peers() {
     let instance = instance("--vip=10.1.0.100/24 --vip_peers=10.1.0.2,10.1.0.3").unwrap();
     let config = instance
-        .render(Path::new("/bin/curl"), "http://[::1]:9090/health")
+        .render(Path::new("/bin/curl"), "http://[::1]:9090")
         .unwrap();
     let unicast = "unicast_src_ip 10.1.0.2\n    unicast_peer {\n        10.1.0.3\n    }\n";
     assert!(config.contains(unicast), "{config}");

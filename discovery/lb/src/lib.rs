@@ -3,10 +3,13 @@
 //! The decisions are pure: `labels` reads what a service asks for, `plan` settles conflicts and
 //! tells whether a reload is needed, `sections` and `config` render, and `servers` and `pool` turn
 //! task changes into runtime commands and release draining tasks. `balancer` is the event loop.
+//! `fitness` decides whether a balancer with a stale table steps back for the peers that
+//! `registration` finds.
 
 mod balancer;
 mod certificates;
 mod config;
+mod fitness;
 pub mod keepalived;
 mod labels;
 mod loader;
@@ -16,6 +19,7 @@ mod pool;
 mod probes;
 mod process;
 mod rates;
+mod registration;
 mod report;
 mod runtime;
 mod sections;
@@ -34,32 +38,19 @@ pub use process::find_haproxy;
 
 use anyhow::{Result, ensure};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use tepui_discovery::{Cluster, TableWatch, Tables, WatchOptions};
-use tepui_scheduler_api::state;
-use tokio::{sync::oneshot, task::JoinSet};
+use tepui_discovery::{Cluster, Feed, KeeperOptions, TableKeeper, WatchOptions, host_name};
+use tokio::{
+    sync::{oneshot, watch},
+    task::JoinSet,
+};
 
 /// Runs the balancer for a cluster until `shutdown` completes.
 ///
 /// # Errors
-/// See [`serve`].
+/// An option is invalid, a port is taken, or HAProxy or keepalived cannot be started.
 pub async fn run(
     options: Options,
     cluster: Cluster,
-    shutdown: impl Future<Output = ()> + Send + 'static,
-) -> Result<()> {
-    let watch = TableWatch::start(cluster.api, WatchOptions::default());
-    serve(options, watch.tables(), Some(cluster.state), shutdown).await
-}
-
-/// Runs the balancer for `tables` until `shutdown` completes. With `state`, it reports its routes
-/// and acknowledgements to the masters.
-///
-/// # Errors
-/// An option is invalid, a port is taken, or HAProxy or keepalived cannot be started.
-pub async fn serve(
-    options: Options,
-    tables: Tables,
-    state: Option<state::Options>,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> Result<()> {
     let name = options
@@ -70,21 +61,23 @@ pub async fn serve(
         values::is_word(&name, "._-:@"),
         "--name may contain only letters, digits and . _ - : @"
     );
+    let loader = loader::Loader::new(options.clone()).await?;
+    let keeper = KeeperOptions {
+        name: format!("lb@{name}"),
+        dir: Some(loader.haproxy.dir.path.clone()),
+        serves_saved: true,
+        watch: WatchOptions::default(),
+    };
+    let keeper = TableKeeper::start(cluster.clone(), keeper);
+    let registrar = registration::Registrar::new(&name, &options, keeper.feed());
     let (reporter, mut writer) = report::channel();
     writer.address = Some(client_address(&options));
-    let reporting = state.map(|it| writer.run(name, it, tables.clone()));
-    let reporting = async {
-        if let Some(reporting) = reporting {
-            reporting.await;
-        }
-    };
+    let reporting = writer.run(name, cluster.state, keeper.feed(), &registrar);
+    let balancing = balance(loader, keeper.feed(), registrar.peers(), reporter, shutdown);
     // The reporter is dropped, and so the lease revoked, only after HAProxy has stopped.
-    tokio::join!(balance(options, tables, reporter, shutdown), reporting).0
-}
-
-fn host_name() -> String {
-    let uname = rustix::system::uname();
-    uname.nodename().to_string_lossy().into_owned()
+    let (result, ()) = tokio::join!(balancing, reporting);
+    keeper.stop().await;
+    result
 }
 
 /// Returns the IP address or host name at which clients reach the balancer.
@@ -105,39 +98,53 @@ fn default_name(options: &Options) -> String {
     }
 }
 
-fn health_url(options: &Options) -> String {
+/// Returns the URL of the statistics port, without a path.
+fn stats_url(options: &Options) -> String {
     let ip: IpAddr = match options.bind {
         IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
         IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
         ip => ip,
     };
-    let address = SocketAddr::new(ip, options.stats_port);
-    format!("http://{address}{}", config::HEALTH_PATH)
+    format!("http://{}", SocketAddr::new(ip, options.stats_port))
 }
 
 async fn balance(
-    options: Options,
-    tables: Tables,
+    loader: loader::Loader,
+    feed: Feed,
+    peers: fitness::Peers,
     reporter: report::Reporter,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> Result<()> {
-    let (vip, health_url) = (options.keepalived.clone(), health_url(&options));
-    let loader = loader::Loader::new(options).await?;
-    let dir = loader.haproxy.dir.clone();
+    let (options, dir) = (loader.options.clone(), loader.haproxy.dir.clone());
+    let (vip, stats_url) = (options.keepalived.clone(), stats_url(&options));
     let balancer = balancer::Balancer::start(loader, reporter).await?;
-    let mut status = JoinSet::new();
-    status.spawn(status::listen(dir.clone(), balancer.wants_reload.clone())?);
+    let (verdict, verdicts) = watch::channel(fitness::Verdict::default());
+    let mut helpers = JoinSet::new();
+    let wants_reload = balancer.wants_reload.clone();
+    helpers.spawn(status::listen(
+        dir.clone(),
+        wants_reload,
+        verdicts.clone(),
+        feed.routes(),
+    )?);
+    helpers.spawn(fitness::watch_fitness(
+        options,
+        dir.clone(),
+        feed.clone(),
+        peers,
+        verdict,
+    ));
     // The virtual IP moves away before HAProxy stops.
     let (stop, stopped) = oneshot::channel::<()>();
     let keepalived = async {
-        let result = keepalived::run(vip, dir.path.clone(), health_url, shutdown).await;
+        let result = keepalived::run(vip, dir.path.clone(), stats_url, shutdown).await;
         drop(stop);
         result
     };
     let (result, ()) = tokio::join!(
         keepalived,
-        balancer.run(tables, async { _ = stopped.await })
+        balancer.run(feed.tables, verdicts, async { _ = stopped.await })
     );
-    status.shutdown().await;
+    helpers.shutdown().await;
     result
 }

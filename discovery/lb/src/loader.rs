@@ -25,6 +25,8 @@ pub(crate) struct Loader {
     pub options: Options,
     pub haproxy: Haproxy,
     pub facts: Facts,
+    /// Whether the health check passes, provided that there is a table.
+    pub is_healthy: bool,
     extra: String,
     certificates: Certificates,
     /// The certificates of the HTTPS port.
@@ -61,6 +63,7 @@ impl Loader {
             options,
             haproxy,
             facts: Facts::default(),
+            is_healthy: false,
             certificates: Certificates::default(),
         };
         loader.inspect_host(&Catalog::default(), None).await;
@@ -112,6 +115,7 @@ impl Loader {
         Config {
             options: &self.options,
             extra: &self.extra,
+            is_healthy: self.is_healthy,
             plan,
             servers,
         }

@@ -179,11 +179,7 @@ impl Process {
 
     /// Stops accepting connections, and gives the requests in flight some time to finish.
     pub async fn stop(mut self) {
-        let closing = [
-            "experimental-mode on".to_owned(),
-            "set var proc.closing bool(1)".to_owned(),
-        ];
-        if let Err(error) = self.runtime.run(&closing).await {
+        if let Err(error) = self.runtime.set_flag("proc.closing", true).await {
             tracing::warn!("cannot prepare HAProxy to stop: {error:#}");
         }
         _ = pid(&self.child).map(|it| kill_process(it, Signal::USR1));

@@ -1,8 +1,9 @@
 //! Keeps the balancer's variables in the state service up to date.
 
+use crate::registration::Registrar;
 use anyhow::{Result, bail};
 use std::{convert::Infallible, sync::Arc, time::Duration};
-use tepui_discovery::Tables;
+use tepui_discovery::Feed;
 use tepui_endpoints::balancer::{self, Ack, LEASE_TTL, Rates, Routes, Urls};
 use tepui_scheduler_api::state::{self, Commit, Lease, State};
 use tokio::{
@@ -93,14 +94,21 @@ impl Reporter {
 }
 
 impl Writer {
-    /// Reports until the [`Reporter`] is dropped, and then revokes the lease.
-    pub async fn run(mut self, name: String, options: state::Options, tables: Tables) {
-        let (mut lease, mut end) = (None, self.report.clone());
+    /// Reports until the [`Reporter`] is dropped, and then deregisters and revokes the lease.
+    pub async fn run(
+        mut self,
+        name: String,
+        options: state::Options,
+        feed: Feed,
+        registrar: &Registrar,
+    ) {
+        let (mut session, mut end) = (None, self.report.clone());
         tokio::select! {
             () = async { while end.changed().await.is_ok() {} } => {}
-            () = self.keep_reporting(&name, options, tables, &mut lease) => {}
+            () = self.keep_reporting(&name, options, &feed, registrar, &mut session) => {}
         }
-        if let Some(lease) = lease {
+        if let Some((state, lease)) = session {
+            _ = timeout(REVOKE_TIMEOUT, registrar.remove(&state)).await;
             // Otherwise it expires.
             _ = timeout(REVOKE_TIMEOUT, lease.revoke()).await;
         }
@@ -110,19 +118,27 @@ impl Writer {
         &mut self,
         name: &str,
         options: state::Options,
-        tables: Tables,
-        lease: &mut Option<Lease>,
+        feed: &Feed,
+        registrar: &Registrar,
+        session: &mut Option<(State, Lease)>,
     ) {
         let (mut delay, mut last_error) = (MIN_RETRY_DELAY, String::new());
         loop {
             let mut options = options.clone().timeout(LEASE_TTL);
             // The configured master may be the one that failed.
-            for master in tables.borrow().iter().flat_map(|it| &it.masters.members) {
+            for master in feed
+                .tables
+                .borrow()
+                .iter()
+                .flat_map(|it| &it.masters.members)
+            {
                 if !options.masters.contains(&master.to_string()) {
                     options.masters.push(master.to_string());
                 }
             }
-            let Err(error) = self.report_with_new_lease(name, options, lease).await;
+            let Err(error) = self
+                .report_with_new_lease(name, options, feed, registrar, session)
+                .await;
             let (error, had_written) = (
                 format!("{error:#}"),
                 self.published.send_replace(None).is_some(),
@@ -147,10 +163,33 @@ impl Writer {
         &mut self,
         name: &str,
         options: state::Options,
-        lease: &mut Option<Lease>,
+        feed: &Feed,
+        registrar: &Registrar,
+        session: &mut Option<(State, Lease)>,
     ) -> Result<Infallible> {
         let state = State::with(options)?;
-        let lease = &*lease.insert(state.lease(LEASE_TTL).await?);
+        let lease = state.lease(LEASE_TTL).await?;
+        let (state, lease) = &*session.insert((state, lease));
+        let mut published = self.published.subscribe();
+        let registering = async {
+            // A registered balancer without routes counts as lost.
+            _ = published.changed().await;
+            registrar.run(state).await
+        };
+        tokio::select! {
+            result = self.write_reports(name, state, lease, feed) => result,
+            never = registering => match never {},
+        }
+    }
+
+    async fn write_reports(
+        &mut self,
+        name: &str,
+        state: &State,
+        lease: &Lease,
+        feed: &Feed,
+    ) -> Result<Infallible> {
+        let (mut statuses, mut was_stale) = (feed.status.clone(), false);
         let (mut written, mut written_urls, mut written_rates) = (None, None, None);
         loop {
             let Report {
@@ -161,9 +200,13 @@ impl Writer {
             } = self.report.borrow_and_update().clone();
             let ack = serde_json::to_vec(&ack)?;
             let mut commit = Commit::new().set_leased(balancer::ack_variable(name), ack, lease);
-            if written.as_ref() != Some(&routes) {
+            let is_stale = statuses.borrow().stale;
+            if std::mem::replace(&mut was_stale, is_stale) != is_stale
+                || written.as_ref() != Some(&routes)
+            {
                 let routes = serde_json::to_vec(&Routes {
                     address: self.address.clone(),
+                    is_stale,
                     ..Routes::clone(&routes)
                 })?;
                 commit = commit.set_leased(balancer::routes_variable(name), routes, lease);
@@ -182,6 +225,7 @@ impl Writer {
             self.published.send_replace(written.clone());
             tokio::select! {
                 Ok(()) = self.report.changed() => {}
+                true = async { statuses.wait_for(|it| it.stale != is_stale).await.is_ok() } => {}
                 () = lease.lost() => bail!("the lease was not renewed in time"),
             }
         }

@@ -71,6 +71,12 @@ impl Runtime {
         }
     }
 
+    /// Sets one of the worker's boolean variables.
+    pub async fn set_flag(&self, variable: &str, value: bool) -> Result<()> {
+        let set = format!("set var {variable} bool({})", u8::from(value));
+        self.run(&["experimental-mode on".to_owned(), set]).await
+    }
+
     /// Deletes a server. Returns false if it still has connections.
     pub async fn delete_server(&self, path: &str) -> Result<bool> {
         let reply = self.ask(&[format!("del server {path}")]).await?;

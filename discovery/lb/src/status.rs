@@ -1,7 +1,8 @@
-//! Serves marathon-lb's status paths on a Unix socket, to which HAProxy's statistics port forwards.
+//! Serves the status paths on a Unix socket, to which HAProxy's statistics port forwards.
 
 use crate::{
-    config::{self, CONFIG_FILE, STATUS_SOCKET},
+    config::{self, CONFIG_FILE, PRIORITY_PATH, STATUS_SOCKET},
+    fitness::Verdict,
     plan::{APP_MAP, HOST_MAP, PATH_MAP},
     runtime::Runtime,
     work_dir::WorkDir,
@@ -16,25 +17,34 @@ use std::sync::{
     Arc,
     atomic::{AtomicBool, Ordering},
 };
-use tokio::net::UnixListener;
+use tokio::{net::UnixListener, sync::watch};
 
 #[derive(Clone)]
 struct Status {
     dir: Arc<WorkDir>,
     wants_reload: Arc<AtomicBool>,
+    verdicts: watch::Receiver<Verdict>,
 }
 
-/// Opens the socket, and returns the server. The signal paths set `wants_reload`.
+/// Opens the socket, and returns the server, which also has the `shared` routes. The signal paths
+/// set `wants_reload`.
 pub(crate) fn listen(
     dir: Arc<WorkDir>,
     wants_reload: Arc<AtomicBool>,
+    verdicts: watch::Receiver<Verdict>,
+    shared: Router,
 ) -> Result<impl Future<Output = ()> + Send + 'static> {
     let path = dir.socket(STATUS_SOCKET);
     _ = std::fs::remove_file(&path);
     let listener = UnixListener::bind(path).context("cannot make a socket in --work_dir")?;
     let router = Router::new()
         .fallback(respond)
-        .with_state(Status { dir, wants_reload });
+        .with_state(Status {
+            dir,
+            wants_reload,
+            verdicts,
+        })
+        .merge(shared);
     Ok(async move { _ = axum::serve(listener, router).await })
 }
 
@@ -56,6 +66,12 @@ async fn respond(State(status): State<Status>, uri: Uri) -> (StatusCode, String)
         "/_mlb_signal/hup" | "/_mlb_signal/usr1" => {
             status.wants_reload.store(true, Ordering::Relaxed);
             Some("HAProxy will be reloaded\n".to_owned())
+        }
+        PRIORITY_PATH => {
+            return match status.verdicts.borrow().has_priority {
+                true => (StatusCode::OK, "full\n".to_owned()),
+                false => (StatusCode::SERVICE_UNAVAILABLE, "lowest\n".to_owned()),
+            };
         }
         _ => return (StatusCode::NOT_FOUND, "see /haproxy?stats\n".to_owned()),
     };

@@ -56,6 +56,9 @@ pub struct Routes {
     /// The IP address or host name at which clients reach the balancer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
+    /// Whether the balancer routes by a table that it knows to be out of date.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_stale: bool,
 }
 
 /// How much of the table a balancer has put into effect.

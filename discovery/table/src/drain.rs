@@ -50,7 +50,7 @@ impl Balancers {
             let new = &balancer.routes;
             changed.extend(old.services.symmetric_difference(&new.services).cloned());
             changed.extend(old.errors.keys().chain(new.errors.keys()).cloned());
-            if old.address != new.address {
+            if (&old.address, old.is_stale) != (&new.address, new.is_stale) {
                 changed.extend(old.services.intersection(&new.services).cloned());
             }
         }
@@ -69,6 +69,8 @@ impl Balancers {
         let addresses = serving.clone().flat_map(|(_, it)| &it.routes.address);
         let addresses: BTreeSet<&String> = addresses.collect();
         service.balancer_addresses = addresses.into_iter().cloned().collect();
+        let stale = serving.clone().filter(|(_, it)| it.routes.is_stale);
+        service.stale_balancers = stale.map(|((_, name), _)| name.clone()).collect();
         service.balancers = serving.map(|((_, name), _)| name.clone()).collect();
         let errors = self
             .0

@@ -6,6 +6,7 @@
 //! can wait for them before it stops a task.
 
 pub mod balancer;
+pub mod consumers;
 mod drain;
 pub mod host_monitor;
 mod marathon_records;

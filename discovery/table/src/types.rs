@@ -54,6 +54,9 @@ pub struct Service {
     /// The names of the live load balancers that route to the service.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub balancers: Vec<String>,
+    /// The names of those among them whose table is stale.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub stale_balancers: Vec<String>,
     /// Where clients reach those balancers. A shared virtual IP is listed once.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub balancer_addresses: Vec<String>,
@@ -307,6 +310,12 @@ impl std::fmt::Display for Address {
 pub struct Masters {
     /// Identifies the cluster.
     pub cluster_id: String,
+    /// Changes when the cluster is restored from a backup or recovered. Earlier releases send none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub incarnation: Option<u64>,
+    /// The IDs of the earlier tables that an operator has given up for this one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub replaces: Vec<String>,
     /// The master that built the table.
     pub leader: Address,
     /// All masters, including the leader.

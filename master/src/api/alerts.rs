@@ -41,6 +41,7 @@ pub(super) fn collect_alerts(app: &AppContext, approver: &Approver) -> Vec<Alert
             format!("--acls: {warning}"),
         ));
     }
+    alerts.extend(super::discovery_alerts::collect(app));
     alerts.extend(paused_removal_alert(app));
     alerts.extend(flapping_agent_alerts(app));
     alerts

@@ -102,6 +102,8 @@ fn masters(app: &AppContext, view: &View) -> Masters {
     let leader = leadership.leader.as_deref().and_then(Address::parse);
     Masters {
         cluster_id: view.state().cluster().cluster_id.clone(),
+        incarnation: (app.peers.local_member.get()).map(|it| it.identity.incarnation),
+        replaces: tepui_endpoints::consumers::replaced_tables(view.state()),
         leader: leader.unwrap_or_default(),
         members: leadership
             .masters

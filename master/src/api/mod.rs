@@ -11,6 +11,7 @@ mod audit_names;
 mod autoscaler;
 pub(crate) mod context;
 mod dcos;
+mod discovery_alerts;
 mod drain;
 pub(crate) mod endpoint_hub;
 mod endpoints;

@@ -1,6 +1,9 @@
 //! Client-side TLS configuration.
 
-use crate::{Result, authorities, certificates, key, key_pair_error, provider};
+use crate::{
+    Result, provider,
+    reloading::{CaFile, KeyPairFiles, Reloading},
+};
 use rustls::ClientConfig;
 use std::path::{Path, PathBuf};
 
@@ -39,19 +42,23 @@ impl Client {
         self
     }
 
-    /// Builds a rustls config that offers the ALPN `protocols`.
+    /// Builds a rustls config that offers the ALPN `protocols`. The config reads the files again for
+    /// each full handshake, and keeps their last valid contents while they are invalid.
     ///
     /// # Errors
     /// Fails if a file is unreadable or invalid.
     pub fn settings(&self, protocols: &[&str]) -> Result<ClientConfig> {
         let builder = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()?
-            .with_root_certificates(authorities(&self.ca_file)?);
+            // The verifier is rustls' own, built from the current file.
+            .dangerous()
+            .with_custom_certificate_verifier(Reloading::new(CaFile(self.ca_file.clone()))?);
         let mut config = match &self.identity {
             None => builder.with_no_client_auth(),
-            Some((cert_file, key_file)) => builder
-                .with_client_auth_cert(certificates(cert_file)?, key(key_file)?)
-                .map_err(key_pair_error)?,
+            Some((cert_file, key_file)) => {
+                let files = KeyPairFiles(cert_file.clone(), key_file.clone());
+                builder.with_client_cert_resolver(Reloading::new(files)?)
+            }
         };
         config.alpn_protocols = protocols.iter().map(|it| it.as_bytes().to_vec()).collect();
         Ok(config)

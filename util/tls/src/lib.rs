@@ -13,6 +13,7 @@ mod deprecated;
 #[cfg(feature = "grpc")]
 pub mod grpc;
 mod pem_file;
+mod reloading;
 mod server;
 #[cfg(feature = "grpc")]
 pub mod stream;
@@ -102,14 +103,23 @@ pub fn install_crypto() {
 /// Returns whether a connection failed because the server responded with something other than TLS.
 pub fn is_clear_text(error: &(dyn std::error::Error + 'static)) -> bool {
     use rustls::{Error::InvalidMessage, InvalidMessage::InvalidContentType};
-    if let Some(InvalidMessage(InvalidContentType)) = error.downcast_ref() {
-        return true;
+    matches!(tls_cause(error), Some(InvalidMessage(InvalidContentType)))
+}
+
+/// Returns whether a connection failed in TLS, as when either side rejects the other's certificate.
+pub fn is_tls_failure(error: &(dyn std::error::Error + 'static)) -> bool {
+    tls_cause(error).is_some()
+}
+
+fn tls_cause<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a rustls::Error> {
+    if let Some(cause) = error.downcast_ref() {
+        return Some(cause);
     }
     // `io::Error::source` skips the wrapped error, so unwrap it explicitly.
     let inner = error.downcast_ref::<std::io::Error>();
     match inner.and_then(std::io::Error::get_ref) {
-        Some(inner) => is_clear_text(inner),
-        None => error.source().is_some_and(is_clear_text),
+        Some(inner) => tls_cause(inner),
+        None => tls_cause(error.source()?),
     }
 }
 

@@ -33,6 +33,7 @@ impl DnsServer {
             format!("--port={}", address.port()),
             format!("--http_port={}", http_address.port()),
             "--resolvers=none".to_owned(),
+            format!("--work_dir={}", dir.join("dns").display()),
         ];
         let flags = tepui_flags("dns", masters, &flags);
         let process = start_program(&binary_path("tepui")?, dir, address, &flags).await?;
@@ -155,7 +156,11 @@ impl Consul {
         masters: &Context,
     ) -> Result<ServerProcess> {
         let address = self.process.address;
-        let flags = tepui_flags("consul", masters, &[format!("--consul=http://{address}")]);
+        let flags = [
+            format!("--consul=http://{address}"),
+            format!("--work_dir={}", dir.join("bridge").display()),
+        ];
+        let flags = tepui_flags("consul", masters, &flags);
         // The bridge has no port of its own to wait for.
         start_program(&binary_path("tepui")?, dir, address, &flags).await
     }

@@ -104,7 +104,7 @@ impl Discovery {
         };
         if !options.no_dns {
             let started = discovery
-                .start_dns(options, context, task_dns, &mut ports)
+                .start_dns(options, context, dir, task_dns, &mut ports)
                 .await;
             discovery.add_line("dns", started);
         }
@@ -124,6 +124,7 @@ impl Discovery {
         &mut self,
         options: &DiscoveryOptions,
         context: &Context,
+        dir: &Path,
         task_dns: Option<SocketAddr>,
         ports: &mut FreePorts,
     ) -> Result<String> {
@@ -138,6 +139,7 @@ impl Discovery {
             port: Some(address.port()),
             http_port: Some(api.port()),
             resolvers: (resolvers != "host").then(|| resolvers.to_owned()),
+            work_dir: Some(dir.join("dns")),
             ..tepui_dns::Options::default()
         };
         let cluster = context.cluster()?;

@@ -178,7 +178,11 @@ pub(super) async fn show(context: &Context, client: &MarathonClient, app: Servic
     let labels = labels.map(|(name, value)| format!("{name}={value}"));
     let service_ports = definition.service_ports().filter(|_| !app.is_pod());
     let wants_balancers = definition.labels.contains_key("HAPROXY_GROUP");
-    let balancers = match routing.as_ref().map(|routing| &routing.balancers[..]) {
+    let balancers = routing.as_ref().map(|it| {
+        let stale = it.stale_balancers.iter().map(|it| format!("{it} (stale)"));
+        Vec::from_iter(it.balancers.iter().cloned().chain(stale))
+    });
+    let balancers = match balancers.as_deref() {
         Some([]) if wants_balancers => "none routes to it".to_owned(),
         names => names.unwrap_or_default().join(" "),
     };

@@ -15,7 +15,10 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) struct Routing {
     #[serde(skip_serializing)]
     name: String,
+    /// Only those whose table is current.
     pub(super) balancers: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) stale_balancers: Vec<String>,
     #[serde(skip_serializing)]
     pub(crate) balancer_addresses: Vec<String>,
     pub(super) route_errors: Vec<String>,
@@ -30,8 +33,12 @@ pub(crate) async fn fetch(client: &MarathonClient, id: Option<&str>) -> BTreeMap
         return BTreeMap::new();
     };
     let services = Vec::<Routing>::deserialize(&table["services"]).unwrap_or_default();
-    let services = services.into_iter();
-    services.map(|it| (it.name.clone(), it)).collect()
+    let services = services.into_iter().map(|mut it| {
+        it.balancers
+            .retain(|name| !it.stale_balancers.contains(name));
+        (it.name.clone(), it)
+    });
+    services.collect()
 }
 
 impl Routing {
@@ -46,6 +53,13 @@ impl Routing {
         if !self.balancers.is_empty() {
             let balancers = output::sanitize(&self.balancers.join(", "));
             eprintln!("{}: balanced by {balancers}", self.name);
+        }
+        if !self.stale_balancers.is_empty() {
+            let balancers = output::sanitize(&self.stale_balancers.join(", "));
+            eprintln!(
+                "{}: warning: stale endpoint table at {balancers}",
+                self.name
+            );
         }
         print_errors(&self.name, &self.route_errors);
     }

@@ -144,6 +144,7 @@ fn cluster(tasks: u16) -> Table {
         cluster_id: "c".into(),
         leader: members[1].clone(),
         members: members.into(),
+        ..Masters::default()
     });
     for host in ["10.0.0.1", "10.0.0.2"] {
         let agent = Agent {

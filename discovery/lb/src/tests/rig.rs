@@ -126,8 +126,9 @@ impl Rig {
         let (stop, stopped) = oneshot::channel();
         let shutdown = async { _ = stopped.await };
         let mut task = tokio::spawn(crate::balance(
-            options.clone(),
-            receiver,
+            crate::loader::Loader::new(options.clone()).await.unwrap(),
+            receiver.into(),
+            watch::channel(None).1,
             reporter,
             shutdown,
         ));

@@ -41,7 +41,7 @@ impl<S: SendScheduler> GatewayClient<S> {
     async fn reconnect_forever(&self) {
         let mut subscriptions = self.handle.watch_framework_id();
         let mut delay = MIN_RETRY_DELAY;
-        let mut has_warned = false;
+        let mut warned = None;
         loop {
             let location = self.handle.leader_location();
             let framework = subscriptions.borrow_and_update().clone();
@@ -69,19 +69,27 @@ impl<S: SendScheduler> GatewayClient<S> {
                         handle_request(router.clone(), authority.clone(), request).boxed()
                     };
                     tunnel::serve(Box::new(connection), Box::new(handler), changed).await;
-                    (delay, has_warned) = (MIN_RETRY_DELAY, false);
+                    (delay, warned) = (MIN_RETRY_DELAY, None);
                     tokio::time::sleep(delay).await;
                 }
                 Err(error) => {
                     // Other errors are left to the session to report, and a master of an earlier
                     // release responds with 404.
-                    let is_refused = matches!(&error, Error::Refused { status, .. }
-                        if *status == StatusCode::FORBIDDEN);
-                    match is_refused && !has_warned {
-                        true => tracing::warn!(%error, "the gateway refused this scheduler"),
-                        false => tracing::debug!(%error, "cannot connect to the gateway"),
+                    let warning = match &error {
+                        Error::Refused { status, .. } if *status == StatusCode::FORBIDDEN => {
+                            Some("the gateway refused this scheduler")
+                        }
+                        error if tepui_tls::is_tls_failure(error) => Some(
+                            "TLS to the gateway failed; check --tls_ca_file and the certificates",
+                        ),
+                        _ => None,
+                    };
+                    let error = format!("{:#}", anyhow::Error::new(error));
+                    match warning.filter(|it| warned != Some(*it)) {
+                        Some(warning) => tracing::warn!(error, "{warning}"),
+                        None => tracing::debug!(error, "cannot connect to the gateway"),
                     }
-                    has_warned |= is_refused;
+                    warned = warning.or(warned);
                     delay = tokio::select! {
                         () = tokio::time::sleep(delay) => (delay * 2).min(MAX_RETRY_DELAY),
                         () = changed => MIN_RETRY_DELAY,

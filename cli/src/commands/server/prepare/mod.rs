@@ -71,12 +71,14 @@ fn layout(server: &str) -> Layout {
                 "certificate-copies",
                 "master.sock",
                 "owners.json",
+                "peers.json",
                 "self-signed.pem",
                 "status.sock",
+                "table.json*",
                 "vrrp.pid",
             ],
         ),
-        _ => ("tepui_", &[], &[]),
+        _ => ("tepui_", &[], &["table.json*"]),
     };
     Layout {
         env_prefix,

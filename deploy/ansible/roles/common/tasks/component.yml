@@ -33,7 +33,7 @@
 # A directory that exists keeps its owner, because others may use it. The packaged units create their default directories.
 - name: Create the data directories of {{ component_unit }}
   ansible.builtin.command:
-    argv: [install, -d, -o, "{{ component_owner }}", -m, "{{ '750' if item == component_flags.work_dir and component == 'master' else '755' }}", "{{ item }}"]
+    argv: [install, -d, -o, "{{ component_owner }}", -m, "{{ '750' if component == 'master' and item == component_flags.work_dir else '755' }}", "{{ item }}"]
     creates: "{{ item }}"
   loop: "{{ component_directories | default([]) }}"
   when: tepui_in_container | bool or item != '/var/lib/tepui/' ~ component

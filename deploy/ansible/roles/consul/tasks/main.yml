@@ -100,5 +100,6 @@
     component: consul
     component_required: {tepui_consul_secret: "{{ tepui_consul_secret }}"}
     component_files: {credential.json: "{{ {'principal': 'consul', 'secret': tepui_consul_secret | string} | to_json }}"}
+    component_directories: [/var/lib/tepui/consul]
     # The agents' API is on loopback, so no bridge reaches them. kv is off because it would publish each app's environment.
     component_flags: "{{ {'catalog_only': true, 'formats': 'mesos,marathon', 'name_separator': '-'} | combine(consul_bridge_flags) }}"

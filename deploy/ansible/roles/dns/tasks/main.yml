@@ -7,6 +7,7 @@
     component: dns
     component_required: {tepui_dns_secret: "{{ tepui_dns_secret }}"}
     component_files: {credential.json: "{{ {'principal': 'dns', 'secret': tepui_dns_secret | string} | to_json }}"}
+    component_directories: [/var/lib/tepui/dns]
     component_url: http://{{ tepui_address }}:{{ dns_http_port }}/health
     component_flags: "{{ server_flags | combine(dns_flags) }}"
     server_flags:

@@ -25,6 +25,7 @@
     component_files:
       credential.json: "{{ {'principal': 'lb', 'secret': tepui_lb_secret | string} | to_json }}"
       haproxy.cfg: "{{ lookup('template', 'haproxy.cfg.j2') }}"
+    component_directories: [/var/lib/tepui/lb]
     component_url: http://127.0.0.1:{{ marathon_lb_ports }}/_haproxy_health_check
     component_flags: >-
       {{ balancer_flags | combine({'haproxy_consul': haproxy_consul_mode | default(none)}, load_balancer_flags) }}

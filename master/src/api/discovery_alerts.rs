@@ -1,0 +1,79 @@
+//! Alerts about load balancers, DNS servers and Consul bridges that do not serve the current
+//! endpoint table.
+
+use super::context::AppContext;
+use std::collections::BTreeMap;
+use tepui_endpoints::consumers;
+use tepui_master_query::listing::{Alert, AlertLevel};
+use tepui_service::observability::system;
+
+/// Limits on what an alert quotes, since clients choose these texts.
+const MAX_NAMES: usize = 3;
+const MAX_NAME_CHARS: usize = 80;
+const MAX_KEPT_ALERTS: usize = 8;
+
+pub(super) fn collect(app: &AppContext) -> Vec<Alert> {
+    let Some(replica) = app.replica.get() else {
+        return Vec::new();
+    };
+    let state = replica.committed_state();
+    // Float-to-integer casts saturate.
+    let lagging = consumers::lagging_balancers(&state, system::now() as u64);
+    let mut alerts = Vec::new();
+    for (names, problem) in [
+        (lagging.lost, "lost contact with the masters"),
+        (lagging.stale, "a stale endpoint table"),
+    ] {
+        let subject = match names.len() {
+            0 => continue,
+            1 => format!("load balancer {} has", join(&names)),
+            _ => format!("load balancers {} have", join(&names)),
+        };
+        let message = format!("{subject} {problem}, and may route to tasks that have ended");
+        alerts.push(alert(AlertLevel::Error, message, names.len()));
+    }
+    let mut by_table = BTreeMap::<_, Vec<_>>::new();
+    for (name, kept) in consumers::kept_tables(&state) {
+        let names = by_table.entry((kept.is_restore, shorten(&kept.id)));
+        names.or_default().push(name);
+    }
+    for ((is_restore, id), names) in by_table.into_iter().take(MAX_KEPT_ALERTS) {
+        let (level, what) = match is_restore {
+            true => (AlertLevel::Warning, "endpoints from before the restore are"),
+            false => (
+                AlertLevel::Error,
+                "the endpoint table of another cluster is",
+            ),
+        };
+        let message = format!(
+            "{what} still served by {}; to serve only this cluster's endpoints, run `tepui \
+             discovery accept --replace {id}`",
+            join(&names)
+        );
+        alerts.push(alert(level, message, names.len()));
+    }
+    alerts
+}
+
+fn shorten(text: &str) -> String {
+    text.chars().take(MAX_NAME_CHARS).collect()
+}
+
+fn join(names: &[&str]) -> String {
+    let shown: Vec<String> = names.iter().take(MAX_NAMES).map(|it| shorten(it)).collect();
+    match names.len() - shown.len() {
+        0 => shown.join(", "),
+        more => format!("{} and {more} more", shown.join(", ")),
+    }
+}
+
+fn alert(level: AlertLevel, message: String, count: usize) -> Alert {
+    Alert {
+        level,
+        list: "masters",
+        message,
+        filter: String::new(),
+        count,
+        since: None,
+    }
+}
