@@ -286,6 +286,8 @@ fn a_restore_keeps_the_endpoints_that_are_newer_than_the_backup() -> Result<()> 
     let dir = site.cluster.dir().join("master-0");
     let dir = dir.to_str().context("path")?;
     run_master_command(&masters, &["restore", "--input", backup, "--work-dir", dir])?;
+    let without_peers = |flags: &mut Vec<String>| flags.retain(|it| !it.starts_with("--peers"));
+    site.cluster.update_flags(0, without_peers);
     site.cluster.start_master(0)?;
     balancer.wait_for_status("the restore", |it| it["kept"]["is_restore"] == true)?;
     site.wait_for_alert("endpoints from before the restore", true)?;
