@@ -8,6 +8,7 @@ use tepui_tests::virtual_ip::BalancerPair;
 fn the_virtual_ip_follows_the_living_balancer_and_is_never_left_behind() -> Result<()> {
     let mut pair = BalancerPair::start()?;
     println!("takeover after {:?}", pair.measure_takeover()?);
+    println!("from a stale one {:?}", pair.measure_stale_takeover()?);
 
     // Stopped first, so that no process of keepalived can release the address itself.
     let killed = pair.keepalived_pids(0)?;

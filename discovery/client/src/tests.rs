@@ -153,7 +153,7 @@ fn each_service_keeps_its_endpoints_until_the_restored_cluster_has_caught_up() {
     }
     // A restart forgets nothing.
     let mut guard = Guard::new(guard.table().cloned());
-    let adopted = table("a", 2, &[("web", 2, "ready"), same]);
+    let adopted = table("a", 2, &[("web", 2, "ready"), same, ("new", 4, "ready")]);
     guard.receive(START, adopted.clone());
     assert_eq!(ports(&guard, "later"), [3]);
     let kept = guard.status(START).kept.unwrap();

@@ -9,8 +9,9 @@ mod tables;
 use clap::Parser;
 use consul::{Consul, ROOT_TOKEN, new_address, until};
 use serde_json::json;
-use std::{fs, net::TcpListener};
+use std::{fs, net::TcpListener, sync::Arc};
 use tables::{app, table, task};
+use tepui_discovery::{Feed, Status};
 use tepui_endpoints::{EndpointState, Table, Task};
 use tokio::{sync::watch, task::JoinSet};
 
@@ -279,4 +280,35 @@ async fn works_with_an_acl_token_and_mutual_tls() {
         consul.get("kv/?keys").await.get(0).cloned().into()
     })
     .await;
+}
+
+#[tokio::test]
+async fn takes_over_the_entries_of_a_cluster_that_was_replaced() {
+    let (address, host) = (new_address(), new_address());
+    let consul = Consul::start("server", &address, json!({})).await;
+    let with_task = |cluster: &str, port| {
+        let (mut table, web) = (table(), app("/web", json!({})));
+        Arc::make_mut(&mut table.masters).cluster_id = cluster.to_owned();
+        table.put_task(task(&web, cluster, &host, port));
+        table.put_service(web);
+        Some(table)
+    };
+    let (table, tables) = watch::channel(with_task("old", 1));
+    let (statuses, status) = watch::channel(Status::default());
+    let flags = Flags::parse_from(["consul", "--consul", &format!("{address}:8500")]);
+    let bridge = tepui_consul::serve(
+        flags.options,
+        Feed { tables, status },
+        std::future::pending(),
+    );
+    let mut running = JoinSet::new();
+    running.spawn(bridge);
+    let keys = async || consul.get("kv/marathon/web/?keys").await;
+    until(json!([1]), async || consul.srv_ports("web")).await;
+    until(json!(["marathon/web/tasks/old"]), keys).await;
+
+    statuses.send_modify(|it| it.replaced_cluster_id = Some("old".to_owned()));
+    table.send_replace(with_task("new", 2));
+    until(json!([2]), async || consul.srv_ports("web")).await;
+    until(json!(["marathon/web/tasks/new"]), keys).await;
 }

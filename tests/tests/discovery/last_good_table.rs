@@ -324,10 +324,12 @@ fn a_stale_balancer_steps_back_only_for_a_current_one() -> Result<()> {
     cut.wait_for("its peer", || {
         Ok(site.work_dir(3).join("peers.json").exists().then_some(()))
     })?;
+    cut.wait_for_code(HEALTH, 200)?;
     // Its reports still get through, since they also use the addresses in the table.
     drop(link);
+    cut.wait_for_code("/tepui/status", 503)?;
     cut.wait_for_code(HEALTH, 503)?;
-    assert_eq!(cut.get("/tepui/priority")?.status, 503);
+    cut.wait_for_code("/tepui/priority", 503)?;
     assert_eq!(current.get(HEALTH)?.status, 200);
     site.wait_for_alert("load balancer lb3 has a stale", true)?;
     let output = site.run(&["service", "scale", "web", "2", "--wait"])?;

@@ -139,6 +139,21 @@ impl BalancerPair {
         Ok(takeover)
     }
 
+    /// Cuts balancer 0 off from the master only, and returns the time until balancer 1 has the
+    /// virtual IP. Then reconnects it, and waits until it has the address back.
+    ///
+    /// # Errors
+    /// If the address does not move there and back.
+    pub fn measure_stale_takeover(&self) -> Result<Duration> {
+        let started = Instant::now();
+        self.ip(BALANCERS[0], &format!("route add blackhole {MASTER}"))?;
+        self.wait_for_holder(1)?;
+        let takeover = started.elapsed();
+        self.ip(BALANCERS[0], &format!("route del blackhole {MASTER}"))?;
+        self.wait_for_holder(0)?;
+        Ok(takeover)
+    }
+
     /// Returns whether a balancer's interface has the virtual IP.
     ///
     /// # Errors
