@@ -43,6 +43,7 @@ pub(super) fn collect_alerts(app: &AppContext, approver: &Approver) -> Vec<Alert
         ));
     }
     alerts.extend(partition_alert(app));
+    alerts.extend(super::discovery_alerts::collect(app));
     alerts.extend(paused_removal_alert(app));
     alerts.extend(flapping_agent_alerts(app));
     alerts
