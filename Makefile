@@ -11,7 +11,7 @@ endif
 
 # The binaries that ship. `tepui` contains every server.
 SHIPPED := -p tepui-cli -p tepui-shim --bin tepui --bin tepui-shim
-# Benchmarks and fault injection start the stand-alone binaries.
+# Benchmarks start the stand-alone binaries.
 PRODUCT := --bin tepui --bin tepui-master --bin tepui-agent --bin tepui-shim --bin tepui-marathon --bin tepui-chronos
 
 ##@ Start
@@ -91,10 +91,10 @@ test-jvm: setup ## Test JVM frameworks, including Spark, on real clusters
 	@scripts/jvm.sh --test
 
 ##@ Slow suites
-.PHONY: release-check test-upgrade test-discovery test-dcos test-v0 test-elasticity torture sim exact fuzz
+.PHONY: release-check test-upgrade test-discovery test-dcos test-v0 test-elasticity test-chaos torture sim exact fuzz
 
 SUITES ?= test-packages test-images test-deploy test-ansible test-salt test-templates test-zabbix test-cgroup2 \
-	test-upgrade test-discovery test-dcos test-v0 test-elasticity torture sim exact fuzz
+	test-upgrade test-discovery test-dcos test-v0 test-elasticity test-chaos sim exact fuzz
 
 release-check: ## Run all slow suites (or SUITES) against one make dist; run it again to resume; requires root
 	@PROFILE=$(PROFILE) scripts/release-check.sh $(SUITES)
@@ -120,14 +120,12 @@ test-v0: ## Test the v0 protocol with mesos-go and pesos, through a leader kill 
 test-elasticity: ## Test the autoscaler with Slurm, Grid Engine, HAProxy and the example providers; requires root
 	@tests/elasticity/run.sh $(STAGES)
 
-torture: setup ## Inject faults into masters and agents under load (kills, pauses, partitions, full disks); takes minutes
-ifdef TEPUI_BIN
-	@scripts/build-dev.sh
-	target/debug/torture
-else
-	$(CARGO) build --release $(PRODUCT) --bin torture
-	target/release/torture
-endif
+# SCENARIOS="calm agent-*" selects scenarios, and JOBS how many run at once. For more options, run: tests/chaos/run.sh --help
+test-chaos: ## Inject faults into whole clusters under load, and check that services stay up; requires root
+	@set -f; tests/chaos/run.sh $(if $(JOBS),--jobs $(JOBS)) $(SCENARIOS)
+
+torture: ## Run only the last stage of test-chaos: random faults of masters and agents; requires root
+	@tests/chaos/run.sh torture
 
 # Set MINUTES or SEEDS=first..last. For more options, run: target/release/tepui-sim help
 MINUTES ?= 3

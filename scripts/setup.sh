@@ -1,6 +1,6 @@
 #!/bin/sh
 # Makes this machine ready, before anything compiles: `scripts/setup.sh build` (the default),
-# `run`, `test`, `discovery`, `web`, `coverage`, `fuzz` or `dist`. The compiler is asked what it can do, no folder is searched.
+# `run`, `test`, `discovery`, `chaos`, `web`, `coverage`, `fuzz` or `dist`. The compiler is asked what it can do, no folder is searched.
 # What is missing is installed by apt where there is one; otherwise one sentence says what and the
 # command for it.
 set -eu
@@ -28,8 +28,9 @@ found=$("${RUSTC:-rustc}" --version 2>/dev/null | cut -d ' ' -f 2) || true
 case ${1:-build} in
 run) folder=quick megabytes=1000 ;;
 test | discovery | web) folder=debug megabytes=8000 ;;
+chaos) folder=debug megabytes=$([ -n "${TEPUI_BIN:-}" ] && echo 0 || echo 8000) ;;
 build | coverage | fuzz | dist) folder=. megabytes=0 ;;
-*) stop "unknown argument '$1'; expected build, run, test, discovery, web, coverage, fuzz or dist" ;;
+*) stop "unknown argument '$1'; expected build, run, test, discovery, chaos, web, coverage, fuzz or dist" ;;
 esac
 target=${CARGO_TARGET_DIR:-target}
 place=$target; [ -d "$place" ] || place=.
@@ -58,7 +59,7 @@ program() {
 }
 case ${1:-build} in
 # The image of the first containers is made of it.
-run | test | discovery) program busybox busybox-static busybox busybox busybox-static ;;
+run | test | discovery | chaos) program busybox busybox-static busybox busybox busybox-static ;;
 coverage) program "${LLVM_COV:-llvm-cov-19}" llvm-19 llvm llvm llvm19 ;;
 # The fuzzer itself is a C++ library.
 fuzz) program c++ g++ gcc-c++ gcc build-base ;;
@@ -70,7 +71,7 @@ dist)
     program mvn maven maven maven maven
     ;;
 esac
-if [ "${1:-build}" = test ] || [ "${1:-build}" = discovery ]; then
+if [ "${1:-build}" = test ] || [ "${1:-build}" = discovery ] || [ "${1:-build}" = chaos ]; then
     program ip iproute2 iproute iproute2 iproute2
     program iptables iptables iptables iptables iptables
     # For checks of servers with legacy TLS.
@@ -91,6 +92,15 @@ if [ "${1:-build}" = discovery ]; then
     program keepalived keepalived keepalived keepalived keepalived
     # The baseline of the DNS benchmark. This package has no service.
     program dnsmasq dnsmasq-base dnsmasq dnsmasq dnsmasq
+fi
+if [ "${1:-build}" = chaos ]; then
+    program python3 python3 python3 python python3
+    program nft nftables nftables nftables nftables
+    program nsenter util-linux util-linux util-linux util-linux
+    program keepalived keepalived keepalived keepalived keepalived
+    program dockerd docker.io moby-engine docker docker
+    # For the scenarios that set clocks.
+    program faketime faketime libfaketime libfaketime libfaketime
 fi
 
 install_missing() {

@@ -1,0 +1,1 @@
+"""Fault injection against a whole cluster of real processes. See README.md."""
