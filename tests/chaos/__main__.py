@@ -137,7 +137,9 @@ def main() -> int:
     if TORTURE in options.names:
         results[TORTURE] = runner.run(TORTURE)
     failed = [name for name, passed in results.items() if not passed]
-    print(f"{len(results) - len(failed)} of {len(results)} passed" + (f"; failed: {' '.join(failed)}" if failed else ""))
+    print(
+        f"{len(results) - len(failed)} of {len(results)} passed" + (f"; failed: {' '.join(failed)}" if failed else "")
+    )
     return int(bool(failed))
 
 

@@ -51,6 +51,7 @@ class Cluster:
         with self.daemons.lock:
             self.report.finished.set()
             self.daemons.kill(*self.daemons.names(), restart=False)
+            self.daemons.supervise()
         for host in self.network.hosts:
             self.hosts.reset(host)
 

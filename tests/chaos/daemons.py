@@ -7,7 +7,7 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from pathlib import Path
 
-from .hosts import Hosts
+from .hosts import Hosts, remove_faketime_files
 from .network import NODES, on
 from .report import Report
 from .system import now, read
@@ -99,6 +99,7 @@ class Daemons:
             for name, daemon in self._daemons.items():
                 if daemon.process and daemon.process.poll() is not None and not daemon.ended_at:
                     daemon.ended_at = now()
+                    remove_faketime_files(daemon.process.pid)
                     self.report.note(f"{name} ended with {daemon.process.returncode}")
                     # An ephemeral agent exits with 0 when it has left the cluster.
                     if name in NODES and daemon.process.returncode == 0:

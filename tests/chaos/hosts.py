@@ -15,6 +15,7 @@ from .report import Report
 from .system import now, read, run, send_signal, sleep, write
 
 CGROUPS = Path("/sys/fs/cgroup")
+SHARED_MEMORY = Path("/dev/shm")
 SMALL_DISK = "size=400m"
 
 
@@ -23,6 +24,12 @@ def faketime_library() -> Path:
         for library in Path("/usr").glob(f"{pattern}/libfaketimeMT.so.1"):
             return library
     raise RuntimeError("libfaketime is missing; run scripts/setup.sh chaos")
+
+
+def remove_faketime_files(pid: int) -> None:
+    """Removes what libfaketime leaves behind when its process is killed."""
+    for path in SHARED_MEMORY.glob(f"*faketime_*_{pid}"):
+        path.unlink(missing_ok=True)
 
 
 class Hosts:
@@ -89,8 +96,7 @@ class Hosts:
         for cgroup in self._cgroup_dirs(host):
             # An agent names its cgroup and its directory in memory alike.
             if cgroup.parent.name == self.cgroup(host):
-                for tmpfs in "/run", "/dev/shm":
-                    shutil.rmtree(f"{tmpfs}/tepui-{cgroup.name}", ignore_errors=True)
+                shutil.rmtree(SHARED_MEMORY / f"tepui-{cgroup.name}", ignore_errors=True)
             with contextlib.suppress(OSError):
                 cgroup.rmdir()
         (self.dir / f"{host}.boot").write_text(f"{uuid.uuid4()}\n")

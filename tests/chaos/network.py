@@ -35,13 +35,12 @@ def isolate_process() -> None:
     """Moves this process, which must have one thread, into new network and mount namespaces.
 
     No packet can leave them. The hosts' namespaces and mounts disappear with their last process, and the empty /run
-    hides this machine's Docker engine.
+    hides this machine's Docker engine. /dev/shm stays, because agents use only a tmpfs that they share with PID 1.
     """
     if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNS | CLONE_NEWNET):
         raise OSError(f"cannot create namespaces: {os.strerror(ctypes.get_errno())}")
     run("mount", "--make-rprivate", "/")
     run("mount", "-t", "tmpfs", "-o", "mode=755", "tmpfs", "/run")
-    run("mount", "-t", "tmpfs", "tmpfs", "/dev/shm")
 
 
 def on(host: str) -> list[str]:
@@ -67,7 +66,10 @@ class Network:
         for host in sorted(IP.keys() - {CLIENT}):
             run("ip", "netns", "add", host)
             self.hosts.append(host)
-            commands += [f"link add name v{host} type veth peer name eth0 netns {host}", f"link set v{host} master br0 up"]
+            commands += [
+                f"link add name v{host} type veth peer name eth0 netns {host}",
+                f"link set v{host} master br0 up",
+            ]
         run("ip", "-batch", "-", stdin="\n".join(commands) + "\n")
         for host in self.hosts:
             setup = f"link set lo up\naddr add {IP[host]}/24 dev eth0\nlink set eth0 up\n"

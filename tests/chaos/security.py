@@ -26,8 +26,16 @@ class Security:
         self.authorization = "Basic " + base64.b64encode(f"operator:{passwords['operator']}".encode()).decode()
         for authority, certificate in ("first-ca", "server"), ("raft-ca", "raft"):
             self.create_authority(authority)
-            self._openssl("req", "-new", *NEW_KEY, f"-subj=/CN={certificate}", "-keyout", f"{certificate}.key",
-                          "-out", f"{certificate}.csr")
+            self._openssl(
+                "req",
+                "-new",
+                *NEW_KEY,
+                f"-subj=/CN={certificate}",
+                "-keyout",
+                f"{certificate}.key",
+                "-out",
+                f"{certificate}.csr",
+            )
             self.issue(authority, certificate)
         self.trust("first-ca")
 
@@ -35,15 +43,40 @@ class Security:
         return run("openssl", *args, cwd=self.dir)
 
     def create_authority(self, name: str) -> None:
-        self._openssl("req", "-x509", *NEW_KEY, "-days", "3650", f"-subj=/CN={name}", "-addext", "keyUsage=critical,keyCertSign",
-                      "-keyout", f"{name}.key", "-out", f"{name}.pem")
+        self._openssl(
+            "req",
+            "-x509",
+            *NEW_KEY,
+            "-days",
+            "3650",
+            f"-subj=/CN={name}",
+            "-addext",
+            "keyUsage=critical,keyCertSign",
+            "-keyout",
+            f"{name}.key",
+            "-out",
+            f"{name}.pem",
+        )
 
     def issue(self, authority: str, certificate: str = "server") -> None:
         """Replaces a certificate, which all hosts share. Its key stays the same."""
         names = ",".join(f"IP:{address}" for address in IP.values())
         write(self.dir / "extensions", f"subjectAltName={names}\nauthorityKeyIdentifier=keyid\n")
-        pem = self._openssl("x509", "-req", "-in", f"{certificate}.csr", "-days", "825", "-extfile", "extensions",
-                            "-CA", f"{authority}.pem", "-CAkey", f"{authority}.key", "-CAcreateserial")
+        pem = self._openssl(
+            "x509",
+            "-req",
+            "-in",
+            f"{certificate}.csr",
+            "-days",
+            "825",
+            "-extfile",
+            "extensions",
+            "-CA",
+            f"{authority}.pem",
+            "-CAkey",
+            f"{authority}.key",
+            "-CAcreateserial",
+        )
         write(self.dir / f"{certificate}.pem", pem)
 
     def trust(self, *authorities: str) -> None:

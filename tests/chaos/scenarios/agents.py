@@ -73,7 +73,9 @@ def agent_dead_in_upgrade(c: Cluster) -> None:
     sleep(2)
     since = c.power_off("a1")
     # 30 s for the lost instances, and up to three more starts of 5 s with their health checks.
-    c.report.recovers(60, "the upgrade completes", lambda: c.client.is_deployed() and c.client.is_replicated("a1"), since)
+    c.report.recovers(
+        60, "the upgrade completes", lambda: c.client.is_deployed() and c.client.is_replicated("a1"), since
+    )
     c.traffic.check(since, targets=BALANCERS, allowed=1)
 
 

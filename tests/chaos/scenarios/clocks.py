@@ -12,7 +12,7 @@ DAY = 86400
 
 @scenario("Nothing but the elections.", Setup(clocks=[*MASTERS, "a3"]))
 def clock_master_agent(c: Cluster) -> None:
-    """The clocks of the leader and an agent jump a month ahead, then the leader's a day back, with elections between."""
+    """The leader's and an agent's clocks jump a month ahead, then the leader's a day back. Elections follow."""
     since, before = now(), c.client.tasks("db")
     for offset in 30 * DAY, -DAY, 0:
         c.hosts.set_clock(MASTERS, 0)

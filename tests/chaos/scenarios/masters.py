@@ -5,7 +5,7 @@ import random
 from ..cluster import Cluster
 from ..network import AGENTS, BALANCERS, NODES, SCHEDULERS
 from ..registry import scenario
-from ..system import now, sleep, sleep_until, wait
+from ..system import now, sleep, sleep_until
 
 
 @scenario("Writes pause. The upgrade completes.")
