@@ -3,7 +3,7 @@
 import signal
 
 from ..cluster import Cluster
-from ..network import AGENTS
+from ..network import AGENTS, BALANCERS
 from ..registry import scenario
 from ..stack import Setup
 from ..system import now, sleep
@@ -11,11 +11,12 @@ from ..system import now, sleep
 ENGINES = [f"dockerd-{host}" for host in AGENTS]
 
 
-@scenario("Containers keep running and serving.", Setup(docker=True))
+@scenario("Containers keep running. Mapped ports close for a moment as Docker restores its rules.", Setup(docker=True))
 def dockerd_restart(c: Cluster) -> None:
     """All Docker engines restart. Then they are killed together with the agents."""
-    since, before = now(), c.client.tasks()
+    before = c.client.tasks()
     for names, number in (ENGINES, signal.SIGTERM), (ENGINES + AGENTS, signal.SIGKILL):
+        since = now()
         c.daemons.kill(*names, number=number)
         c.report.recovers(
             45,
@@ -24,7 +25,9 @@ def dockerd_restart(c: Cluster) -> None:
         )
         sleep(15)
         c.check_still_running(before)
-    c.traffic.check(since)
+        # Up to two seconds. Tepui itself must not withdraw the instances, which DNS would show.
+        c.traffic.check(since, targets=BALANCERS, allowed=10)
+        c.traffic.check(since, targets=["dns"])
 
 
 @scenario("An alert. Its containers keep serving, and new ones go to other agents.", Setup(docker=True))
