@@ -52,7 +52,7 @@ def restore_under_schedulers(c: Cluster) -> None:
     lose_and_restore(c, MASTERS)
 
 
-@scenario("Balancers, DNS and Consul keep their tables, and tasks keep running.", Setup(consul=True), jobs="none")
+@scenario("An alert. Balancers, DNS and Consul keep their tables. Tasks keep running.", Setup(consul=True), jobs="none")
 def empty_master(c: Cluster) -> None:
     """All masters start with empty work directories and form a new cluster. After 30 s, they get their state back."""
     before = c.client.tasks()
@@ -64,7 +64,7 @@ def empty_master(c: Cluster) -> None:
     c.heal()
     c.client.leader()
     sleep(30)
-    c.client.cli("status")
+    c.check_alert("the kept tables", r"another cluster")
     c.traffic.check(since, "with the new cluster")
     c.check_still_running(before)
 

@@ -43,7 +43,7 @@ def tls_new_authority(c: Cluster) -> None:
     c.daemons.kill(*MASTERS)
     c.report.recovers(30, "the gateway reaches the schedulers", lambda: gateway_answers(c) and not c.divergence())
     c.check_still_running(before)
-    # A balancer or DNS server that is cut off would miss the new instances.
+    # A balancer that is cut off would miss the new instances.
     c.check_upgrade()
     sleep(5)
     c.traffic.check(since)
