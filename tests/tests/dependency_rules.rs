@@ -148,8 +148,6 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-marathon",
         &[
-            "tepui-discovery",
-            "tepui-endpoints",
             "tepui-framework-runtime",
             "tepui-marathon-machine",
             "tepui-operator-api",

@@ -85,11 +85,11 @@ pub(crate) fn router(config: ChronosConfig, context: ServerContext<ChronosSchedu
         handle: scheduler.clone(),
         api: state.cluster.clone(),
         framework_id: |view| view.framework_id,
-        command: |status| {
-            status.agents.map(|it| ChronosCommand::ReportAgentHealth {
+        commands: |status| {
+            Vec::from_iter(status.agents.map(|it| ChronosCommand::ReportAgentHealth {
                 timed_out: it.timed_out.into_iter().collect(),
                 is_partition_suspected: it.is_partition_suspected,
-            })
+            }))
         },
     };
     tokio::spawn(async move {

@@ -22,8 +22,8 @@ pub struct DrainStatusFollower<S: SendScheduler> {
     pub api: Api,
     /// Returns the scheduler's framework ID, once it has one.
     pub framework_id: fn(S::View) -> Option<String>,
-    /// Returns the command for a report, if the report concerns this scheduler.
-    pub command: fn(DrainStatus) -> Option<S::Command>,
+    /// Returns the commands for what concerns this scheduler in a report.
+    pub commands: fn(DrainStatus) -> Vec<S::Command>,
 }
 
 impl<S: SendScheduler> std::fmt::Debug for DrainStatusFollower<S> {
@@ -99,7 +99,7 @@ impl<S: SendScheduler> DrainStatusFollower<S> {
     }
 
     async fn report(&self, status: DrainStatus) {
-        if let Some(command) = (self.command)(status) {
+        for command in (self.commands)(status) {
             // This fails only if the term has ended, and the next one asks again.
             let _ = self.handle.execute(command).await;
         }

@@ -33,6 +33,7 @@ use tepui_framework_runtime::{
         response::{self, body_size, encode_response},
         web_ui::WebUi,
     },
+    drain_status::DrainStatusFollower,
     metrics::CONTENT_TYPE,
     process::{SchedulerProgram as _, ServerContext},
 };
@@ -121,13 +122,18 @@ pub(crate) fn router(config: &MarathonConfig, context: ServerContext<MarathonSch
         unplaceable: watch::Sender::default(),
         shutdown: context.stop,
     });
-    let follow = drain_status::follow(state.handle().clone(), state.operator_client.clone());
+    let drain_status = DrainStatusFollower {
+        handle: state.handle().clone(),
+        api: state.operator_client.clone(),
+        framework_id: |view| view.framework_id,
+        commands: drain_status::commands,
+    };
     let background = state.clone();
     let interval = flags.autoscale_interval.0.max(MIN_AUTOSCALE_INTERVAL);
     tokio::spawn(async move {
         let (handle, api) = (background.handle(), &background.operator_client);
         tokio::select! {
-            () = follow => {}
+            () = drain_status.run() => {}
             () = autoscale::follow(handle, api, interval) => {}
             () = unplaceable::follow(&background) => {}
             () = background.shutdown.stopped() => {}

@@ -24,7 +24,7 @@ impl Machine {
         if !framework.is_some_and(|it| reconciliation::is_service_scheduler(&it.wire)) {
             return;
         }
-        if !self.agents.is_connected(&task.agent_id) {
+        if !self.agents.is_connected(&task.agent_id) || self.silence.is_silent(&task.agent_id) {
             reconciliation::mark_unconfirmed(status);
         } else if !is_brief && let Some(description) = self.describe_instance(task) {
             description.attach_to(status);

@@ -101,6 +101,12 @@ pub(crate) fn resource_requirements(app: &App, settings: &Settings) -> ResourceR
             .or(default_roles)
             .unwrap_or_else(|| defaults.accepted_roles.clone()),
         may_waste_gpus: settings.unrestricted_gpus,
+        needs_engine: app.container.as_ref().is_some_and(Container::has_image)
+            || app
+                .pod
+                .iter()
+                .flat_map(|it| &it.containers)
+                .any(|it| it.image.is_some()),
         cpus,
         mem,
         disk,

@@ -246,7 +246,7 @@ impl OfferRemainder {
     pub fn reserved_for(&self, owner: &ReservationOwner) -> OfferRemainder {
         let mut part = self.clone();
         part.pools.retain(|it| it.owner.as_ref() == Some(owner));
-        (part.is_remote_region, part.is_draining) = (false, false);
+        (part.is_remote_region, part.is_draining, part.is_engine_down) = (false, false, false);
         part
     }
 
