@@ -18,7 +18,7 @@ use tepui_tests::{
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// A balancer or a DNS server.
+/// A balancer, a DNS server or a Consul bridge.
 struct Server {
     process: Process,
     command: Command,
@@ -141,6 +141,17 @@ impl Site {
         Ok(dns)
     }
 
+    /// Starts a Consul bridge that has no Consul, and waits until it has the table.
+    fn bridge(&self) -> Result<Server> {
+        let (mut command, status) = (tepui(), free_address()?);
+        command.args(["consul", "--master", &self.cluster.addresses()]);
+        command.arg(format!("--consul={}", free_address()?));
+        command.arg(format!("--status_address={status}"));
+        let bridge = self.spawn(command, status)?;
+        bridge.wait_for_code("/tepui/status", 200)?;
+        Ok(bridge)
+    }
+
     fn release_at(&self, balancer: &Server) -> Result<Value> {
         let address = (balancer.status.ip(), self.service_port).into();
         Ok(http::get(address, "/")?["release"].take())
@@ -186,7 +197,7 @@ fn resolves(dns: &Server) -> Result<bool> {
 #[test]
 fn an_empty_master_takes_no_route_away_until_it_is_accepted() -> Result<()> {
     let mut site = Site::start()?;
-    let mut servers = [site.balancer(2)?, site.dns()?];
+    let mut servers = [site.balancer(2)?, site.dns()?, site.bridge()?];
     site.replace_master_with_empty_one()?;
     let mut id = String::new();
     for is_restarted in [false, true] {
@@ -224,6 +235,22 @@ fn another_cluster_is_accepted_once_no_old_endpoint_answers() -> Result<()> {
     dns.wait_for_status("another cluster", |it| it["kept"].is_object())?;
     site.cluster.kill_host(0)?;
     dns.wait_for_code("/tepui/status", 200)
+}
+
+#[test]
+fn one_empty_master_does_not_hide_the_others() -> Result<()> {
+    let mut site = Site::start()?;
+    let mut empty = MultiMasterCluster::configure(1, &[])?;
+    let masters = format!("{},{}", empty.addresses(), site.cluster.addresses());
+    let dns = site.dns_at(&masters, (free_port()?, free_address()?))?;
+    dns.wait_for("the name", || Ok(resolves(&dns)?.then_some(())))?;
+    empty.start_master(0)?;
+    site.cluster.kill(0)?;
+    dns.wait_for_status("another cluster", |it| it["kept"].is_object())?;
+    site.cluster.start_master(0)?;
+    dns.wait_for_code("/tepui/status", 200)?;
+    assert!(resolves(&dns)?);
+    Ok(())
 }
 
 #[test]
