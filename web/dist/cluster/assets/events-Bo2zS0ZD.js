@@ -1,1 +1,0 @@
-import{N as e}from"./index-ifQXpFfA.js";import{Events as t}from"./events-B3p5a4-5.js";import{t as n}from"./preact-DvbPBA2G.js";function r(){return n(`div`,{class:`page full`,children:[n(e,{title:`Events`}),n(t,{})]})}export{r as default};
