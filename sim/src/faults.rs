@@ -401,7 +401,6 @@ impl World {
         for framework in &mut self.frameworks {
             if framework.style.kind.is_built_in() {
                 framework.crash(&mut self.core);
-                framework.store.tasks.clear();
                 framework.start_after(&mut self.core, duration);
             }
         }
