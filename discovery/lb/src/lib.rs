@@ -72,6 +72,9 @@ pub async fn run(
     let registrar = registration::Registrar::new(&name, &options, keeper.feed());
     let (reporter, mut writer) = report::channel();
     writer.address = Some(client_address(&options));
+    if options.keepalived.vip.is_some() {
+        writer.lease_ttl = tepui_endpoints::balancer::VIP_LEASE_TTL;
+    }
     let reporting = writer.run(name, cluster.state, keeper.feed(), &registrar);
     let balancing = balance(loader, keeper.feed(), registrar.peers(), reporter, shutdown);
     // The reporter is dropped, and so the lease revoked, only after HAProxy has stopped.

@@ -38,6 +38,8 @@ pub(crate) struct Writer {
     published: watch::Sender<Option<Arc<Routes>>>,
     /// Where clients reach the balancer. It is reported with the routes.
     pub address: Option<String>,
+    /// For how long deployments wait for the balancer once it is out of contact.
+    pub lease_ttl: Duration,
 }
 
 pub(crate) fn channel() -> (Reporter, Writer) {
@@ -47,6 +49,7 @@ pub(crate) fn channel() -> (Reporter, Writer) {
         report: reports,
         published: publish,
         address: None,
+        lease_ttl: LEASE_TTL,
     };
     (Reporter { report, published }, writer)
 }
@@ -168,7 +171,7 @@ impl Writer {
         session: &mut Option<(State, Lease)>,
     ) -> Result<Infallible> {
         let state = State::with(options)?;
-        let lease = state.lease(LEASE_TTL).await?;
+        let lease = state.lease(self.lease_ttl).await?;
         let (state, lease) = &*session.insert((state, lease));
         let mut published = self.published.subscribe();
         let registering = async {

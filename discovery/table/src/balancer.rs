@@ -17,6 +17,9 @@ pub const PREFIX: &str = "tepui/balancers/";
 
 /// The time to live of a balancer's lease: the longest that a dead balancer delays a deployment.
 pub const LEASE_TTL: Duration = Duration::from_secs(10);
+/// The same for a balancer with a virtual IP. If it is cut off from the masters, its tasks must not
+/// be stopped before the address has moved, which takes half of this time.
+pub const VIP_LEASE_TTL: Duration = Duration::from_secs(25);
 
 /// Returns the name of the variable that holds a balancer's [`Routes`] as JSON.
 pub fn routes_variable(balancer: &str) -> String {
