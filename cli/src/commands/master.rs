@@ -178,7 +178,7 @@ pub(crate) async fn run(context: &Context, options: MasterCommandOptions) -> Res
             let outcome =
                 run_offline(move || tepui_master::offline::restore(&input, &work_dir)).await?;
             let next_steps = "start the master with this --work_dir, then start the others with an empty \
-                 --work_dir and --join";
+                 --work_dir, and with --join unless they have --peers";
             print_offline_result(context, &outcome, next_steps)?;
         }
         MasterCommand::Recover {
@@ -193,7 +193,8 @@ pub(crate) async fn run(context: &Context, options: MasterCommandOptions) -> Res
                 );
             }
             let outcome = run_offline(move || tepui_master::offline::recover(&work_dir)).await?;
-            let next_steps = "start the master as before, then start the others with an empty --work_dir and --join";
+            let next_steps = "start the master as before, then start the others with an empty \
+                 --work_dir, and with --join unless they have --peers";
             print_offline_result(context, &outcome, next_steps)?;
         }
     }

@@ -91,7 +91,7 @@ pub(crate) fn validate_peer(peers: &PeerContext, header: &Ends) -> Result<NodeId
         return Err(Status::failed_precondition(format!(
             "master {} has cluster incarnation {}, but master {} has incarnation {}: the cluster \
              has been restored or recovered; move the older master's --work_dir away and start it \
-             with --join",
+             with its --peers, or else with --join",
             remote_info.raft_address,
             header.incarnation,
             local_info.raft_address,
@@ -111,7 +111,7 @@ pub(crate) fn validate_peer(peers: &PeerContext, header: &Ends) -> Result<NodeId
     if is_removed(&members, header.from) {
         let mut status = Status::permission_denied(format!(
             "master {} (member {}) was removed from the cluster; to rejoin, move its --work_dir \
-             away and start it with --join={}",
+             away and start it with its --peers, or else with --join={}",
             remote_info.raft_address, header.from, local_info.raft_address
         ));
         status.metadata_mut().insert(
@@ -246,7 +246,7 @@ impl Peer for PeerService {
                 return Err(Status::already_exists(format!(
                     "member {from} is already connected from {known_address} and now also \
                      connects from {}: two masters use the same store; stop one of them, move its \
-                     --work_dir away and start it with --join={}",
+                     --work_dir away and start it with its --peers, or else with --join={}",
                     member.raft_address,
                     peers.local_info().raft_address
                 )));
