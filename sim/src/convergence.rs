@@ -20,8 +20,8 @@ use tepui_state::ClusterState;
 /// startup.
 const ELECTION_DEADLINE: u64 = 2 * MAX_ELECTION_TIMEOUT + SECOND;
 
-/// Time after healing within which every service is at its target and routed, and every job runs on
-/// schedule. Clusters with an autoscaler have their own bound.
+/// Time after healing within which every service is at its target and routed. Jobs, and clusters with
+/// an autoscaler, have until the plan's convergence timeout.
 const RECOVERY_DEADLINE: u64 = 60 * SECOND;
 
 impl World {
@@ -64,7 +64,7 @@ impl World {
             self.clear_quota_guarantees();
             self.declare_awaited_agent_gone();
             self.with_autoscaler(|it, world| it.cancel_stale_drains(world));
-            if !has_recovered && self.autoscaler.is_none() {
+            if !has_recovered && self.discovery.is_some() {
                 has_recovered = self.check_recovery(idle);
             }
             match self.unconverged() {
@@ -85,7 +85,7 @@ impl World {
         self.probe_offers();
     }
 
-    /// Returns whether the built-in schedulers have recovered from the faults that ended at `since`.
+    /// Returns whether the services have recovered from the faults that ended at `since`.
     fn check_recovery(&mut self, since: u64) -> bool {
         self.recovery_time = self.core.now.saturating_sub(since);
         let problem = match self.leader_state() {

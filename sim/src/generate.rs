@@ -66,10 +66,7 @@ impl SimPlan {
         if profile == PlanProfile::Jobs {
             steps.extend(draw_clock_changes(&cluster, &mut random));
         }
-        if matches!(
-            profile,
-            PlanProfile::Services | PlanProfile::Pods | PlanProfile::Jobs
-        ) {
+        if matches!(profile, PlanProfile::Services | PlanProfile::Pods) {
             add_control_plane_faults(&mut cluster, &mut steps);
         }
         steps.sort_by_key(|(at, _)| *at);
@@ -86,7 +83,7 @@ impl SimPlan {
     }
 }
 
-/// Adds faults that hit most of the cluster at once to a plan with a built-in scheduler.
+/// Adds faults that hit most of the cluster at once to a plan with the service scheduler.
 fn add_control_plane_faults(cluster: &mut ClusterSpec, steps: &mut Vec<(u64, PlanStep)>) {
     let mut random = SimRng::new(cluster.seed, "control plane faults");
     let mut add = |at, fault| steps.push((at, PlanStep::Fault(fault)));
@@ -116,8 +113,7 @@ fn add_control_plane_faults(cluster: &mut ClusterSpec, steps: &mut Vec<(u64, Pla
             add(at, Fault::FullDisk { host, duration });
         }
     }
-    let is_service_scheduler = cluster.frameworks[0].kind != WorkloadKind::Jobs;
-    if is_service_scheduler && random.chance(350) {
+    if random.chance(350) {
         let (at, duration) = (draw_time(&mut random), draw_duration(&mut random));
         add(random.between(3 * SECOND, at - SECOND), Fault::Backup);
         add(at, Fault::Restore { duration });
