@@ -210,11 +210,10 @@ impl AvailabilityChecker {
     ) {
         match change {
             None => {}
-            Some(RequestedChange::ReportDrained { balanced, .. }) => {
-                if let Some(balanced) = balanced {
-                    self.balanced = balanced.iter().cloned().collect();
-                }
-            }
+            Some(RequestedChange::ReportDrained {
+                balanced: Some(balanced),
+                ..
+            }) => self.balanced = balanced.iter().cloned().collect(),
             Some(RequestedChange::Kill {
                 instances,
                 wipe: true,
