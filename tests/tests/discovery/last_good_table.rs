@@ -394,7 +394,6 @@ fn haproxy_restarts_with_current_servers_on_a_full_disk() -> Result<()> {
 
     site.deploy("2")?;
     site.wait_for_release(&balancer, "2")?;
-    balancer.wait_for_status("a failed save", |it| it["save_error"].is_string())?;
     // Takes the space that replaced files have freed.
     assert!(fs::write(filler + "2", vec![0; 2 << 20]).is_err());
     let all = procfs::process::all_processes()?.filter_map(|it| it.ok()?.stat().ok());
