@@ -2,7 +2,7 @@
 //! follows it, and the stream of drain statuses.
 //!
 //! Replaces `master/src/api/endpoint_hub.rs`, the reporter of `discovery/lb` and
-//! `frameworks/marathon/src/api/drain_status.rs`. Both streams are polled, and stand still during a
+//! `frameworks/runtime/src/drain_status.rs`. Both streams are polled, and stand still during a
 //! partition. The balancer's reports are real writes to the state service.
 
 use crate::{
