@@ -78,7 +78,8 @@ async fn labels_shape_requests() {
     add(&mut rig, "/cart", &one, &sticky);
     rig.send().await;
     assert_eq!(rig.report.borrow().routes.errors, Default::default());
-    has(&rig.status("/_haproxy_health_check").await, " 200 ");
+    let is_healthy = async || rig.status("/_haproxy_health_check").await.contains(" 200 ");
+    until("the health check", is_healthy).await;
 
     let response = rig.http("A.test:8080", "/apixv1").await;
     has(&response, "from=one");
