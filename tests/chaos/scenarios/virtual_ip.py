@@ -19,8 +19,11 @@ def vip_holder_dead(c: Cluster) -> None:
     """The balancer with the virtual IP loses power. After its return, so does the other one."""
 
     def power_off_holder() -> None:
-        since = c.power_off(holder(c))
-        c.report.recovers(10, "the other balancer serves", lambda: c.traffic.serves(VIP, since), since)
+        dead = holder(c)
+        since = c.power_off(dead)
+        c.report.recovers(10, "the address has moved", lambda: any(host != dead for host in c.network.virtual_ip_holders()), since)
+        # A request that is in flight holds the client up until its timeout.
+        c.report.within(20, "the other balancer serves", lambda: c.traffic.serves(VIP, since))
         sleep(5)
         c.heal()
         c.report.within(30, "both balancers are healthy", lambda: all(map(c.is_balancer_healthy, BALANCERS)))
