@@ -3,6 +3,7 @@
 //! | file | written by | contents |
 //! |---|---|---|
 //! | `launch.json` | containerizer, before anything else | the parts of the [`ContainerSpec`] that are needed after launch |
+//! | `launch.mirror` | containerizer | a copy, except for process tasks, whose files are normally in memory |
 //! | `control` | containerizer | commands for the shim; see its protocol |
 //! | `restrictions` | containerizer | a process task's capabilities and seccomp filter, for its sessions and checks |
 //! | `state`, `exit` | shim | process IDs and exit status |
@@ -18,7 +19,10 @@
 //! Files are written under a temporary name and then renamed, so a reader never sees a partial
 //! file. The exception is the first write of `launch.json`, when nothing is running yet.
 
-use crate::{error::ContainerizerError, spec::ContainerSpec};
+use crate::{
+    error::ContainerizerError,
+    spec::{ContainerSpec, ContainerizerKind},
+};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{
     fs, io,
@@ -136,11 +140,16 @@ impl ContainerDir {
     /// over anyway.
     pub fn create(&self, spec: &ContainerSpec) -> Result<(), ContainerizerError> {
         fs::create_dir_all(&self.path).map_err(ContainerizerError::file("create", &self.path))?;
-        let file = self.file("launch.json");
-        // No temporary file is needed: nothing is running yet, so a truncated record is equivalent
-        // to none.
-        let write = || fs::write(&file, serde_json::to_vec(&spec.without_launch_data())?);
-        write().map_err(ContainerizerError::file("write", &file))
+        let mirror = (spec.kind != ContainerizerKind::Process).then_some("launch.mirror");
+        let record = spec.without_launch_data();
+        for name in std::iter::once("launch.json").chain(mirror) {
+            let file = self.file(name);
+            // No temporary file is needed: nothing is running yet, so a truncated record is
+            // equivalent to none.
+            let write = || fs::write(&file, serde_json::to_vec(&record)?);
+            write().map_err(ContainerizerError::file("write", &file))?;
+        }
+        Ok(())
     }
 
     /// Removes launch-only data that agents of older releases stored.
@@ -155,8 +164,16 @@ impl ContainerDir {
         }
     }
 
+    /// Reads the launch record, or its mirror if it is damaged.
     pub fn read_spec(&self) -> io::Result<Option<ContainerSpec>> {
-        read_json(&self.file("launch.json"))
+        read_json(&self.file("launch.json")).or_else(|error| {
+            let Ok(Some(spec)) = read_json(&self.file("launch.mirror")) else {
+                return Err(error);
+            };
+            let dir = self.path.display();
+            tracing::warn!(%dir, %error, "the launch record is damaged; using its mirror; check the disk");
+            Ok(Some(spec))
+        })
     }
 
     pub fn read_progress(&self) -> ContainerProgress {

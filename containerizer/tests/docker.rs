@@ -217,6 +217,23 @@ const COUNTER: &str = "i=0; while [ ! -e $MESOS_SANDBOX/stop ]; do i=$((i+1)); e
                        [ $((i % 50)) = 0 ] && sleep 0.02; done; exit 42";
 
 #[tokio::test]
+async fn container_survives_a_damaged_launch_record() {
+    let mut env = TestEnv::new().await;
+    let spec = env.spec(ContainerizerKind::Docker, "damaged", "sleep 600");
+    let before = env.launch(&spec).await;
+    let dir = env.config.runtime_dir.join(&spec.container_id);
+    let record = dir.join("launch.json");
+    std::fs::write(&record, &read(&record)[..20]).expect("truncate");
+    env.restart().await;
+    let recovered = env.containerizer.recover(&[spec.container_id]).await;
+    let state = &recovered.expect("recover")[0].state;
+    assert!(
+        matches!(state, RecoveredState::Running(it) if it.pid == before.pid),
+        "{state:?}"
+    );
+}
+
+#[tokio::test]
 async fn containers_survive_agent_restart_without_lost_or_duplicate_output() {
     let mut env = TestEnv::new().await;
     let counter = env.spec(ContainerizerKind::Docker, "counter", COUNTER);
