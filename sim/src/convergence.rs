@@ -85,7 +85,7 @@ impl World {
         self.probe_offers();
     }
 
-    /// Returns whether the services have recovered from the faults that ended at `since`.
+    /// Returns whether the services or jobs have recovered from the faults that ended at `since`.
     fn check_recovery(&mut self, since: u64) -> bool {
         self.recovery_time = self.core.now.saturating_sub(since);
         let problem = match self.leader_state() {
@@ -93,7 +93,8 @@ impl World {
             None => Some("there is no leader".to_owned()),
         };
         let Some(problem) = problem else { return true };
-        if self.recovery_time > RECOVERY_DEADLINE {
+        let has_services = self.frameworks.iter().any(|it| it.style.has_balancer());
+        if has_services && self.recovery_time > RECOVERY_DEADLINE {
             let seconds = self.recovery_time / SECOND;
             let message = format!("{seconds} s after the end of all faults, {problem}");
             self.core.report_violation("availability", message);

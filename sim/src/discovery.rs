@@ -1,4 +1,4 @@
-//! Service discovery for the service scheduler: the leader's endpoint table, a load balancer that
+//! Service discovery for a built-in scheduler: the leader's endpoint table, a load balancer that
 //! follows it, and the stream of drain statuses.
 //!
 //! Replaces `master/src/api/endpoint_hub.rs`, the reporter of `discovery/lb` and
@@ -6,34 +6,33 @@
 //! partition. The balancer's reports are real writes to the state service.
 
 use crate::{
-    clock::{MILLI, SECOND},
+    clock::MILLI,
     core::{SimContext, SimEvent},
     network::{OpenRequest, SimHost},
-    offer_strategies::parse_agent_index,
     random::SimRng,
     trace::note,
-    workload::FrameworkSpec,
     world::World,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use tepui_endpoints::{
     DrainState, EndpointState, EndpointTracker, Masters, Table,
     balancer::{Ack, AgentHealth, DrainStatus, Routes, ack_variable, routes_variable},
 };
-use tepui_master_machine::input::{IdempotencyKey, StateRequest, VariableWrite};
-use tepui_model::{AgentId, agent::Host, log::AgentState};
+use tepui_master_machine::{
+    AgentHealthSummary,
+    input::{IdempotencyKey, StateRequest, VariableWrite},
+};
+use tepui_model::AgentId;
 use tepui_state::ClusterState;
 
 const POLL_INTERVAL: u64 = 100 * MILLI;
-/// The silence after which a host that does not answer probes is down.
-const HOST_DOWN_DELAY: u64 = 2 * SECOND;
 /// The balancer's name and principal.
 const BALANCER: &str = "balancer";
 
 /// The endpoint table of the leading master, and its clients.
 #[derive(Debug)]
 pub(crate) struct SimDiscovery {
-    /// The number of the service scheduler.
+    /// The number of the built-in scheduler.
     framework: usize,
     random: SimRng,
     /// The cluster's incarnation and the term in which `tracker` was created.
@@ -41,8 +40,6 @@ pub(crate) struct SimDiscovery {
     tracker: EndpointTracker,
     /// The hash of the state and the hosts that were down at the tracker's last update.
     tracked: Option<(u64, BTreeSet<AgentId>)>,
-    /// When each silent agent fell silent.
-    silent_since: BTreeMap<AgentId, u64>,
     stream: Option<DrainStream>,
     /// The rows that the balancer sends requests to, or has some in flight at.
     routed: BTreeSet<String>,
@@ -57,10 +54,10 @@ struct DrainStream {
 }
 
 impl SimDiscovery {
-    /// Starts service discovery if the cluster has a service scheduler with a balancer.
+    /// Starts service discovery if the cluster has a built-in scheduler and no autoscaler.
     pub(crate) fn start(core: &mut SimContext) -> Option<Box<SimDiscovery>> {
         let mut frameworks = core.shape.frameworks.iter();
-        let framework = frameworks.position(FrameworkSpec::has_balancer)?;
+        let framework = frameworks.position(|it| it.kind.is_built_in() && !it.is_elastic)?;
         core.schedule_after(POLL_INTERVAL, SimEvent::Discovery);
         Some(Box::new(SimDiscovery {
             framework,
@@ -68,7 +65,6 @@ impl SimDiscovery {
             term: (0, 0),
             tracker: EndpointTracker::new(0),
             tracked: None,
-            silent_since: BTreeMap::new(),
             stream: None,
             routed: BTreeSet::new(),
         }))
@@ -84,10 +80,15 @@ impl SimDiscovery {
         };
         let hash = state.hash();
         state.stop_tracking();
-        let agents = self.agent_health(&world.core, leader, &state);
-        let core = &mut world.core;
-        let down = agents.down.iter().map(|it| it.as_str().into()).collect();
-        let inputs = (hash, down);
+        let Some(process) = &world.masters[leader].process else {
+            return;
+        };
+        let Some(term) = &process.thread.leader_term else {
+            return;
+        };
+        let agents = agent_health(&term.machine().agent_health());
+        let inputs = (hash, process.monitor.not_serving());
+        let (core, master) = (&mut world.core, SimHost::Master(leader));
         if self.tracked.as_ref() != Some(&inputs) {
             let before = self.tracker.table().version;
             self.tracker.update(&state, &inputs.1, &Masters::default());
@@ -97,10 +98,13 @@ impl SimDiscovery {
                 core.check_availability(|it, truth| it.check_table(truth, table));
             }
         }
-        if is_connected(core, SimHost::Balancer, leader) && self.random.chance(500) {
+        if core.net.is_connected(SimHost::Balancer, master) && self.random.chance(500) {
             self.run_balancer(core, leader, &state);
         }
-        if is_connected(core, SimHost::Framework(self.framework), leader) {
+        if core
+            .net
+            .is_connected(SimHost::Framework(self.framework), master)
+        {
             self.report_to_scheduler(world, agents);
         }
     }
@@ -118,43 +122,6 @@ impl SimDiscovery {
             (self.term, self.tracked, self.stream) = (term, None, None);
         }
         Some((leader, master.process.as_ref()?.committed.state.clone()))
-    }
-
-    /// Stands in for the master's pings and probes. An agent is silent while it is disconnected or cut
-    /// off, and its host is down if it is cut off or runs no task.
-    fn agent_health(
-        &mut self,
-        core: &SimContext,
-        leader: usize,
-        state: &ClusterState,
-    ) -> AgentHealth {
-        let timing = core.shape.timing;
-        let ping_timeout = timing.ping_timeout * u64::from(timing.max_ping_timeouts);
-        let silent_before = std::mem::take(&mut self.silent_since);
-        let (mut health, mut missing, mut total) = (AgentHealth::default(), 0, 0);
-        for (id, record) in state.agents() {
-            let is_admitted = record.state() == AgentState::Admitted;
-            let is_unreachable = record.state() == AgentState::Unreachable;
-            let number = parse_agent_index(&Host::from_payload(&record.info_payload).hostname);
-            let is_cut_off = !is_connected(core, SimHost::Agent(number), leader);
-            let is_silent = is_admitted && (is_cut_off || record.disconnected_at_ns.is_some());
-            total += usize::from(is_admitted || is_unreachable);
-            missing += usize::from(is_silent || is_unreachable);
-            if !is_silent {
-                continue;
-            }
-            let since = silent_before.get(id).copied().unwrap_or(core.now);
-            self.silent_since.insert(id.clone(), since);
-            let is_empty = core.checkers.launches.running_on(number).next().is_none();
-            if core.now - since >= HOST_DOWN_DELAY && (is_cut_off || is_empty) {
-                health.down.push(id.as_str().to_owned());
-            }
-            if core.now - since >= ping_timeout {
-                health.timed_out.push(id.as_str().to_owned());
-            }
-        }
-        health.is_partition_suspected = missing >= 2 && missing * 100 >= total * 55;
-        health
     }
 
     /// Routes to the ready endpoints, and reports whatever the state service lacks. Requests in flight
@@ -241,7 +208,11 @@ fn is_app(table: &Table, service: &str) -> bool {
     table.services.get(service).is_some_and(|it| it.is_app)
 }
 
-fn is_connected(core: &SimContext, host: SimHost, master: usize) -> bool {
-    let master = SimHost::Master(master);
-    !core.net.is_partitioned(host, master) && !core.net.is_partitioned(master, host)
+fn agent_health(summary: &AgentHealthSummary) -> AgentHealth {
+    let ids = |ids: &[AgentId]| ids.iter().map(AgentId::to_string).collect();
+    AgentHealth {
+        down: ids(&summary.down),
+        timed_out: ids(&summary.timed_out),
+        is_partition_suspected: summary.is_partition_suspected,
+    }
 }

@@ -66,7 +66,10 @@ impl SimPlan {
         if profile == PlanProfile::Jobs {
             steps.extend(draw_clock_changes(&cluster, &mut random));
         }
-        if matches!(profile, PlanProfile::Services | PlanProfile::Pods) {
+        if matches!(
+            profile,
+            PlanProfile::Services | PlanProfile::Pods | PlanProfile::Jobs
+        ) {
             add_control_plane_faults(&mut cluster, &mut steps);
         }
         steps.sort_by_key(|(at, _)| *at);
@@ -83,7 +86,7 @@ impl SimPlan {
     }
 }
 
-/// Adds faults that hit most of the cluster at once to a plan with the service scheduler.
+/// Adds faults that hit most of the cluster at once to a plan with a built-in scheduler.
 fn add_control_plane_faults(cluster: &mut ClusterSpec, steps: &mut Vec<(u64, PlanStep)>) {
     let mut random = SimRng::new(cluster.seed, "control plane faults");
     let mut add = |at, fault| steps.push((at, PlanStep::Fault(fault)));
@@ -112,6 +115,10 @@ fn add_control_plane_faults(cluster: &mut ClusterSpec, steps: &mut Vec<(u64, Pla
         for host in hosts {
             add(at, Fault::FullDisk { host, duration });
         }
+    }
+    // A restore repeats the job runs since the backup, which the checker of jobs forbids.
+    if !cluster.frameworks[0].has_balancer() {
+        return;
     }
     if random.chance(350) {
         let (at, duration) = (draw_time(&mut random), draw_duration(&mut random));

@@ -318,6 +318,11 @@ impl SimNetwork {
         &mut self.random
     }
 
+    /// Returns whether no partition separates two hosts, in either direction.
+    pub fn is_connected(&self, one: SimHost, other: SimHost) -> bool {
+        !self.is_partitioned(one, other) && !self.is_partitioned(other, one)
+    }
+
     /// Returns whether a partition blocks traffic from `from` to `to`.
     pub fn is_partitioned(&self, from: SimHost, to: SimHost) -> bool {
         self.partitions.iter().any(|partition| {

@@ -58,7 +58,7 @@ pub struct RunStats {
     pub offers: u64,
     /// Status updates received by frameworks.
     pub updates: u64,
-    /// Milliseconds from the end of the faults until all services had recovered.
+    /// Milliseconds from the end of the faults until all services or jobs had recovered.
     pub recovery_ms: u64,
 }
 
@@ -92,7 +92,7 @@ pub struct World {
     pub operator: SimOperator,
     pub(crate) autoscaler: Option<Box<SimAutoscaler>>,
     pub(crate) discovery: Option<Box<SimDiscovery>>,
-    /// The time from the end of the faults until all services had recovered.
+    /// The time from the end of the faults until all services or jobs had recovered.
     pub(crate) recovery_time: u64,
     pub(crate) plan: SimPlan,
     pub(crate) replacements: Vec<crate::faults::MemberReplacement>,

@@ -18,6 +18,7 @@ use tepui_chronos_machine::{
     runs::{Run, RunCause},
     state::ChronosView,
 };
+use tepui_endpoints::balancer::DrainStatus;
 use tepui_framework_machine::{Timestamp, demand::DemandReport};
 
 /// Maximum delay between a run's due time and its launch when nothing blocks it.
@@ -53,6 +54,14 @@ impl SimulatedScheduler for ChronosScheduler {
             true => users::next_elastic_command(random, view),
             false => users::next_command(random, view),
         }
+    }
+
+    fn drain_command(status: DrainStatus) -> Option<ChronosCommand> {
+        let agents = status.agents?;
+        Some(ChronosCommand::ReportAgentHealth {
+            timed_out: agents.timed_out.into_iter().collect(),
+            is_partition_suspected: agents.is_partition_suspected,
+        })
     }
 
     fn demand(view: &ChronosView, settings: &ChronosSettings, _: Timestamp) -> DemandReport {

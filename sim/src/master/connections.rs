@@ -279,7 +279,7 @@ impl MasterProcess {
         }
     }
 
-    fn send_to_agent(
+    pub(super) fn send_to_agent(
         &mut self,
         master: &mut MasterHost,
         core: &mut SimContext,
@@ -304,6 +304,7 @@ impl MasterProcess {
             self.close_link(master, core, conn);
             return;
         }
+        self.monitor.on_sent(id, &message);
         let is_registration_reply = matches!(
             message.kind,
             Some(

@@ -272,6 +272,9 @@ impl MasterProcess {
             }
             return;
         };
+        if !self.monitor.on_received(connection, &message) {
+            return;
+        }
         // Only a reply to the master proves that both directions work.
         let is_reply = matches!(
             &message.kind,

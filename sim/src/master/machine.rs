@@ -320,6 +320,7 @@ impl MasterProcess {
         self.thread.leader_term = Some(leader_term);
         self.check_outputs(master, core, 0);
         self.flush_batch(master, core)?;
+        self.start_monitor(master, core, term);
         self.activate_links(master, core);
         self.schedule_run(master, core);
         Ok(())

@@ -4,6 +4,7 @@
 //! thread (`raft`), the state machine on its own thread (`machine`), and the conversion between
 //! frames and inputs or messages (`connections`). Only the I/O is simulated.
 
+mod agent_monitor;
 mod connections;
 mod links;
 mod machine;
@@ -77,6 +78,8 @@ pub enum MasterEvent {
     },
     /// Check whether a peer can still receive the snapshot announced to it.
     CheckSnapshotPeer(NodeId),
+    /// The next round of pings and probes in this term.
+    MonitorRound(u64),
 }
 
 impl MasterEvent {
@@ -96,6 +99,7 @@ impl MasterEvent {
             MasterEvent::InvitationTimeout(session) => 10 ^ session << 4,
             MasterEvent::CheckSnapshotPeer(peer) => 12 ^ peer << 4,
             MasterEvent::RunRaft => 13,
+            MasterEvent::MonitorRound(term) => 14 ^ term << 4,
         }
     }
 }
@@ -171,6 +175,7 @@ pub struct MasterProcess {
     pub(crate) thread: machine::MachineThread,
     connections: connections::ClientConnections,
     links: links::AgentLinkTable,
+    pub(crate) monitor: agent_monitor::AgentMonitor,
     /// Peers to which a snapshot was announced and whose result is outstanding.
     outgoing_snapshots: BTreeMap<NodeId, snapshots::AnnouncedSnapshot>,
     /// The snapshot being fetched from a peer.
@@ -393,6 +398,10 @@ impl SimMaster {
             }
             MasterEvent::InvitationTimeout(session) => {
                 process.handle_invitation_timeout(master, core, session);
+                Ok(())
+            }
+            MasterEvent::MonitorRound(term) => {
+                process.run_monitor_round(master, core, term);
                 Ok(())
             }
             MasterEvent::PeerDisconnected(peer) => {

@@ -114,6 +114,7 @@ impl MasterProcess {
             thread: super::machine::MachineThread::default(),
             connections: super::connections::ClientConnections::default(),
             links: super::links::AgentLinkTable::default(),
+            monitor: super::agent_monitor::AgentMonitor::default(),
             outgoing_snapshots: BTreeMap::new(),
             incoming_snapshot: None,
         })

@@ -38,10 +38,8 @@ pub(in super::super) trait SimulatedScheduler:
         None
     }
 
-    /// Returns the command that passes a drain status on, if the scheduler reads those.
-    fn drain_command(_: DrainStatus) -> Option<Self::Command> {
-        None
-    }
+    /// Returns the command that passes a drain status on, if it concerns the scheduler.
+    fn drain_command(status: DrainStatus) -> Option<Self::Command>;
 
     /// Returns what the scheduler reports to the cluster autoscaler.
     fn demand(view: &Self::View, settings: &Self::Settings, now: Timestamp) -> DemandReport;
@@ -141,7 +139,7 @@ pub(super) trait DynScheduler {
         random: &mut SimRng,
         spec: &FrameworkSpec,
     ) -> Option<StepOutput>;
-    /// Steps the scheduler with a drain status. Returns `None` if it does not read those.
+    /// Steps the scheduler with a drain status. Returns `None` if that does not concern it.
     fn step_drain_status(
         &mut self,
         core: &mut SimContext,
