@@ -61,6 +61,8 @@ pub struct Machine {
     pub(crate) silence: SilenceTable,
     /// See [`Machine::agent_health_version`].
     pub(crate) health_version: u64,
+    /// Set while the tasks of a returning agent are reconciled, when it may seem to have none.
+    pub(crate) is_readmitting: bool,
     pub(crate) pending_removals: PendingRemovals,
     pub(crate) offers: OfferTable,
     pub(crate) inverse_offers: InverseOfferTable,
@@ -156,6 +158,7 @@ impl Machine {
             conditions: ConditionTable::default(),
             silence: SilenceTable::new(),
             health_version: 0,
+            is_readmitting: false,
             pending_removals: PendingRemovals::new(now),
             offers: OfferTable::default(),
             inverse_offers: InverseOfferTable::default(),

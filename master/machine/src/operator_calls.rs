@@ -222,11 +222,7 @@ impl Machine {
             ));
         }
         if record.drain.is_some() {
-            let cancel = log::Drain {
-                cancel: true,
-                ..log::Drain::default()
-            };
-            self.issue_command(agent_id, log::command::Kind::Drain(cancel));
+            self.cancel_drain_on_agent(agent_id);
         }
         self.set_agent_activation(agent_id, false, None);
         Ok(())

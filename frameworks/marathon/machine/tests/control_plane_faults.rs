@@ -4,7 +4,7 @@
 use crate::support::{self, SchedulerHarness};
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, time::Duration};
-use tepui_framework_machine::{Scheduler, StoredRecord};
+use tepui_framework_machine::{Scheduler, SchedulerInput, StoredRecord};
 use tepui_marathon_machine::{
     PathId,
     api::ui_stream,
@@ -493,4 +493,62 @@ fn freed_ports_are_reused_last() {
     let mut distinct = first_round.to_vec();
     distinct.sort_unstable();
     assert_eq!(distinct, Vec::from_iter(31000..=31009));
+}
+
+#[test]
+fn daemon_upgrade_passes_over_an_agent_that_takes_no_tasks() {
+    let mut world = cluster();
+    deploy(&mut world, "/log", json!({"daemon": true}));
+    let before = tasks(&world);
+    world.cluster.agents.get_mut("b").unwrap().is_draining = true;
+    deploy(&mut world, "/log", json!({"daemon": true, "cmd": "new"}));
+    run_for(&mut world, 40);
+    assert!(world.scheduler.view().state.deployments.is_empty());
+    let after = instances_up(&world);
+    assert_eq!(after.len(), 2);
+    assert!(after.keys().all(|it| !before.contains(it)));
+}
+
+#[test]
+fn daemon_upgrade_waits_for_a_replacement_that_does_not_fit() {
+    let mut world = cluster();
+    deploy(&mut world, "/log", json!({"daemon": true}));
+    deploy(&mut world, "/log", json!({"daemon": true, "cpus": 100}));
+    run_for(&mut world, 60);
+    assert_eq!(instances_up(&world).len(), 2);
+}
+
+#[test]
+fn launch_does_not_time_out_while_the_scheduler_is_disconnected() {
+    let mut world = cluster();
+    world.put_app("/web", json!({"cmd": "serve", "cpus": 0.1, "mem": 16}), "");
+    world.advance(Duration::from_secs(1));
+    world.send_offers();
+    let launched = tasks(&world);
+    assert_eq!(launched.len(), 1);
+    world.step(SchedulerInput::Disconnected);
+    world.advance(Duration::from_secs(3600));
+    world.subscribe();
+    run_for(&mut world, 60);
+    assert_eq!(Vec::from_iter(instances_up(&world).into_keys()), launched);
+}
+
+#[test]
+fn pod_outlives_a_container_that_finished_unnoticed() {
+    let mut world = cluster();
+    let container = |name| json!({"name": name, "exec": {"command": {"shell": "run"}}, "resources": {"cpus": 0.1, "mem": 16}});
+    world.put_pod(
+        "/pod",
+        json!({"containers": [container("init"), container("main")]}),
+        "",
+    );
+    run_for(&mut world, 6);
+    let before = tasks(&world);
+    world.cluster.tasks.remove(&before[0]);
+    world.subscribe();
+    run_for(&mut world, 10);
+    assert_eq!(
+        Vec::from_iter(instances_up(&world).into_keys()),
+        before[1..]
+    );
 }

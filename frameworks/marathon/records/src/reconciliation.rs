@@ -3,11 +3,17 @@
 //! - A reply about a task whose agent is silent [says so](is_unconfirmed), because it only repeats
 //!   what the agent last reported.
 //! - A reply to a request that names no agent has an [`InstanceDescription`] as its `data`.
+//! - A reply to a [query about an agent](AGENT_QUERY_PREFIX) says whether that is
+//!   [withdrawn](is_withdrawn).
 
 use prost::Message;
 use tepui_model::wire::{self, TaskStatus, task_status::Reason};
 
 const SILENT_AGENT_LABEL: &str = "tepui.silent_agent";
+const WITHDRAWN_AGENT_LABEL: &str = "tepui.withdrawn_agent";
+
+/// With an agent's ID, makes the ID of a task that never exists. No service's ID has a colon.
+pub const AGENT_QUERY_PREFIX: &str = "agent:";
 
 /// Returns whether a framework is a service scheduler, by its label for the gateway.
 pub fn is_service_scheduler(info: &wire::FrameworkInfo) -> bool {
@@ -17,17 +23,35 @@ pub fn is_service_scheduler(info: &wire::FrameworkInfo) -> bool {
 
 /// Marks a reply as being about a task whose agent is silent.
 pub fn mark_unconfirmed(status: &mut TaskStatus) {
-    let labels = status.labels.get_or_insert_default();
-    labels.labels.push(wire::Label {
-        key: SILENT_AGENT_LABEL.to_owned(),
-        value: None,
-    });
+    add_label(status, SILENT_AGENT_LABEL);
 }
 
 /// Returns whether a status is a reply about a task whose agent is silent.
 pub fn is_unconfirmed(status: &TaskStatus) -> bool {
+    has_label(status, SILENT_AGENT_LABEL)
+}
+
+/// Marks a reply as being about an agent that takes no new tasks.
+pub fn mark_withdrawn(status: &mut TaskStatus) {
+    add_label(status, WITHDRAWN_AGENT_LABEL);
+}
+
+/// Returns whether a status is a reply about an agent that takes no new tasks.
+pub fn is_withdrawn(status: &TaskStatus) -> bool {
+    has_label(status, WITHDRAWN_AGENT_LABEL)
+}
+
+fn add_label(status: &mut TaskStatus, key: &str) {
+    let labels = status.labels.get_or_insert_default();
+    labels.labels.push(wire::Label {
+        key: key.to_owned(),
+        value: None,
+    });
+}
+
+fn has_label(status: &TaskStatus, key: &str) -> bool {
     let mut labels = status.labels.iter().flat_map(|it| &it.labels);
-    labels.any(|it| it.key == SILENT_AGENT_LABEL)
+    labels.any(|it| it.key == key)
 }
 
 /// Everything that a scheduler needs to adopt an instance of which it has no record. Field numbers

@@ -165,10 +165,11 @@ impl Machine {
         // reservations, volumes and command sequence number. The agent treats a command with a
         // number it has already seen as done.
         let commands_done = registration.register.commands_done;
-        let is_agent_ahead = should_adopt
-            && known
-                .as_ref()
-                .is_none_or(|record| record.last_command < commands_done);
+        let diverged = match should_adopt {
+            true => self.find_diverged_commands(&agent_id, &registration.register),
+            false => None,
+        };
+        let is_agent_ahead = diverged.is_some();
         let total = match known.as_ref().filter(|_| !is_agent_ahead) {
             None => registration.total.clone(),
             Some(record) => {
@@ -198,7 +199,7 @@ impl Machine {
         if changed {
             let mut record = self.build_agent_record(&agent_id, &registration, &total);
             if is_agent_ahead {
-                record.last_command = commands_done;
+                record.last_command = record.last_command.max(commands_done);
             }
             record.wall_registered = known
                 .as_ref()
@@ -214,6 +215,7 @@ impl Machine {
         self.confirm_commands(&agent_id, registration.register.commands_done);
         self.supersede_stale_totals(&agent_id, &total);
         self.counters.increment(Counter::SlaveReregistrations);
+        self.is_readmitting = true;
         if should_adopt {
             // Before the allocator gets the total, which may lack what these used.
             self.reconcile_agent_executors(&agent_id, &registration);
@@ -229,8 +231,12 @@ impl Machine {
             self.restore_executors(&agent_id, &registration);
         }
         self.shut_down_unknown_executors(&agent_id, &registration);
+        if let Some(diverged) = diverged {
+            self.repair_commands(&agent_id, diverged);
+        }
         self.mark_operations_pending(&agent_id);
-        // The agent's last task may have been removed while it was unreachable.
+        self.is_readmitting = false;
+        // The agent's last task may have been removed just now, or while it was unreachable.
         self.finish_drain_if_empty(&agent_id);
         self.resume_graceful_drain(&agent_id);
         if was_unreachable && self.is_deactivated(&agent_id) {

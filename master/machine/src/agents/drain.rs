@@ -82,7 +82,7 @@ impl Machine {
         self.set_agent_activation(agent_id, true, Some(drain));
     }
 
-    fn issue_drain_command(&mut self, agent_id: &AgentId, drain: &log::DrainInfo) {
+    pub(crate) fn issue_drain_command(&mut self, agent_id: &AgentId, drain: &log::DrainInfo) {
         let command = log::Drain {
             max_grace_period_ns: drain.max_grace_period_ns,
             mark_gone: drain.mark_gone,
@@ -134,6 +134,7 @@ impl Machine {
         };
         // An agent missing from the table is being removed; skip it.
         if self.agents.get(agent_id).is_none()
+            || self.is_readmitting
             || !record.is_draining()
             || self.state.tasks_of_agent(agent_id).next().is_some()
             || self.state.operations_of_agent(agent_id).next().is_some()

@@ -7,6 +7,7 @@ pub(crate) mod agent_messages;
 pub(crate) mod agent_reconcile;
 pub(crate) mod agent_table;
 pub(crate) mod conditions;
+pub(crate) mod diverged_commands;
 pub(crate) mod drain;
 pub(crate) mod executor_limit;
 pub(crate) mod fast_reregistration;

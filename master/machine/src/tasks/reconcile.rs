@@ -237,6 +237,7 @@ impl Machine {
         }
         .to_task_status();
         status.unreachable_time = unreachable_time.map(WallTime::to_wire);
+        self.add_agent_details(&mut status);
         self.send_event_when(
             framework_id,
             Event::Update(Box::new(status)),

@@ -8,6 +8,7 @@ use tepui_marathon_records::reconciliation::{self, InstanceDescription, TaskDesc
 use tepui_model::wire;
 use tepui_state::TaskRecord;
 
+use crate::AgentCondition;
 use crate::machine::Machine;
 use crate::tasks::statuses::is_terminal;
 
@@ -28,6 +29,22 @@ impl Machine {
             reconciliation::mark_unconfirmed(status);
         } else if !is_brief && let Some(description) = self.describe_instance(task) {
             description.attach_to(status);
+        }
+    }
+
+    /// Completes the reply to a query about an agent. One that is only silent may be restarting.
+    pub(crate) fn add_agent_details(&self, status: &mut wire::TaskStatus) {
+        let Some(agent_id) = status
+            .task_id
+            .value
+            .strip_prefix(reconciliation::AGENT_QUERY_PREFIX)
+        else {
+            return;
+        };
+        let agent_id = agent_id.into();
+        let mut conditions = self.conditions.get(&agent_id).iter();
+        if self.is_deactivated(&agent_id) || conditions.any(|it| it != AgentCondition::Silent) {
+            reconciliation::mark_withdrawn(status);
         }
     }
 
@@ -53,10 +70,16 @@ impl Machine {
                 ServiceTaskId::split(it.as_str()).is_some_and(|it| it.incarnation == id.incarnation)
             });
         for (_, member) in members {
-            let status = self.latest_status(member);
-            if is_terminal(status.state) {
+            // The record is ahead of the updates that the framework has been sent.
+            if member.state == wire::TaskState::TaskFinished as i32 {
                 continue;
             }
+            if is_terminal(member.state) || member.kill_intended {
+                // The whole instance is ending, and must not displace one that serves.
+                description.tasks.clear();
+                break;
+            }
+            let status = self.latest_status(member);
             let info = wire::TaskInfo::decode(member.info_payload()).ok()?;
             if let Some(version) = definition_version(&info) {
                 description.version = version.to_owned();

@@ -270,9 +270,13 @@ impl AppState {
 
     /// Returns the number of vacated agents that have no new instance yet.
     pub fn unfilled_agent_count(&self) -> u32 {
+        u32::try_from(self.unfilled_agents().count()).unwrap_or(u32::MAX)
+    }
+
+    /// Returns the vacated agents that have no instance.
+    pub fn unfilled_agents(&self) -> impl Iterator<Item = &String> {
         let vacated = self.active_action.iter().flat_map(|it| &it.vacated_agents);
-        let unfilled = vacated.filter(|it| !self.daemon_agents.contains_key(*it));
-        u32::try_from(unfilled.count()).unwrap_or(u32::MAX)
+        vacated.filter(|it| !self.daemon_agents.contains_key(*it))
     }
 
     /// Removes a deleted instance from the counts and stops awaiting it.

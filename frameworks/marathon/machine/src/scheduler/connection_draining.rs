@@ -50,8 +50,10 @@ impl MarathonScheduler {
             .insert(task_id.clone(), instance.id.clone())
             .is_none()
         {
-            self.timers
-                .set_after(self.now, timeout, SchedulerTimer::DrainTimeout(task_id));
+            self.timers.reset(
+                self.now.monotonic + timeout,
+                SchedulerTimer::DrainTimeout(task_id),
+            );
         }
     }
 

@@ -26,6 +26,7 @@
 //! | `reservations`, `orphaned_reservations` | reservations of resident instances and of deleted ones |
 //! | `statuses`, `health`, `unreachable` | status updates, check results and unreachable agents |
 //! | `failed_agents` | dead hosts and suspected network partitions, as the master reports them |
+//! | `vacated_agents` | agents that wait for a daemon's replacement |
 //! | `orphans`, `adoption` | tasks and volumes that belong to no recorded instance |
 //! | `task_reconciliation` | the session with the master, and task reconciliation |
 //! | `activity` | events for the cluster's history |
@@ -71,6 +72,7 @@ mod task_reconciliation;
 mod timers;
 mod unreachable;
 pub mod upgrade_invariants;
+mod vacated_agents;
 mod warm_up;
 
 use crate::{

@@ -70,9 +70,6 @@ impl MarathonScheduler {
             if offer.unavailability.is_none() {
                 self.forget_departing_agent(agent);
             }
-            if !self.session.offering_agents.contains(agent) {
-                self.session.offering_agents.insert(agent.clone());
-            }
             // Kept so that the API can explain why an app is waiting.
             if !self.queued_apps.is_empty() {
                 self.session.record_offer(&offer, self.now.wall);

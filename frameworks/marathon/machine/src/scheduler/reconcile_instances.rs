@@ -5,14 +5,13 @@ use super::{
     MarathonScheduler,
     app_state::{AppState, AppTarget},
     rollout::{self, RolloutStep},
-    task_reconciliation::AGENT_REREGISTER_TIMEOUT,
 };
 use crate::{
-    App, Deployment, Instance, PathId,
+    App, Instance, PathId,
     instance::{Condition, Goal, InstanceId},
     state::LaunchQueueEntry,
 };
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 use tepui_framework_machine::constraint;
 
 impl MarathonScheduler {
@@ -181,85 +180,7 @@ impl MarathonScheduler {
         }
     }
 
-    /// Marks the agent of a daemon instance as awaiting a replacement, if it is reachable and still
-    /// satisfies the constraints.
-    fn mark_agent_vacated(&mut self, id: &PathId, uuid: u128) {
-        let instance = self.instance(&instance_id(id, uuid));
-        let instance = instance.filter(|it| !it.condition.is_unreachable());
-        let placement = instance.and_then(|it| it.location.clone());
-        let (Some(placement), Some(app_state)) = (placement, self.app_states.get_mut(id)) else {
-            return;
-        };
-        if let (None, Some(action)) = (
-            app_state
-                .constraint_tracker
-                .first_violated(&placement.agent),
-            &mut app_state.active_action,
-        ) {
-            action.vacated_agents.insert(placement.agent_id.clone());
-        }
-    }
-
-    /// Stores the vacated agents with the deployment. Otherwise the next leader would treat them as
-    /// agents that never had an instance, and would stop further instances in the meantime.
-    fn store_vacated_agents(&mut self, id: &PathId) {
-        let Some((app, app_state)) = self.app_with_state(id) else {
-            return;
-        };
-        let Some(action) = &app_state.active_action else {
-            return;
-        };
-        let Some(deployment) = self.state.deployments.get(&action.deployment) else {
-            return;
-        };
-        let instances = self.state.instances.get(id);
-        let instances = instances.into_iter().flat_map(|it| it.values());
-        let renewed_at = app.version_info.renewed_at;
-        let new = instances.filter(|it| it.app.version_info.renewed_at == renewed_at && it.is_up());
-        let refilled: BTreeSet<&str> = new
-            .filter_map(|it| Some(it.location.as_ref()?.agent_id.as_str()))
-            .collect();
-        let vacated = action.vacated_agents.iter();
-        let vacated = vacated.filter(|it| !refilled.contains(it.as_str()));
-        let mut vacated_by_app = deployment.vacated_agents.clone();
-        vacated_by_app.insert(id.clone(), vacated.cloned().collect());
-        let deployment = Deployment {
-            vacated_agents: vacated_by_app,
-            ..(**deployment).clone()
-        };
-        self.put_deployment(deployment);
-    }
-
-    /// Stops waiting for a daemon replacement on an agent that is gone or has been unreachable for
-    /// long.
-    pub(super) fn forget_vacated_agent(&mut self, agent: &str) {
-        for (id, app_state) in &mut self.app_states {
-            let action = app_state.active_action.as_mut();
-            if action.is_some_and(|it| it.vacated_agents.remove(agent)) {
-                self.dirty_apps.insert(id.clone());
-            }
-        }
-    }
-
-    /// Treats vacated agents as lost if they have sent no offer within [`AGENT_REREGISTER_TIMEOUT`]
-    /// of subscribing. The master does not report agents that were lost while the framework was
-    /// disconnected.
-    pub(super) fn forget_silent_vacated_agents(&mut self) {
-        if !self.session.is_connected
-            || self.session.subscribed_at + AGENT_REREGISTER_TIMEOUT > self.now.monotonic
-        {
-            return;
-        }
-        let app_states = self.app_states.values();
-        let vacated =
-            app_states.flat_map(|it| it.active_action.iter().flat_map(|it| &it.vacated_agents));
-        let silent = vacated.filter(|it| !self.session.offering_agents.contains(*it));
-        for agent in silent.cloned().collect::<BTreeSet<String>>() {
-            self.forget_vacated_agent(&agent);
-        }
-    }
-
-    fn app_with_state(&self, id: &PathId) -> Option<(Arc<App>, &AppState)> {
+    pub(super) fn app_with_state(&self, id: &PathId) -> Option<(Arc<App>, &AppState)> {
         let app_state = self.app_states.get(id)?;
         Some((app_state.app.clone()?, app_state))
     }

@@ -51,6 +51,9 @@ impl MarathonScheduler {
     /// Handles a status update, which reports a state change or responds to reconciliation.
     pub(super) fn handle_status_update(&mut self, status: &TaskStatus) {
         let task_id = &status.task_id.value;
+        if let Some(agent) = task_id.strip_prefix(reconciliation::AGENT_QUERY_PREFIX) {
+            return self.handle_agent_reply(agent, status);
+        }
         let condition = Condition::from(TaskOutcome::from_status(status));
         self.failed_agents.confirm(task_id);
         let Some((id, incarnation)) = InstanceId::from_task_id(task_id) else {
@@ -85,6 +88,14 @@ impl MarathonScheduler {
         }
         // A late update of a finished container must not cause a kill, which ends the whole group.
         if container.is_none_or(|it| instance.containers[it].condition.has_task()) {
+            // The failure of a container ends its whole group, so one that is missing alone has
+            // finished, as after a backup. If all are missing, the last one tells.
+            let has_finished = is_missing(status) && instance.live_task_ids().count() > 1;
+            let condition = if has_finished {
+                Condition::Finished
+            } else {
+                condition
+            };
             let update = TaskUpdate {
                 status,
                 condition,
@@ -256,7 +267,7 @@ impl MarathonScheduler {
         } else if after.goal == Goal::Running && after.app.daemon {
             // The replacement is created when an agent without an instance sends an offer.
             self.retire_instance(id);
-        } else if after.reservation.is_none() && has_vanished(before, status) {
+        } else if after.reservation.is_none() && before.started_at.is_some() && is_missing(status) {
             // The next incarnation's task ID may be in use already, by a task that is newer than a
             // restored backup. The replacement is therefore a new instance.
             self.retire_instance(id);
@@ -294,11 +305,10 @@ impl MarathonScheduler {
     }
 }
 
-/// Returns whether a task that has run turned out not to exist, without its agent reporting an end.
-fn has_vanished(before: &Instance, status: &TaskStatus) -> bool {
+/// Returns whether a task turned out not to exist, without its agent reporting an end.
+fn is_missing(status: &TaskStatus) -> bool {
     use TaskState::*;
-    before.started_at.is_some()
-        && status.reason() == Reason::Reconciliation
+    status.reason() == Reason::Reconciliation
         && matches!(status.state(), TaskDropped | TaskGone | TaskUnknown)
 }
 

@@ -4,7 +4,7 @@ use super::{MarathonScheduler, timers::SchedulerTimer};
 use crate::{Instance, Settings, instance::Condition, state::ReceivedOffer};
 use imbl::OrdMap;
 use prost::Message;
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 use tepui_framework_machine::{Timestamp, call, gateway_labels};
 use tepui_model::time::Instant;
 use tepui_model::wire::{
@@ -19,9 +19,6 @@ const MAX_TASKS_PER_RECONCILE: usize = 1000;
 /// been lost with the old master.
 const INITIAL_RECONCILE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Time allowed for every agent to reregister with a new master and send an offer.
-pub(super) const AGENT_REREGISTER_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-
 /// The state of the scheduler's subscription to the master.
 #[derive(Debug, Default)]
 pub(super) struct MasterSubscription {
@@ -35,8 +32,6 @@ pub(super) struct MasterSubscription {
     pub last_offers: OrdMap<(String, String), Arc<ReceivedOffer>>,
     /// When the subscription began.
     pub subscribed_at: Instant,
-    /// Agents that have sent an offer since the subscription began.
-    pub offering_agents: BTreeSet<String>,
 }
 
 impl MasterSubscription {
@@ -78,11 +73,15 @@ impl MarathonScheduler {
             INITIAL_RECONCILE_RETRY_DELAY,
             SchedulerTimer::ReconcileUnconfirmed(INITIAL_RECONCILE_RETRY_DELAY),
         );
-        self.timers.set_after(
-            self.now,
-            AGENT_REREGISTER_TIMEOUT,
-            SchedulerTimer::SilentAgents,
-        );
+        self.set_vacated_agents_timer();
+    }
+
+    /// Returns the earliest time at which the subscription can have lasted for `duration`.
+    pub(super) fn subscribed_for(&self, duration: Duration) -> Instant {
+        match self.session.is_connected {
+            true => self.session.subscribed_at + duration,
+            false => self.now.monotonic + duration,
+        }
     }
 
     pub(super) fn handle_disconnected(&mut self) {
@@ -95,7 +94,7 @@ impl MarathonScheduler {
     pub(super) fn reconcile_tasks(&mut self) {
         let interval = self.settings.reconcile_interval;
         self.timers
-            .set_after(self.now, interval, SchedulerTimer::Reconcile);
+            .reset(self.now.monotonic + interval, SchedulerTimer::Reconcile);
         self.expire_orphaned_reservations();
         if !self.session.is_connected {
             return;

@@ -32,8 +32,8 @@ pub(super) enum SchedulerTimer {
     DeploymentDeadline(DeploymentId),
     /// Reconcile all tasks with the master.
     Reconcile,
-    /// Agents that have sent no offer since the framework subscribed may be gone.
-    SilentAgents,
+    /// Ask the master about the agents that wait for a daemon's replacement.
+    VacatedAgents,
     /// Reconcile launched tasks that have not reported yet. Holds the current retry delay.
     ReconcileUnconfirmed(Duration),
 }

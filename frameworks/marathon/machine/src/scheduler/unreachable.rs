@@ -11,6 +11,9 @@ use crate::{
 use std::{sync::Arc, time::Duration};
 use tepui_framework_machine::Timestamp;
 
+/// The time after subscribing within which the agents' pending updates have arrived.
+const UPDATE_BACKLOG_TIME: Duration = Duration::from_secs(30);
+
 impl Instance {
     /// Returns whether nothing may start in the instance's place until its task is known to be gone.
     /// Only explicit times in `unreachableStrategy` override this.
@@ -143,7 +146,7 @@ impl MarathonScheduler {
                 SchedulerTimer::Description(task_id) => self.repeat_description_request(&task_id),
                 SchedulerTimer::DeploymentDeadline(id) => self.check_deployment_deadline(id),
                 SchedulerTimer::Reconcile => self.reconcile_tasks(),
-                SchedulerTimer::SilentAgents => self.forget_silent_vacated_agents(),
+                SchedulerTimer::VacatedAgents => self.query_vacated_agents(),
                 SchedulerTimer::ReconcileUnconfirmed(delay) => {
                     self.reconcile_unconfirmed_tasks(delay)
                 }
@@ -163,10 +166,16 @@ impl MarathonScheduler {
             _ => return,
         };
         let launched_at = instance.staged_at.unwrap_or(instance.since);
-        match self.now.wall.since(launched_at) >= timeout {
-            true => self.restart_instance(id),
-            false => self.set_launch_timer(id, incarnation, launched_at),
+        if self.now.wall.since(launched_at) < timeout {
+            return self.set_launch_timer(id, incarnation, launched_at);
         }
+        // The task may have started while no update could reach this scheduler.
+        let informed_at = self.subscribed_for(timeout.min(UPDATE_BACKLOG_TIME));
+        if informed_at > self.now.monotonic {
+            let timer = SchedulerTimer::LaunchTimeout(id.clone(), incarnation);
+            return self.timers.set(informed_at, timer);
+        }
+        self.restart_instance(id);
     }
 
     /// Sets the timer for the next launch timeout of a task launched at `launched_at`.

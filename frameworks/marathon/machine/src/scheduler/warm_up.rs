@@ -58,10 +58,7 @@ impl MarathonScheduler {
             return;
         };
         let duration = self.warm_up_time(&instance.app);
-        let observed_until = match self.session.is_connected {
-            true => self.session.subscribed_at + duration,
-            false => self.now.monotonic + duration,
-        };
+        let observed_until = self.subscribed_for(duration);
         if observed_until > self.now.monotonic {
             let timer = SchedulerTimer::WarmUp(id.clone(), incarnation);
             return self.timers.set(observed_until, timer);

@@ -4,7 +4,9 @@ use super::SchedulerHarness;
 use tepui_marathon_machine::InstanceId;
 use tepui_marathon_records::{
     VERSION_VARIABLE,
-    reconciliation::{InstanceDescription, TaskDescription, mark_unconfirmed},
+    reconciliation::{
+        AGENT_QUERY_PREFIX, InstanceDescription, TaskDescription, mark_unconfirmed, mark_withdrawn,
+    },
 };
 use tepui_model::wire::{self, TaskState, scheduler::Call};
 
@@ -18,6 +20,14 @@ impl SchedulerHarness {
         };
         let wants_description = reconcile.tasks.iter().any(|it| it.agent_id.is_none());
         for mut reply in self.cluster.pending_updates.split_off(first_reply) {
+            if let Some(agent) = reply.task_id.value.strip_prefix(AGENT_QUERY_PREFIX) {
+                match self.cluster.agents.get(agent) {
+                    None => reply.set_state(TaskState::TaskUnknown),
+                    Some(it) if !it.is_reachable => reply.set_state(TaskState::TaskUnreachable),
+                    Some(it) if it.is_draining => mark_withdrawn(&mut reply),
+                    Some(_) => {}
+                }
+            }
             let is_known = reply.state() != TaskState::TaskUnreachable;
             if let Some(agent) = reply.agent_id.clone().filter(|_| is_known) {
                 if self.silent_agents.contains(&agent.value) {
