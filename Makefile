@@ -135,7 +135,7 @@ sim: setup ## Simulate clusters under random faults and shrink failures; simulat
 	$(CARGO) build --release -p tepui-sim
 	target/release/tepui-sim scenarios
 	target/release/tepui-sim run $(SEEDS) $(if $(SEEDS),,--minutes $(MINUTES))
-	target/release/tepui-sim run $(or $(SEEDS),1..200) --autoscaler
+	set -e; for kind in services pods jobs autoscaler; do target/release/tepui-sim run $(or $(SEEDS),1..200) --$$kind; done
 	$(CARGO) test --release -p tepui-chronos-machine --test chronos_machine year:: -- --ignored
 
 # Total steps, split into random histories of 200. A failing seed prints its minimized history as a scenario.

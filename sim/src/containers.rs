@@ -409,7 +409,9 @@ impl SimContainers {
             .cloned()
             .collect();
         for id in orphans {
-            self.by_id[&id].check_kill(core);
+            if self.by_id[&id].is_live() {
+                self.by_id[&id].check_kill(core);
+            }
             self.terminate(core, agent, &id);
             self.by_id.remove(&id);
         }

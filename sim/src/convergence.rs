@@ -56,7 +56,8 @@ impl World {
         let end = healed + self.plan.cluster.convergence_timeout;
         let mut has_recovered = false;
         loop {
-            let next = self.core.now + SECOND;
+            // Not a whole second, at which jobs are due, so that some checks find them idle.
+            let next = self.core.now + 7 * SECOND / 10;
             if !self.run_until(next) {
                 return;
             }

@@ -13,9 +13,13 @@ use tepui_framework_machine::constraint::AgentFields;
 use tepui_model::{log::AgentState, wire};
 use tepui_state::ClusterState;
 
-/// The IDs of the agents whose tasks the removal of a node must not harm.
+/// The agents whose tasks the removal of a node must not harm.
 #[derive(Clone, Debug, Default)]
-pub struct ProtectedAgents(BTreeSet<String>);
+pub struct ProtectedAgents {
+    ids: BTreeSet<String>,
+    /// The nodes on which an agent has ever registered.
+    joined_nodes: BTreeSet<String>,
+}
 
 /// How many actions of each kind the autoscaler has executed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -111,7 +115,10 @@ impl NodeChecker {
         };
         let agents = self.agents.iter();
         let agents = agents.filter(|(_, it)| it.can_run_tasks && !is_lost(it));
-        ProtectedAgents(agents.map(|(id, _)| id.clone()).collect())
+        ProtectedAgents {
+            ids: agents.map(|(id, _)| id.clone()).collect(),
+            joined_nodes: self.agents.values().map(|it| it.node.clone()).collect(),
+        }
     }
 
     /// Records that the provider put a node on a host.
@@ -200,7 +207,7 @@ impl Checkers {
                 self.check_node_removal(node, |it| it == agent)?;
                 // A lost agent may return and get tasks before the call arrives.
                 let protected = self.nodes.removals.get(node);
-                if protected.is_some_and(|it| !it.0.contains(agent)) {
+                if protected.is_some_and(|it| !it.ids.contains(agent)) {
                     for (host, _) in self.nodes.hosts.iter().filter(|it| it.1 == node) {
                         self.tasks.on_agent_decommissioned(*host);
                     }
@@ -234,12 +241,14 @@ impl Checkers {
             return Ok(());
         };
         for (&host, _) in self.nodes.hosts.iter().filter(|it| it.1 == node) {
-            let is_harmed = |agent: &str| is_selected(agent) && protected.0.contains(agent);
+            let is_harmed = |agent: &str| is_selected(agent) && protected.ids.contains(agent);
             let mut tasks = self.launches.running_on(host);
             if let Some(task) = tasks.find(|it| self.launches.agent_id(it).is_some_and(is_harmed)) {
                 return Err(format!("node {node} is removed under task {task}"));
             }
-            if let Some(volume) = self.volumes.volumes_on(host).first() {
+            if let Some(volume) = self.volumes.volumes_on(host).first()
+                && protected.joined_nodes.contains(node)
+            {
                 return Err(format!("node {node} is removed with volume {volume}"));
             }
         }

@@ -43,7 +43,8 @@ pub fn check_up_instances(
     launches: &LaunchOnceChecker,
 ) -> Result<(), String> {
     let instances = view.state.instances.values().flat_map(|it| it.values());
-    for instance in instances.filter(|it| it.is_up()) {
+    // The definition of a leftover may only stand in for one that a restore has lost.
+    for instance in instances.filter(|it| it.is_up() && !it.is_leftover()) {
         for container in instance.app.pod.iter().flat_map(|it| &it.containers) {
             let task = instance
                 .id

@@ -180,9 +180,12 @@ impl StatusUpdateChecker {
         let Ok(state) = TaskState::try_from(status.state) else {
             return Err(format!("task {task} has invalid state {}", status.state));
         };
-        if task.starts_with(UNKNOWN_TASK_PREFIX)
-            && (is_terminal(state) || state == TaskState::TaskUnknown)
-        {
+        let is_absent = is_terminal(state) || state == TaskState::TaskUnknown;
+        // A scheduler also reconciles launches that it never got to send, and asks about agents so.
+        let is_denied = status.reason() == Reason::Reconciliation
+            && (is_absent || state == TaskState::TaskUnreachable)
+            && tasks.get(task).is_none();
+        if task.starts_with(UNKNOWN_TASK_PREFIX) && is_absent || is_denied {
             // The expected reply to a call about a nonexistent task.
             return Ok(());
         }
@@ -197,6 +200,8 @@ impl StatusUpdateChecker {
                 "framework {framework} received an update for task {task} of another framework"
             ));
         }
+        // Until the agent has registered, restored masters answer from the backup.
+        let is_from_backup = request.may_be_forgotten && status.reason() == Reason::Reconciliation;
         if request.is_duplicated && state == TaskState::TaskError {
             // The error refers to the duplicate.
             return Ok(());
@@ -242,6 +247,7 @@ impl StatusUpdateChecker {
             | TaskState::TaskUnreachable
             | TaskState::TaskGoneByOperator
                 if is_running
+                    && !is_from_backup
                     && !tasks.may_be_lost(now, request.plan.agent, request.requested_at) =>
             {
                 return violation("but it is running and its agent was always reachable");
@@ -272,6 +278,7 @@ impl StatusUpdateChecker {
         *self.state_counts.entry(state.as_str_name()).or_default() += 1;
         let received = self.received_states.entry(task.clone()).or_default();
         if let Some(ended) = received.terminal_state
+            && !is_from_backup
             && !is_terminal(state)
             && !matches!(state, TaskState::TaskUnknown | TaskState::TaskUnreachable)
         {

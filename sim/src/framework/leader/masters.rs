@@ -163,7 +163,11 @@ impl SimFramework {
                 let max_duration = if is_long { 10 * SECOND } else { SECOND };
                 let command = task.command.as_ref().and_then(|it| it.value.as_deref());
                 let ends = command != Some(jobs::ENDLESS_COMMAND);
-                (ends.then(|| random.between(SECOND / 20, max_duration)), 850)
+                let successes = if core.workload_stopped { 1000 } else { 850 };
+                (
+                    ends.then(|| random.between(SECOND / 20, max_duration)),
+                    successes,
+                )
             }
             _ => {
                 let ends = !core.workload_stopped && random.chance(150);
