@@ -24,7 +24,7 @@ use tepui_marathon_machine::{
     scheduler::upgrade_invariants,
     state::SchedulerView,
 };
-use tepui_model::wire;
+use tepui_model::{log::AgentState, wire};
 use tepui_state::ClusterState;
 
 impl SimulatedScheduler for MarathonScheduler {
@@ -256,7 +256,10 @@ fn unconverged_apps(view: &SchedulerView, agents: usize) -> Option<String> {
 /// Checks that agents hold reservations only for existing instances.
 fn leaked_reservations(view: &SchedulerView, state: &ClusterState) -> Option<String> {
     let known: BTreeSet<String> = instances(view).map(|it| it.id.to_string()).collect();
-    let all: Vec<_> = state.agents().flat_map(|(_, it)| it.total()).collect();
+    let agents = state
+        .agents()
+        .filter(|(_, it)| it.state() != AgentState::Gone);
+    let all: Vec<_> = agents.flat_map(|(_, it)| it.total()).collect();
     let mut reserved = all.iter().filter_map(reservation_owner);
     let leaked = reserved.find(|it| !known.contains(*it))?;
     Some(format!("resources are still reserved for {leaked}"))

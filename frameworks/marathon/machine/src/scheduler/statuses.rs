@@ -90,7 +90,11 @@ impl MarathonScheduler {
         if container.is_none_or(|it| instance.containers[it].condition.has_task()) {
             // The failure of a container ends its whole group, so one that is missing alone has
             // finished, as after a backup. If all are missing, the last one tells.
-            let has_finished = is_missing(status) && instance.live_task_ids().count() > 1;
+            // A reply about a launch that the agent dropped names the executor.
+            let may_have_run = status.executor_id.is_none()
+                || container.is_some_and(|it| instance.containers[it].started_at.is_some());
+            let has_finished =
+                is_missing(status) && may_have_run && instance.live_task_ids().count() > 1;
             let condition = if has_finished {
                 Condition::Finished
             } else {
