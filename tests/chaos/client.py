@@ -141,6 +141,11 @@ class Client:
     def is_deployed(self) -> bool:
         return bool(self.get(MARATHON, "/v2/deployments") == [])
 
+    def is_deployed_without(self, cut_off: str) -> bool:
+        """Asks the other scheduler, because one that knows no leader answers reads from its last view."""
+        host = next(it for it in SCHEDULERS if it != cut_off)
+        return request(IP[host], MARATHON, "/v2/deployments", security=self.security) == (200, [])
+
     # The command line
 
     def cli(self, *args: str, check: bool = False) -> str:

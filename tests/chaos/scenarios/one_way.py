@@ -1,5 +1,7 @@
 """Partitions that drop packets in only one direction. Each scenario tries both directions."""
 
+from functools import partial
+
 from ..cluster import Cluster
 from ..network import MASTERS, RAFT_PORT
 from ..registry import scenario
@@ -47,7 +49,7 @@ def one_way_scheduler(c: Cluster) -> None:
         host = c.client.leading("marathon")
         c.workload.upgrade(delay=2)
         since = cut(c, host, MASTERS, inbound)
-        c.report.within(40, "the upgrade completes", c.client.is_deployed)
+        c.report.within(40, "the upgrade completes", partial(c.client.is_deployed_without, host))
         sleep_until(since + 30)
         c.heal()
         sleep(15)
