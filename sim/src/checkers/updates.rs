@@ -181,7 +181,8 @@ impl StatusUpdateChecker {
             return Err(format!("task {task} has invalid state {}", status.state));
         };
         let is_absent = is_terminal(state) || state == TaskState::TaskUnknown;
-        // A scheduler also reconciles launches that it never got to send, and asks about agents so.
+        // A scheduler also reconciles tasks that were never requested: launches that it could not
+        // send, and the placeholder IDs with which it asks about an agent.
         let is_denied = status.reason() == Reason::Reconciliation
             && (is_absent || state == TaskState::TaskUnreachable)
             && tasks.get(task).is_none();

@@ -88,9 +88,10 @@ impl MarathonScheduler {
         }
         // A late update of a finished container must not cause a kill, which ends the whole group.
         if container.is_none_or(|it| instance.containers[it].condition.has_task()) {
-            // The failure of a container ends its whole group, so one that is missing alone has
-            // finished, as after a backup. If all are missing, the last one tells.
-            // A reply about a launch that the agent dropped names the executor.
+            // A failed container ends its whole pod. So if the master does not know one container
+            // while others are live, it has finished unnoticed, for example before a restore. If the
+            // whole pod is lost, the reply about its last container fails the instance.
+            // The exception is a launch that the agent dropped: that reply has an executor ID.
             let may_have_run = status.executor_id.is_none()
                 || container.is_some_and(|it| instance.containers[it].started_at.is_some());
             let has_finished =
