@@ -194,13 +194,7 @@ impl AvailabilityChecker {
         for id in self.follow_view(truth, before, after, drain_timeout) {
             let target = |view: &SchedulerView| Some(view.state.apps.get(&id.0.app)?.instances);
             let is_scaled_down = target(after) < target(before);
-            // A user's change may come before a new leader has heard what the last one never stored.
-            let is_unreported = change.is_some()
-                && launched_instances(before).any(|it| it.id == id.0 && it.started_at.is_none());
-            if !is_scaled_down
-                && !is_unreported
-                && !matches!(change, Some(RequestedChange::Kill { .. }))
-            {
+            if !is_scaled_down && !matches!(change, Some(RequestedChange::Kill { .. })) {
                 self.check_loss(truth, &id, "the scheduler stops")?;
             }
         }

@@ -269,6 +269,43 @@ fn tasks_relaunched_since_the_backup_stay() {
 }
 
 #[test]
+fn upgrade_keeps_instances_that_started_since_the_backup() {
+    let mut world = cluster();
+    world.put_app("/web", json!({"cmd": "serve", "cpus": 0.1, "mem": 16}), "");
+    world.advance(Duration::from_secs(1));
+    world.send_offers();
+    let backup = world.records.clone();
+    run_for(&mut world, 1);
+    let serving = tasks(&world);
+    assert_eq!(serving.len(), 1);
+    (world.records, world.is_restored) = (backup, true);
+    world.fail_over();
+    // The change arrives before any status update, and its instance never starts.
+    deploy(&mut world, "/web", json!({"cpus": 100}));
+    run_for(&mut world, 10);
+    assert_eq!(tasks(&world), serving);
+}
+
+#[test]
+fn scaling_down_prefers_serving_instances_to_an_even_spread() {
+    let mut world = cluster();
+    let spread = |count| json!({"instances": count, "constraints": [["hostname", "GROUP_BY"]]});
+    set_silent(&mut world, "b", true);
+    set_silent(&mut world, "c", true);
+    deploy(&mut world, "/web", spread(2));
+    run_for(&mut world, 10);
+    let serving = tasks(&world);
+    set_silent(&mut world, "b", false);
+    world.put_app("/web", spread(3), "");
+    world.advance(Duration::from_secs(6));
+    world.send_offers();
+    assert_eq!(world.cluster.tasks_on_agent("b").len(), 1);
+    world.put_app("/web", spread(2), "force");
+    run_for(&mut world, 10);
+    assert_eq!(tasks(&world), serving);
+}
+
+#[test]
 fn task_ids_used_since_the_backup_are_not_used_again() {
     // The backup has the instance either waiting for an offer, or launched but not yet started.
     for is_launched in [false, true] {
@@ -496,7 +533,7 @@ fn freed_ports_are_reused_last() {
 }
 
 #[test]
-fn daemon_upgrade_passes_over_an_agent_that_takes_no_tasks() {
+fn daemon_upgrade_passes_over_a_deactivated_agent() {
     let mut world = cluster();
     deploy(&mut world, "/log", json!({"daemon": true}));
     let before = tasks(&world);

@@ -4,13 +4,13 @@
 //!   what the agent last reported.
 //! - A reply to a request that names no agent has an [`InstanceDescription`] as its `data`.
 //! - A reply to a [query about an agent](AGENT_QUERY_PREFIX) says whether that is
-//!   [withdrawn](is_withdrawn).
+//!   [deactivated](is_deactivated).
 
 use prost::Message;
 use tepui_model::wire::{self, TaskStatus, task_status::Reason};
 
 const SILENT_AGENT_LABEL: &str = "tepui.silent_agent";
-const WITHDRAWN_AGENT_LABEL: &str = "tepui.withdrawn_agent";
+const DEACTIVATED_AGENT_LABEL: &str = "tepui.deactivated_agent";
 
 /// With an agent's ID, makes the ID of a task that never exists. No service's ID has a colon.
 pub const AGENT_QUERY_PREFIX: &str = "agent:";
@@ -31,14 +31,14 @@ pub fn is_unconfirmed(status: &TaskStatus) -> bool {
     has_label(status, SILENT_AGENT_LABEL)
 }
 
-/// Marks a reply as being about an agent that takes no new tasks.
-pub fn mark_withdrawn(status: &mut TaskStatus) {
-    add_label(status, WITHDRAWN_AGENT_LABEL);
+/// Marks a reply as being about an agent that an operator has deactivated.
+pub fn mark_deactivated(status: &mut TaskStatus) {
+    add_label(status, DEACTIVATED_AGENT_LABEL);
 }
 
-/// Returns whether a status is a reply about an agent that takes no new tasks.
-pub fn is_withdrawn(status: &TaskStatus) -> bool {
-    has_label(status, WITHDRAWN_AGENT_LABEL)
+/// Returns whether a status is a reply about an agent that an operator has deactivated.
+pub fn is_deactivated(status: &TaskStatus) -> bool {
+    has_label(status, DEACTIVATED_AGENT_LABEL)
 }
 
 fn add_label(status: &mut TaskStatus, key: &str) {

@@ -8,7 +8,6 @@ use tepui_marathon_records::reconciliation::{self, InstanceDescription, TaskDesc
 use tepui_model::wire;
 use tepui_state::TaskRecord;
 
-use crate::AgentCondition;
 use crate::machine::Machine;
 use crate::tasks::statuses::is_terminal;
 
@@ -32,7 +31,8 @@ impl Machine {
         }
     }
 
-    /// Completes the reply to a query about an agent. One that is only silent may be restarting.
+    /// Completes the reply to a query about an agent. Conditions are left out: all agents may
+    /// have the same one, and an upgrade that passed over them would stop every instance of a daemon.
     pub(crate) fn add_agent_details(&self, status: &mut wire::TaskStatus) {
         let Some(agent_id) = status
             .task_id
@@ -41,10 +41,8 @@ impl Machine {
         else {
             return;
         };
-        let agent_id = agent_id.into();
-        let mut conditions = self.conditions.get(&agent_id).iter();
-        if self.is_deactivated(&agent_id) || conditions.any(|it| it != AgentCondition::Silent) {
-            reconciliation::mark_withdrawn(status);
+        if self.is_deactivated(&agent_id.into()) {
+            reconciliation::mark_deactivated(status);
         }
     }
 

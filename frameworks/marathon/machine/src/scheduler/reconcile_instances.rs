@@ -158,13 +158,12 @@ impl MarathonScheduler {
             let limits = rollout::capacity_limits(target, &app.upgrade, in_place);
             let RolloutStep { start, stop } = counts.next_step(target, limits);
             let surplus = counts.new.saturating_sub(target);
-            if start + stop + surplus == 0 || app.daemon && stop + surplus == 0 {
-                return;
-            }
-            for uuid in app_state
+            let budget_before = self.work_budget;
+            let mut victims = app_state
                 .instance_index
-                .old_instances_to_kill(stop.min(self.work_budget))
-            {
+                .old_instances_to_kill(stop.min(self.work_budget));
+            victims.retain(|it| !self.may_be_up_unnoticed(id, *it));
+            for uuid in victims {
                 self.work_budget -= 1;
                 if app.daemon {
                     self.mark_agent_vacated(id, uuid);
@@ -176,6 +175,9 @@ impl MarathonScheduler {
             }
             if surplus > 0 {
                 self.stop_instances(id, surplus);
+            }
+            if self.work_budget == budget_before {
+                return;
             }
         }
     }
@@ -260,7 +262,8 @@ impl MarathonScheduler {
         let Some(app_state) = self.app_states.get(id).filter(|_| count > 0) else {
             return;
         };
-        let victims = self.select_instances_to_kill(id, app_state, count as usize);
+        let mut victims = self.select_instances_to_kill(id, app_state, count as usize);
+        victims.retain(|it| !self.may_be_up_unnoticed(id, *it));
         for uuid in victims {
             self.work_budget -= 1;
             self.retire_instance(&instance_id(id, uuid));
@@ -284,11 +287,10 @@ impl MarathonScheduler {
         let (mut placed, mut victims) = (Vec::new(), Vec::new());
         for uuid in kill_order {
             let instance = self.instance(&instance_id(id, uuid));
-            // Without a deployment, the surplus is due to instances that have returned, and one that
-            // serves must not make way for one that does not.
-            let instance = instance.filter(|it| match app_state.active_action {
-                Some(_) => it.condition.has_task(),
-                None => it.is_up(),
+            // An instance that serves must not make way for one that does not.
+            let instance = instance.filter(|it| match app_state.instance_index.up_count() {
+                0 => it.condition.has_task(),
+                _ => it.is_up(),
             });
             match instance.and_then(|it| it.location.as_ref()) {
                 Some(placement) => placed.push((uuid, &placement.agent)),

@@ -121,6 +121,7 @@ pub(super) fn recover(
             .map(|it| it.id.clone())
             .collect(),
         state,
+        catching_up: BTreeSet::new(),
         app_states: BTreeMap::new(),
         dirty_apps: BTreeSet::new(),
         deployment_progress: BTreeMap::new(),

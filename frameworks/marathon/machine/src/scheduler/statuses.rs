@@ -76,7 +76,7 @@ impl MarathonScheduler {
         let is_from_agent = status.uuid.is_some() || status.reason.is_none();
         let is_alive = condition.has_task() && !condition.is_unreachable();
         if is_from_agent || is_alive && !reconciliation::is_unconfirmed(status) {
-            self.inherited_instances.remove(&id);
+            self.confirm_inherited(&instance);
         }
         // What the master remembers of a silent agent does not show that the task is back.
         if instance.condition.is_unreachable()

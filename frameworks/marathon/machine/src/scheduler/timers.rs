@@ -22,6 +22,8 @@ pub(super) enum SchedulerTimer {
     DepartingAgents,
     /// The next deadline of the instance's unreachable strategy may have passed.
     Unreachable(InstanceId),
+    /// The queued updates of a recovered instance should have arrived.
+    CaughtUp(InstanceId),
     /// One more agent's instances may be replaced, although a partition is suspected.
     WriteOffAgent,
     /// Ask the master again about the tasks of silent agents.

@@ -141,6 +141,7 @@ impl MarathonScheduler {
                 SchedulerTimer::RelaxPlacement(app) => self.request_offers_again(&app),
                 SchedulerTimer::DepartingAgents => self.update_departing_agents(),
                 SchedulerTimer::Unreachable(id) => self.check_unreachable_timeout(&id),
+                SchedulerTimer::CaughtUp(id) => self.finish_catching_up(id),
                 SchedulerTimer::WriteOffAgent => self.write_off_next_agent(),
                 SchedulerTimer::ConfirmTasks => self.handle_confirmation_timer(),
                 SchedulerTimer::Description(task_id) => self.repeat_description_request(&task_id),

@@ -1,5 +1,5 @@
 //! The agents on which an upgrade has stopped a daemon's instance. The upgrade waits for the
-//! replacement there, unless the agent is lost or takes no new tasks.
+//! replacement there, unless the agent is lost or deactivated.
 //!
 //! A framework without a task on an agent hears of neither reliably. So the scheduler reconciles a
 //! task that does not exist, and the reply tells the state of the agent.
@@ -110,7 +110,7 @@ impl MarathonScheduler {
 
     /// Handles the master's reply, which is TASK_GONE for an agent that is admitted.
     pub(super) fn handle_agent_reply(&mut self, agent: &str, status: &TaskStatus) {
-        if status.state() != TaskState::TaskGone || reconciliation::is_withdrawn(status) {
+        if status.state() != TaskState::TaskGone || reconciliation::is_deactivated(status) {
             self.forget_vacated_agent(agent);
         }
     }

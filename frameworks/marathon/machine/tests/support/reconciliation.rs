@@ -5,7 +5,8 @@ use tepui_marathon_machine::InstanceId;
 use tepui_marathon_records::{
     VERSION_VARIABLE,
     reconciliation::{
-        AGENT_QUERY_PREFIX, InstanceDescription, TaskDescription, mark_unconfirmed, mark_withdrawn,
+        AGENT_QUERY_PREFIX, InstanceDescription, TaskDescription, mark_deactivated,
+        mark_unconfirmed,
     },
 };
 use tepui_model::wire::{self, TaskState, scheduler::Call};
@@ -24,7 +25,7 @@ impl SchedulerHarness {
                 match self.cluster.agents.get(agent) {
                     None => reply.set_state(TaskState::TaskUnknown),
                     Some(it) if !it.is_reachable => reply.set_state(TaskState::TaskUnreachable),
-                    Some(it) if it.is_draining => mark_withdrawn(&mut reply),
+                    Some(it) if it.is_draining => mark_deactivated(&mut reply),
                     Some(_) => {}
                 }
             }
