@@ -682,7 +682,10 @@ impl World {
         });
         let is_replaced = |id: &str| {
             let mut current = self.agents.iter().map(|it| it.id());
+            // The task may be from before a restore, and its agent removed since.
+            let state = self.leader_state();
             current.all(|it| !it.is_empty() && it != id)
+                && state.is_some_and(|(_, it)| it.agent(&id.into()).is_some())
         };
         if let Some((_, task)) = awaited.find(|(_, it)| is_replaced(&it.agent_id))
             && self.core.checkers.operator_requests.pending_count() == 0

@@ -130,7 +130,7 @@ impl MarathonScheduler {
             staged_at: orphan.launched_at.filter(|_| may_stay),
             started_at: None,
             addresses: Vec::new(),
-            health: vec![orphan.presumed_health(); checks],
+            health: vec![HealthCheckState::default(); checks],
             readiness: None,
             check: None,
             reservation,
@@ -184,18 +184,6 @@ impl MarathonScheduler {
 }
 
 impl Orphan {
-    /// Returns the state of each health check before the tasks' statuses are applied. At cluster
-    /// version 1, those have only the overall health.
-    fn presumed_health(&self) -> HealthCheckState {
-        let statuses = || self.tasks.iter().map(|it| &it.status);
-        let is_healthy = statuses().all(|it| it.probe_statuses.is_empty())
-            && statuses().filter_map(|it| it.healthy).min() == Some(true);
-        HealthCheckState {
-            alive: is_healthy.then_some(true),
-            ..HealthCheckState::default()
-        }
-    }
-
     fn task_named(&self, name: &str) -> Option<&TaskDescription> {
         let has_name = |id: &str| TaskId::split(id).is_some_and(|it| it.name == Some(name));
         let mut tasks = self.tasks.iter();

@@ -1,6 +1,9 @@
 //! Health, readiness and report-only check results, as reported in status updates.
 
-use super::{MarathonScheduler, statuses::timestamp_from_seconds};
+use super::{
+    MarathonScheduler,
+    statuses::{TaskUpdate, timestamp_from_seconds},
+};
 use crate::{
     Instance,
     definition::UnhealthyStrategy,
@@ -14,7 +17,7 @@ use http::StatusCode;
 use std::sync::Arc;
 use tepui_model::{
     probes::ProbeStatus,
-    wire::{CheckStatusInfo, TaskStatus, check_info},
+    wire::{CheckStatusInfo, check_info, task_status::Reason},
 };
 
 /// The health changes contained in one status update.
@@ -36,8 +39,16 @@ pub(super) struct HealthChanges {
 pub(super) fn apply_check_results(
     instance: &mut Instance,
     before: Option<bool>,
-    status: &TaskStatus,
+    update: TaskUpdate<'_>,
 ) -> HealthChanges {
+    let status = update.status;
+    // At cluster version 1, the masters remember only a task's overall health.
+    if status.reason() == Reason::Reconciliation
+        && status.probe_statuses.is_empty()
+        && status.healthy()
+    {
+        presume_healthy(instance, update.container);
+    }
     let mut changes = HealthChanges::default();
     for probe in &status.probe_statuses {
         if probe.name == launch::READINESS_PROBE_NAME {
@@ -64,6 +75,19 @@ pub(super) fn apply_check_results(
         instance.check = Some(result);
     }
     changes
+}
+
+/// Counts the health checks of one task as passed if they have no result.
+fn presume_healthy(instance: &mut Instance, container: Option<usize>) {
+    let name = container.map(|it| &instance.containers[it].name);
+    let check = instance
+        .checked_containers()
+        .position(|it| Some(&it.name) == name);
+    for (index, health) in instance.health.iter_mut().enumerate() {
+        if container.is_none() || check == Some(index) {
+            health.alive.get_or_insert(true);
+        }
+    }
 }
 
 fn health_check_state(probe: &ProbeStatus, before: &HealthCheckState) -> HealthCheckState {

@@ -1,12 +1,11 @@
 //! Instances that a new leader knows only from its records. These may be out of date, above all
 //! after a restore, so an instance that seems to be starting may be serving.
 
-use super::{MarathonScheduler, reconcile_instances::instance_id, timers::SchedulerTimer};
+use super::{
+    MarathonScheduler, reconcile_instances::instance_id, timers::SchedulerTimer,
+    unreachable::UPDATE_BACKLOG_TIME,
+};
 use crate::{Instance, InstanceId, PathId};
-use std::time::Duration;
-
-/// The time after an agent's first word about a task within which its queued updates have arrived.
-const CATCH_UP_TIME: Duration = Duration::from_secs(3);
 
 impl MarathonScheduler {
     /// Notes that an instance's agent has reported on it.
@@ -14,13 +13,13 @@ impl MarathonScheduler {
         if self.inherited_instances.remove(&instance.id) && !instance.is_up() {
             self.catching_up.insert(instance.id.clone());
             let timer = SchedulerTimer::CaughtUp(instance.id.clone());
-            self.timers.set_after(self.now, CATCH_UP_TIME, timer);
+            self.timers.set_after(self.now, UPDATE_BACKLOG_TIME, timer);
         }
     }
 
     /// Trusts an instance's state from now on, unless updates could not arrive in the meantime.
     pub(super) fn finish_catching_up(&mut self, id: InstanceId) {
-        let informed_at = self.subscribed_for(CATCH_UP_TIME);
+        let informed_at = self.subscribed_for(UPDATE_BACKLOG_TIME);
         if informed_at > self.now.monotonic {
             return self.timers.set(informed_at, SchedulerTimer::CaughtUp(id));
         }
@@ -33,7 +32,10 @@ impl MarathonScheduler {
         let id = instance_id(app, uuid);
         (self.inherited_instances.contains(&id) || self.catching_up.contains(&id))
             && self.instance(&id).is_some_and(|it| {
-                it.condition.has_task() && !it.condition.is_unreachable() && !it.is_up()
+                it.condition.has_task()
+                    && !it.condition.is_unreachable()
+                    && !it.is_up()
+                    && it.is_healthy() != Some(false)
             })
     }
 }

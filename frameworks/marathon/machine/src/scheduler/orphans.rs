@@ -8,7 +8,7 @@
 //! |---|---|
 //! | a later task of its instance exists, or its volumes were given up | killed |
 //! | its service exists | [adopted](super::adoption) |
-//! | a restore may have lost its service | kept and listed |
+//! | a restore may have lost its service, or no stored definition fits its pod | kept and listed |
 //! | its service was deleted | killed |
 //!
 //! Volumes are destroyed only on the scheduler's own record of a release. The list is not stored: a
@@ -159,6 +159,8 @@ impl MarathonScheduler {
         let app_state = self.app_states.get(&orphan.id.app);
         let app_state = app_state.filter(|it| it.target != AppTarget::Stop);
         let app = app_state.and_then(|it| it.app.clone());
+        // The history may have dropped the definition of a pod that has other containers by now.
+        let may_be_lost = may_be_lost || app.as_ref().is_some_and(|it| it.is_pod());
         if orphan.tasks.is_empty() || app.is_some_and(|it| self.adopt(&orphan, &it)) {
             return;
         }

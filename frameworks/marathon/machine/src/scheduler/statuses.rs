@@ -147,7 +147,7 @@ impl MarathonScheduler {
             after.addresses = addresses;
         }
         let health_changes =
-            super::health::apply_check_results(&mut after, before.is_healthy(), status);
+            super::health::apply_check_results(&mut after, before.is_healthy(), update);
         if is_terminal {
             after.health.clear();
         }

@@ -12,7 +12,7 @@ use std::{sync::Arc, time::Duration};
 use tepui_framework_machine::Timestamp;
 
 /// The time after subscribing within which the agents' pending updates have arrived.
-const UPDATE_BACKLOG_TIME: Duration = Duration::from_secs(30);
+pub(super) const UPDATE_BACKLOG_TIME: Duration = Duration::from_secs(30);
 
 impl Instance {
     /// Returns whether nothing may start in the instance's place until its task is known to be gone.
