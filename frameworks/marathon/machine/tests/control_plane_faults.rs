@@ -10,7 +10,7 @@ use tepui_marathon_machine::{
     api::ui_stream,
     command::{AgentFailures, RequestedChange},
 };
-use tepui_model::wire::TaskState;
+use tepui_model::wire::{TaskState, task_status::Reason};
 
 const AGENTS: [&str; 3] = ["a", "b", "c"];
 
@@ -40,6 +40,16 @@ fn deploy(world: &mut SchedulerHarness, id: &str, fields: Value) {
 /// Three instances with a health check, one on each agent.
 fn web() -> Value {
     json!({"instances": 3, "healthChecks": [{"protocol": "TCP"}]})
+}
+
+/// A pod whose containers each have a health check.
+fn checked_pod(names: &[&str]) -> Value {
+    let exec = json!({"command": {"shell": "serve"}});
+    let containers = names.iter().map(|name| {
+        json!({"name": name, "exec": exec, "healthCheck": {"exec": exec},
+            "resources": {"cpus": 0.1, "mem": 16}})
+    });
+    json!({"containers": Vec::from_iter(containers)})
 }
 
 fn database() -> Value {
@@ -198,6 +208,48 @@ fn outdated_instances_serve_until_their_replacements_are_up() {
 }
 
 #[test]
+fn returning_pod_that_fits_no_stored_definition_is_kept() {
+    let mut world = cluster();
+    world.put_pod("/pod", checked_pod(&["web", "proxy"]), "");
+    run_for(&mut world, 6);
+    let before = tasks(&world);
+    assert_eq!(before.len(), 2);
+    set_reachable(&mut world, &AGENTS, false);
+    run_for(&mut world, 60);
+    for version in 0..2 * world.settings.max_versions {
+        world.put_pod("/pod", checked_pod(&[&format!("web{version}")]), "force");
+        run_for(&mut world, 1);
+    }
+    set_reachable(&mut world, &AGENTS, true);
+    run_for(&mut world, 10);
+    assert!(before.iter().all(|it| tasks(&world).contains(it)));
+    assert_eq!(world.scheduler.view().orphans.len(), 1);
+}
+
+#[test]
+fn overall_health_in_a_reply_counts_for_its_container() {
+    let mut world = cluster();
+    world.put_pod("/pod", checked_pod(&["web", "proxy"]), "");
+    world.advance(Duration::from_secs(1));
+    world.send_offers();
+    for task in tasks(&world) {
+        world
+            .cluster
+            .set_task_state(&task, TaskState::TaskRunning, "");
+    }
+    for task in tasks(&world) {
+        world.deliver_status_updates();
+        assert!(instances_up(&world).is_empty());
+        world
+            .cluster
+            .report_task(&task, Some(Reason::Reconciliation));
+        world.cluster.pending_updates.last_mut().unwrap().healthy = Some(true);
+    }
+    world.deliver_status_updates();
+    assert_eq!(instances_up(&world).len(), 2);
+}
+
+#[test]
 fn returning_task_of_a_deleted_service_is_killed() {
     for is_restored in [false, true] {
         let mut world = cluster();
@@ -296,6 +348,7 @@ fn scaling_down_prefers_serving_instances_to_an_even_spread() {
     run_for(&mut world, 10);
     let serving = tasks(&world);
     set_silent(&mut world, "b", false);
+    set_silent(&mut world, "a", true);
     world.put_app("/web", spread(3), "");
     world.advance(Duration::from_secs(6));
     world.send_offers();
