@@ -174,7 +174,13 @@ impl Machine {
             None => registration.total.clone(),
             Some(record) => {
                 let total = total_after_reregistration(record, &registration)?;
-                self.check_usage_fits_total(&agent_id, &total)?;
+                // Tasks fit the total that they were launched on, even if their records do not: an
+                // unreachable task may have ended, and its resources may have gone to another.
+                let has_shrunk =
+                    Resources::from_wire(&record.total()).is_ok_and(|it| !total.contains(&it));
+                if has_shrunk {
+                    self.check_usage_fits_total(&agent_id, &total)?;
+                }
                 total
             }
         };
