@@ -172,7 +172,9 @@ impl AvailabilityChecker {
     pub fn on_scheduler_recovered(&mut self, truth: GroundTruth<'_>, view: &SchedulerView) {
         self.balanced.clear();
         for (id, launch) in &mut self.launches {
-            launch.is_forgotten |= self.is_restored && !has_launch(view, id);
+            if self.is_restored && !has_launch(view, id) {
+                (launch.is_forgotten, launch.drains_until) = (true, 0);
+            }
         }
         self.follow_view(truth, view, view, 0);
     }

@@ -227,6 +227,22 @@ fn returning_pod_that_fits_no_stored_definition_is_kept() {
 }
 
 #[test]
+fn container_on_an_unknown_agent_has_not_finished() {
+    let mut world = cluster();
+    world.put_pod("/pod", checked_pod(&["web", "proxy"]), "");
+    run_for(&mut world, 6);
+    assert_eq!(instances_up(&world).len(), 2);
+    let task = tasks(&world).remove(0);
+    world
+        .cluster
+        .report_task(&task, Some(Reason::Reconciliation));
+    let mut reply = world.cluster.pending_updates.pop().unwrap();
+    reply.set_state(TaskState::TaskUnknown);
+    world.step(SchedulerInput::StatusUpdate(reply.into()));
+    assert!(instances_up(&world).is_empty());
+}
+
+#[test]
 fn overall_health_in_a_reply_counts_for_its_container() {
     let mut world = cluster();
     world.put_pod("/pod", checked_pod(&["web", "proxy"]), "");
@@ -378,7 +394,12 @@ fn task_ids_used_since_the_backup_are_not_used_again() {
         for task in &used {
             world.cluster.remove_task(task);
         }
-        restore(&mut world, backup);
+        (world.records, world.is_restored) = (backup, true);
+        world.fail_over();
+        // A presumed failure is no report from the agent.
+        report(&mut world, &[], &AGENTS, true);
+        world.deliver_status_updates();
+        report(&mut world, &[], &[], false);
         run_for(&mut world, 10);
         let now = tasks(&world);
         assert_eq!((used.len(), now.len()), (2, 1));

@@ -74,8 +74,8 @@ impl MarathonScheduler {
         }
         self.end_description_request(&id.app, task_id);
         let is_from_agent = status.uuid.is_some() || status.reason.is_none();
-        let is_alive = condition.has_task() && !condition.is_unreachable();
-        if is_from_agent || is_alive && !reconciliation::is_unconfirmed(status) {
+        let is_confirmed = condition.has_task() && !reconciliation::is_unconfirmed(status);
+        if (is_from_agent || is_confirmed) && !condition.is_unreachable() {
             self.confirm_inherited(&instance);
         }
         // What the master remembers of a silent agent does not show that the task is back.
@@ -91,11 +91,14 @@ impl MarathonScheduler {
             // A failed container ends its whole pod. So if the master does not know one container
             // while others are live, it has finished unnoticed, for example before a restore. If the
             // whole pod is lost, the reply about its last container fails the instance.
-            // The exception is a launch that the agent dropped: that reply has an executor ID.
+            // The exceptions are an unknown agent, and a launch that the agent dropped: that reply
+            // has an executor ID.
             let may_have_run = status.executor_id.is_none()
                 || container.is_some_and(|it| instance.containers[it].started_at.is_some());
-            let has_finished =
-                is_missing(status) && may_have_run && instance.live_task_ids().count() > 1;
+            let has_finished = is_missing(status)
+                && condition != Condition::Unknown
+                && may_have_run
+                && instance.live_task_ids().count() > 1;
             let condition = if has_finished {
                 Condition::Finished
             } else {
