@@ -242,9 +242,9 @@ impl World {
                 Some(it)
                     if last_update == Some(TaskState::TaskUnreachable)
                         && self.agents.iter().all(|agent| agent.id() != it.agent_id) => {}
-                // The service scheduler waits only for the tasks in its records, which are checked
+                // A built-in scheduler waits only for the tasks in its records, which are checked
                 // separately. It may miss the end of one that it has no record of.
-                Some(_) if !is_running && framework.style.has_balancer() => {}
+                Some(_) if !is_running && framework.style.kind.is_built_in() => {}
                 Some(_) if !is_running || last_update != Some(TaskState::TaskRunning) => {
                     return Some(format!(
                         "framework {} is waiting for task {id} (last update: {last_update:?}), \

@@ -300,7 +300,12 @@ impl AvailabilityChecker {
         let Some(launch) = self.launches.get_mut(&id) else {
             return Ok(());
         };
-        if launch.is_routed && truth.now < launch.drains_until && launch.is_serving(truth) {
+        let is_torn_down = launch.is_evicted(truth, &BTreeSet::new());
+        if launch.is_routed
+            && truth.now < launch.drains_until
+            && launch.is_serving(truth)
+            && !is_torn_down
+        {
             return Err(format!("{task} is killed before the balancer released it"));
         }
         match std::mem::replace(&mut launch.was_stopped, true) {

@@ -10,6 +10,7 @@ use tepui_chronos_machine::{
     state::ChronosView,
 };
 use tepui_framework_machine::Timestamp;
+use tepui_model::wire::TaskState;
 
 /// Scheduled jobs and their periods, in milliseconds.
 pub const SCHEDULED_JOBS: [(&str, i64); 2] = [("tick", 6_000), ("each", 4_000)];
@@ -154,12 +155,16 @@ pub fn check_outcomes(now: u64, view: &ChronosView, checkers: &Checkers) -> Resu
         let execution = checkers.launches.get(&it.task_id);
         execution.is_some_and(|it| matches!(it.ended, Some((true, _))))
     };
+    // The task's success may also coincide with an operator's kill or teardown.
     let was_lost = |it: &Attempt| {
+        let is_killed = checkers.updates.latest_state(&it.task_id) == Some(TaskState::TaskKilled);
         let request = checkers.tasks.get(&it.task_id);
         request.is_none_or(|it| {
-            checkers
-                .tasks
-                .may_be_lost(now, it.plan.agent, it.requested_at)
+            is_killed
+                || checkers.tasks.is_framework_removed(&it.framework_id)
+                || checkers
+                    .tasks
+                    .may_be_lost(now, it.plan.agent, it.requested_at)
         })
     };
     for run in view.state.runs.values() {

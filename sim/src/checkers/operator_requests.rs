@@ -46,6 +46,8 @@ pub struct OperatorRequestChecker {
     deactivated: BTreeMap<String, (bool, bool)>,
     // The hosts scheduled for maintenance and whether each is down; `None` once that is uncertain.
     maintenance: ExpectedMaintenance,
+    // The number of requests from before the last restore. Their responses may arrive after it.
+    sent_before_restore: usize,
 }
 
 #[derive(Debug)]
@@ -108,7 +110,8 @@ impl OperatorRequestChecker {
                 OperatorRequestOutcome::Unknown | OperatorRequestOutcome::Rejected => Ok(()),
             };
         }
-        let is_certain = outcome == OperatorRequestOutcome::Accepted;
+        let is_certain =
+            outcome == OperatorRequestOutcome::Accepted && index >= self.sent_before_restore;
         match &tracked.request {
             OperatorRequest::UpdateQuota { configs, .. } => {
                 for it in configs {
@@ -194,6 +197,7 @@ impl OperatorRequestChecker {
 
     /// Marks all expectations as uncertain, since a restore may lose acknowledged requests.
     pub fn on_backup_restored(&mut self) {
+        self.sent_before_restore = self.requests.len();
         for expected in self.quotas.values_mut() {
             expected.1 = false;
         }

@@ -1,7 +1,7 @@
 //! Checks that no Marathon leader loses a change that was acknowledged to a client, or counts a pod
 //! instance as up too early.
 
-use super::launch_once::LaunchOnceChecker;
+use super::{launch_once::LaunchOnceChecker, tasks::TaskTracker};
 use std::collections::BTreeMap;
 use tepui_marathon_machine::{Version, state::SchedulerView};
 
@@ -41,6 +41,7 @@ impl ServiceChecker {
 pub fn check_up_instances(
     view: &SchedulerView,
     launches: &LaunchOnceChecker,
+    tasks: &TaskTracker,
 ) -> Result<(), String> {
     let instances = view.state.instances.values().flat_map(|it| it.values());
     // The definition of a leftover may only stand in for one that a restore has lost.
@@ -49,7 +50,11 @@ pub fn check_up_instances(
             let task = instance
                 .id
                 .container_task_id(&container.name, instance.incarnation);
-            if launches.get(&task).is_none() {
+            // After a teardown, its tasks are reported missing one by one, like finished ones.
+            let request = tasks.get(&task);
+            let is_torn_down =
+                request.is_some_and(|it| tasks.is_framework_removed(&it.framework_id));
+            if launches.get(&task).is_none() && !is_torn_down {
                 return Err(format!("{} is up, but {task} has not started", instance.id));
             }
         }

@@ -201,7 +201,7 @@ impl StatusUpdateChecker {
                 "framework {framework} received an update for task {task} of another framework"
             ));
         }
-        // Until the agent has registered, restored masters answer from the backup.
+        // Restored masters may answer from the backup about a task that is older than the restore.
         let is_from_backup = request.may_be_forgotten && status.reason() == Reason::Reconciliation;
         if request.is_duplicated && state == TaskState::TaskError {
             // The error refers to the duplicate.

@@ -113,7 +113,7 @@ impl SimulatedScheduler for MarathonScheduler {
     }
 
     fn observe_view(core: &mut SimContext, _: usize, view: &SchedulerView) {
-        let verdict = check_up_instances(view, &core.checkers.launches);
+        let verdict = check_up_instances(view, &core.checkers.launches, &core.checkers.tasks);
         core.report_if_err(Self::CHECKER, verdict);
     }
 
