@@ -300,11 +300,10 @@ impl AvailabilityChecker {
         let Some(launch) = self.launches.get_mut(&id) else {
             return Ok(());
         };
-        let is_torn_down = launch.is_evicted(truth, &BTreeSet::new());
         if launch.is_routed
             && truth.now < launch.drains_until
             && launch.is_serving(truth)
-            && !is_torn_down
+            && !launch.is_kill_requested(truth)
         {
             return Err(format!("{task} is killed before the balancer released it"));
         }
