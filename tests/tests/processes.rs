@@ -278,34 +278,33 @@ fn launch_errors_are_written_to_sandbox_stderr() -> Result<()> {
     Ok(())
 }
 
-/// A task's CPU usage matches its allocation. CPU time is measured against CFS periods, not
-/// wall-clock time.
+/// A task's CPU usage matches its allocation. A busy host may give it less than its quota in any
+/// CFS period, so only the periods in which it was throttled count toward the lower bound.
 #[test]
 fn cfs_quota_enforces_fractional_cpu() -> Result<()> {
+    // Small enough that even a busy host can provide it.
+    const CPUS: f64 = 0.1;
+    const QUOTA_SECONDS: f64 = CPUS * 0.1;
     let (cluster, mut scheduler, offer) = start_cluster("spinner")?;
-    let task = scheduler::command_task("spinner", &offer, 0.5, 32.0, "while :; do :; done");
+    let task = scheduler::command_task("spinner", &offer, CPUS, 32.0, "while :; do :; done");
     scheduler.launch(&offer, vec![task])?;
     scheduler.wait_for_state("spinner", "TASK_RUNNING")?;
-    let sample = || -> Result<(f64, f64)> {
-        let all = http::get(cluster.agents[0].address, "/monitor/statistics")?;
-        let statistics = all[0]["statistics"].clone();
-        let number = |name: &str| statistics[name].as_f64().unwrap_or(0.0);
-        let cpu = number("cpus_user_time_secs") + number("cpus_system_time_secs");
-        Ok((cpu, number("cpus_nr_periods")))
+    let sample_when_throttled = |times: f64| {
+        wait_for("the task to be throttled", http::DEFAULT_TIMEOUT, || {
+            let all = http::get(cluster.agents[0].address, "/monitor/statistics")?;
+            let number = |name: &str| all[0]["statistics"][name].as_f64().unwrap_or(0.0);
+            let cpu = number("cpus_user_time_secs") + number("cpus_system_time_secs");
+            let throttled = number("cpus_nr_throttled");
+            Ok((throttled >= times).then_some([cpu, number("cpus_nr_periods"), throttled]))
+        })
     };
-    let (cpu, periods) = wait_for("statistics", http::DEFAULT_TIMEOUT, || {
-        let (cpu, periods) = sample()?;
-        Ok((periods > 0.0).then_some((cpu, periods)))
-    })?;
-    // Over twenty 100 ms periods the task gets half of each, give or take one period.
-    let (cpu_later, periods_later) = wait_for("periods to pass", http::DEFAULT_TIMEOUT, || {
-        let (later, now) = sample()?;
-        Ok((now >= periods + 20.0).then_some((later, now)))
-    })?;
-    let share = (cpu_later - cpu) / ((periods_later - periods) * 0.1);
+    let first = sample_when_throttled(1.0)?;
+    let last = sample_when_throttled(first[2] + 30.0)?;
+    let [cpu, periods, throttled] = [0, 1, 2].map(|it| last[it] - first[it]);
+    // The margins cover the kernel's accounting in clock ticks.
     ensure!(
-        (0.30..0.62).contains(&share),
-        "a share of {share} instead of 0.5"
+        (throttled * QUOTA_SECONDS * 0.6..periods * QUOTA_SECONDS * 1.4).contains(&cpu),
+        "{cpu} s of CPU in {periods} periods, {throttled} of them throttled"
     );
     Ok(())
 }

@@ -12,7 +12,7 @@ use std::{
 /// How long a test waits for anything before it fails.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Read timeout for a single response. A timeout is treated as no response.
+/// Read timeout for the response to a small request. A timeout is treated as no response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A complete HTTP response.
@@ -87,9 +87,7 @@ impl KeepAliveConnection {
     /// # Errors
     /// If the server is unreachable.
     pub fn open(address: SocketAddr) -> Result<KeepAliveConnection> {
-        let stream = connect(address)?;
-        stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
-        Ok(KeepAliveConnection(BufReader::new(stream)))
+        Ok(KeepAliveConnection(BufReader::new(connect(address)?)))
     }
 
     /// Sends one request and reads the whole response. Returns `None` if the server closes the
@@ -99,6 +97,10 @@ impl KeepAliveConnection {
     /// If the response is not valid HTTP.
     pub fn exchange(&mut self, request: &[u8]) -> Result<Option<Response>> {
         let reader = &mut self.0;
+        // A debug build on a busy host decodes large requests slowly.
+        let decoding_time = Duration::from_secs(2 * (request.len() as u64 >> 20));
+        let timeout = RESPONSE_TIMEOUT + decoding_time;
+        reader.get_ref().set_read_timeout(Some(timeout))?;
         // The server may reject the request and close the connection before reading all of it.
         let _ = reader.get_mut().write_all(request);
         read_response(reader, request)
@@ -153,7 +155,7 @@ pub fn send(
     body: &[u8],
 ) -> Result<Response> {
     exchange(address, &request_bytes(method, path, headers, body))?
-        .with_context(|| format!("{method} {path}: connection closed without a response"))
+        .with_context(|| format!("{method} {path}: connection closed or timed out"))
 }
 
 /// Sends a GET request and parses the response as JSON.
