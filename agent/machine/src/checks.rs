@@ -60,6 +60,12 @@ fn empty_check_status(kind: wire::check_info::Type) -> Option<wire::CheckStatusI
     Some(status)
 }
 
+fn has_check_results(progress: &link::TaskProgress) -> bool {
+    progress.healthy.is_some()
+        || !progress.check_status_payload.is_empty()
+        || !progress.probe_statuses.is_empty()
+}
+
 impl Machine {
     /// Records an empty result of the check's type, which the task's statuses carry until the check
     /// has run.
@@ -147,12 +153,8 @@ impl Machine {
         if !is_running || self.state.tasks.get(key).is_none_or(has_pending_updates) {
             return;
         }
-        let has_results = |it: link::TaskProgress| {
-            it.healthy.is_some()
-                || !it.check_status_payload.is_empty()
-                || !it.probe_statuses.is_empty()
-        };
-        if !self.reportable_progress(key).is_some_and(has_results) {
+        let progress = self.reportable_progress(key);
+        if !progress.as_ref().is_some_and(has_check_results) {
             return;
         }
         let current = self.executor_status(key, TaskState::TaskRunning);
@@ -164,13 +166,19 @@ impl Machine {
         }
     }
 
-    /// Repeats the status of every running task for masters that were restored from a backup. They
-    /// may know neither its health nor its addresses, without which it gets no requests.
+    /// Repeats the status of running tasks for masters that were restored from a backup. They may
+    /// know neither a task's health nor its addresses, without which it gets no requests. Other
+    /// tasks are left out, because the update replaces the status that the backup holds.
     pub(crate) fn report_running_tasks(&mut self) {
         let tasks = self.state.tasks.iter();
         let running = tasks.filter(|(_, it)| it.progress.state == TaskState::TaskRunning as i32);
         let running = running.filter(|(_, it)| !it.progress.silent && !it.progress.kill_ordered);
-        for key in running.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+        let serving = running.filter(|(key, it)| {
+            it.summary().is_discoverable
+                || has_check_results(&it.progress)
+                || !self.own_addresses(key).is_empty()
+        });
+        for key in serving.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             self.report_check_result(&key, Reason::AgentReregistered, None, false);
         }
     }

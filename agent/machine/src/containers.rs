@@ -72,14 +72,21 @@ impl Machine {
         })
     }
 
+    /// Returns the addresses of a task's container, or of its parent. With host networking there
+    /// are none.
+    pub(crate) fn own_addresses(&self, key: &TaskKey) -> &[String] {
+        let Some(container) = self.state.container_of(key) else {
+            return &[];
+        };
+        match self.state.containers.get(&container.parent_container_id) {
+            Some(parent) if container.ip_addresses.is_empty() => &parent.ip_addresses,
+            _ => &container.ip_addresses,
+        }
+    }
+
     pub(crate) fn container_status(&self, key: &TaskKey) -> Option<wire::ContainerStatus> {
         let container = self.state.container_of(key)?;
-        let mut addresses = container.ip_addresses.clone();
-        if let Some(parent) = self.state.containers.get(&container.parent_container_id)
-            && addresses.is_empty()
-        {
-            addresses.clone_from(&parent.ip_addresses);
-        }
+        let mut addresses = self.own_addresses(key).to_vec();
         if addresses.is_empty() {
             // Host networking: use the agent's address.
             let (ip, _) = self.options.address.rsplit_once(':')?;

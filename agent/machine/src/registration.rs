@@ -268,8 +268,8 @@ impl Machine {
             return;
         };
         if self.ping_timer.deadline.is_some_and(|at| at <= self.now) {
-            self.lose_registration();
-            self.links.remove(&link);
+            // Another link may already lead to restored masters, whose term need not be higher.
+            self.handle_link_down(link);
             let after = Duration::ZERO;
             self.push_process_command(ProcessCommand::Reconnect { link, after });
         }

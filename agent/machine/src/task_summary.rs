@@ -20,6 +20,8 @@ pub(crate) struct TaskSummary {
     pub is_docker: bool,
     /// Whether the `ContainerInfo` has a `mesos.image`.
     pub has_image: bool,
+    /// Whether the task has a `DiscoveryInfo`, as every task of a service does.
+    pub is_discoverable: bool,
     pub check_type: Option<Type>,
     /// The name of each probe, and whether it affects the task's health.
     pub probes: Vec<(String, bool)>,
@@ -40,6 +42,7 @@ impl TaskSummary {
             has_health_check: info.health_check.is_some(),
             has_container,
             has_image,
+            is_discoverable: info.discovery.is_some(),
             is_docker: container_type == Some(wire::container_info::Type::Docker),
             user: info.command.and_then(|it| it.user),
             check_type: info.check.map(|it| it.r#type()),

@@ -228,7 +228,7 @@ impl TestAgent {
             "ping" => self.send_from_master(master_message::Kind::Ping(link::Ping {
                 connected: words[1] == "connected",
             })),
-            "run" | "run-shell" | "run-checked" => {
+            "run" | "run-shell" | "run-checked" | "run-discoverable" => {
                 let checked = words[0] == "run-checked";
                 let mut task = wire::TaskInfo {
                     name: words[2].into(),
@@ -244,6 +244,7 @@ impl TestAgent {
                 if words[0] == "run-shell" {
                     task.command = Some(wire::CommandInfo::default());
                 }
+                task.discovery = (words[0] == "run-discoverable").then(Default::default);
                 let framework = framework(words.get(3).copied());
                 self.send_from_master(command(log::command::Kind::RunTask(log::RunTask {
                     framework_id: "f".into(),
@@ -392,6 +393,14 @@ impl TestAgent {
                 },
             )),
             "starts" => self.send_container_event(words[1], started()),
+            "starts-at" => self.send_container_event(
+                words[1],
+                ContainerEvent::Started {
+                    pid: 42,
+                    ip_addresses: vec![words[2].into()],
+                    data: None,
+                },
+            ),
             "resized" => self.send_container_event(words[1], ContainerEvent::Resized),
             "fails" => self.send_container_event(
                 words[1],
