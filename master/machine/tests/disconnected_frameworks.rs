@@ -1,19 +1,13 @@
 //! Tests the limit on disconnected frameworks whose failover timeout is years long.
 
-use crate::support::{MasterHarness, command};
-use tepui_master_machine::output::MasterOutput;
+use crate::support::MasterHarness;
 
 /// Number of disconnected frameworks without tasks that the master keeps.
 const MAX_DISCONNECTED: usize = 1000;
 
-fn step(harness: &mut MasterHarness, line: &str) -> MasterOutput {
-    let input = command::parse_input(harness, line).expect("valid command");
-    harness.step(input)
-}
-
 fn subscribe_and_disconnect(harness: &mut MasterHarness, name: &str) {
-    let _ = step(harness, &format!("subscribe {name} failover=1000000000"));
-    let _ = step(harness, &format!("disconnect {name}"));
+    let _ = harness.run(&format!("subscribe {name} failover=1000000000"));
+    let _ = harness.run(&format!("disconnect {name}"));
 }
 
 fn live_frameworks(harness: &MasterHarness) -> Vec<&str> {
@@ -25,14 +19,11 @@ fn live_frameworks(harness: &MasterHarness) -> Vec<&str> {
 fn oldest_disconnected_framework_without_tasks_is_evicted() {
     let mut harness = MasterHarness::new();
     let _ = harness.start_term();
-    let _ = step(&mut harness, "agent a1");
-    let _ = step(&mut harness, "subscribe worker failover=1000000000");
+    let _ = harness.run("agent a1");
+    let _ = harness.run("subscribe worker failover=1000000000");
     harness.advance(std::time::Duration::from_secs(2));
-    let _ = step(
-        &mut harness,
-        "accept worker @m1-S0 | launch t1 cpus:1;mem:32 agent=m1-S0",
-    );
-    let _ = step(&mut harness, "disconnect worker");
+    let _ = harness.run("accept worker @m1-S0 | launch t1 cpus:1;mem:32 agent=m1-S0");
+    let _ = harness.run("disconnect worker");
     for index in 1..=MAX_DISCONNECTED {
         harness.advance(std::time::Duration::from_millis(1));
         subscribe_and_disconnect(&mut harness, &format!("c{index}"));
@@ -44,12 +35,9 @@ fn oldest_disconnected_framework_without_tasks_is_evicted() {
     );
 
     // The oldest reconnects briefly, so the next oldest is evicted instead.
-    let _ = step(
-        &mut harness,
-        "subscribe again id=m1-0001 failover=1000000000",
-    );
+    let _ = harness.run("subscribe again id=m1-0001 failover=1000000000");
     subscribe_and_disconnect(&mut harness, "one-more");
-    let _ = step(&mut harness, "disconnect again");
+    let _ = harness.run("disconnect again");
     assert_eq!(live_frameworks(&harness).len(), 1 + MAX_DISCONNECTED);
     assert_eq!(
         live_frameworks(&harness)[..3],
@@ -58,7 +46,7 @@ fn oldest_disconnected_framework_without_tasks_is_evicted() {
 
     // A new leader keeps the same eviction order, and does not count frameworks that were connected
     // at the failover.
-    let _ = step(&mut harness, "subscribe stays failover=1000000000");
+    let _ = harness.run("subscribe stays failover=1000000000");
     let _ = harness.start_term();
     subscribe_and_disconnect(&mut harness, "after");
     assert_eq!(

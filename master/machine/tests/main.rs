@@ -12,5 +12,6 @@ mod random_histories;
 mod reconcile;
 mod scenarios;
 mod secrets;
+mod service_instances;
 mod support;
 mod variables;

@@ -2,20 +2,15 @@
 
 use std::sync::Arc;
 
-use crate::support::{MasterHarness, command};
+use crate::support::MasterHarness;
 use tepui_master_machine::counters::Counter;
 use tepui_master_machine::frameworks::framework_metrics::{FrameworkMetrics, OfferOutcome};
-use tepui_master_machine::output::{MasterOutput, ViewChange};
+use tepui_master_machine::output::ViewChange;
 use tepui_model::wire::{TaskState, offer::operation, scheduler::call, scheduler::event};
-
-fn step(harness: &mut MasterHarness, line: &str) -> MasterOutput {
-    let input = command::parse_input(harness, line).expect("valid command");
-    harness.step(input)
-}
 
 /// Subscribes a framework and returns its metrics.
 fn subscribe(harness: &mut MasterHarness, line: &str) -> Arc<FrameworkMetrics> {
-    let output = step(harness, line);
+    let output = harness.run(line);
     let mut all_metrics = output.view_changes.iter().filter_map(|it| match it {
         ViewChange::Framework { metrics, .. } => metrics.clone(),
         _ => None,
@@ -29,7 +24,7 @@ fn subscribe(harness: &mut MasterHarness, line: &str) -> Arc<FrameworkMetrics> {
 fn launch_tasks(tasks: &[&str]) -> (MasterHarness, Arc<FrameworkMetrics>) {
     let mut harness = MasterHarness::new();
     let _ = harness.start_term();
-    let _ = step(&mut harness, "agent a1");
+    let _ = harness.run("agent a1");
     let metrics = subscribe(
         &mut harness,
         "subscribe c1 failover=60 caps=PARTITION_AWARE",
@@ -39,7 +34,7 @@ fn launch_tasks(tasks: &[&str]) -> (MasterHarness, Arc<FrameworkMetrics>) {
         .iter()
         .map(|it| format!(" | launch {it} cpus:0.1;mem:32 agent=m1-S0"));
     let accept = format!("accept c1 @m1-S0{}", launches.collect::<String>());
-    let _ = step(&mut harness, &accept);
+    let _ = harness.run(&accept);
     (harness, metrics)
 }
 
@@ -48,7 +43,7 @@ fn terminal_task_is_counted_once_by_state() {
     let (mut harness, metrics) = launch_tasks(&["t1", "t2", "t3", "t4"]);
     let mut check = |commands: &[&str], expected: [u64; 3]| {
         for line in commands {
-            let _ = step(&mut harness, line);
+            let _ = harness.run(line);
             let counters = harness.machine().counters();
             let counted = [
                 Counter::TasksFinished,
@@ -110,7 +105,7 @@ fn framework_metrics_survive_resubscription() {
     assert_eq!(first.offers.get(OfferOutcome::Accepted), 1);
     assert_eq!(first.offers.get(OfferOutcome::Sent), 1);
     assert_eq!(first.events.get(event::Type::Offers), 1);
-    let _ = step(&mut harness, "disconnect c1");
+    let _ = harness.run("disconnect c1");
     let after_resubscribe = subscribe(
         &mut harness,
         "subscribe c2 failover=60 id=m1-0000 caps=PARTITION_AWARE",
@@ -118,7 +113,7 @@ fn framework_metrics_survive_resubscription() {
     assert!(Arc::ptr_eq(&first, &after_resubscribe));
     assert_eq!(after_resubscribe.calls.get(call::Type::Subscribe), 2);
     // A call on the old stream is rejected.
-    let _ = step(&mut harness, "kill c1 t1");
+    let _ = harness.run("kill c1 t1");
     assert_eq!(after_resubscribe.calls.get(call::Type::Kill), 0);
 }
 
@@ -130,7 +125,7 @@ fn buffered_updates_are_counted_when_forwarded() {
         ("update a1 m1-0000/t1 TASK_RUNNING uuid=2 after=1", 1),
         ("acknowledge c1 t1 agent=m1-S0 uuid=1", 2),
     ] {
-        let _ = step(&mut harness, line);
+        let _ = harness.run(line);
         let counters = harness.machine().counters();
         for counter in [Counter::MessagesStatusUpdate, Counter::ValidStatusUpdates] {
             assert_eq!(counters.get(counter), expected, "{line}");
@@ -145,10 +140,7 @@ fn state_changes_are_limited_but_terminal_update_is_logged() {
     let mut uuid = 0;
     let mut is_logged = |state: &str| {
         uuid += 1;
-        let output = step(
-            &mut harness,
-            &format!("update a1 m1-0000/t1 {state} uuid={uuid}"),
-        );
+        let output = harness.run(&format!("update a1 m1-0000/t1 {state} uuid={uuid}"));
         // Either forwarded to the framework, or acknowledged to the agent, which would otherwise
         // retry.
         assert_eq!(output.messages.len(), 1, "{state}, {uuid}");

@@ -2,15 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::support::{MasterHarness, command};
+use crate::support::MasterHarness;
 use tepui_master_machine::input::{MasterInput, OperatorInput, OperatorRequest};
-use tepui_master_machine::output::{MasterOutput, MessageBody, ResponseStatus};
+use tepui_master_machine::output::{MessageBody, ResponseStatus};
 use tepui_model::wire::{quota::QuotaConfig, value::Scalar};
-
-fn step(harness: &mut MasterHarness, line: &str) -> MasterOutput {
-    let input = command::parse_input(harness, line).expect("valid command");
-    harness.step(input)
-}
 
 /// Sets CPU limits without `force` and returns the response.
 fn set_cpu_limits<'a>(
@@ -47,17 +42,14 @@ fn set_cpu_limits<'a>(
 fn cluster_with_tasks() -> MasterHarness {
     let mut harness = MasterHarness::new();
     let _ = harness.start_term();
-    let _ = step(&mut harness, "agent a1 res=cpus:8;mem:512");
+    let _ = harness.run("agent a1 res=cpus:8;mem:512");
     for (connection, role, id) in [("c1", "a", "m1-0000"), ("c2", "a/b", "m1-0001")] {
-        let _ = step(
-            &mut harness,
-            &format!("subscribe {connection} roles={role} failover=60"),
-        );
+        let _ = harness.run(&format!("subscribe {connection} roles={role} failover=60"));
         harness.advance(std::time::Duration::from_secs(2));
         let accept = format!(
             "accept {connection} fw={id} @m1-S0 refuse=60 | launch t1 cpus:1;mem:32 agent=m1-S0"
         );
-        let _ = step(&mut harness, &accept);
+        let _ = harness.run(&accept);
     }
     let tasks = harness.replica.tasks().count();
     assert_eq!(tasks, 2);

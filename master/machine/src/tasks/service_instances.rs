@@ -60,14 +60,27 @@ impl Machine {
             ..InstanceDescription::default()
         };
         let prefix = format!("{}.", id.instance);
+        let is_of_launch = |it: &TaskRecord| {
+            let member = it.task_id.as_str();
+            member.starts_with(&prefix)
+                && ServiceTaskId::split(member).is_some_and(|it| it.incarnation == id.incarnation)
+        };
         let members = self
             .state
             .tasks_of_framework_after(framework_id, Some(&prefix.as_str().into()))
             .take_while(|(it, _)| it.as_str().starts_with(&prefix))
-            .filter(|(it, _)| {
-                ServiceTaskId::split(it.as_str()).is_some_and(|it| it.incarnation == id.incarnation)
-            });
-        for (_, member) in members {
+            .map(|(_, it)| it)
+            .filter(|it| is_of_launch(it));
+        // A pod's agent may still be stopping the other containers after one has failed. An end that
+        // the master has only presumed stops nothing.
+        let has_reported_end = |it: &TaskRecord| {
+            let newest = it.agent_statuses().last();
+            is_terminal(it.state) && newest.is_some_and(|it| is_terminal(it.state))
+        };
+        let completed = executor.map(|_| self.state.completed_tasks(framework_id));
+        let completed = completed.into_iter().flatten();
+        let ended = completed.filter(|it| is_of_launch(it) && has_reported_end(it));
+        for member in members.chain(ended) {
             // The record is ahead of the updates that the framework has been sent.
             if member.state == wire::TaskState::TaskFinished as i32 {
                 continue;

@@ -220,6 +220,12 @@ impl MasterHarness {
             .expect("a scenario must begin with `birth`")
     }
 
+    /// Steps the machine with a command of the scenario language.
+    pub fn run(&mut self, line: &str) -> MasterOutput {
+        let input = command::parse_input(self, line);
+        self.step(input.unwrap_or_else(|| panic!("invalid command: {line}")))
+    }
+
     pub fn step(&mut self, input: MasterInput) -> MasterOutput {
         let (now, wall) = (self.now, self.wall());
         if let MasterInput::SchedulerDisconnected { connection }

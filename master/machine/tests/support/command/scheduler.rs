@@ -36,10 +36,11 @@ fn framework_info(args: &CommandArgs<'_>) -> wire::FrameworkInfo {
         principal: args.get("principal").map(str::to_owned),
         checkpoint: args.number("checkpoint"),
         capabilities: capabilities.collect(),
+        // label=KEY or label=KEY:VALUE
         labels: args.get("label").map(|it| wire::Labels {
             labels: vec![wire::Label {
-                key: it.to_owned(),
-                value: None,
+                key: it.split_once(':').map_or(it, |it| it.0).to_owned(),
+                value: it.split_once(':').map(|it| it.1.to_owned()),
             }],
         }),
         ..wire::FrameworkInfo::default()
