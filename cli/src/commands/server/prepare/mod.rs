@@ -19,7 +19,7 @@ use tepui_service::flags::{FlagTable, MesosInstallation, UpstreamProgram};
 #[derive(Debug, clap::Args)]
 pub(crate) struct PrepareOptions {
     /// The server, as in the name of its unit
-    #[arg(value_parser = ["master", "marathon", "chronos", "dns", "consul", "lb"])]
+    #[arg(value_parser = ["master", "marathon", "chronos", "dns", "consul", "lb", "autoscaler"])]
     server: String,
     /// Leave the work and log directories alone, since the server runs
     #[arg(long)]
@@ -97,6 +97,12 @@ pub(crate) fn run(options: &PrepareOptions) -> Result<()> {
     }
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     let preparer = Preparer { user, account };
+    let default_dir = Path::new("/var/lib/tepui").join(&options.server);
+    if options.server == "autoscaler" {
+        // Only the way to its home: its configuration also names the secrets of agents.
+        preparer.warn(&default_dir, preparer.directory(&default_dir).map(drop));
+        return Ok(());
+    }
     let layout = layout(&options.server);
     let variables: Vec<Setting> = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
@@ -112,7 +118,6 @@ pub(crate) fn run(options: &PrepareOptions) -> Result<()> {
         Some(dir) => preparer.read_flag_files(dir, &layout, &mut found)?,
         None => true,
     };
-    let default_dir = Path::new("/var/lib/tepui").join(&options.server);
     let (mut work_dir, mut log_dir) = (Some(default_dir.clone()), None);
     if is_trusted {
         for (name, value) in &found {
