@@ -64,7 +64,7 @@ impl World {
             self.clear_maintenance();
             self.clear_quota_guarantees();
             self.declare_awaited_agent_gone();
-            self.with_autoscaler(|it, world| it.cancel_stale_drains(world));
+            self.with_autoscaler(|it, world| it.end_stuck_drains(world));
             if !has_recovered && self.discovery.is_some() {
                 has_recovered = self.check_recovery(idle);
             }

@@ -12,6 +12,7 @@ use crate::{
         leader::{OTHER_RECORDS, stored_records},
     },
     trace::note,
+    workload::WorkloadKind,
     world::World,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,22 +64,58 @@ impl World {
 }
 
 impl SimAutoscaler {
-    /// Has the operator cancel the drains that deposed processes started after their successor had
-    /// decided to keep the node. The autoscaler cannot tell them from an operator's drains.
-    pub(crate) fn cancel_stale_drains(&mut self, world: &mut World) {
+    /// Has the operator end the drains that the autoscaler leaves alone:
+    ///
+    /// - One that a deposed process started after its successor had decided to keep the node is
+    ///   canceled. The autoscaler cannot tell it from an operator's drain.
+    /// - That of a node which joined after a call to delete it is forced if a framework that
+    ///   ignores drains has tasks there. The call may still take effect, so the node is not kept.
+    pub(crate) fn end_stuck_drains(&mut self, world: &mut World) {
         let Some((_, state)) = world.leader_state().filter(|_| self.processes.len() == 1) else {
             return;
         };
         let Ok(status) = self.stored_status(world, state) else {
             return;
         };
-        for agent in std::mem::take(&mut self.stale_drains) {
-            let mut nodes = status.pools.iter().flat_map(|it| &it.nodes);
-            if nodes.any(|it| it.state == NodePhase::Running && it.agent.as_ref() == Some(&agent)) {
-                let agent_id = agent.as_str().into();
-                let request = OperatorRequest::ReactivateAgent { agent_id };
-                world.operator.submit(&mut world.core, request);
-            }
+        let stale_drains = std::mem::take(&mut self.stale_drains);
+        let ignores_drains = |task: &str| {
+            let request = world.core.checkers.tasks.get(task);
+            let framework = request.map(|it| &world.plan.cluster.frameworks[it.plan.framework]);
+            framework.is_some_and(|it| matches!(it.kind, WorkloadKind::Service(_)))
+        };
+        let held: BTreeSet<_> = state
+            .agents()
+            .filter(|(_, it)| it.drain_deadline().is_some())
+            .filter(|(id, _)| {
+                state
+                    .tasks_of_agent(id)
+                    .any(|it| ignores_drains(it.1.as_str()))
+            })
+            .map(|(id, _)| id.clone())
+            .collect();
+        for node in status.pools.iter().flat_map(|it| &it.nodes) {
+            let Some(agent) = &node.agent else { continue };
+            let (agent_id, checkers) = (agent.as_str().into(), &mut world.core.checkers);
+            let request = match node.state {
+                NodePhase::Running if stale_drains.contains(agent) => {
+                    OperatorRequest::ReactivateAgent { agent_id }
+                }
+                NodePhase::Removing
+                    if held.contains(&agent_id)
+                        && checkers.nodes.was_removed_before_joining(&node.name) =>
+                {
+                    for (host, _) in self.provider.own_nodes().filter(|it| *it.1 == node.name) {
+                        checkers.tasks.on_agent_decommissioned(host);
+                    }
+                    OperatorRequest::DrainAgent {
+                        agent_id,
+                        max_grace_period_ns: Some(SECOND),
+                        mark_gone: false,
+                    }
+                }
+                _ => continue,
+            };
+            world.operator.submit(&mut world.core, request);
         }
     }
 

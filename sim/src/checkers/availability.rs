@@ -192,6 +192,11 @@ impl AvailabilityChecker {
         if old.instances.ptr_eq(&new.instances) && old.apps.ptr_eq(&new.apps) {
             return Ok(());
         }
+        // Scaling to zero also withdraws the lost instances that the table keeps as a last resort.
+        for (id, launch) in &mut self.launches {
+            let is_suspended = new.apps.get(&id.0.app).is_some_and(|it| it.instances == 0);
+            launch.was_stopped |= is_suspended && !has_launch(after, id);
+        }
         let drain_timeout = after.settings.drain_timeout.as_nanos() as u64;
         for id in self.follow_view(truth, before, after, drain_timeout) {
             let target = |view: &SchedulerView| Some(view.state.apps.get(&id.0.app)?.instances);

@@ -121,6 +121,12 @@ impl NodeChecker {
         }
     }
 
+    /// Returns whether the removal of a node was decided before any agent had registered on it.
+    pub fn was_removed_before_joining(&self, node: &str) -> bool {
+        let protected = self.removals.get(node);
+        protected.is_some_and(|it| !it.joined_nodes.contains(node))
+    }
+
     /// Records that the provider put a node on a host.
     pub fn on_node_created(&mut self, host: usize, node: &str) {
         self.hosts.insert(host, node.to_owned());

@@ -18,6 +18,8 @@ struct CheckpointedUpdate {
     // The position in the task's update stream on this agent.
     position: usize,
     hash: u64,
+    // Whether the update is older than the task's return, so the master may have acknowledged it.
+    precedes_return: bool,
 }
 
 #[derive(Debug, Default)]
@@ -33,6 +35,8 @@ struct ReceivedStates {
     // A terminal state that the agent itself reported.
     terminal_state: Option<TaskState>,
     latest_state: Option<TaskState>,
+    // Whether the master has reported the task as ended or unknown, and not as alive since.
+    is_reported_absent: bool,
 }
 
 /// Checks the status updates that frameworks receive.
@@ -102,6 +106,7 @@ impl StatusUpdateChecker {
                     state: status.state(),
                     position: stream.appended,
                     hash: bytes_hash(&it.status_payload),
+                    precedes_return: false,
                 };
                 stream.appended += 1;
                 self.checkpointed.insert(uuid, update);
@@ -110,7 +115,7 @@ impl StatusUpdateChecker {
                 let stream = self.streams.entry((agent, it.task_id.clone())).or_default();
                 let uuid = stream.order.get(stream.popped).cloned().unwrap_or_default();
                 stream.popped += 1;
-                if !self.acknowledged.contains(&uuid) {
+                if !self.is_settled(&uuid) {
                     let task = &it.task_id;
                     let framework = &it.framework_id;
                     self.deferred_violation.get_or_insert(format!(
@@ -289,8 +294,25 @@ impl StatusUpdateChecker {
         if is_terminal(state) && from_agent {
             received.terminal_state = Some(state);
         }
+        received.is_reported_absent |= is_absent && !from_agent;
+        if !is_absent && state != TaskState::TaskUnreachable && received.is_reported_absent {
+            received.is_reported_absent = false;
+            let updates = self.checkpointed.values_mut().filter(|it| it.task == *task);
+            updates.for_each(|it| it.precedes_return = true);
+        }
         received.latest_state = Some(state);
         Ok(())
+    }
+
+    /// Returns whether an agent may go on to the update after this one. The master itself
+    /// acknowledges a non-terminal update of a task that it has reported as absent, until it returns.
+    fn is_settled(&self, uuid: &Bytes) -> bool {
+        let is_outdated = |update: &CheckpointedUpdate| {
+            let received = self.received_states.get(&update.task);
+            !is_terminal(update.state)
+                && (update.precedes_return || received.is_some_and(|it| it.is_reported_absent))
+        };
+        self.acknowledged.contains(uuid) || self.checkpointed.get(uuid).is_some_and(is_outdated)
     }
 
     fn check_agent_update(
@@ -322,7 +344,7 @@ impl StatusUpdateChecker {
             .iter()
             .filter(|((_, task_id), _)| task_id == task)
             .flat_map(|(_, stream)| stream.order.iter().take(update.position))
-            .any(|before| !self.acknowledged.contains(before));
+            .any(|before| !self.is_settled(before));
         if skipped {
             return Err(format!(
                 "update {} of task {task} ({}) was delivered before an earlier one was \

@@ -189,8 +189,8 @@ impl SimulatedScheduler for MarathonScheduler {
         }
         if let Some((id, it)) = view.queue.iter().next() {
             return Some(format!(
-                "{} instances of {id} are waiting for an offer",
-                it.count
+                "{} instances of {id} are waiting for an offer: {:?}, {:?}",
+                it.count, it.launch_blocker, it.offers
             ));
         }
         unconverged_apps(view, context.usable_agents)
