@@ -280,6 +280,12 @@ fn a_local_cluster_adds_an_agent_and_stops_it_at_exit() -> Result<()> {
     let output = local.0.output();
     let (_, rest) = output.split_once("master   http://").context("no master")?;
     let master = rest.split(' ').next().unwrap_or_default().parse()?;
+    for kind in ["service", "job"] {
+        let mut list = Command::new(binary("tepui"));
+        list.arg(format!("--master={master}")).args([kind, "list"]);
+        let listed = list.output()?;
+        ensure!(listed.status.success(), "{listed:?}");
+    }
     let task = start_task(master, dir.path())?;
     task.wait_for_output("started\n")?;
     ensure!(nodes.agents().len() == 1);

@@ -12,6 +12,7 @@ use crate::{
     Context,
     commands::{demo, job, service::hello},
     exit_code::FailureKind,
+    lists::pages::get_json,
     output::{self, format_count, try_println},
 };
 use anyhow::{Context as _, Result, bail};
@@ -25,7 +26,7 @@ use std::{
     time::{Duration, Instant},
 };
 use tempfile::TempDir;
-use tepui_operator_api::text;
+use tepui_operator_api::{list, text};
 use tepui_service::signals::TerminationSignals;
 use tokio::{
     signal::unix::{SignalKind, signal},
@@ -37,7 +38,8 @@ use tokio::{
 const STATE_QUOTA: &str = "3GB";
 /// Share of [`STATE_QUOTA`] for each built-in scheduler.
 const SCHEDULER_STATE_QUOTA: &str = "1GB";
-/// Timeout for the agents to register, and for another local cluster to release the startup lock.
+/// Timeout for agents and schedulers to register, and for another local cluster to release the
+/// startup lock.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Options of `tepui local`.
@@ -134,6 +136,7 @@ pub(crate) async fn run(context: &Context, options: LocalOptions) -> Result<Exit
     let mut code = ExitCode::SUCCESS;
     let work = async {
         wait_for_agents(&context, options.agents).await?;
+        wait_for_schedulers(&context).await?;
         let console = &addresses[0];
         try_println!("    console  http://{console}  (services, jobs, tasks and agents)");
         for address in &addresses {
@@ -416,6 +419,28 @@ fn agent_resources(agents: u16, index: u16) -> String {
 fn agent_ip(agent: u16) -> Ipv4Addr {
     // Count up from 127.0.0.1. There are more loopback addresses than ports.
     Ipv4Addr::from(u32::from(Ipv4Addr::LOCALHOST) + u32::from(agent))
+}
+
+/// Waits until commands can reach both schedulers through the gateway.
+async fn wait_for_schedulers(context: &Context) -> Result<()> {
+    let api = context.api()?;
+    let started = Instant::now();
+    for kind in ["services", "jobs"] {
+        let is_ready = |it: &serde_json::Value| it["kind"] == kind && it["available"] == true;
+        loop {
+            let gateway = get_json(&api, "gateway", &[]).await.unwrap_or_default();
+            if list(gateway, "services").is_ok_and(|all| all.iter().any(is_ready)) {
+                break;
+            }
+            if started.elapsed() > STARTUP_TIMEOUT {
+                let seconds = STARTUP_TIMEOUT.as_secs();
+                try_println!("    the scheduler for {kind} is still starting after {seconds} s");
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+    Ok(())
 }
 
 async fn wait_for_agents(context: &Context, expected: u16) -> Result<()> {
