@@ -1,6 +1,7 @@
 //! Tests tasks that run as containers on a real Docker engine.
 
 mod apply;
+mod prune;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};

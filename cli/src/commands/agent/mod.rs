@@ -44,6 +44,8 @@ enum AgentCommand {
     Reactivate(AgentArg),
     /// Mark an agent permanently gone: its tasks become terminal and it cannot rejoin
     Gone(AgentArg),
+    /// Remove the Docker images that an agent has pulled and that no container uses
+    PruneImages(PruneOptions),
 }
 
 /// Options of `tepui agents` and `tepui agent list`.
@@ -60,6 +62,15 @@ pub(crate) struct AgentListOptions {
 struct AgentArg {
     /// Agent ID, unique partial ID, or hostname
     agent: String,
+}
+
+#[derive(Debug, clap::Args)]
+struct PruneOptions {
+    #[command(flatten)]
+    target: AgentArg,
+    /// Keep this image; may be repeated
+    #[arg(long, value_name = "IMAGE")]
+    keep: Vec<String>,
 }
 
 /// Runs a `tepui agent` subcommand.
@@ -104,8 +115,22 @@ pub(crate) async fn run(context: &Context, options: AgentCommandOptions) -> Resu
             send_agent_call(&api, "MARK_AGENT_GONE", &agent).await?;
             print_state(context, &agent, "gone")?;
         }
+        AgentCommand::PruneImages(options) => prune_images(context, &api, options).await?,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+async fn prune_images(context: &Context, api: &Api, options: PruneOptions) -> Result<()> {
+    let agent = ids::resolve(api, &AGENTS, &options.target.agent).await?;
+    let question = confirmation_question("Remove the unused images of", &agent);
+    confirm::prompt(context, Impact::Normal, &question)?;
+    let image = |name: &String| json!({ "type": "DOCKER", "docker": { "name": name } });
+    let kept: Vec<Value> = options.keep.iter().map(image).collect();
+    let call = json!({ "type": "PRUNE_IMAGES", "prune_images": { "excluded_images": kept } });
+    let id = text(&agent, "id");
+    api.post(&format!("/agent/{id}/api/v1"), &call).await?;
+    let result = json!({ "id": id, "host": agent["host"] });
+    output::print_result(context, &result, &format!("pruned the images of {id}"))
 }
 
 /// Runs `tepui agents`: like `agent list`, except that `--json` prints Mesos objects.
