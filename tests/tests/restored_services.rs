@@ -95,6 +95,9 @@ fn restore_keeps_newer_tasks_and_volumes() -> Result<()> {
 
     let status = tepui(&masters, &["status"])?;
     ensure!(status.contains("/db has 1 task and 1 volume"), "{status}");
+    let status: Value = serde_json::from_str(&tepui(&masters, &["status", "--json"])?)?;
+    let mut alerts = status["alerts"].as_array().into_iter().flatten();
+    ensure!(alerts.any(|it| it["about"] == "orphans"), "{status}");
     let orphans = tepui(&masters, &["service", "orphans"])?;
     ensure!(
         orphans.contains("db#data#") && orphans.contains("/unwanted"),

@@ -50,13 +50,15 @@ fn result_kind(result: &Value) -> &'static str {
 pub(crate) async fn run(context: &Context, options: StatusOptions) -> Result<ExitCode> {
     let api = context.api()?;
     let Some(name) = options.name else {
-        let overview = get_json(&api, "overview", &[]).await?;
-        match context.json {
-            true => output::print_line(format_args!("{overview:#}"))?,
-            false => {
-                let all = scheduler_alerts::fetch_all(&api, &overview).await;
-                print_overview(&overview, all)?;
+        let mut overview = get_json(&api, "overview", &[]).await?;
+        let all = scheduler_alerts::fetch_all(&api, &overview).await;
+        if context.json {
+            if let Some(fields) = overview.as_object_mut() {
+                fields.insert("alerts".to_owned(), all.into());
             }
+            output::print_line(format_args!("{overview:#}"))?;
+        } else {
+            print_overview(&overview, all)?;
         }
         return Ok(ExitCode::SUCCESS);
     };
