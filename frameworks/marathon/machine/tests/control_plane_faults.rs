@@ -208,6 +208,37 @@ fn outdated_instances_serve_until_their_replacements_are_up() {
 }
 
 #[test]
+fn resent_update_does_not_take_a_running_task_back_to_starting() {
+    let mut world = cluster();
+    deploy(&mut world, "/web", web());
+    world.put_pod("/pod", checked_pod(&["web", "proxy"]), "");
+    run_for(&mut world, 6);
+    for task in tasks(&world) {
+        world.cluster.report_task(&task, None);
+        let update = world.cluster.pending_updates.last_mut().unwrap();
+        update.set_state(TaskState::TaskStarting);
+    }
+    world.deliver_status_updates();
+    assert_eq!(instances_up(&world).len(), 5);
+}
+
+#[test]
+fn adopted_instance_of_unknown_health_is_kept_while_its_updates_may_be_queued() {
+    let mut world = cluster();
+    deploy(&mut world, "/web", web());
+    let original = world.cluster.tasks_on_agent("a").remove(0);
+    set_reachable(&mut world, &["a"], false);
+    run_for(&mut world, 60);
+    let task = world.cluster.tasks.get_mut(&original).unwrap();
+    task.probes.clear();
+    set_reachable(&mut world, &["a"], true);
+    world.advance(Duration::from_secs(20));
+    assert!(tasks(&world).contains(&original));
+    world.advance(Duration::from_secs(20));
+    assert!(!tasks(&world).contains(&original));
+}
+
+#[test]
 fn returning_pod_that_fits_no_stored_definition_is_kept() {
     let mut world = cluster();
     world.put_pod("/pod", checked_pod(&["web", "proxy"]), "");

@@ -1,5 +1,5 @@
-//! Instances that a new leader knows only from its records. These may be out of date, above all
-//! after a restore, so an instance that seems to be starting may be serving.
+//! Instances that a new leader knows only from its records, or has just adopted. Their state may be
+//! out of date, above all after a restore, so an instance that seems to be starting may be serving.
 
 use super::{
     MarathonScheduler, reconcile_instances::instance_id, timers::SchedulerTimer,
@@ -11,10 +11,15 @@ impl MarathonScheduler {
     /// Notes that an instance's agent has reported on it.
     pub(super) fn confirm_inherited(&mut self, instance: &Instance) {
         if self.inherited_instances.remove(&instance.id) && !instance.is_up() {
-            self.catching_up.insert(instance.id.clone());
-            let timer = SchedulerTimer::CaughtUp(instance.id.clone());
-            self.timers.set_after(self.now, UPDATE_BACKLOG_TIME, timer);
+            self.start_catching_up(&instance.id);
         }
+    }
+
+    /// Gives the updates that an instance's agent has queued time to arrive.
+    pub(super) fn start_catching_up(&mut self, id: &InstanceId) {
+        self.catching_up.insert(id.clone());
+        let timer = SchedulerTimer::CaughtUp(id.clone());
+        self.timers.set_after(self.now, UPDATE_BACKLOG_TIME, timer);
     }
 
     /// Trusts an instance's state from now on, unless updates could not arrive in the meantime.

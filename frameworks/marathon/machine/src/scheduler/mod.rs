@@ -136,7 +136,7 @@ pub struct MarathonScheduler {
     /// The recovered instances of which no agent has told this leader. The records may be from a
     /// backup, so their next task IDs may have been used already.
     inherited_instances: BTreeSet<InstanceId>,
-    /// The recovered instances whose agents have only just begun to report.
+    /// The recovered or adopted instances whose agents have only just begun to report.
     catching_up: BTreeSet<InstanceId>,
     /// The ports that tasks have given up in this leader term, by agent ID.
     freed_ports: BTreeMap<String, Arc<FreedPorts>>,

@@ -118,6 +118,13 @@ impl MarathonScheduler {
         if update.condition.is_unreachable() {
             return self.handle_unreachable(before, update);
         }
+        // The master reports a returning task's latest state before its agent resends older updates.
+        let container = update.container.map(|index| &before.containers[index]);
+        if container.map_or(before.condition, |it| it.condition) == Condition::Running
+            && matches!(update.condition, Condition::Staging | Condition::Starting)
+        {
+            return;
+        }
         let mut after = (**before).clone();
         let (has_task_changed, condition) = match update.container {
             Some(index) => (

@@ -22,7 +22,7 @@ pub(super) enum SchedulerTimer {
     DepartingAgents,
     /// The next deadline of the instance's unreachable strategy may have passed.
     Unreachable(InstanceId),
-    /// The queued updates of a recovered instance should have arrived.
+    /// The queued updates of a recovered or adopted instance should have arrived.
     CaughtUp(InstanceId),
     /// One more agent's instances may be replaced, although a partition is suspected.
     WriteOffAgent,
