@@ -478,6 +478,12 @@ impl SimContainer {
     }
 
     fn check_kill(&self, core: &mut SimContext) {
+        // A teardown also ends the tasks that were launched while its request was on the way.
+        let (tasks, frameworks) = (&core.checkers.tasks, &core.checkers.frameworks);
+        let request = tasks.get(&self.task);
+        if request.is_some_and(|it| frameworks.is_teardown_requested(&it.framework_id)) {
+            return;
+        }
         core.check_availability(|it, truth| it.check_container_killed(truth, &self.task));
     }
 

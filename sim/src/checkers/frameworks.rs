@@ -74,6 +74,11 @@ impl FrameworkChecker {
         self.teardown_requested.insert(id.to_owned());
     }
 
+    /// Returns whether the teardown of a framework was requested.
+    pub fn is_teardown_requested(&self, id: &str) -> bool {
+        self.teardown_requested.contains(id)
+    }
+
     /// Checks that a framework's removal was requested or follows its failover timeout.
     pub fn check_removed(&mut self, now: u64, framework: usize, id: &str) -> Result<(), String> {
         let activity = self.activity.get(&framework).copied().unwrap_or_default();
