@@ -92,8 +92,10 @@ impl SessionConnector {
 
     /// Returns the time for one server, such that all are tried within a session timeout.
     fn connect_timeout(&self) -> Duration {
-        // A URL has at least one server.
-        self.negotiated_timeout / u32::try_from(self.url.servers.len()).unwrap_or(u32::MAX)
+        // A starting server can accept a connection and never answer it, so a single server also
+        // gets several attempts before the session expires.
+        let attempts = self.url.servers.len().max(3);
+        self.negotiated_timeout / u32::try_from(attempts).unwrap_or(u32::MAX)
     }
 
     fn log_failure(&mut self, server: &str, error: &Error) {
@@ -115,7 +117,7 @@ mod tests {
     };
 
     /// The session timeout that the mock server grants, in milliseconds.
-    const GRANTED: i32 = 900;
+    const GRANTED: i32 = 4500;
 
     async fn receive(socket: &mut TcpStream) -> JuteReader {
         let mut frame = vec![0; socket.read_u32().await.unwrap() as usize];
@@ -219,6 +221,6 @@ mod tests {
         let connector = SessionConnector::new(url, Duration::from_secs(10));
         assert_eq!(connector.connect_timeout(), Duration::from_secs(2));
         let (_, connector) = session_at_zxid_42().await;
-        assert_eq!(connector.connect_timeout(), Duration::from_millis(900));
+        assert_eq!(connector.connect_timeout(), Duration::from_millis(1500));
     }
 }
