@@ -293,8 +293,14 @@ impl MultiMasterCluster {
     /// # Errors
     /// If there is no leader or the request fails.
     pub fn list_members(&self) -> Result<Value> {
-        let leader = self.wait_for_leader()?;
-        http::get(self.address(leader), "/tepui/v1/masters")
+        self.get_from_leader("/tepui/v1/masters")
+    }
+
+    /// Reads from the leader. On a busy host it can change between two requests.
+    fn get_from_leader(&self, path: &str) -> Result<Value> {
+        wait_for(path, ELECTION_TIMEOUT, || {
+            http::get(self.address(self.wait_for_leader()?), path).map(Some)
+        })
     }
 
     /// Sets a role's weight to 2. Tests use this to commit a named record to the log.
@@ -330,8 +336,7 @@ impl MultiMasterCluster {
     /// # Errors
     /// If there is no leader.
     pub fn weighted_roles(&self) -> Result<Vec<String>> {
-        let leader = self.wait_for_leader()?;
-        let weights = http::get(self.address(leader), "/weights")?;
+        let weights = self.get_from_leader("/weights")?;
         let roles = weights.as_array().context("weights")?.iter();
         Ok(roles
             .filter_map(|it| it["role"].as_str().map(str::to_owned))

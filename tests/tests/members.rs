@@ -5,8 +5,8 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use std::{
     collections::VecDeque,
-    io::{ErrorKind, Read},
-    net::TcpStream,
+    io::{ErrorKind, Read, Write},
+    net::{Shutdown, TcpListener, TcpStream},
     sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
@@ -272,6 +272,34 @@ fn all_masters_are_replaced_one_by_one() -> Result<()> {
         .filter_map(|it| it["id"].as_u64())
         .collect();
     ensure!(ids == [4, 5, 6], "{list}");
+    Ok(())
+}
+
+/// A mock master lists member 2, but no longer knows it when the removal arrives, as after an
+/// election during the request.
+#[test]
+fn repeated_removal_of_a_listed_master_succeeds() -> Result<()> {
+    fn answer(mut client: &TcpStream) -> Result<()> {
+        let mut method = [0; 3];
+        client.read_exact(&mut method)?;
+        let (status, body) = match &method {
+            b"GET" => (200, r#"{"leader":1,"masters":[{"id":1},{"id":2}]}"#),
+            _ => (404, "not a member"),
+        };
+        write!(client, "HTTP/1.0 {status} \r\n\r\n{body}")?;
+        client.shutdown(Shutdown::Write)?;
+        client.read_to_end(&mut Vec::new())?;
+        Ok(())
+    }
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let address = listener.local_addr()?.to_string();
+    std::thread::spawn(move || listener.incoming().try_for_each(|it| answer(&it?)));
+
+    let printed = run_master_command(&address, &["remove", "2"])?;
+    ensure!(printed.contains("master 2 removed"), "{printed}");
+    let error = run_master_command(&address, &["remove", "3"]).err();
+    let error = error.context("an unknown master was removed")?.to_string();
+    ensure!(error.contains("not a member"), "{error}");
     Ok(())
 }
 

@@ -304,6 +304,9 @@ async fn remove(context: &Context, member: &str, force: bool) -> Result<()> {
             "cannot remove the only voter; add another master first"
         );
     }
+    let listed = members
+        .iter()
+        .find(|it| member_identifiers(it).iter().any(|it| it == member));
     let body = json!({ "master": member, "force": force });
     let mut retries = 0;
     let response = loop {
@@ -311,6 +314,11 @@ async fn remove(context: &Context, member: &str, force: bool) -> Result<()> {
             post_membership_request(context, "transfer", &json!({})).await?;
         }
         match post_membership_request(context, "remove", &body).await {
+            // A leader made the change but lost an election before it answered, and the request was
+            // repeated.
+            Err(error) if is_not_found(&error) => {
+                break json!({ "removed": listed.ok_or(error)?["id"] });
+            }
             // The master became the leader in the meantime.
             Err(_) if retries < MAX_TRANSFER_RETRIES && is_leader(context, member).await? => {
                 retries += 1
@@ -320,6 +328,10 @@ async fn remove(context: &Context, member: &str, force: bool) -> Result<()> {
     };
     let message = format!("master {} removed", response["removed"]);
     output::print_result(context, &response, &message)
+}
+
+fn is_not_found(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(api::Error::Refused { status, .. }) if *status == 404)
 }
 
 /// Returns whether the master with this ID or address is the leader.
