@@ -309,6 +309,7 @@ impl AvailabilityChecker {
             && truth.now < launch.drains_until
             && launch.is_serving(truth)
             && !launch.is_kill_requested(truth)
+            && !launch.is_evicted(truth, &self.gone_agents)
         {
             return Err(format!("{task} is killed before the balancer released it"));
         }
