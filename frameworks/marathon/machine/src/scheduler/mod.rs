@@ -28,6 +28,7 @@
 //! | `failed_agents` | dead hosts and suspected network partitions, as the master reports them |
 //! | `vacated_agents` | agents that wait for a daemon's replacement |
 //! | `orphans`, `adoption` | tasks and volumes that belong to no recorded instance |
+//! | `catching_up` | inherited and adopted instances whose state may be out of date |
 //! | `task_reconciliation` | the session with the master, and task reconciliation |
 //! | `activity` | events for the cluster's history |
 //! | `invariants`, `upgrade_invariants` | invariant checks |
@@ -38,6 +39,7 @@ mod adoption;
 mod app_state;
 mod autoscale;
 mod cancel;
+mod catching_up;
 mod commands;
 mod connection_draining;
 mod departing_agents;
@@ -46,7 +48,6 @@ mod failed_agents;
 mod health;
 mod history;
 mod ids;
-mod inherited;
 mod instance_index;
 mod invariants;
 mod kill;
