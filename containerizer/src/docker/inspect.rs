@@ -1,6 +1,6 @@
 //! Reads a container's state, addresses and description from the engine's inspect endpoint.
 
-use super::{DockerBackend, EngineError, engine, logs, unified};
+use super::{DockerBackend, EngineError, engine, kernel_log, logs, unified};
 use crate::{
     event::{Exit, StartedContainer},
     runtime::now_ms,
@@ -9,6 +9,9 @@ use crate::{
 use bollard::models::ContainerInspectResponse;
 use serde_json::Value;
 use tepui_model::wire;
+
+/// The exit code that the engine reports after SIGKILL.
+const KILLED_EXIT_CODE: i64 = 137;
 
 /// State of a container according to the engine's inspect endpoint.
 pub(super) enum InspectedState {
@@ -42,12 +45,17 @@ impl DockerBackend {
             return Ok(InspectedState::Created);
         }
         let finished = state.finished_at.as_deref().and_then(logs::parse_millis);
+        let out_of_memory = match (state.oom_killed, state.exit_code, inspect.id) {
+            (Some(true), ..) => true,
+            (_, Some(KILLED_EXIT_CODE), Some(id)) => kernel_log::has_oom_kill(id).await,
+            _ => false,
+        };
         Ok(InspectedState::Ended {
             finished_ms: finished.unwrap_or_else(now_ms),
             exit: state
                 .exit_code
                 .map_or(Exit::Unknown, |it| Exit::Code(it as i32)),
-            out_of_memory: state.oom_killed == Some(true),
+            out_of_memory,
             memory_limit: inspect
                 .host_config
                 .and_then(|it| it.memory)

@@ -10,6 +10,7 @@ mod exec_processes;
 mod gpus;
 mod images;
 mod inspect;
+mod kernel_log;
 mod launch;
 mod logs;
 pub mod mapping;
