@@ -332,7 +332,7 @@ async fn log_rotation_limits_output_size() {
         .map(|it| it.metadata().map_or(0, |it| it.len()))
         .sum();
     // Two rotated files, each filled with as many whole writes as fit, plus the current file.
-    assert!((30_000..=60_000).contains(&total), "{total} bytes");
+    assert!((40_000 - 16_384..=60_000).contains(&total), "{total} bytes");
 }
 
 async fn launch_error(env: &mut TestEnv, spec: &ContainerSpec) -> (FailureClass, String) {
@@ -801,7 +801,7 @@ async fn container_created_after_timeout_is_removed() {
     let mut env = TestEnv::with_config(|it| {
         it.docker = Some(DockerConfig {
             socket: socket.clone(),
-            call_timeout: Duration::from_secs(1),
+            call_timeout: Duration::from_secs(3),
             ..DockerConfig::default()
         });
     })

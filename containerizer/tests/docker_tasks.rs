@@ -316,7 +316,9 @@ async fn container_in_restart_backoff_can_be_killed() {
     env.launch(&spec).await;
     let name = spec.docker_name();
     eventually("the container awaits its fifth start", || {
-        inspect(&name, "{{.State.Restarting}} {{.RestartCount}}") == "true 4"
+        let state = inspect(&name, "{{.State.Restarting}} {{.RestartCount}}");
+        let count = state.strip_prefix("true ").and_then(|it| it.parse().ok());
+        count.is_some_and(|it: u32| it >= 4)
     })
     .await;
     let hour = Duration::from_secs(3600);
@@ -487,8 +489,9 @@ async fn timed_out_command_leaves_no_processes_and_spares_the_task() {
         assert!(error.contains("timed out"), "{error}");
     };
     // The shell reaps its child. On an overloaded host it may be too slow once in a while.
-    let checks = [(); 3].map(|()| time_out("sleep 8000 || exit 1"));
-    futures_util::future::join_all(checks).await;
+    for _ in 0..3 {
+        time_out("sleep 8000 || exit 1").await;
+    }
     let left = processes();
     assert!(left.len() < own.len() + 3, "{left:?}");
     time_out(

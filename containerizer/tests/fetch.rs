@@ -209,9 +209,7 @@ async fn file_name_includes_the_query_string() {
 #[tokio::test]
 async fn fetch_failure_fails_the_launch_and_names_the_uri() {
     let server = serve().await;
-    let mut env =
-        TestEnv::with_config(|it| it.fetcher.limits.stall_timeout = Duration::from_millis(200))
-            .await;
+    let mut env = TestEnv::new().await;
     let secret = env.work_dir.path().join("secret");
     std::fs::write(&secret, "for root only").expect("write");
     let mode = std::os::unix::fs::PermissionsExt::from_mode(0o600);
@@ -220,12 +218,16 @@ async fn fetch_failure_fails_the_launch_and_names_the_uri() {
         (format!("{server}/none"), "404 Not Found"),
         (format!("{server}/teapot"), "418"),
         (format!("{server}/loop"), "redirect"),
-        (format!("{server}/stall"), "download stalled"),
         (secret.to_string_lossy().into_owned(), "Permission denied"),
+        (format!("{server}/stall"), "download stalled"),
     ]
     .into_iter()
     .enumerate()
     {
+        if cause == "download stalled" {
+            env.config.fetcher.limits.stall_timeout = Duration::from_millis(200);
+            env.restart().await;
+        }
         let mut spec = env.spec(ContainerizerKind::Process, &format!("fail{index}"), "true");
         spec.user = Some("nobody".into());
         spec.command.uris = vec![uri(value.clone())];

@@ -678,7 +678,11 @@ async fn log_rotation_limits_output_size() {
         .flatten()
         .map(|it| it.metadata().map_or(0, |it| it.len()))
         .sum();
-    assert!((200_000..=300_000).contains(&total), "{total} bytes");
+    // A file is rotated when the next write, of up to 16 KiB, does not fit.
+    assert!(
+        (200_000 - 16_384..=300_000).contains(&total),
+        "{total} bytes"
+    );
 }
 
 #[tokio::test]

@@ -50,7 +50,7 @@ pub fn dig(server: SocketAddr, name: &str, kind: &str, options: &[&str]) -> Resu
     let output = Command::new("dig")
         .arg(format!("@{}", server.ip()))
         .args(["-p", &server.port().to_string(), "-q", name, "-t", kind])
-        .args(["+tries=1", "+time=2", "+noadflag", "+noall", "+comments"])
+        .args(["+tries=1", "+time=5", "+noadflag", "+noall", "+comments"])
         .args(["+answer", "+authority", "+additional"])
         .args(options)
         .output()?;

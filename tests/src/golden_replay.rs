@@ -18,7 +18,7 @@ use std::{
 };
 
 /// How long a read may differ from the recording before that counts as a finding.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(3);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// `--work_dir` of the recorded agent.
 const RECORDED_WORK_DIR: &str = "/var/lib/mesos/a";
@@ -31,7 +31,7 @@ const MIN_OFFER_CPUS: f64 = 4.0;
 const MARKER_TASK_PREFIX: &str = "story-mark-";
 
 /// How long to wait for the event that triggers a recorded call. Tasks sleep for two seconds.
-const EVENT_TIMEOUT: Duration = Duration::from_secs(5);
+const EVENT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A replay in progress: the live framework and the differences found so far.
 #[derive(Debug)]

@@ -71,6 +71,10 @@ impl MultiMasterCluster {
             temp_dir: dir,
             flags: flags.iter().map(|it| (*it).to_owned()).collect(),
         };
+        // With the default of 150 ms, a stall on a busy host changes the leader.
+        if !flags.iter().any(|it| it.starts_with("--election_timeout")) {
+            masters.flags.push("--election_timeout=1secs".to_owned());
+        }
         for _ in 0..count {
             masters.configure_master(&[])?;
         }

@@ -90,7 +90,8 @@ fn salt_state_converges_job_to_its_configuration() -> Result<()> {
 #[test]
 fn indigo_orchestrator_runs_a_template() -> Result<()> {
     const PREFIX: &str = "/v1/scheduler";
-    let (_cluster, jobs) = start()?;
+    let mut cluster = Cluster::start(&[])?;
+    let jobs = ChronosProcess::start(&cluster, free_port()?, &[])?;
     let job = |name: &str, command: &str| {
         json!({
             "name": name, "command": command, "shell": true, "retries": 1, "cpus": 0.1, "mem": 32.0,
@@ -107,6 +108,8 @@ fn indigo_orchestrator_runs_a_template() -> Result<()> {
     second["parents"] = json!(["11ee-first"]);
     second["retries"] = 0.into();
     jobs.request("POST", &format!("{PREFIX}/dependency"), &second)?;
+    // With an agent from the start, the parent could succeed before its child exists.
+    cluster.add_agent(AGENT)?;
     // It derives FRESH, SUCCESS and FAILURE from the two counters.
     for (name, expected_counts) in [("11ee-first", [1, 0]), ("11ee-second", [0, 1])] {
         let path = format!("{PREFIX}/jobs/search?name={name}");

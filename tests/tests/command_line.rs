@@ -365,7 +365,7 @@ fn sigint_terminates_run() -> Result<()> {
     ensure!(run.wait()?.code() == Some(130));
 
     let (mut run, mut stderr) = spawn_with_stderr_lines(&cluster, &long_running_args)?;
-    ensure!(stderr.next().context("stderr ended early")?? == "up");
+    ensure!(stderr.any(|it| it.is_ok_and(|it| it == "up")));
     interrupt(&run)?;
     ensure!(
         run.wait()?.code() == Some(128 + 15),
@@ -373,7 +373,7 @@ fn sigint_terminates_run() -> Result<()> {
     );
 
     let (mut run, mut stderr) = spawn_with_stderr_lines(&cluster, &long_running_args)?;
-    ensure!(stderr.next().context("stderr ended early")?? == "up");
+    ensure!(stderr.any(|it| it.is_ok_and(|it| it == "up")));
     let (mut waiting_run, mut waiting_stderr) =
         spawn_with_stderr_lines(&cluster, &unplaceable_args)?;
     waiting_stderr.next().context("stderr ended early")??;

@@ -317,8 +317,12 @@ fn shell_completion_offers_task_ids_and_contexts() -> Result<()> {
         &["tepui", "kill", "w"][..],
         &["tepui", &master, "logs", "we"],
     ] {
-        let completions = complete(words)?;
-        ensure!(completions.contains("web"), "{words:?}: {completions}");
+        // Completion gives up on a master that is slow to answer.
+        wait_for("the task's ID", DEFAULT_TIMEOUT, || {
+            let completions = complete(words)?;
+            ensure!(completions.contains("web"), "{words:?}: {completions}");
+            Ok(Some(()))
+        })?;
     }
     ensure!(complete(&["tepui", "--context", "b"])?.contains("blue"));
     Ok(())

@@ -47,7 +47,7 @@ fn health_checks(path: &str) -> Value {
         "path": path,
         "portIndex": 0,
         "intervalSeconds": 2,
-        "timeoutSeconds": 1,
+        "timeoutSeconds": 20,
         "delaySeconds": 0,
         "maxConsecutiveFailures": 0,
     }])

@@ -76,7 +76,7 @@ impl JobCluster {
     /// Waits until three new runs have each launched within a second of their due time and
     /// succeeded.
     fn wait_for_punctual_runs(&self) -> Result<()> {
-        let previous_count = self.runs()?.len();
+        let previous_count = wait_for("the runs", DEFAULT_TIMEOUT, || self.runs().map(Some))?.len();
         wait_for("runs on time", DEFAULT_TIMEOUT, || {
             let runs = self.runs()?;
             let new = &runs[..runs.len().saturating_sub(previous_count)];

@@ -106,7 +106,7 @@ fn leader_without_quorum_stops_serving() -> Result<()> {
 /// follower and a pause of its own.
 #[test]
 fn paused_master_does_not_trigger_election() -> Result<()> {
-    let mut masters = MultiMasterCluster::start(3, &[])?;
+    let mut masters = MultiMasterCluster::start(3, &["--election_timeout=150ms"])?;
     let leader = masters.wait_for_leader()?;
     masters.kill((leader + 1) % 3)?;
     let metrics = || http::get(masters.address(leader), "/metrics/snapshot");

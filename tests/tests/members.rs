@@ -159,6 +159,7 @@ fn running_follower_exits_when_removed() -> Result<()> {
     let mut masters = MultiMasterCluster::start(3, &[])?;
     let leader = masters.wait_for_leader()?;
     let follower = (leader + 1) % 3;
+    (0..3).try_for_each(|it| masters.wait_for_follower(it))?;
     let id = masters.member_entry(follower)?.context("entry")?["id"].to_string();
     let stdout = run_master_command(&masters.addresses(), &["remove", &id])?;
     ensure!(stdout.contains("removed"), "{stdout}");
@@ -222,7 +223,13 @@ fn a_lost_disk_is_replaced() -> Result<()> {
     masters.set_weight("kept")?;
     let leader = masters.wait_for_leader()?;
     let wiped = (0..3).find(|it| *it != leader).context("a follower")?;
+    masters.wait_for_follower(wiped)?;
     masters.wipe(wiped)?;
+    wait_for("the master to disconnect", http::DEFAULT_TIMEOUT, || {
+        Ok(masters
+            .member_entry(wiped)?
+            .filter(|it| it["connected"] == false))
+    })?;
     masters.start_master(wiped)?;
     let id = masters.wait_for_voter(wiped)?;
     ensure!(id == 4, "{id}: a member ID was reused");
@@ -375,6 +382,7 @@ fn a_lost_quorum_is_recovered() -> Result<()> {
     let last = (0..3)
         .find(|it| *it != leader && *it != survivor)
         .context("third")?;
+    masters.wait_for_follower(survivor)?;
     masters.kill(leader)?;
     masters.kill(last)?;
     let work_dir = masters.masters[survivor].work_dir.display().to_string();

@@ -124,6 +124,7 @@ impl LaggingCluster {
         let mut masters = MultiMasterCluster::start(3, &["--raft_log_keep=0"])?;
         let leader = masters.wait_for_leader()?;
         let (follower, third) = ((leader + 1) % 3, (leader + 2) % 3);
+        masters.wait_for_follower(follower)?;
         masters.kill(follower)?;
         let mut cluster = LaggingCluster {
             masters,

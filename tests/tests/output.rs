@@ -198,10 +198,11 @@ fn binary_output_is_preserved() -> Result<()> {
     Ok(())
 }
 
-/// Alternates between stdout and stderr. It sleeps in between because the streams use separate
-/// pipes, so simultaneous writes have no defined order.
-const ALTERNATING_SCRIPT: &str =
-    "for it in 1 2 3 4 5; do echo out $it; sleep 0.2; echo err $it >&2; sleep 0.2; done";
+/// Alternates between stdout and stderr. It waits until each line is in the sandbox, because lines
+/// that are in both pipes at once have no defined order.
+const ALTERNATING_SCRIPT: &str = r#"
+    stored() { until grep -qs "$1 $it" "$MESOS_SANDBOX/std$1"; do sleep 0.05; done; sleep 0.2; }
+    for it in 1 2 3 4 5; do echo out $it; stored out; echo err $it >&2; stored err; done"#;
 
 #[test]
 fn stdout_and_stderr_are_interleaved_in_order() -> Result<()> {

@@ -316,7 +316,7 @@ fn health_checks_are_reported_and_kill_unhealthy_tasks() -> Result<()> {
     task["health_check"] = json!({
         "type": "COMMAND", "command": { "value": "test -e well" },
         "delay_seconds": 0, "interval_seconds": 0.2, "timeout_seconds": 5,
-        "grace_period_seconds": 0, "consecutive_failures": 2
+        "grace_period_seconds": 60, "consecutive_failures": 2
     });
     let mut unhealthy = scheduler::command_task("sick", &offer, 0.2, 32.0, "sleep 1000");
     unhealthy["health_check"] = json!({

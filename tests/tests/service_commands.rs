@@ -82,8 +82,10 @@ fn expect_exit(child: Child, status: i32, parts: &[&str]) -> Result<String> {
 
 /// Returns a small service with `fields` added.
 fn service(id: &str, cmd: &str, fields: Value) -> String {
+    // A crash must be reported before the instance counts as ready.
+    let min_ready = if cmd == CRASH { 30 } else { 2 };
     let mut app = json!({"id": id, "cmd": cmd, "cpus": 0.01, "mem": 16, "backoffSeconds": 1,
-        "upgradeStrategy": {"minimumHealthCapacity": 1, "maximumOverCapacity": 1, "minReadySeconds": 2}});
+        "upgradeStrategy": {"minimumHealthCapacity": 1, "maximumOverCapacity": 1, "minReadySeconds": min_ready}});
     for (key, value) in fields.as_object().into_iter().flatten() {
         app[key] = value.clone();
     }
@@ -410,7 +412,7 @@ fn pods_are_managed_like_apps(cli: &Cli<'_>) -> Result<()> {
 }
 
 fn failing_container_of_a_pod_is_reported(cli: &Cli<'_>) -> Result<()> {
-    let file = pod("/broken-duo", CRASH);
+    let file = pod("/broken-duo", CRASH).replace("minReadySeconds: 1", "minReadySeconds: 30");
     cli.expect(APPLY_AND_WAIT, &file, 1, &[".sidecar.", "cannot start"])?;
     cli.expect("service delete broken-duo --yes", "", 0, &[])
         .map(drop)

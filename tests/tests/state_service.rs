@@ -120,7 +120,8 @@ fn check_no_duplicate_counts(candidates: &[Candidate]) -> Result<()> {
 
 #[test]
 fn election_survives_master_and_candidate_failures() -> Result<()> {
-    let mut masters = MultiMasterCluster::start(3, &[])?;
+    // The failover has to fit within a lease.
+    let mut masters = MultiMasterCluster::start(3, &["--election_timeout=150ms"])?;
     let addresses = masters.addresses();
     let start = |name: &str| Candidate::start(name, &addresses, masters.dir());
     let mut candidates = vec![start("one")?, start("two")?, start("three")?];

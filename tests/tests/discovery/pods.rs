@@ -35,7 +35,7 @@ fn pod(release: &str, crash: &Path) -> Value {
     web["endpoints"] =
         json!([{"name": "http", "hostPort": 0, "labels": {"HAPROXY_VHOST": POD_VHOST}}]);
     web["healthCheck"] = json!({
-        "http": {"endpoint": "http"}, "delaySeconds": 0, "intervalSeconds": 2, "timeoutSeconds": 1,
+        "http": {"endpoint": "http"}, "delaySeconds": 0, "intervalSeconds": 4, "timeoutSeconds": 3,
         "maxConsecutiveFailures": 0,
     });
     json!({
@@ -87,13 +87,12 @@ fn pod_is_upgraded_without_losing_a_request_and_survives_failures() -> Result<()
     let is_balanced = |it: &Value| it["services"][0]["balancers"] == json!(["edge"]);
     wait_for_table(&cluster, "/shop/cart", is_balanced)?;
     wait_for_addresses(&dns, "cart.shop.marathon.mesos", &[HOST])?;
-    let reply = dig(
-        dns.address,
-        "_http._cart.shop._tcp.marathon.mesos",
-        "SRV",
-        &[],
-    )?;
-    ensure!(reply.answer.len() == 2, "{reply:?}");
+    wait_for("both SRV records", DEFAULT_TIMEOUT, || {
+        let name = "_http._cart.shop._tcp.marathon.mesos";
+        let reply = dig(dns.address, name, "SRV", &[])?;
+        ensure!(reply.answer.len() == 2, "{reply:?}");
+        Ok(Some(()))
+    })?;
 
     under_load(balancer.http, POD_VHOST, || {
         marathon.request("PUT", "/v2/pods/shop/cart", &pod("second", &crash))?;
