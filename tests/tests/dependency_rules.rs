@@ -358,6 +358,7 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
         "a directory in the work directory that only the agent can access",
     ),
     ("agent/src/checkpoint.rs", "the checkpoints"),
+    ("containerizer/src/docker/kernel_log.rs", "/dev/kmsg"),
     ("agent/src/config.rs", "paths given in flags"),
     (
         "agent/src/api/search.rs",
