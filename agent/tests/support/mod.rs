@@ -6,7 +6,10 @@ use std::{
     net::SocketAddr,
     path::{Path, PathBuf},
     process::{Command, Stdio},
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 use tempfile::TempDir;
@@ -52,7 +55,8 @@ impl AgentLink for FakeLinkService {
         let (sender, receiver) = mpsc::channel(64);
         let link = {
             let mut links = self.links.lock().unwrap();
-            let link = links.last_key_value().map_or(1, |(it, _)| it + 1);
+            static NEXT_LINK: AtomicU64 = AtomicU64::new(1);
+            let link = NEXT_LINK.fetch_add(1, Ordering::Relaxed);
             let invitation = link::Leader {
                 here: true,
                 ..Default::default()
@@ -153,6 +157,11 @@ impl FakeMaster {
                     .recv()
                     .await
                     .expect("the link service is running");
+                // The agent may have repeated its registration before it saw the rejection.
+                let is_register = matches!(frame.kind, Some(agent_message::Kind::Register(_)));
+                if is_register && !self.links.lock().unwrap().contains_key(&link) {
+                    continue;
+                }
                 if let Some(selected) = frame.kind.and_then(&mut select) {
                     return (link, selected);
                 }
