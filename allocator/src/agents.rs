@@ -4,16 +4,16 @@
 use crate::{
     amounts::{ResourceDimensions, ScalarAmounts},
     bitset::BitSet,
+    claims::Claim,
     filters::AgentFilters,
     offer_selection::LONG_LIST_THRESHOLD,
     quota,
 };
 use std::sync::Arc;
 use tepui_model::{
-    AgentId, FrameworkId, Resource, Resources, Role,
+    AgentId, Resource, Resources,
     agent::{AgentCapabilities, FaultDomain},
     attribute::Attributes,
-    time::Instant,
     wire,
 };
 
@@ -143,15 +143,6 @@ impl RefusalCache {
     }
 }
 
-/// Exclusive claim on an agent: until the deadline, only this client is offered its resources,
-/// provided that the client wants offers.
-#[derive(Clone, Debug)]
-pub(crate) struct AgentClaim {
-    pub(crate) framework: FrameworkId,
-    pub(crate) role: Role,
-    pub(crate) until: Instant,
-}
-
 /// Precomputed sums of a resource list, often shared between agents with equal resources.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ResourceSummary {
@@ -220,7 +211,7 @@ pub(crate) struct AgentEntry {
     pub(crate) allocated: Vec<(u32, Arc<Resources>)>,
     /// The allocation of all available resources in the last visit, if nothing has changed since.
     pub(crate) whole_allocation: Option<WholeAllocation>,
-    pub(crate) claim: Option<Box<AgentClaim>>,
+    pub(crate) claims: Box<[Claim]>,
     /// The last round with an allocation that a quota trimmed, or 0 if none. An allocation counts
     /// toward the role's guarantee and may therefore make further allocations possible.
     pub(crate) last_trimmed_round: u64,

@@ -6,7 +6,7 @@
 
 use crate::{
     agent_classes::AgentClasses,
-    agents::{AgentClaim, AgentEntry, AgentSpec, RefusalCache, ResourceSummary},
+    agents::{AgentEntry, AgentSpec, RefusalCache, ResourceSummary},
     allocations::AllocationChange,
     amounts::{ResourceDimensions, ScalarAmounts},
     bitset::BitSet,
@@ -59,8 +59,6 @@ pub struct Allocator {
     whitelist: Option<BTreeSet<String>>,
     pub(crate) expiry: ExpiryQueue,
     pub(crate) classes: AgentClasses,
-    /// Number of claimed agents.
-    pub(crate) claim_count: usize,
     pub(crate) dirty_agents: DirtyAgents,
     pub(crate) round: u64,
     pub(crate) interrupted_cycle: Option<CycleState>,
@@ -104,7 +102,6 @@ impl Allocator {
             whitelist: None,
             expiry: ExpiryQueue::default(),
             classes: AgentClasses::default(),
-            claim_count: 0,
             dirty_agents: DirtyAgents::default(),
             round: 0,
             interrupted_cycle: None,
@@ -427,7 +424,7 @@ impl Allocator {
             in_quota_blocked_list: false,
             last_trimmed_round: 0,
             last_shared_round: 0,
-            claim: None,
+            claims: Box::default(),
             condition: None,
             spec: Box::new(spec),
         };
@@ -495,7 +492,6 @@ impl Allocator {
         }
         self.refresh_available(agent);
         self.agent_by_id.remove(index::hash(id.as_str()), agent);
-        self.claim_count -= usize::from(self.agent(agent).claim.is_some());
         let removed = self.agents[agent as usize].take();
         self.decrement_filter_counts(removed.iter().flat_map(|it| it.filters.clients()));
         // The dirty lists may still contain the ordinal; their readers skip removed agents.
@@ -523,38 +519,6 @@ impl Allocator {
     pub fn set_agent_condition(&mut self, id: &AgentId, description: Option<&'static str>) {
         if let Some(agent) = self.find_agent(id) {
             self.agent_mut(agent).condition = description;
-        }
-    }
-
-    /// Offers the agent only to `framework` in `role` until the deadline, as long as the framework
-    /// wants offers in that role. Replaces any existing claim on the agent.
-    pub fn claim_agent(
-        &mut self,
-        id: &AgentId,
-        framework: &FrameworkId,
-        role: &Role,
-        until: Instant,
-    ) {
-        if let Some(agent) = self.find_agent(id) {
-            let claim = AgentClaim {
-                framework: framework.clone(),
-                role: role.clone(),
-                until,
-            };
-            let before = self.agent_mut(agent).claim.replace(Box::new(claim));
-            self.claim_count += usize::from(before.is_none());
-            self.expiry.add(until, agent);
-            self.mark_pending(agent);
-        }
-    }
-
-    /// Removes the claim on the agent, if any.
-    pub fn unclaim_agent(&mut self, id: &AgentId) {
-        if let Some(agent) = self.find_agent(id)
-            && self.agent_mut(agent).claim.take().is_some()
-        {
-            self.claim_count -= 1;
-            self.mark_pending(agent);
         }
     }
 
@@ -772,7 +736,7 @@ impl Allocator {
         }
     }
 
-    /// Returns the earliest time at which a filter or claim may expire, which can make an
+    /// Returns the earliest time at which a filter may expire, which can make an
     /// allocation possible without another call.
     pub fn next_deadline(&self) -> Option<Instant> {
         self.expiry.next()

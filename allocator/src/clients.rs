@@ -211,16 +211,6 @@ impl Allocator {
                 false => self.tree.deactivate(client),
             }
         }
-        if self.claim_count > 0 {
-            // A claim applies only while its client wants offers.
-            for agent in 0..self.agents.len() {
-                if let Some(entry) = &self.agents[agent]
-                    && entry.claim.is_some()
-                {
-                    self.mark_pending(agent as u32);
-                }
-            }
-        }
     }
 
     /// Removes the clients' filters and invalidates their cached refusals.

@@ -149,8 +149,7 @@ impl Allocator {
             match is_eligible {
                 Some(true) => {
                     self.stats.agents_visited += 1;
-                    work +=
-                        VISIT_COST + self.visit_agent(now, agent, is_guarantee_stage, &mut visit);
+                    work += VISIT_COST + self.visit_agent(agent, is_guarantee_stage, &mut visit);
                 }
                 Some(false) => {
                     // The call that makes the agent eligible marks it again.
@@ -210,21 +209,16 @@ impl Allocator {
         cycle
     }
 
-    /// Removes expired filters and claims, so that the affected clients and agents are evaluated
-    /// again.
+    /// Removes expired filters, so that the affected clients and agents are evaluated again.
     fn expire_filters(&mut self, now: Instant) {
         while let Some(agent) = self.expiry.pop(now) {
             let Some(Some(it)) = self.agents.get_mut(agent as usize) else {
                 continue;
             };
-            let mut is_due = it.claim.as_ref().is_some_and(|it| it.until <= now);
-            if is_due {
-                it.claim = None;
-                self.claim_count -= 1;
-            }
+            let mut is_due = false;
             if it.filters.next_expiry() <= now {
                 let (clients, next) = it.filters.expire(now);
-                is_due |= !clients.is_empty();
+                is_due = !clients.is_empty();
                 for client in &clients {
                     it.refusal_cache.invalidate(*client);
                 }

@@ -29,7 +29,7 @@ pub enum AllocationReason {
     AgentCondition(&'static str),
     /// The agent's host is not on the whitelist.
     NotWhitelisted,
-    /// The agent is claimed for another framework, for which tasks on it were preempted.
+    /// The agent's free resources are claimed for another client.
     Claimed {
         /// The framework that holds the claim.
         framework: FrameworkId,
@@ -133,7 +133,7 @@ impl AllocationReason {
         match self {
             AllocationReason::Claimed { framework, role } => {
                 let client_name = client_name(framework, role);
-                format!("the agent is claimed by {client_name}, for which tasks were preempted")
+                format!("the free resources are kept for a waiting task of {client_name}")
             }
             AllocationReason::FullyAllocated { role, framework } => {
                 let client_name = client_name(framework, role);
@@ -335,9 +335,9 @@ impl Allocator {
             .div_ceil(work_limit.max(1))
             .max(1);
         let sampled_agents: Vec<u32> = agents.iter().copied().step_by(stride).collect();
-        let explained = clients.into_iter().map(|client| {
-            after.explain_client(now, client, &allocations, &sampled_agents, &positions)
-        });
+        let explained = clients
+            .into_iter()
+            .map(|client| after.explain_client(client, &allocations, &sampled_agents, &positions));
         AllocationExplanation {
             agents: agents.len(),
             agents_examined: sampled_agents.len(),
@@ -398,7 +398,6 @@ impl Allocator {
 
     fn explain_client(
         &self,
-        now: Instant,
         client: u32,
         allocations: &[OfferAllocation],
         agents: &[u32],
@@ -417,7 +416,7 @@ impl Allocator {
                 let agent = self.agent(*at);
                 let reason = match client_allocations.iter().any(|it| it.agent == agent.id) {
                     true => AllocationReason::Offered,
-                    false => self.explain_agent(now, *at, client, &mut remaining),
+                    false => self.explain_agent(*at, client, &mut remaining),
                 };
                 add_to_group(&mut groups, reason, &agent.id);
             }
@@ -457,7 +456,6 @@ impl Allocator {
     /// Returns why the client is not offered the agent's resources now.
     fn explain_agent(
         &self,
-        now: Instant,
         ordinal: u32,
         client: u32,
         remaining: &mut RemainingResources,
@@ -469,15 +467,6 @@ impl Allocator {
         }
         if !agent.whitelisted {
             return AllocationReason::NotWhitelisted;
-        }
-        if let Some(claim) = &agent.claim
-            && let Some(claimant) = self.claimant(ordinal, now)
-            && claimant != client
-        {
-            return AllocationReason::Claimed {
-                framework: claim.framework.clone(),
-                role: claim.role.clone(),
-            };
         }
         remaining.begin(agent, self.round);
         let mut reason = None;

@@ -72,8 +72,6 @@ impl Allocator {
         self.quotas.check_invariants();
         self.tree
             .check_invariants(|it| self.sum_amounts(it), held, &self.quotas);
-        let claims = self.agents.iter().flatten().filter(|it| it.claim.is_some());
-        assert_eq!(claims.count(), self.claim_count, "claims");
     }
 
     /// Checks the invariants of one agent, if it exists. The cost is proportional to its

@@ -26,7 +26,9 @@
 //!   guarantees that remain unsatisfied is withheld from all other allocations. Limits reduce
 //!   unreserved resources, never reservations, and also apply to all subroles.
 //! - Dormant frameworks (those that leave offers idle) and newly subscribed frameworks are served
-//!   after all others. An agent that is claimed for a client is offered to no other client.
+//!   after all others.
+//! - A client with a [`Claim`] on an agent is served first there, and the claimed amounts are
+//!   withheld from all other clients.
 //!
 //! # Design
 //!
@@ -58,6 +60,7 @@ mod allocations;
 mod allocator;
 mod amounts;
 mod bitset;
+mod claims;
 mod clients;
 mod constraints;
 mod cycle;
@@ -83,6 +86,7 @@ pub use agent_order::{AgentSortKey, hashed_sort_key};
 pub use agents::AgentSpec;
 pub use allocations::{ResourcesByRole, split_by_role};
 pub use allocator::Allocator;
+pub use claims::Claim;
 pub use constraints::{InvalidRegexError, validate_constraint_regexes};
 pub use cycle::{CycleProgress, CycleSlice, OfferAllocation};
 pub use explain::{

@@ -35,7 +35,7 @@ impl ReasonSink for Option<AllocationReason> {
 /// The result of evaluating one client for one agent.
 #[derive(Debug)]
 pub(crate) enum OfferDecision {
-    /// The client gets the view, or the `trimmed` part of it that quotas allow.
+    /// The client gets the view, or the `trimmed` part of it that quotas and claims allow.
     Offer {
         view: usize,
         trimmed: Option<Arc<Resources>>,
@@ -49,8 +49,8 @@ pub(crate) enum OfferDecision {
     /// Guarantee stage only: the resources satisfy no guarantee of this client. If `skip_role` is
     /// set, the same is true for all clients in its role.
     NotForGuarantee { skip_role: bool },
-    /// Quotas leave nothing that the client would accept.
-    QuotaBlocked,
+    /// Quotas or claims leave nothing that the client would accept.
+    Withheld,
 }
 
 /// The part of an agent's remaining resources that a client is eligible for, before quotas are
@@ -259,20 +259,32 @@ impl Allocator {
             reasons.record(|| AllocationReason::filtered(resources, until));
             return OfferDecision::Refused;
         }
-        if self.quotas.is_empty() {
-            return OfferDecision::Offer {
+        let decision = match self.quotas.is_empty() {
+            true => OfferDecision::Offer {
                 view: view_index,
                 trimmed: None,
-            };
+            },
+            false => self.apply_quota(
+                agent,
+                client,
+                is_guarantee_stage,
+                view_index,
+                remaining,
+                reasons,
+            ),
+        };
+        match agent.claims.is_empty() {
+            true => decision,
+            false => self.apply_claims(agent, client, decision, remaining, reasons),
         }
-        self.apply_quota(
-            agent,
-            client,
-            is_guarantee_stage,
-            view_index,
-            remaining,
-            reasons,
-        )
+    }
+
+    /// Returns whether a trimmed offer is too small for the client, or is one that it has declined.
+    pub(crate) fn refuses(&self, agent: &AgentEntry, client: u32, offer: &Arc<Resources>) -> bool {
+        let amounts = self.dimensions.amounts_of_known(offer, |_| true);
+        offer.is_empty()
+            || !self.rules(client).meets_minimum(&amounts)
+            || agent.filters.blocked_until(client, offer).is_some()
     }
 
     /// Returns whether the client can use the agent, considering capabilities, GPUs, region and
@@ -430,14 +442,10 @@ impl Allocator {
                 .filter(quota::is_headroom_resource)
                 .shrink_to_limits(&limits),
         );
-        let amounts = self.dimensions.amounts_of_known(&trimmed, |_| true);
         let trimmed = Arc::new(trimmed);
-        let is_refused = trimmed.is_empty()
-            || !self.rules(client).meets_minimum(&amounts)
-            || agent.filters.blocked_until(client, &trimmed).is_some();
-        if is_refused {
+        if self.refuses(agent, client, &trimmed) {
             reasons.record(|| self.explain_quota_block(quota, exceeded_dimension));
-            return OfferDecision::QuotaBlocked;
+            return OfferDecision::Withheld;
         }
         OfferDecision::Offer {
             view: at,

@@ -1,15 +1,14 @@
 //! Queries for preemption: what a client could be allocated if resources were freed.
 
 use crate::{allocator::Allocator, offer_selection::DiscardReasons};
-use tepui_model::{AgentId, FrameworkId, Quantities, Resources, Role, Scalar, time::Instant};
+use tepui_model::{AgentId, FrameworkId, Quantities, Resources, Role, Scalar};
 
 impl Allocator {
     /// Returns the agent's available resources that are visible to the framework in `role`,
-    /// ignoring minimums and filters. Returns `None` if the client wants no offers or cannot use
-    /// the agent, or if the agent is not offered or is claimed by another client.
+    /// ignoring minimums, filters and claims. Returns `None` if the client wants no offers or
+    /// cannot use the agent, or if the agent is not offered.
     pub fn available_for(
         &self,
-        now: Instant,
         agent: &AgentId,
         framework: &FrameworkId,
         role: &Role,
@@ -19,7 +18,6 @@ impl Allocator {
         let agent = self.agent(ordinal);
         let is_offerable = agent.is_eligible()
             && self.tree.active.contains(client)
-            && self.claimant(ordinal, now).is_none_or(|it| it == client)
             && self.can_use(agent, client, &mut DiscardReasons);
         if !is_offerable {
             return None;

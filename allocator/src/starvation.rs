@@ -8,7 +8,7 @@ use crate::{
     quota,
 };
 use core::time::Duration;
-use tepui_model::{AgentId, FrameworkId, Resources, Role, time::Instant};
+use tepui_model::{AgentId, FrameworkId, Resources, Role};
 
 /// Frameworks that want offers and have none; see [`Allocator::starved_frameworks`].
 #[derive(Clone, Debug, Default)]
@@ -20,20 +20,22 @@ pub struct StarvedFrameworks {
 /// Maximum number of idle-offer scans per allocation interval.
 pub const MAX_SCANS_PER_INTERVAL: u32 = 50;
 
+/// Up to this many starved frameworks never shorten the life of an offer.
+const MAX_UNHURRIED_FRAMEWORKS: u32 = 8;
+
 impl StarvedFrameworks {
     /// Returns how long an offer may stay idle if a starved framework could use it.
     ///
-    /// This is one interval, or less if starved frameworks outnumber the outstanding offers, so
-    /// that each gets an offer within two intervals. As their number shrinks, the shortened
-    /// timeouts add up to a fraction of an interval, and the last timeout is a full interval.
-    pub fn idle_offer_timeout(&self, interval: Duration, outstanding: usize) -> Duration {
+    /// This is `timeout`, or less if a crowd of starved frameworks outnumbers the outstanding
+    /// offers, so that each gets an offer within twice that time.
+    pub fn idle_offer_timeout(&self, timeout: Duration, outstanding: usize) -> Duration {
         let count = |it: usize| u32::try_from(it).unwrap_or(u32::MAX);
         let (starved_count, outstanding) = (count(self.framework_count), count(outstanding));
-        let timeout = match starved_count <= outstanding {
-            true => interval,
-            false => interval.saturating_mul(outstanding) / starved_count.saturating_mul(8),
+        let shortened = match starved_count <= outstanding.max(MAX_UNHURRIED_FRAMEWORKS) {
+            true => timeout,
+            false => timeout.saturating_mul(outstanding) / starved_count.saturating_mul(8),
         };
-        timeout.clamp(interval / MAX_SCANS_PER_INTERVAL, interval)
+        shortened.clamp(timeout / MAX_SCANS_PER_INTERVAL, timeout)
     }
 
     /// Returns the number of starved frameworks.
@@ -55,17 +57,17 @@ impl Allocator {
         non_dormant.next().is_some()
     }
 
-    /// Returns the non-dormant frameworks that want offers and for which `has_no_offers` is true.
+    /// Returns the non-dormant frameworks that want offers and for which `is_waiting` is true.
     pub fn starved_frameworks(
         &self,
-        has_no_offers: impl Fn(&FrameworkId) -> bool,
+        mut is_waiting: impl FnMut(&FrameworkId) -> bool,
     ) -> StarvedFrameworks {
         let mut starved = StarvedFrameworks::default();
         for framework in self.frameworks.iter().flatten() {
             let mut clients = framework.clients.ordinals();
             let wants_offers =
                 |it: u32| self.tree.active.contains(it) && !self.tree.dormant.contains(it);
-            if clients.any(wants_offers) && has_no_offers(&framework.id) {
+            if clients.any(wants_offers) && is_waiting(&framework.id) {
                 starved.framework_count += 1;
                 for client in framework.clients.ordinals().filter(|it| wants_offers(*it)) {
                     starved.clients.insert(client);
@@ -73,6 +75,27 @@ impl Allocator {
             }
         }
         starved
+    }
+
+    /// Returns whether `holder` wants offers in `role`, and DRF would serve it before `other`.
+    pub fn is_served_before(
+        &self,
+        (holder, role): (&FrameworkId, &Role),
+        other: &FrameworkId,
+    ) -> bool {
+        let is_active = |it: &u32| self.tree.active.contains(*it);
+        let client = self.find_client(holder, role).filter(is_active);
+        client
+            .zip(self.find_framework(other))
+            .is_some_and(|(client, other)| {
+                let mut others = self.framework(other).clients.ordinals().filter(is_active);
+                others.all(|it| self.tree.is_before(client, it))
+            })
+    }
+
+    /// Brings the shares that [`Self::is_served_before`] compares up to date.
+    pub fn update_shares(&mut self) {
+        self.tree.update_shares();
     }
 
     /// Returns a starved framework that would be offered resources on the agent if `offered`,
@@ -83,7 +106,6 @@ impl Allocator {
     /// each evaluation decrements it.
     pub fn find_starved_recipient(
         &mut self,
-        now: Instant,
         agent: &AgentId,
         (holder, role): (&FrameworkId, &Role),
         offered: &Resources,
@@ -104,7 +126,6 @@ impl Allocator {
             false => BitSet::default(),
         };
         self.add_mismatched_clients(agent, &mut skip);
-        let claimant = self.claimant(agent, now);
         let summary = self.summarize(&hypothetical);
         // Temporarily account for the offer as recovered.
         let used = self
@@ -121,9 +142,6 @@ impl Allocator {
             .on_headroom_changed(before.headroom(), summary.headroom());
         let (mut recipient, mut remaining) = (None, RemainingResources::default());
         for client in starved.clients.iter_difference(&skip) {
-            if claimant.is_some_and(|it| it != client) {
-                continue;
-            }
             if *budget == 0 {
                 break;
             }

@@ -11,7 +11,7 @@ use crate::{
     tree::ClientWalk,
 };
 use std::sync::Arc;
-use tepui_model::{AgentId, Resources, time::Instant};
+use tepui_model::{AgentId, Resources};
 
 /// Up to this many candidate clients are sorted directly instead of walking the role tree.
 const MAX_SORTED_CANDIDATES: usize = 24;
@@ -47,7 +47,6 @@ impl Allocator {
     /// clients.
     pub(crate) fn visit_agent(
         &mut self,
-        now: Instant,
         agent: u32,
         is_guarantee_stage: bool,
         visit: &mut AgentVisit,
@@ -58,7 +57,7 @@ impl Allocator {
         visit.remaining.begin(self.agent(agent), self.round);
         let work = match visit.remaining.is_empty() {
             true => 0,
-            false => self.allocate_agent(now, visit),
+            false => self.allocate_agent(visit),
         };
         let remaining = &visit.remaining;
         if remaining.is_modified() && !remaining.is_whole() {
@@ -94,12 +93,16 @@ impl Allocator {
         work
     }
 
-    /// Offers the agent to all candidate clients, with dormant frameworks and newcomers last.
-    /// Returns the work done.
-    fn allocate_agent(&mut self, now: Instant, visit: &mut AgentVisit) -> u32 {
-        if let Some(client) = self.claimant(visit.agent, now) {
-            self.try_client(client, visit);
-            return 1;
+    /// Offers the agent to all candidate clients, with claimants first, and dormant frameworks and
+    /// newcomers last. Returns the work done.
+    fn allocate_agent(&mut self, visit: &mut AgentVisit) -> u32 {
+        if !self.agent(visit.agent).claims.is_empty() {
+            for client in self.claimants(visit.agent) {
+                self.try_client(client, visit);
+                if visit.remaining.is_empty() {
+                    return 1;
+                }
+            }
         }
         self.collect_skipped_clients(visit);
         if self.tree.deprioritized.is_empty() {
@@ -143,17 +146,6 @@ impl Allocator {
             self.classes
                 .add_mismatched_clients(skip, it.class, &it.spec, constraints);
         }
-    }
-
-    /// Returns the client with an unexpired claim on the agent, if that client wants offers.
-    pub(crate) fn claimant(&self, agent: u32, now: Instant) -> Option<u32> {
-        let claim = self
-            .agent(agent)
-            .claim
-            .as_ref()
-            .filter(|it| it.until > now)?;
-        let client = self.find_client(&claim.framework, &claim.role)?;
-        self.tree.active.contains(client).then_some(client)
     }
 
     /// Evaluates the clients that are not skipped, in DRF order. Returns the work done.
@@ -253,7 +245,7 @@ impl Allocator {
                 false
             }
             OfferDecision::NotForGuarantee { skip_role } => skip_role,
-            OfferDecision::QuotaBlocked => {
+            OfferDecision::Withheld => {
                 self.agent_mut(agent).quota_blocked = true;
                 false
             }

@@ -114,10 +114,12 @@ fn random_command(random: &mut CommandRng) -> String {
                 "{} {framework}",
                 random.pick(&["dormant", "awake", "new", "known"])
             ),
-            1 => format!("unclaim {agent}"),
+            1 => format!("claims {agent}"),
             _ => format!(
-                "claim {agent} {framework} {role} {}",
-                random.pick(&["1", "4", "30"])
+                "claims {agent} {framework} {role} {} F{} {} cpus:1",
+                random.pick(&["cpus:1", "cpus:2;mem:64", "cpus:100;disk:10"]),
+                random.below(4),
+                random.pick(ROLES)
             ),
         },
         87..88 => format!("suppress {framework} {}", random.subset(ROLES, 4).join(" ")),

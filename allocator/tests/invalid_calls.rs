@@ -2,7 +2,7 @@
 //! call may panic, and the invariants must hold after each.
 
 use std::time::Duration;
-use tepui_allocator::{AgentSpec, Allocator, AllocatorOptions, FrameworkSpec, Quota};
+use tepui_allocator::{AgentSpec, Allocator, AllocatorOptions, Claim, FrameworkSpec, Quota};
 use tepui_model::{
     AgentId, FrameworkId, Quantities, Resources, Role, Scalar, agent::AgentCapabilities,
     attribute::Attributes, time::Instant,
@@ -323,15 +323,19 @@ fn explain_and_claim_tolerate_unknown_ids() {
             .clients
             .is_empty()
     );
-    allocator.claim_agent(&AgentId::from("S"), &unknown_framework, &role, Instant(5));
-    allocator.unclaim_agent(&AgentId::from("S"));
+    let claim = Claim {
+        framework: unknown_framework.clone(),
+        role: role.clone(),
+        amounts: parse_resources("cpus:1").quantities(),
+    };
+    allocator.set_claims(&AgentId::from("S"), vec![claim.clone()]);
     allocator.set_dormant(&unknown_framework, true);
     allocator.add_agent(&AgentId::from("S"), agent_spec("cpus:1"), true);
-    allocator.claim_agent(&AgentId::from("S"), &unknown_framework, &role, Instant(5));
+    allocator.set_claims(&AgentId::from("S"), vec![claim]);
     allocator.remove_agent(&AgentId::from("S"));
     assert!(
         allocator
-            .available_for(Instant(0), &AgentId::from("S"), &unknown_framework, &role)
+            .available_for(&AgentId::from("S"), &unknown_framework, &role)
             .is_none()
     );
     assert!(allocator.excess_over_guarantees(&role).is_empty());

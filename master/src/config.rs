@@ -261,6 +261,7 @@ fn build_machine_config(flags: &MasterFlags, auth_config: &AuthConfig) -> Machin
         max_executors_per_agent: (flags.max_executors_per_agent)
             .and_then(|it| usize::try_from(it).ok()),
         offer_timeout: flags.offer_timeout,
+        idle_offer_timeout: flags.idle_offer_timeout,
         preemption: flags.preemption.0.clone(),
         root_submissions: flags.root_submissions,
         roles: flags.roles.clone().map(|it| it.0),

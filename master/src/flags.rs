@@ -113,6 +113,9 @@ flags! {
         pub min_allocatable_resources: MinAllocatableResources = "cpus:0.01|mem:32",
         /// Time after which an unused offer is rescinded. If unset, offers do not time out.
         pub offer_timeout: Option<Duration>,
+        /// Time after which an unanswered offer is rescinded if another framework has none. With
+        /// 0secs, offers are never rescinded for other frameworks, except by preemption.
+        pub idle_offer_timeout: Duration = "10secs" from "0secs" to "1days",
         /// Principals that may perform privileged actions that no ACL covers: stop other
         /// principals' workloads, take backups and change the set of masters. Needed if frameworks
         /// or agents also authenticate.

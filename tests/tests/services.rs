@@ -1,6 +1,7 @@
 //! End-to-end tests of a real `tepui-marathon`, from the `tepui service` CLI to running tasks.
 
 mod autoscale;
+mod beside_jobs;
 mod events;
 
 use anyhow::{Result, ensure};

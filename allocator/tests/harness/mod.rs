@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 use tepui_allocator::{
-    AgentOrder, AgentSpec, AllocationReason, Allocator, AllocatorOptions, FrameworkSpec,
+    AgentOrder, AgentSpec, AllocationReason, Allocator, AllocatorOptions, Claim, FrameworkSpec,
     OfferAllocation, Quota,
 };
 use tepui_model::{
@@ -169,16 +169,15 @@ impl AllocatorHarness {
                 self.allocator.set_dormant(&framework, command == "dormant");
                 self.oracle.set_dormant(&framework, command == "dormant");
             }
-            // `claim S1 F1 role 5` claims S1 for F1 in the role for 5 s.
-            "claim" => {
-                let (framework, role) = (FrameworkId::from(options[0]), Role::from(options[1]));
-                let until = self.now + parse_seconds(options[2]);
-                self.allocator.claim_agent(&agent, &framework, &role, until);
-                self.oracle.claim(&agent, Some((framework, role, until)));
-            }
-            "unclaim" => {
-                self.allocator.unclaim_agent(&agent);
-                self.oracle.claim(&agent, None);
+            // `claims S1 F1 role cpus:1 F2 role mem:32` replaces the claims on S1.
+            "claims" => {
+                let claims = options.chunks(3).map(|it| Claim {
+                    framework: it[0].into(),
+                    role: it[1].into(),
+                    amounts: parse_quantities(it[2]),
+                });
+                self.allocator.set_claims(&agent, claims.clone().collect());
+                self.oracle.set_claims(&agent, claims.collect());
             }
             "explain" => return self.explain(first, options),
             "suppress" => {
@@ -380,7 +379,6 @@ impl AllocatorHarness {
         let expected = self.oracle.has_starved_recipient(self.now, held, &idle);
         let mut budget = usize::MAX;
         let found = self.allocator.find_starved_recipient(
-            self.now,
             &it.agent,
             (&it.framework, &role),
             &it.resources,

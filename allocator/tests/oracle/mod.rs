@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 use tepui_allocator::{
-    AgentOrder, AgentSortKey, AgentSpec, AllocatorOptions, CycleProgress, FrameworkSpec,
+    AgentOrder, AgentSortKey, AgentSpec, AllocatorOptions, Claim, CycleProgress, FrameworkSpec,
     OfferAllocation, Quota,
 };
 use tepui_model::{
@@ -36,8 +36,7 @@ struct OracleAgent {
     active: bool,
     allocated: AllocationsByClient,
     last_shared_round: u64,
-    /// The client that has claimed the agent, and when the claim expires.
-    claim: Option<(FrameworkId, Role, Instant)>,
+    claims: Vec<Claim>,
 }
 
 #[derive(Clone)]
@@ -149,9 +148,9 @@ impl Oracle {
         }
     }
 
-    pub fn claim(&mut self, agent: &AgentId, claim: Option<(FrameworkId, Role, Instant)>) {
+    pub fn set_claims(&mut self, agent: &AgentId, claims: Vec<Claim>) {
         if let Some(it) = self.agents.get_mut(agent) {
-            it.claim = claim;
+            it.claims = claims;
         }
     }
 
@@ -189,7 +188,7 @@ impl Oracle {
                     active,
                     allocated: AllocationsByClient::new(),
                     last_shared_round: 0,
-                    claim: None,
+                    claims: Vec::new(),
                 };
                 self.agents.insert(id.clone(), agent);
             }
@@ -549,7 +548,7 @@ impl Oracle {
                 .collect();
             order.sort();
             for (_, agent) in order {
-                self.allocate_agent(now, &agent, is_guarantee_stage, &mut allocations);
+                self.allocate_agent(&agent, is_guarantee_stage, &mut allocations);
             }
             if let Some(end) = end {
                 self.interrupted_cycle =
@@ -585,7 +584,6 @@ impl Oracle {
 
     fn allocate_agent(
         &mut self,
-        now: Instant,
         id: &AgentId,
         is_guarantee_stage: bool,
         allocations: &mut Vec<OfferAllocation>,
@@ -596,16 +594,12 @@ impl Oracle {
             return;
         }
         let order = self.client_order();
-        let claim = agent.claim.clone().filter(|it| it.2 > now);
-        let claimant = claim.map(|it| (it.1, it.0));
-        let claimant = claimant.filter(|it| order.contains(it));
-        for (role, framework) in order {
-            if claimant
-                .as_ref()
-                .is_some_and(|it| it.0 != role || it.1 != framework)
-            {
-                continue;
-            }
+        let claimants = agent
+            .claims
+            .iter()
+            .map(|it| (it.role.clone(), it.framework.clone()));
+        let claimants: Vec<_> = claimants.filter(|it| order.contains(it)).collect();
+        for (role, framework) in claimants.into_iter().chain(order) {
             let Some(resources) = self.select_offer(id, &role, &framework, is_guarantee_stage)
             else {
                 continue;
@@ -646,17 +640,11 @@ impl Oracle {
             return false;
         }
         let order = hypothetical.client_order();
-        let claim = it.claim.clone().filter(|it| it.2 > now);
-        let claimant = claim.map(|it| (it.1, it.0)).filter(|it| order.contains(it));
         let mut non_dormant = order
             .into_iter()
             .filter(|(_, it)| !hypothetical.dormant.contains(it));
         non_dormant.any(|(role, framework)| {
-            let is_offerable = claimant
-                .as_ref()
-                .is_none_or(|it| it.0 == role && it.1 == framework);
-            is_offerable
-                && starved.contains(&framework)
+            starved.contains(&framework)
                 && hypothetical
                     .select_offer(agent, &role, &framework, false)
                     .is_some()
@@ -683,7 +671,18 @@ impl Oracle {
                 && (has_capability(Can::RevocableResources) || !it.revocable)
                 && (has_capability(Can::ReservationRefinement) || !it.is_refined())
         });
-        let offer = self.apply_quota(visible, role, is_guarantee_stage);
+        let mut unclaimed = visible.filter(is_headroom_resource).quantities();
+        for claim in &agent.claims {
+            if claim.framework != *framework || claim.role != *role {
+                unclaimed.saturating_sub(&claim.amounts);
+            }
+        }
+        let mut offer = self.apply_quota(visible, role, is_guarantee_stage);
+        let claimable = offer.filter(is_headroom_resource);
+        if claimable.shrink_to(&unclaimed) != claimable {
+            offer = offer.filter(|it| !is_headroom_resource(it));
+            offer.add(&claimable.shrink_to(&unclaimed));
+        }
         let minimum = spec.offer_filters.get(role);
         let minimum = minimum.unwrap_or(&self.options.min_allocatable);
         let amounts = offer.quantities();

@@ -3,8 +3,9 @@
 //!
 //! Offers are rescinded by the master's rule: if a framework without offers is waiting for the
 //! resources of an offer, that offer is rescinded after an idle timeout, and its framework is
-//! served last from then on. The master scans up to 50 times per allocation interval. The wait is
-//! reported in intervals.
+//! served last from then on. The master scans up to 50 times per allocation interval. The idle
+//! timeout is one interval here. The wait is reported in intervals, from the start of the framework's
+//! turn.
 
 use super::{
     baseline,
@@ -143,7 +144,6 @@ fn rescind_idle_offers(
             continue;
         }
         let recipient = fixture.allocator.find_starved_recipient(
-            now,
             &offer.agent,
             (&offer.framework, &offer.role),
             &offer.resources,

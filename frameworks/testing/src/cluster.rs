@@ -4,6 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
+use tepui_framework_machine::request::{WorkloadRequest, workload_json};
 use tepui_model::{
     Resources, Role,
     operation::{OfferOperation, OperationKind},
@@ -62,6 +63,8 @@ pub struct FakeCluster {
     /// Decline filters: the declined resources by role and agent.
     declined: BTreeMap<(String, String), Resources>,
     offer_count: u64,
+    /// The workloads of the latest REQUEST of this session.
+    pub requested: Vec<WorkloadRequest>,
     /// Status updates that have not been delivered to the framework yet.
     pub pending_updates: Vec<TaskStatus>,
 }
@@ -131,6 +134,7 @@ impl FakeCluster {
             self.return_resources(&agent, &offered);
         }
         self.declined.clear();
+        self.requested.clear();
         self.pending_updates.clear();
     }
 
@@ -198,6 +202,12 @@ impl FakeCluster {
                 requested
                     .iter()
                     .for_each(|it| self.report_task(it, Some(Reason::Reconciliation)));
+            }
+            call::Type::Request => {
+                let requests = &call.request.as_ref().expect("REQUEST has a body").requests;
+                let workloads = requests.iter().filter_map(workload_json);
+                let parse = |it| serde_json::from_str(it).expect("a workload in JSON");
+                self.requested = workloads.map(parse).collect();
             }
             call::Type::Acknowledge => {}
             other => panic!("unexpected call {other:?}"),

@@ -43,6 +43,9 @@ pub struct MachineConfig {
     pub max_executors_per_agent: Option<usize>,
     /// `--offer_timeout`: age at which an offer is rescinded; `None` means never.
     pub offer_timeout: Option<Duration>,
+    /// `--idle_offer_timeout`: age at which an offer is rescinded for a framework that has none.
+    /// Zero means that idle offers are never rescinded. Default: 10 s.
+    pub idle_offer_timeout: Duration,
     /// `--preemption`: which roles may preempt or be preempted. Default: none.
     pub preemption: PreemptionConfig,
     /// `--root_submissions`: whether frameworks and tasks may run as root. Default: true.
@@ -167,6 +170,7 @@ impl Default for MachineConfig {
             recovery_agent_removal_percent: 100.0,
             max_executors_per_agent: None,
             offer_timeout: None,
+            idle_offer_timeout: Duration::from_secs(10),
             preemption: PreemptionConfig::default(),
             root_submissions: true,
             authorizer: Arc::default(),

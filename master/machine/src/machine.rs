@@ -31,10 +31,13 @@ use crate::input::{ConnectionId, MasterInput, RequestId};
 use crate::leader::cluster_time;
 use crate::leader::recovery_state::IdGeneratorState;
 use crate::offers::allocation::{AllocationSchedule, ResourceParseCache};
+use crate::offers::claims::ClaimTable;
+use crate::offers::demand::DemandTable;
 use crate::offers::idle_offers::IdleOffers;
 use crate::offers::inverse_offer_table::InverseOfferTable;
 use crate::offers::offer_table::OfferTable;
-use crate::offers::preemption::PreemptionState;
+use crate::offers::preemption::VictimTable;
+use crate::offers::room_search::RoomSearch;
 use crate::output::{
     Destination, MasterOutput, MessageBody, OperationAuthor, OutboxMessage, ResponseStatus,
     SendCondition, ViewChange,
@@ -76,7 +79,10 @@ pub struct Machine {
     pub(crate) allocator: Allocator,
     pub(crate) allocation_schedule: AllocationSchedule,
     pub(crate) idle_offers: IdleOffers,
-    pub(crate) preemption: PreemptionState,
+    pub(crate) demands: DemandTable,
+    pub(crate) claims: ClaimTable,
+    pub(crate) room_search: RoomSearch,
+    pub(crate) victims: VictimTable,
     /// When unreachable and gone agents are next garbage-collected.
     pub(crate) next_gc_at: Instant,
     /// When to next check whether a timestamp-only entry is due.
@@ -148,8 +154,11 @@ impl Machine {
             next_gc_at: now + agent_gc::GC_INTERVAL,
             next_timestamp_at: now + cluster_time::TIMESTAMP_INTERVAL,
             allocation_schedule: AllocationSchedule::new(now, config.allocator.allocation_interval),
-            idle_offers: IdleOffers::new(now),
-            preemption: PreemptionState::new(now),
+            idle_offers: IdleOffers::new(now, config.idle_offer_timeout),
+            demands: DemandTable::default(),
+            claims: ClaimTable::new(),
+            room_search: RoomSearch::default(),
+            victims: VictimTable::default(),
             state,
             ids,
             frameworks: FrameworkTable::new(),
@@ -257,7 +266,7 @@ impl Machine {
             self.allocator.next_deadline(),
             self.allocator.has_unsynced_roles().then_some(self.now),
             self.idle_offers.next_deadline(),
-            self.preemption.next_deadline(),
+            self.next_room_scan(),
             Some(self.next_gc_at),
             self.next_timestamp_deadline(),
         ]

@@ -1,4 +1,4 @@
-//! Tests that an active framework gets an offer within two allocation intervals, whenever it
+//! Tests that an active framework gets an offer within four idle offer timeouts, whenever it
 //! subscribes, even if a thousand other frameworks neither accept nor decline theirs.
 
 use std::time::Duration;
@@ -11,6 +11,9 @@ use tepui_model::event::Event;
 const AGENTS: usize = 50;
 const IDLE_FRAMEWORKS: usize = 1000;
 const ALLOCATION_INTERVAL: Duration = Duration::from_secs(1);
+const IDLE_OFFER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeouts are noticed at the next periodic cycle, which adds to them.
+const LONGEST_WAIT: Duration = IDLE_OFFER_TIMEOUT.saturating_mul(4);
 
 /// Steps without the checks of [`MasterHarness::step`], which scan the whole state every time.
 fn step(harness: &mut MasterHarness, line: &str) -> MasterOutput {
@@ -56,6 +59,7 @@ fn cluster(idle_frameworks: usize) -> MasterHarness {
     let mut harness = MasterHarness::new();
     // Keep the agents reachable for the whole test although they answer no pings.
     harness.config.max_agent_ping_timeouts = 1000;
+    harness.config.idle_offer_timeout = IDLE_OFFER_TIMEOUT;
     let _ = harness.start_term();
     for index in 0..AGENTS {
         let _ = step(
@@ -113,26 +117,26 @@ fn new_framework_waits_one_interval_even_during_a_long_cycle() {
 }
 
 #[test]
-fn late_subscriber_gets_an_offer_within_two_intervals() {
+fn late_subscriber_gets_an_offer_within_four_timeouts() {
     let mut harness = cluster(IDLE_FRAMEWORKS);
     assert!(wait_for_offer(&mut harness, "nobody", Duration::from_secs(20)).is_none());
     let _ = step(&mut harness, "subscribe worker name=worker failover=60");
-    let elapsed = wait_for_offer(&mut harness, "worker", 2 * ALLOCATION_INTERVAL);
+    let elapsed = wait_for_offer(&mut harness, "worker", LONGEST_WAIT);
     assert!(
         elapsed.is_some(),
-        "no offer within two allocation intervals"
+        "no offer within four idle offer timeouts"
     );
     harness.machine().check_invariants();
 }
 
 #[test]
-fn simultaneous_subscriber_gets_an_offer_within_two_intervals() {
+fn simultaneous_subscriber_gets_an_offer_within_four_timeouts() {
     let mut harness = cluster(IDLE_FRAMEWORKS);
     let _ = step(&mut harness, "subscribe worker name=worker failover=60");
-    let elapsed = wait_for_offer(&mut harness, "worker", 2 * ALLOCATION_INTERVAL);
+    let elapsed = wait_for_offer(&mut harness, "worker", LONGEST_WAIT);
     assert!(
         elapsed.is_some(),
-        "no offer within two allocation intervals"
+        "no offer within four idle offer timeouts"
     );
     harness.machine().check_invariants();
 }

@@ -69,6 +69,7 @@ fn config(core: &SimContext, master: &MasterHost) -> MachineConfig {
         max_agent_ping_timeouts: timing.max_ping_timeouts,
         agent_reregister_timeout: span(timing.reregister_timeout),
         offer_timeout: timing.offer_timeout.map(span),
+        idle_offer_timeout: span(2 * timing.allocation_interval),
         allocator: AllocatorOptions {
             allocation_interval: span(timing.allocation_interval),
             ..AllocatorOptions::default()

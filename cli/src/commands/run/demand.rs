@@ -1,11 +1,15 @@
-//! Tells the cluster autoscaler how many tasks of a run wait, through a framework label.
+//! Tells how many tasks of a run wait: the cluster autoscaler through a framework label, and the
+//! master with REQUEST.
 //!
 //! A run that is placed at once reports nothing. The label never counts a launched task: it is
 //! lowered before a launch, by half so that a burst of launches needs few updates, and is made exact
 //! again shortly afterwards.
 
 use std::time::Duration;
-use tepui_framework_machine::demand::{DEMAND_LABEL, WorkloadDemand};
+use tepui_framework_machine::{
+    demand::{DEMAND_LABEL, WorkloadDemand},
+    request::{WorkloadRequest, request_call},
+};
 use tepui_operator_api::Api;
 use tepui_scheduler_api::{Driver, call, v1};
 use tokio::time::Instant;
@@ -22,7 +26,10 @@ pub(super) struct DemandReporter {
     framework: v1::FrameworkInfo,
     /// The value of the label. Its `pending` is what was sent last.
     demand: WorkloadDemand,
+    needs_engine: bool,
     has_reported: bool,
+    /// The count in the last REQUEST. It is exact, or the master would give up room that it has made.
+    requested: u32,
     /// When the exact count must be reported.
     due: Option<Instant>,
 }
@@ -32,12 +39,15 @@ impl DemandReporter {
         driver: Driver,
         framework: v1::FrameworkInfo,
         demand: WorkloadDemand,
+        needs_engine: bool,
     ) -> Self {
         DemandReporter {
             driver,
             framework,
             demand,
+            needs_engine,
             has_reported: false,
+            requested: 0,
             due: None,
         }
     }
@@ -64,19 +74,33 @@ impl DemandReporter {
     /// Prepares for a launch that leaves `pending` tasks waiting.
     pub(super) async fn before_launch(&mut self, pending: u32) {
         if self.demand.pending > pending {
-            self.report(pending / 2).await;
+            self.set_label(pending / 2).await;
         }
         self.schedule(pending);
     }
 
     fn schedule(&mut self, pending: u32) {
         let due = self.due.unwrap_or_else(|| Instant::now() + REPORT_DELAY);
-        self.due = (self.demand.pending != pending).then_some(due);
+        self.due = (self.demand.pending != pending || self.requested != pending).then_some(due);
+    }
+
+    /// Reports the exact count.
+    pub(super) async fn report(&mut self, pending: u32) {
+        self.set_label(pending).await;
+        self.requested = pending;
+        let workload = (pending > 0).then(|| WorkloadRequest {
+            demand: self.demand.clone(),
+            needs_engine: self.needs_engine,
+            ..WorkloadRequest::default()
+        });
+        if let Ok(permit) = self.driver.reserve().await {
+            permit.call(request_call(workload));
+        }
     }
 
     /// Queues an update of the label, ahead of all later calls. The response is ignored, because
     /// the run does not depend on it.
-    pub(super) async fn report(&mut self, pending: u32) {
+    async fn set_label(&mut self, pending: u32) {
         (self.demand.pending, self.has_reported, self.due) = (pending, true, None);
         let mut framework = self.framework.clone();
         let labels = &mut framework.labels.get_or_insert_default().labels;

@@ -137,6 +137,7 @@ async fn run_tasks(
         session.driver.clone(),
         framework,
         spec.demand(options, name),
+        options.image.is_some(),
     );
     // Each task has two streams, and each stream can report one read error and one write error.
     let (error_sender, error_receiver) = mpsc::channel(4 * ids.len());

@@ -43,7 +43,7 @@ fn agents_of(view: &ChronosView, job: &JobName, running: u32) -> Vec<String> {
 }
 
 /// Returns what one run of the job needs of an agent.
-fn shape_of(job: &Job, settings: &ChronosSettings) -> WorkloadDemand {
+pub(crate) fn shape_of(job: &Job, settings: &ChronosSettings) -> WorkloadDemand {
     let (needs, constraints) = launch::requirements(job, settings);
     let mut ports = Vec::new();
     for request in needs.ports {

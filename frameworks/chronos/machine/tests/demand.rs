@@ -5,10 +5,10 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use tepui_chronos_machine::demand;
 use tepui_framework_machine::{
-    Scheduler as _,
+    Scheduler as _, SchedulerInput,
     demand::{DemandReport, DrainOutcome, WorkloadDemand},
 };
-use tepui_model::wire::TaskState::*;
+use tepui_model::wire::{TaskState::*, task_status::Reason};
 
 /// Creates a job that is never due, with the given fields, and requests `runs` runs of it.
 fn start_runs(harness: &mut ChronosHarness, name: &str, mut job: Value, runs: usize) {
@@ -94,4 +94,42 @@ fn runs_that_cannot_launch_are_not_pending() {
     assert_eq!(demand::report(&view, &harness.settings).workloads.len(), 1);
     view.launch_blocker = Some("the storage quota is exhausted");
     assert_eq!(demand::report(&view, &harness.settings).workloads, []);
+}
+
+#[test]
+fn master_is_told_what_waits_also_by_a_new_leader() {
+    let mut harness = ChronosHarness::new();
+    let requested = |harness: &mut ChronosHarness| {
+        harness.advance(Duration::from_secs(1));
+        Vec::from_iter(harness.cluster.requested.iter().map(|it| it.demand.pending))
+    };
+    start_runs(
+        &mut harness,
+        "big",
+        json!({"cpus": 3, "concurrent": true}),
+        9,
+    );
+    harness.launch_pending();
+    let (pending, _) = counts(&mut harness)[0];
+    assert_eq!(requested(&mut harness), [pending]);
+    harness.fail_over();
+    assert_eq!(requested(&mut harness), [pending]);
+    harness.request("DELETE /v1/scheduler/job/big", None);
+    assert!(requested(&mut harness).is_empty());
+}
+
+#[test]
+fn preempted_run_is_queued_again_without_a_retry() {
+    let mut harness = ChronosHarness::new();
+    start_runs(&mut harness, "victim", json!({ "retries": 0 }), 1);
+    harness.launch_pending();
+    let task = harness.runs("victim")[0].attempts[0].task_id.clone();
+    harness
+        .cluster
+        .set_task_state(&task, TaskKilled, "Preempted");
+    let mut status = harness.cluster.pending_updates.pop().expect("an update");
+    status.set_reason(Reason::ContainerPreempted);
+    harness.step(SchedulerInput::StatusUpdate(status.into()));
+    assert_eq!(counts(&mut harness), [(1, 0)]);
+    assert_eq!(harness.runs("victim")[0].failures, 0);
 }

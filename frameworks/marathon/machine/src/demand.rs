@@ -76,14 +76,18 @@ fn volumes(app: &App) -> impl Iterator<Item = &VolumeKind> {
     volumes.map(|it| &it.kind)
 }
 
-/// Returns whether a new agent of the right size would let the queued instances launch now.
-fn needs_only_an_agent(view: &SchedulerView, queued: &LaunchQueueEntry, now: Timestamp) -> bool {
-    let needs_special_disk = volumes(&queued.app).any(|it| match it {
+/// Returns whether the app needs a disk that a workload cannot describe.
+pub(crate) fn needs_special_disk(app: &App) -> bool {
+    volumes(app).any(|it| match it {
         VolumeKind::Persistent(it) => it.kind != PersistentDiskType::Root || it.profile.is_some(),
         _ => false,
-    });
+    })
+}
+
+/// Returns whether a new agent of the right size would let the queued instances launch now.
+fn needs_only_an_agent(view: &SchedulerView, queued: &LaunchQueueEntry, now: Timestamp) -> bool {
     !queued.app.daemon
-        && !needs_special_disk
+        && !needs_special_disk(&queued.app)
         && queued.delayed_until.is_none_or(|it| it <= now)
         && (queued.launch_blocker.is_none() || queued.unplaceable().is_some())
         && view.launch_blocker.is_none()
@@ -91,7 +95,7 @@ fn needs_only_an_agent(view: &SchedulerView, queued: &LaunchQueueEntry, now: Tim
 }
 
 /// Describes an app's instances, without counting them.
-fn workload(app: &App, settings: &Settings, is_deploying: bool) -> WorkloadDemand {
+pub(crate) fn workload(app: &App, settings: &Settings, is_deploying: bool) -> WorkloadDemand {
     let needs = launch::resource_requirements(app, settings);
     let volume_sizes = volumes(app).map(|it| match it {
         VolumeKind::Persistent(it) if it.kind == PersistentDiskType::Root => it.size as f64,

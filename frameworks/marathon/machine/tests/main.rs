@@ -7,6 +7,7 @@ mod connection_draining;
 mod control_plane_faults;
 mod definitions;
 mod failover;
+mod kept_room;
 mod random;
 mod scale;
 mod scenarios;

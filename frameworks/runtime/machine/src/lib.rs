@@ -42,6 +42,7 @@ pub mod kill_queue;
 pub mod now;
 pub mod offer_demand;
 pub mod offer_matching;
+pub mod request;
 pub mod scheduler;
 pub mod storage_quota;
 pub mod task_outcome;
@@ -63,10 +64,13 @@ pub use tepui_scheduler_machine::call;
 /// serves: `services` or `jobs`.
 pub fn gateway_labels(kind: &str) -> wire::Labels {
     let label = wire::Label {
-        key: "tepui.gateway".to_owned(),
+        key: GATEWAY_LABEL.to_owned(),
         value: Some(kind.to_owned()),
     };
     wire::Labels {
         labels: vec![label],
     }
 }
+
+/// The framework label that tells which kind of built-in scheduler a framework is.
+pub const GATEWAY_LABEL: &str = "tepui.gateway";

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use tepui_framework_machine::offer_matching::ENGINE_DOWN_ATTRIBUTE;
 use tepui_model::attribute::{Attribute, AttributeValue, Attributes};
 use tepui_model::id::{AgentId, Principal};
 use tepui_model::link;
@@ -14,8 +15,6 @@ use crate::input::ConnectionId;
 use crate::machine::Machine;
 use crate::output::ViewChange;
 
-/// The attribute that offers carry while their agent's container engine is down.
-const ENGINE_DOWN_ATTRIBUTE: &str = "tepui_engine_down";
 /// Longer reports are ignored.
 const MAX_REPORT_BYTES: usize = 1024;
 

@@ -190,8 +190,11 @@ impl Machine {
             } => {
                 self.forward_scheduler_message(framework_id, &agent_id, &executor_id, data);
             }
-            // Used by roles that may preempt; otherwise ignored, as in Mesos.
-            Call::Request { requests } => self.request_resources(framework_id, &requests),
+            Call::Request { requests } => {
+                if let Err(message) = self.request_resources(framework_id, &requests) {
+                    return (ResponseStatus::BadRequest, message);
+                }
+            }
             Call::UpdateFramework(update) => {
                 return match self.update_framework(framework_id, principal, *update) {
                     Ok(()) => (ResponseStatus::Ok, String::new()),

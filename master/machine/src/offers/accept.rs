@@ -134,6 +134,10 @@ impl Machine {
                 OutstandingOffer { id, ..offer },
             );
         } else {
+            let (client, unused) = ((framework_id, &offer.role), &accept.pool);
+            self.settle_demand(client, &offer.agent_id, &original_resources, unused);
+            let refuse_for =
+                self.record_offer_use(&offer, *unused != original_resources, refuse_for);
             let refuse_for = self.filter_duration(offer.made_at, refuse_for);
             self.return_remainder(accept, &original_resources, refuse_for);
         }

@@ -236,6 +236,11 @@ impl Machine {
         {
             self.allocator.add_agent(agent_id, spec, active);
             self.load_agent_usage(agent_id);
+            if self.state.tasks_of_agent(agent_id).next().is_none() {
+                for room in self.demands.daemon_room() {
+                    self.keep_room(agent_id, room);
+                }
+            }
         } else {
             self.allocator.update_agent(agent_id, spec);
             if active {
@@ -311,6 +316,7 @@ impl Machine {
         if self.allocation_schedule.loaded_agents.remove(agent_id) {
             self.allocator.remove_agent(agent_id);
         }
+        self.claims.remove(agent_id);
         self.allocation_schedule.trigger(self.now);
     }
 
@@ -464,8 +470,7 @@ impl Machine {
             .is_some_and(|at| at <= self.now);
         let is_due = |at: Option<Instant>| at.is_some_and(|at| at <= self.now);
         let is_filter_expired = is_due(self.allocator.next_deadline());
-        let is_scan_due =
-            is_due(self.idle_offers.next_deadline()) || is_due(self.preemption.next_deadline());
+        let is_scan_due = is_due(self.idle_offers.next_deadline()) || is_due(self.next_room_scan());
         if !is_periodic_due && !triggered && !is_filter_expired && !is_scan_due {
             return;
         }
@@ -496,7 +501,7 @@ impl Machine {
         self.make_offers(cycle.allocations);
         self.make_inverse_offers();
         if !has_more {
-            self.preempt();
+            self.make_room();
             self.rescind_idle_offers();
         }
     }
@@ -618,8 +623,10 @@ impl Machine {
     }
 
     /// Recovers a framework's offers without sending RESCIND (on failover, disconnection or
-    /// removal).
+    /// removal). Its next subscription states its workloads anew.
     pub(crate) fn recover_framework_offers(&mut self, framework_id: &FrameworkId) {
+        self.demands.forget_workloads(framework_id);
+        self.await_confirmation(framework_id);
         for number in self.offers.numbers_for_framework(framework_id) {
             if let Some(offer) = self.remove_offer(number) {
                 self.recover_offer(&offer, None);
@@ -669,6 +676,9 @@ impl Machine {
                 continue;
             };
             if let Some(offer) = self.remove_offer(number) {
+                let (client, offered) = ((framework_id, &offer.role), &offer.resources);
+                self.settle_demand(client, &offer.agent_id, offered, offered);
+                let refuse_for = self.record_offer_use(&offer, false, refuse_for);
                 self.recover_offer(&offer, self.filter_duration(offer.made_at, refuse_for));
                 if let Some(metrics) = self.frameworks.metrics(framework_id) {
                     metrics.offers.add(OfferOutcome::Declined, 1);

@@ -1,13 +1,18 @@
-//! Offers: allocation, ACCEPT, offer operations, quotas and preemption.
+//! Offers: allocation, ACCEPT, offer operations, quotas, demand, claims and preemption.
 
 pub(crate) mod accept;
 pub(crate) mod allocation;
+pub(crate) mod claims;
+pub(crate) mod demand;
 pub(crate) mod explain;
 pub(crate) mod idle_offers;
 pub(crate) mod inverse_offer_table;
 pub(crate) mod offer_operations;
 pub(crate) mod offer_table;
+pub(crate) mod offer_turns;
 pub(crate) mod operation_status;
 pub(crate) mod oversubscription;
 pub(crate) mod preemption;
 pub(crate) mod roles;
+pub(crate) mod room_plan;
+pub(crate) mod room_search;

@@ -113,6 +113,18 @@ impl OfferTable {
         self.by_framework.contains_key(framework_id)
     }
 
+    /// Returns whether any of the agent's resources are offered.
+    pub(crate) fn has_offer_on(&self, agent_id: &AgentId) -> bool {
+        self.by_agent.contains_key(agent_id)
+    }
+
+    /// Returns the newest offer of each framework that holds any.
+    pub(crate) fn newest_by_framework(&self) -> impl Iterator<Item = &OutstandingOffer> {
+        self.by_framework
+            .values()
+            .filter_map(|it| self.get(*it.last()?))
+    }
+
     /// Returns up to `limit` offer numbers after `number`, oldest first. 0 starts at the beginning.
     pub(crate) fn numbers_after(&self, number: u64, limit: usize) -> Vec<u64> {
         let following = match number {

@@ -120,6 +120,9 @@ impl Machine {
                     .add_allocation(framework_id, &agent_id, &resources);
             } else {
                 self.release_resources(framework_id, &agent_id, &resources);
+                if !unreachable && self.preemption_message(framework_id, task_id).is_none() {
+                    self.keep_freed_room(framework_id, &agent_id, &resources);
+                }
             }
         }
     }
@@ -205,6 +208,7 @@ impl Machine {
         };
         let resources = Resources::from_wire(&record.resources).unwrap_or_default();
         self.release_resources(framework_id, agent_id, &resources);
+        self.keep_freed_room(framework_id, agent_id, &resources);
         self.log_operation(Kind::RemoveExecutor(log::RemoveExecutor {
             framework_id: framework_id.as_str().to_owned(),
             agent_id: agent_id.as_str().to_owned(),

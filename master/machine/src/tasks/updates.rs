@@ -176,6 +176,7 @@ impl Machine {
             return;
         }
         status.agent_id = Some(agent_id.to_wire());
+        self.mark_if_preempted(&framework_id, &task_id, &mut status);
         let latest = latest.map(|state| self.visible_state(&framework_id, state) as i32);
         if let Some(record) = self.state.task(&framework_id, &task_id) {
             let newest = latest.unwrap_or(status.state);

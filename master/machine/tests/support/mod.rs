@@ -4,6 +4,7 @@
 #![allow(dead_code)] // each test binary uses only some of the helpers
 
 pub mod command;
+pub mod room;
 pub mod trace;
 
 use core::time::Duration;

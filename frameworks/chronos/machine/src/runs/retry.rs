@@ -100,8 +100,11 @@ impl Run {
                 AttemptOutcome::Killed
             }
             _ if self.stop == Some(StopReason::TimedOut) => AttemptOutcome::Failure,
-            // The offer was no longer valid, or the agent is draining.
-            (_, Some(Reason::InvalidOffers | Reason::AgentDraining)) => AttemptOutcome::NotCounted,
+            // The offer was no longer valid, the agent is draining, or other work needed the room.
+            (
+                _,
+                Some(Reason::InvalidOffers | Reason::AgentDraining | Reason::ContainerPreempted),
+            ) => AttemptOutcome::NotCounted,
             // The attempt was stored, but the leader failed before it sent the launch.
             (TaskOutcome::Unknown | TaskOutcome::Gone, Some(Reason::Reconciliation))
                 if !has_status =>

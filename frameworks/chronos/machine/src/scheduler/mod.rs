@@ -12,6 +12,7 @@
 //! | `clock_skew` | rewinds schedules that a wrong clock advanced into the future |
 //! | `completion`, `workflows` | handles the end of a run: counters, children, history |
 //! | `offers`, `queue`, `demand` | matches ready runs with offers and launches them |
+//! | `requests` | tells the master which runs wait for room |
 //! | `statuses`, `session` | handles status updates and the subscription to the master |
 //! | `agent_health` | handles silent agents and suspected partitions |
 //! | `store`, `records`, `recovery` | changes, writes and loads stored state; no other module does |
@@ -33,6 +34,7 @@ mod queue;
 mod reconcile;
 mod records;
 mod recovery;
+mod requests;
 mod session;
 mod statuses;
 mod store;
@@ -55,7 +57,7 @@ use std::{
 use tepui_framework_machine::{
     Instant, InvalidRecord, Now, Scheduler, SchedulerInput, SchedulerOutput, StorageQuota,
     StoredRecord, Timestamp, activity::Activity, kill_queue::KillQueue, offer_demand::OfferDemand,
-    wire,
+    request::RequestSchedule, wire,
 };
 
 /// Maximum number of runs changed in one step; large runs count for more. A step is stored
@@ -106,6 +108,7 @@ pub struct ChronosScheduler {
     last_notification_at: Option<Timestamp>,
     kills: KillQueue,
     offer_demand: OfferDemand,
+    requests: RequestSchedule,
     /// Number of jobs for each role other than the scheduler's own.
     role_ref_counts: BTreeMap<String, usize>,
     timers: timers::ChronosTimerQueue,
@@ -212,8 +215,9 @@ impl Scheduler for ChronosScheduler {
             true => [
                 self.kills.next_deadline(),
                 self.offer_demand.next_deadline(),
+                self.requests.next_deadline(),
             ],
-            false => [None, None],
+            false => [None; 3],
         };
         let timer_deadlines = [
             self.timers.next_deadline(),
@@ -305,6 +309,7 @@ impl ChronosScheduler {
             self.dirty_jobs.extend(mem::take(&mut self.deferred_jobs));
         }
         self.is_launch_blocked = false;
+        self.launch_queue.has_changed = true;
         for role in self.launch_queue.roles() {
             self.offer_demand.request_offers(role, self.now.monotonic);
         }

@@ -20,6 +20,8 @@ pub(super) struct RunQueue {
     runs_per_role: BTreeMap<String, usize>,
     /// Number of queued runs per job. The read view shares it.
     runs_per_job: OrdMap<JobName, u32>,
+    /// Whether the master has to be told about the queue again.
+    pub has_changed: bool,
 }
 
 /// Queued runs with the same demand.
@@ -54,6 +56,7 @@ impl RunQueue {
             return false;
         }
         self.remove(id);
+        self.has_changed = true;
         let group = self.groups.entry(demand.key.clone());
         let group = group.or_insert_with(|| DemandGroup {
             demand: demand.clone(),
@@ -73,6 +76,7 @@ impl RunQueue {
         let Some((priority, demand)) = self.positions.remove(id) else {
             return;
         };
+        self.has_changed = true;
         if let Some(group) = self.groups.get_mut(&demand.key) {
             group.runs.remove(&(priority, id.at, id.clone()));
             if group.runs.is_empty() {

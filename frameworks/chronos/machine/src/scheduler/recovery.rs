@@ -45,6 +45,7 @@ pub(super) fn recover(
         activity: OrdMap::new(),
         unstarted_runs: 0,
         workflows: WorkflowIndex::default(),
+        requests: Default::default(),
         launch_queue: RunQueue::default(),
         demands: DemandCache::default(),
         runs_by_task: BTreeMap::new(),

@@ -65,6 +65,7 @@ impl ChronosScheduler {
             ..SubscriptionState::default()
         };
         self.kills.handle_subscribed();
+        self.launch_queue.has_changed = true;
         self.offer_demand.handle_subscribed(self.now.monotonic);
         self.reconcile_tasks();
     }
@@ -136,6 +137,7 @@ impl ChronosScheduler {
             ..framework_info(settings)
         });
         self.output.calls.extend(calls);
+        self.emit_request();
     }
 }
 

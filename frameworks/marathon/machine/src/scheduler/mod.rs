@@ -22,6 +22,7 @@
 //! | `offers`, `placement` | matching offers and launching waiting instances |
 //! | `placement_preference` | the agents that waiting instances avoid |
 //! | `launch_queue`, `roles` | which apps need offers, and for which roles |
+//! | `requests`, `kept_room` | demand that is stated to the master, and room that is kept for replacements |
 //! | `launch_backoff` | exponential launch delay after task failures |
 //! | `reservations`, `orphaned_reservations` | reservations of resident instances and of deleted ones |
 //! | `statuses`, `health`, `unreachable` | status updates, check results and unreachable agents |
@@ -50,6 +51,7 @@ mod history;
 mod ids;
 mod instance_index;
 mod invariants;
+mod kept_room;
 mod kill;
 mod launch_backoff;
 mod launch_queue;
@@ -65,6 +67,7 @@ mod pod_tasks;
 mod reconcile_instances;
 mod records;
 mod recovery;
+mod requests;
 mod reservations;
 mod roles;
 mod rollout;
@@ -98,7 +101,7 @@ use store::PendingChanges;
 use tepui_framework_machine::{
     Now, Scheduler, SchedulerInput, SchedulerOutput, StorageQuota, StoredRecord,
     activity::Activity, kill_queue::KillQueue, offer_demand::OfferDemand,
-    offer_matching::FreedPorts, scheduler::InvalidRecord,
+    offer_matching::FreedPorts, request::RequestSchedule, scheduler::InvalidRecord,
 };
 use tepui_model::{time::Instant, wire};
 use timers::TimerQueue;
@@ -147,6 +150,8 @@ pub struct MarathonScheduler {
     kills: KillQueue,
     draining: connection_draining::ConnectionDraining,
     offer_demand: OfferDemand,
+    requests: RequestSchedule,
+    kept_room: kept_room::KeptRoom,
     launch_queue: launch_queue::LaunchQueue,
     roles: roles::RoleRefCounts,
     /// Root group versions that no deployment targets, and that may therefore be pruned from the
@@ -199,6 +204,7 @@ impl Scheduler for MarathonScheduler {
         self.work_budget = MAX_OPERATIONS_PER_STEP;
         if self.is_quota_available_again() {
             self.is_blocked_by_quota = false;
+            self.mark_demand_changed();
             for role in self.launch_queue.roles() {
                 self.offer_demand.request_offers(role, now.monotonic);
             }
@@ -253,8 +259,9 @@ impl Scheduler for MarathonScheduler {
             true => [
                 self.kills.next_deadline(),
                 self.offer_demand.next_deadline(),
+                self.requests.next_deadline(),
             ],
-            false => [None, None],
+            false => [None; 3],
         };
         call_deadlines
             .into_iter()

@@ -1,6 +1,6 @@
 //! Offer handling: launches waiting instances on matching offers and declines the rest.
 
-use super::{MarathonScheduler, pod_tasks, reservations};
+use super::{MarathonScheduler, kept_room::Vacancy, pod_tasks, reservations};
 use crate::{
     App, Instance, PathId, Version,
     definition::VersionInfo,
@@ -29,6 +29,8 @@ pub(super) struct OfferInUse {
     pub group_count: usize,
     /// Encoded size of `tasks` and of the task groups.
     pub task_bytes: usize,
+    /// The room in this offer that is kept for replacements.
+    pub vacancies: Vec<Arc<Vacancy>>,
 }
 
 /// No more tasks are added to an offer once their encoded size reaches this limit. The master
@@ -62,6 +64,7 @@ impl MarathonScheduler {
                         tasks: Vec::new(),
                         group_count: 0,
                         task_bytes: 0,
+                        vacancies: Vec::new(),
                     });
                 }
                 Err(_) => unusable.push(offer.id.clone()),
@@ -244,6 +247,7 @@ impl MarathonScheduler {
             }
             return false;
         }
+        self.kept_room.fill(&launched.id.app, offer);
         let launched = self.put_instance(launched);
         self.emit_instance_changed(&launched);
         self.set_launch_timer(&launched.id, incarnation, now);

@@ -80,6 +80,7 @@ impl MarathonScheduler {
             launches: MAX_OPERATIONS_PER_STEP,
             match_attempts: MAX_MATCH_ATTEMPTS,
         };
+        self.kept_room.mark_offers(offers);
         let mut pending_apps = self.pending_apps(offers);
         while !budget.is_exhausted()
             && let Some(mut pending) = pending_apps.pop_front()
@@ -90,6 +91,7 @@ impl MarathonScheduler {
                 continue;
             }
             match self.place_next_instance(&mut pending, offers, &mut budget) {
+                true if pending.app.daemon => pending_apps.push_front(pending),
                 true => pending_apps.push_back(pending),
                 false => self.record_offer_statistics(&pending),
             }
@@ -148,6 +150,10 @@ impl MarathonScheduler {
         }
         let first = self.ids.random_index(pending_apps.len());
         pending_apps.rotate_left(first);
+        // A daemon cannot use another agent instead.
+        pending_apps
+            .make_contiguous()
+            .sort_by_key(|it| !it.app.daemon);
         pending_apps
     }
 
@@ -255,6 +261,12 @@ impl MarathonScheduler {
         let Some(app_state) = self.app_states.get(&pending.app.id) else {
             return (Err(MismatchReason::UnfulfilledRole), None);
         };
+        if let Err(reason) = self
+            .kept_room
+            .check(&pending.app.id, &pending.requirements, offer)
+        {
+            return (Err(reason), None);
+        }
         let (Some(instance), Some(instance_reservation)) =
             (instance, &pending.requirements.reservation)
         else {

@@ -51,6 +51,8 @@ impl MarathonScheduler {
         }
         self.update_queue_entry(id);
         self.update_offer_demand(id);
+        self.release_unneeded_room(id);
+        self.mark_demand_changed();
         let Some(app_state) = self.app_states.get(id) else {
             return;
         };

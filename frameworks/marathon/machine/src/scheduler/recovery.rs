@@ -134,6 +134,8 @@ pub(super) fn recover(
         description_requests: super::orphans::DescriptionRequests::default(),
         failed_agents: super::failed_agents::FailedAgents::default(),
         freed_ports: BTreeMap::new(),
+        requests: Default::default(),
+        kept_room: Default::default(),
         draining: super::connection_draining::ConnectionDraining::default(),
         departing_agents: super::departing_agents::DepartingAgents::default(),
         outdated_agents: super::outdated_agents::OutdatedAgents::default(),

@@ -240,6 +240,9 @@ impl MarathonScheduler {
     ) {
         self.cancel_kill(before);
         self.check_for_last_migration(before);
+        if status.reason() != Reason::ContainerPreempted {
+            self.keep_room(before);
+        }
         if let Some(placement) = &before.location {
             let cleanup_calls =
                 launch::executor_shutdown_call(&before.app, &before.task_id(), &placement.agent_id);
@@ -257,10 +260,10 @@ impl MarathonScheduler {
         let should_be_running = before.goal == Goal::Running && !before.is_restarting;
         let (id, condition) = (&after.id, after.condition);
         let is_refused = self.note_group_refusal(after, status);
-        // Agent draining and invalid offers are not the app's fault.
+        // Agent draining, invalid offers and preemption are not the app's fault.
         let is_external_cause = matches!(
             status.reason(),
-            Reason::AgentDraining | Reason::InvalidOffers
+            Reason::AgentDraining | Reason::InvalidOffers | Reason::ContainerPreempted
         ) && status.reason.is_some();
         let needs_backoff = condition.is_failure() || condition == Condition::Finished;
         if should_be_running && needs_backoff && !is_external_cause && !is_refused {

@@ -66,6 +66,7 @@ impl MarathonScheduler {
         };
         self.expire_inverse_offers(None);
         self.kills.handle_subscribed();
+        self.mark_demand_changed();
         self.offer_demand.handle_subscribed(self.now.monotonic);
         self.reconcile_tasks();
         self.timers.set_after(
@@ -136,6 +137,7 @@ impl MarathonScheduler {
             ..framework_info(settings)
         });
         self.out.calls.extend(calls);
+        self.emit_request();
     }
 }
 

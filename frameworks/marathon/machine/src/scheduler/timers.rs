@@ -18,6 +18,8 @@ pub(super) enum SchedulerTimer {
     DrainTimeout(String),
     /// The app's waiting instances may now use agents that they avoided so far.
     RelaxPlacement(PathId),
+    /// The room that is kept for the app's replacements may have expired.
+    KeptRoom(PathId),
     /// An agent's inverse offer may have become due, or expired.
     DepartingAgents,
     /// The next deadline of the instance's unreachable strategy may have passed.

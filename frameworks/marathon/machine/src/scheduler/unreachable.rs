@@ -139,6 +139,7 @@ impl MarathonScheduler {
                 SchedulerTimer::WarmUp(id, incarnation) => self.finish_warm_up(&id, incarnation),
                 SchedulerTimer::DrainTimeout(task_id) => self.release_kill(&task_id),
                 SchedulerTimer::RelaxPlacement(app) => self.request_offers_again(&app),
+                SchedulerTimer::KeptRoom(app) => drop(self.dirty_apps.insert(app)),
                 SchedulerTimer::DepartingAgents => self.update_departing_agents(),
                 SchedulerTimer::Unreachable(id) => self.check_unreachable_timeout(&id),
                 SchedulerTimer::CaughtUp(id) => self.finish_catching_up(id),

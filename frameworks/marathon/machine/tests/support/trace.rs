@@ -115,6 +115,10 @@ fn format_call(call: &Call) -> String {
             let revive = call.revive.as_ref().expect("REVIVE has a body");
             format!("REVIVE {}", revive.roles.join(" "))
         }
+        call::Type::Request => {
+            let requests = &call.request.as_ref().expect("REQUEST has a body").requests;
+            format!("REQUEST workloads={}", requests.len())
+        }
         call::Type::Suppress => {
             let suppress = call.suppress.as_ref().expect("SUPPRESS has a body");
             format!("SUPPRESS {}", suppress.roles.join(" "))

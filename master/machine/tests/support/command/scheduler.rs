@@ -153,8 +153,23 @@ pub(super) fn scheduler_call(
                 agent_id: agent("agent"),
                 resources: Resources::parse(&text, "*").expect("resources").to_wire(),
             };
+            let workload = args.get("workload").map(|json| wire::Request {
+                agent_id: None,
+                resources: vec![wire::Resource {
+                    name: "tepui.demand".to_owned(),
+                    set: Some(wire::value::Set {
+                        item: vec![json.to_owned()],
+                    }),
+                    ..wire::Resource::default()
+                }],
+            });
             call.request = Some(call::Request {
-                requests: args.list("res").into_iter().map(request).collect(),
+                requests: args
+                    .list("res")
+                    .into_iter()
+                    .map(request)
+                    .chain(workload)
+                    .collect(),
             });
             call::Type::Request
         }

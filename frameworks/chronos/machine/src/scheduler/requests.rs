@@ -1,0 +1,46 @@
+//! Tells the master which runs wait for room.
+
+use super::{ChronosScheduler, queue::DemandGroup};
+use crate::demand::shape_of;
+use tepui_framework_machine::{
+    demand::{DrainOutcome, WorkloadDemand},
+    request::{MAX_REQUESTS, WorkloadRequest},
+};
+
+impl ChronosScheduler {
+    /// Emits a REQUEST if one is due.
+    pub(super) fn emit_request(&mut self) {
+        let now = self.now.monotonic;
+        if std::mem::take(&mut self.launch_queue.has_changed) {
+            let has_demand = self.launch_queue.groups().next().is_some();
+            self.requests.mark_changed(now, has_demand);
+        }
+        if !self.requests.is_due(now) {
+            return;
+        }
+        let mut groups: Vec<&DemandGroup> = self.launch_queue.groups().collect();
+        groups.sort_by_key(|it| it.runs.first());
+        let workloads = groups.iter().filter_map(|it| self.workload_request(it));
+        let workloads = workloads.take(MAX_REQUESTS).collect();
+        self.output.calls.extend(self.requests.state(workloads));
+    }
+
+    fn workload_request(&self, group: &DemandGroup) -> Option<WorkloadRequest> {
+        let rejected = self.offer_demand.rejected_roles();
+        if rejected.contains_key(&group.demand.key.role) || self.quota.launch_blocker(0).is_some() {
+            return None;
+        }
+        let (_, _, first) = group.runs.first()?;
+        Some(WorkloadRequest {
+            demand: WorkloadDemand {
+                // The master recognizes a workload by its name and size, and the first run changes.
+                name: "queued jobs".to_owned(),
+                pending: u32::try_from(group.runs.len()).unwrap_or(u32::MAX),
+                on_drain: DrainOutcome::Finishes,
+                ..shape_of(self.state.jobs.get(&first.job)?, &self.settings)
+            },
+            needs_engine: group.demand.resources.needs_engine,
+            ..WorkloadRequest::default()
+        })
+    }
+}

@@ -1,0 +1,56 @@
+//! Tells the master which instances wait for room, and which room to keep for them.
+
+use super::MarathonScheduler;
+use crate::{PathId, demand};
+use tepui_framework_machine::request::{MAX_REQUESTS, WorkloadRequest};
+
+impl MarathonScheduler {
+    /// Schedules a REQUEST, because the demand may differ from what the master knows.
+    pub(super) fn mark_demand_changed(&mut self) {
+        let has_demand =
+            !self.kept_room.by_app.is_empty() || self.launch_queue.roles().next().is_some();
+        self.requests.mark_changed(self.now.monotonic, has_demand);
+    }
+
+    /// Emits a REQUEST if one is due.
+    pub(super) fn emit_request(&mut self) {
+        if !self.requests.is_due(self.now.monotonic) {
+            return;
+        }
+        let (kept, queue) = (&self.kept_room.by_app, &self.launch_queue);
+        let waiting = queue.roles().flat_map(|it| queue.apps(it));
+        let apps = (kept.keys().cloned()).chain(waiting.filter(|it| !kept.contains_key(it)));
+        let workloads = apps.filter_map(|it| self.workload_request(&it));
+        let workloads = workloads.take(MAX_REQUESTS).collect();
+        self.out.calls.extend(self.requests.state(workloads));
+    }
+
+    fn workload_request(&self, id: &PathId) -> Option<WorkloadRequest> {
+        let app_state = self.app_states.get(id)?;
+        let app = app_state.app.as_deref()?;
+        if self.offer_demand.rejected_roles().contains_key(&app.role) {
+            return None;
+        }
+        let instances = self.state.instances.get(id);
+        let instances = || instances.into_iter().flat_map(|it| it.values());
+        let mut demand = demand::workload(app, &self.settings, false);
+        if !demand::needs_special_disk(app) {
+            let pending = instances().map(|it| it.is_waiting() && it.reservation.is_none());
+            demand.pending = pending.map(u32::from).sum();
+        }
+        if demand.pending > 0 && !app.constraints.is_empty() {
+            let placed = instances().filter(|it| it.counts_for_constraints(Some(app)));
+            let placed = placed.filter_map(|it| Some(it.location.as_ref()?.agent_id.clone()));
+            demand.placed = placed.collect();
+        }
+        let vacancies = self.kept_room.by_app.get(id).into_iter().flatten();
+        Some(WorkloadRequest {
+            demand,
+            needs_engine: app_state.requirements.as_ref()?.needs_engine,
+            is_delayed: self.launch_requirements(id).is_none()
+                || !self.has_quota_for_launch(id, None),
+            is_daemon: app_state.is_daemon(),
+            kept: vacancies.map(|it| it.agent_id.clone()).collect(),
+        })
+    }
+}
