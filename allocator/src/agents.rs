@@ -4,7 +4,7 @@
 use crate::{
     amounts::{ResourceDimensions, ScalarAmounts},
     bitset::BitSet,
-    claims::Claim,
+    claims::{Claim, Hold},
     filters::AgentFilters,
     offer_selection::LONG_LIST_THRESHOLD,
     quota,
@@ -212,6 +212,7 @@ pub(crate) struct AgentEntry {
     /// The allocation of all available resources in the last visit, if nothing has changed since.
     pub(crate) whole_allocation: Option<WholeAllocation>,
     pub(crate) claims: Box<[Claim]>,
+    pub(crate) hold: Option<Box<Hold>>,
     /// The last round with an allocation that a quota trimmed, or 0 if none. An allocation counts
     /// toward the role's guarantee and may therefore make further allocations possible.
     pub(crate) last_trimmed_round: u64,
@@ -226,6 +227,8 @@ pub(crate) struct AgentEntry {
     /// Whether the agent is in a different region than the master.
     pub(crate) is_remote: bool,
     pub(crate) has_gpus: bool,
+    /// Whether its GPUs do not keep it from frameworks without `GPU_RESOURCES`.
+    pub(crate) is_open_despite_gpus: bool,
     pub(crate) stale: bool,
     /// Whether a quota withheld resources from a client in the last visit.
     pub(crate) quota_blocked: bool,

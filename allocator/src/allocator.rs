@@ -425,6 +425,8 @@ impl Allocator {
             last_trimmed_round: 0,
             last_shared_round: 0,
             claims: Box::default(),
+            hold: None,
+            is_open_despite_gpus: false,
             condition: None,
             spec: Box::new(spec),
         };
@@ -519,6 +521,17 @@ impl Allocator {
     pub fn set_agent_condition(&mut self, id: &AgentId, description: Option<&'static str>) {
         if let Some(agent) = self.find_agent(id) {
             self.agent_mut(agent).condition = description;
+        }
+    }
+
+    /// Sets whether an agent is exempt from `--filter_gpu_resources`.
+    pub fn set_open_despite_gpus(&mut self, id: &AgentId, is_open: bool) {
+        if let Some(agent) = self.find_agent(id)
+            && self.agent(agent).is_open_despite_gpus != is_open
+        {
+            self.agent_mut(agent).is_open_despite_gpus = is_open;
+            self.agent_mut(agent).refusal_cache.invalidate_all();
+            self.mark_pending(agent);
         }
     }
 

@@ -7,7 +7,7 @@ use crate::{
     offer_selection::{OfferDecision, ReasonSink, RemainingResources},
     quota,
 };
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 use tepui_model::{AgentId, FrameworkId, Quantities, Role};
 
 /// Room on an agent that is withheld for a framework in a role, whether or not it wants offers.
@@ -21,7 +21,39 @@ pub struct Claim {
     pub amounts: Quantities,
 }
 
+/// A claim that gives no precedence, and binds only some clients.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Hold {
+    /// The room, and who it is held for.
+    pub room: Claim,
+    /// The clients that may be offered it. So may those that have a claim on the agent.
+    pub open_to: BTreeSet<(FrameworkId, Role)>,
+}
+
 impl Allocator {
+    /// Replaces the hold on an agent, and returns whether it has changed.
+    pub fn set_hold(&mut self, id: &AgentId, hold: Option<Hold>) -> bool {
+        let changed = self
+            .find_agent(id)
+            .filter(|it| self.agent(*it).hold.as_deref() != hold.as_ref());
+        if let Some(agent) = changed {
+            self.agent_mut(agent).hold = hold.map(Box::new);
+            self.mark_pending(agent);
+        }
+        changed.is_some()
+    }
+
+    /// Returns the clients that want offers, in DRF order.
+    pub fn clients_in_order(&mut self) -> Vec<(FrameworkId, Role)> {
+        self.tree.update_shares();
+        let mut clients = Vec::from_iter(self.tree.active.iter());
+        clients.sort_unstable_by(|one, other| self.tree.compare(*one, *other));
+        let clients = clients.into_iter().map(|it| self.tree.client(it));
+        clients
+            .map(|it| (it.framework_id.clone(), it.role.clone()))
+            .collect()
+    }
+
     /// Replaces the claims on an agent, and returns whether they have changed. Claimants are served
     /// first, in this order.
     pub fn set_claims(&mut self, id: &AgentId, claims: Vec<Claim>) -> bool {
@@ -58,11 +90,22 @@ impl Allocator {
         };
         let own = self.tree.client(client);
         let is_other = |it: &&Claim| it.framework != own.framework_id || it.role != own.role;
-        let Some(first) = agent.claims.iter().find(is_other) else {
+        let hold = agent.hold.as_ref().filter(|it| {
+            agent.claims.iter().all(|it| is_other(&it))
+                && !it
+                    .open_to
+                    .contains(&(own.framework_id.clone(), own.role.clone()))
+        });
+        let binding = agent
+            .claims
+            .iter()
+            .chain(hold.map(|it| &it.room))
+            .filter(is_other);
+        let Some(first) = binding.clone().next() else {
             return decision;
         };
         let mut withheld = Quantities::new();
-        for claim in agent.claims.iter().filter(is_other) {
+        for claim in binding {
             withheld.add(&claim.amounts);
         }
         let visible = remaining.view(agent, *view).0;

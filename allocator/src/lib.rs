@@ -86,7 +86,7 @@ pub use agent_order::{AgentSortKey, hashed_sort_key};
 pub use agents::AgentSpec;
 pub use allocations::{ResourcesByRole, split_by_role};
 pub use allocator::Allocator;
-pub use claims::Claim;
+pub use claims::{Claim, Hold};
 pub use constraints::{InvalidRegexError, validate_constraint_regexes};
 pub use cycle::{CycleProgress, CycleSlice, OfferAllocation};
 pub use explain::{

@@ -273,7 +273,7 @@ impl Allocator {
                 reasons,
             ),
         };
-        match agent.claims.is_empty() {
+        match agent.claims.is_empty() && agent.hold.is_none() {
             true => decision,
             false => self.apply_claims(agent, client, decision, remaining, reasons),
         }
@@ -301,7 +301,11 @@ impl Allocator {
             AllocationReason::AgentLacksCapability("MULTI_ROLE")
         } else if rules.needs_hierarchical_role && !capabilities.is(AgentCan::HierarchicalRole) {
             AllocationReason::AgentLacksCapability("HIERARCHICAL_ROLE")
-        } else if agent.has_gpus && self.options.filter_gpu_resources && !rules.accepts_gpus {
+        } else if agent.has_gpus
+            && !agent.is_open_despite_gpus
+            && self.options.filter_gpu_resources
+            && !rules.accepts_gpus
+        {
             AllocationReason::FrameworkLacksCapability("GPU_RESOURCES")
         } else if agent.is_remote && !rules.accepts_remote {
             AllocationReason::FrameworkLacksCapability("REGION_AWARE")

@@ -348,6 +348,12 @@ impl QuotaTracker {
         self.ancestors(nearest).map(own_shortfall).sum()
     }
 
+    /// Returns what a role under the account `nearest` may claim beyond the free headroom.
+    pub(crate) fn unmet(&self, nearest: Option<u32>) -> impl Iterator<Item = (usize, i128)> {
+        let lacking = move |(at, _)| (at, self.claimable(nearest, at) - self.available.get(at));
+        self.required.iter().map(lacking).filter(|(_, it)| *it > 0)
+    }
+
     /// Returns whether a role under the account `nearest` may claim any withheld headroom.
     pub(crate) fn can_claim(&self, nearest: Option<u32>) -> bool {
         let mut required = self.required.iter();

@@ -40,6 +40,17 @@ impl Allocator {
         })
     }
 
+    /// Returns the part of the role's guarantees that is neither allocated nor free.
+    pub fn unmet_guarantee(&self, role: &Role) -> Quantities {
+        let unmet = self
+            .quotas
+            .unmet(self.quotas.nearest_account(role.as_str()));
+        let amount = |it| Scalar::from_millis(i64::try_from(it).unwrap_or(i64::MAX));
+        unmet
+            .map(|(at, it)| (self.dimensions.name(at).clone(), amount(it)))
+            .collect()
+    }
+
     /// Returns the consumption in excess of the guarantees for `role` and each ancestor that has
     /// guarantees. Only guaranteed resource names are included.
     pub fn excess_over_guarantees(&self, role: &Role) -> Vec<(Role, Quantities)> {

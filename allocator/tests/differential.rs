@@ -114,7 +114,12 @@ fn random_command(random: &mut CommandRng) -> String {
                 "{} {framework}",
                 random.pick(&["dormant", "awake", "new", "known"])
             ),
-            1 => format!("claims {agent}"),
+            1 => format!("{} {agent}", random.pick(&["claims", "hold"])),
+            _ if random.below(2) == 0 => format!(
+                "hold {agent} F{} {} cpus:2;mem:64 {framework} {role}",
+                random.below(4),
+                random.pick(ROLES)
+            ),
             _ => format!(
                 "claims {agent} {framework} {role} {} F{} {} cpus:1",
                 random.pick(&["cpus:1", "cpus:2;mem:64", "cpus:100;disk:10"]),

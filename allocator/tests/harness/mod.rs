@@ -8,7 +8,7 @@ use std::{
 };
 use tepui_allocator::{
     AgentOrder, AgentSpec, AllocationReason, Allocator, AllocatorOptions, Claim, FrameworkSpec,
-    OfferAllocation, Quota,
+    Hold, OfferAllocation, Quota,
 };
 use tepui_model::{
     AgentId, FrameworkId, Quantities, Resource, Resources, Role,
@@ -178,6 +178,22 @@ impl AllocatorHarness {
                 });
                 self.allocator.set_claims(&agent, claims.clone().collect());
                 self.oracle.set_claims(&agent, claims.collect());
+            }
+            // `hold S1 F1 role cpus:1 F2 role` holds room for F1, and leaves it open to F2.
+            "hold" => {
+                let hold = options.split_at_checked(3).map(|(it, others)| Hold {
+                    room: Claim {
+                        framework: it[0].into(),
+                        role: it[1].into(),
+                        amounts: parse_quantities(it[2]),
+                    },
+                    open_to: others
+                        .chunks(2)
+                        .map(|it| (it[0].into(), it[1].into()))
+                        .collect(),
+                });
+                self.allocator.set_hold(&agent, hold.clone());
+                self.oracle.set_hold(&agent, hold);
             }
             "explain" => return self.explain(first, options),
             "suppress" => {

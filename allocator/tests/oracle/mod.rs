@@ -10,7 +10,7 @@ use std::{
 };
 use tepui_allocator::{
     AgentOrder, AgentSortKey, AgentSpec, AllocatorOptions, Claim, CycleProgress, FrameworkSpec,
-    OfferAllocation, Quota,
+    Hold, OfferAllocation, Quota,
 };
 use tepui_model::{
     AgentId, FrameworkId, Quantities, Resource, Resources, Role, Scalar,
@@ -37,6 +37,7 @@ struct OracleAgent {
     allocated: AllocationsByClient,
     last_shared_round: u64,
     claims: Vec<Claim>,
+    hold: Option<Hold>,
 }
 
 #[derive(Clone)]
@@ -148,6 +149,12 @@ impl Oracle {
         }
     }
 
+    pub fn set_hold(&mut self, agent: &AgentId, hold: Option<Hold>) {
+        if let Some(it) = self.agents.get_mut(agent) {
+            it.hold = hold;
+        }
+    }
+
     pub fn set_claims(&mut self, agent: &AgentId, claims: Vec<Claim>) {
         if let Some(it) = self.agents.get_mut(agent) {
             it.claims = claims;
@@ -189,6 +196,7 @@ impl Oracle {
                     allocated: AllocationsByClient::new(),
                     last_shared_round: 0,
                     claims: Vec::new(),
+                    hold: None,
                 };
                 self.agents.insert(id.clone(), agent);
             }
@@ -675,6 +683,19 @@ impl Oracle {
         for claim in &agent.claims {
             if claim.framework != *framework || claim.role != *role {
                 unclaimed.saturating_sub(&claim.amounts);
+            }
+        }
+        if let Some(hold) = &agent.hold {
+            let claimants = agent
+                .claims
+                .iter()
+                .chain([&hold.room])
+                .map(|it| (it.framework.clone(), it.role.clone()));
+            if !claimants
+                .chain(hold.open_to.clone())
+                .any(|it| it.0 == *framework && it.1 == *role)
+            {
+                unclaimed.saturating_sub(&hold.room.amounts);
             }
         }
         let mut offer = self.apply_quota(visible, role, is_guarantee_stage);

@@ -98,6 +98,7 @@ impl SchedulerProgram for ChronosConfig {
             retained_runs: to_usize(flags.kept_runs),
             state_quota: flags.state_quota.0,
             decline_duration: flags.decline_offer_duration.0,
+            placement: flags.placement.0,
             revive_interval: flags.min_revive_offers_interval.0,
             reconcile_interval: flags.reconciliation_interval.0,
             ..ChronosSettings::default()

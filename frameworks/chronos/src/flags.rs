@@ -3,7 +3,7 @@
 
 use std::{net::IpAddr, path::PathBuf};
 use tepui_framework_runtime::process::flag_values::{
-    BasicCredentials, MasterSource, Millis, Password, Seconds,
+    BasicCredentials, MasterSource, Millis, Password, PlacementFlag, Seconds,
 };
 use tepui_service::{
     flags,
@@ -102,6 +102,9 @@ flags! {
         pub mesos_task_mem: f64 = "128.0",
         /// Interval between repeated requests for offers (REVIVE), in milliseconds.
         pub min_revive_offers_interval: Millis = "5000",
+        /// Which agent a run gets: pack (the fullest that fits) or spread (the one with the fewest
+        /// runs). Jobs with the default cpus are always spread.
+        pub placement: PlacementFlag = "pack",
         /// Interval between task reconciliations with the masters, in seconds.
         pub reconciliation_interval: Seconds = "600",
         /// URL of a Slack incoming webhook for notifications.

@@ -121,6 +121,7 @@ impl SchedulerProgram for MarathonConfig {
             drain_timeout: flags.lb_drain_timeout.0,
             unrestricted_gpus: flags.gpu_scheduling_behavior != GpuScheduling::Restricted,
             decline_duration: flags.decline_offer_duration.0,
+            placement: flags.placement.0,
             revive_interval: flags.min_revive_offers_interval.0,
             launch_timeouts: (
                 flags.task_launch_confirm_timeout.0,

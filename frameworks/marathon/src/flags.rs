@@ -6,7 +6,7 @@ use crate::flag_values::{
 };
 use std::{net::IpAddr, path::PathBuf};
 use tepui_framework_runtime::process::flag_values::{
-    BasicCredentials, MasterSource, Millis, Password, Seconds,
+    BasicCredentials, MasterSource, Millis, Password, PlacementFlag, Seconds,
 };
 use tepui_service::{
     flags,
@@ -114,6 +114,9 @@ flags! {
         pub min_revive_offers_interval: Millis = "5000",
         /// Whether new top-level groups enforce their name as the role of their apps: off or top.
         pub new_group_enforce_role: EnforceRole = "off",
+        /// Which agent an instance gets, of those with the fewest of its service: pack (the fullest
+        /// that fits) or spread (the emptiest).
+        pub placement: PlacementFlag = "pack",
         /// Interval in milliseconds between reconciliations of all tasks with the master.
         pub reconciliation_interval: Millis = "600000",
         /// Storage that this scheduler may use; at most the masters' --state_quota.

@@ -80,6 +80,10 @@ counters! {
     IdleOffersRescinded => "offers_rescinded_hoarded",
     /// Tepui-specific:
     TasksPreempted => "tasks_preempted",
+    /// Tepui-specific:
+    HoldsStarted => "holds_started",
+    /// Holds that ended before their task could start. Tepui-specific:
+    HoldsExpired => "holds_expired",
 }
 
 /// The values of all counters of a state machine.

@@ -33,6 +33,8 @@ use crate::leader::recovery_state::IdGeneratorState;
 use crate::offers::allocation::{AllocationSchedule, ResourceParseCache};
 use crate::offers::claims::ClaimTable;
 use crate::offers::demand::DemandTable;
+use crate::offers::guarantees::GuaranteeRounds;
+use crate::offers::holds::HoldTable;
 use crate::offers::idle_offers::IdleOffers;
 use crate::offers::inverse_offer_table::InverseOfferTable;
 use crate::offers::offer_table::OfferTable;
@@ -81,6 +83,8 @@ pub struct Machine {
     pub(crate) idle_offers: IdleOffers,
     pub(crate) demands: DemandTable,
     pub(crate) claims: ClaimTable,
+    pub(crate) holds: HoldTable,
+    pub(crate) guarantee_rounds: GuaranteeRounds,
     pub(crate) room_search: RoomSearch,
     pub(crate) victims: VictimTable,
     /// When unreachable and gone agents are next garbage-collected.
@@ -157,6 +161,8 @@ impl Machine {
             idle_offers: IdleOffers::new(now, config.idle_offer_timeout),
             demands: DemandTable::default(),
             claims: ClaimTable::new(),
+            holds: HoldTable::new(),
+            guarantee_rounds: GuaranteeRounds::default(),
             room_search: RoomSearch::default(),
             victims: VictimTable::default(),
             state,

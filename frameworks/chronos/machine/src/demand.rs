@@ -63,7 +63,8 @@ pub(crate) fn shape_of(job: &Job, settings: &ChronosSettings) -> WorkloadDemand 
         disk: needs.disk.as_f64(),
         gpus: needs.gpus.as_f64(),
         ports,
-        may_use_gpu_agents: needs.may_waste_gpus,
+        // A run may use an agent with GPUs, but none is worth adding for it.
+        may_use_gpu_agents: false,
         constraints: constraints.collect(),
         ..WorkloadDemand::default()
     }

@@ -2,6 +2,7 @@
 
 use crate::job::JobDefaults;
 use std::time::Duration;
+use tepui_framework_machine::placement::Placement;
 
 /// Settings of the Chronos scheduler. Flag names and defaults match Chronos; see
 /// `tepui-chronos --help`.
@@ -37,6 +38,8 @@ pub struct ChronosSettings {
     pub state_quota: u64,
     /// `--decline_offer_duration`: the filter duration for declined offers.
     pub decline_duration: Duration,
+    /// `--placement`
+    pub placement: Placement,
     /// `--min_revive_offers_interval`: the delay before another REVIVE if runs are still queued.
     pub revive_interval: Duration,
     /// `--reconciliation_interval`
@@ -67,6 +70,7 @@ impl Default for ChronosSettings {
             notifications_enabled: false,
             state_quota: 64 << 20,
             decline_duration: seconds(120),
+            placement: Placement::Pack,
             revive_interval: seconds(5),
             reconcile_interval: seconds(600),
             unreachable_timeout: seconds(300),

@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 use tepui_framework_machine::{
     Timestamp,
     constraint::ConstraintTracker,
-    offer_matching::{MatchContext, MismatchReason, OfferRemainder, ResourceRequirements},
+    offer_matching::{
+        HINTS_ATTRIBUTE, MatchContext, MismatchReason, OfferRemainder, ResourceRequirements,
+    },
 };
 use tepui_model::wire;
 
@@ -26,6 +28,13 @@ pub struct DecodedOffer {
     remainder: OfferRemainder,
 }
 
+impl DecodedOffer {
+    /// Returns whether the role's quota has limited the resource that the offer lacks.
+    pub fn blames_quota(&self, reason: MismatchReason) -> bool {
+        self.remainder.hints.blames_quota(reason)
+    }
+}
+
 impl LastOffers {
     /// Decodes the last offer of each agent. Time-dependent conditions are evaluated at `now`.
     pub fn new(view: &SchedulerView, now: Timestamp) -> LastOffers {
@@ -40,7 +49,8 @@ impl LastOffers {
             let remainder = offer
                 .as_ref()
                 .and_then(|it| OfferRemainder::new(it, &context).ok());
-            if let (Some(offer), Some(remainder)) = (offer, remainder) {
+            if let (Some(mut offer), Some(remainder)) = (offer, remainder) {
+                offer.attributes.retain(|it| it.name != HINTS_ATTRIBUTE);
                 let received_at = last_offer.received_at;
                 let decoded = DecodedOffer {
                     offer,

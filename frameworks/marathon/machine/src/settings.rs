@@ -1,6 +1,7 @@
 //! Scheduler settings: the flags that affect the state machine. They are fixed for a leader term.
 
 use std::{collections::BTreeSet, time::Duration};
+use tepui_framework_machine::placement::Placement;
 
 /// Settings of the state machine. Flag names and defaults follow Marathon; see
 /// `tepui-marathon --help`.
@@ -53,6 +54,8 @@ pub struct Settings {
     pub unrestricted_gpus: bool,
     /// `--decline_offer_duration`
     pub decline_duration: Duration,
+    /// `--placement`
+    pub placement: Placement,
     /// `--min_revive_offers_interval`
     pub revive_interval: Duration,
     /// `--task_launch_confirm_timeout` and `--task_launch_timeout`
@@ -99,6 +102,7 @@ impl Default for Settings {
             drain_timeout: seconds(30),
             unrestricted_gpus: false,
             decline_duration: seconds(120),
+            placement: Placement::Pack,
             revive_interval: seconds(5),
             launch_timeouts: (seconds(300), seconds(300)),
             kill_retry_timeout: seconds(30),

@@ -29,6 +29,14 @@ pub struct Feature {
     pub is_used_by: fn(&StoredRecord) -> bool,
 }
 
+/// Returns whether a record is a JSON object with this key.
+pub fn has_field(record: &StoredRecord, key: &str) -> bool {
+    let is_mentioned = str::from_utf8(&record.value).is_ok_and(|it| it.contains(key));
+    is_mentioned
+        && serde_json::from_slice::<serde_json::Value>(&record.value)
+            .is_ok_and(|it| it.get(key).is_some())
+}
+
 /// Returns the newest format version that a scheduler with these features reads.
 pub fn supported_version(features: &[Feature]) -> u32 {
     let versions = features.iter().map(|feature| feature.format_version);

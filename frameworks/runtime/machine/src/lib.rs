@@ -9,6 +9,7 @@
 //! The other modules are building blocks that every scheduler needs:
 //!
 //! - [`offer_matching`]: offer matching, which fits instances into resource offers;
+//! - [`placement`]: the choice among offers that match;
 //! - [`constraint`]: placement constraints;
 //! - [`offer_demand`]: when to send SUPPRESS and REVIVE;
 //! - [`storage_quota`]: limits on the size of the stored records;
@@ -42,7 +43,9 @@ pub mod kill_queue;
 pub mod now;
 pub mod offer_demand;
 pub mod offer_matching;
+pub mod placement;
 pub mod request;
+pub mod room;
 pub mod scheduler;
 pub mod storage_quota;
 pub mod task_outcome;

@@ -14,6 +14,9 @@ use tepui_model::{
     },
 };
 
+/// The task label that ranks victims within a role: an integer, 0 if absent. The lowest go first.
+pub const PRIORITY_LABEL: &str = "priority";
+
 /// How long the room of a service's ended task is kept at most.
 pub const KEPT_ROOM_TIME: Duration = Duration::from_secs(60);
 
@@ -42,6 +45,8 @@ pub struct WorkloadRequest {
     pub is_daemon: bool,
     /// The agent ID of each ended instance whose room is still needed.
     pub kept: Vec<String>,
+    /// The agent on which the scheduler expects room soonest, and holds it from its other work.
+    pub held: Option<String>,
 }
 
 /// Returns the JSON of the workload that a request carries, if it carries one.

@@ -2,6 +2,7 @@
 //! numbers.
 
 use std::{path::PathBuf, time::Duration};
+use tepui_framework_machine::placement::Placement;
 use tepui_service::{
     flags::value::{FlagValue, FlagValueError, split_list},
     zookeeper::ZkUrl,
@@ -24,6 +25,20 @@ pub struct Seconds(pub Duration);
 impl FlagValue for Seconds {
     fn parse(text: &str) -> Result<Self, FlagValueError> {
         u64::parse(text).map(|it| Seconds(Duration::from_secs(it)))
+    }
+}
+
+/// The value of `--placement`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PlacementFlag(pub Placement);
+
+impl FlagValue for PlacementFlag {
+    fn parse(text: &str) -> Result<Self, FlagValueError> {
+        match text {
+            "pack" => Ok(PlacementFlag(Placement::Pack)),
+            "spread" => Ok(PlacementFlag(Placement::Spread)),
+            _ => Err("expected pack or spread".into()),
+        }
     }
 }
 

@@ -84,6 +84,8 @@ pub(crate) struct AgentFeatures {
     pub(crate) custom_executor: bool,
     /// `TEPUI_DEFAULT_EXECUTOR`: the agent can run task groups on the default executor.
     pub(crate) task_group: bool,
+    /// `TEPUI_DETECTED_GPUS`: the operator has not declared the agent's GPUs.
+    pub(crate) detected_gpus: bool,
     /// `TEPUI_LIFETIME`: the agent will leave the cluster.
     pub(crate) lifetime: Option<AgentLifetime>,
 }
@@ -95,6 +97,7 @@ impl AgentFeatures {
             mesos: AgentCapabilities::from_names(names),
             custom_executor: has("TEPUI_CUSTOM_EXECUTOR"),
             task_group: has("TEPUI_DEFAULT_EXECUTOR"),
+            detected_gpus: has("TEPUI_DETECTED_GPUS"),
             lifetime: names
                 .iter()
                 .find_map(|it| AgentLifetime::from_capability(it)),

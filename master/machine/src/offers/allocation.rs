@@ -228,6 +228,7 @@ impl Machine {
             total: agent.offerable_resources(),
         };
         let active = self.is_offerable(agent_id);
+        let has_detected_gpus = agent.capabilities.detected_gpus;
         let unavailability = self.scheduled_unavailability(&agent.host.hostname, &agent.address.ip);
         if self
             .allocation_schedule
@@ -249,6 +250,8 @@ impl Machine {
                 self.allocator.deactivate_agent(agent_id);
             }
         }
+        self.allocator
+            .set_open_despite_gpus(agent_id, has_detected_gpus);
         self.allocator.set_unavailability(agent_id, unavailability);
         let condition = self.conditions.get(agent_id).offer_blocker();
         self.allocator.set_agent_condition(agent_id, condition);
@@ -317,6 +320,7 @@ impl Machine {
             self.allocator.remove_agent(agent_id);
         }
         self.claims.remove(agent_id);
+        self.holds.remove(agent_id);
         self.allocation_schedule.trigger(self.now);
     }
 
@@ -531,7 +535,8 @@ impl Machine {
                 events.entry(framework).or_default().push(offer);
             }
         }
-        for (framework_id, offers) in events {
+        for (framework_id, mut offers) in events {
+            self.add_hints(&framework_id, &mut offers);
             self.send_event(&framework_id, Event::Offers(offers));
         }
     }
@@ -551,6 +556,14 @@ impl Machine {
             .filter(|(owner, _, _)| *owner == framework_id)
             .map(|(_, executor_id, _)| executor_id.clone())
             .collect();
+        // A framework that does not know GPUs sees the rest of the agent.
+        let hides_gpus = agent.capabilities.detected_gpus
+            && self.config.allocator.filter_gpu_resources
+            && !(self.framework_infos.get(framework_id))
+                .is_some_and(|it| it.is(wire::framework_info::capability::Type::GpuResources));
+        let is_hidden = |it: &tepui_model::Resource| {
+            is_hidden_from_frameworks(it) || hides_gpus && &*it.name == "gpus"
+        };
         let offer = Arc::new(Offer {
             id: self.ids.offer_id(number),
             framework_id: framework_id.clone(),
@@ -558,8 +571,8 @@ impl Machine {
             hostname: agent.host.hostname.clone(),
             ip: agent.address.ip.clone(),
             port: agent.address.port,
-            resources: match resources.iter().any(is_hidden_from_frameworks) {
-                true => Arc::new(resources.filter(|it| !is_hidden_from_frameworks(it))),
+            resources: match resources.iter().any(is_hidden) {
+                true => Arc::new(resources.filter(|it| !is_hidden(it))),
                 false => resources.clone(),
             },
             attributes: self.offer_attributes(agent_id, &agent.host.attributes),

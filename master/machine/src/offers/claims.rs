@@ -5,7 +5,7 @@ use core::time::Duration;
 use std::collections::BTreeMap;
 
 use tepui_allocator::Claim;
-use tepui_framework_machine::{GATEWAY_LABEL, request::KEPT_ROOM_TIME};
+use tepui_framework_machine::request::KEPT_ROOM_TIME;
 use tepui_model::id::{AgentId, FrameworkId};
 use tepui_model::resources::{Quantities, Resources};
 use tepui_model::role::Role;
@@ -92,13 +92,8 @@ impl Machine {
         agent_id: &AgentId,
         resources: &Resources,
     ) {
-        let info = self.framework_infos.get(framework_id);
-        let labels = info.and_then(|it| it.wire.labels.as_ref());
-        if labels.is_some_and(|it| {
-            it.labels
-                .iter()
-                .any(|it| it.key == GATEWAY_LABEL && it.value() == "services")
-        }) && let Some(role) = resources.iter().find_map(|it| it.allocation_role.clone())
+        if self.built_in_kind(framework_id) == Some("services")
+            && let Some(role) = resources.iter().find_map(|it| it.allocation_role.clone())
         {
             let room = Claim {
                 framework: framework_id.clone(),

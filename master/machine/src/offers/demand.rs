@@ -22,6 +22,7 @@ use tepui_model::wire;
 
 use crate::counters::Counter;
 use crate::machine::Machine;
+use crate::offers::holds::{HOLD_DELAY, HoldProgress};
 
 /// Time after which a plain request expires.
 const REQUEST_TTL: Duration = Duration::from_secs(300);
@@ -61,9 +62,14 @@ pub(crate) struct DemandProgress {
     /// The agents on which claims last expired unused. They are tried last.
     pub(crate) failed_agents: Vec<AgentId>,
     backoffs: u32,
+    pub(crate) hold: HoldProgress,
 }
 
 impl Demand {
+    fn is_waiting(&self) -> bool {
+        self.count > 0 && self.workload.as_ref().is_none_or(|it| !it.is_delayed)
+    }
+
     /// Returns whether both describe the same instances, whatever their number.
     fn is_same(&self, other: &Demand) -> bool {
         let [one, two] = [self, other].map(|it| {
@@ -117,8 +123,26 @@ impl DemandTable {
         let current = self.statements.values();
         let current = current.filter(move |it| it.stale_until <= now);
         let demands = current.flat_map(|it| &it.demands);
-        let demands = demands.filter(|it| it.workload.as_ref().is_none_or(|it| !it.is_delayed));
-        demands.filter(move |it| it.count > 0 && it.progress.search_at <= now)
+        demands.filter(move |it| it.is_waiting() && it.progress.search_at <= now)
+    }
+
+    pub(crate) fn has_stated(&self, framework_id: &FrameworkId) -> bool {
+        self.statements.contains_key(framework_id)
+    }
+
+    /// Returns a client's first demand for which a hold may be searched now. Those for which searches have
+    /// found nothing come last.
+    pub(crate) fn next_to_hold(
+        &self,
+        framework_id: &FrameworkId,
+        role: &Role,
+        now: Instant,
+    ) -> Option<Demand> {
+        let demands = self.statements.get(framework_id)?.demands.iter();
+        let due = demands.filter(|it| {
+            it.room.role == *role && it.is_waiting() && it.progress.hold.search_at <= now
+        });
+        due.min_by_key(|it| it.progress.hold.vain_searches).cloned()
     }
 
     pub(crate) fn progress_mut(
@@ -277,6 +301,7 @@ impl Machine {
                 search_at: self.now,
                 ..DemandProgress::default()
             };
+            demand.progress.hold.search_at = self.now + HOLD_DELAY;
         }
         demands.push(demand);
         Ok(())
@@ -381,7 +406,7 @@ impl Machine {
                     && demand.agent_id.as_ref().is_none_or(|it| it == agent_id)
                     && room.contains(&demand.room.amounts)
                     // What a launch leaves is offered again, and meets further requests then.
- && (used.is_empty() || met.iter().all(|(name, it)| it < used.get(name)))
+                    && (used.is_empty() || met.iter().all(|(name, it)| it < used.get(name)))
                 {
                     demand.count -= 1;
                     room.saturating_sub(&demand.room.amounts);
@@ -391,6 +416,7 @@ impl Machine {
         }
         let taken = if met.is_empty() { used } else { met };
         if !taken.is_empty() {
+            self.use_hold((framework_id, role), agent_id, &taken);
             self.use_claims(framework_id, role, agent_id, taken);
         }
     }

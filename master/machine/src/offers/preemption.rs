@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use prost::Message as _;
+use tepui_framework_machine::request::PRIORITY_LABEL;
 use tepui_model::id::{AgentId, FrameworkId, TaskId};
 use tepui_model::resources::Quantities;
 use tepui_model::role::Role;
@@ -30,10 +31,6 @@ const EXHAUSTIVE_SEARCH_LIMIT: usize = 10;
 /// Maximum length of a workload's name in its victims' status updates.
 const MAX_NAME_BYTES: usize = 128;
 
-/// Task label that sets a task's priority within its role: an integer, 0 if absent. Tasks with
-/// lower values are preempted first.
-const PRIORITY_LABEL: &str = "priority";
-
 /// The tasks that this leader has preempted.
 #[derive(Debug, Default)]
 pub(crate) struct VictimTable {
@@ -44,6 +41,13 @@ pub(crate) struct VictimTable {
 }
 
 impl VictimTable {
+    /// Subtracts what the running victims will free.
+    pub(crate) fn subtract_losses(&self, amounts: &mut Quantities) {
+        self.losses
+            .values()
+            .for_each(|it| amounts.saturating_sub(it));
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.tasks.is_empty()
     }
@@ -60,7 +64,7 @@ pub(crate) struct VictimCandidate {
     /// The part of the task's resources that the requesting role could use.
     usable_amounts: Quantities,
     /// The part that counts toward quota guarantees: unreserved and non-revocable.
-    quota_amounts: Quantities,
+    pub(crate) quota_amounts: Quantities,
 }
 
 impl Machine {
@@ -109,6 +113,28 @@ impl Machine {
             }
         }
         None
+    }
+
+    /// Returns the tasks of the lowest priority that free as much of a demand as one agent can.
+    pub(crate) fn find_partial_victims(
+        &self,
+        demand: &Demand,
+        agent_id: &AgentId,
+    ) -> Vec<VictimCandidate> {
+        let mut missing = demand.room.amounts.clone();
+        let mut candidates = self.find_candidates(demand, agent_id, &mut missing);
+        candidates.sort_by_key(|it| it.priority);
+        let mut chosen = Vec::new();
+        for candidate in candidates.iter().take(MAX_CANDIDATES_PER_AGENT) {
+            chosen.push(candidate);
+            match reduces_shortfall(&candidate.quota_amounts, &missing)
+                && self.preserves_guarantees(&chosen)
+            {
+                true => missing.saturating_sub(&candidate.quota_amounts),
+                false => drop(chosen.pop()),
+            }
+        }
+        chosen.into_iter().cloned().collect()
     }
 
     /// Returns the tasks that may be killed for a demand. Those that are being killed already reduce

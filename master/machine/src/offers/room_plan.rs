@@ -63,7 +63,7 @@ impl Demand {
         })
     }
 
-    fn has_ports_in(&self, free: &Ranges) -> bool {
+    pub(crate) fn has_ports_in(&self, free: &Ranges) -> bool {
         let ports = self
             .workload
             .as_ref()
@@ -87,7 +87,7 @@ impl Machine {
     }
 
     /// Returns whether a workload's scheduler would decline the agent, however much were free.
-    fn is_unsuitable(&self, demand: &Demand, agent_id: &AgentId) -> bool {
+    pub(crate) fn is_unsuitable(&self, demand: &Demand, agent_id: &AgentId) -> bool {
         let (Some(workload), Some(agent)) = (&demand.workload, self.agents.get(agent_id)) else {
             return false;
         };
@@ -101,7 +101,9 @@ impl Machine {
                     .duration
                     .is_none_or(|it| until_start.saturating_add(it.nanoseconds) > 0)
         });
-        let avoids_gpus = workload.demand.gpus == 0.0 && !workload.demand.may_use_gpu_agents;
+        let avoids_gpus = workload.demand.gpus == 0.0
+            && !workload.demand.may_use_gpu_agents
+            && !agent.capabilities.detected_gpus;
         is_in_maintenance
             || workload.needs_engine && attributes.get(ENGINE_DOWN_ATTRIBUTE).is_some()
             || is_remote && !demand.progress.constraints.has_fault_domain_constraint()

@@ -60,8 +60,11 @@ struct Scan {
 
 impl Machine {
     pub(crate) fn next_room_scan(&self) -> Option<Instant> {
-        let has_work =
-            !self.demands.is_empty() || !self.claims.is_empty() || !self.victims.is_empty();
+        let has_work = !self.demands.is_empty()
+            || !self.claims.is_empty()
+            || !self.victims.is_empty()
+            || !self.holds.is_empty()
+            || self.may_reclaim_guarantees();
         has_work.then_some(self.room_search.next_scan_at.max(self.now))
     }
 
@@ -79,6 +82,8 @@ impl Machine {
         self.demands.prune(now);
         self.prune_claims();
         self.prune_victims();
+        self.update_holds();
+        self.reclaim_guarantees();
         self.allocator.update_shares();
         let has_idle_offers = self.offers.iter().any(|(_, it)| self.is_unanswered(it));
         let priority = |it: &Demand| self.preemption_priority(&it.room.role);

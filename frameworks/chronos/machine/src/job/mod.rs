@@ -35,11 +35,16 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-use tepui_framework_machine::{Feature, Timestamp};
+use tepui_framework_machine::{Feature, Timestamp, feature_gate::has_field};
 
 /// The fields and records that an older release would drop or ignore. See "Gate a new feature" in
 /// `CONTRIBUTING.md`.
-pub(crate) const FEATURES: &[Feature] = &[];
+pub(crate) const FEATURES: &[Feature] = &[Feature {
+    name: "priority",
+    format_version: 2,
+    cluster_version: 1,
+    is_used_by: |it| it.name.starts_with("jobs/") && has_field(it, "priority"),
+}];
 
 /// A job definition with its counters. Most fields of most jobs have their default value and are
 /// not stored, because a new leader must read all jobs before it can serve.
@@ -124,6 +129,9 @@ pub struct Job {
     /// Whether the job's runs are matched with offers before those of other jobs.
     #[serde(default, skip_serializing_if = "is_default")]
     pub high_priority: bool,
+    /// Within their role, runs with a higher value start first and are preempted last.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub priority: i32,
     /// The user that the tasks run as.
     #[serde(default, skip_serializing_if = "is_default")]
     pub run_as_user: String,
@@ -349,6 +357,7 @@ impl Job {
             concurrent,
             max_completion_time,
             high_priority,
+            priority,
             run_as_user,
             uris,
             fetch,
@@ -386,6 +395,7 @@ impl Job {
             && *concurrent == other.concurrent
             && *max_completion_time == other.max_completion_time
             && *high_priority == other.high_priority
+            && *priority == other.priority
             && *run_as_user == other.run_as_user
             && *uris == other.uris
             && *fetch == other.fetch

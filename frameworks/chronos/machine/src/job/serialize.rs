@@ -66,6 +66,7 @@ impl Serialize for JobJson<'_> {
             concurrent,
             max_completion_time,
             high_priority,
+            priority,
             run_as_user,
             uris,
             fetch,
@@ -130,6 +131,9 @@ impl Serialize for JobJson<'_> {
         // Chronos 3.0.2 does not have the remaining fields.
         if *awaiting_hand_over {
             map.serialize_entry("awaitingHandOver", &true)?;
+        }
+        if *priority != 0 {
+            map.serialize_entry("priority", priority)?;
         }
         if *gpus != 0 {
             map.serialize_entry("gpus", gpus)?;

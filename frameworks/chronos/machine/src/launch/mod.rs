@@ -14,6 +14,7 @@ use tepui_framework_machine::{
     Timestamp,
     constraint::Constraint,
     offer_matching::{OfferRemainder, PortRequest, ResourceRequirements},
+    request::PRIORITY_LABEL,
 };
 use tepui_model::{
     Role, Scalar,
@@ -57,6 +58,7 @@ pub(crate) fn requirements(
         mem: amount("mem", resources.mem),
         disk: amount("disk", resources.disk),
         gpus: Scalar::from_units(resources.gpus.into()),
+        may_waste_gpus: true,
         needs_engine: job
             .container
             .as_ref()
@@ -92,6 +94,10 @@ pub(crate) fn build_task_info(launch: RunLaunch<'_>) -> TaskInfo {
         agent_id: launch.offer.agent_id.clone(),
         ..TaskInfo::default()
     };
+    let priority = (job.priority != 0).then(|| Label {
+        key: PRIORITY_LABEL.to_owned(),
+        value: Some(job.priority.to_string()),
+    });
     if job.executor.is_empty() {
         let data = job.task_info_data.as_bytes().to_vec();
         let last_output = Label {
@@ -100,7 +106,7 @@ pub(crate) fn build_task_info(launch: RunLaunch<'_>) -> TaskInfo {
         };
         return TaskInfo {
             labels: Some(Labels {
-                labels: vec![last_output],
+                labels: [last_output].into_iter().chain(priority).collect(),
             }),
             command: Some(command::build_command_info(&launch)),
             container,
@@ -128,6 +134,7 @@ pub(crate) fn build_task_info(launch: RunLaunch<'_>) -> TaskInfo {
             container,
             ..ExecutorInfo::default()
         }),
+        labels: priority.map(|it| Labels { labels: vec![it] }),
         data: Some(data.into_bytes().into()),
         resources: launch.resources,
         ..task

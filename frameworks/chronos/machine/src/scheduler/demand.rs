@@ -29,11 +29,33 @@ pub(super) struct DemandKey {
     constraints: Vec<Constraint>,
 }
 
+/// Why a run did not get an offer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DeclineReason {
+    /// The offer does not match.
+    Mismatch(MismatchReason),
+    /// It is too small, and the role's quota allows no more.
+    Quota,
+    /// It matches, but is held for work that comes first.
+    Held,
+}
+
+impl DeclineReason {
+    /// Returns the name that appears in the API.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            DeclineReason::Mismatch(reason) => reason.as_str(),
+            DeclineReason::Quota => "QuotaLimit",
+            DeclineReason::Held => "HeldForOtherWork",
+        }
+    }
+}
+
 /// Why the most recent offers did not match a demand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OfferMismatch {
-    /// The most frequent reason.
-    pub reason: MismatchReason,
+    /// A hold, or else the most frequent reason.
+    pub reason: DeclineReason,
     /// Number of offers that were rejected for this reason.
     pub offers: u32,
     /// When the offers were evaluated.
@@ -126,10 +148,12 @@ impl DemandCache {
     pub(super) fn record_mismatches(
         &mut self,
         key: &DemandKey,
-        reasons: &BTreeMap<MismatchReason, u32>,
+        reasons: &BTreeMap<DeclineReason, u32>,
         at: Timestamp,
     ) {
-        let most_frequent = reasons.iter().max_by_key(|(_, count)| **count);
+        let most_frequent = reasons
+            .iter()
+            .max_by_key(|(reason, count)| (**reason == DeclineReason::Held, **count));
         match most_frequent {
             Some((reason, offers)) => {
                 let mismatch = OfferMismatch {

@@ -12,6 +12,7 @@
 //! | `clock_skew` | rewinds schedules that a wrong clock advanced into the future |
 //! | `completion`, `workflows` | handles the end of a run: counters, children, history |
 //! | `offers`, `queue`, `demand` | matches ready runs with offers and launches them |
+//! | `placement`, `fair_order`, `holds`, `usage` | decides which run gets which offer |
 //! | `requests` | tells the master which runs wait for room |
 //! | `statuses`, `session` | handles status updates and the subscription to the master |
 //! | `agent_health` | handles silent agents and suspected partitions |
@@ -27,9 +28,12 @@ mod commands;
 mod completion;
 pub mod demand;
 mod due_queue;
+mod fair_order;
 mod hand_over;
+mod holds;
 mod invariants;
 mod offers;
+mod placement;
 mod queue;
 mod reconcile;
 mod records;
@@ -39,6 +43,7 @@ mod session;
 mod statuses;
 mod store;
 mod timers;
+mod usage;
 mod workflows;
 
 use crate::{
@@ -57,7 +62,7 @@ use std::{
 use tepui_framework_machine::{
     Instant, InvalidRecord, Now, Scheduler, SchedulerInput, SchedulerOutput, StorageQuota,
     StoredRecord, Timestamp, activity::Activity, kill_queue::KillQueue, offer_demand::OfferDemand,
-    request::RequestSchedule, wire,
+    placement::Scorer, request::RequestSchedule, wire,
 };
 
 /// Maximum number of runs changed in one step; large runs count for more. A step is stored
@@ -96,6 +101,10 @@ pub struct ChronosScheduler {
     workflows: workflows::WorkflowIndex,
     /// Runs that are ready to launch.
     launch_queue: queue::RunQueue,
+    usage: usage::Usage,
+    /// The hold of each role that has had a run that did not fit.
+    holds: BTreeMap<String, holds::RoleHold>,
+    scorer: Scorer,
     /// The resource demand of each job that has had a run to launch.
     demands: demand::DemandCache,
     /// Run IDs by task ID.
@@ -190,7 +199,9 @@ impl Scheduler for ChronosScheduler {
         self.fire_timers();
         self.reconcile_dirty_jobs();
         if !offers.is_empty() {
+            self.settle_holds();
             self.match_offers(offers);
+            self.settle_holds();
             self.reconcile_dirty_jobs();
         }
         let idle_roles = self

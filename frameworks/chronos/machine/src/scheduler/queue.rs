@@ -1,12 +1,16 @@
 //! The launch queue: runs that are ready and wait only for an offer. They are grouped by demand,
 //! because an offer that does not match one run of a group matches none.
 
-use super::demand::{DemandKey, RunDemand};
+use super::{
+    demand::{DemandKey, RunDemand},
+    usage::Owner,
+};
 use crate::{graph::JobName, runs::RunId};
 use imbl::OrdMap;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+    time::Duration,
 };
 use tepui_framework_machine::Timestamp;
 
@@ -14,8 +18,8 @@ use tepui_framework_machine::Timestamp;
 #[derive(Debug, Default)]
 pub(super) struct RunQueue {
     groups: BTreeMap<DemandKey, DemandGroup>,
-    /// The priority and demand of each queued run, which locate it in its group.
-    positions: BTreeMap<RunId, (RunPriority, Arc<RunDemand>)>,
+    /// The lane and demand of each queued run, which locate it in its group.
+    positions: BTreeMap<RunId, (Lane, Arc<RunDemand>)>,
     /// Number of queued runs per role.
     runs_per_role: BTreeMap<String, usize>,
     /// Number of queued runs per job. The read view shares it.
@@ -29,30 +33,30 @@ pub(super) struct RunQueue {
 pub(super) struct DemandGroup {
     /// The demand of each run.
     pub demand: Arc<RunDemand>,
-    /// The runs in launch order.
-    pub runs: BTreeSet<RunQueueKey>,
+    /// The runs, oldest first. No lane is empty.
+    pub lanes: BTreeMap<Lane, BTreeSet<QueuedRun>>,
 }
 
-/// The sort key of a queued run: jobs with `highPriority` first, then oldest first.
-pub(super) type RunQueueKey = (RunPriority, Timestamp, RunId);
+/// A queued run, after its due time.
+pub(super) type QueuedRun = (Timestamp, RunId);
 
-/// The launch priority of a run. `High` sorts first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum RunPriority {
-    High,
-    Normal,
+/// A job's `priority` and `highPriority`.
+pub(super) type RunPriority = (i32, bool);
+
+/// What orders a run apart from its age. The runs of one lane and demand never pass each other.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Lane {
+    pub priority: RunPriority,
+    pub owner: Owner,
+    /// The expected duration.
+    pub duration: Option<Duration>,
 }
 
 impl RunQueue {
-    /// Enqueues a run. Returns whether it is new or its priority or demand changed.
-    pub fn insert(&mut self, id: &RunId, is_high_priority: bool, demand: &Arc<RunDemand>) -> bool {
-        let priority = if is_high_priority {
-            RunPriority::High
-        } else {
-            RunPriority::Normal
-        };
+    /// Enqueues a run. Returns whether it is new or its lane or demand changed.
+    pub fn insert(&mut self, id: &RunId, lane: &Lane, demand: &Arc<RunDemand>) -> bool {
         let position = self.positions.get(id);
-        if position.is_some_and(|it| it.0 == priority && it.1.key == demand.key) {
+        if position.is_some_and(|it| it.0 == *lane && it.1.key == demand.key) {
             return false;
         }
         self.remove(id);
@@ -60,11 +64,15 @@ impl RunQueue {
         let group = self.groups.entry(demand.key.clone());
         let group = group.or_insert_with(|| DemandGroup {
             demand: demand.clone(),
-            runs: BTreeSet::new(),
+            lanes: BTreeMap::new(),
         });
-        group.runs.insert((priority, id.at, id.clone()));
+        group
+            .lanes
+            .entry(lane.clone())
+            .or_default()
+            .insert((id.at, id.clone()));
         self.positions
-            .insert(id.clone(), (priority, demand.clone()));
+            .insert(id.clone(), (lane.clone(), demand.clone()));
         let role = self.runs_per_role.entry(demand.key.role.clone());
         *role.or_default() += 1;
         *self.runs_per_job.entry(id.job.clone()).or_default() += 1;
@@ -73,13 +81,18 @@ impl RunQueue {
 
     /// Removes a run if it is queued.
     pub fn remove(&mut self, id: &RunId) {
-        let Some((priority, demand)) = self.positions.remove(id) else {
+        let Some((lane, demand)) = self.positions.remove(id) else {
             return;
         };
         self.has_changed = true;
-        if let Some(group) = self.groups.get_mut(&demand.key) {
-            group.runs.remove(&(priority, id.at, id.clone()));
-            if group.runs.is_empty() {
+        if let Some(group) = self.groups.get_mut(&demand.key)
+            && let Some(runs) = group.lanes.get_mut(&lane)
+        {
+            runs.remove(&(id.at, id.clone()));
+            if runs.is_empty() {
+                group.lanes.remove(&lane);
+            }
+            if group.lanes.is_empty() {
                 self.groups.remove(&demand.key);
             }
         }
@@ -94,6 +107,10 @@ impl RunQueue {
                 self.runs_per_role.remove(role);
             }
         }
+    }
+
+    pub fn contains(&self, id: &RunId) -> bool {
+        self.positions.contains_key(id)
     }
 
     /// Returns whether any queued run needs offers for `role`.

@@ -1,6 +1,6 @@
 //! The per-job reconciler, which decides the next action for every run of a job.
 
-use super::{ChronosScheduler, agent_health, timers::ChronosTimer};
+use super::{ChronosScheduler, agent_health, queue::Lane, timers::ChronosTimer};
 use crate::{
     Job,
     graph::JobName,
@@ -43,13 +43,18 @@ impl ChronosScheduler {
         let unfinished = self.unfinished_runs(name);
         let has_started = unfinished.iter().any(|it| it.has_started());
         let mut may_start_new = job.as_ref().is_some_and(|it| it.concurrent) || !has_started;
-        let mut wake_times = Vec::new();
+        let (mut wake_times, mut lane) = (Vec::new(), None);
         for run in &unfinished {
             wake_times.extend(match (&job, run.state) {
                 (Some(job), RunState::Waiting { until }) => {
                     let may_start = run.has_started() || may_start_new;
                     may_start_new &= job.concurrent;
-                    let wake_at = self.reconcile_waiting_run(job, run, until, may_start);
+                    let lane = lane.get_or_insert_with(|| Lane {
+                        priority: (job.priority, job.high_priority),
+                        owner: self.owner_of(job),
+                        duration: self.expected_duration(name, job),
+                    });
+                    let wake_at = self.reconcile_waiting_run(job, run, until, may_start, lane);
                     wake_at.map(|it| self.now.monotonic + it.since(self.now.wall))
                 }
                 _ => self.reconcile_active_run(job.as_deref(), run),
@@ -178,6 +183,7 @@ impl ChronosScheduler {
         run: &Arc<Run>,
         until: Option<Timestamp>,
         may_start: bool,
+        lane: &Lane,
     ) -> Option<Timestamp> {
         let now = self.now.wall;
         let finished = |outcome| (**run).clone().into_finished(now, outcome);
@@ -223,11 +229,7 @@ impl ChronosScheduler {
             let (demand, is_changed) =
                 self.demands
                     .get_or_compute(&run.id.job, job, &self.settings);
-            if self
-                .launch_queue
-                .insert(&run.id, job.high_priority, &demand)
-                || is_changed
-            {
+            if self.launch_queue.insert(&run.id, lane, &demand) || is_changed {
                 self.offer_demand
                     .request_offers(&demand.key.role, self.now.monotonic);
             }

@@ -2,6 +2,7 @@
 
 use super::{ChronosScheduler, queue::DemandGroup};
 use crate::demand::shape_of;
+use std::{cmp::Reverse, collections::BTreeSet};
 use tepui_framework_machine::{
     demand::{DrainOutcome, WorkloadDemand},
     request::{MAX_REQUESTS, WorkloadRequest},
@@ -19,10 +20,21 @@ impl ChronosScheduler {
             return;
         }
         let mut groups: Vec<&DemandGroup> = self.launch_queue.groups().collect();
-        groups.sort_by_key(|it| it.runs.first());
+        groups.sort_by_cached_key(|group| {
+            let heads = group
+                .lanes
+                .iter()
+                .map(|(lane, runs)| (Reverse(lane.priority), runs.first()));
+            (self.held_agent(group).is_none(), heads.min())
+        });
         let workloads = groups.iter().filter_map(|it| self.workload_request(it));
         let workloads = workloads.take(MAX_REQUESTS).collect();
         self.output.calls.extend(self.requests.state(workloads));
+    }
+
+    fn held_agent(&self, group: &DemandGroup) -> Option<&String> {
+        let held = self.holds.get(&group.demand.key.role)?.agent.as_ref()?;
+        (held.demand == group.demand.key).then_some(&held.agent_id)
     }
 
     fn workload_request(&self, group: &DemandGroup) -> Option<WorkloadRequest> {
@@ -30,16 +42,19 @@ impl ChronosScheduler {
         if rejected.contains_key(&group.demand.key.role) || self.quota.launch_blocker(0).is_some() {
             return None;
         }
-        let (_, _, first) = group.runs.first()?;
+        let (_, first) = group.lanes.values().next()?.first()?;
+        let pending: usize = group.lanes.values().map(BTreeSet::len).sum();
         Some(WorkloadRequest {
             demand: WorkloadDemand {
                 // The master recognizes a workload by its name and size, and the first run changes.
                 name: "queued jobs".to_owned(),
-                pending: u32::try_from(group.runs.len()).unwrap_or(u32::MAX),
+                pending: u32::try_from(pending).unwrap_or(u32::MAX),
+                may_use_gpu_agents: true,
                 on_drain: DrainOutcome::Finishes,
                 ..shape_of(self.state.jobs.get(&first.job)?, &self.settings)
             },
             needs_engine: group.demand.resources.needs_engine,
+            held: self.held_agent(group).cloned(),
             ..WorkloadRequest::default()
         })
     }

@@ -171,6 +171,7 @@ impl ChronosScheduler {
     pub(super) fn remove_run(&mut self, id: &RunId) {
         if let Some(previous) = self.state.runs.remove(id) {
             self.unindex_run(&previous);
+            self.usage.remove(id, self.now);
             self.deadlines.remove(id);
             self.changes.runs.insert(id.clone());
         }
@@ -179,6 +180,7 @@ impl ChronosScheduler {
     /// Adds a run in its current state to the derived indexes and counters.
     pub(super) fn index_run(&mut self, run: &Run) {
         self.workflows.add(run);
+        self.track_usage(run);
         self.unstarted_runs += u64::from(run.awaits_first_attempt());
         if let RunState::Active | RunState::Reporting = run.state
             && let Some(attempt) = run.last_attempt()

@@ -7,11 +7,17 @@ use super::{
 };
 use crate::{PathId, Version};
 use std::{collections::BTreeMap, sync::Arc};
+use tepui_framework_machine::feature_gate::has_field;
 use tepui_framework_machine::{Feature, constraint::Constraint};
 
 /// The fields and records that an older release would drop or ignore. See "Gate a new feature" in
 /// `CONTRIBUTING.md`.
-pub(crate) const FEATURES: &[Feature] = &[];
+pub(crate) const FEATURES: &[Feature] = &[Feature {
+    name: "priority",
+    format_version: 2,
+    cluster_version: 1,
+    is_used_by: |it| it.name.starts_with("definitions/") && has_field(it, "priority"),
+}];
 
 /// An app: a long-running service made up of identical instances.
 #[derive(Clone, Debug, PartialEq)]
@@ -31,6 +37,9 @@ pub struct App {
     /// Tepui-specific: runs one instance on every agent that satisfies the constraints. `instances`
     /// is ignored unless it is 0.
     pub daemon: bool,
+    /// Tepui-specific: within their role, instances with a higher value start first and are
+    /// preempted last.
+    pub priority: i32,
     /// Tepui-specific: lets the scheduler set `instances` according to the load.
     pub autoscale: Option<Autoscale>,
     /// CPU cores; may be fractional.
@@ -190,6 +199,7 @@ pub(crate) fn classify_change(from: &App, to: &App) -> AppChangeKind {
         env,
         instances,
         daemon,
+        priority,
         autoscale,
         cpus,
         mem,
@@ -236,6 +246,7 @@ pub(crate) fn classify_change(from: &App, to: &App) -> AppChangeKind {
         || *user != to.user
         || *env != to.env
         || *daemon != to.daemon
+        || *priority != to.priority
         || *cpus != to.cpus
         || *mem != to.mem
         || *disk != to.disk

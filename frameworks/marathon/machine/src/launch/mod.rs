@@ -19,6 +19,7 @@ use crate::{
 use imbl::OrdMap;
 use ports::AssignedPort;
 use std::{collections::BTreeMap, time::Duration};
+use tepui_framework_machine::request::PRIORITY_LABEL;
 use tepui_framework_machine::{call, offer_matching::ResourceRequirements};
 use tepui_model::{
     Role, Scalar, hash, time,
@@ -123,7 +124,7 @@ pub(crate) fn resource_requirements(app: &App, settings: &Settings) -> ResourceR
 pub(crate) fn build_task_info(launch: LaunchContext<'_>) -> Result<TaskInfo, MissingSecret> {
     let (app, ports) = (launch.app, launch.assigned_ports());
     let grace_seconds = app.kill_grace_seconds;
-    let mut labels = app.labels.clone();
+    let mut labels = with_priority(&app.labels, app);
     labels.extend(probes::address_labels(app, &ports));
     let (command, container) = (
         build_command_info(&launch, &ports)?,
@@ -313,6 +314,13 @@ fn to_wire_uri(uri: &FetchUri) -> Uri {
         cache: Some(uri.cache),
         output_file: uri.dest_path.clone(),
     }
+}
+
+/// Returns a task's labels with the app's priority, if it has one.
+fn with_priority(labels: &BTreeMap<String, String>, app: &App) -> BTreeMap<String, String> {
+    let priority =
+        (app.priority != 0).then(|| (PRIORITY_LABEL.to_owned(), app.priority.to_string()));
+    labels.clone().into_iter().chain(priority).collect()
 }
 
 fn to_wire_labels(labels: &BTreeMap<String, String>) -> Option<wire::Labels> {

@@ -1,7 +1,10 @@
 //! Per-app working state: the app's current target and the leader's in-memory view of its
 //! instances.
 
-use super::{instance_index::InstanceIndex, launch_backoff::LaunchBackoff, reservations};
+use super::{
+    instance_index::InstanceIndex, launch_backoff::LaunchBackoff, offer_ranking::ReplicaCounts,
+    reservations,
+};
 use crate::{
     App, DeploymentId, Instance, Settings, Version,
     deployment::ActionKind,
@@ -102,6 +105,8 @@ pub(super) struct AppState {
     pub instance_index: InstanceIndex,
     /// Tracks where the instances with the current configuration run, to evaluate constraints.
     pub constraint_tracker: ConstraintTracker,
+    /// Counts the same instances by zone and agent, to spread them.
+    pub replicas: ReplicaCounts,
     /// Tracks where instances of any configuration run, for the `UNIQUE` and `MAX_PER` constraints
     /// alone. An upgrade prefers the agents that satisfy these too.
     pub exclusion_tracker: ConstraintTracker,
@@ -143,6 +148,7 @@ impl AppState {
             deployments: BTreeSet::new(),
             instance_index: InstanceIndex::new(None),
             constraint_tracker: ConstraintTracker::default(),
+            replicas: ReplicaCounts::default(),
             exclusion_tracker: ConstraintTracker::default(),
             migrating_count: 0,
             is_migration_stale: false,
@@ -186,6 +192,7 @@ impl AppState {
         let exclusions: Vec<Constraint> = exclusions.cloned().collect();
         self.exclusion_tracker = ConstraintTracker::new(&exclusions).unwrap_or_default();
         self.migrating_count = 0;
+        self.replicas = ReplicaCounts::default();
         self.leftover_count = 0;
         self.is_migration_stale = true;
         self.requirements = app
@@ -207,6 +214,7 @@ impl AppState {
             && let Some(location) = &instance.location
         {
             self.constraint_tracker.add(&location.agent);
+            self.replicas.change(location, 1);
         }
         if let Some(location) = instance.reachable_location() {
             self.exclusion_tracker.add(&location.agent);
@@ -238,6 +246,7 @@ impl AppState {
             && let Some(location) = &instance.location
         {
             self.constraint_tracker.remove(&location.agent);
+            self.replicas.change(location, -1);
         }
         if let Some(location) = instance.reachable_location() {
             self.exclusion_tracker.remove(&location.agent);

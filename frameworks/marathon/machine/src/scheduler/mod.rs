@@ -56,6 +56,7 @@ mod kill;
 mod launch_backoff;
 mod launch_queue;
 mod migration;
+mod offer_ranking;
 mod offers;
 mod orphaned_reservations;
 mod orphans;

@@ -14,12 +14,15 @@ use tepui_framework_machine::{
     offer_matching::{
         InstanceReservation, MatchContext, OfferMatch, OfferRemainder, ResourceRequirements,
     },
+    room::Room,
 };
 use tepui_model::wire::{self, Filters, OfferId, offer::Operation};
 
 /// An offer that is being filled with operations and tasks.
 pub(super) struct OfferInUse {
     pub remainder: OfferRemainder,
+    /// The amounts in `remainder`.
+    pub free: Room,
     /// Operations to apply before `tasks` are launched, in this order. They include LAUNCH_GROUP.
     pub operations: Vec<Operation>,
     /// Whether the operations release a reservation.
@@ -57,7 +60,9 @@ impl MarathonScheduler {
             match OfferRemainder::new(&offer, &context) {
                 Ok(mut remainder) => {
                     remainder.freed_ports = self.freed_ports.get(&offer.agent_id.value).cloned();
+                    self.session.zones.insert(remainder.agent.zone.clone());
                     open.push(OfferInUse {
+                        free: Room::from(&remainder),
                         remainder,
                         operations: Vec::new(),
                         releases_reservation: false,
@@ -247,6 +252,8 @@ impl MarathonScheduler {
             }
             return false;
         }
+        let free_before = std::mem::replace(&mut offer.free, Room::from(&offer.remainder));
+        self.session.scorer.record(free_before - offer.free);
         self.kept_room.fill(&launched.id.app, offer);
         let launched = self.put_instance(launched);
         self.emit_instance_changed(&launched);

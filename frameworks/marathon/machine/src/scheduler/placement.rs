@@ -1,8 +1,9 @@
-//! Places waiting instances that are not tied to an agent. Placement is round robin: apps take
-//! turns with one instance each, and each instance of an app starts at the next offer.
+//! Places waiting instances that are not tied to an agent. Daemons come first, then the highest
+//! priority. Apps of one priority take turns with one instance each.
 
 use super::{
     MAX_OPERATIONS_PER_STEP, MarathonScheduler,
+    offer_ranking::OfferRanking,
     offers::{OfferInUse, with_reservation},
     placement_preference::AgentPreference,
     reconcile_instances::instance_id,
@@ -10,10 +11,15 @@ use super::{
 };
 use crate::{App, Instance, PathId, instance::Reservation};
 use std::{
+    cmp::Reverse,
     collections::{BTreeMap, VecDeque},
     sync::Arc,
 };
-use tepui_framework_machine::offer_matching::{MismatchReason, OfferMatch, ResourceRequirements};
+use tepui_framework_machine::{
+    offer_matching::{MismatchReason, OfferMatch, ResourceRequirements},
+    placement::Candidate,
+    room::Room,
+};
 
 /// Lower limit for the number of instances allowed per offer when `--max_instances_per_offer` is
 /// not set. This is Marathon's default.
@@ -23,11 +29,17 @@ const MIN_INSTANCES_PER_OFFER: usize = 5;
 /// the next offers.
 const MAX_MATCH_ATTEMPTS: u32 = 50_000;
 
+/// The waiting apps share this many scores per step, but each compares at least a few offers.
+const MAX_SCORES: usize = 200_000;
+const MIN_SCORES_PER_APP: usize = 16;
+
 /// An app with waiting instances, and the offers that may still match it in this step.
 struct PendingApp {
     app: Arc<App>,
     requirements: Arc<ResourceRequirements>,
-    offer_cursor: OfferCursor,
+    ranking: OfferRanking,
+    /// The number of agents, if not all of them are on offer.
+    agents: Option<u32>,
     /// Offers rejected by a constraint. Placing another instance may make them eligible.
     blocked_by_constraint: Vec<usize>,
     /// Offers that are tried only after all others. `None` once it is their turn.
@@ -36,24 +48,10 @@ struct PendingApp {
     outcomes: BTreeMap<usize, Result<(), MismatchReason>>,
 }
 
-/// Iterates over the offers to try: each offer once, then those that may fit another instance.
-struct OfferCursor {
-    /// The offers for the app's role, as indices into the list of all offers.
-    offer_indices: Arc<[usize]>,
-    start: usize,
-    visited: usize,
-    retry: VecDeque<usize>,
-}
-
-impl Iterator for OfferCursor {
-    type Item = usize;
-
-    fn next(&mut self) -> Option<usize> {
-        if self.visited == self.offer_indices.len() {
-            return self.retry.pop_front();
-        }
-        self.visited += 1;
-        Some(self.offer_indices[(self.start + self.visited - 1) % self.offer_indices.len()])
+impl PendingApp {
+    /// Lower comes first. A daemon cannot use another agent instead.
+    fn precedence(&self) -> (bool, Reverse<i32>) {
+        (!self.app.daemon, Reverse(self.app.priority))
     }
 }
 
@@ -91,8 +89,11 @@ impl MarathonScheduler {
                 continue;
             }
             match self.place_next_instance(&mut pending, offers, &mut budget) {
-                true if pending.app.daemon => pending_apps.push_front(pending),
-                true => pending_apps.push_back(pending),
+                true => {
+                    let place =
+                        pending_apps.partition_point(|it| it.precedence() <= pending.precedence());
+                    pending_apps.insert(place, pending);
+                }
                 false => self.record_offer_statistics(&pending),
             }
         }
@@ -115,8 +116,8 @@ impl MarathonScheduler {
         self.settings.max_instances_per_offer.unwrap_or_else(share)
     }
 
-    /// Returns the apps that wait for offers, each with the offers for its role. The first app, and
-    /// the first offer of each app, are chosen at random.
+    /// Returns the apps that wait for offers, each with the offers for its role. Ties between apps and
+    /// between offers are broken at random.
     fn pending_apps(&mut self, offers: &[OfferInUse]) -> VecDeque<PendingApp> {
         let mut offer_indices: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
         for (index, offer) in offers.iter().enumerate() {
@@ -126,22 +127,22 @@ impl MarathonScheduler {
                 .push(index);
         }
         let mut pending_apps = VecDeque::new();
+        let window = MIN_SCORES_PER_APP.max(MAX_SCORES / self.queued_apps.len().max(1));
         for (role, offer_indices) in offer_indices {
             let offer_indices: Arc<[usize]> = offer_indices.into();
+            let agents = offer_indices
+                .iter()
+                .find_map(|it| offers[*it].remainder.hints.agents);
             for id in self.launch_queue.apps(role) {
                 let Some((app, requirements)) = self.launch_requirements(&id) else {
                     continue;
                 };
-                let offer_cursor = OfferCursor {
-                    offer_indices: offer_indices.clone(),
-                    start: self.ids.random_index(offer_indices.len()),
-                    visited: 0,
-                    retry: VecDeque::new(),
-                };
+                let start = self.ids.random_index(offer_indices.len());
                 pending_apps.push_back(PendingApp {
                     app,
                     requirements,
-                    offer_cursor,
+                    ranking: OfferRanking::new(offer_indices.clone(), start, window),
+                    agents,
                     blocked_by_constraint: Vec::new(),
                     avoided: Some(Vec::new()),
                     outcomes: BTreeMap::new(),
@@ -150,10 +151,9 @@ impl MarathonScheduler {
         }
         let first = self.ids.random_index(pending_apps.len());
         pending_apps.rotate_left(first);
-        // A daemon cannot use another agent instead.
         pending_apps
             .make_contiguous()
-            .sort_by_key(|it| !it.app.daemon);
+            .sort_by_key(PendingApp::precedence);
         pending_apps
     }
 
@@ -177,7 +177,7 @@ impl MarathonScheduler {
                 instance => instance,
             },
         };
-        while let Some(index) = pending.offer_cursor.next() {
+        while let Some(index) = self.next_offer(pending, offers) {
             let offer = &mut offers[index];
             if offer.is_full(budget.max_per_offer)
                 || pending.app.daemon && self.has_daemon_instance(&pending.app.id, offer)
@@ -185,7 +185,7 @@ impl MarathonScheduler {
                 continue;
             }
             match (
-                self.agent_preference(&pending.app, &offer.remainder),
+                self.agent_preference(&pending.app, &offer.remainder, pending.agents),
                 &mut pending.avoided,
             ) {
                 (AgentPreference::Excluded, _) => {
@@ -229,18 +229,42 @@ impl MarathonScheduler {
             }
             budget.launches -= u32::from(launched);
             pending
-                .offer_cursor
+                .ranking
                 .retry
                 .extend(pending.blocked_by_constraint.drain(..));
-            pending.offer_cursor.retry.push_back(index);
+            pending.ranking.retry.push(index);
             return launched;
         }
         let avoided = pending.avoided.take().unwrap_or_default();
         if avoided.is_empty() || !instance.is_some_and(|it| self.may_use_avoided_agents(&it)) {
             return false;
         }
-        pending.offer_cursor.retry.extend(avoided);
+        pending.ranking.retry.extend(avoided);
         true
+    }
+
+    fn next_offer(&self, pending: &mut PendingApp, offers: &[OfferInUse]) -> Option<usize> {
+        let replicas = &self.app_states.get(&pending.app.id)?.replicas;
+        let needs = Room::from(&*pending.requirements);
+        pending.ranking.pop(replicas, |index| {
+            let OfferInUse {
+                remainder,
+                free,
+                tasks,
+                ..
+            } = &offers[index];
+            let agent = Candidate {
+                free: *free,
+                replicas: replicas.on_agent(&remainder.agent_id.value),
+                tasks: tasks.len(),
+            };
+            (
+                remainder.agent.zone.clone(),
+                self.session
+                    .scorer
+                    .score(needs, agent, self.settings.placement),
+            )
+        })
     }
 
     /// Returns whether the offer's agent already has an instance of the daemon app.

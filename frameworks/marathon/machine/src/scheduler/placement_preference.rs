@@ -2,12 +2,7 @@
 
 use super::{MarathonScheduler, app_state::AppTarget, timers::SchedulerTimer};
 use crate::{App, Instance};
-use std::time::Duration;
-use tepui_framework_machine::offer_matching::OfferRemainder;
-
-/// How long an instance waits for a better offer before it uses an avoided agent. Another framework
-/// may be holding the better one.
-const BETTER_OFFER_WAIT: Duration = Duration::from_secs(1);
+use tepui_framework_machine::{offer_matching::OfferRemainder, placement::BETTER_OFFER_WAIT};
 
 /// How suitable an agent is for an app's next instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,8 +18,14 @@ pub(super) enum AgentPreference {
 impl MarathonScheduler {
     /// Rates an offer's agent. An instance avoids departing agents and, in an upgrade, agents where
     /// `UNIQUE` or `MAX_PER` would be violated if the old instances counted. Those constraints often
-    /// protect a fixed port or a lock.
-    pub(super) fn agent_preference(&self, app: &App, offer: &OfferRemainder) -> AgentPreference {
+    /// protect a fixed port or a lock. If not all of the cluster's `agents` are on offer, it also avoids
+    /// an agent or a zone that has its even share of the app.
+    pub(super) fn agent_preference(
+        &self,
+        app: &App,
+        offer: &OfferRemainder,
+        agents: Option<u32>,
+    ) -> AgentPreference {
         if app.is_pod()
             && (self.outdated_agents).contains(&offer.agent_id.value, self.now.monotonic)
         {
@@ -45,7 +46,13 @@ impl MarathonScheduler {
         let is_beside_old_instance = matches!(app_state.target, AppTarget::Replace(_))
             && app_state.exclusion_tracker.first_violated(agent).is_some()
             && app_state.constraint_tracker.first_violated(agent).is_none();
-        match is_beside_old_instance {
+        let even_share = |places: u32| app_state.target_count().div_ceil(places.max(1)).max(1);
+        let (replicas, zones) = (&app_state.replicas, self.session.zones.len() as u32);
+        let is_crowded = agents.is_some_and(|agents| {
+            replicas.on_agent(&offer.agent_id.value) >= even_share(agents)
+                || zones > 1 && replicas.in_zone(&agent.zone) >= even_share(zones)
+        });
+        match is_beside_old_instance || is_crowded {
             true => AgentPreference::Avoided,
             false => AgentPreference::Preferred,
         }

@@ -2,6 +2,7 @@
 
 use super::MarathonScheduler;
 use crate::{PathId, demand};
+use std::cmp::Reverse;
 use tepui_framework_machine::request::{MAX_REQUESTS, WorkloadRequest};
 
 impl MarathonScheduler {
@@ -18,7 +19,13 @@ impl MarathonScheduler {
             return;
         }
         let (kept, queue) = (&self.kept_room.by_app, &self.launch_queue);
-        let waiting = queue.roles().flat_map(|it| queue.apps(it));
+        let mut waiting = Vec::from_iter(queue.roles().flat_map(|it| queue.apps(it)));
+        waiting.sort_by_cached_key(|id| {
+            self.queued_apps
+                .get(id)
+                .map(|it| (Reverse(it.app.priority), it.since))
+        });
+        let waiting = waiting.into_iter();
         let apps = (kept.keys().cloned()).chain(waiting.filter(|it| !kept.contains_key(it)));
         let workloads = apps.filter_map(|it| self.workload_request(&it));
         let workloads = workloads.take(MAX_REQUESTS).collect();
@@ -50,6 +57,7 @@ impl MarathonScheduler {
             is_delayed: self.launch_requirements(id).is_none()
                 || !self.has_quota_for_launch(id, None),
             is_daemon: app_state.is_daemon(),
+            held: None,
             kept: vacancies.map(|it| it.agent_id.clone()).collect(),
         })
     }

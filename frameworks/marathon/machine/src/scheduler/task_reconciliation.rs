@@ -1,10 +1,13 @@
 //! The session with the master: framework info, subscription state and task reconciliation.
 
+use super::offer_ranking::Zone;
 use super::{MarathonScheduler, timers::SchedulerTimer};
 use crate::{Instance, Settings, instance::Condition, state::ReceivedOffer};
 use imbl::OrdMap;
 use prost::Message;
+use std::collections::BTreeSet;
 use std::{sync::Arc, time::Duration};
+use tepui_framework_machine::placement::Scorer;
 use tepui_framework_machine::{Timestamp, call, gateway_labels};
 use tepui_model::time::Instant;
 use tepui_model::wire::{
@@ -30,6 +33,10 @@ pub(super) struct MasterSubscription {
     pub is_connected: bool,
     /// The last offer by role and agent ID. Kept only while apps are queued.
     pub last_offers: OrdMap<(String, String), Arc<ReceivedOffer>>,
+    /// The zones that have been offered.
+    pub zones: BTreeSet<Zone>,
+    /// Chooses among offers.
+    pub scorer: Scorer,
     /// When the subscription began.
     pub subscribed_at: Instant,
 }
@@ -88,6 +95,7 @@ impl MarathonScheduler {
     pub(super) fn handle_disconnected(&mut self) {
         self.session.is_connected = false;
         self.session.last_offers = OrdMap::new();
+        self.session.zones.clear();
     }
 
     /// Runs explicit reconciliation for all known tasks, followed by implicit reconciliation for

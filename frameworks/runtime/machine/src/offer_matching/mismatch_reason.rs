@@ -44,6 +44,17 @@ impl MismatchReason {
         MismatchReason::DeclinedScarceResources,
     ];
 
+    /// Returns the scalar resource of which the offer has too little, if that is the reason.
+    pub fn lacking_resource(self) -> Option<&'static str> {
+        match self {
+            MismatchReason::InsufficientCpus => Some("cpus"),
+            MismatchReason::InsufficientMemory => Some("mem"),
+            MismatchReason::InsufficientDisk => Some("disk"),
+            MismatchReason::InsufficientGpus => Some("gpus"),
+            _ => None,
+        }
+    }
+
     /// Returns the name that appears in the API.
     pub fn as_str(self) -> &'static str {
         match self {

@@ -9,11 +9,13 @@
 //! launch, and later launches must use it.
 
 mod freed_ports;
+mod hints;
 mod mismatch_reason;
 mod plan;
 mod requirements;
 
 pub use freed_ports::FreedPorts;
+pub use hints::{HINTS_ATTRIBUTE, OfferHints};
 pub use mismatch_reason::MismatchReason;
 pub use requirements::{
     DiskType, InstanceReservation, PortRequest, ReservationOwner, ResourceRequirements,
@@ -63,6 +65,8 @@ pub struct OfferRemainder {
     pub role: Role,
     /// Ports that are chosen only if no other is free.
     pub freed_ports: Option<Arc<FreedPorts>>,
+    /// What the master has added for the built-in schedulers.
+    pub hints: OfferHints,
     is_remote_region: bool,
     is_draining: bool,
     is_engine_down: bool,
@@ -111,7 +115,11 @@ impl OfferRemainder {
         let allocation = offer.allocation_info.as_ref();
         let role = allocation.and_then(|it| it.role.as_deref());
         let mut agent = AgentFields::from(offer);
-        // Instances store their agent's attributes, and this one is transient.
+        // Instances store their agent's attributes, and these are transient.
+        let hints = agent.attributes.remove(HINTS_ATTRIBUTE);
+        let hints: OfferHints = hints
+            .and_then(|it| serde_json::from_str(&it).ok())
+            .unwrap_or_default();
         let is_engine_down = agent.attributes.remove(ENGINE_DOWN_ATTRIBUTE).is_some();
         let is_remote_region = match (&context.region, &agent.region) {
             (Some(local_region), Some(region)) => **region != **local_region,
@@ -122,7 +130,8 @@ impl OfferRemainder {
             is_remote_region,
             is_engine_down,
             is_draining: is_draining(offer, context),
-            has_gpus: resources.gpus().is_some_and(|it| !it.is_zero()),
+            has_gpus: !hints.has_detected_gpus && resources.gpus().is_some_and(|it| !it.is_zero()),
+            hints,
             next_port: random_start_port(
                 &resources.ports(),
                 hash_offer_id(context.seed, &offer.id),

@@ -80,7 +80,10 @@ pub static JOB: Type = Object(&[
     field("softError", Boolean).default("false").section("dependencies")
         .doc("Start this job's children even if it fails."),
     field("highPriority", Boolean).default("false").section("resources")
-        .doc("Match this job's runs with offers before those of other jobs."),
+        .doc("Match this job's runs with offers before those of other jobs of its `priority`."),
+    field("priority", Integer).default("0").extension().section("resources")
+        .doc("Within their role, runs with a higher value start first and are \
+              [preempted](../operate/sharing.md#priority) last. A 32-bit integer."),
     field("async", Boolean).default("false").section("chronos")
         .doc("The result is reported with `PUT /scheduler/task/ID` instead of the exit status. \
               Only the Chronos 2 API (`/scheduler`) can set it."),

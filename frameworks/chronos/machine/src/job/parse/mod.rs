@@ -206,6 +206,7 @@ fn parse_job_fields(
             .ok()
             .filter(|seconds| *seconds > 0),
         high_priority: fields.boolean("highPriority", false),
+        priority: fields.int("priority", 0),
         run_as_user: fields.string("runAsUser", &defaults.user),
         uris,
         fetch,

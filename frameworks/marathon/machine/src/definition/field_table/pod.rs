@@ -24,6 +24,9 @@ pub static POD: Type = Object(&[
         .doc("The user that the containers run as."),
     field("role", Text).if_omitted("as for services")
         .doc("The role to run under. With persistent volumes, it cannot be `*`."),
+    field("priority", Integer).default("0").extension()
+        .doc("Within their role, instances with a higher value start first and are \
+              [preempted](../operate/sharing.md#priority) last. A 32-bit integer."),
     field("daemon", Boolean).default("false").extension()
         .doc("Run one instance on every eligible agent."),
     field("autoscale", AUTOSCALE).extension().collapsed()

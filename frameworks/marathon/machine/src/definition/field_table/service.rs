@@ -87,6 +87,9 @@ pub static SERVICE: Type = Object(&[
         .doc("Memory in MB."),
     field("disk", Megabytes).default("0").section("resources")
         .doc("Disk space in MB."),
+    field("priority", Integer).default("0").extension()
+        .doc("Within their role, instances with a higher value start first and are \
+              [preempted](../operate/sharing.md#priority) last. A 32-bit integer."),
     field("daemon", Boolean).default("false").extension()
         .doc("Run one instance on every agent that satisfies the constraints. `instances` is then \
               ignored unless it is 0. Persistent volumes are not allowed."),

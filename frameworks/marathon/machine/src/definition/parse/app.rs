@@ -48,6 +48,7 @@ draft! {
     env: BTreeMap<String, EnvValue>,
     instances: u32,
     daemon: bool,
+    priority: i32,
     autoscale: Autoscale,
     cpus: f64,
     mem: f64,
@@ -106,6 +107,7 @@ pub(super) fn parse_app_fields(
         env: fields.optional("env", map_of(parse_env_value)),
         instances: fields.optional("instances", non_negative_int),
         daemon: fields.optional("daemon", boolean),
+        priority: fields.optional("priority", integer(i32::MIN.into(), i32::MAX.into())),
         autoscale: fields.optional("autoscale", |value| {
             autoscale::parse_autoscale(value, limits)
         }),
@@ -178,6 +180,7 @@ impl AppDraft {
             env: self.env.unwrap_or_default(),
             instances: self.instances.unwrap_or(1),
             daemon: self.daemon.unwrap_or_default(),
+            priority: self.priority.unwrap_or_default(),
             autoscale: self.autoscale,
             cpus: self.cpus.unwrap_or(DEFAULT_CPUS),
             mem: self.mem.unwrap_or(DEFAULT_MEM),

@@ -60,6 +60,7 @@ fn parse_pod(value: &OrderedJson, limits: &ParseLimits) -> ParseResult<PodDraft>
             executor_resources: fields.optional("executorResources", parse_executor_resources),
             role: fields.optional("role", non_empty_string),
             daemon: fields.optional("daemon", boolean),
+            priority: fields.optional("priority", integer(i32::MIN.into(), i32::MAX.into())),
             autoscale: fields.optional("autoscale", |it| parse_autoscale(it, limits)),
             ..scheduling
         },

@@ -39,6 +39,7 @@ impl App {
             env,
             instances,
             daemon,
+            priority,
             autoscale,
             cpus,
             mem,
@@ -134,6 +135,7 @@ impl App {
         if *daemon {
             map.serialize_entry("daemon", &true)?;
         }
+        serialize_if_some(map, "priority", &(*priority != 0).then_some(priority))?;
         serialize_if_some(map, "autoscale", autoscale)
     }
 }
@@ -155,6 +157,7 @@ fn serialize_pod<M: SerializeMap>(app: &App, pod: &Pod, map: &mut M) -> Result<(
         env,
         instances,
         daemon,
+        priority,
         autoscale,
         executor_resources,
         constraints,
@@ -235,6 +238,7 @@ fn serialize_pod<M: SerializeMap>(app: &App, pod: &Pod, map: &mut M) -> Result<(
     map.serialize_entry("role", role)?;
     serialize_if_some(map, "linuxInfo", linux_info)?;
     serialize_if_some(map, "legacySharedCgroups", legacy_shared_cgroups)?;
+    serialize_if_some(map, "priority", &(*priority != 0).then_some(priority))?;
     serialize_if_some(map, "autoscale", autoscale)?;
     serialize_if_some(map, "daemon", &daemon.then_some(true))
 }

@@ -1,0 +1,300 @@
+//! Assigns queued runs to offers: in fair order, each to the best offer that no hold keeps from it.
+
+use super::{
+    ChronosScheduler, STEP_WORK_BUDGET,
+    demand::{DeclineReason, RunDemand},
+    fair_order::{FairOrder, Turn},
+    holds::{Backfill, HeldAgent, RoleHold},
+    store::work_units,
+    usage::RunningTask,
+};
+use crate::runs::RunId;
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BinaryHeap},
+};
+use tepui_framework_machine::{
+    offer_matching::{OfferMatch, OfferRemainder},
+    placement::{BETTER_OFFER_WAIT, Candidate, Placement, Score},
+    room::Room,
+};
+
+/// No further run gets a hold in a step that has examined this many agents for one.
+const MAX_FORECASTS: usize = 4096;
+
+/// An offer that is being filled.
+pub(super) struct OpenOffer {
+    pub remainder: OfferRemainder,
+    /// Whether a run that fits was kept from it, so that it is wanted again soon.
+    pub is_deferred: bool,
+    agent: Candidate,
+    /// The runs that this step has placed on it.
+    placed: Vec<RunningTask>,
+    holds: Vec<Backfill>,
+}
+
+/// The search for offers for runs with the same demand. An offer's remainder only shrinks, so an
+/// offer that fails to match one run is not tried for the following ones.
+struct Search<'a> {
+    demand: &'a RunDemand,
+    needs: Room,
+    /// The offers that may still match, best first. They are scored at the first run's turn.
+    candidates: Option<BinaryHeap<Reverse<(Score, usize)>>>,
+    /// The offers that only lack room.
+    too_small: Vec<usize>,
+    declines: BTreeMap<DeclineReason, u32>,
+    has_failed: bool,
+}
+
+/// A role's part of the offers and of the queue.
+#[derive(Default)]
+struct RoleOffers {
+    indexes: Vec<usize>,
+    /// Whether some agents are not among them.
+    is_partial: bool,
+    demands: usize,
+    held: Option<HeldAgent>,
+}
+
+/// Each placed run with the index of its offer and the resources matched there.
+type RunPlacements = Vec<(RunId, usize, OfferMatch)>;
+
+impl ChronosScheduler {
+    pub(super) fn open_offer(&self, remainder: OfferRemainder) -> OpenOffer {
+        let (free, tasks) = (
+            Room::from(&remainder),
+            self.usage.tasks_on(&remainder.agent_id.value),
+        );
+        let agent = Candidate {
+            free,
+            replicas: 0,
+            tasks: tasks.len(),
+        };
+        let hold = remainder.hints.held.map(|held| {
+            Backfill::forecast(held, free, tasks, self.now.wall)
+                .unwrap_or(Backfill::beside(held, free))
+        });
+        OpenOffer {
+            remainder,
+            is_deferred: false,
+            agent,
+            placed: Vec::new(),
+            holds: Vec::from_iter(hold),
+        }
+    }
+
+    /// Assigns queued runs to offers. Also returns whether the work budget ran out before every run
+    /// was tried.
+    pub(super) fn place_queued_runs(&mut self, offers: &mut [OpenOffer]) -> (RunPlacements, bool) {
+        let mut roles: BTreeMap<String, RoleOffers> = BTreeMap::new();
+        for (index, OpenOffer { remainder, .. }) in offers.iter().enumerate() {
+            let role = roles.entry(remainder.role.to_string()).or_default();
+            role.indexes.push(index);
+            role.is_partial |= remainder.hints.agents.is_some();
+        }
+        let (mut groups, mut searches) = (Vec::new(), Vec::new());
+        for group in self.launch_queue.groups() {
+            if let Some(role) = roles.get_mut(&group.demand.key.role) {
+                role.demands += 1;
+                groups.push(group);
+                searches.push(Search {
+                    demand: &group.demand,
+                    needs: Room::from(&group.demand.resources),
+                    candidates: None,
+                    too_small: Vec::new(),
+                    declines: BTreeMap::new(),
+                    has_failed: false,
+                });
+            }
+        }
+        let mut holds = std::mem::take(&mut self.holds);
+        let mut order = FairOrder::new(&groups, &self.usage, self.now);
+        let (mut placed, mut budget, mut forecasts) = (Vec::new(), STEP_WORK_BUDGET, 0);
+        while budget > 0
+            && let Some(turn) = order.next_turn()
+            && let Some(role) = roles.get_mut(&turn.lane.owner.0)
+        {
+            let search = &mut searches[turn.group];
+            let found = self.place_run(&turn, search, role, offers);
+            order.end_turn(&turn, found.is_some().then(|| search.needs.size()));
+            if let Some((index, placement)) = found {
+                self.scorer.record(search.needs);
+                budget = budget.saturating_sub(self.launch_work_units(turn.run));
+                placed.push((turn.run.clone(), index, placement));
+            } else if !std::mem::replace(&mut search.has_failed, true)
+                && role.demands > 1
+                && role.held.is_none()
+                && forecasts < MAX_FORECASTS
+            {
+                forecasts += search.too_small.len();
+                let hold = holds.entry(search.demand.key.role.clone()).or_default();
+                role.held = self.hold_room(&turn, search, hold, offers);
+            }
+        }
+        let has_more = order.next_turn().is_some();
+        for search in searches {
+            let declines = if search.has_failed {
+                search.declines
+            } else {
+                BTreeMap::new()
+            };
+            self.demands
+                .record_mismatches(&search.demand.key, &declines, self.now.wall);
+        }
+        for (name, hold) in &mut holds {
+            if let Some(role) = roles.remove(name) {
+                let [old, new] =
+                    [&hold.agent, &role.held].map(|it| it.as_ref().map(|it| &it.agent_id));
+                self.launch_queue.has_changed |= old != new;
+                hold.agent = role.held;
+            }
+        }
+        self.holds = holds;
+        (placed, has_more)
+    }
+
+    fn launch_work_units(&self, id: &RunId) -> usize {
+        let override_bytes = self
+            .state
+            .runs
+            .get(id)
+            .map_or(0, |it| it.given.encoded_len());
+        1 + work_units(override_bytes) + self.job_work_units(&id.job)
+    }
+
+    fn place_run(
+        &self,
+        turn: &Turn<'_>,
+        search: &mut Search<'_>,
+        role: &RoleOffers,
+        offers: &mut [OpenOffer],
+    ) -> Option<(usize, OfferMatch)> {
+        let RunDemand {
+            resources,
+            constraint_tracker,
+            ..
+        } = search.demand;
+        let (needs, duration) = (search.needs, turn.lane.duration);
+        // The default says nothing about what a job really uses.
+        let placement = match resources.cpus.as_f64() == self.settings.defaults.cpus {
+            true => Placement::Spread,
+            false => self.settings.placement,
+        };
+        let rank = |offer: &OpenOffer, index| {
+            Reverse((self.scorer.score(needs, offer.agent, placement), index))
+        };
+        let all = role.indexes.iter().map(|it| rank(&offers[*it], *it));
+        let candidates = search.candidates.get_or_insert_with(|| all.collect());
+        let awaits_better = role.is_partial
+            && (turn.run.at..turn.run.at.after(BETTER_OFFER_WAIT)).contains(&self.now.wall);
+        let (mut found, mut still_open) = (None, Vec::new());
+        while found.is_none()
+            && let Some(Reverse((score, index))) = candidates.pop()
+        {
+            let offer = &mut offers[index];
+            let is_held = offer.holds.iter().any(|it| !it.admits(needs, duration));
+            let outcome = match is_held || score.crowds_gpus && awaits_better {
+                true => Err(offer
+                    .remainder
+                    .mismatch_reason(resources, constraint_tracker)),
+                false => offer
+                    .remainder
+                    .place(resources, constraint_tracker)
+                    .map_err(Some),
+            };
+            match outcome {
+                Ok(matched) => {
+                    offer
+                        .holds
+                        .iter_mut()
+                        .for_each(|it| it.record_launch(needs, duration));
+                    (offer.agent.free, offer.agent.tasks) =
+                        (offer.agent.free - needs, offer.agent.tasks + 1);
+                    offer.placed.push(RunningTask {
+                        owner: turn.lane.owner.clone(),
+                        room: needs,
+                        launched_at: self.now.wall,
+                        duration,
+                    });
+                    found = Some((index, matched));
+                }
+                Err(None) => {
+                    offer.is_deferred = true;
+                    search
+                        .declines
+                        .extend(is_held.then_some((DeclineReason::Held, 1)));
+                }
+                Err(Some(reason)) => {
+                    if reason.lacking_resource().is_some() && !offer.agent.free.covers(needs) {
+                        search.too_small.push(index);
+                    }
+                    let reason = match offer.remainder.hints.blames_quota(reason) {
+                        true => DeclineReason::Quota,
+                        false => DeclineReason::Mismatch(reason),
+                    };
+                    *search.declines.entry(reason).or_default() += 1;
+                    continue;
+                }
+            }
+            still_open.push(rank(offer, index));
+        }
+        candidates.extend(still_open);
+        found
+    }
+
+    /// Holds the agent on which the end of the role's own runs makes room soonest: one of those on
+    /// offer, or the one that is held already.
+    fn hold_room(
+        &self,
+        turn: &Turn<'_>,
+        search: &Search<'_>,
+        hold: &mut RoleHold,
+        offers: &mut [OpenOffer],
+    ) -> Option<HeldAgent> {
+        let demand = &search.demand.key;
+        let is_offered = |id: &str| {
+            let mut offers = offers.iter().map(|it| &it.remainder);
+            offers.any(|it| it.agent_id.value == id && it.role.as_str() == demand.role)
+        };
+        let before = hold
+            .agent
+            .iter()
+            .filter(|it| it.demand == *demand && !is_offered(&it.agent_id));
+        let offered = search.too_small.iter().map(|index| {
+            let it = &offers[*index];
+            (&it.remainder.agent_id.value, it.agent.free, Some(*index))
+        });
+        let agents = before
+            .map(|it| (&it.agent_id, it.free, None))
+            .chain(offered);
+        let forecasts = agents.filter_map(|(agent_id, free, index)| {
+            let placed = index.into_iter().flat_map(|it| &offers[it].placed);
+            let tasks = self.usage.tasks_on(agent_id).chain(placed);
+            let own = tasks.filter(|it| it.owner.0 == demand.role);
+            let backfill = Backfill::forecast(search.needs, free, own, self.now.wall)?;
+            Some((backfill, agent_id, free, index))
+        });
+        let is_held = |id: &String| hold.agent.as_ref().is_some_and(|it| it.agent_id == *id);
+        let (mut backfill, agent_id, free, index) =
+            forecasts.min_by_key(|it| it.0.cost(hold.is_blind() && is_held(it.1)))?;
+        let agent_id = agent_id.clone();
+        backfill.is_blind = hold.try_blind(turn, self.now.monotonic, self.usage.patience());
+        if let Some(index) = index {
+            offers[index].holds.push(backfill);
+        }
+        Some(HeldAgent {
+            demand: demand.clone(),
+            agent_id,
+            free,
+        })
+    }
+
+    /// Ends the holds whose runs have left the queue, and the blind holds whose time is up.
+    pub(super) fn settle_holds(&mut self) {
+        let queue = &self.launch_queue;
+        self.holds.retain(|role, hold| {
+            hold.settle(self.now.monotonic, |it| queue.contains(it));
+            queue.has_runs_for_role(role)
+        });
+    }
+}

@@ -1,0 +1,112 @@
+//! Preempts for the unmet guarantee of a role whose frameworks want offers but state no demand.
+//!
+//! The size of their tasks is unknown, so a round frees as much as is missing on a few agents. The next
+//! round needs a launch in the role. No claim is needed: the quota withholds what is freed.
+
+use core::time::Duration;
+use std::collections::BTreeMap;
+
+use tepui_allocator::Claim;
+use tepui_model::id::AgentId;
+use tepui_model::role::Role;
+use tepui_model::time::Instant;
+
+use crate::machine::Machine;
+use crate::offers::demand::{Demand, DemandProgress};
+
+/// How long a framework has to suppress offers or to state its demand before a round.
+const ROUND_DELAY: Duration = Duration::from_secs(2);
+
+/// A round frees room on one agent, and on one more for each this many.
+const AGENTS_PER_FREED_AGENT: usize = 10;
+
+/// Maximum number of agents that a round examines.
+const MAX_AGENTS_PER_ROUND: usize = 256;
+
+/// The rounds of the roles whose guarantees are unmet.
+#[derive(Debug, Default)]
+pub(crate) struct GuaranteeRounds {
+    /// When each role's next round is due; `None` while it has not used what was freed.
+    due: BTreeMap<Role, Option<Instant>>,
+    searches: usize,
+}
+
+impl GuaranteeRounds {
+    pub(crate) fn on_launch(&mut self, role: &Role) {
+        if self.due.get(role) == Some(&None) {
+            self.due.remove(role);
+        }
+    }
+}
+
+impl Machine {
+    pub(crate) fn may_reclaim_guarantees(&self) -> bool {
+        !self.config.preemption.roles.is_empty() && self.state.quotas().len() > 0
+    }
+
+    pub(crate) fn reclaim_guarantees(&mut self) {
+        if !self.may_reclaim_guarantees() {
+            return;
+        }
+        let mut before = std::mem::take(&mut self.guarantee_rounds.due);
+        for (framework, role) in self.allocator.clients_in_order() {
+            if self.preemption_priority(&role).is_none()
+                || self.built_in_kind(&framework).is_some()
+                || self.demands.has_stated(&framework)
+                || self.guarantee_rounds.due.contains_key(&role)
+            {
+                continue;
+            }
+            let mut amounts = self.allocator.unmet_guarantee(&role);
+            if amounts.is_empty() {
+                continue;
+            }
+            self.victims.subtract_losses(&mut amounts);
+            let mut due = before.remove(&role).unwrap_or(Some(self.now + ROUND_DELAY));
+            if due.is_some_and(|it| it <= self.now) {
+                let has_freed = self.free_for_guarantee(Claim {
+                    framework,
+                    role: role.clone(),
+                    amounts,
+                });
+                due = (!has_freed).then_some(self.now + ROUND_DELAY);
+            }
+            self.guarantee_rounds.due.insert(role, due);
+        }
+    }
+
+    /// Runs a round, and returns whether it has killed anything.
+    fn free_for_guarantee(&mut self, room: Claim) -> bool {
+        let mut demand = Demand {
+            room,
+            count: 1,
+            agent_id: None,
+            workload: None,
+            progress: DemandProgress::default(),
+        };
+        self.guarantee_rounds.searches += 1;
+        let page = self.guarantee_rounds.searches
+            % self.agents.len().div_ceil(MAX_AGENTS_PER_ROUND).max(1);
+        let agents = self
+            .agents
+            .iter()
+            .skip(page * MAX_AGENTS_PER_ROUND)
+            .take(MAX_AGENTS_PER_ROUND);
+        let costs = agents.filter_map(|(id, _)| {
+            self.allocator
+                .available_for(id, &demand.room.framework, &demand.room.role)?;
+            let victims = self.find_partial_victims(&demand, id);
+            Some((victims.iter().map(|it| it.priority).max()?, id.clone()))
+        });
+        let mut cheapest: Vec<(_, AgentId)> = costs.collect();
+        cheapest.sort();
+        cheapest.truncate(1 + self.agents.len() / AGENTS_PER_FREED_AGENT);
+        for (_, agent_id) in &cheapest {
+            for victim in self.find_partial_victims(&demand, agent_id) {
+                demand.room.amounts.saturating_sub(&victim.quota_amounts);
+                self.preempt(agent_id, victim, &demand);
+            }
+        }
+        !cheapest.is_empty()
+    }
+}

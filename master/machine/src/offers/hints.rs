@@ -1,0 +1,71 @@
+//! Adds [`OfferHints`] to the offers for the built-in schedulers.
+
+use tepui_framework_machine::GATEWAY_LABEL;
+use tepui_framework_machine::offer_matching::{HINTS_ATTRIBUTE, OfferHints};
+use tepui_framework_machine::room::Room;
+use tepui_model::attribute::{Attribute, AttributeValue};
+use tepui_model::id::FrameworkId;
+use tepui_model::offer::Offer;
+use tepui_model::{Quantities, Scalar};
+
+use crate::machine::Machine;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+impl Machine {
+    /// Returns `services` or `jobs` for a built-in scheduler.
+    pub(crate) fn built_in_kind(&self, framework_id: &FrameworkId) -> Option<&str> {
+        let labels = self
+            .framework_infos
+            .get(framework_id)?
+            .wire
+            .labels
+            .as_ref()?;
+        let label = labels.labels.iter().find(|it| it.key == GATEWAY_LABEL)?;
+        Some(label.value()).filter(|it| ["services", "jobs"].contains(it))
+    }
+
+    /// Adds the hints to the offers of one event. Readers of the master's state do not see them.
+    pub(crate) fn add_hints(&self, framework_id: &FrameworkId, offers: &mut [Arc<Offer>]) {
+        if self.built_in_kind(framework_id).is_none() {
+            return;
+        }
+        let mut counts = BTreeMap::new();
+        for offer in &*offers {
+            *counts.entry(offer.role.clone()).or_insert(0) += 1;
+        }
+        for offer in offers {
+            let is_at_limit = |name: &&str| {
+                let more = || Quantities::from_iter([(Arc::from(*name), Scalar::from_millis(1))]);
+                self.state.quotas().len() > 0
+                    && !self.allocator.is_within_limits(&offer.role, &more())
+            };
+            let is_partial = counts
+                .remove(&offer.role)
+                .is_some_and(|it| it < self.agents.len());
+            let hints = OfferHints {
+                agents: u32::try_from(self.agents.len()).ok().filter(|_| is_partial),
+                held: self
+                    .held_against(framework_id, &offer.role, &offer.agent_id)
+                    .map(Room::from),
+                at_limit: Room::NAMES
+                    .into_iter()
+                    .filter(is_at_limit)
+                    .map(str::to_owned)
+                    .collect(),
+                has_detected_gpus: (self.agents.get(&offer.agent_id))
+                    .is_some_and(|it| it.capabilities.detected_gpus),
+            };
+            if hints != OfferHints::default()
+                && let Ok(json) = serde_json::to_string(&hints)
+            {
+                let hints = Attribute {
+                    name: HINTS_ATTRIBUTE.into(),
+                    value: AttributeValue::Text(json.into()),
+                };
+                let attributes = &mut Arc::make_mut(offer).attributes;
+                *attributes = attributes.iter().cloned().chain([hints]).collect();
+            }
+        }
+    }
+}
