@@ -98,6 +98,8 @@ pub(crate) struct AgentSettings {
     inherits_cgroup: bool,
     /// Defaults and limits for the isolation of tasks.
     isolation: containerizer::IsolationConfig,
+    /// Whether the agent has GPUs that no flag declares.
+    has_detected_gpus: bool,
     /// Settings of the `network/ports` isolator, if it is enabled.
     port_watch: Option<containerizer::PortWatchConfig>,
     /// Interval between oversubscription estimates.
@@ -227,6 +229,12 @@ impl AgentSettings {
         }
         let isolators = startup_info.accepted_values.get("isolation");
         let isolators = isolators.map_or("", |it| it);
+        let has_detected_gpus = resources.as_ref().is_ok_and(|it| it.gpus().is_some())
+            && !resources::listed_names(&flags.resources.0)
+                .iter()
+                .any(|it| it == "gpus")
+            && flags.nvidia_gpu_devices.is_none()
+            && !isolators.contains("gpu/nvidia");
         let port_watch = resources.as_ref().map_or(Ok(None), |it| {
             isolation_flags::port_watch_config(&flags, isolators, it)
         });
@@ -300,6 +308,7 @@ impl AgentSettings {
             resources: errors.unwrap_or(resources, Resources::default()),
             inherits_cgroup,
             isolation,
+            has_detected_gpus,
             port_watch,
             // A zero interval would busy-loop.
             estimate_interval: flags
@@ -438,7 +447,10 @@ impl AgentSettings {
             info,
             address: identity.address.to_string(),
             version: version::MESOS.to_owned(),
-            capabilities: CAPABILITIES.iter().map(|it| (*it).to_owned()).collect(),
+            capabilities: (CAPABILITIES.iter().copied())
+                .chain(self.has_detected_gpus.then_some("TEPUI_DETECTED_GPUS"))
+                .map(str::to_owned)
+                .collect(),
             boot_id: boot_id(),
             pid: std::process::id(),
             timeouts: AgentTimeouts {

@@ -46,7 +46,7 @@ impl Allocator {
     /// Returns the clients that want offers, in DRF order.
     pub fn clients_in_order(&mut self) -> Vec<(FrameworkId, Role)> {
         self.tree.update_shares();
-        let mut clients = Vec::from_iter(self.tree.active.iter());
+        let mut clients = Vec::from_iter(self.tree.active.iter_difference(&Default::default()));
         clients.sort_unstable_by(|one, other| self.tree.compare(*one, *other));
         let clients = clients.into_iter().map(|it| self.tree.client(it));
         clients

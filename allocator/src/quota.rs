@@ -350,7 +350,7 @@ impl QuotaTracker {
 
     /// Returns what a role under the account `nearest` may claim beyond the free headroom.
     pub(crate) fn unmet(&self, nearest: Option<u32>) -> impl Iterator<Item = (usize, i128)> {
-        let lacking = move |(at, _)| (at, self.claimable(nearest, at) - self.available.get(at));
+        let lacking = move |(at, _)| (at, self.claimable(nearest, at) - self.headroom.get(at));
         self.required.iter().map(lacking).filter(|(_, it)| *it > 0)
     }
 

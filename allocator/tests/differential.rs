@@ -114,9 +114,9 @@ fn random_command(random: &mut CommandRng) -> String {
                 "{} {framework}",
                 random.pick(&["dormant", "awake", "new", "known"])
             ),
-            1 => format!("{} {agent}", random.pick(&["claims", "hold"])),
+            1 => format!("{} {agent}", random.pick(&["claims", "withhold"])),
             _ if random.below(2) == 0 => format!(
-                "hold {agent} F{} {} cpus:2;mem:64 {framework} {role}",
+                "withhold {agent} F{} {} cpus:2;mem:64 {framework} {role}",
                 random.below(4),
                 random.pick(ROLES)
             ),

@@ -19,6 +19,7 @@ mod http_client;
 mod large_state;
 mod noop_agent;
 mod replay;
+mod scheduling;
 mod suite;
 mod system_calls;
 mod trace;
@@ -64,6 +65,8 @@ enum BenchCommand {
     GenerateTrace(trace::GenerateTraceOptions),
     /// Drive a standalone allocator with commands in JSON lines
     Replay(replay::ReplayOptions),
+    /// Replay job logs and task lists through the job scheduler, beside EASY backfill and best fit
+    Scheduling(scheduling::SchedulingOptions),
     /// Run the `launch` workload with no-op agents and print its totals as JSON
     Launch(launch_command::LaunchOptions),
     /// Measure the time from leader failure to the next offer, by cluster size
@@ -128,6 +131,7 @@ fn run(arguments: BenchCli) -> anyhow::Result<i32> {
             replay::run(&options)?;
             0
         }
+        BenchCommand::Scheduling(options) => print_json(&scheduling::run(&options)?),
         BenchCommand::Launch(options) => run_json_benchmark(launch_command::run(options))?,
         BenchCommand::Failover(options) => run_json_benchmark(failover::run(options))?,
         BenchCommand::Commit(options) => print_json(&json_commands::run_commit(&options)?),

@@ -398,6 +398,8 @@ pub(crate) fn describe_decline_reason(reason: &str) -> &str {
         "InsufficientDisk" => "insufficient disk",
         "InsufficientGpus" => "insufficient GPUs",
         "InsufficientPorts" => "required ports are unavailable",
+        "QuotaLimit" => "the quota of its role allows no more",
+        "HeldForOtherWork" => "the room is held for a larger task that comes first",
         "DeclinedScarceResources" => "agent has GPUs, which the task does not need",
         other => other,
     }

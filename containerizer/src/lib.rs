@@ -69,6 +69,7 @@ mod event;
 pub mod fetcher;
 #[doc(hidden)]
 pub mod fuzzing;
+mod gpus;
 mod isolation;
 pub mod messages;
 mod network;

@@ -931,3 +931,26 @@ async fn non_root_task_can_open_dev_stdout_and_dev_stderr() {
     assert_eq!(read(spec.sandbox.join("stdout")), "one\nthree\n");
     assert_eq!(read(spec.sandbox.join("stderr")), "two\nthree\n");
 }
+
+#[tokio::test]
+async fn each_task_gets_its_own_gpus_also_after_a_restart() {
+    let mut env = TestEnv::new().await;
+    let spec = |id, command| {
+        let mut spec = env.spec(ContainerizerKind::Process, id, command);
+        spec.amounts.gpus = 1.0;
+        spec.environment
+            .push(("CUDA_VISIBLE_DEVICES".into(), "2,3".into()));
+        spec
+    };
+    let first = spec("first", "sleep 1000");
+    let later = ["second", "third"].map(|it| spec(it, "exit $CUDA_VISIBLE_DEVICES"));
+    env.launch(&first).await;
+    env.restart().await;
+    env.containerizer
+        .recover(&[first.container_id])
+        .await
+        .expect("recover");
+    for spec in later {
+        assert_eq!(env.run(&spec).await.exit, Exit::Code(3));
+    }
+}

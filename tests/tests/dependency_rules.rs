@@ -360,6 +360,10 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
     ),
     ("agent/src/checkpoint.rs", "the checkpoints"),
     ("containerizer/src/docker/kernel_log.rs", "/dev/kmsg"),
+    (
+        "containerizer/src/containerizer/process_gpus.rs",
+        "the runtime directory",
+    ),
     ("agent/src/config.rs", "paths given in flags"),
     (
         "agent/src/api/search.rs",

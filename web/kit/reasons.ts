@@ -10,6 +10,8 @@ const REASONS: Record<string, string> = {
   InsufficientDisk: 'insufficient disk',
   InsufficientGpus: 'insufficient GPUs',
   InsufficientPorts: 'ports unavailable',
+  QuotaLimit: 'quota of the role reached',
+  HeldForOtherWork: 'room held for a larger task that comes first',
   DeclinedScarceResources: 'resources held for GPU workloads',
 };
 

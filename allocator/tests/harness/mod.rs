@@ -179,8 +179,8 @@ impl AllocatorHarness {
                 self.allocator.set_claims(&agent, claims.clone().collect());
                 self.oracle.set_claims(&agent, claims.collect());
             }
-            // `hold S1 F1 role cpus:1 F2 role` holds room for F1, and leaves it open to F2.
-            "hold" => {
+            // `withhold S1 F1 role cpus:1 F2 role` holds room for F1, and leaves it open to F2.
+            "withhold" => {
                 let hold = options.split_at_checked(3).map(|(it, others)| Hold {
                     room: Claim {
                         framework: it[0].into(),

@@ -185,6 +185,7 @@ impl ContainerizerInner {
                 }
             }
             (ContainerizerKind::Process, _, Some(launcher)) => {
+                let spec = &*self.assign_gpus(handle, spec)?;
                 let isolation = self.isolation(spec)?.prepare_process(user.as_ref()).await?;
                 let shim = launcher
                     .start(
@@ -356,7 +357,8 @@ impl ContainerizerInner {
         self.kill_children(&id, &termination).await;
         // Before the exit is reported, because the task's successor may need the volumes.
         self.volume_plugins.release(&id).await;
-        // The successor may also need the host ports.
+        // The successor may also need the GPUs and the host ports.
+        self.gpus.release(&id);
         self.networks.release(&id).await;
         self.ipc_namespaces.release(&id).await;
         let _ = handle.ended.send_replace(true);
@@ -517,6 +519,7 @@ impl ContainerizerInner {
     async fn release_resources(&self, handle: &ContainerHandle) -> Result<(), ContainerizerError> {
         let id = &handle.spec.container_id;
         self.readers.remove_container(id);
+        self.gpus.release(id);
         self.networks.release(id).await;
         self.ipc_namespaces.release(id).await;
         self.secrets.remove(&handle.spec);

@@ -12,6 +12,7 @@ mod isolation;
 mod nesting;
 mod networks;
 mod ports;
+mod process_gpus;
 mod recovery;
 mod sessions;
 mod usage;
@@ -27,6 +28,7 @@ use crate::{
     error::ContainerizerError,
     event::{ContainerEvent, Exit},
     fetcher::Fetcher,
+    gpus::GpuAllocator,
     isolation::IpcNamespaces,
     network::Networks,
     process::{self, ProcessLauncher},
@@ -78,6 +80,7 @@ pub(crate) struct ContainerizerInner {
     readers: OutputReaders,
     host_addresses: OnceCell<Vec<IpAddr>>,
     fetcher: Fetcher,
+    gpus: GpuAllocator,
     secrets: SecretFiles,
     networks: Arc<Networks>,
     ipc_namespaces: IpcNamespaces,
@@ -114,6 +117,7 @@ impl Containerizer {
                 None
             })
         });
+        let gpus = GpuAllocator::default();
         let docker = config.docker.as_ref().map(|it| {
             DockerBackend::new(
                 it,
@@ -122,6 +126,7 @@ impl Containerizer {
                 config.logs,
                 shim,
                 slice.clone(),
+                gpus.clone(),
             )
         });
         match docker.as_ref().zip(config.docker.as_ref()) {
@@ -183,6 +188,7 @@ impl Containerizer {
         let containerizer = Containerizer {
             inner: Arc::new(ContainerizerInner {
                 networks,
+                gpus,
                 readers: OutputReaders::new(runtime_dirs.clone()),
                 secrets: SecretFiles::new(&config.owner),
                 volume_plugins: VolumePlugins::new(

@@ -225,6 +225,7 @@ impl ContainerizerInner {
                 RecoveredState::Exited(termination)
             }
             Some(Ok((started, running))) => {
+                self.recover_gpus(&handle);
                 let started = self.with_addresses(&handle.spec, started);
                 self.trim_launch_record(&container_dir, &handle);
                 *handle.phase.lock() = ContainerPhase::Running(started.clone());

@@ -112,7 +112,9 @@ impl DockerBackend {
             return Err(invalid(reason.to_owned()));
         }
         if request.gpus > 0 {
-            let ids = self.gpu_allocator.allocate(id, request.gpus);
+            let ids =
+                self.gpu_allocator
+                    .allocate(id, request.gpus, self.config.gpu_devices.as_deref());
             request.assign_gpus(ids.map_err(invalid)?);
         }
         if request.log_driver.is_none() {

@@ -7,7 +7,6 @@ mod engine;
 mod events;
 mod exec;
 mod exec_processes;
-mod gpus;
 mod images;
 mod inspect;
 mod kernel_log;
@@ -41,12 +40,12 @@ pub(crate) use unified::{MESOS_BRIDGE_NETWORK, is_unified, to_docker_spec};
 use crate::{
     cgroups::{self, slice::TaskSlice},
     config::{DockerConfig, LogLimits},
+    gpus::GpuAllocator,
     spec::{ContainerSpec, ResourceAmounts},
 };
 use bollard::models::ContainerUpdateBody;
 use engine::EngineClient;
 use events::EventHub;
-use gpus::GpuAllocator;
 use mapping::HostInfo;
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
@@ -89,6 +88,7 @@ impl DockerBackend {
         log_limits: LogLimits,
         shim: PathBuf,
         slice: Option<TaskSlice>,
+        gpu_allocator: GpuAllocator,
     ) -> DockerBackend {
         let client = EngineClient::new(config.socket.clone(), config.call_timeout);
         let events = EventHub::default();
@@ -106,7 +106,7 @@ impl DockerBackend {
             shim,
             slice,
             volume_pinner: VolumePinner::new(runtime_dir, &config.socket),
-            gpu_allocator: GpuAllocator::new(config.gpu_devices.clone()),
+            gpu_allocator,
             event_task,
             data_root: Mutex::default(),
             pull_times: pull_times::PullTimes::default(),
@@ -178,10 +178,9 @@ impl DockerBackend {
         Ok(())
     }
 
-    /// Unregisters a container from events and frees its GPUs.
+    /// Unregisters a container from events.
     pub fn unregister(&self, id: &str) {
         self.events.unregister(id);
-        self.gpu_allocator.release(id);
     }
 }
 

@@ -179,8 +179,6 @@ impl DockerBackend {
                 }
             }
         };
-        // Free the GPUs first: the next task may get them as soon as this exit is reported.
-        self.gpu_allocator.release(&spec.container_id);
         attached.drain_output(finished_ms).await;
         Some(outcome)
     }

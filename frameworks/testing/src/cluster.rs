@@ -21,6 +21,8 @@ use tepui_model::{
 pub struct FakeAgent {
     /// The attributes in its offers.
     pub attributes: Vec<wire::Attribute>,
+    /// Its fault domain.
+    pub domain: Option<wire::DomainInfo>,
     /// Unused resources, including their reservations and volumes.
     pub free: Resources,
     /// Whether the master can reach it.
@@ -77,6 +79,7 @@ impl FakeCluster {
         let agent = FakeAgent {
             attributes: attributes.expect("attributes").to_wire(),
             free: resources,
+            domain: None,
             is_reachable: true,
             is_draining: false,
             unavailability: None,
@@ -114,6 +117,7 @@ impl FakeCluster {
                     hostname: format!("{name}.host"),
                     resources: offered.allocate(&Role::from(role.as_str())).to_wire(),
                     attributes: agent.attributes.clone(),
+                    domain: agent.domain.clone(),
                     unavailability: agent.unavailability,
                     allocation_info: Some(wire::resource::AllocationInfo {
                         role: Some(role.clone()),

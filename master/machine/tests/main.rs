@@ -2,8 +2,10 @@
 
 mod accept_batches;
 mod agent_loading;
+mod detected_gpus;
 mod disconnected_frameworks;
 mod group_commit;
+mod holds;
 mod idle_offers;
 mod kept_room;
 mod log_bytes;

@@ -165,3 +165,23 @@ fn nothing_is_killed_beside_the_room_of_a_deleted_service() {
     cluster.wait(5);
     assert_eq!((cluster.victims().len(), cluster.offered(PROD)), (0, 1));
 }
+
+#[test]
+fn guarantee_counts_as_demand_while_the_framework_uses_what_is_freed() {
+    for (is_used, victims) in [(true, 2), (false, 0)] {
+        let mut cluster = full_of_batch(2);
+        cluster.run("operator quota prod guarantees=cpus:6");
+        cluster.wait(20);
+        assert_eq!(cluster.victims(), [0, 1, 2, 3]);
+        (0..4).for_each(|it| drop(cluster.end(it)));
+        match is_used {
+            true => cluster.launch(PROD, 0, 4),
+            false => cluster.decline(PROD),
+        }
+        cluster.wait(20);
+        assert_eq!(
+            cluster.victims().iter().filter(|it| **it > 3).count(),
+            victims
+        );
+    }
+}

@@ -21,7 +21,7 @@ pub(super) fn run(measure: &mut Measurement) -> Result<()> {
     let (services, jobs) = (measure.number("services"), measure.number("jobs"));
     let demand = generate(&mut random, DAY_MINUTES, services, jobs);
     measure.begin_phase("replaying a day", DAY_MINUTES);
-    let totals = replay(&demand, &mut random, || measure.finish_step())?;
+    let totals = replay(&demand, || measure.finish_step())?;
 
     measure.record_sample(NODE_HOURS, MetricUnit::Count, totals.hours.values().sum());
     for (activity, hours) in &totals.hours {
@@ -51,10 +51,10 @@ pub(super) fn run(measure: &mut Measurement) -> Result<()> {
 }
 
 /// Replays the demand until all nodes are deleted. After each minute, it stops if `proceed` is false.
-fn replay(demand: &Demand, random: &mut WorkloadRng, proceed: impl Fn() -> bool) -> Result<Totals> {
+fn replay(demand: &Demand, proceed: impl Fn() -> bool) -> Result<Totals> {
     let mut replay = Replay::new(demand, model::pool(MAX_NODES)).map_err(Error::msg)?;
     for _ in 0..demand.minutes + 2 * LONGEST_RUN_MINUTES {
-        let outcome = replay.run_minute(&mut |bound| random.below(bound));
+        let outcome = replay.run_minute();
         outcome.map_err(Error::msg)?;
         if replay.is_done() {
             return Ok(replay.into_totals());
@@ -136,7 +136,7 @@ mod tests {
         let demand = generate(&mut random, 90, 5, 100);
         let runs: usize = demand.jobs.iter().map(|it| it.durations.len()).sum();
         assert!(runs > 50, "{runs}");
-        let totals = replay(&demand, &mut random, || true).unwrap();
+        let totals = replay(&demand, || true).unwrap();
         assert_eq!((totals.waits.len(), totals.runs_finished), (runs, runs));
         let hours: f64 = totals.hours.values().sum();
         let floor = model::baseline_hours(&demand, model::perfect_packing, 0);

@@ -13,6 +13,8 @@ use tepui_framework_machine::{
     Instant, Now, Timestamp,
     constraint::AgentFields,
     demand::{DrainOutcome, WorkloadDemand},
+    placement::{Candidate, Placement, Scorer},
+    room::Room,
 };
 
 /// The interval of offers and observations.
@@ -223,14 +225,14 @@ impl<'a> Replay<'a> {
         self.totals
     }
 
-    /// Advances by a minute. `pick` returns a random number below its argument.
+    /// Advances by a minute.
     ///
     /// # Errors
     /// Fails if the autoscaler removes a node that has tasks.
-    pub(super) fn run_minute(&mut self, pick: &mut impl FnMut(u64) -> u64) -> Result<(), String> {
+    pub(super) fn run_minute(&mut self) -> Result<(), String> {
         for _ in 0..60 / TICK {
             self.stop_tasks();
-            self.launch_tasks(pick);
+            self.launch_tasks();
             let mut inputs = VecDeque::from([Input::Observed(self.observe())]);
             while let Some(input) = inputs.pop_front() {
                 for action in self.autoscaler.step(at(self.now), input).actions {
@@ -294,10 +296,10 @@ impl<'a> Replay<'a> {
         }
     }
 
-    fn launch_tasks(&mut self, pick: &mut impl FnMut(u64) -> u64) {
+    fn launch_tasks(&mut self) {
         for (index, service) in self.demand.services.iter().enumerate() {
             for _ in 0..self.missing(index) {
-                let node = self.place(service.size, pick);
+                let node = self.place(service.size, Some(index));
                 self.instances[index].extend(node);
             }
         }
@@ -314,7 +316,7 @@ impl<'a> Replay<'a> {
         for active in &mut jobs {
             let job = &self.demand.jobs[active.index];
             while let Some(&duration) = active.pending.last()
-                && let Some(node) = self.place(job.size, pick)
+                && let Some(node) = self.place(job.size, None)
             {
                 active.pending.pop();
                 active.running.push((node, self.now + duration));
@@ -325,18 +327,23 @@ impl<'a> Replay<'a> {
         self.jobs = jobs;
     }
 
-    /// Allocates `size` on a random active agent with room, and returns its node.
-    fn place(&mut self, size: Amounts, pick: &mut impl FnMut(u64) -> u64) -> Option<usize> {
+    /// Allocates `size` on the active agent that the schedulers would choose, and returns its node.
+    fn place(&mut self, size: Amounts, service: Option<usize>) -> Option<usize> {
         let fits = |it: &Node| {
             it.joins_at <= self.now
                 && it.agent.state == AgentState::Active
                 && it.agent.free.unreserved.covers(size)
         };
-        let mut fitting: Vec<_> = self.nodes.iter_mut().filter(|it| fits(it.1)).collect();
-        if fitting.is_empty() {
-            return None;
-        }
-        let (key, Node { agent, .. }) = fitting.swap_remove(pick(fitting.len() as u64) as usize);
+        let siblings = service.map_or(&[][..], |it| &self.instances[it]);
+        let fitting = self.nodes.iter_mut().filter(|it| fits(it.1));
+        let (key, Node { agent, .. }) = fitting.min_by_key(|(key, node)| {
+            let agent = Candidate {
+                free: Room::new(node.agent.free.unreserved.to_array()),
+                replicas: siblings.iter().map(|it| u32::from(it == *key)).sum(),
+                tasks: 0,
+            };
+            Scorer::default().score(Room::new(size.to_array()), agent, Placement::Pack)
+        })?;
         set_allocated(agent, agent.allocated + size);
         Some(*key)
     }

@@ -74,7 +74,7 @@ impl DemandReporter {
     /// Prepares for a launch that leaves `pending` tasks waiting.
     pub(super) async fn before_launch(&mut self, pending: u32) {
         if self.demand.pending > pending {
-            self.set_label(pending / 2).await;
+            self.set_label(pending / 2, false).await;
         }
         self.schedule(pending);
     }
@@ -86,7 +86,7 @@ impl DemandReporter {
 
     /// Reports the exact count.
     pub(super) async fn report(&mut self, pending: u32) {
-        self.set_label(pending).await;
+        self.set_label(pending, pending == 0).await;
         self.requested = pending;
         let workload = (pending > 0).then(|| WorkloadRequest {
             demand: self.demand.clone(),
@@ -100,7 +100,12 @@ impl DemandReporter {
 
     /// Queues an update of the label, ahead of all later calls. The response is ignored, because
     /// the run does not depend on it.
-    async fn set_label(&mut self, pending: u32) {
+    async fn set_label(&mut self, pending: u32, is_done: bool) {
+        let suppressed = if is_done {
+            self.framework.roles.clone()
+        } else {
+            Vec::new()
+        };
         (self.demand.pending, self.has_reported, self.due) = (pending, true, None);
         let mut framework = self.framework.clone();
         let labels = &mut framework.labels.get_or_insert_default().labels;
@@ -109,7 +114,7 @@ impl DemandReporter {
             value: serde_json::to_string(&self.demand).ok(),
         });
         if let Ok(permit) = self.driver.reserve().await {
-            permit.call(call::update_framework(framework, Vec::new()));
+            permit.call(call::update_framework(framework, suppressed));
         }
     }
 }

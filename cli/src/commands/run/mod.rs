@@ -15,6 +15,7 @@
 mod attach;
 mod demand;
 mod exit_status;
+mod placement;
 mod spec;
 mod stream_output;
 
@@ -33,6 +34,7 @@ pub(crate) use spec::RunOptions;
 use spec::TaskSpec;
 use std::{collections::BTreeMap, pin::pin, process::ExitCode, time::Duration};
 use stream_output::{CopiedOutput, OutputStreamer};
+use tepui_framework_machine::request::PRIORITY_LABEL;
 use tepui_model::label::{DETACHED, READER, STDIN};
 use tepui_operator_api::Api;
 use tepui_scheduler_api::{Driver, Event, Events, Session, call, task, v1};
@@ -207,6 +209,11 @@ fn framework_info(options: &RunOptions, name: &str) -> v1::FrameworkInfo {
     framework.capabilities = vec![v1::framework_info::Capability {
         r#type: Some(v1::framework_info::capability::Type::MultiRole as i32),
     }];
+    if options.gpus > 0 {
+        framework.capabilities.push(v1::framework_info::Capability {
+            r#type: Some(v1::framework_info::capability::Type::GpuResources as i32),
+        });
+    }
     if options.detach {
         // Keep the tasks running when their agent returns after being unreachable.
         framework.capabilities.push(v1::framework_info::Capability {
@@ -336,11 +343,12 @@ impl TaskRunner<'_> {
                     self.explain_pending();
                 }
                 () = sleep_until_deadline(deadline), if has_pending => {
-                    let RunOptions { cpus, mem, patience: deadline, .. } = self.options;
+                    let RunOptions { cpus, mem, gpus, patience: deadline, .. } = self.options;
+                    let gpus = if *gpus > 0 { format!("{gpus} gpus, ") } else { String::new() };
                     let hint = demand::autoscaler_hint(&self.api, *deadline).await;
                     let hint = hint.as_deref().unwrap_or("run `tepui agents` to see the available resources");
                     return Err(FailureKind::TimedOut.error(format!(
-                        "no agent offered {cpus} cpus and {mem} MB within {deadline} s; {hint}"
+                        "no agent offered {gpus}{cpus} cpus and {mem} MB within {deadline} s; {hint}"
                     )));
                 }
                 Ok(()) = interrupted.changed() => self.kill_tasks(),
@@ -364,7 +372,9 @@ impl TaskRunner<'_> {
                     self.reconcile_tasks();
                 }
             }
-            Event::Offers(offers) => {
+            Event::Offers(mut offers) => {
+                let launched = Vec::from_iter(self.tasks.iter().filter_map(|it| it.agent.as_ref()));
+                placement::sort_offers(&mut offers, self.options, &launched);
                 for offer in offers {
                     let next = self.tasks.iter().position(|it| it.agent.is_none());
                     // Launch one task per offer. The remainder is offered again immediately, for
@@ -373,6 +383,12 @@ impl TaskRunner<'_> {
                         Some(next) if self.fits(&offer).await => self.launch(next, &offer).await?,
                         _ => self.decline(offer.id),
                     }
+                }
+                // A framework that wants offers counts as demand for its role's guarantee.
+                if self.pending_tasks() == 0
+                    && let Ok(permit) = self.driver.reserve().await
+                {
+                    permit.call(call::suppress(Vec::new()));
                 }
             }
             Event::Update(status) => {
@@ -490,7 +506,9 @@ impl TaskRunner<'_> {
         let (mut task, ports) = self.spec.build_task(self.options, &id, offer);
         let reader = sandbox::new_reader_id();
         let reads_sandbox = !self.options.detach && !self.options.tty;
+        let priority = self.options.priority.map(|it| it.to_string());
         let labels = [
+            priority.as_deref().map(|it| (PRIORITY_LABEL, it)),
             reads_sandbox.then_some((READER, reader.as_str())),
             self.options.interactive.then_some((STDIN, "true")),
         ];

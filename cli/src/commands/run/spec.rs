@@ -12,6 +12,9 @@ use tepui_scheduler_api::{task, v1};
 /// The ports that an agent manages unless its `--resources` lists others.
 const DEFAULT_AGENT_PORTS: RangeInclusive<u16> = 31000..=32000;
 
+/// The default of `--cpus`.
+pub(super) const DEFAULT_CPUS: f64 = 0.1;
+
 /// Options of `tepui run`.
 #[derive(Debug, clap::Args)]
 #[command(
@@ -39,11 +42,17 @@ pub(crate) struct RunOptions {
     #[arg(long, default_value_t = 1, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub(super) instances: u16,
     /// Number of CPUs to allocate
-    #[arg(long, default_value_t = 0.1, value_parser = parse_positive_number)]
+    #[arg(long, default_value_t = DEFAULT_CPUS, value_parser = parse_positive_number)]
     pub(super) cpus: f64,
     /// Memory to allocate, in megabytes or with a unit such as 2G
     #[arg(short, long, visible_alias = "memory", default_value_t = 64.0, value_parser = parse_memory)]
     pub(super) mem: f64,
+    /// Number of GPUs to allocate
+    #[arg(long, default_value_t = 0)]
+    pub(super) gpus: u16,
+    /// Within their role, tasks with a higher priority are preempted last (default: 0)
+    #[arg(long, allow_negative_numbers = true)]
+    pub(super) priority: Option<i32>,
     /// Publish a container port: 8080:80, or 80 to use any free port of the agent; append /udp for
     /// UDP. Without an image, the process gets its ports in PORT0, PORT1, ..., and 0 selects any
     /// free port. May be repeated
@@ -191,6 +200,7 @@ pub(super) struct TaskSpec {
     container: Option<v1::ContainerInfo>,
     cpus: f64,
     mem: f64,
+    gpus: f64,
     ports: Vec<PortSpec>,
     attributes: Vec<(String, String)>,
 }
@@ -229,6 +239,7 @@ impl TaskSpec {
             container: build_container(options),
             cpus: options.cpus,
             mem: options.mem,
+            gpus: options.gpus.into(),
             ports,
             attributes: options.attributes.clone(),
         })
@@ -258,6 +269,7 @@ impl TaskSpec {
             role: options.role.clone(),
             cpus: self.cpus,
             mem: self.mem,
+            gpus: self.gpus,
             // A port that an agent does not manage is assumed to be free, as in `fits`.
             ports: ports
                 .filter(|it| *it == 0 || DEFAULT_AGENT_PORTS.contains(it))
@@ -291,6 +303,7 @@ impl TaskSpec {
         has("cpus", self.cpus)
             && !(needs_engine && lacks_engine)
             && has("mem", self.mem)
+            && has("gpus", self.gpus)
             && self.attributes.iter().all(|(name, value)| {
                 let mut named = offer.attributes.iter().filter(|it| it.name == *name);
                 named.any(|it| attribute_matches(it, value))
@@ -331,6 +344,10 @@ impl TaskSpec {
     ) -> (v1::TaskInfo, Vec<(u32, u64)>) {
         let mut task = task::task(id, offer, self.cpus, self.mem, self.command.clone());
         task.container = self.container.clone();
+        if self.gpus > 0.0 {
+            task.resources
+                .extend(task::take(&offer.resources, "gpus", self.gpus));
+        }
         if let Some(name) = &options.name {
             task.name.clone_from(name);
         }

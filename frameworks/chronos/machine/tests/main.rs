@@ -13,6 +13,7 @@ mod metronome;
 mod randomized;
 mod runs;
 mod scale;
+mod sharing;
 mod storage_quota;
 mod support;
 mod ui_api;

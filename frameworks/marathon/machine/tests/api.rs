@@ -52,6 +52,7 @@ fn settings() -> Settings {
         draining_window: None,
         min_ready: Duration::ZERO,
         drain_timeout: Duration::ZERO,
+        placement: Default::default(),
         unrestricted_gpus: false,
         decline_duration: second,
         revive_interval: second,

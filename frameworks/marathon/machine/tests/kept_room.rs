@@ -5,13 +5,13 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use tepui_model::wire::TaskState;
 
-fn deploy(world: &mut SchedulerHarness, id: &str, mut app: Value) {
+pub fn deploy(world: &mut SchedulerHarness, id: &str, mut app: Value) {
     (app["cmd"], app["cpus"], app["portDefinitions"]) = (json!("serve"), json!(1), json!([]));
     world.put_app(id, app, "force");
     run_for(world, 1);
 }
 
-fn run_for(world: &mut SchedulerHarness, seconds: u32) {
+pub fn run_for(world: &mut SchedulerHarness, seconds: u32) {
     for _ in 0..2 * seconds {
         world.deliver_status_updates();
         world.run_until_idle();
@@ -19,7 +19,7 @@ fn run_for(world: &mut SchedulerHarness, seconds: u32) {
     }
 }
 
-fn tasks(world: &SchedulerHarness, app: &str) -> Vec<String> {
+pub fn tasks(world: &SchedulerHarness, app: &str) -> Vec<String> {
     let ids = world.cluster.tasks.keys();
     ids.filter(|it| it.starts_with(app)).cloned().collect()
 }

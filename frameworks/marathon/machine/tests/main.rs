@@ -11,5 +11,6 @@ mod kept_room;
 mod random;
 mod scale;
 mod scenarios;
+mod spreading;
 mod storage_quota;
 mod support;

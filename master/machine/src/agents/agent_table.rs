@@ -126,6 +126,10 @@ pub(crate) struct AgentTable {
 const MAX_RECENT_TOTALS: usize = 8;
 
 impl AgentTable {
+    pub(crate) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
     pub(crate) fn new() -> AgentTable {
         AgentTable {
             entries: BTreeMap::new(),

@@ -99,6 +99,17 @@ impl RoomCluster {
         self.call(framework, "accept", &rest);
     }
 
+    /// Declines all of a framework's offers for an hour.
+    pub fn decline(&mut self, framework: usize) {
+        let own = self
+            .master
+            .offers
+            .values()
+            .filter(|it| it.framework_id.as_str() == format!("m1-000{framework}"));
+        let ids = Vec::from_iter(own.map(|it| it.id.to_string())).join(",");
+        self.call(framework, "decline", &format!("{ids} refuse=3600"));
+    }
+
     /// Subscribes a framework and fills all agents with its tasks.
     pub fn fill(&mut self, options: &str) -> usize {
         let framework = self.subscribe(options);

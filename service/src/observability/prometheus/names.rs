@@ -268,6 +268,14 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         ),
     ),
     (
+        "master/holds_{what:started|expired}",
+        metric(
+            Counter,
+            "tepui_master_holds_{what}_total",
+            "Holds of room for a waiting task, and those that ended before it could start.",
+        ),
+    ),
+    (
         "master/tasks_{what:launched|preempted}",
         metric(
             Counter,

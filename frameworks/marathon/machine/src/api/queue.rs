@@ -86,6 +86,11 @@ impl<'a> QueueItemJson<'a, &'a App> {
         let (now, role_rejection) = (ctx.now, &ctx.view.rejected_roles);
         let role_rejection = role_rejection.get(&queued.app.role).map(String::as_str);
         let general_obstacle = ctx.view.launch_blocker.or(role_rejection);
+        let is_limited = mismatches
+            .iter()
+            .any(|(it, reason)| it.blames_quota(*reason));
+        let general_obstacle = general_obstacle
+            .or(is_limited.then_some("the quota of its role limits its offers; see `tepui roles`"));
         QueueItemJson {
             count: queued.count,
             role: &queued.app.role,

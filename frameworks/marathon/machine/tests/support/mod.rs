@@ -387,6 +387,7 @@ pub fn settings() -> Settings {
         draining_window: Some(Duration::ZERO),
         min_ready: Duration::ZERO,
         drain_timeout: Duration::ZERO,
+        placement: Default::default(),
         unrestricted_gpus: false,
         decline_duration: Duration::from_secs(120),
         revive_interval: Duration::from_secs(5),

@@ -2,36 +2,34 @@
 //! GPUs to every container.
 
 use parking_lot::{Mutex, MutexGuard};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
-/// Tracks the GPU indices allocated to each container.
-pub(super) struct GpuAllocator {
-    /// The indices that may be allocated; `None` for all.
-    devices: Option<Vec<usize>>,
-    allocations: Mutex<BTreeMap<String, Vec<usize>>>,
+/// Tracks the GPU indices allocated to each container, of either kind. Clones share the state.
+#[derive(Clone, Default)]
+pub(crate) struct GpuAllocator {
+    allocations: Arc<Mutex<BTreeMap<String, Vec<usize>>>>,
 }
 
 impl GpuAllocator {
-    pub fn new(devices: Option<Vec<usize>>) -> GpuAllocator {
-        GpuAllocator {
-            devices,
-            allocations: Mutex::default(),
-        }
-    }
-
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Vec<usize>>> {
         // No critical section of this lock can panic midway through an update.
         self.allocations.lock()
     }
 
-    /// Allocates the `count` lowest free indices, replacing the container's previous allocation.
+    /// Allocates the `count` first free `devices`, or the lowest free indices, replacing the container's
+    /// previous allocation.
     /// The agent's resource accounting ensures that enough GPUs exist, except for nested containers.
-    pub fn allocate(&self, container: &str, count: usize) -> Result<Vec<String>, String> {
+    pub fn allocate(
+        &self,
+        container: &str,
+        count: usize,
+        devices: Option<&[usize]>,
+    ) -> Result<Vec<String>, String> {
         let mut allocations = self.lock();
         allocations.remove(container);
         let in_use: Vec<usize> = allocations.values().flatten().copied().collect();
         let is_free = |it: &usize| !in_use.contains(it);
-        let indices: Vec<usize> = match &self.devices {
+        let indices: Vec<usize> = match devices {
             Some(devices) => devices
                 .iter()
                 .copied()
@@ -83,24 +81,30 @@ mod tests {
 
     #[test]
     fn containers_never_share_a_gpu() {
-        let gpus = GpuAllocator::new(None);
+        let gpus = GpuAllocator::default();
         let known = ["1", "vendor.com/class=a"].map(str::to_owned);
         gpus.recover("earlier", 1, known.iter());
-        assert_eq!(gpus.allocate("a", 2).expect("free GPUs"), ["0", "2"]);
-        assert_eq!(gpus.allocate("b", 1).expect("free GPUs"), ["3"]);
+        assert_eq!(gpus.allocate("a", 2, None).expect("free GPUs"), ["0", "2"]);
+        assert_eq!(gpus.allocate("b", 1, None).expect("free GPUs"), ["3"]);
         gpus.release("a");
         gpus.recover("older", 1, [].iter());
-        assert_eq!(gpus.allocate("c", 1).expect("free GPUs"), ["2"]);
+        assert_eq!(gpus.allocate("c", 1, None).expect("free GPUs"), ["2"]);
         gpus.release("older");
         // A retried create replaces the previous allocation.
-        assert_eq!(gpus.allocate("c", 1).expect("free GPUs"), ["0"]);
+        assert_eq!(gpus.allocate("c", 1, None).expect("free GPUs"), ["0"]);
     }
 
     #[test]
     fn only_listed_gpus_are_allocated() {
-        let gpus = GpuAllocator::new(Some(vec![1, 3]));
-        assert_eq!(gpus.allocate("a", 1).expect("free GPUs"), ["1"]);
-        assert!(gpus.allocate("b", 2).is_err());
-        assert_eq!(gpus.allocate("b", 1).expect("free GPUs"), ["3"]);
+        let gpus = GpuAllocator::default();
+        assert_eq!(
+            gpus.allocate("a", 1, Some(&[1, 3])).expect("free GPUs"),
+            ["1"]
+        );
+        assert!(gpus.allocate("b", 2, Some(&[1, 3])).is_err());
+        assert_eq!(
+            gpus.allocate("b", 1, Some(&[1, 3])).expect("free GPUs"),
+            ["3"]
+        );
     }
 }

@@ -1,0 +1,33 @@
+//! The order in which a run tries offers.
+
+use super::spec::{DEFAULT_CPUS, RunOptions};
+use tepui_framework_machine::{
+    placement::{Candidate, Placement, Scorer},
+    room::Room,
+};
+use tepui_scheduler_api::{task, v1};
+
+/// Sorts offers, best first. `launched` has the agent of each instance so far.
+pub(super) fn sort_offers(
+    offers: &mut [v1::Offer],
+    options: &RunOptions,
+    launched: &[&v1::AgentId],
+) {
+    let needs = Room::new([options.cpus, options.mem, 0.0, options.gpus.into()]);
+    // The default says nothing about what the task really uses.
+    let placement = match options.cpus == DEFAULT_CPUS {
+        true => Placement::Spread,
+        false => Placement::Pack,
+    };
+    offers.sort_by_cached_key(|offer| {
+        let agent = Candidate {
+            free: Room::new(Room::NAMES.map(|it| task::amount(&offer.resources, it))),
+            replicas: launched
+                .iter()
+                .map(|it| u32::from(**it == offer.agent_id))
+                .sum(),
+            tasks: 0,
+        };
+        Scorer::default().score(needs, agent, placement)
+    });
+}

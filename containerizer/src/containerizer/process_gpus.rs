@@ -1,0 +1,58 @@
+//! Gives each process task its own GPUs, through the variables that CUDA reads.
+
+use super::{ContainerHandle, ContainerizerInner};
+use crate::{process::LaunchError, spec::ContainerSpec};
+use std::borrow::Cow;
+
+const VISIBLE_DEVICES: &str = "CUDA_VISIBLE_DEVICES";
+/// The file in the container's runtime directory that has the value of that variable.
+const RECORD: &str = "gpus";
+
+impl ContainerizerInner {
+    /// Narrows the GPUs that the agent shows to a task down to free ones.
+    pub(super) fn assign_gpus<'a>(
+        &self,
+        handle: &ContainerHandle,
+        spec: &'a ContainerSpec,
+    ) -> Result<Cow<'a, ContainerSpec>, LaunchError> {
+        let variable = |name| spec.environment.iter().rfind(|it| it.0 == name);
+        // A custom executor may get more GPUs with later tasks.
+        if spec.amounts.gpus < 1.0 || variable("MESOS_EXECUTOR_AUTHENTICATION_TOKEN").is_some() {
+            return Ok(Cow::Borrowed(spec));
+        }
+        let visible = variable(VISIBLE_DEVICES).map(|it| Vec::from_iter(parse_indices(&it.1)));
+        let count = spec.amounts.gpus as usize;
+        // The operator may have listed GPUs by UUID, and a nested container may share its parent's.
+        let Ok(own) = self
+            .gpus
+            .allocate(&spec.container_id, count, visible.as_deref())
+        else {
+            return Ok(Cow::Borrowed(spec));
+        };
+        let own = own.join(",");
+        std::fs::write(handle.container_dir.file(RECORD), &own).map_err(|it| {
+            LaunchError::runtime(format!("Failed to record the task's GPUs: {it}"))
+        })?;
+        let mut spec = spec.clone();
+        spec.environment.retain(|it| it.0 != VISIBLE_DEVICES);
+        spec.environment.push((VISIBLE_DEVICES.into(), own));
+        if visible.is_none() {
+            // The order of the Docker engine and nvidia-smi.
+            spec.environment
+                .push(("CUDA_DEVICE_ORDER".into(), "PCI_BUS_ID".into()));
+        }
+        Ok(Cow::Owned(spec))
+    }
+
+    /// Records the GPUs of a process task that a previous run of the agent started.
+    pub(super) fn recover_gpus(&self, handle: &ContainerHandle) {
+        if let Ok(list) = std::fs::read_to_string(handle.container_dir.file(RECORD)) {
+            let ids = Vec::from_iter(list.split(',').map(str::to_owned));
+            self.gpus.recover(&handle.spec.container_id, 0, ids.iter());
+        }
+    }
+}
+
+fn parse_indices(list: &str) -> impl Iterator<Item = usize> {
+    list.split(',').filter_map(|it| it.trim().parse().ok())
+}

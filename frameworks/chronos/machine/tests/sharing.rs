@@ -1,0 +1,171 @@
+//! Which run starts when, and where, if there is not room for all.
+
+use crate::support::ChronosHarness;
+use serde_json::{Value, json};
+use std::time::Duration;
+use tepui_framework_machine::{call, offer_matching::HINTS_ATTRIBUTE};
+use tepui_model::wire::{self, TaskState::TaskFinished};
+
+/// Submits a job that runs once. The cluster has 8 CPUs.
+fn submit(harness: &mut ChronosHarness, name: &str, mut job: Value) {
+    (job["name"], job["command"], job["schedule"]) = (json!(name), json!("true"), json!("R1//P1D"));
+    harness.post_job(job);
+    harness.launch_pending();
+}
+
+fn finish(harness: &mut ChronosHarness, name: &str) {
+    assert_eq!(harness.end_tasks(name, TaskFinished), 1, "{name}");
+    harness.launch_pending();
+}
+
+/// Advances the clock, and lets the filters expire.
+fn wait(harness: &mut ChronosHarness, seconds: u64) {
+    harness.advance(Duration::from_secs(seconds));
+    harness.cluster.handle_call(&call::revive(vec!["*".into()]));
+    harness.launch_pending();
+}
+
+fn running(harness: &ChronosHarness) -> Vec<&str> {
+    let names = harness
+        .cluster
+        .tasks
+        .values()
+        .map(|it| it.info.name.trim_start_matches("ChronosTask:"));
+    let mut names = Vec::from_iter(names);
+    names.sort_unstable();
+    names
+}
+
+fn agent_of(harness: &ChronosHarness, job: &str) -> String {
+    harness.runs(job)[0].attempts[0].agent_id.clone()
+}
+
+fn waits_for(harness: &mut ChronosHarness, job: &str, reason: &str) -> bool {
+    harness
+        .get_json(&format!("job/{job}/runs"))
+        .to_string()
+        .contains(reason)
+}
+
+fn set_hints(harness: &mut ChronosHarness, hints: Value) {
+    harness.cluster.agents.get_mut("one").unwrap().attributes = vec![wire::Attribute {
+        name: HINTS_ATTRIBUTE.into(),
+        r#type: wire::value::Type::Text as i32,
+        text: Some(wire::value::Text {
+            value: hints.to_string(),
+        }),
+        ..wire::Attribute::default()
+    }];
+}
+
+fn limited(cpus: u32, seconds: u32) -> Value {
+    json!({"cpus": cpus, "maxCompletionTime": seconds})
+}
+
+#[test]
+fn runs_pass_a_large_one_only_if_they_do_not_delay_it() {
+    let harness = &mut ChronosHarness::new();
+    submit(harness, "first", limited(4, 100));
+    submit(harness, "large", limited(7, 10));
+    submit(harness, "beside", limited(1, 500));
+    harness.fail_over();
+    submit(harness, "long", limited(1, 500));
+    submit(harness, "short", limited(1, 50));
+    assert_eq!(running(harness), ["beside", "first", "short"]);
+    assert!(waits_for(harness, "long", "HeldForOtherWork"));
+    assert_eq!(harness.cluster.requested[0].held.as_deref(), Some("one"));
+    finish(harness, "short");
+    finish(harness, "first");
+    assert_eq!(running(harness), ["beside", "large"]);
+}
+
+#[test]
+fn run_that_can_never_fit_holds_nothing() {
+    let harness = &mut ChronosHarness::new();
+    submit(harness, "first", limited(4, 100));
+    submit(harness, "huge", json!({"cpus": 9, "priority": 1}));
+    submit(harness, "small", limited(1, 500));
+    assert_eq!(running(harness), ["first", "small"]);
+}
+
+#[test]
+fn blind_holds_are_rationed() {
+    let harness = &mut ChronosHarness::new();
+    submit(harness, "endless", json!({"cpus": 1}));
+    submit(harness, "large", json!({"cpus": 8}));
+    submit(harness, "early", json!({"cpus": 1}));
+    wait(harness, 601);
+    submit(harness, "late", json!({"cpus": 1}));
+    assert_eq!(running(harness), ["early", "endless"]);
+    wait(harness, 601);
+    assert_eq!(running(harness), ["early", "endless", "late"]);
+    wait(harness, 2400);
+    submit(harness, "last", json!({"cpus": 1}));
+    ["early", "endless", "late"]
+        .into_iter()
+        .for_each(|it| finish(harness, it));
+    assert_eq!(running(harness), ["large"]);
+}
+
+#[test]
+fn queue_is_ordered_by_priority_owner_and_duration() {
+    let harness = &mut ChronosHarness::new();
+    submit(harness, "first", json!({"cpus": 8}));
+    wait(harness, 60);
+    let jobs = [
+        ("long", limited(8, 500)),
+        ("short", limited(8, 50)),
+        ("guest", json!({"cpus": 8, "owner": "guest@example.com"})),
+        ("high", json!({"cpus": 8, "highPriority": true})),
+        ("urgent", json!({"cpus": 8, "priority": 5})),
+    ];
+    jobs.iter()
+        .for_each(|(name, job)| submit(harness, name, job.clone()));
+    finish(harness, "first");
+    let task = harness.cluster.tasks.values().next().unwrap();
+    let label = task.info.labels.as_ref().unwrap().labels.last().unwrap();
+    assert_eq!((&*label.key, label.value()), ("priority", "5"));
+    jobs.iter()
+        .rev()
+        .for_each(|(name, _)| finish(harness, name));
+}
+
+#[test]
+fn hints_name_a_hold_or_a_quota() {
+    let harness = &mut ChronosHarness::new();
+    submit(harness, "first", limited(4, 100));
+    set_hints(
+        harness,
+        json!({"held": [8000, 0, 0, 0], "at_limit": ["cpus"]}),
+    );
+    submit(harness, "unknown", json!({"cpus": 1}));
+    submit(harness, "short", limited(2, 50));
+    submit(harness, "huge", json!({"cpus": 9}));
+    assert_eq!(running(harness), ["first", "short"]);
+    assert!(waits_for(harness, "unknown", "HeldForOtherWork"));
+    assert!(waits_for(harness, "huge", "QuotaLimit"));
+}
+
+#[test]
+fn sized_jobs_are_packed_others_are_spread_and_gpu_hosts_come_last() {
+    let harness = &mut ChronosHarness::new();
+    harness
+        .cluster
+        .add_agent("small", "cpus:2;mem:8192;disk:8192", "");
+    harness
+        .cluster
+        .add_agent("gpu", "cpus:8;mem:8192;disk:8192;gpus:1", "");
+    for (index, (cpus, agent)) in [
+        (1, "small"),
+        (0, "one"),
+        (1, "small"),
+        (7, "one"),
+        (1, "gpu"),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        submit(harness, &index.to_string(), json!({"cpus": cpus}));
+        assert_eq!(agent_of(harness, &index.to_string()), agent, "{index}");
+    }
+}

@@ -1,0 +1,93 @@
+//! Where instances go without constraints, and which service goes first.
+
+use crate::kept_room::{deploy, run_for, tasks};
+use crate::support::{self, SchedulerHarness};
+use serde_json::json;
+use tepui_framework_machine::offer_matching::HINTS_ATTRIBUTE;
+use tepui_model::wire;
+
+fn cluster(agents: &[(&str, u32)]) -> SchedulerHarness {
+    let mut world = SchedulerHarness::new(support::settings());
+    for (name, cpus) in agents {
+        world
+            .cluster
+            .add_agent(name, &format!("cpus:{cpus};mem:4096"), "");
+    }
+    world.subscribe();
+    world
+}
+
+fn agents(world: &SchedulerHarness, app: &str) -> String {
+    let all = tasks(world, app)
+        .into_iter()
+        .map(|it| world.cluster.tasks[&it].info.agent_id.value.clone());
+    let mut all = Vec::from_iter(all);
+    all.sort();
+    all.concat()
+}
+
+#[test]
+fn services_are_packed_and_their_instances_are_spread() {
+    let world = &mut cluster(&[("a", 4), ("b", 8), ("c", 16), ("d", 32)]);
+    for (instances, expected) in [(1, "a"), (2, "ab"), (3, "abc")] {
+        deploy(world, "/web", json!({"instances": instances}));
+        assert_eq!(agents(world, "web"), expected);
+    }
+    deploy(world, "/next", json!({"instances": 2}));
+    assert_eq!(agents(world, "next"), "ab");
+}
+
+#[test]
+fn zones_count_more_than_hosts() {
+    let world = &mut cluster(&[("a", 4), ("b", 8), ("c", 16)]);
+    for (agent, zone) in world
+        .cluster
+        .agents
+        .values_mut()
+        .zip(["east", "east", "west"])
+    {
+        let domain = tepui_model::agent::FaultDomain {
+            region: "r".into(),
+            zone: zone.into(),
+        };
+        agent.domain = Some(domain.to_wire());
+    }
+    deploy(world, "/web", json!({"instances": 2}));
+    assert_eq!(agents(world, "web"), "ac");
+}
+
+#[test]
+fn instance_waits_briefly_for_an_agent_that_is_not_on_offer() {
+    let world = &mut cluster(&[("a", 4)]);
+    world.cluster.agents.get_mut("a").unwrap().attributes = vec![wire::Attribute {
+        name: HINTS_ATTRIBUTE.into(),
+        r#type: wire::value::Type::Text as i32,
+        text: Some(wire::value::Text {
+            value: json!({"agents": 2}).to_string(),
+        }),
+        ..wire::Attribute::default()
+    }];
+    world.put_app(
+        "/web",
+        json!({"cmd": "serve", "instances": 2, "portDefinitions": []}),
+        "force",
+    );
+    world.send_offers();
+    assert_eq!(agents(world, "web"), "a");
+    run_for(world, 2);
+    assert_eq!(agents(world, "web"), "aa");
+}
+
+#[test]
+fn higher_priority_starts_first() {
+    let world = &mut cluster(&[]);
+    deploy(world, "/low", json!({"instances": 3}));
+    deploy(world, "/high", json!({"instances": 3, "priority": 7}));
+    assert_eq!(world.cluster.requested[0].demand.name, "/high");
+    world.cluster.add_agent("a", "cpus:4;mem:4096", "");
+    run_for(world, 1);
+    assert_eq!([agents(world, "high"), agents(world, "low")], ["aaa", "a"]);
+    let task = &world.cluster.tasks[&tasks(world, "high")[0]].info;
+    let label = &task.labels.as_ref().unwrap().labels[0];
+    assert_eq!((&*label.key, label.value()), ("priority", "7"));
+}
