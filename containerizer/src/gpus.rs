@@ -69,6 +69,17 @@ impl GpuAllocator {
         allocations.insert(container.to_owned(), ids);
     }
 
+    /// Returns a container's GPUs, if it has any.
+    pub fn allocated(&self, container: &str) -> Option<Vec<String>> {
+        Some(
+            self.lock()
+                .get(container)?
+                .iter()
+                .map(usize::to_string)
+                .collect(),
+        )
+    }
+
     /// Frees a container's GPUs.
     pub fn release(&self, container: &str) {
         self.lock().remove(container);

@@ -12,7 +12,7 @@ use tepui_tests::{
 };
 
 const FORMAT_ERROR: &str =
-    "format version 2, but this binary supports up to version 1: run a release";
+    "format version 3, but this binary supports up to version 2: run a release";
 
 /// One master, and a scheduler that stores its records there.
 struct Fixture {
@@ -96,7 +96,7 @@ impl Fixture {
 }
 
 fn newer_format_at_startup(fixture: &Fixture) -> Result<()> {
-    fixture.set_marker("2")?;
+    fixture.set_marker("3")?;
     let before = fixture.state_call("list", &json!({}))?;
     let _scheduler = fixture.start_scheduler()?;
     // The second rejection shows that the first attempt is over.
@@ -117,7 +117,7 @@ fn format_raised_while_on_standby(fixture: &Fixture) -> Result<()> {
         Ok((response.status == 200).then_some(()))
     })?;
 
-    fixture.set_marker("2")?;
+    fixture.set_marker("3")?;
     let stored = || -> Result<_> {
         let names = ["format", "framework", "rows/"];
         names.map(|it| fixture.variables(it)).into_iter().collect()

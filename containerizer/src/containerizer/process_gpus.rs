@@ -22,11 +22,14 @@ impl ContainerizerInner {
         }
         let visible = variable(VISIBLE_DEVICES).map(|it| Vec::from_iter(parse_indices(&it.1)));
         let count = spec.amounts.gpus as usize;
-        // The operator may have listed GPUs by UUID, and a nested container may share its parent's.
-        let Ok(own) = self
-            .gpus
-            .allocate(&spec.container_id, count, visible.as_deref())
-        else {
+        let inherited = spec.parent.as_ref().and_then(|it| self.gpus.allocated(it));
+        // This fails if the operator has listed GPUs by UUID.
+        let allocate = || {
+            self.gpus
+                .allocate(&spec.container_id, count, visible.as_deref())
+                .ok()
+        };
+        let Some(own) = inherited.or_else(allocate) else {
             return Ok(Cow::Borrowed(spec));
         };
         let own = own.join(",");

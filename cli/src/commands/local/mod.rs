@@ -412,9 +412,7 @@ fn agent_resources(agents: u16, index: u16) -> String {
         resources_without_ports(agents),
         31000 + 1000 * u32::from(index),
     );
-    // The agents share one host, so only the first offers its GPUs.
-    let gpus = if index == 0 { "" } else { ";gpus:0" };
-    format!("{others}{gpus};ports:[{begin}-{}]", begin + 999)
+    format!("{others};ports:[{begin}-{}]", begin + 999)
 }
 
 /// Returns a distinct loopback address for each agent, so that the agents appear as separate hosts.

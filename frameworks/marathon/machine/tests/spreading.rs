@@ -3,7 +3,9 @@
 use crate::kept_room::{deploy, run_for, tasks};
 use crate::support::{self, SchedulerHarness};
 use serde_json::json;
+use tepui_framework_machine::Scheduler as _;
 use tepui_framework_machine::offer_matching::HINTS_ATTRIBUTE;
+use tepui_marathon_machine::MarathonScheduler;
 use tepui_model::wire;
 
 fn cluster(agents: &[(&str, u32)]) -> SchedulerHarness {
@@ -90,4 +92,32 @@ fn higher_priority_starts_first() {
     let task = &world.cluster.tasks[&tasks(world, "high")[0]].info;
     let label = &task.labels.as_ref().unwrap().labels[0];
     assert_eq!((&*label.key, label.value()), ("priority", "7"));
+}
+
+#[test]
+fn only_the_priority_field_is_gated() {
+    let is_gated = |world: &SchedulerHarness| {
+        world
+            .records
+            .values()
+            .any(MarathonScheduler::FEATURES[0].is_used_by)
+    };
+    let world = &mut cluster(&[]);
+    deploy(
+        world,
+        "/web",
+        json!({"priority": 0, "labels": {"priority": "1"}}),
+    );
+    assert!(!is_gated(world));
+    deploy(world, "/web", json!({"priority": 1}));
+    assert!(is_gated(world));
+
+    let world = &mut cluster(&[]);
+    let container = json!({"name": "c", "resources": {"cpus": 1, "mem": 32}, "exec": {"command": {"shell": "serve"}}});
+    world.put_pod(
+        "/pod",
+        json!({"priority": 1, "containers": [container]}),
+        "force",
+    );
+    assert!(is_gated(world));
 }

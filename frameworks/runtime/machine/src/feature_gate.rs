@@ -29,12 +29,13 @@ pub struct Feature {
     pub is_used_by: fn(&StoredRecord) -> bool,
 }
 
-/// Returns whether a record is a JSON object with this key.
-pub fn has_field(record: &StoredRecord, key: &str) -> bool {
-    let is_mentioned = str::from_utf8(&record.value).is_ok_and(|it| it.contains(key));
+/// Returns whether a record has a value at a JSON pointer, such as `/pod/priority`.
+pub fn has_field(record: &StoredRecord, pointer: &str) -> bool {
+    let is_mentioned = str::from_utf8(&record.value)
+        .is_ok_and(|text| pointer.split('/').all(|it| text.contains(it)));
     is_mentioned
         && serde_json::from_slice::<serde_json::Value>(&record.value)
-            .is_ok_and(|it| it.get(key).is_some())
+            .is_ok_and(|it| it.pointer(pointer).is_some())
 }
 
 /// Returns the newest format version that a scheduler with these features reads.

@@ -5,7 +5,7 @@
 //! next REQUEST or the end of the subscription.
 
 use core::time::Duration;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tepui_allocator::Claim;
@@ -102,6 +102,8 @@ struct Statement {
 pub(crate) struct DemandTable {
     statements: BTreeMap<FrameworkId, Statement>,
     last_id: DemandId,
+    /// The frameworks that have sent REQUEST in their subscription.
+    requesters: BTreeSet<FrameworkId>,
 }
 
 impl DemandTable {
@@ -127,7 +129,32 @@ impl DemandTable {
     }
 
     pub(crate) fn has_stated(&self, framework_id: &FrameworkId) -> bool {
-        self.statements.contains_key(framework_id)
+        self.requesters.contains(framework_id)
+    }
+
+    pub(crate) fn get(&self, framework_id: &FrameworkId, id: DemandId) -> Option<&Demand> {
+        self.statements
+            .get(framework_id)?
+            .demands
+            .iter()
+            .find(|it| it.progress.id == id)
+    }
+
+    pub(crate) fn may_need_hold(&self, now: Instant) -> bool {
+        self.iter()
+            .any(|it| it.is_waiting() && it.progress.hold.search_at <= now)
+    }
+
+    /// Gives none of a client's present demands a hold before `until`.
+    pub(crate) fn pause_holds(&mut self, room: &Claim, until: Instant) {
+        let demands = self
+            .statements
+            .get_mut(&room.framework)
+            .into_iter()
+            .flat_map(|it| &mut it.demands);
+        demands
+            .filter(|it| it.room.role == room.role)
+            .for_each(|it| it.progress.hold.search_at = until);
     }
 
     /// Returns a client's first demand for which a hold may be searched now. Those for which searches have
@@ -221,6 +248,7 @@ impl DemandTable {
 
     /// Drops the workloads of a framework whose subscription has ended.
     pub(crate) fn forget_workloads(&mut self, framework_id: &FrameworkId) {
+        self.requesters.remove(framework_id);
         if let Some(statement) = self.statements.get_mut(framework_id) {
             statement.demands.retain(|it| it.workload.is_none());
         }
@@ -247,6 +275,7 @@ impl Machine {
                  bytes of them; send only the most urgent ones"
             ));
         }
+        self.demands.requesters.insert(framework_id.clone());
         let before = self.demands.statements.remove(framework_id);
         let before = before.map(|it| it.demands).unwrap_or_default();
         let (mut demands, mut result) = (Vec::new(), Ok(()));
@@ -385,12 +414,16 @@ impl Machine {
         unused: &Resources,
     ) {
         let statement = self.demands.statements.get_mut(framework_id);
-        if statement.is_none() && !self.claims.contains_key(agent_id) {
+        if statement.is_none()
+            && !self.claims.contains_key(agent_id)
+            && !self.guarantee_rounds.awaits_launch(role)
+        {
             return;
         }
         let mut room = offered.quantities();
         let mut used = room.clone();
         used.saturating_sub(&unused.quantities());
+        self.guarantee_rounds.on_launch(role, &used);
         let mut met = Quantities::new();
         if let Some(statement) = statement {
             for demand in statement

@@ -1,13 +1,14 @@
 //! Preempts for the unmet guarantee of a role whose frameworks want offers but state no demand.
 //!
 //! The size of their tasks is unknown, so a round frees as much as is missing on a few agents. The next
-//! round needs a launch in the role. No claim is needed: the quota withholds what is freed.
+//! round waits until the role has used half of that. No claim is needed: the quota withholds what is freed.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
 
 use tepui_allocator::Claim;
 use tepui_model::id::AgentId;
+use tepui_model::resources::Quantities;
 use tepui_model::role::Role;
 use tepui_model::time::Instant;
 
@@ -26,15 +27,27 @@ const MAX_AGENTS_PER_ROUND: usize = 256;
 /// The rounds of the roles whose guarantees are unmet.
 #[derive(Debug, Default)]
 pub(crate) struct GuaranteeRounds {
-    /// When each role's next round is due; `None` while it has not used what was freed.
-    due: BTreeMap<Role, Option<Instant>>,
+    /// When each role's next round is due.
+    due: BTreeMap<Role, Instant>,
+    /// What was freed for each role, and how much of it is unused.
+    freed: BTreeMap<Role, (Quantities, Quantities)>,
     searches: usize,
 }
 
 impl GuaranteeRounds {
-    pub(crate) fn on_launch(&mut self, role: &Role) {
-        if self.due.get(role) == Some(&None) {
-            self.due.remove(role);
+    pub(crate) fn awaits_launch(&self, role: &Role) -> bool {
+        self.freed.contains_key(role)
+    }
+
+    pub(crate) fn on_launch(&mut self, role: &Role, used: &Quantities) {
+        if let Some((freed, unused)) = self.freed.get_mut(role) {
+            unused.saturating_sub(used);
+            if freed
+                .iter()
+                .any(|(name, it)| unused.get(name).as_millis() <= it.as_millis() / 2)
+            {
+                self.freed.remove(role);
+            }
         }
     }
 }
@@ -54,6 +67,7 @@ impl Machine {
                 || self.built_in_kind(&framework).is_some()
                 || self.demands.has_stated(&framework)
                 || self.guarantee_rounds.due.contains_key(&role)
+                || self.guarantee_rounds.awaits_launch(&role)
             {
                 continue;
             }
@@ -62,21 +76,22 @@ impl Machine {
                 continue;
             }
             self.victims.subtract_losses(&mut amounts);
-            let mut due = before.remove(&role).unwrap_or(Some(self.now + ROUND_DELAY));
-            if due.is_some_and(|it| it <= self.now) {
-                let has_freed = self.free_for_guarantee(Claim {
+            let mut due = before.remove(&role).unwrap_or(self.now + ROUND_DELAY);
+            if due <= self.now {
+                self.free_for_guarantee(Claim {
                     framework,
                     role: role.clone(),
                     amounts,
                 });
-                due = (!has_freed).then_some(self.now + ROUND_DELAY);
+                due = self.now + ROUND_DELAY;
             }
             self.guarantee_rounds.due.insert(role, due);
         }
     }
 
-    /// Runs a round, and returns whether it has killed anything.
-    fn free_for_guarantee(&mut self, room: Claim) -> bool {
+    /// Runs a round.
+    fn free_for_guarantee(&mut self, room: Claim) {
+        let mut freed = room.amounts.clone();
         let mut demand = Demand {
             room,
             count: 1,
@@ -107,6 +122,11 @@ impl Machine {
                 self.preempt(agent_id, victim, &demand);
             }
         }
-        !cheapest.is_empty()
+        freed.saturating_sub(&demand.room.amounts);
+        if !freed.is_empty() {
+            self.guarantee_rounds
+                .freed
+                .insert(demand.room.role, (freed.clone(), freed));
+        }
     }
 }

@@ -22,6 +22,9 @@ const MIN_HOLD: Duration = Duration::from_secs(60);
 const MAX_HOLD: Duration = Duration::from_secs(3600);
 const MAX_DOUBLINGS: u32 = 5;
 
+/// How long a hold lasts once its room is free.
+const LAUNCH_TIME: Duration = Duration::from_secs(15);
+
 /// A hold that expires is followed by this many times its length without one.
 const PAUSE_FACTOR: u32 = 4;
 
@@ -55,10 +58,16 @@ pub(crate) struct HoldProgress {
     failures: u32,
 }
 
+/// Returns the agent that a demand wants its room on.
+fn named_agent(demand: &Demand) -> Option<AgentId> {
+    let held = demand.workload.as_ref().and_then(|it| it.held.as_deref());
+    demand.agent_id.clone().or(held.map(AgentId::from))
+}
+
 impl Machine {
     /// Gives the holds to the first clients that need them.
     pub(crate) fn update_holds(&mut self) {
-        if self.demands.is_empty() && self.holds.is_empty() {
+        if self.holds.is_empty() && !self.demands.may_need_hold(self.now) {
             return;
         }
         let held_before = Vec::from_iter(self.holds.keys().cloned());
@@ -103,14 +112,21 @@ impl Machine {
                 && let Some(progress) = self.demands.progress_mut(&hold.room.framework, hold.demand)
             {
                 self.counters.increment(Counter::HoldsExpired);
-                progress.hold.search_at = self.now + hold.length * PAUSE_FACTOR;
                 progress.hold.failures = MAX_DOUBLINGS.min(progress.hold.failures + 1);
+                self.demands
+                    .pause_holds(&hold.room, self.now + hold.length * PAUSE_FACTOR);
             }
             match wanted.get_mut(&hold.demand) {
                 Some(count @ 1..) => *count -= 1,
                 _ => return false,
             }
-            !is_expired && self.is_offerable(agent_id)
+            let demand = self.demands.get(&hold.room.framework, hold.demand);
+            let demand = demand.filter(|it| named_agent(it).is_none_or(|it| it == *agent_id));
+            let wait = demand.and_then(|it| self.guess_wait(it, agent_id));
+            if wait == Some(Duration::ZERO) {
+                hold.expires_at = hold.expires_at.min(self.now + LAUNCH_TIME);
+            }
+            !is_expired && wait.is_some()
         });
         holds
     }
@@ -167,8 +183,7 @@ impl Machine {
         for fields in placed.filter_map(|it| self.agent_fields(&it.as_str().into())) {
             constraints.add(&fields);
         }
-        let named = workload.and_then(|it| it.held.as_deref().map(AgentId::from));
-        let named = demand.agent_id.clone().or(named);
+        let named = named_agent(demand);
         let page = (demand.progress.id as usize + vain_searches)
             % self.agents.len().div_ceil(MAX_AGENTS_PER_SEARCH).max(1);
         let all = self
@@ -240,7 +255,8 @@ impl Machine {
             let age = self.wall.as_nanos() as f64 / 1e9 - youngest.wall_launched;
             wait = Duration::try_from_secs_f64(age.max(0.001)).ok()?;
         }
-        Some(wait)
+        // Older tasks are probably the services of another framework.
+        (wait <= MAX_HOLD * (1 << MAX_DOUBLINGS)).then_some(wait)
     }
 
     /// Returns the room that a client of a job scheduler may only backfill.

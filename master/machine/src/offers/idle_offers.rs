@@ -153,7 +153,6 @@ impl Machine {
         let turns = &mut self.idle_offers.turns;
         if is_used {
             turns.on_used(&offer.framework_id);
-            self.guarantee_rounds.on_launch(&offer.role);
         } else if turns.on_declined(&offer.framework_id, &offer.agent_id, self.now) {
             return refuse_for.max(Some(self.config.allocator.allocation_interval));
         }

@@ -43,7 +43,7 @@ pub(crate) const FEATURES: &[Feature] = &[Feature {
     name: "priority",
     format_version: 2,
     cluster_version: 1,
-    is_used_by: |it| it.name.starts_with("jobs/") && has_field(it, "priority"),
+    is_used_by: |it| it.name.starts_with("jobs/") && has_field(it, "/priority"),
 }];
 
 /// A job definition with its counters. Most fields of most jobs have their default value and are

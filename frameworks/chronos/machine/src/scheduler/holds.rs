@@ -1,7 +1,11 @@
 //! Each role holds room for its first run that does not fit, and later runs backfill around it. The
 //! master holds room between roles and frameworks.
 
-use super::{demand::DemandKey, fair_order::Turn, usage::RunningTask};
+use super::{
+    demand::DemandKey,
+    fair_order::Turn,
+    usage::{MAX_PATIENCE, RunningTask},
+};
 use crate::runs::RunId;
 use std::time::Duration;
 use tepui_framework_machine::{Instant, Timestamp, room::Room};
@@ -23,7 +27,7 @@ pub(super) struct Backfill {
     /// What will be free beside it.
     spare: Room,
     /// Whether runs are also held back if a duration is unknown.
-    pub is_blind: bool,
+    is_blind: bool,
 }
 
 impl Backfill {
@@ -104,6 +108,8 @@ pub(super) struct RoleHold {
     paused_until: Instant,
     /// The number of consecutive blind holds that ran out of time.
     failures: u32,
+    /// The run of the last one.
+    failed_run: Option<RunId>,
 }
 
 impl RoleHold {
@@ -111,15 +117,24 @@ impl RoleHold {
         self.blind.is_some()
     }
 
-    /// Returns whether the hold for this run is blind, and starts that if the ration allows it.
-    pub fn try_blind(&mut self, turn: &Turn<'_>, now: Instant, patience: Duration) -> bool {
+    /// Makes the hold for a run blind, if the run is entitled to that and the ration allows it.
+    pub fn try_blind(
+        &mut self,
+        turn: &Turn<'_>,
+        backfill: &mut Backfill,
+        now: Instant,
+        patience: Duration,
+    ) {
         let is_entitled = turn.is_overdue || turn.has_precedence;
         let has_ration = self.paused_until <= now || turn.has_precedence && self.failures == 0;
         if self.blind.is_none() && is_entitled && has_ration {
-            let length = patience.saturating_mul(1 << self.failures);
+            let length = patience
+                .max(backfill.wait)
+                .saturating_mul(1 << self.failures)
+                .min(3 * MAX_PATIENCE);
             self.blind = Some((turn.run.clone(), now, now + length));
         }
-        self.blind.is_some()
+        backfill.is_blind = is_entitled && self.blind.is_some();
     }
 
     /// Ends the blind hold if its run has left the queue or its time is up.
@@ -129,10 +144,11 @@ impl RoleHold {
         if let Some((run, start, end)) = self.blind.take_if(is_over) {
             let end = end.min(now);
             self.paused_until = end + end.saturating_since(start).saturating_mul(PAUSE_FACTOR);
-            self.failures = match is_queued(&run) {
-                true => MAX_DOUBLINGS.min(self.failures + 1),
-                false => 0,
-            };
+            self.failures = MAX_DOUBLINGS.min(self.failures + 1);
+            self.failed_run = Some(run);
+        }
+        if self.failed_run.take_if(|it| !is_queued(it)).is_some() {
+            self.failures = 0;
         }
     }
 }

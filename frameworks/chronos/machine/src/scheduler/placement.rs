@@ -278,7 +278,12 @@ impl ChronosScheduler {
         let (mut backfill, agent_id, free, index) =
             forecasts.min_by_key(|it| it.0.cost(hold.is_blind() && is_held(it.1)))?;
         let agent_id = agent_id.clone();
-        backfill.is_blind = hold.try_blind(turn, self.now.monotonic, self.usage.patience());
+        hold.try_blind(
+            turn,
+            &mut backfill,
+            self.now.monotonic,
+            self.usage.patience(),
+        );
         if let Some(index) = index {
             offers[index].holds.push(backfill);
         }

@@ -12,12 +12,13 @@ use tepui_framework_machine::{Instant, Now, Timestamp, room::Room};
 /// A queued run is overdue after this many times the mean duration of a run.
 const PATIENCE_IN_RUNS: u32 = 10;
 const MIN_PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const MAX_PATIENCE: Duration = Duration::from_secs(86_400);
 /// The patience until the first run has ended.
 const INITIAL_PATIENCE: Duration = Duration::from_secs(600);
 /// The mean duration is of about this many recent runs.
 const RUNS_IN_MEAN: u32 = 1000;
-/// Maximum number of a job's runs that its expected duration is based on.
-const RUNS_IN_ESTIMATE: usize = 20;
+/// Maximum number of a job's latest runs that its expected duration is based on.
+const RUNS_IN_ESTIMATE: usize = 32;
 /// A task's start and its grace period may add this much to its expected duration.
 const OVERRUN_MARGIN: Duration = Duration::from_secs(30);
 /// Idle owners are forgotten only when there are more owners than this.
@@ -79,7 +80,7 @@ impl Usage {
     pub fn patience(&self) -> Duration {
         match self.ended_runs {
             0 => INITIAL_PATIENCE,
-            _ => MIN_PATIENCE.max(self.mean_duration * PATIENCE_IN_RUNS),
+            _ => (self.mean_duration * PATIENCE_IN_RUNS).clamp(MIN_PATIENCE, MAX_PATIENCE),
         }
     }
 
@@ -128,7 +129,9 @@ impl Usage {
             self.charge(&task.owner, -task.room.size(), now.monotonic);
             self.ended_runs = RUNS_IN_MEAN.min(self.ended_runs + 1);
             self.mean_duration -= self.mean_duration / self.ended_runs;
-            self.mean_duration += now.wall.since(task.launched_at) / self.ended_runs;
+            // The limit keeps a wrong clock from distorting the mean.
+            self.mean_duration +=
+                now.wall.since(task.launched_at).min(3 * MAX_PATIENCE) / self.ended_runs;
         }
     }
 }
@@ -165,7 +168,7 @@ impl ChronosScheduler {
     /// Returns the job's time limit, or its longest successful run if that is shorter. That run counts
     /// as a power of two seconds, so that similar jobs keep their order.
     pub(super) fn expected_duration(&self, name: &JobName, job: &Job) -> Option<Duration> {
-        let runs = self.state.runs_of(name).take(RUNS_IN_ESTIMATE);
+        let runs = self.state.runs_of(name).rev().take(RUNS_IN_ESTIMATE);
         let successes = runs.filter(|it| it.outcome() == Some(RunOutcome::Succeeded));
         let attempts = successes.filter_map(|it| it.last_attempt());
         let past = attempts.filter_map(|it| Some(it.last.as_ref()?.since.since(it.launched_at)));

@@ -16,7 +16,10 @@ pub(crate) const FEATURES: &[Feature] = &[Feature {
     name: "priority",
     format_version: 2,
     cluster_version: 1,
-    is_used_by: |it| it.name.starts_with("definitions/") && has_field(it, "priority"),
+    is_used_by: |it| {
+        it.name.starts_with("definitions/")
+            && (has_field(it, "/priority") || has_field(it, "/pod/priority"))
+    },
 }];
 
 /// An app: a long-running service made up of identical instances.

@@ -9,6 +9,9 @@ use std::{
 };
 use tepui_framework_machine::placement::Score;
 
+/// Up to this many offers that a constraint rejected are tried again after every launch.
+const MAX_RECONSIDERED: usize = 32;
+
 /// The zone of an agent. Those that have none form one zone.
 pub(super) type Zone = Option<Arc<str>>;
 
@@ -54,6 +57,8 @@ pub(super) struct OfferRanking {
     visited: usize,
     /// Offers that may fit another instance.
     pub retry: Vec<usize>,
+    /// Offers that are ranked only when no other is left.
+    last_resort: Vec<usize>,
     ranked: BTreeMap<Zone, BinaryHeap<RankedOffer>>,
     added: usize,
 }
@@ -66,8 +71,17 @@ impl OfferRanking {
             window,
             visited: 0,
             retry: Vec::new(),
+            last_resort: Vec::new(),
             ranked: BTreeMap::new(),
             added: 0,
+        }
+    }
+
+    /// Takes back offers that a constraint rejected before the latest launch.
+    pub fn reconsider(&mut self, rejected: &mut Vec<usize>) {
+        match rejected.len() <= MAX_RECONSIDERED {
+            true => self.retry.append(rejected),
+            false => self.last_resort.append(rejected),
         }
     }
 
@@ -81,6 +95,12 @@ impl OfferRanking {
         let count = self.of_role.len();
         let fresh = self.visited..count.min(self.window.max(self.visited + 1));
         self.visited = fresh.end;
+        if fresh.is_empty()
+            && self.retry.is_empty()
+            && self.ranked.values().all(BinaryHeap::is_empty)
+        {
+            self.retry.append(&mut self.last_resort);
+        }
         let fresh = fresh.map(|it| self.of_role[(self.start + it) % count]);
         for index in fresh.chain(self.retry.drain(..)) {
             let (zone, score) = rate(index);

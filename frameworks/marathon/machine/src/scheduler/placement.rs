@@ -42,17 +42,13 @@ struct PendingApp {
     agents: Option<u32>,
     /// Offers rejected by a constraint. Placing another instance may make them eligible.
     blocked_by_constraint: Vec<usize>,
-    /// Offers that are tried only after all others. `None` once it is their turn.
-    avoided: Option<Vec<usize>>,
+    /// Offers that are worse than `tolerated`, and are tried only after all others.
+    deferred: Vec<usize>,
+    tolerated: AgentPreference,
+    /// Lower comes first. A daemon cannot use another agent instead.
+    precedence: (bool, Reverse<i32>),
     /// Match result per offer, for the launch queue statistics.
     outcomes: BTreeMap<usize, Result<(), MismatchReason>>,
-}
-
-impl PendingApp {
-    /// Lower comes first. A daemon cannot use another agent instead.
-    fn precedence(&self) -> (bool, Reverse<i32>) {
-        (!self.app.daemon, Reverse(self.app.priority))
-    }
 }
 
 /// The placement work that is still allowed in this step.
@@ -91,7 +87,7 @@ impl MarathonScheduler {
             match self.place_next_instance(&mut pending, offers, &mut budget) {
                 true => {
                     let place =
-                        pending_apps.partition_point(|it| it.precedence() <= pending.precedence());
+                        pending_apps.partition_point(|it| it.precedence <= pending.precedence);
                     pending_apps.insert(place, pending);
                 }
                 false => self.record_offer_statistics(&pending),
@@ -100,6 +96,8 @@ impl MarathonScheduler {
         pending_apps
             .iter()
             .for_each(|it| self.record_offer_statistics(it));
+        self.session.is_placement_stuck =
+            budget.match_attempts == 0 && budget.launches == MAX_OPERATIONS_PER_STEP;
         let is_full = offers.iter().any(|it| it.is_full(budget.max_per_offer));
         is_full || !pending_apps.is_empty()
     }
@@ -138,13 +136,20 @@ impl MarathonScheduler {
                     continue;
                 };
                 let start = self.ids.random_index(offer_indices.len());
+                let priority = if self.session.is_placement_stuck {
+                    0
+                } else {
+                    app.priority
+                };
                 pending_apps.push_back(PendingApp {
+                    precedence: (!app.daemon, Reverse(priority)),
                     app,
                     requirements,
                     ranking: OfferRanking::new(offer_indices.clone(), start, window),
                     agents,
                     blocked_by_constraint: Vec::new(),
-                    avoided: Some(Vec::new()),
+                    deferred: Vec::new(),
+                    tolerated: AgentPreference::Preferred,
                     outcomes: BTreeMap::new(),
                 });
             }
@@ -153,7 +158,15 @@ impl MarathonScheduler {
         pending_apps.rotate_left(first);
         pending_apps
             .make_contiguous()
-            .sort_by_key(PendingApp::precedence);
+            .sort_by_key(|it| it.precedence);
+        // While an app waited for a better offer, one of a lower priority could take the last room.
+        let lowest = pending_apps.back().map(|it| it.precedence);
+        for pending in pending_apps
+            .iter_mut()
+            .filter(|it| Some(it.precedence) != lowest)
+        {
+            pending.agents = None;
+        }
         pending_apps
     }
 
@@ -184,18 +197,15 @@ impl MarathonScheduler {
             {
                 continue;
             }
-            match (
-                self.agent_preference(&pending.app, &offer.remainder, pending.agents),
-                &mut pending.avoided,
-            ) {
-                (AgentPreference::Excluded, _) => {
+            match self.agent_preference(&pending.app, &offer.remainder, pending.agents) {
+                AgentPreference::Excluded => {
                     pending
                         .outcomes
                         .insert(index, Err(MismatchReason::AgentMaintenance));
                     continue;
                 }
-                (AgentPreference::Avoided, Some(avoided)) => {
-                    avoided.push(index);
+                preference if preference > pending.tolerated => {
+                    pending.deferred.push(index);
                     continue;
                 }
                 _ => {}
@@ -230,16 +240,20 @@ impl MarathonScheduler {
             budget.launches -= u32::from(launched);
             pending
                 .ranking
-                .retry
-                .extend(pending.blocked_by_constraint.drain(..));
+                .reconsider(&mut pending.blocked_by_constraint);
             pending.ranking.retry.push(index);
             return launched;
         }
-        let avoided = pending.avoided.take().unwrap_or_default();
-        if avoided.is_empty() || !instance.is_some_and(|it| self.may_use_avoided_agents(&it)) {
+        if pending.deferred.is_empty()
+            || !instance.is_some_and(|it| self.may_use_avoided_agents(&it))
+        {
             return false;
         }
-        pending.ranking.retry.extend(avoided);
+        pending.tolerated = match pending.tolerated {
+            AgentPreference::Preferred => AgentPreference::Crowded,
+            _ => AgentPreference::Avoided,
+        };
+        pending.ranking.retry.append(&mut pending.deferred);
         true
     }
 

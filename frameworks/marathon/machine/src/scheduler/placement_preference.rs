@@ -5,10 +5,12 @@ use crate::{App, Instance};
 use tepui_framework_machine::{offer_matching::OfferRemainder, placement::BETTER_OFFER_WAIT};
 
 /// How suitable an agent is for an app's next instance.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum AgentPreference {
     Preferred,
-    /// Used only if no preferred agent has room.
+    /// Used only after a wait for a preferred agent.
+    Crowded,
+    /// Used only if no other agent has room.
     Avoided,
     /// Not used, because the instance would replace one that is leaving such an agent, or
     /// because the agent cannot run pods.
@@ -52,8 +54,9 @@ impl MarathonScheduler {
             replicas.on_agent(&offer.agent_id.value) >= even_share(agents)
                 || zones > 1 && replicas.in_zone(&agent.zone) >= even_share(zones)
         });
-        match is_beside_old_instance || is_crowded {
+        match is_beside_old_instance {
             true => AgentPreference::Avoided,
+            false if is_crowded => AgentPreference::Crowded,
             false => AgentPreference::Preferred,
         }
     }

@@ -37,6 +37,8 @@ pub(super) struct MasterSubscription {
     pub zones: BTreeSet<Zone>,
     /// Chooses among offers.
     pub scorer: Scorer,
+    /// Whether apps that fit nowhere used up the last step. The next one ignores priorities.
+    pub is_placement_stuck: bool,
     /// When the subscription began.
     pub subscribed_at: Instant,
 }
