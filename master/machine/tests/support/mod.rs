@@ -254,8 +254,16 @@ impl MasterHarness {
                 outputs.push((self.now, output));
             }
             for pong in pongs {
+                // Every step also does the work that is due.
+                let deadline = self.machine().next_deadline();
                 let output = self.step(pong);
-                assert!(output.is_empty(), "a pong produced output: {output:?}");
+                if !output.is_empty() {
+                    assert!(
+                        deadline.is_some_and(|it| it <= self.now),
+                        "a pong produced output: {output:?}"
+                    );
+                    outputs.push((self.now, output));
+                }
             }
             steps += 1;
             assert!(
