@@ -97,9 +97,10 @@ fn blind_holds_are_rationed() {
     wait(harness, 601);
     submit(harness, "late", json!({"cpus": 1}));
     assert_eq!(running(harness), ["early", "endless"]);
-    wait(harness, 601);
+    // The hold lasts as long as the tasks in its way had run.
+    wait(harness, 610);
     assert_eq!(running(harness), ["early", "endless", "late"]);
-    wait(harness, 2400);
+    wait(harness, 4 * 610);
     submit(harness, "last", json!({"cpus": 1}));
     ["early", "endless", "late"]
         .into_iter()
