@@ -134,7 +134,9 @@ impl RoleHold {
                 .min(3 * MAX_PATIENCE);
             self.blind = Some((turn.run.clone(), now, now + length));
         }
-        backfill.is_blind = is_entitled && self.blind.is_some();
+        // Its own run keeps it even if the patience has grown since.
+        backfill.is_blind =
+            (self.blind.as_ref()).is_some_and(|(run, ..)| is_entitled || run == turn.run);
     }
 
     /// Ends the blind hold if its run has left the queue or its time is up.
