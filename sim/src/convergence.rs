@@ -13,6 +13,7 @@ use crate::{
     world::World,
 };
 use std::collections::{BTreeMap, BTreeSet};
+use tepui_framework_machine::request::KEPT_ROOM_TIME;
 use tepui_model::{Resources, wire::TaskState};
 use tepui_state::ClusterState;
 
@@ -404,7 +405,9 @@ impl World {
         self.frameworks.push(probe);
         let started_at = self.core.now;
         let allocation = self.plan.cluster.timing.allocation_interval;
-        let end = started_at + 2 * MAX_ELECTION_TIMEOUT + 2 * allocation + 5 * SECOND;
+        // The room of a daemon's ended instance stays claimed even if it gets no replacement.
+        let kept = u64::from(self.discovery.is_some()) * KEPT_ROOM_TIME.as_secs() * SECOND;
+        let end = started_at + 2 * MAX_ELECTION_TIMEOUT + 2 * allocation + 5 * SECOND + kept;
         loop {
             let next = self.core.now + SECOND / 4;
             if !self.run_until(next) {
