@@ -49,7 +49,7 @@ pub(crate) struct TimedHold {
 /// The hold on each agent that has one.
 pub(crate) type HoldTable = BTreeMap<AgentId, TimedHold>;
 
-/// A demand's ration of holds.
+/// The backoff between a demand's holds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct HoldProgress {
     pub(crate) search_at: Instant,
@@ -75,7 +75,7 @@ impl Machine {
         let order = self.allocator.clients_in_order();
         let max_holds = MAX_HOLDS.min(1 + self.agents.len() / AGENTS_PER_HOLD);
         let mut searches = MAX_SEARCHES_PER_SCAN;
-        // The last client has nobody to hold room against.
+        // A hold binds only later clients, so the last client needs none.
         for (framework_id, role) in order.split_last().map_or(&[][..], |it| it.1) {
             let slots = max_holds - self.holds.len();
             if slots == 0 {

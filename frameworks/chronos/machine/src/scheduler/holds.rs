@@ -99,7 +99,8 @@ pub(super) struct HeldAgent {
     pub free: Room,
 }
 
-/// A role's hold, and its ration of blind holds. Those leave resources idle for an unknown time.
+/// A role's hold. A blind hold also blocks runs when durations are unknown, so it can leave resources
+/// idle for long, and is rate-limited.
 #[derive(Debug, Default)]
 pub(super) struct RoleHold {
     pub agent: Option<HeldAgent>,

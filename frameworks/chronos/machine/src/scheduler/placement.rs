@@ -25,7 +25,7 @@ const MAX_FORECASTS: usize = 4096;
 /// An offer that is being filled.
 pub(super) struct OpenOffer {
     pub remainder: OfferRemainder,
-    /// Whether a run that fits was kept from it, so that it is wanted again soon.
+    /// Whether a run fits but may not use it yet. Such an offer gets only a short filter.
     pub is_deferred: bool,
     agent: Candidate,
     /// The runs that this step has placed on it.
