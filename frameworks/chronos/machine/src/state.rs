@@ -9,7 +9,7 @@ use crate::{
     notification::OwnerNotification,
     runs::{Run, RunId},
     schedule::Calendars,
-    scheduler::demand::DemandCache,
+    scheduler::{demand::DemandCache, places::QueueView},
 };
 use imbl::{OrdMap, OrdSet};
 use std::{fmt, ops::RangeInclusive, sync::Arc};
@@ -97,6 +97,8 @@ pub struct ChronosView {
     pub activity: OrdMap<JobName, JobActivity>,
     /// The number of runs of each job that wait only for an offer.
     pub ready_runs: OrdMap<JobName, u32>,
+    /// The order of those runs.
+    pub queue: QueueView,
     /// The resources that queued runs need, and why offers did not match.
     pub demand: DemandCache,
     /// Job roles that the master has rejected, with the reason.

@@ -3,6 +3,7 @@
 
 use crate::support::ChronosHarness;
 use serde_json::json;
+use std::time::Duration;
 use tepui_chronos_machine::runs::{RunOutcome, SkipReason};
 use tepui_framework_machine::{Scheduler, StoredRecord};
 
@@ -105,6 +106,35 @@ fn calendar_update_is_charged_to_quota_for_each_job() {
     assert_eq!(status, 507, "{text}");
     let (status, text) = harness.request(calendar, Some(&json!(["SUN"])));
     assert_eq!(status, 204, "{text}");
+}
+
+#[test]
+fn order_of_a_long_queue_is_reused_briefly() {
+    let mut harness = unchecked_harness();
+    harness.post_job(json!({ "name": "NAME", "command": "true", "schedule": "R0//PT1H" }));
+    assert_eq!(harness.request("PUT /v1/scheduler/job/NAME", None).0, 204);
+    clone_records(
+        &mut harness,
+        &["NAME"],
+        (1..MANY).map(|it| vec![format!("a{it:05}")]),
+    );
+    harness.fail_over();
+    harness.advance(Duration::ZERO);
+    let place = |harness: &mut ChronosHarness, job: usize| {
+        harness.get_json(&format!("job/a{job:05}/runs"))[0]["queue"]["place"].clone()
+    };
+    for job in 1..MANY {
+        assert_eq!(place(&mut harness, job), job + 1);
+    }
+    assert_eq!(
+        harness.request("DELETE /v1/scheduler/job/NAME", None).0,
+        204
+    );
+    assert_eq!(place(&mut harness, 7), 8);
+    let (_, listed) = harness.request("GET /tepui/v1/queue", None);
+    assert!(listed.contains("a00001@") && !listed.contains("NAME@"));
+    harness.advance(Duration::from_secs(1));
+    assert_eq!(place(&mut harness, 7), 7);
 }
 
 #[test]

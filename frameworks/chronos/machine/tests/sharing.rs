@@ -47,6 +47,27 @@ fn waits_for(harness: &mut ChronosHarness, job: &str, reason: &str) -> bool {
         .contains(reason)
 }
 
+fn queue(harness: &mut ChronosHarness, query: &str) -> Value {
+    let (status, text) = harness.request(&format!("GET /tepui/v1/queue?{query}"), None);
+    assert_eq!(status, 200, "{text}");
+    serde_json::from_str(&text).unwrap()
+}
+
+fn queued_jobs(harness: &mut ChronosHarness, query: &str) -> Vec<String> {
+    let queue = queue(harness, query);
+    let ids = queue["runs"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|it| it["id"].as_str().unwrap());
+    ids.map(|it| it.split_once('@').unwrap().0.to_owned())
+        .collect()
+}
+
+fn place_of(harness: &mut ChronosHarness, job: &str) -> Value {
+    harness.get_json(&format!("job/{job}/runs"))[0]["queue"].clone()
+}
+
 fn set_hints(harness: &mut ChronosHarness, hints: Value) {
     harness.cluster.agents.get_mut("one").unwrap().attributes = vec![wire::Attribute {
         name: HINTS_ATTRIBUTE.into(),
@@ -122,6 +143,10 @@ fn queue_is_ordered_by_priority_owner_and_duration() {
     ];
     jobs.iter()
         .for_each(|(name, job)| submit(harness, name, job.clone()));
+    assert_eq!(
+        queued_jobs(harness, ""),
+        ["urgent", "high", "guest", "short", "long"]
+    );
     finish(harness, "first");
     let task = harness.cluster.tasks.values().next().unwrap();
     let label = task.info.labels.as_ref().unwrap().labels.last().unwrap();
@@ -129,6 +154,83 @@ fn queue_is_ordered_by_priority_owner_and_duration() {
     jobs.iter()
         .rev()
         .for_each(|(name, _)| finish(harness, name));
+}
+
+#[test]
+fn runs_start_in_the_listed_order_while_owners_take_turns() {
+    let harness = &mut ChronosHarness::new();
+    submit(harness, "first", json!({"cpus": 8}));
+    for name in ["a1", "a2", "a3", "b1", "b2"] {
+        let owner = format!("{}@example.com", &name[..1]);
+        submit(harness, name, json!({"cpus": 2, "owner": owner}));
+    }
+    assert_eq!(queued_jobs(harness, ""), ["a1", "b1", "a2", "b2", "a3"]);
+    assert_eq!(
+        place_of(harness, "a2"),
+        json!({"role": "*", "place": 3, "queued": 5})
+    );
+    assert_eq!(place_of(harness, "first"), Value::Null);
+    finish(harness, "first");
+    assert_eq!(running(harness), ["a1", "a2", "b1", "b2"]);
+    assert_eq!(
+        place_of(harness, "a3"),
+        json!({"role": "*", "place": 1, "queued": 1})
+    );
+}
+
+#[test]
+fn overdue_run_moves_up_without_a_step() {
+    let harness = &mut ChronosHarness::new();
+    submit(harness, "long", limited(9, 500));
+    wait(harness, 400);
+    submit(harness, "short", limited(9, 50));
+    assert_eq!(queued_jobs(harness, ""), ["short", "long"]);
+    harness.now.wall = harness.now.wall.after(Duration::from_secs(201));
+    assert_eq!(queued_jobs(harness, ""), ["long", "short"]);
+    assert_eq!(queue(harness, "")["runs"][0]["overdue"], true);
+}
+
+#[test]
+fn queue_names_the_held_agent_and_the_reasons() {
+    let harness = &mut ChronosHarness::new();
+    submit(harness, "first", limited(4, 100));
+    let large = json!({"cpus": 8, "mem": 64, "disk": 32, "maxCompletionTime": 10, "priority": 2, "owner": "a@example.com"});
+    submit(harness, "large", large);
+    submit(harness, "long", limited(1, 500));
+    let mut runs = queue(harness, "")["runs"].take();
+    assert_eq!(runs[0]["waitsFor"].take()["reason"], "InsufficientCpus");
+    let id = harness.runs("large")[0].id.clone();
+    let hostname = harness.runs("first")[0].attempts[0].hostname.clone();
+    let held = json!({"agentId": "one", "hostname": hostname});
+    let expected = json!({
+        "id": id, "role": "*", "place": 1, "queued": 2, "held": held, "owner": "a@example.com",
+        "priority": 2, "highPriority": false, "cpus": 8.0, "mem": 64.0, "disk": 32.0, "gpus": 0.0,
+        "since": id.at, "expectedSeconds": 10, "overdue": false, "waitsFor": null,
+    });
+    assert_eq!(runs[0], expected);
+    assert_eq!(place_of(harness, "large")["held"], held);
+    assert_eq!(runs[1]["waitsFor"]["reason"], "HeldForOtherWork");
+    assert_eq!(runs[1]["held"], Value::Null);
+}
+
+#[test]
+fn queue_limit_keeps_the_first_places_of_each_role() {
+    let harness = &mut ChronosHarness::new();
+    for name in ["a1", "a2", "a3", "b1"] {
+        submit(harness, name, json!({"cpus": 9, "role": &name[..1]}));
+    }
+    assert_eq!(queued_jobs(harness, "limit=3"), ["a1", "a2", "b1"]);
+    assert_eq!(queue(harness, "limit=0")["total"], 4);
+    assert_eq!(queued_jobs(harness, "role=b"), ["b1"]);
+    assert_eq!(queue(harness, "role=c")["total"], 0);
+    assert_eq!(
+        place_of(harness, "b1"),
+        json!({"role": "b", "place": 1, "queued": 1})
+    );
+    for limit in ["1001", "-1", "all"] {
+        let (status, text) = harness.request(&format!("GET /tepui/v1/queue?limit={limit}"), None);
+        assert!(status == 400 && text.contains("limit:"), "{text}");
+    }
 }
 
 #[test]

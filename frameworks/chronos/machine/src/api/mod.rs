@@ -13,6 +13,7 @@ mod error;
 mod graph;
 mod jobs;
 mod metronome;
+mod queue;
 mod request;
 mod response;
 mod routes;

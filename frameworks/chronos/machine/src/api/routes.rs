@@ -1,7 +1,7 @@
 //! Route tables: paths below the API prefix, with their methods and handlers.
 
 use super::{
-    calendars, create_update, graph, jobs, metronome,
+    calendars, create_update, graph, jobs, metronome, queue,
     request::{ApiRequest, HandlerResult},
     runs, stats, ui_handlers, versions,
 };
@@ -63,6 +63,7 @@ const fn bodyless_route(path: &'static str, methods: &'static [MethodHandler]) -
 pub(super) const UI_ROUTES: &[Route] = &[
     route("coming/{name}", &[on("GET", ui_handlers::next_runs)]),
     route("demand", &[on("GET", runs::demand)]),
+    route("queue", &[on("GET", queue::list)]),
     route("timeline", &[on("GET", ui_handlers::timeline)]),
     route("preview", &[on("POST", ui_handlers::preview)]),
     route("job", &[on("POST", ui_handlers::create)]),

@@ -3,6 +3,7 @@
 use super::{
     ChronosSnapshot,
     error::ChronosApiError,
+    queue::place_json,
     request::{ApiRequest, HandlerResult},
     response,
     types::{
@@ -19,11 +20,12 @@ use crate::{
 };
 use http::StatusCode;
 use serde_json::{Map, Value, json};
+use std::cell::LazyCell;
 use tepui_framework_machine::storage_quota;
 
-/// `GET job/{name}/runs`: returns the retained runs, newest first, with the reason why each queued
-/// run is waiting. A due run that the storage quota defers is listed too; it gets its final ID once
-/// it is stored.
+/// `GET job/{name}/runs`: returns the retained runs, newest first, with the place of each queued run
+/// and the reason why it is waiting. A due run that the storage quota defers is listed too; it gets
+/// its final ID once it is stored.
 pub(super) fn list(request: &ApiRequest<'_>) -> HandlerResult {
     let job = request.job()?;
     let (view, name) = (request.view(), request.path_name());
@@ -41,9 +43,18 @@ pub(super) fn list(request: &ApiRequest<'_>) -> HandlerResult {
             listed.waits_for = Some(WaitReasonJson::Role { reason });
             json!(listed)
         });
-    let runs = view.state.runs_of(&name).rev();
-    // The conversion to `Value` sorts the keys.
-    let runs = runs.map(|run| json!(run_json(request.snapshot, run)));
+    let order = LazyCell::new(|| view.queue.order(request.snapshot.now));
+    let place_of = |id: &RunId| {
+        let role = view.queue.role_of(id)?;
+        let queue = order.roles.get(role)?;
+        Some(place_json(role, queue, queue.index_of(id)?))
+    };
+    let runs = view.state.runs_of(&name).rev().map(|run| {
+        let mut listed = run_json(request.snapshot, run);
+        listed.queue = place_of(&run.id);
+        // The conversion to `Value` sorts the keys.
+        json!(listed)
+    });
     let runs: Vec<Value> = deferred.into_iter().chain(runs).collect();
     Ok(response::ok(&runs).into())
 }
@@ -68,6 +79,7 @@ fn run_json<'a>(snapshot: &'a ChronosSnapshot, run: &'a Run) -> RunJson<'a> {
         state: Some(state_json(*state)),
         status: run_status(run).into(),
         waits_for: wait_reason(&snapshot.view, run),
+        queue: None,
         attempts: attempts
             .iter()
             .map(|attempt| attempt_json(snapshot, attempt))
@@ -132,7 +144,7 @@ fn attempt_json<'a>(snapshot: &ChronosSnapshot, attempt: &'a Attempt) -> Attempt
 }
 
 /// Returns why a run is waiting, or `None` if it is not.
-fn wait_reason<'a>(view: &'a ChronosView, run: &Run) -> Option<WaitReasonJson<'a>> {
+pub(super) fn wait_reason<'a>(view: &'a ChronosView, run: &Run) -> Option<WaitReasonJson<'a>> {
     let RunState::Waiting { until } = run.state else {
         return None;
     };

@@ -153,6 +153,9 @@ pub struct RunJson<'a> {
     /// Set while it is queued.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waits_for: Option<WaitReasonJson<'a>>,
+    /// Set while it waits only for an offer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub queue: Option<QueuePlaceJson>,
     /// The most recent attempts, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub attempts: Vec<AttemptJson<'a>>,
@@ -248,6 +251,79 @@ pub enum WaitReasonJson<'a> {
     /// A kind of a later release.
     #[serde(other)]
     Unknown,
+}
+
+/// Where a run is in the queue of its role.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct QueuePlaceJson {
+    /// The job's role.
+    pub role: String,
+    /// The run's place, from 1.
+    pub place: usize,
+    /// The length of the role's queue.
+    pub queued: usize,
+    /// The agent on which room is held for the run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub held: Option<HeldAgentJson>,
+}
+
+/// An agent on which room is held.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct HeldAgentJson {
+    /// The agent's ID.
+    pub agent_id: String,
+    /// The agent's host name.
+    pub hostname: String,
+}
+
+/// The response of `/tepui/v1/queue`.
+#[derive(Serialize, Deserialize)]
+pub struct RunQueueJson<Row> {
+    /// The first runs of each role, by role and place.
+    pub runs: Vec<Row>,
+    /// The number of queued runs, including those beyond the limit.
+    #[serde(default)]
+    pub total: usize,
+    /// The scheduler's framework ID.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub framework: Option<String>,
+}
+
+/// A run as listed by `/tepui/v1/queue`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct QueuedRunJson<'a> {
+    /// The run's ID.
+    pub id: String,
+    /// Its role and place.
+    #[serde(flatten)]
+    pub queue: QueuePlaceJson,
+    /// The job's `owner`.
+    pub owner: Cow<'a, str>,
+    /// The job's `priority`.
+    pub priority: i32,
+    /// The job's `highPriority`.
+    pub high_priority: bool,
+    /// CPU cores.
+    pub cpus: f64,
+    /// Memory, in MB.
+    pub mem: f64,
+    /// Disk, in MB.
+    pub disk: f64,
+    /// GPUs.
+    pub gpus: f64,
+    /// When the run was created, which is when its wait began.
+    pub since: Option<Timestamp>,
+    /// How long it is expected to take, if that is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expected_seconds: Option<u64>,
+    /// Whether it has waited so long that shorter runs no longer come before it.
+    pub overdue: bool,
+    /// Why it has not started.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waits_for: Option<WaitReasonJson<'a>>,
 }
 
 /// One attempt of a run.

@@ -3,7 +3,7 @@
 
 use super::{
     queue::{DemandGroup, Lane, QueuedRun, RunPriority},
-    usage::Usage,
+    usage::OwnerUsages,
 };
 use crate::runs::RunId;
 use std::{
@@ -55,14 +55,14 @@ pub(super) struct FairOrder<'a> {
 }
 
 impl<'a> FairOrder<'a> {
-    pub fn new(groups: &[&'a DemandGroup], usage: &Usage, now: Now) -> FairOrder<'a> {
+    pub fn new(groups: &[&'a DemandGroup], usage: &OwnerUsages, now: Now) -> FairOrder<'a> {
         let mut order = FairOrder {
             cursors: Vec::new(),
             owners: Vec::new(),
             next: BTreeSet::new(),
             lowest_priorities: BTreeMap::new(),
             now: now.wall,
-            patience: usage.patience(),
+            patience: usage.patience,
         };
         let mut owners = BTreeMap::new();
         for (group, DemandGroup { lanes, .. }) in groups.iter().enumerate() {

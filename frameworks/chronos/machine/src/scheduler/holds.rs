@@ -91,10 +91,11 @@ impl Backfill {
 }
 
 /// The agent that a role holds.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct HeldAgent {
     pub demand: DemandKey,
     pub agent_id: String,
+    pub hostname: String,
     /// What its last offer had left.
     pub free: Room,
 }

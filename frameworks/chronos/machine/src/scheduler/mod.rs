@@ -13,6 +13,7 @@
 //! | `completion`, `workflows` | handles the end of a run: counters, children, history |
 //! | `offers`, `queue`, `demand` | matches ready runs with offers and launches them |
 //! | `placement`, `fair_order`, `holds`, `usage` | decides which run gets which offer |
+//! | `places` | tells readers the order of the queue |
 //! | `requests` | tells the master which runs wait for room |
 //! | `statuses`, `session` | handles status updates and the subscription to the master |
 //! | `agent_health` | handles silent agents and suspected partitions |
@@ -34,6 +35,7 @@ mod holds;
 mod invariants;
 mod offers;
 mod placement;
+pub mod places;
 mod queue;
 mod reconcile;
 mod records;
@@ -252,6 +254,7 @@ impl Scheduler for ChronosScheduler {
             state: self.state.clone(),
             activity: self.activity.clone(),
             ready_runs: self.launch_queue.runs_per_job().clone(),
+            queue: self.queue_view(),
             demand: self.demands.clone(),
             rejected_roles: self.offer_demand.rejected_roles().clone(),
             launch_blocker: self.quota.launch_blocker(0),

@@ -108,7 +108,7 @@ impl ChronosScheduler {
             }
         }
         let mut holds = std::mem::take(&mut self.holds);
-        let mut order = FairOrder::new(&groups, &self.usage, self.now);
+        let mut order = FairOrder::new(&groups, &self.usage.of_owners(), self.now);
         let (mut placed, mut budget, mut forecasts) = (Vec::new(), STEP_WORK_BUDGET, 0);
         while budget > 0
             && let Some(turn) = order.next_turn()
@@ -278,6 +278,10 @@ impl ChronosScheduler {
         let (mut backfill, agent_id, free, index) =
             forecasts.min_by_key(|it| it.0.cost(hold.is_blind() && is_held(it.1)))?;
         let agent_id = agent_id.clone();
+        let hostname = match index {
+            Some(index) => offers[index].remainder.agent.hostname.to_string(),
+            None => hold.agent.as_ref()?.hostname.clone(),
+        };
         hold.try_blind(
             turn,
             &mut backfill,
@@ -290,6 +294,7 @@ impl ChronosScheduler {
         Some(HeldAgent {
             demand: demand.clone(),
             agent_id,
+            hostname,
             free,
         })
     }

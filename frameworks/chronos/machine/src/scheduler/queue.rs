@@ -3,6 +3,7 @@
 
 use super::{
     demand::{DemandKey, RunDemand},
+    places::OrderCache,
     usage::Owner,
 };
 use crate::{graph::JobName, runs::RunId};
@@ -18,14 +19,15 @@ use tepui_framework_machine::Timestamp;
 #[derive(Debug, Default)]
 pub(super) struct RunQueue {
     groups: BTreeMap<DemandKey, DemandGroup>,
-    /// The lane and demand of each queued run, which locate it in its group.
-    positions: BTreeMap<RunId, (Lane, Arc<RunDemand>)>,
+    /// The lane and demand of each queued run, which locate it in its group. The read view shares it.
+    positions: OrdMap<RunId, (Lane, Arc<RunDemand>)>,
     /// Number of queued runs per role.
     runs_per_role: BTreeMap<String, usize>,
     /// Number of queued runs per job. The read view shares it.
     runs_per_job: OrdMap<JobName, u32>,
     /// Whether the master has to be told about the queue again.
     pub has_changed: bool,
+    pub order_cache: OrderCache,
 }
 
 /// Queued runs with the same demand.
@@ -35,6 +37,20 @@ pub(super) struct DemandGroup {
     pub demand: Arc<RunDemand>,
     /// The runs, oldest first. No lane is empty.
     pub lanes: BTreeMap<Lane, BTreeSet<QueuedRun>>,
+}
+
+impl DemandGroup {
+    pub fn new(demand: &Arc<RunDemand>) -> DemandGroup {
+        DemandGroup {
+            demand: demand.clone(),
+            lanes: BTreeMap::new(),
+        }
+    }
+
+    pub fn insert(&mut self, id: &RunId, lane: &Lane) {
+        let runs = self.lanes.entry(lane.clone()).or_default();
+        runs.insert((id.at, id.clone()));
+    }
 }
 
 /// A queued run, after its due time.
@@ -62,15 +78,9 @@ impl RunQueue {
         self.remove(id);
         self.has_changed = true;
         let group = self.groups.entry(demand.key.clone());
-        let group = group.or_insert_with(|| DemandGroup {
-            demand: demand.clone(),
-            lanes: BTreeMap::new(),
-        });
         group
-            .lanes
-            .entry(lane.clone())
-            .or_default()
-            .insert((id.at, id.clone()));
+            .or_insert_with(|| DemandGroup::new(demand))
+            .insert(id, lane);
         self.positions
             .insert(id.clone(), (lane.clone(), demand.clone()));
         let role = self.runs_per_role.entry(demand.key.role.clone());
@@ -81,6 +91,10 @@ impl RunQueue {
 
     /// Removes a run if it is queued.
     pub fn remove(&mut self, id: &RunId) {
+        // Removing a missing key would still copy the nodes that a view shares.
+        if !self.contains(id) {
+            return;
+        }
         let Some((lane, demand)) = self.positions.remove(id) else {
             return;
         };
@@ -121,6 +135,11 @@ impl RunQueue {
     /// Returns the number of queued runs of each job that has some.
     pub fn runs_per_job(&self) -> &OrdMap<JobName, u32> {
         &self.runs_per_job
+    }
+
+    /// Returns the lane and demand of each queued run.
+    pub fn positions(&self) -> &OrdMap<RunId, (Lane, Arc<RunDemand>)> {
+        &self.positions
     }
 
     /// Returns the roles that have queued runs.

@@ -2,7 +2,10 @@
 
 use super::{ChronosScheduler, queue::DemandGroup};
 use crate::demand::shape_of;
-use std::{cmp::Reverse, collections::BTreeSet};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 use tepui_framework_machine::{
     demand::{DrainOutcome, WorkloadDemand},
     request::{MAX_REQUESTS, WorkloadRequest},
@@ -27,7 +30,7 @@ impl ChronosScheduler {
                 .map(|(lane, runs)| (Reverse(lane.priority), runs.first()));
             (self.held_agent(group).is_none(), heads.min())
         });
-        let workloads = groups.iter().filter_map(|it| self.workload_request(it));
+        let workloads = groups.iter().flat_map(|it| self.workload_requests(it));
         let workloads = workloads.take(MAX_REQUESTS).collect();
         self.output.calls.extend(self.requests.state(workloads));
     }
@@ -37,25 +40,38 @@ impl ChronosScheduler {
         (held.demand == group.demand.key).then_some(&held.agent_id)
     }
 
-    fn workload_request(&self, group: &DemandGroup) -> Option<WorkloadRequest> {
+    /// Returns a workload for each `priority` in a group, highest first. Only the first has the hold.
+    fn workload_requests(&self, group: &DemandGroup) -> Vec<WorkloadRequest> {
         let rejected = self.offer_demand.rejected_roles();
+        let first = group.lanes.values().find_map(BTreeSet::first);
+        let Some(job) = first.and_then(|(_, run)| self.state.jobs.get(&run.job)) else {
+            return Vec::new();
+        };
         if rejected.contains_key(&group.demand.key.role) || self.quota.launch_blocker(0).is_some() {
-            return None;
+            return Vec::new();
         }
-        let (_, first) = group.lanes.values().next()?.first()?;
-        let pending: usize = group.lanes.values().map(BTreeSet::len).sum();
-        Some(WorkloadRequest {
-            demand: WorkloadDemand {
-                // The master recognizes a workload by its name and size, and the first run changes.
-                name: "queued jobs".to_owned(),
-                pending: u32::try_from(pending).unwrap_or(u32::MAX),
-                may_use_gpu_agents: true,
-                on_drain: DrainOutcome::Finishes,
-                ..shape_of(self.state.jobs.get(&first.job)?, &self.settings)
-            },
-            needs_engine: group.demand.resources.needs_engine,
-            held: self.held_agent(group).cloned(),
-            ..WorkloadRequest::default()
-        })
+        let mut counts: BTreeMap<i32, usize> = BTreeMap::new();
+        for (lane, runs) in &group.lanes {
+            *counts.entry(lane.priority.0).or_default() += runs.len();
+        }
+        let mut held = self.held_agent(group).cloned();
+        let workloads = counts
+            .into_iter()
+            .rev()
+            .map(|(priority, pending)| WorkloadRequest {
+                demand: WorkloadDemand {
+                    // The master recognizes a workload by its name and size, and the first run changes.
+                    name: "queued jobs".to_owned(),
+                    pending: u32::try_from(pending).unwrap_or(u32::MAX),
+                    may_use_gpu_agents: true,
+                    on_drain: DrainOutcome::Finishes,
+                    ..shape_of(job, &self.settings)
+                },
+                needs_engine: group.demand.resources.needs_engine,
+                held: held.take(),
+                priority: priority.into(),
+                ..WorkloadRequest::default()
+            });
+        workloads.take(MAX_REQUESTS).collect()
     }
 }

@@ -6,6 +6,7 @@ use crate::{
     graph::JobName,
     runs::{Run, RunId, RunOutcome},
 };
+use imbl::OrdMap;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tepui_framework_machine::{Instant, Now, Timestamp, room::Room};
 
@@ -65,12 +66,28 @@ impl OwnerUsage {
     }
 }
 
+/// A snapshot of the part of the usage that orders the queue.
+#[derive(Clone, Debug, Default)]
+pub(super) struct OwnerUsages {
+    owners: OrdMap<Owner, OwnerUsage>,
+    /// See [`Usage::patience`].
+    pub patience: Duration,
+}
+
+impl OwnerUsages {
+    /// Returns the sum of an owner's present and average usage.
+    pub fn of_owner(&self, owner: &Owner, now: Instant) -> i64 {
+        let average = |it: &OwnerUsage| it.average_at(now, self.patience) as i64;
+        (self.owners.get(owner)).map_or(0, |it| it.current.saturating_add(average(it)))
+    }
+}
+
 /// The usage as this leader has seen it.
 #[derive(Debug, Default)]
 pub(super) struct Usage {
     by_agent: BTreeMap<String, BTreeMap<RunId, RunningTask>>,
     agents: BTreeMap<RunId, String>,
-    owners: BTreeMap<Owner, OwnerUsage>,
+    owners: OrdMap<Owner, OwnerUsage>,
     mean_duration: Duration,
     ended_runs: u32,
 }
@@ -84,10 +101,11 @@ impl Usage {
         }
     }
 
-    /// Returns the sum of an owner's present and average usage.
-    pub fn of_owner(&self, owner: &Owner, now: Instant) -> i64 {
-        let average = |it: &OwnerUsage| it.average_at(now, self.patience()) as i64;
-        (self.owners.get(owner)).map_or(0, |it| it.current.saturating_add(average(it)))
+    pub fn of_owners(&self) -> OwnerUsages {
+        OwnerUsages {
+            owners: self.owners.clone(),
+            patience: self.patience(),
+        }
     }
 
     pub fn tasks_on(&self, agent_id: &str) -> impl ExactSizeIterator<Item = &RunningTask> {
@@ -99,7 +117,8 @@ impl Usage {
 
     fn charge(&mut self, owner: &Owner, size: i64, now: Instant) {
         if self.owners.len() > MIN_OWNERS_KEPT + 2 * self.agents.len() {
-            self.owners.retain(|_, it| it.current != 0);
+            let owners = std::mem::take(&mut self.owners).into_iter();
+            self.owners = owners.filter(|(_, it)| it.current != 0).collect();
         }
         let half_life = self.patience();
         let usage = self.owners.entry(owner.clone()).or_default();

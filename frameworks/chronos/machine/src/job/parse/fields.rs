@@ -153,6 +153,22 @@ impl<'a, 'r> FieldReader<'a, 'r> {
         self.coerce(name, coerce::to_i32).unwrap_or(default)
     }
 
+    /// Reads a 32-bit integer, without coercion. Any other value is ignored with a warning, like an
+    /// unknown field: clients of older releases may use the name with a meaning of their own.
+    pub fn int_or_ignore(&mut self, name: &'static str) -> Option<i32> {
+        let value = self.get_non_null(name)?;
+        let (number, _) = coerce::to_i32(value);
+        if value.as_f64() == Some(f64::from(number)) {
+            return Some(number);
+        }
+        let value = abbreviate(value);
+        self.warn(
+            name,
+            format!("{value} is ignored: use a 32-bit integer, or remove the field"),
+        );
+        None
+    }
+
     /// Reads a 64-bit integer. Defaults to 0.
     pub fn long(&mut self, name: &'static str) -> i64 {
         self.coerce(name, coerce::to_i64).unwrap_or_default()
@@ -358,5 +374,40 @@ fn abbreviate(value: &Value) -> String {
     match text.char_indices().nth(60) {
         Some((end, _)) => format!("{}...", &text[..end]),
         None => text,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn priority_that_is_no_integer_is_ignored_with_a_warning() {
+        let read = |value: &Value| {
+            let object = Map::from_iter([("priority".to_owned(), value.clone())]);
+            let mut report = ValidationReport::default();
+            let number = FieldReader::new(&object, &mut report).int_or_ignore("priority");
+            assert!(report.errors.is_empty(), "{value}");
+            (
+                number,
+                Vec::from_iter(report.warnings.iter().map(ToString::to_string)),
+            )
+        };
+        assert_eq!(read(&json!(-7)), (Some(-7), vec![]));
+        assert_eq!(read(&json!(2.0)), (Some(2), vec![]));
+        assert_eq!(read(&Value::Null), (None, vec![]));
+        for value in [
+            json!("high"),
+            json!("5"),
+            json!(1.5),
+            json!(true),
+            json!([]),
+            json!(1_i64 << 31),
+        ] {
+            let warning =
+                format!("priority: {value} is ignored: use a 32-bit integer, or remove the field");
+            assert_eq!(read(&value), (None, vec![warning]));
+        }
     }
 }

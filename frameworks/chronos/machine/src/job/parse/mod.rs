@@ -206,7 +206,7 @@ fn parse_job_fields(
             .ok()
             .filter(|seconds| *seconds > 0),
         high_priority: fields.boolean("highPriority", false),
-        priority: fields.int("priority", 0),
+        priority: fields.int_or_ignore("priority").unwrap_or(0),
         run_as_user: fields.string("runAsUser", &defaults.user),
         uris,
         fetch,
