@@ -67,6 +67,11 @@ pub(crate) struct SchedulerClient {
 }
 
 impl SchedulerClient {
+    /// Returns the command's connection settings, which also lead to the masters.
+    pub(crate) fn context(&self) -> &Context {
+        &self.context
+    }
+
     /// Creates a client for `address`, which may be a comma-separated list. The default is that of
     /// the saved context, or else the result of [`Self::discover`].
     pub(crate) async fn connect(

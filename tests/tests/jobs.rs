@@ -2,6 +2,7 @@
 //! notifications.
 
 mod dcos;
+mod queue;
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};

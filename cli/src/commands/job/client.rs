@@ -1,7 +1,11 @@
 //! HTTP client for `tepui-chronos`.
 
+use super::queue::{WaitReporter, describe_wait};
 use crate::{
-    Context, ids,
+    Context,
+    commands::service::withheld,
+    exit_code::FailureKind,
+    ids,
     response::{WithJson, decode},
     scheduler_client::{SchedulerClient, SchedulerProfile},
 };
@@ -9,11 +13,14 @@ use anyhow::Result;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::{collections::BTreeMap, fmt::Write as _, time::Duration};
-use tepui_chronos::responses::{JobListUpdate, JobRow, NextRunsJson, PreviewJson, RunJson};
+use tepui_chronos::responses::{
+    JobListUpdate, JobRow, NextRunsJson, PreviewJson, QueuedRunJson, RunJson, RunQueueJson,
+};
 use tepui_operator_api::text;
 
 pub(super) type ListedJob = WithJson<JobRow<'static>>;
 pub(super) type ListedRun = WithJson<RunJson<'static>>;
+pub(super) type ListedQueuedRun = WithJson<QueuedRunJson<'static>>;
 
 pub(crate) const CHRONOS: SchedulerProfile = SchedulerProfile {
     workload: "jobs",
@@ -139,6 +146,36 @@ impl ChronosClient {
         self.get(&format!("{}/runs", job_path(name))).await
     }
 
+    /// Returns the first `limit` queued runs of one role, or of all.
+    pub(super) async fn queue(
+        &self,
+        role: Option<&str>,
+        limit: u16,
+    ) -> Result<RunQueueJson<ListedQueuedRun>> {
+        let limit = limit.to_string();
+        let mut query = vec![("limit", &*limit)];
+        query.extend(role.map(|it| ("role", it)));
+        let result = self.0.get("/tepui/v1/queue", &query).await;
+        result.map_err(|error| match FailureKind::from_error(&error) {
+            Some(FailureKind::NotFound) => FailureKind::NotFound
+                .error("this release of the job scheduler does not report its queue; upgrade it"),
+            _ => error,
+        })
+    }
+
+    /// Returns the quotas and claims for which the master withholds resources from a role's runs.
+    pub(super) async fn withheld(&self, role: &str) -> Vec<String> {
+        match self
+            .queue(Some(role), 0)
+            .await
+            .ok()
+            .and_then(|it| it.framework)
+        {
+            Some(framework) => withheld::fetch(self.0.context(), &framework, Some(role)).await,
+            None => Vec::new(),
+        }
+    }
+
     /// Creates a job, or updates it if it exists. An update preserves the job's history and the
     /// progress of its schedule, and does not enable it unless the definition says so.
     pub(super) async fn create_or_update(&self, job: &Value, exists: bool) -> Result<()> {
@@ -165,14 +202,18 @@ impl ChronosClient {
             .map(drop)
     }
 
-    /// Waits until a run has ended and returns it. A run that is missing from the history counts as
-    /// ended.
+    /// Waits until a run has ended and returns it, and prints why it waits to start. A run that is
+    /// missing from the history counts as ended.
     pub(super) async fn wait_for_run(&self, name: &str, id: &str) -> Result<ListedRun> {
+        let mut reporter = WaitReporter::new();
         loop {
             let runs = self.runs(name).await?;
             let run = runs.into_iter().find(|run| run.id == id);
             if !run.as_ref().is_some_and(is_active) {
                 return Ok(run.unwrap_or_default());
+            }
+            if let Some(run) = run.filter(|_| reporter.take_turn()) {
+                reporter.report(id, &describe_wait(self, &run).await);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }

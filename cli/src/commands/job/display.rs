@@ -2,7 +2,7 @@
 
 use super::{
     client::{self, ChronosClient, ListedJob, ListedRun},
-    graph,
+    graph, queue,
 };
 use crate::{
     Context,
@@ -160,16 +160,15 @@ fn run_duration(run: &RunJson) -> String {
     output::format_duration(ended - time_format::whole_seconds(started))
 }
 
-/// Returns the WHY column of a run: what triggered it, followed by what it is waiting for or how it
-/// ended.
-pub(super) fn run_details(run: &RunJson) -> String {
-    let reason = match &run.waits_for {
-        Some(WaitReasonJson::Attempt { until }) => {
+/// Formats what a run is waiting for. Returns `None` for a reason of a later release.
+pub(super) fn wait_reason(waits_for: &WaitReasonJson) -> Option<String> {
+    Some(match waits_for {
+        WaitReasonJson::Attempt { until } => {
             format!("retrying at {}", format_time(&until.to_string()))
         }
-        Some(WaitReasonJson::Run { run }) => format!("waiting for {run} to end"),
-        Some(WaitReasonJson::Role { reason }) => reason.to_string(),
-        Some(WaitReasonJson::Offers { reason, offers, .. }) => match reason {
+        WaitReasonJson::Run { run } => format!("waiting for {run} to end"),
+        WaitReasonJson::Role { reason } => reason.to_string(),
+        WaitReasonJson::Offers { reason, offers, .. } => match reason {
             None => "waiting for an offer".to_owned(),
             Some(reason) => format!(
                 "{} declined: {}",
@@ -177,7 +176,16 @@ pub(super) fn run_details(run: &RunJson) -> String {
                 describe_decline_reason(reason)
             ),
         },
-        Some(WaitReasonJson::Unknown) | None => match &run.state {
+        WaitReasonJson::Unknown => return None,
+    })
+}
+
+/// Returns the WHY column of a run: what triggered it, followed by its place in the queue and what it
+/// is waiting for, or by how it ended.
+pub(super) fn run_details(run: &RunJson) -> String {
+    let reason = match run.waits_for.as_ref().and_then(wait_reason) {
+        Some(reason) => reason,
+        None => match &run.state {
             Some(RunStateJson::Over {
                 end: RunOutcomeJson::Skipped(reason),
                 ..
@@ -193,7 +201,13 @@ pub(super) fn run_details(run: &RunJson) -> String {
         Some(RunCause::Parent(parent)) => format!("after {parent}"),
         Some(RunCause::Schedule(_)) | None => String::new(),
     };
-    let parts = [cause, reason].into_iter().filter(|it| !it.is_empty());
+    let place = run
+        .queue
+        .as_ref()
+        .map_or(String::new(), queue::format_place);
+    let parts = [cause, place, reason]
+        .into_iter()
+        .filter(|it| !it.is_empty());
     parts.collect::<Vec<_>>().join("; ")
 }
 
@@ -247,11 +261,18 @@ pub(super) async fn show(context: &Context, client: &ChronosClient, name: &str) 
     let row = row.unwrap_or_default();
     let next_runs = client.next_run_times(name, 3).await?;
     let runs = client.runs(name).await?;
+    let withheld = match runs.iter().find_map(|run| run.queue.as_ref()) {
+        Some(queue) => client.withheld(&queue.role).await,
+        None => Vec::new(),
+    };
     if context.json {
         let mut result = job.json;
         result["state"] = state(&row).into();
         result["coming"] = next_runs.into();
         result["runs"] = json!(runs);
+        if !withheld.is_empty() {
+            result["withheld"] = withheld.into();
+        }
         return Ok(output::print_line(format_args!("{result:#}"))?);
     }
     let image = job
@@ -290,7 +311,7 @@ pub(super) async fn show(context: &Context, client: &ChronosClient, name: &str) 
             RUN_COLUMNS,
         )?;
     }
-    Ok(())
+    Ok(output::print_lines(&withheld)?)
 }
 
 /// Prints the runs of a job.
@@ -411,6 +432,12 @@ mod tests {
             (
                 json!({ "cause": "manual", "waitsFor": { "kind": "offers", "reason": "InsufficientCpus", "offers": 3 } }),
                 "started manually; 3 offers declined: insufficient CPU",
+            ),
+            (
+                json!({ "waitsFor": { "kind": "offers" }, "queue": {
+                    "role": "batch", "place": 3, "queued": 40, "held": { "hostname": "a7" },
+                } }),
+                "3rd of 40 in the queue of role batch; room is held for it on a7; waiting for an offer",
             ),
             (
                 json!({ "waitsFor": { "kind": "attempt", "until": "2026-12-23T06:13:20.500Z" } }),

@@ -9,6 +9,7 @@ pub(crate) mod create;
 pub(crate) mod demo;
 mod display;
 mod graph;
+mod queue;
 pub(crate) mod wait;
 
 use crate::{
@@ -61,6 +62,8 @@ enum JobCommand {
         #[arg(short = 'n', long, value_name = "RUNS")]
         lines: Option<usize>,
     },
+    /// List the runs that wait for resources, in the order in which each role starts them
+    Queue(queue::QueueOptions),
     /// Print the logs of a job run
     Logs {
         #[command(flatten)]
@@ -164,6 +167,7 @@ pub(crate) async fn run(context: &Context, options: JobOptions) -> Result<ExitCo
             runs.truncate(lines.unwrap_or(usize::MAX));
             display::print_history(context, &name, &runs)?;
         }
+        JobCommand::Queue(args) => queue::list(context, &client, &args).await?,
         JobCommand::Logs {
             one: target,
             run,

@@ -3,6 +3,7 @@
 use super::{
     client::{ChronosClient, ListedJob},
     graph::parents,
+    queue::{WaitReporter, describe_wait},
 };
 use crate::{exit_code::FailureKind, output};
 use anyhow::{Result, bail};
@@ -27,6 +28,7 @@ pub(crate) async fn follow(
 ) -> Result<()> {
     let names = unscheduled(definitions);
     let (mut states, mut reached_at) = (BTreeMap::new(), Instant::now());
+    let mut reporter = WaitReporter::new();
     loop {
         let is_expired = deadline.is_some_and(|it| Instant::now() >= it);
         let rows = match client.jobs().await {
@@ -54,12 +56,20 @@ pub(crate) async fn follow(
         match find(|it| matches!(it, "running" | "queued")) {
             Some(name) if is_expired => {
                 result["outcome"] = "timed_out".into();
-                let state = &states[name];
+                let state = match &*wait_reason(client, name).await {
+                    "" => states[name].clone(),
+                    reason => format!("{} ({reason})", states[name]),
+                };
                 return Err(FailureKind::TimedOut.error(format!(
                     "timed out waiting for job {name}, which is {state}; see `tepui job show {name}`"
                 )));
             }
-            Some(_) => tokio::time::sleep(POLL_INTERVAL).await,
+            Some(_) => {
+                if let Some(name) = find(|it| it == "queued").filter(|_| reporter.take_turn()) {
+                    reporter.report(name, &wait_reason(client, name).await);
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
             None => {
                 let failed = find(|it| !matches!(it, "succeeded" | "excused" | "disabled"));
                 result["outcome"] = failed.map_or("done", |_| "failed").into();
@@ -73,6 +83,15 @@ pub(crate) async fn follow(
                 );
             }
         }
+    }
+}
+
+/// Returns why the oldest waiting run of a job waits. Empty if there is none, or no answer.
+async fn wait_reason(client: &ChronosClient, name: &str) -> String {
+    let runs = client.runs(name).await.unwrap_or_default();
+    match runs.iter().rfind(|run| run.waits_for.is_some()) {
+        Some(run) => describe_wait(client, run).await,
+        None => String::new(),
     }
 }
 

@@ -1,5 +1,6 @@
 //! Client for the Marathon API of `tepui-marathon`.
 
+use super::withheld;
 use crate::{
     Context,
     exit_code::FailureKind,
@@ -82,6 +83,17 @@ impl MarathonClient {
         };
         let app = client.fetch_app_by_id(&id).await?;
         Ok(Some((client, app)))
+    }
+
+    /// Returns the quotas and claims for which the master withholds resources from a waiting service.
+    pub(super) async fn fetch_withheld(&self, entry: &QueueItem) -> Vec<String> {
+        let info: Value = self.0.get("/v2/info", &[]).await.unwrap_or_default();
+        match info["frameworkId"].as_str() {
+            Some(framework) => {
+                withheld::fetch(self.0.context(), framework, entry.json["role"].as_str()).await
+            }
+            None => Vec::new(),
+        }
     }
 
     /// Sends arbitrary bytes with PUT.

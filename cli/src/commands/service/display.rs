@@ -326,12 +326,20 @@ pub(super) async fn explain(
     app: &Service,
 ) -> Result<()> {
     let queue_entry = client.fetch_launch_queue().await?.remove(app.id());
+    let withheld = match &queue_entry {
+        Some(entry) => client.fetch_withheld(entry).await,
+        None => Vec::new(),
+    };
     if context.json {
         let failure = &app.json["lastTaskFailure"];
-        let result = json!({ "id": app.id(), "waiting": queue_entry, "last_failure": failure });
+        let mut result = json!({ "id": app.id(), "waiting": queue_entry, "last_failure": failure });
+        if !withheld.is_empty() {
+            result["withheld"] = withheld.into();
+        }
         return Ok(output::print_line(format_args!("{result:#}"))?);
     }
-    let lines = format_explanation(app, queue_entry.as_deref());
+    let mut lines = format_explanation(app, queue_entry.as_deref());
+    lines.extend(withheld);
     Ok(output::print_lines(&lines)?)
 }
 

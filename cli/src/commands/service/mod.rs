@@ -19,6 +19,7 @@ mod progress;
 mod rollback;
 pub(crate) mod routing;
 pub(crate) mod wait;
+pub(crate) mod withheld;
 
 use crate::{Context, commands::logs::LogSelection, time_format};
 use anyhow::Result;

@@ -234,6 +234,7 @@ impl Watch<'_> {
         let queue = self.client.fetch_launch_queue().await;
         if let Some(entry) = queue.unwrap_or_default().get(id) {
             parts.extend(display::launch_obstacles(id, entry));
+            parts.extend(self.client.fetch_withheld(entry).await);
         }
         parts.join("; ")
     }
