@@ -56,8 +56,8 @@ flags! {
         pub cgroups_inherit: Option<bool>,
         /// Apply the memory limit to swap as well.
         pub cgroups_limit_swap: bool = "false",
-        /// Name of the parent cgroup of process tasks. Unless it is set, a host with systemd and
-        /// cgroup v2 runs all tasks in tepui.slice instead.
+        /// Name of the parent cgroup of process tasks. Unless it is set, Docker tasks run there
+        /// too, and a host with systemd and cgroup v2 runs all tasks in tepui.slice instead.
         pub cgroups_root: Option<String> = "tepui",
         /// With --isolation=network/ports, check only the ports in the agent's resources.
         pub check_agent_port_range_only: bool = "false",

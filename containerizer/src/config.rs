@@ -163,9 +163,9 @@ pub struct ContainerizerConfig {
     pub docker: Option<DockerConfig>,
     /// Process configuration; `None` disables process tasks.
     pub process: Option<ProcessConfig>,
-    /// Mount point of the cgroup hierarchy in which both kinds of task share `tepui.slice`, provided
-    /// that systemd manages it with cgroup v2. Otherwise, and if `None`, process tasks run in
-    /// [`ProcessConfig::cgroups_root`] and the engine places Docker tasks.
+    /// Mount point of the cgroup hierarchy in which both kinds of task share a parent: `tepui.slice`
+    /// if systemd manages it with cgroup v2, and otherwise [`ProcessConfig::cgroups_root`]. If
+    /// `None`, process tasks run in a subdirectory of that root and the engine places Docker tasks.
     pub slice_hierarchy: Option<PathBuf>,
     /// Size limits for `stdout` and `stderr` in each sandbox.
     pub logs: LogLimits,

@@ -12,4 +12,5 @@ mod probes;
 mod process;
 mod registry;
 mod secrets;
+mod shared_parent;
 mod upgrade;

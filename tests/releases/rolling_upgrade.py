@@ -193,7 +193,7 @@ class RollingUpgrade:
 
         def is_clean() -> bool:
             names = subprocess.check_output(["docker", "ps", "--all", "--format={{.Names}}"], text=True).split()
-            patterns = ("tepui/*/*", "*/tepui/*/*", "tepui.slice/*")
+            patterns = ("tepui/*/*", "*/tepui/*/*", "tepui/*", "*/tepui/*", "tepui.slice/*")
             names += [path.name for pattern in patterns for path in Path("/sys/fs/cgroup").glob(pattern)]
             return not any(container in name for container in containers for name in names)
 

@@ -101,16 +101,18 @@ impl DeadAgent {
         let root = Path::new("/sys/fs/cgroup");
         let controllers = fs::read_dir(root).into_iter().flatten().flatten();
         let roots = controllers.map(|it| it.path()).chain([root.to_owned()]);
-        let agent_roots = roots.map(|it| it.join("tepui").join(&self.owner));
+        let roots = Vec::from_iter(roots.map(|it| it.join("tepui")));
+        let agent_roots = roots.iter().map(|it| it.join(&self.owner));
         let groups = agent_roots.filter_map(|it| fs::read_dir(it).ok());
         let groups = groups.flatten().flatten().map(|it| it.path());
         let prefix = format!("{}-", self.owner);
-        let slice = fs::read_dir(root.join("tepui.slice"))
-            .into_iter()
+        let parents = roots.iter().cloned().chain([root.join("tepui.slice")]);
+        let shared = parents
+            .filter_map(|it| fs::read_dir(it).ok())
             .flatten()
             .flatten();
-        let in_slice = slice.filter(|it| it.file_name().to_string_lossy().starts_with(&prefix));
-        let groups = groups.chain(in_slice.map(|it| it.path()));
+        let own = shared.filter(|it| it.file_name().to_string_lossy().starts_with(&prefix));
+        let groups = groups.chain(own.map(|it| it.path()));
         groups.filter(|it| it.is_dir()).collect()
     }
 }

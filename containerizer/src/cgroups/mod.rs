@@ -1,12 +1,13 @@
 //! Control groups: resource limits, usage accounting and out-of-memory notifications.
 //!
 //! Each container has a directory `<root>/<owner>/<container>` in each hierarchy, or one in the
-//! slice that `slice.rs` describes. cgroups v1 has one hierarchy per controller and v2 a unified
-//! one; the version is detected from what is mounted.
+//! parent that `shared_parent.rs` describes. cgroups v1 has one hierarchy per controller and v2 a
+//! unified one; the version is detected from what is mounted.
 //! The mount point is configurable, so that tests can use a directory of plain files.
 
 pub mod devices;
 pub(crate) mod protection;
+pub(crate) mod shared_parent;
 pub(crate) mod slice;
 mod v1;
 mod v2;
@@ -156,15 +157,37 @@ impl CgroupTree {
         }
     }
 
-    /// Removes the owner's directories, unless they still contain a container's cgroup.
+    /// Removes the owner's directories, unless they still contain a container's cgroup. A
+    /// parent that is shared with other agents stays.
     pub fn remove_if_empty(&self) {
         let dirs: Vec<PathBuf> = match self {
+            CgroupTree::V1(tree) if tree.is_shared() => return,
+            CgroupTree::V2(tree) if tree.is_shared() => return,
             CgroupTree::V1(tree) => tree.dirs().collect(),
             CgroupTree::V2(tree) => vec![tree.dir().to_owned()],
         };
         for dir in dirs {
             // Fails if the directory still has child cgroups.
             let _ = fs::remove_dir(dir);
+        }
+    }
+
+    /// Gives the owner's directory the sum of its containers' CPU weights, so that they keep their
+    /// share among containers that are its siblings.
+    pub(crate) fn sum_cpu_weights(&self) {
+        let (dirs, file, max) = match self {
+            CgroupTree::V1(tree) => (tree.dirs().collect(), "cpu.shares", 262_144),
+            CgroupTree::V2(tree) => (vec![tree.dir().to_owned()], "cpu.weight", 10_000),
+        };
+        for dir in dirs {
+            let children = subdirectories(&dir).into_iter();
+            let sum: u64 = children
+                .filter_map(|it| read_number(&dir.join(it).join(file)))
+                .sum();
+            if sum > 0 {
+                // Fails only if the directory has just been removed.
+                let _ = write_value(dir.join(file), sum.min(max));
+            }
         }
     }
 
@@ -179,7 +202,7 @@ impl CgroupTree {
     /// Returns the names of all existing container cgroups.
     pub fn list(&self) -> Vec<String> {
         let mut names: Vec<String> = match self {
-            CgroupTree::V1(tree) => tree.dirs().flat_map(|it| subdirectories(&it)).collect(),
+            CgroupTree::V1(tree) => tree.list(),
             CgroupTree::V2(tree) => tree.list(),
         };
         names.sort();

@@ -1,14 +1,10 @@
 //! The systemd slice that holds all tasks on a host with systemd and cgroup v2.
 //!
-//! CPU weights only compare siblings, so process tasks and Docker tasks need one parent. With the
-//! engine's systemd driver that parent must be a slice, which rules out a delegated subtree. Each
-//! process task is therefore a plain directory `<owner>-<container>` in the slice. systemd leaves
+//! With the engine's systemd driver, the parent of a container must be a slice, which rules out a
+//! delegated subtree. Each process task is therefore a plain directory in the slice. systemd leaves
 //! such a directory alone while it has processes.
 
-use super::{
-    CgroupTree, read_number,
-    v2::{self, CgroupTreeV2},
-};
+use super::v2::{self, CgroupTreeV2};
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -64,35 +60,14 @@ impl TaskSlice {
         v2::enable_controllers(pin.dir(), &enabled.split_whitespace().collect::<Vec<_>>())
     }
 
-    /// Returns the cgroups of one agent's process tasks.
-    pub fn tree(&self, owner: &str) -> CgroupTree {
-        CgroupTree::V2(self.tree.with_prefix(format!("{owner}-")))
+    pub(super) fn tree(&self) -> &CgroupTreeV2 {
+        &self.tree
     }
-
-    /// Returns the tree at `root`, where tasks ran before the agent used the slice, if it exists.
-    pub fn previous_tree(&self, root: &str) -> Option<CgroupTree> {
-        self.tree.at(self.hierarchy.join(root)).map(CgroupTree::V2)
-    }
-
-    /// Returns the CPU weight with which a process competes in the slice; `None` if it is elsewhere.
-    pub fn cpu_weight_of(&self, pid: u32) -> Option<u64> {
-        let text = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
-        read_number(&self.dir().join(member_name(&text)?).join("cpu.weight"))
-    }
-}
-
-/// Returns the child of the slice that contains a process, given its `/proc/<pid>/cgroup`. Some
-/// runtimes put the process one level deeper.
-fn member_name(proc_cgroup: &str) -> Option<&str> {
-    let path = proc_cgroup.lines().find_map(|it| it.strip_prefix("0::/"))?;
-    let mut names = path.split('/');
-    names.next().filter(|it| *it == SLICE).and(names.next())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cgroups::CgroupLimits;
 
     fn hierarchy(controllers: Option<&str>, dirs: &[&str]) -> tempfile::TempDir {
         let mount = tempfile::tempdir().expect("a temporary directory");
@@ -118,33 +93,6 @@ mod tests {
             assert_eq!(slice.is_some(), expected, "{host}");
             let pin = mount.path().join("tepui.slice/controllers");
             assert_eq!(pin.join("cgroup.subtree_control").exists(), expected);
-        }
-    }
-
-    /// Recovery kills everything that an agent lists and does not expect.
-    #[test]
-    fn an_agent_lists_only_its_own_process_tasks() {
-        let others = ["tepui.slice/docker-1.scope", "tepui.slice/b-c2"];
-        let dirs = [&others[..], &["init.scope", "tepui/a/c0"]].concat();
-        let mount = hierarchy(Some("cpu memory"), &dirs);
-        let slice = TaskSlice::open(mount.path()).expect("open").expect("used");
-        let (tree, limits) = (slice.tree("a"), CgroupLimits::default());
-        tree.cgroup("c1").create(&limits).expect("create");
-        assert!(mount.path().join("tepui.slice/a-c1").is_dir());
-        assert_eq!(tree.list(), ["c1"]);
-        assert_eq!(slice.previous_tree("tepui/a").expect("old").list(), ["c0"]);
-        assert!(slice.previous_tree("tepui/b").is_none());
-    }
-
-    #[test]
-    fn member_is_the_child_of_the_slice() {
-        for (text, expected) in [
-            ("0::/tepui.slice/docker-1.scope\n", Some("docker-1.scope")),
-            ("0::/tepui.slice/a.scope/container\n", Some("a.scope")),
-            ("0::/system.slice/docker-1.scope\n", None),
-            ("0::/../tepui.slice/1\n", None),
-        ] {
-            assert_eq!(member_name(text), expected, "{text}");
         }
     }
 }

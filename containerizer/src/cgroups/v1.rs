@@ -1,7 +1,8 @@
 //! cgroups v1: one hierarchy per controller, each mounted under the cgroup mount point.
 
 use super::{
-    CgroupLimits, CgroupUsage, count_lines, keyed_value, read_number, read_small_file, write_value,
+    CgroupLimits, CgroupUsage, count_lines, keyed_value, read_number, read_small_file,
+    subdirectories, write_value,
 };
 use std::{
     fs, io,
@@ -20,6 +21,8 @@ const TICK: Duration = Duration::from_millis(10);
 #[derive(Clone, Debug)]
 pub struct CgroupTreeV1 {
     dirs: Vec<(&'static str, PathBuf)>,
+    /// Starts the names of the agent's containers, if others share the directories.
+    prefix: String,
 }
 
 /// A container's cgroup directory in each hierarchy.
@@ -55,25 +58,59 @@ impl CgroupTreeV1 {
                 hierarchy.display()
             ));
         }
-        Ok(CgroupTreeV1 { dirs })
+        Ok(CgroupTreeV1 {
+            dirs,
+            prefix: String::new(),
+        })
     }
 
     pub(super) fn sibling(&self, owner: &str) -> Option<CgroupTreeV1> {
+        self.at(|dir| dir.with_file_name(owner))
+    }
+
+    pub(super) fn child(&self, owner: &str) -> Option<CgroupTreeV1> {
+        self.at(|dir| dir.join(owner))
+    }
+
+    /// Returns the tree in other directories of the same hierarchies, if any of them exists.
+    fn at(&self, locate: impl Fn(&Path) -> PathBuf) -> Option<CgroupTreeV1> {
         let dirs: Vec<_> = self
             .dirs
             .iter()
-            .map(|(controller, dir)| (*controller, dir.with_file_name(owner)))
+            .map(|(controller, dir)| (*controller, locate(dir)))
             .filter(|(_, dir)| dir.is_dir())
             .collect();
-        (!dirs.is_empty()).then_some(CgroupTreeV1 { dirs })
+        (!dirs.is_empty()).then_some(CgroupTreeV1 {
+            dirs,
+            prefix: String::new(),
+        })
+    }
+
+    pub(super) fn with_prefix(&self, prefix: String) -> CgroupTreeV1 {
+        CgroupTreeV1 {
+            dirs: self.dirs.clone(),
+            prefix,
+        }
+    }
+
+    pub(super) fn is_shared(&self) -> bool {
+        !self.prefix.is_empty()
+    }
+
+    pub(super) fn list(&self) -> Vec<String> {
+        let names = self.dirs().flat_map(|it| subdirectories(&it));
+        names
+            .filter_map(|it| it.strip_prefix(&self.prefix).map(str::to_owned))
+            .collect()
     }
 
     pub(super) fn cgroup(&self, name: &str) -> CgroupV1 {
+        let name = format!("{}{name}", self.prefix);
         CgroupV1 {
             dirs: self
                 .dirs
                 .iter()
-                .map(|(controller, dir)| (*controller, dir.join(name)))
+                .map(|(controller, dir)| (*controller, dir.join(&name)))
                 .collect(),
         }
     }

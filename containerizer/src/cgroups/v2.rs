@@ -87,6 +87,10 @@ impl CgroupTreeV2 {
         }
     }
 
+    pub(super) fn is_shared(&self) -> bool {
+        !self.prefix.is_empty()
+    }
+
     pub(super) fn list(&self) -> Vec<String> {
         let names = subdirectories(&self.dir).into_iter();
         names

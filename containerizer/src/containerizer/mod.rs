@@ -22,7 +22,7 @@ pub use disk_space::MeasuredSandbox;
 pub(crate) use handle::ContainerHandle;
 
 use crate::{
-    cgroups::{protection::MemoryProtection, slice::TaskSlice},
+    cgroups::{protection::MemoryProtection, shared_parent::SharedParent},
     config::ContainerizerConfig,
     docker::{DockerBackend, PauseContainers},
     error::ContainerizerError,
@@ -111,9 +111,10 @@ impl Containerizer {
             Some(process) => process.shim.clone(),
             None => process::default_shim(),
         };
-        let slice = config.slice_hierarchy.as_deref().and_then(|hierarchy| {
-            TaskSlice::open(hierarchy).unwrap_or_else(|error| {
-                tracing::info!(error, "tasks cannot share a systemd slice");
+        let shared_parent = config.slice_hierarchy.as_deref().and_then(|hierarchy| {
+            let root = config.process.as_ref().map(|it| it.cgroups_root.as_str());
+            SharedParent::open(hierarchy, root).unwrap_or_else(|error| {
+                tracing::info!(error, "tasks cannot share a parent cgroup");
                 None
             })
         });
@@ -125,7 +126,7 @@ impl Containerizer {
                 runtime_dirs.disk(),
                 config.logs,
                 shim,
-                slice.clone(),
+                shared_parent.clone(),
                 gpus.clone(),
             )
         });
@@ -168,7 +169,7 @@ impl Containerizer {
                     process_config,
                     owner,
                     legacy_owner,
-                    slice.as_ref(),
+                    shared_parent.as_ref(),
                     &runtime_dirs,
                     config.logs,
                 )
@@ -184,6 +185,7 @@ impl Containerizer {
         let networks = Networks::open(&config.network, docker.as_ref().map(PauseContainers::new))
             .map_err(ContainerizerError::file("read", &config.network.state_dir))?;
         let parents = process.iter().flat_map(ProcessLauncher::protected_parents);
+        let slice = shared_parent.and_then(|it| it.slice().cloned());
         let memory_protection = MemoryProtection::start(slice, parents.collect());
         let containerizer = Containerizer {
             inner: Arc::new(ContainerizerInner {

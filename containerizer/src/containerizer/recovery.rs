@@ -103,7 +103,7 @@ impl Containerizer {
                     let _ = process.cleanup(&id).await;
                 }
             }
-            process.remove_empty_legacy_tree();
+            process.update_legacy_trees();
         }
         if inner.should_remove_orphans(ContainerizerKind::Docker) {
             let expected_ids: BTreeSet<String> = expected.iter().cloned().collect();

@@ -130,8 +130,8 @@ impl DockerBackend {
                 request.use_engine_log_driver();
             }
         }
-        if self.slice.is_some() {
-            placement::place_in_slice(&self.client, &mut request).await;
+        if let Some(parent) = &self.shared_parent {
+            placement::place_in(parent, &self.client, &mut request).await;
         }
         let cpu_shares = request.host_config().cpu_shares;
         let body = request.to_json(minor).map_err(invalid)?;

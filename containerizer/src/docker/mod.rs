@@ -38,7 +38,7 @@ pub(crate) use supervise::{AttachedContainer, RecoveredDockerContainer, StopRequ
 pub(crate) use unified::{MESOS_BRIDGE_NETWORK, is_unified, to_docker_spec};
 
 use crate::{
-    cgroups::{self, slice::TaskSlice},
+    cgroups::{self, shared_parent::SharedParent},
     config::{DockerConfig, LogLimits},
     gpus::GpuAllocator,
     spec::{ContainerSpec, ResourceAmounts},
@@ -62,7 +62,7 @@ pub(crate) struct DockerBackend {
     log_limits: LogLimits,
     shim: PathBuf,
     /// The parent of the containers; `None` leaves the choice to the engine.
-    slice: Option<TaskSlice>,
+    shared_parent: Option<SharedParent>,
     volume_pinner: VolumePinner,
     gpu_allocator: GpuAllocator,
     event_task: JoinHandle<()>,
@@ -87,7 +87,7 @@ impl DockerBackend {
         runtime_dir: &Path,
         log_limits: LogLimits,
         shim: PathBuf,
-        slice: Option<TaskSlice>,
+        shared_parent: Option<SharedParent>,
         gpu_allocator: GpuAllocator,
     ) -> DockerBackend {
         let client = EngineClient::new(config.socket.clone(), config.call_timeout);
@@ -104,7 +104,7 @@ impl DockerBackend {
             host_info: HostInfo { memory },
             log_limits,
             shim,
-            slice,
+            shared_parent,
             volume_pinner: VolumePinner::new(runtime_dir, &config.socket),
             gpu_allocator,
             event_task,
@@ -166,7 +166,7 @@ impl DockerBackend {
             // Twice the memory limit is Docker's default for memory plus swap.
             update.memory_swap = Some(memory * 2);
         }
-        if self.slice.is_some() {
+        if self.shared_parent.as_ref().is_some_and(SharedParent::is_v2) {
             placement::repeat_memory_limits(&mut update, &host);
         }
         let updated = self.client.call("update", async |docker| {

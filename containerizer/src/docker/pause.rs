@@ -11,6 +11,7 @@ use super::{
     placement, removal, unified,
 };
 use crate::{
+    cgroups::shared_parent::SharedParent,
     config::DockerConfig,
     event::StartedContainer,
     network::{ETC_FILES, JoinedNetwork, named_networks},
@@ -38,7 +39,7 @@ pub(crate) struct PauseContainers {
     config: DockerConfig,
     owner: String,
     image: Arc<PauseImage>,
-    uses_slice: bool,
+    shared_parent: Option<SharedParent>,
 }
 
 impl PauseContainers {
@@ -48,7 +49,7 @@ impl PauseContainers {
             config: backend.config.clone(),
             owner: backend.owner.clone(),
             image: Arc::new(PauseImage::new(backend.shim.clone())),
-            uses_slice: backend.slice.is_some(),
+            shared_parent: backend.shared_parent.clone(),
         }
     }
 
@@ -67,8 +68,8 @@ impl PauseContainers {
         let minor = self.client.minor_version().await.map_err(failed)?;
         let image = self.image.ensure(&self.client).await?;
         let mut request = self.request(spec, hostname, is_cni, image)?;
-        if self.uses_slice {
-            placement::place_in_slice(&self.client, &mut request).await;
+        if let Some(parent) = &self.shared_parent {
+            placement::place_in(parent, &self.client, &mut request).await;
         }
         let body = request.to_json(minor)?;
         let create = || self.client.create(&name, "", &body, &is_killed);

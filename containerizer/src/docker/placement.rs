@@ -1,29 +1,36 @@
-//! Places containers in the task slice, next to process tasks and on the same terms.
+//! Places containers in the shared parent cgroup, next to process tasks and on the same terms.
 
 use super::{DockerBackend, create_request::CreateRequest, engine::EngineClient};
-use crate::cgroups::{self, slice::SLICE};
+use crate::cgroups::{self, shared_parent::SharedParent};
 use bollard::models::{
     ContainerUpdateBody, HostConfig, SystemInfoCgroupDriverEnum as CgroupDriver,
 };
 
-/// Makes the slice the container's parent, unless the task names another. If the engine does not
-/// tell its cgroup driver, the container stays in the engine's default parent.
-pub(super) async fn place_in_slice(client: &EngineClient, request: &mut CreateRequest) {
+/// Gives the container this parent, unless the task names another. The container stays in the
+/// engine's default parent if the engine does not tell its cgroup driver, or if that takes only
+/// slices and the parent is none.
+pub(super) async fn place_in(
+    parent: &SharedParent,
+    client: &EngineClient,
+    request: &mut CreateRequest,
+) {
     if let Ok(settings) = client.settings().await {
-        set_parent(request, settings.cgroup_driver);
+        set_parent(parent, request, settings.cgroup_driver);
     }
 }
 
-fn set_parent(request: &mut CreateRequest, driver: Option<CgroupDriver>) {
+fn set_parent(parent: &SharedParent, request: &mut CreateRequest, driver: Option<CgroupDriver>) {
     let host = request.host_config();
     host.cgroup_parent = match driver {
         _ if host.cgroup_parent.is_some() => return,
-        Some(CgroupDriver::SYSTEMD) => Some(SLICE.to_owned()),
-        Some(CgroupDriver::CGROUPFS) => Some(format!("/{SLICE}")),
+        Some(CgroupDriver::SYSTEMD) if parent.slice().is_some() => Some(parent.name().to_owned()),
+        Some(CgroupDriver::CGROUPFS) => Some(format!("/{}", parent.name())),
         _ => return,
     };
     // Becomes `memory.low`. Without it, this task would lose memory before tasks that may burst.
-    host.memory_reservation = host.memory_reservation.or(host.memory);
+    if parent.is_v2() {
+        host.memory_reservation = host.memory_reservation.or(host.memory);
+    }
 }
 
 /// Repeats the memory limits in an update that leaves them alone. Docker 20.10 would pass a limit
@@ -35,10 +42,13 @@ pub(super) fn repeat_memory_limits(update: &mut ContainerUpdateBody, host: &Host
 }
 
 impl DockerBackend {
-    /// Gives a running container in the slice the CPU weight of a process task with these shares.
-    /// The API takes only shares, and does not tell how the runtime converts them.
+    /// Gives a running container in the shared parent the CPU weight of a process task with these
+    /// shares. The API takes only shares, and does not tell how the runtime converts them.
     pub(super) async fn correct_cpu_weight(&self, name: &str, pid: u32, shares: Option<i64>) {
-        let weight = self.slice.as_ref().and_then(|it| it.cpu_weight_of(pid));
+        let weight = self
+            .shared_parent
+            .as_ref()
+            .and_then(|it| it.cpu_weight_of(pid));
         let shares = shares.and_then(|it| u64::try_from(it).ok());
         let Some(shares) = shares.zip(weight).and_then(|(s, w)| corrected_shares(s, w)) else {
             return;
@@ -83,18 +93,37 @@ fn corrected_shares(shares: u64, actual_weight: u64) -> Option<u64> {
 mod tests {
     use super::*;
 
+    /// Opens the shared parent in a directory that has these files.
+    fn shared_parent(files: &[&str]) -> SharedParent {
+        let mount = tempfile::tempdir().expect("a temporary directory");
+        for file in files.iter().map(|it| mount.path().join(it)) {
+            std::fs::create_dir_all(file.parent().expect("a parent")).expect("create");
+            std::fs::write(file, "cpu memory").expect("write");
+        }
+        let parent = SharedParent::open(mount.path(), Some("tepui"));
+        parent.expect("open").expect("used")
+    }
+
     #[test]
-    fn parent_depends_on_the_driver_and_the_task() {
-        for (driver, own, parent, reservation) in [
-            (CgroupDriver::SYSTEMD, None, Some("tepui.slice"), Some(64)),
-            (CgroupDriver::CGROUPFS, None, Some("/tepui.slice"), Some(64)),
-            (CgroupDriver::NONE, None, None, None),
-            (CgroupDriver::CGROUPFS, Some("batch"), Some("batch"), None),
+    fn parent_depends_on_the_host_the_driver_and_the_task() {
+        let slice = &shared_parent(&["cgroup.controllers", "init.scope/cgroup.procs"]);
+        let v2 = &shared_parent(&["cgroup.controllers"]);
+        let v1 = &shared_parent(&["cpu/cgroup.procs"]);
+        let (systemd, cgroupfs) = (CgroupDriver::SYSTEMD, CgroupDriver::CGROUPFS);
+        for (host, driver, own, parent, reservation) in [
+            (slice, systemd, None, Some("tepui.slice"), Some(64)),
+            (slice, cgroupfs, None, Some("/tepui.slice"), Some(64)),
+            (slice, CgroupDriver::NONE, None, None, None),
+            (slice, cgroupfs, Some("batch"), Some("batch"), None),
+            (v2, cgroupfs, None, Some("/tepui"), Some(64)),
+            (v1, cgroupfs, None, Some("/tepui"), None),
+            (v1, cgroupfs, Some("batch"), Some("batch"), None),
+            (v1, systemd, None, None, None),
         ] {
             let mut request = CreateRequest::default();
             request.host_config().memory = Some(64);
             request.host_config().cgroup_parent = own.map(str::to_owned);
-            set_parent(&mut request, Some(driver));
+            set_parent(host, &mut request, Some(driver));
             assert_eq!(request.host_config().cgroup_parent.as_deref(), parent);
             assert_eq!(request.host_config().memory_reservation, reservation);
         }

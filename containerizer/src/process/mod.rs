@@ -19,7 +19,7 @@ mod volumes;
 use crate::{
     cgroups::{
         self, Cgroup, CgroupLimits, CgroupTree, CgroupUsage, devices::DeviceFilter,
-        slice::TaskSlice,
+        shared_parent::SharedParent,
     },
     config::{LogLimits, ProcessConfig},
     event::{Exit, FailureClass, Limitation, StartedContainer, Termination},
@@ -77,8 +77,8 @@ pub(crate) struct ProcessLauncher {
     fork_client: ForkClient,
     /// The agent's cgroups; `None` if they are disabled or unavailable.
     tree: Option<CgroupTree>,
-    /// Existing cgroups under the legacy owner, or from before the slice was used. New containers
-    /// are never placed there.
+    /// Existing cgroups under the legacy owner, or from before a shared parent was used. New
+    /// containers are never placed there.
     legacy_trees: Vec<CgroupTree>,
     /// The parent of `legacy_trees`, if `tree` is not in it.
     legacy_root: Option<PathBuf>,
@@ -99,7 +99,7 @@ impl ProcessLauncher {
         config: &ProcessConfig,
         owner: &str,
         legacy_owner: Option<&str>,
-        slice: Option<&TaskSlice>,
+        shared_parent: Option<&SharedParent>,
         runtime_dirs: &RuntimeDirs,
         logs: LogLimits,
     ) -> Result<ProcessLauncher, String> {
@@ -115,7 +115,7 @@ impl ProcessLauncher {
         let features = String::from_utf8_lossy(&output.stdout).into_owned();
         let is_supported =
             |name| config.namespaces && features.split_whitespace().any(|it| it == name);
-        let (tree, cgroups_error) = match open_cgroup_tree(config, owner, slice).await {
+        let (tree, cgroups_error) = match open_cgroup_tree(config, owner, shared_parent).await {
             Ok(tree) => (tree, None),
             Err(error) => (None, Some(error)),
         };
@@ -128,14 +128,15 @@ impl ProcessLauncher {
             Ok(device_filter) => (device_filter, None),
             Err(error) => (None, Some(error)),
         };
-        let legacy_trees: Vec<CgroupTree> = match (&tree, slice) {
+        let legacy_trees: Vec<CgroupTree> = match (&tree, shared_parent) {
             (None, _) => Vec::new(),
             (Some(tree), None) => Vec::from_iter(legacy_owner.and_then(|it| tree.sibling(it))),
-            (Some(_), Some(slice)) => std::iter::once(owner)
+            (Some(_), Some(parent)) => std::iter::once(owner)
                 .chain(legacy_owner)
-                .filter_map(|it| slice.previous_tree(&format!("{}/{it}", config.cgroups_root)))
+                .filter_map(|it| parent.previous_tree(&config.cgroups_root, it))
                 .collect(),
         };
+        let slice = shared_parent.and_then(SharedParent::slice);
         let legacy_root = slice.and(config.cgroups_hierarchy.as_ref());
         let legacy_root = legacy_root.map(|it| it.join(&config.cgroups_root));
         let resolv_conf = match &config.dns {
@@ -460,18 +461,23 @@ impl ProcessLauncher {
                 format!("failed to remove the cgroup of container {id}: {error}")
             })?;
         }
-        self.remove_empty_legacy_tree();
+        self.update_legacy_trees();
         Ok(())
     }
 
-    /// Removes the legacy trees once their last container is gone.
-    pub fn remove_empty_legacy_tree(&self) {
+    /// Removes the legacy trees once their last container is gone, and until then keeps their CPU
+    /// weights at those of their containers.
+    pub fn update_legacy_trees(&self) {
         self.legacy_trees
             .iter()
             .for_each(CgroupTree::remove_if_empty);
         if let Some(root) = &self.legacy_root {
             // Fails while it has the cgroups of any agent.
             let _ = std::fs::remove_dir(root);
+        } else {
+            self.legacy_trees
+                .iter()
+                .for_each(CgroupTree::sum_cpu_weights);
         }
     }
 
@@ -611,13 +617,13 @@ pub(crate) async fn resolve_user(
 async fn open_cgroup_tree(
     config: &ProcessConfig,
     owner: &str,
-    slice: Option<&TaskSlice>,
+    shared_parent: Option<&SharedParent>,
 ) -> Result<Option<CgroupTree>, String> {
     let Some(hierarchy) = &config.cgroups_hierarchy else {
         return Ok(None);
     };
-    let tree = match slice {
-        Some(slice) => slice.tree(owner),
+    let tree = match shared_parent {
+        Some(parent) => parent.tree(owner),
         None => CgroupTree::open(hierarchy, &format!("{}/{owner}", config.cgroups_root))?,
     };
     let group = tree.cgroup(&format!("trial-{}", std::process::id()));
