@@ -495,6 +495,48 @@ fn second_local_cluster_uses_next_free_ports() -> Result<()> {
 }
 
 #[test]
+fn gpus_of_a_local_cluster_belong_to_one_agent() -> Result<()> {
+    // Uses private namespaces, with port 5050 free and the directories of two GPUs.
+    let script = r#"
+        ip link set lo up
+        mount -t tmpfs gpus /proc/driver
+        mkdir -p /proc/driver/nvidia/gpus/0 /proc/driver/nvidia/gpus/1
+        : >"$2/log"
+        "$1" local --containerizers=process --work-dir="$2/cluster" >>"$2/log" 2>&1 &
+        until grep -q 'cluster is up' "$2/log"; do
+            kill -0 $! || { cat "$2/log" >&2; exit 1; }
+            sleep 0.1
+        done
+        "$1" --master=127.0.0.1:5050 run --gpus=2 -- true >&2 &&
+            curl -sf http://127.0.0.1:5050/slaves
+        status=$?
+        kill -INT $!
+        wait $!
+        exit $status"#;
+    let dir = tempfile::tempdir()?;
+    let gpus_of_agents = || -> Result<Vec<f64>> {
+        let output = Command::new("unshare")
+            .args(["--net", "--mount", "sh", "-c", script, "sh"])
+            .args([binary("tepui").as_os_str(), dir.path().as_os_str()])
+            .output()?;
+        ensure!(output.status.success(), "{output:?}");
+        let response: serde_json::Value = serde_json::from_slice(&output.stdout)?;
+        let agents = response["slaves"].as_array().context("no agents")?;
+        let gpus = agents.iter().map(|it| it["resources"]["gpus"].as_f64());
+        Ok(gpus.flatten().filter(|it| *it > 0.0).collect())
+    };
+    assert_eq!(gpus_of_agents()?, [2.0]);
+    assert_eq!(gpus_of_agents()?, [2.0], "after a restart");
+
+    // An agent's directory without the mark is one of an older release.
+    let cluster = dir.path().join("cluster");
+    std::fs::remove_dir_all(&cluster)?;
+    std::fs::create_dir_all(cluster.join("agent-1"))?;
+    assert_eq!(gpus_of_agents()?, [2.0, 2.0]);
+    Ok(())
+}
+
+#[test]
 fn concurrently_started_local_clusters_get_distinct_ports() -> Result<()> {
     // Uses a private network namespace, where port 5050 is free.
     let script = r#"

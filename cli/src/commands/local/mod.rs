@@ -303,15 +303,18 @@ async fn start_cluster(options: &LocalOptions, containerizers: &str) -> Result<L
     let most_agents = options.max_agents.unwrap_or(options.agents);
     let mut agents = Vec::new();
     for (index, port) in (0..options.agents).zip(chosen.agents) {
+        let work_dir = dir.join(format!("agent-{index}"));
+        let mut resources = agent_resources(most_agents, index);
+        // The first agent detects the host's GPUs, and is their only owner.
+        if index > 0 && withhold_gpus(&work_dir)? {
+            resources.push_str(";gpus:0");
+        }
         let mut flags = vec![
-            format!(
-                "--work_dir={}",
-                dir.join(format!("agent-{index}")).display()
-            ),
+            format!("--work_dir={}", work_dir.display()),
             format!("--master={}", master_addresses.join(",")),
             format!("--ip={}", agent_ip(index)),
             format!("--port={port}"),
-            format!("--resources={}", agent_resources(most_agents, index)),
+            format!("--resources={resources}"),
             format!("--attributes=local:agent-{index}"),
         ];
         flags.extend_from_slice(&common_flags);
@@ -413,6 +416,17 @@ fn agent_resources(agents: u16, index: u16) -> String {
         31000 + 1000 * u32::from(index),
     );
     format!("{others};ports:[{begin}-{}]", begin + 999)
+}
+
+/// Marks a new agent as one without GPUs, and returns whether the agent has that mark. An agent that
+/// an older release created has registered with the host's GPUs, and would not start without them.
+fn withhold_gpus(work_dir: &std::path::Path) -> Result<bool> {
+    let marker = work_dir.with_extension("no-gpus");
+    if !work_dir.exists() {
+        std::fs::write(&marker, "")
+            .with_context(|| format!("failed to create {}", marker.display()))?;
+    }
+    Ok(marker.exists())
 }
 
 /// Returns a distinct loopback address for each agent, so that the agents appear as separate hosts.
