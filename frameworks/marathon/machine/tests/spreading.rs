@@ -95,6 +95,27 @@ fn higher_priority_starts_first() {
 }
 
 #[test]
+fn priority_that_is_no_integer_is_ignored() {
+    let container = json!({"name": "c", "resources": {"cpus": 1, "mem": 32}, "exec": {"command": {"shell": "serve"}}});
+    for priority in [
+        json!("high"),
+        json!("5"),
+        json!(1.5),
+        json!(true),
+        json!({}),
+        json!(1_i64 << 31),
+    ] {
+        let world = &mut cluster(&[]);
+        deploy(world, "/web", json!({"priority": priority}));
+        let pod = json!({"priority": priority, "containers": [container]});
+        world.put_pod("/pod", pod, "force");
+        let view = world.scheduler.view();
+        let priorities = Vec::from_iter(view.state.apps.values().map(|it| it.priority));
+        assert_eq!(priorities, [0, 0], "{priority}");
+    }
+}
+
+#[test]
 fn only_the_priority_field_is_gated() {
     let is_gated = |world: &SchedulerHarness| {
         world

@@ -26,7 +26,8 @@ pub static POD: Type = Object(&[
         .doc("The role to run under. With persistent volumes, it cannot be `*`."),
     field("priority", Integer).default("0").extension()
         .doc("Within their role, instances with a higher value start first and are \
-              [preempted](../operate/sharing.md#priority) last. A 32-bit integer."),
+              [preempted](../operate/sharing.md#priority) last. The REST API ignores any value but a \
+              32-bit integer."),
     field("daemon", Boolean).default("false").extension()
         .doc("Run one instance on every eligible agent."),
     field("autoscale", AUTOSCALE).extension().collapsed()

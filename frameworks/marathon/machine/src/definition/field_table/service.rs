@@ -89,7 +89,8 @@ pub static SERVICE: Type = Object(&[
         .doc("Disk space in MB."),
     field("priority", Integer).default("0").extension()
         .doc("Within their role, instances with a higher value start first and are \
-              [preempted](../operate/sharing.md#priority) last. A 32-bit integer."),
+              [preempted](../operate/sharing.md#priority) last. The REST API ignores any value but a \
+              32-bit integer."),
     field("daemon", Boolean).default("false").extension()
         .doc("Run one instance on every agent that satisfies the constraints. `instances` is then \
               ignored unless it is 0. Persistent volumes are not allowed."),

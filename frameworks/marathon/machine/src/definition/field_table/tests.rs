@@ -16,10 +16,19 @@ fn debug(value: impl Debug) -> String {
     format!("{value:?}")
 }
 
+/// Makes an error of a `priority` that the parser ignores, so that the other checks apply to it.
+fn check_priority(body: &Value, parsed: Option<i32>) -> Result<(), String> {
+    match parsed.is_none() && !body["priority"].is_null() {
+        true => Err("the priority is ignored".to_owned()),
+        false => Ok(()),
+    }
+}
+
 fn service_parser() -> Parser {
     Parser {
         parse: |value| {
             let mut draft = parse::app(&value.clone().into()).map_err(debug)?;
+            check_priority(value, draft.priority)?;
             if let Some(limits) = &draft.resource_limits {
                 // Validation rejects the words that the parser keeps here.
                 limits.cpus.clone().transpose()?;
@@ -64,6 +73,7 @@ fn pod_table_agrees_with_the_parser() {
     let mut parser = Parser {
         parse: |value| {
             let mut draft = parse::pod(&value.clone().into()).map_err(debug)?;
+            check_priority(value, draft.shared.priority)?;
             draft.shared.id = Some("/a".into());
             Ok(debug(build_pod(draft, None)))
         },

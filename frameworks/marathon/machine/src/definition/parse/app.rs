@@ -3,8 +3,9 @@
 use super::{
     KILL_SELECTIONS, ParseLimits, UNHEALTHY_STRATEGIES, autoscale, checks, container, fetch_parser,
     is_valid_executor, network_parser, parse_env_value, parse_executor_resources, parse_ip_address,
-    parse_residency, parse_resource_limits, parse_secret, parse_unreachable_strategy,
-    parse_upgrade_strategy, parse_version, parse_version_info, port_definition_parser,
+    parse_priority, parse_residency, parse_resource_limits, parse_secret,
+    parse_unreachable_strategy, parse_upgrade_strategy, parse_version, parse_version_info,
+    port_definition_parser,
 };
 use crate::{
     PathId, Version,
@@ -107,7 +108,7 @@ pub(super) fn parse_app_fields(
         env: fields.optional("env", map_of(parse_env_value)),
         instances: fields.optional("instances", non_negative_int),
         daemon: fields.optional("daemon", boolean),
-        priority: fields.optional("priority", integer(i32::MIN.into(), i32::MAX.into())),
+        priority: parse_priority(&mut fields),
         autoscale: fields.optional("autoscale", |value| {
             autoscale::parse_autoscale(value, limits)
         }),

@@ -114,6 +114,15 @@ const STORED_LIMITS: ParseLimits = ParseLimits {
     allow_unknown_fields: true,
 };
 
+/// Parses `priority`. A value that is not a 32-bit integer is ignored like an unknown field, which it
+/// is to Marathon and to older releases: clients may send a `priority` with a meaning of their own.
+fn parse_priority(fields: &mut ObjectParser<'_>) -> Option<i32> {
+    let parse = integer(i32::MIN.into(), i32::MAX.into());
+    fields
+        .optional("priority", |it| Ok(parse(it).ok()))
+        .flatten()
+}
+
 /// Parses the path of an app or group. It may be relative and contain `..` and redundant slashes.
 pub(crate) fn parse_path(value: &OrderedJson) -> ParseResult<String> {
     if let OrderedJson::String(text) = value

@@ -6,7 +6,7 @@ use super::{
     autoscale::parse_autoscale,
     container::{parse_dvdi_volume, parse_linux_info, parse_persistent},
     fetch_parser, is_dns_label, network_parser, parse_env_value, parse_executor_resources,
-    parse_limit, parse_path, parse_port, parse_secret, parse_unreachable_strategy,
+    parse_limit, parse_path, parse_port, parse_priority, parse_secret, parse_unreachable_strategy,
     parse_upgrade_fields, parse_version,
 };
 use crate::{
@@ -60,7 +60,7 @@ fn parse_pod(value: &OrderedJson, limits: &ParseLimits) -> ParseResult<PodDraft>
             executor_resources: fields.optional("executorResources", parse_executor_resources),
             role: fields.optional("role", non_empty_string),
             daemon: fields.optional("daemon", boolean),
-            priority: fields.optional("priority", integer(i32::MIN.into(), i32::MAX.into())),
+            priority: parse_priority(&mut fields),
             autoscale: fields.optional("autoscale", |it| parse_autoscale(it, limits)),
             ..scheduling
         },
