@@ -93,6 +93,6 @@ pub use explain::{
     AgentGroup, AllocationExplanation, AllocationReason, ClientExplanation, MAX_LISTED_AGENTS,
 };
 pub use frameworks::FrameworkSpec;
-pub use options::{AgentOrder, AllocatorOptions, Quota};
+pub use options::{AgentOrder, AllocatorOptions, Lending, Quota};
 pub use starvation::{MAX_SCANS_PER_INTERVAL, StarvedFrameworks};
 pub use stats::AllocatorStats;

@@ -83,4 +83,18 @@ pub struct Quota {
     /// Amounts that allocations to the role and its subroles never exceed. A missing name is
     /// unlimited; zero allows nothing.
     pub limits: Quantities,
+    /// The part in lending of the role, and of the subroles that have no quota of their own.
+    pub lending: Lending,
+}
+
+/// A role's part in the lending of unused guarantees.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Lending {
+    /// Its guarantee is withheld from all others, and it is offered no other's.
+    #[default]
+    None,
+    /// Its unused guarantee is offered to borrowers.
+    Lends,
+    /// It is offered the lenders' unused guarantees. Each lender must be able to preempt it.
+    Borrows,
 }

@@ -11,11 +11,14 @@
 //! ancestor beyond the requirements of that role's children. All sums are maintained incrementally,
 //! so a query costs time proportional to the role's depth, regardless of the number of quotas.
 
+mod lending;
+
 use crate::{
     allocations::AllocationChange,
     amounts::{ResourceDimensions, ScalarAmounts},
-    options::Quota,
+    options::{Lending, Quota},
 };
+use lending::Loans;
 use std::collections::BTreeMap;
 use tepui_model::{Resource, Resources, Role};
 
@@ -36,6 +39,7 @@ struct QuotaAccount {
     guarantees: ScalarAmounts,
     /// Indexed by dimension; `None` means unlimited.
     limits: Vec<Option<i128>>,
+    lending: Lending,
     /// Consumption of the whole subtree.
     consumed: ScalarAmounts,
     /// Sum of the child accounts' requirements.
@@ -46,6 +50,11 @@ struct QuotaAccount {
 impl QuotaAccount {
     fn shortfall(&self, dimension: usize) -> i128 {
         (self.guarantees.get(dimension) - self.consumed.get(dimension)).max(0)
+    }
+
+    /// Returns the shortfall beyond what the child accounts require.
+    fn own_shortfall(&self, dimension: usize) -> i128 {
+        (self.shortfall(dimension) - self.required_by_children.get(dimension)).max(0)
     }
 
     fn limit(&self, dimension: usize) -> Option<i128> {
@@ -63,6 +72,7 @@ pub(crate) struct QuotaTracker {
     headroom: ScalarAmounts,
     /// Sum of the root accounts' requirements.
     required: ScalarAmounts,
+    loans: Loans,
     /// Exclusive upper bound on the dimensions used by any quota.
     dimension_count: usize,
     /// Incremented by every change that may allow a further allocation.
@@ -137,6 +147,7 @@ impl QuotaTracker {
             account.consumed = ScalarAmounts::default();
         }
         self.rebuild_hierarchy();
+        self.reset_loans();
     }
 
     fn upsert(&mut self, dimensions: &mut ResourceDimensions, role: Role, quota: &Quota) {
@@ -153,6 +164,7 @@ impl QuotaTracker {
             parent: None,
             guarantees: dimensions.amounts_of_quantities(&quota.guarantees),
             limits,
+            lending: quota.lending,
             consumed: ScalarAmounts::default(),
             required_by_children: ScalarAmounts::default(),
             required: ScalarAmounts::default(),
@@ -239,8 +251,8 @@ impl QuotaTracker {
         self.headroom.add(after);
     }
 
-    /// Charges a cycle's allocation of headroom resources to the account `nearest`. This cannot
-    /// make another allocation possible, so the version stays the same.
+    /// Charges a cycle's allocation of headroom resources to the account `nearest`. Without
+    /// lending, this cannot make another allocation possible, so the version stays the same.
     pub(crate) fn on_allocated(&mut self, nearest: Option<u32>, allocated: &ScalarAmounts) {
         self.headroom.subtract(allocated);
         self.consume(nearest, allocated, AllocationChange::Allocated);
@@ -283,17 +295,23 @@ impl QuotaTracker {
             } else {
                 AllocationChange::Recovered
             };
-            self.consume(Some(at), &amounts, change);
+            self.charge(Some(at), &amounts, change);
         }
     }
 
-    /// Charges or refunds `used` to the account `nearest` and its ancestors, depending on `cause`.
+    /// Charges or refunds an allocation to the account `nearest` and its ancestors, depending on
+    /// `cause`.
     pub(crate) fn consume(
         &mut self,
         nearest: Option<u32>,
         used: &ScalarAmounts,
         cause: AllocationChange,
     ) {
+        self.track_loans(nearest, used, cause);
+        self.charge(nearest, used, cause);
+    }
+
+    fn charge(&mut self, nearest: Option<u32>, used: &ScalarAmounts, cause: AllocationChange) {
         if nearest.is_none() || used.is_zero() {
             return;
         }
@@ -342,10 +360,9 @@ impl QuotaTracker {
 
     /// Returns how much of the withheld headroom a role may claim in one dimension.
     pub(crate) fn claimable(&self, nearest: Option<u32>, dimension: usize) -> i128 {
-        let own_shortfall = |it: &QuotaAccount| {
-            (it.shortfall(dimension) - it.required_by_children.get(dimension)).max(0)
-        };
-        self.ancestors(nearest).map(own_shortfall).sum()
+        self.ancestors(nearest)
+            .map(|it| it.own_shortfall(dimension))
+            .sum()
     }
 
     /// Returns what a role under the account `nearest` may claim beyond the free headroom.
@@ -395,7 +412,7 @@ impl QuotaTracker {
         dimension: usize,
         is_guarantee_stage: bool,
     ) -> Option<i128> {
-        let allowed = self.allowed_by_headroom(nearest, dimension, is_guarantee_stage);
+        let allowed = self.allowed_by_headroom(nearest, dimension, is_guarantee_stage, 0);
         let limit = self.tightest_limit(nearest, dimension).map(|it| it.1);
         match (allowed, limit) {
             (Some(allowed), Some(limit)) => Some(allowed.min(limit)),
@@ -408,23 +425,36 @@ impl QuotaTracker {
         self.dimension_count
     }
 
-    /// Returns the amount that the headroom allows, or `None` if no guarantee requires this
-    /// dimension.
-    fn allowed_by_headroom(
+    /// Returns the amount that the headroom would allow if `preempted` were freed, or `None` if no
+    /// guarantee requires this dimension.
+    pub(crate) fn allowed_by_headroom(
         &self,
         nearest: Option<u32>,
         dimension: usize,
         is_guarantee_stage: bool,
+        preempted: i128,
     ) -> Option<i128> {
         let required = self.required.get(dimension);
         if required == 0 {
             return None;
         }
-        let surplus = (self.headroom.get(dimension) - required).max(0);
-        Some(match is_guarantee_stage {
-            true => self.claimable(nearest, dimension) + surplus,
-            false => surplus,
-        })
+        let balance = self.headroom.get(dimension) + preempted - required;
+        let lendable = self.lendable(dimension);
+        let lent = lendable.min(self.loans.reclaimable(dimension, preempted));
+        let borrows = self.lending_of(nearest) == Lending::Borrows;
+        let surplus = (balance + if borrows { lendable } else { lent }).max(0);
+        if !is_guarantee_stage {
+            return Some(surplus);
+        }
+        let allowed = self.claimable(nearest, dimension) + surplus;
+        if lent == 0 {
+            return Some(allowed);
+        }
+        // A lender gets its share back from the borrowers, not from the others' guarantees.
+        let others = self.ancestors(nearest);
+        let others = others.filter(|it| it.lending != Lending::Lends);
+        let withheld: i128 = others.map(|it| it.own_shortfall(dimension)).sum();
+        Some(allowed.min(withheld + (balance + lendable).max(0)))
     }
 
     /// Returns the account with the tightest limit among a role and its ancestors, and the amount
@@ -471,7 +501,7 @@ impl QuotaTracker {
         nearest: Option<u32>,
         dimension: usize,
     ) -> Option<QuotaRestriction> {
-        let allowed = self.allowed_by_headroom(nearest, dimension, false);
+        let allowed = self.allowed_by_headroom(nearest, dimension, false, 0);
         let limit = self.tightest_limit(nearest, dimension);
         match (allowed, limit) {
             (allowed, Some((account, remaining))) if allowed.is_none_or(|it| remaining <= it) => {

@@ -40,6 +40,18 @@ impl Allocator {
         })
     }
 
+    /// Returns whether the role could be offered `amounts` once they are preempted, or whether other
+    /// roles' guarantees would withhold them.
+    pub fn could_use_preempted(&self, role: &Role, amounts: &Quantities) -> bool {
+        let nearest = self.quotas.nearest_account(role.as_str());
+        amounts.iter().all(|(name, amount)| {
+            let (amount, dimension) = (amount.as_millis().into(), self.dimensions.find(name));
+            let allowed =
+                dimension.and_then(|it| self.quotas.allowed_by_headroom(nearest, it, true, amount));
+            allowed.is_none_or(|it| amount <= it)
+        })
+    }
+
     /// Returns the part of the role's guarantees that is neither allocated nor free.
     pub fn unmet_guarantee(&self, role: &Role) -> Quantities {
         let unmet = self

@@ -230,7 +230,8 @@ fn random_quota(random: &mut CommandRng) -> String {
         "guarantees=cpus:2",
         "guarantees=cpus:6;mem:500 limits=cpus:7",
     ]);
-    format!("{role} {quota}")
+    let lending = random.pick(&["", "", " lending=lends", " lending=borrows"]);
+    format!("{role} {quota}{lending}")
 }
 
 fn options_command(random: &mut CommandRng) -> String {

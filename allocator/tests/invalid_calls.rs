@@ -148,6 +148,7 @@ fn extreme_weights_and_quotas_do_not_panic() {
     let quota = Quota {
         guarantees: cpus(1 << 40),
         limits: cpus(0),
+        ..Quota::default()
     };
     for role in ["a", "a/b", "nobody's"] {
         allocator.set_quota(role.into(), Some(quota.clone()));
@@ -457,8 +458,8 @@ fn thousands_of_quotas_are_set_in_one_batch() {
         allocator.add_allocation(&framework, &agent, &held);
     }
     let quota = Quota {
-        guarantees: Quantities::new(),
         limits: cpus(3),
+        ..Quota::default()
     };
     let roles = (0..100).flat_map(|top| (0..100).map(move |it| format!("r{top}/{it}")));
     let roles: Vec<Role> = roles.map(Role::from).collect();

@@ -8,7 +8,7 @@ use std::{
 };
 use tepui_allocator::{
     AgentOrder, AgentSpec, AllocationReason, Allocator, AllocatorOptions, Claim, FrameworkSpec,
-    Hold, OfferAllocation, Quota,
+    Hold, Lending, OfferAllocation, Quota,
 };
 use tepui_model::{
     AgentId, FrameworkId, Quantities, Resource, Resources, Role,
@@ -620,6 +620,8 @@ fn parse_quota(options: &[&str]) -> Option<Quota> {
             None => return None,
             Some(("guarantees", value)) => quota.guarantees = parse_quantities(value),
             Some(("limits", value)) => quota.limits = parse_quantities(value),
+            Some(("lending", "lends")) => quota.lending = Lending::Lends,
+            Some(("lending", "borrows")) => quota.lending = Lending::Borrows,
             Some(other) => panic!("unknown option: {other:?}"),
         }
     }

@@ -10,7 +10,7 @@ use std::{
 };
 use tepui_allocator::{
     AgentOrder, AgentSortKey, AgentSpec, AllocatorOptions, Claim, CycleProgress, FrameworkSpec,
-    Hold, OfferAllocation, Quota,
+    Hold, Lending, OfferAllocation, Quota,
 };
 use tepui_model::{
     AgentId, FrameworkId, Quantities, Resource, Resources, Role, Scalar,
@@ -473,16 +473,40 @@ impl Oracle {
         sum
     }
 
-    /// Returns how much of the withheld headroom a client in `role` may claim: the shortfall of the
-    /// role and of each ancestor beyond the requirements of that role's children.
-    fn claimable(&self, role: &Role) -> Quantities {
-        let mut claims = Quantities::new();
-        for ancestor in self.quotas.keys().filter(|it| role.is_within(it)) {
-            let mut own = self.shortfall(ancestor);
-            own.saturating_sub(&self.required_by_children(Some(ancestor)));
-            claims.add(&own);
+    /// Returns the shortfall of the selected roles beyond the requirements of their children.
+    fn own_shortfalls(&self, selects: impl Fn(&Role, Lending) -> bool) -> Quantities {
+        let mut sum = Quantities::new();
+        for (role, _) in self
+            .quotas
+            .iter()
+            .filter(|(role, it)| selects(role, it.lending))
+        {
+            let mut own = self.shortfall(role);
+            own.saturating_sub(&self.required_by_children(Some(role)));
+            sum.add(&own);
         }
-        claims
+        sum
+    }
+
+    fn borrows(&self, role: &Role) -> bool {
+        let nearest = self.quotas.iter().rfind(|(it, _)| role.is_within(it));
+        nearest.is_some_and(|(_, it)| it.lending == Lending::Borrows)
+    }
+
+    /// Returns what borrowers hold beyond their own and their ancestors' guarantees.
+    fn reclaimable(&self) -> Quantities {
+        let mut held = Quantities::new();
+        for ((_, holder), resources) in self.agents.values().flat_map(|it| &it.allocated) {
+            if self.borrows(holder) {
+                held.add(&resources.filter(is_headroom_resource).quantities());
+            }
+        }
+        for (role, quota) in &self.quotas {
+            if (self.quotas.keys()).any(|it| it.is_within(role) && self.borrows(it)) {
+                held.saturating_sub(&quota.guarantees);
+            }
+        }
+        held
     }
 
     /// Returns the part of `resources` that quotas allow for the role. In the guarantee stage,
@@ -494,7 +518,7 @@ impl Oracle {
         is_guarantee_stage: bool,
     ) -> Resources {
         let headroom_resources = resources.filter(is_headroom_resource);
-        let claimable = self.claimable(role);
+        let claimable = self.own_shortfalls(|it, _| role.is_within(it));
         if is_guarantee_stage && headroom_resources.shrink_to(&claimable).is_empty() {
             return Resources::new();
         }
@@ -503,13 +527,25 @@ impl Oracle {
             headroom.add(&agent.available().filter(is_headroom_resource).quantities());
         }
         let mut bounds = Quantities::new();
+        let lendable = self.own_shortfalls(|_, it| it == Lending::Lends);
+        let never_lent =
+            self.own_shortfalls(|it, part| role.is_within(it) && part != Lending::Lends);
+        let reclaimable = self.reclaimable();
         for (name, required) in self.required_by_children(None).iter() {
-            let surplus = headroom.get(name).saturating_sub(required);
-            let for_guarantee = match is_guarantee_stage {
-                true => claimable.get(name),
-                false => Scalar::ZERO,
+            let lent = lendable.get(name).min(reclaimable.get(name));
+            let surplus_with = |more: Scalar| (headroom.get(name) + more).saturating_sub(required);
+            let spare = surplus_with(lendable.get(name));
+            let mut bound = match self.borrows(role) {
+                true => spare,
+                false => surplus_with(lent),
             };
-            bounds.insert(name, surplus + for_guarantee);
+            if is_guarantee_stage {
+                bound = bound + claimable.get(name);
+                if !lent.is_zero() {
+                    bound = bound.min(never_lent.get(name) + spare);
+                }
+            }
+            bounds.insert(name, bound);
         }
         for (ancestor, quota) in self.quotas.iter().filter(|(it, _)| role.is_within(it)) {
             let consumed = self.consumed(ancestor);

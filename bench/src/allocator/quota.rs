@@ -90,6 +90,7 @@ fn build_fixture(measure: &Measurement, has_quota: bool) -> AllocatorFixture {
             _ => Role::from(format!("role-{index}")),
         };
         let quota = Quota {
+            lending: Default::default(),
             guarantees: match kind {
                 "limits" => Quantities::new(),
                 _ => agent_quantities(share / 2.0),

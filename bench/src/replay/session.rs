@@ -322,7 +322,11 @@ impl ReplaySession {
         }
         let is_empty =
             guarantees.iter().all(|(_, it)| it.is_zero()) && limits.iter().next().is_none();
-        let quota = (!is_empty).then_some(Quota { guarantees, limits });
+        let quota = (!is_empty).then_some(Quota {
+            guarantees,
+            limits,
+            ..Quota::default()
+        });
         let mut quotas = self.quotas.clone();
         match &quota {
             Some(quota) => quotas.insert(role.clone(), quota.clone()),
