@@ -121,6 +121,8 @@ enum Command {
     Role(commands::role::RoleOptions),
     /// Manage role quotas
     Quota(commands::quota::QuotaOptions),
+    /// Decide whose tasks may be killed for more important work
+    Preemption(commands::preemption::PreemptionOptions),
     /// Manage host maintenance windows
     Maintenance(commands::maintenance::MaintenanceOptions),
     /// Inspect cluster events
@@ -280,6 +282,7 @@ async fn dispatch(context: &Context, command: Command) -> anyhow::Result<ExitCod
         Command::Framework(options) => commands::framework::run(context, options).await,
         Command::Role(options) => commands::role::run(context, options).await,
         Command::Quota(options) => commands::quota::run(context, options).await,
+        Command::Preemption(options) => commands::preemption::run(context, options).await,
         Command::Maintenance(options) => commands::maintenance::run(context, options).await,
         Command::Master(options) => commands::master::run(context, options).await,
         Command::State(options) => commands::state::run(context, options).await,

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 use tepui_master_machine::{
-    config::{MachineConfig, PreemptionConfig, RolePriority, StateQuota},
+    config::{MAX_GRACE_SECONDS, MachineConfig, PreemptionConfig, RolePriority, StateQuota},
     model::{Quantities, Scalar, role},
 };
 use tepui_service::flags::{
@@ -257,8 +257,8 @@ fn parse_preemption(text: &str) -> Result<PreemptionConfig> {
         let seconds = grace.as_f64().unwrap_or(-1.0);
         preemption.grace_period = Duration::try_from_secs_f64(seconds)
             .ok()
-            .filter(|it| *it <= Duration::from_secs(86_400))
-            .context("grace_seconds: expected 0 to 86400")?;
+            .filter(|_| seconds <= MAX_GRACE_SECONDS)
+            .with_context(|| format!("grace_seconds: expected 0 to {MAX_GRACE_SECONDS}"))?;
     }
     let roles = value.get("roles").and_then(serde_json::Value::as_array);
     for (index, it) in roles.context("roles: expected a list")?.iter().enumerate() {
@@ -269,7 +269,14 @@ fn parse_preemption(text: &str) -> Result<PreemptionConfig> {
             &file,
             &format!("roles[{index}]."),
             it,
-            &["role", "priority", "preempts", "preemptible"],
+            &[
+                "role",
+                "priority",
+                "preempts",
+                "preemptible",
+                "by_priority",
+                "lends",
+            ],
         )?;
         let flag = |name: &str| match it.get(name) {
             None => Ok(false),
@@ -286,7 +293,12 @@ fn parse_preemption(text: &str) -> Result<PreemptionConfig> {
             },
             preempts: flag("preempts")?,
             preemptible: flag("preemptible")?,
+            by_priority: flag("by_priority")?,
+            lends: flag("lends")?,
         };
+        if let Err(problem) = priority.validate() {
+            bail!("role {role:?}: {problem}");
+        }
         ensure!(
             preemption.roles.insert(role.to_owned(), priority).is_none(),
             "role {role:?} is listed twice"
@@ -363,7 +375,7 @@ mod tests {
         let prod = RolePriority {
             priority: 10,
             preempts: true,
-            preemptible: false,
+            ..RolePriority::default()
         };
         assert_eq!(config.roles["prod"], prod);
         assert!(config.roles["batch/night"].preemptible);

@@ -122,7 +122,8 @@ flags! {
         pub operators: Option<Vec<String>>,
         /// Preemption priorities of roles, as JSON: {"grace_seconds": 30, "roles": [{"role":
         /// "prod", "priority": 100, "preempts": true}, {"role": "batch", "priority": 10,
-        /// "preemptible": true}]}. Must be the same on every master.
+        /// "preemptible": true}]}. Must be the same on every master. `tepui preemption` overrides it
+        /// without a restart.
         pub preemption: PreemptionPriorities,
         /// PEM file with the CA certificates used to verify other masters.
         pub peer_tls_ca_file: Option<PathBuf>,

@@ -37,6 +37,7 @@ mod field_versions;
 mod invariants;
 mod key;
 mod load;
+pub mod master_variables;
 mod mutate;
 mod state;
 mod table;
@@ -51,9 +52,9 @@ pub use encoded::EncodedEntry;
 pub use key::{KeyError, RecordKey};
 pub use load::{DirtyRecordSet, LoadError};
 pub use state::{
-    ClusterState, GRACEFUL_DRAIN_VERSION, INCREMENTAL_REMOVAL_VERSION, MAX_COMPLETED_FRAMEWORKS,
-    MAX_COMPLETED_TASK_BYTES, MAX_COMPLETED_TASKS, MAX_UNREACHABLE_TASKS, REMOVAL_IN_PROGRESS,
-    SYNTHETIC_VERSION, VERSION, is_being_removed,
+    ClusterState, GRACEFUL_DRAIN_VERSION, INCREMENTAL_REMOVAL_VERSION, MASTER_VARIABLES_VERSION,
+    MAX_COMPLETED_FRAMEWORKS, MAX_COMPLETED_TASK_BYTES, MAX_COMPLETED_TASKS, MAX_UNREACHABLE_TASKS,
+    REMOVAL_IN_PROGRESS, SYNTHETIC_VERSION, VERSION, is_being_removed,
 };
 pub use task::{TaskRecord, TaskStatusView};
 pub use variables::{MAX_RECENT_WRITES, Owner, RECORD_OVERHEAD, variable_bytes};

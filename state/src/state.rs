@@ -22,7 +22,9 @@ use crate::{
 /// The newest version of the log and record format that this release supports. It is incremented by
 /// every release that adds a field or operation (see `field_versions.txt`) or changes an
 /// operation's behavior.
-pub const VERSION: u64 = 3;
+pub const VERSION: u64 = 4;
+/// The first cluster version in which all masters read [`crate::master_variables`].
+pub const MASTER_VARIABLES_VERSION: u64 = 4;
 /// The first cluster version in which all masters understand [`crate::GRACEFUL_DRAIN`].
 pub const GRACEFUL_DRAIN_VERSION: u64 = 3;
 /// The first cluster version in which completed tasks are also limited by

@@ -70,6 +70,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-master-machine",
         &[
+            "tepui-endpoints",
             "tepui-framework-machine",
             "tepui-marathon-records",
             "tepui-model",

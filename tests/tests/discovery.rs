@@ -2,6 +2,7 @@
 
 mod last_good_table;
 mod pods;
+mod preemption;
 
 use anyhow::{Context as _, Result, ensure};
 use base64::{Engine as _, prelude::BASE64_STANDARD};

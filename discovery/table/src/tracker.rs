@@ -21,7 +21,7 @@ use tepui_marathon_records::{
     keys::{self, RecordKey},
 };
 use tepui_model::{agent::Host, id::AgentId, log, wire};
-use tepui_state::{AgentRecord, ClusterState, is_being_removed};
+use tepui_state::{AgentRecord, ClusterState, TaskRecord, is_being_removed, master_variables};
 
 /// A framework ID and the ID of a task or of a pod instance's row.
 type TaskKey = (Arc<str>, Arc<str>);
@@ -74,6 +74,8 @@ pub struct EndpointTracker {
     /// The service keys and IDs of the draining tasks.
     draining: BTreeSet<(Arc<str>, Arc<str>)>,
     drain_state: DrainState,
+    /// The tasks that the master preempts. They are drained before it kills them.
+    victims: BTreeSet<TaskKey>,
 }
 
 /// A framework ID contains no slash, so keys are unique, and those of a framework are adjacent.
@@ -117,6 +119,7 @@ impl EndpointTracker {
             balancers: Balancers::default(),
             draining: BTreeSet::new(),
             drain_state: DrainState::default(),
+            victims: BTreeSet::new(),
         }
     }
 
@@ -128,6 +131,33 @@ impl EndpointTracker {
     /// Returns what the balancers have acknowledged.
     pub fn drain_state(&self) -> &DrainState {
         &self.drain_state
+    }
+
+    /// Returns the framework ID and task ID of each victim of preemption that no balancer uses any
+    /// more, and that has not been killed yet.
+    pub fn released_victims(&self) -> Vec<(Arc<str>, Arc<str>)> {
+        let is_released = |key: &&TaskKey| {
+            let row = self.row_key((*key).clone());
+            let service = self.standings.get(&row).map(|(it, _)| it.clone());
+            let task = service.and_then(|it| self.table.tasks.get(&(it, row.1)));
+            let task = task.filter(|it| it.state == EndpointState::Draining);
+            task.is_none_or(|it| self.balancers.have_released(&self.table, it))
+        };
+        let waiting = self.victims.iter().filter(|(framework, id)| {
+            let task = self.state.task_by_str(framework, id);
+            task.is_some_and(|it| !it.kill_intended)
+        });
+        waiting.filter(is_released).cloned().collect()
+    }
+
+    fn is_victim(&self, task: &TaskRecord) -> bool {
+        let key = || {
+            (
+                task.framework_id.as_str().into(),
+                task.task_id.as_str().into(),
+            )
+        };
+        !self.victims.is_empty() && self.victims.contains(&key())
     }
 
     /// Returns whether any balancer is alive.
@@ -271,6 +301,15 @@ impl EndpointTracker {
         values: [Option<&[u8]>; 2],
         dirty: &mut Dirty,
     ) {
+        if let Some((framework, task)) = master_variables::parse_victim_variable(owner, name) {
+            let key: TaskKey = (framework.into(), task.into());
+            match values[1] {
+                Some(_) => self.victims.insert(key.clone()),
+                None => self.victims.remove(&key),
+            };
+            dirty.tasks.insert(key);
+            return;
+        }
         dirty
             .services
             .extend(self.balancers.apply(owner, name, values[1]));
@@ -356,6 +395,7 @@ impl EndpointTracker {
         // A reachable task without an instance serves until its scheduler adopts or kills it.
         let is_abandoned = app.is_some() && instance.is_none();
         let is_stopping = tasks.is_ending()
+            || tasks.records().iter().any(|it| self.is_victim(it))
             || is_killing_tasks(agent_record)
             || instance.is_some_and(|it| it.is_stopping());
         let standing;

@@ -14,7 +14,7 @@ use tepui_model::{
     probes::ProbeStatus,
     wire::{self, TaskState},
 };
-use tepui_state::ClusterState;
+use tepui_state::{ClusterState, master_variables};
 
 const VERSION: &str = "2026-01-01T00:00:00.000Z";
 
@@ -350,6 +350,30 @@ fn task_is_drained_once_every_live_balancer_has_released_it() {
         (cluster.service().balancers.len(), cluster.drained()),
         (2, 0)
     );
+}
+
+#[test]
+fn victim_of_preemption_is_released_by_its_balancers() {
+    let mut cluster = Cluster::with_two_tasks();
+    cluster.add_balancer("a");
+    cluster.acknowledge("a", &[]);
+    let variable = Some(log::Variable {
+        principal: master_variables::OWNER.into(),
+        name: master_variables::victim_variable("F", &task_id(1)),
+        version: 1,
+        ..Default::default()
+    });
+    cluster.apply(Kind::PutVariable(Box::new(log::PutVariable {
+        variable,
+        ..Default::default()
+    })));
+    assert_eq!(cluster.states(), [Draining, Ready]);
+    assert_eq!(cluster.tracker.released_victims(), []);
+    cluster.acknowledge("a", &[1]);
+    assert_eq!(cluster.tracker.released_victims(), []);
+    cluster.acknowledge("a", &[]);
+    let released = [("F".into(), task_id(1).into())];
+    assert_eq!(cluster.tracker.released_victims(), released);
 }
 
 #[test]

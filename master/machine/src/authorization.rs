@@ -123,9 +123,11 @@ impl Machine {
     /// Returns the permissions that an operator request requires.
     pub(crate) fn operator_authz_requests(&self, request: &OperatorRequest) -> Vec<AuthzRequest> {
         match request {
-            OperatorRequest::RaiseClusterVersion { .. } => {
+            OperatorRequest::RaiseClusterVersion { .. } | OperatorRequest::UpdatePreemption(_) => {
                 AuthzRequest::without_object(Action::ManageMasters)
             }
+            // The response omits what the principal may not view.
+            OperatorRequest::GetPreemption | OperatorRequest::GetClaims => Vec::new(),
             OperatorRequest::Teardown { framework_id }
             | OperatorRequest::KillTask { framework_id, .. } => {
                 let principal = self.framework_principal(framework_id);

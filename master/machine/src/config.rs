@@ -5,6 +5,7 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
 use tepui_allocator::AllocatorOptions;
 use tepui_auth::acls::Authorizer;
 use tepui_model::id::Principal;
@@ -124,7 +125,8 @@ pub struct PreemptionConfig {
 }
 
 /// Preemption settings of a role.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct RolePriority {
     /// Higher values are more important. A role preempts only roles of lower priority.
     pub priority: i64,
@@ -132,6 +134,23 @@ pub struct RolePriority {
     pub preempts: bool,
     /// Whether this role's tasks may be killed for roles of higher priority.
     pub preemptible: bool,
+    /// Whether this role's work may preempt the role's own tasks of a lower `priority`.
+    pub by_priority: bool,
+    /// Whether this role's unused guarantee is offered to the roles that it may preempt.
+    pub lends: bool,
+}
+
+/// The longest grace period of victims, in seconds.
+pub const MAX_GRACE_SECONDS: f64 = 86_400.0;
+
+/// Preemption settings that take precedence over those of the flag, or a change to them.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct PreemptionOverrides {
+    /// Time that preempted tasks have to terminate.
+    pub grace_seconds: Option<f64>,
+    /// Settings by role. In a change, `None` removes a role's.
+    pub roles: BTreeMap<String, Option<RolePriority>>,
 }
 
 impl Default for PreemptionConfig {

@@ -18,6 +18,8 @@ use tepui_model::link;
 use tepui_model::role::Role;
 use tepui_model::wire;
 
+use crate::config::PreemptionOverrides;
+
 /// Identifies a connection of the I/O shell (a scheduler's event stream or an agent link). Unique
 /// within the process and never replicated.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -88,6 +90,9 @@ pub enum MasterInput {
     /// All agents that do not answer the I/O shell's pings, each with whether its host is down too.
     /// Sent every second while there are any, and once more afterwards.
     SilentAgents(Arc<BTreeMap<AgentId, bool>>),
+    /// The victims of preemption that the balancers have released. Any other is killed after a
+    /// timeout.
+    VictimsReleased(Vec<(FrameworkId, TaskId)>),
     /// An operator write, received through `/api/v1`, gRPC or an HTTP endpoint.
     Operator(OperatorInput),
     /// A request to the state service.
@@ -359,6 +364,12 @@ pub enum OperatorRequest {
         /// One configuration per role; any role except `*`.
         configs: Vec<wire::quota::QuotaConfig>,
     },
+    /// `/tepui/v1/preemption/update`. Roles that are not listed keep their settings.
+    UpdatePreemption(PreemptionOverrides),
+    /// GET `/tepui/v1/preemption`. The response's message is the JSON. Read-only.
+    GetPreemption,
+    /// GET `/tepui/v1/claims`. The response's message is the JSON. Read-only.
+    GetClaims,
     /// RESERVE_RESOURCES, UNRESERVE_RESOURCES, CREATE_VOLUMES, DESTROY_VOLUMES, GROW_VOLUME,
     /// SHRINK_VOLUME and their HTTP endpoints. Applies one offer operation. Returns 202, or 409 if
     /// the resources are not available.

@@ -53,3 +53,4 @@ pub use agents::removal_limits::AgentRemovalStatus;
 pub use agents::silence::AgentHealthSummary;
 pub use config::MachineConfig;
 pub use machine::Machine;
+pub use offers::claim_reports::{ClaimKind, ClaimReport};

@@ -23,7 +23,7 @@ use crate::agents::agent_table::{AgentAddr, AgentFeatures, AgentTable, AgentTabl
 use crate::agents::conditions::ConditionTable;
 use crate::agents::removal_limits::PendingRemovals;
 use crate::agents::silence::SilenceTable;
-use crate::config::MachineConfig;
+use crate::config::{MachineConfig, PreemptionConfig};
 use crate::counters::MasterCounters;
 use crate::frameworks::framework_table::FrameworkTable;
 use crate::id_generator::IdGenerator;
@@ -38,8 +38,8 @@ use crate::offers::holds::HoldTable;
 use crate::offers::idle_offers::IdleOffers;
 use crate::offers::inverse_offer_table::InverseOfferTable;
 use crate::offers::offer_table::OfferTable;
-use crate::offers::preemption::VictimTable;
 use crate::offers::room_search::RoomSearch;
+use crate::offers::victims::VictimTable;
 use crate::output::{
     Destination, MasterOutput, MessageBody, OperationAuthor, OutboxMessage, ResponseStatus,
     SendCondition, ViewChange,
@@ -87,6 +87,8 @@ pub struct Machine {
     pub(crate) guarantee_rounds: GuaranteeRounds,
     pub(crate) room_search: RoomSearch,
     pub(crate) victims: VictimTable,
+    /// The settings of the flag, with the operator's overrides.
+    pub(crate) preemption: PreemptionConfig,
     /// When unreachable and gone agents are next garbage-collected.
     pub(crate) next_gc_at: Instant,
     /// When to next check whether a timestamp-only entry is due.
@@ -165,6 +167,7 @@ impl Machine {
             guarantee_rounds: GuaranteeRounds::default(),
             room_search: RoomSearch::default(),
             victims: VictimTable::default(),
+            preemption: PreemptionConfig::default(),
             state,
             ids,
             frameworks: FrameworkTable::new(),
@@ -194,6 +197,7 @@ impl Machine {
         };
         machine.begin_term(term);
         machine.index_maintenance_windows();
+        machine.load_preemption();
         machine.recover_weights_and_quotas();
         machine.recover_frameworks();
         machine.recover_agents();
@@ -201,6 +205,7 @@ impl Machine {
         machine.recover_deactivated_agents();
         machine.recover_drain_deadlines();
         machine.recover_leases();
+        machine.recover_victims();
         let output = std::mem::take(&mut machine.output);
         (machine, output)
     }
@@ -238,6 +243,7 @@ impl Machine {
             } => self.handle_agent_message(connection, principal, *message),
             MasterInput::AgentDisconnected { connection } => self.agent_disconnected(connection),
             MasterInput::SilentAgents(agents) => self.handle_silent_agents(&agents),
+            MasterInput::VictimsReleased(victims) => self.kill_released_victims(victims),
             MasterInput::Operator(input) => self.handle_operator_call(input),
             MasterInput::State(input) => self.handle_state_request(input),
             MasterInput::StateWatch {

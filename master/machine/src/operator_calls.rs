@@ -44,10 +44,18 @@ impl Machine {
             );
             return;
         }
-        if let OperatorRequest::Explain { framework_id, role } = &input.request {
-            let principal = input.principal.as_ref();
-            self.handle_explain(reply, principal, framework_id.as_ref(), role.as_ref());
-            return;
+        let principal = input.principal.as_ref();
+        match &input.request {
+            OperatorRequest::Explain { framework_id, role } => {
+                return self.handle_explain(reply, principal, framework_id.as_ref(), role.as_ref());
+            }
+            OperatorRequest::GetPreemption => {
+                return self.respond(reply, ResponseStatus::Ok, self.render_preemption(principal));
+            }
+            OperatorRequest::GetClaims => {
+                return self.respond(reply, ResponseStatus::Ok, self.render_claims(principal));
+            }
+            _ => {}
         }
         let author = (!input.is_internal).then(|| input.principal.clone());
         let result = self.dispatch_operator_call(input);
@@ -108,8 +116,13 @@ impl Machine {
                 self.update_weights(&weights).map_err(bad_request)?
             }
             OperatorRequest::UpdateQuota { force, configs } => self.update_quota(force, configs)?,
+            OperatorRequest::UpdatePreemption(change) => {
+                self.update_preemption(change).map_err(bad_request)?
+            }
             // Already handled by `handle_operator_call`.
-            OperatorRequest::Explain { .. } => {}
+            OperatorRequest::Explain { .. }
+            | OperatorRequest::GetPreemption
+            | OperatorRequest::GetClaims => {}
             OperatorRequest::AgentOperation {
                 agent_id,
                 operation,

@@ -42,6 +42,11 @@ pub(crate) fn describe_operator_request(request: &OperatorRequest) -> String {
                 join_names(configs.iter().map(|it| &it.role))
             )
         }
+        OperatorRequest::UpdatePreemption(change) => {
+            format!("UPDATE_PREEMPTION of {}", join_names(change.roles.keys()))
+        }
+        OperatorRequest::GetPreemption => "GET_PREEMPTION".to_owned(),
+        OperatorRequest::GetClaims => "GET_CLAIMS".to_owned(),
         OperatorRequest::AgentOperation {
             agent_id,
             operation,

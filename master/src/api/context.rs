@@ -401,13 +401,31 @@ impl AppContext {
         producer: &InputSender<ReplicaEvent>,
         input: impl FnOnce(RequestId) -> MasterInput,
     ) -> Result<StatusCode, ApiError> {
+        self.send_for_response(producer, input).await?.into()
+    }
+
+    async fn send_for_response(
+        &self,
+        producer: &InputSender<ReplicaEvent>,
+        input: impl FnOnce(RequestId) -> MasterInput,
+    ) -> Result<MachineResponse, ApiError> {
         let (request, reply) = self.dispatcher.register_request();
         // Unregisters the request if the client disconnects and this future is dropped.
         let _guard = PendingRequestGuard(&self.dispatcher, request);
         producer.send(input(request)).await;
-        match reply.await {
-            Ok(reply) => reply.into(),
-            Err(_) => Err(leadership_lost()),
+        reply.await.map_err(|_| leadership_lost())
+    }
+
+    /// Submits a read-only request, and returns the message of its response.
+    pub(crate) async fn query_machine(
+        &self,
+        client: &ClientIdentity,
+        request: OperatorRequest,
+    ) -> Result<String, ApiError> {
+        let response = self.send_operator_request(client.principal.clone(), false, request);
+        match response.await? {
+            it if it.status == ResponseStatus::Ok => Ok(it.message),
+            rejection => Err(rejection.into_api_error()),
         }
     }
 
@@ -420,7 +438,7 @@ impl AppContext {
         let audit_record =
             PendingAuditRecord::new(client, audit_names::describe_operator_request(&request));
         let result = self.send_operator_request(client.principal.clone(), false, request);
-        let result = result.await;
+        let result: Result<StatusCode, ApiError> = result.await.and_then(Into::into);
         let outcome = result.as_ref().map(drop);
         audit_record.finish(outcome.map_err(|error| error.message.as_str()));
         result
@@ -431,7 +449,9 @@ impl AppContext {
         &self,
         request: OperatorRequest,
     ) -> Result<StatusCode, ApiError> {
-        self.send_operator_request(None, true, request).await
+        self.send_operator_request(None, true, request)
+            .await?
+            .into()
     }
 
     async fn send_operator_request(
@@ -439,12 +459,12 @@ impl AppContext {
         principal: Option<Principal>,
         is_internal: bool,
         request: OperatorRequest,
-    ) -> Result<StatusCode, ApiError> {
+    ) -> Result<MachineResponse, ApiError> {
         let connection = self.dispatcher.new_connection_id();
         let producer = self
             .input_queue
             .connect(connection, ConnectionClass::Client);
-        self.send_and_wait(&producer, |reply| {
+        self.send_for_response(&producer, |reply| {
             MasterInput::Operator(OperatorInput {
                 reply,
                 principal,

@@ -4,13 +4,14 @@
 //! The table is maintained only on the leader, and only while it has clients or balancers, so a
 //! cluster without service discovery pays nothing for it.
 
-use crate::api::context::AppContext;
+use crate::{api::context::AppContext, flow_control::input_queue::ConnectionClass};
 use parking_lot::{Mutex, MutexGuard};
 use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
 use tepui_endpoints::{Address, DrainState, EndpointTracker, Masters, Table};
+use tepui_master_machine::input::MasterInput;
 use tepui_master_query::view::View;
 use tepui_service::observability::system;
 use tokio::{
@@ -108,6 +109,8 @@ async fn maintain(app: Arc<AppContext>) -> Option<()> {
     // Float-to-integer casts saturate.
     let mut tracker = EndpointTracker::new((system::now() * 1e6) as u64);
     let mut not_serving = app.agent_monitor.subscribe_not_serving();
+    let source = app.dispatcher.new_connection_id();
+    let producer = app.input_queue.connect(source, ConnectionClass::Client);
     let mut checks = tokio::time::interval(CHECK_INTERVAL);
     checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -133,6 +136,13 @@ async fn maintain(app: Arc<AppContext>) -> Option<()> {
             });
             !is_same
         });
+        let released = tracker.released_victims();
+        if !released.is_empty() {
+            let ids = released.iter();
+            let ids = ids.map(|(framework, task)| ((&**framework).into(), (&**task).into()));
+            let input = MasterInput::VictimsReleased(ids.collect());
+            producer.send(input).await;
+        }
         sleep(MAX_PAUSE.min(started.elapsed() * PAUSE_FACTOR)).await;
         tokio::select! {
             next = app.view.next_snapshot(view.clone()) => view = next?,

@@ -31,6 +31,7 @@ mod post_handlers;
 mod routes;
 mod scheduler_grpc;
 mod scheduler_http;
+mod sharing;
 pub(crate) mod stale;
 mod state_http;
 mod state_service;
@@ -217,6 +218,11 @@ fn routes() -> RouteTable<AppContext> {
             members::handle_backup,
         ),
         Route::call(
+            "tepui/v1/claims",
+            Restricted(ReadOnly, PerObject(&[ViewFrameworks, ViewRoles])),
+            sharing::handle_claims,
+        ),
+        Route::call(
             "tepui/v1/drain",
             Restricted(ReadWrite, PerObject(&[DrainAgents, MarkAgentsGone])),
             post_handlers::drain_gracefully,
@@ -292,6 +298,16 @@ fn routes() -> RouteTable<AppContext> {
             "tepui/v1/panic",
             MANAGE_MASTERS_ACCESS,
             post_handlers::inject_panic,
+        ),
+        Route::call(
+            "tepui/v1/preemption",
+            Restricted(ReadOnly, PerObject(&[ViewRoles])),
+            sharing::handle_get_preemption,
+        ),
+        Route::call(
+            "tepui/v1/preemption/update",
+            MANAGE_MASTERS_ACCESS,
+            sharing::handle_update_preemption,
         ),
         Route::call(
             "tepui/v1/routes",

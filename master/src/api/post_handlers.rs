@@ -32,7 +32,7 @@ use tepui_service::{
 
 /// Handles a POST: builds a request from the body with `parse`, applies it, and responds with the
 /// resulting status.
-async fn handle_post(
+pub(super) async fn handle_post(
     app: &AppContext,
     request: RoutedRequest,
     parse: impl FnOnce(&[u8]) -> Result<OperatorRequest, ApiError>,

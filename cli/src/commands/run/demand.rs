@@ -5,6 +5,7 @@
 //! lowered before a launch, by half so that a burst of launches needs few updates, and is made exact
 //! again shortly afterwards.
 
+use super::spec::RunOptions;
 use std::time::Duration;
 use tepui_framework_machine::{
     demand::{DEMAND_LABEL, WorkloadDemand},
@@ -27,6 +28,7 @@ pub(super) struct DemandReporter {
     /// The value of the label. Its `pending` is what was sent last.
     demand: WorkloadDemand,
     needs_engine: bool,
+    priority: i32,
     has_reported: bool,
     /// The count in the last REQUEST. It is exact, or the master would give up room that it has made.
     requested: u32,
@@ -39,13 +41,14 @@ impl DemandReporter {
         driver: Driver,
         framework: v1::FrameworkInfo,
         demand: WorkloadDemand,
-        needs_engine: bool,
+        options: &RunOptions,
     ) -> Self {
         DemandReporter {
             driver,
             framework,
             demand,
-            needs_engine,
+            needs_engine: options.image.is_some(),
+            priority: options.priority.unwrap_or(0),
             has_reported: false,
             requested: 0,
             due: None,
@@ -91,6 +94,7 @@ impl DemandReporter {
         let workload = (pending > 0).then(|| WorkloadRequest {
             demand: self.demand.clone(),
             needs_engine: self.needs_engine,
+            priority: self.priority.into(),
             ..WorkloadRequest::default()
         });
         if let Ok(permit) = self.driver.reserve().await {

@@ -139,7 +139,7 @@ async fn run_tasks(
         session.driver.clone(),
         framework,
         spec.demand(options, name),
-        options.image.is_some(),
+        options,
     );
     // Each task has two streams, and each stream can report one read error and one write error.
     let (error_sender, error_receiver) = mpsc::channel(4 * ids.len());

@@ -26,6 +26,8 @@ pub const MAX_REQUESTS: usize = 256;
 pub const MAX_WORKLOAD_BYTES: usize = 1 << 20;
 /// Maximum total number of their constraints.
 pub const MAX_CONSTRAINTS: usize = 256;
+/// Maximum number of instances in a gang.
+pub const MAX_GANG_SIZE: u32 = 10_000;
 
 /// The time from a change of demand to its REQUEST. Work that is placed sooner is never stated.
 const REQUEST_DELAY: Duration = Duration::from_millis(250);
@@ -47,6 +49,10 @@ pub struct WorkloadRequest {
     pub kept: Vec<String>,
     /// The agent on which the scheduler expects room soonest, and holds it from its other work.
     pub held: Option<String>,
+    /// The label [`PRIORITY_LABEL`] that its tasks will have.
+    pub priority: i64,
+    /// Whether its pending instances can only start together.
+    pub is_gang: bool,
 }
 
 /// Returns the JSON of the workload that a request carries, if it carries one.

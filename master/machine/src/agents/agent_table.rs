@@ -162,6 +162,13 @@ impl AgentTable {
         self.entries.get(agent_id)?.connection
     }
 
+    /// Returns up to `size` agents for a bounded search. Consecutive numbers cover all agents.
+    pub(crate) fn page(&self, number: usize, size: usize) -> impl Iterator<Item = &AgentId> {
+        let start = number % self.len().div_ceil(size).max(1) * size;
+        let ids = self.iter().skip(start).chain(self.iter().take(start));
+        ids.take(size).map(|(id, _)| id)
+    }
+
     pub(crate) fn is_connected(&self, agent_id: &AgentId) -> bool {
         self.connection(agent_id).is_some()
     }

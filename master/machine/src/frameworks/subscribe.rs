@@ -533,6 +533,7 @@ impl Machine {
         } else {
             self.counters.increment(Counter::MessagesReviveOffers);
             self.allocator.revive(framework_id, &roles);
+            self.guarantee_rounds.on_revive(&roles);
             self.inverse_offers.clear_framework_filters(framework_id);
             self.allocation_schedule.trigger(self.now);
         }

@@ -20,6 +20,9 @@ const CONFIRMATION_TIME: Duration = Duration::from_secs(3);
 /// Room that is freed within this time forms one claim, which bounds their number on an agent.
 const MERGE_TIME: Duration = Duration::from_millis(500);
 
+/// How long freed room stays claimed after its victims should have ended.
+pub(crate) const CLAIM_MARGIN: Duration = Duration::from_secs(15);
+
 /// Why room is withheld.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ClaimPurpose {
@@ -27,6 +30,8 @@ pub(crate) enum ClaimPurpose {
     Kept { confirm_by: Instant },
     /// It is being freed for one instance of a demand.
     Demand(DemandId),
+    /// It is being freed for a guarantee that would otherwise be lent again at once.
+    Guarantee,
 }
 
 /// A claim, with its purpose and its end.
@@ -136,7 +141,8 @@ impl Machine {
         }
         self.edit_claims(agent_id, |machine, claims| {
             for claim in claims.iter_mut().filter(|it| it.is_of(framework_id, role)) {
-                if claim.is_kept_for(framework_id, role) || used.contains(&claim.room.amounts) {
+                let is_divisible = !matches!(claim.purpose, ClaimPurpose::Demand(_));
+                if is_divisible || used.contains(&claim.room.amounts) {
                     let taken = take_from(&mut used, &claim.room.amounts);
                     claim.room.amounts.saturating_sub(&taken);
                     if let ClaimPurpose::Demand(id) = claim.purpose {
@@ -162,6 +168,7 @@ impl Machine {
                     Some(count @ 1..) => *count -= 1,
                     _ => return false,
                 },
+                ClaimPurpose::Guarantee => {}
                 ClaimPurpose::Kept { confirm_by } => {
                     if !machine.frameworks.is_connected(&room.framework) {
                         *confirm_by = now + CONFIRMATION_TIME;

@@ -12,7 +12,8 @@ use tepui_allocator::Claim;
 use tepui_framework_machine::constraint::{Constraint, ConstraintTracker};
 use tepui_framework_machine::demand::{DEMAND_LABEL, DrainOutcome};
 use tepui_framework_machine::request::{
-    MAX_CONSTRAINTS, MAX_REQUESTS, MAX_WORKLOAD_BYTES, WorkloadRequest, workload_json,
+    MAX_CONSTRAINTS, MAX_GANG_SIZE, MAX_REQUESTS, MAX_WORKLOAD_BYTES, WorkloadRequest,
+    workload_json,
 };
 use tepui_model::id::{AgentId, FrameworkId};
 use tepui_model::resources::{Quantities, Resources};
@@ -66,6 +67,19 @@ pub(crate) struct DemandProgress {
 }
 
 impl Demand {
+    /// Returns the name of its workload; empty if it has none.
+    pub(crate) fn name(&self) -> &str {
+        self.workload.as_ref().map_or("", |it| &it.demand.name)
+    }
+
+    pub(crate) fn priority(&self) -> i64 {
+        self.workload.as_ref().map_or(0, |it| it.priority)
+    }
+
+    pub(crate) fn is_gang(&self) -> bool {
+        self.workload.as_ref().is_some_and(|it| it.is_gang)
+    }
+
     fn is_waiting(&self) -> bool {
         self.count > 0 && self.workload.as_ref().is_none_or(|it| !it.is_delayed)
     }
@@ -79,7 +93,7 @@ impl Demand {
                     &it.demand.name,
                     &it.demand.constraints,
                     &it.demand.ports,
-                    it.needs_engine,
+                    (it.needs_engine, it.priority, it.is_gang),
                 )
             });
             (&it.room, &it.agent_id, details)
@@ -157,18 +171,19 @@ impl DemandTable {
             .for_each(|it| it.progress.hold.search_at = until);
     }
 
-    /// Returns a client's first demand for which a hold may be searched now. Those for which searches have
-    /// found nothing come last.
+    /// Returns a client's first gang, or its first other demand, for which a hold may be searched now.
+    /// Those for which searches have found nothing come last.
     pub(crate) fn next_to_hold(
         &self,
-        framework_id: &FrameworkId,
-        role: &Role,
+        (framework_id, role): &(FrameworkId, Role),
+        is_gang: bool,
         now: Instant,
     ) -> Option<Demand> {
         let demands = self.statements.get(framework_id)?.demands.iter();
         let due = demands.filter(|it| {
             it.room.role == *role && it.is_waiting() && it.progress.hold.search_at <= now
         });
+        let due = due.filter(|it| it.is_gang() == is_gang);
         due.min_by_key(|it| it.progress.hold.vain_searches).cloned()
     }
 
@@ -186,6 +201,12 @@ impl DemandTable {
         if let Some(progress) = self.progress_mut(framework_id, id) {
             progress.backoffs = 0;
         }
+    }
+
+    /// Returns whether a framework waits for a gang.
+    pub(crate) fn has_gang(&self, framework_id: &FrameworkId) -> bool {
+        let statement = self.statements.get(framework_id);
+        statement.is_some_and(|it| it.demands.iter().any(Demand::is_gang))
     }
 
     /// Returns whether a framework has stated demand other than batch work.
@@ -313,6 +334,9 @@ impl Machine {
         demands: &mut Vec<Demand>,
     ) -> Result<(), String> {
         if let Some(same) = demands.iter_mut().find(|it| it.is_same(&demand)) {
+            if demand.is_gang() {
+                return Err("name: another gang has the same name and size; rename one".into());
+            }
             same.count = same.count.saturating_add(demand.count);
             return Ok(());
         }
@@ -348,6 +372,11 @@ impl Machine {
         let demand = &workload.demand;
         *constraint_budget = (constraint_budget.checked_sub(demand.constraints.len()))
             .ok_or_else(|| format!("constraints: a call takes at most {MAX_CONSTRAINTS}"))?;
+        if workload.is_gang && demand.pending > MAX_GANG_SIZE {
+            return Err(format!(
+                "pending: a gang has at most {MAX_GANG_SIZE} instances"
+            ));
+        }
         let role = Role::from(if demand.role.is_empty() {
             "*"
         } else {

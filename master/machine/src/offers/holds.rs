@@ -5,6 +5,7 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tepui_allocator::{Claim, Hold};
+use tepui_framework_machine::constraint::ConstraintTracker;
 use tepui_model::id::{AgentId, FrameworkId};
 use tepui_model::resources::Quantities;
 use tepui_model::role::Role;
@@ -32,18 +33,44 @@ const PAUSE_FACTOR: u32 = 4;
 const AGENTS_PER_HOLD: usize = 10;
 const MAX_HOLDS: usize = 32;
 
-const MAX_SEARCHES_PER_SCAN: usize = 4;
-const MAX_AGENTS_PER_SEARCH: usize = 64;
+pub(super) const MAX_SEARCHES_PER_SCAN: usize = 4;
+pub(super) const MAX_AGENTS_PER_SEARCH: usize = 64;
 
-/// Room that is held for one instance of a demand.
+/// Room that is held for one instance of a demand, or for the members of a gang on one agent.
 #[derive(Debug)]
 pub(crate) struct TimedHold {
-    room: Claim,
-    demand: DemandId,
+    pub(super) room: Claim,
+    pub(super) demand: DemandId,
+    /// For a gang, the number of all its members, on any agent.
+    pub(super) gang_size: Option<u32>,
     length: Duration,
-    expires_at: Instant,
+    pub(super) expires_at: Instant,
     /// The clients of job schedulers that are offered the room for backfill only.
     backfillers: BTreeSet<(FrameworkId, Role)>,
+}
+
+impl TimedHold {
+    /// Creates a hold for room that is expected to be free after `wait`.
+    pub(super) fn new(demand: &Demand, amounts: Quantities, wait: Duration, now: Instant) -> Self {
+        let factor = 1 << demand.progress.hold.failures;
+        let length = (wait.saturating_mul(2)).clamp(MIN_HOLD * factor, MAX_HOLD * factor);
+        TimedHold {
+            room: Claim {
+                amounts,
+                ..demand.room.clone()
+            },
+            demand: demand.progress.id,
+            gang_size: demand.is_gang().then_some(demand.count),
+            length,
+            expires_at: now + length,
+            backfillers: BTreeSet::new(),
+        }
+    }
+
+    /// Leaves only the time for a launch, because the room is free.
+    pub(super) fn await_launch(&mut self, now: Instant) {
+        self.expires_at = self.expires_at.min(now + LAUNCH_TIME);
+    }
 }
 
 /// The hold on each agent that has one.
@@ -71,12 +98,15 @@ impl Machine {
             return;
         }
         let held_before = Vec::from_iter(self.holds.keys().cloned());
-        let mut before = self.take_needed_holds();
+        let (gang, singles) = (std::mem::take(&mut self.holds).into_iter())
+            .partition(|(_, it)| it.gang_size.is_some());
+        let mut before = self.keep_needed_holds(singles);
         let order = self.allocator.clients_in_order();
-        let max_holds = MAX_HOLDS.min(1 + self.agents.len() / AGENTS_PER_HOLD);
+        self.holds = self.update_gang(gang, &order);
+        let max_holds = self.holds.len() + MAX_HOLDS.min(1 + self.agents.len() / AGENTS_PER_HOLD);
         let mut searches = MAX_SEARCHES_PER_SCAN;
         // A hold binds only later clients, so the last client needs none.
-        for (framework_id, role) in order.split_last().map_or(&[][..], |it| it.1) {
+        for client @ (framework_id, role) in order.split_last().map_or(&[][..], |it| it.1) {
             let slots = max_holds - self.holds.len();
             if slots == 0 {
                 break;
@@ -89,7 +119,7 @@ impl Machine {
             let mut own = Vec::from_iter(own.take(slots));
             while own.is_empty()
                 && searches > 0
-                && let Some(demand) = self.demands.next_to_hold(framework_id, role, self.now)
+                && let Some(demand) = self.demands.next_to_hold(client, false, self.now)
             {
                 searches -= 1;
                 own = self.find_holds(&demand, slots);
@@ -103,28 +133,34 @@ impl Machine {
         }
     }
 
-    /// Empties the table, and returns the holds that have time left and an instance that waits.
-    fn take_needed_holds(&mut self) -> HoldTable {
-        let (mut holds, mut wanted) = (std::mem::take(&mut self.holds), self.demands.counts());
+    /// Returns whether a hold has expired. If so, its client's next one comes after a pause.
+    pub(super) fn settle_expiry(&mut self, hold: &TimedHold) -> bool {
+        let is_expired = hold.expires_at <= self.now;
+        if is_expired
+            && let Some(progress) = self.demands.progress_mut(&hold.room.framework, hold.demand)
+        {
+            self.counters.increment(Counter::HoldsExpired);
+            progress.hold.failures = MAX_DOUBLINGS.min(progress.hold.failures + 1);
+            self.demands
+                .pause_holds(&hold.room, self.now + hold.length * PAUSE_FACTOR);
+        }
+        is_expired
+    }
+
+    /// Returns the holds that have time left and an instance that waits.
+    fn keep_needed_holds(&mut self, mut holds: HoldTable) -> HoldTable {
+        let mut wanted = self.demands.counts();
         holds.retain(|agent_id, hold| {
-            let is_expired = hold.expires_at <= self.now;
-            if is_expired
-                && let Some(progress) = self.demands.progress_mut(&hold.room.framework, hold.demand)
-            {
-                self.counters.increment(Counter::HoldsExpired);
-                progress.hold.failures = MAX_DOUBLINGS.min(progress.hold.failures + 1);
-                self.demands
-                    .pause_holds(&hold.room, self.now + hold.length * PAUSE_FACTOR);
-            }
+            let is_expired = self.settle_expiry(hold);
             match wanted.get_mut(&hold.demand) {
                 Some(count @ 1..) => *count -= 1,
                 _ => return false,
             }
             let demand = self.demands.get(&hold.room.framework, hold.demand);
             let demand = demand.filter(|it| named_agent(it).is_none_or(|it| it == *agent_id));
-            let wait = demand.and_then(|it| self.guess_wait(it, agent_id));
+            let wait = demand.and_then(|it| self.guess_wait(it, &it.room.amounts, agent_id));
             if wait == Some(Duration::ZERO) {
-                hold.expires_at = hold.expires_at.min(self.now + LAUNCH_TIME);
+                hold.await_launch(self.now);
             }
             !is_expired && wait.is_some()
         });
@@ -137,9 +173,13 @@ impl Machine {
             let (room, mut open_to, mut is_later) = (hold.room.clone(), BTreeSet::new(), false);
             hold.backfillers.clear();
             for client @ (framework_id, role) in order {
-                let yields = is_later
-                    && self.preemption_priority(role) <= self.preemption_priority(&room.role);
-                is_later |= *framework_id == room.framework && *role == room.role;
+                let is_own = *framework_id == room.framework && *role == room.role;
+                let is_rival =
+                    hold.gang_size.is_some() && !is_own && self.demands.has_gang(framework_id);
+                let yields = is_rival
+                    || is_later
+                        && self.preemption_priority(role) <= self.preemption_priority(&room.role);
+                is_later |= is_own;
                 let kind = self.built_in_kind(framework_id);
                 if yields && kind == Some("jobs") {
                     hold.backfillers.insert(client.clone());
@@ -157,48 +197,37 @@ impl Machine {
         }
     }
 
-    /// Chooses the agents on which a demand's instances will probably fit soonest.
-    fn find_holds(&mut self, demand: &Demand, slots: usize) -> Vec<(AgentId, TimedHold)> {
-        let HoldProgress {
-            vain_searches,
-            failures,
-            ..
-        } = demand.progress.hold;
-        if let Some(progress) = self
-            .demands
-            .progress_mut(&demand.room.framework, demand.progress.id)
-        {
-            (progress.hold.search_at, progress.hold.vain_searches) =
-                (self.now + HOLD_DELAY, vain_searches + 1);
-        }
-        if !self
-            .allocator
-            .is_within_limits(&demand.room.role, &demand.room.amounts)
-        {
-            return Vec::new();
-        }
-        let workload = demand.workload.as_deref();
+    /// Records a search for a hold. Returns the constraints with the instances that are placed, and
+    /// the page of agents to search, or `None` if a quota would not allow `amounts`.
+    pub(super) fn start_hold_search(
+        &mut self,
+        demand: &Demand,
+        amounts: &Quantities,
+    ) -> Option<(ConstraintTracker, usize)> {
+        let (room, id) = (&demand.room, demand.progress.id);
+        let hold = &mut self.demands.progress_mut(&room.framework, id)?.hold;
+        let page = id as usize + hold.vain_searches;
+        (hold.search_at, hold.vain_searches) = (self.now + HOLD_DELAY, hold.vain_searches + 1);
         let mut constraints = demand.progress.constraints.clone();
-        let placed = workload.iter().flat_map(|it| &it.demand.placed);
+        let placed = demand.workload.iter().flat_map(|it| &it.demand.placed);
         for fields in placed.filter_map(|it| self.agent_fields(&it.as_str().into())) {
             constraints.add(&fields);
         }
+        (self.allocator.is_within_limits(&room.role, amounts)).then_some((constraints, page))
+    }
+
+    /// Chooses the agents on which a demand's instances will probably fit soonest.
+    fn find_holds(&mut self, demand: &Demand, slots: usize) -> Vec<(AgentId, TimedHold)> {
+        let amounts = &demand.room.amounts;
+        let Some((mut constraints, page)) = self.start_hold_search(demand, amounts) else {
+            return Vec::new();
+        };
         let named = named_agent(demand);
-        let page = (demand.progress.id as usize + vain_searches)
-            % self.agents.len().div_ceil(MAX_AGENTS_PER_SEARCH).max(1);
-        let all = self
-            .agents
-            .iter()
-            .map(|(id, _)| id)
-            .skip(page * MAX_AGENTS_PER_SEARCH);
-        let agents = named.iter().chain(all.take(if named.is_some() {
-            0
-        } else {
-            MAX_AGENTS_PER_SEARCH
-        }));
+        let others = self.agents.page(page, MAX_AGENTS_PER_SEARCH);
+        let agents = named.iter().chain(others.filter(|_| named.is_none()));
         let agents = agents.filter(|it| !self.holds.contains_key(*it));
-        let waits =
-            BTreeSet::from_iter(agents.filter_map(|it| Some((self.guess_wait(demand, it)?, it))));
+        let waits = agents.filter_map(|it| Some((self.guess_wait(demand, amounts, it)?, it)));
+        let waits = BTreeSet::from_iter(waits);
         let allowed = waits.into_iter().filter(|(_, agent_id)| {
             let fields = self.agent_fields(agent_id);
             let fields = fields.filter(|it| constraints.first_violated(it).is_none());
@@ -209,16 +238,7 @@ impl Machine {
             .take(demand.count as usize)
             .filter(|(wait, _)| !wait.is_zero());
         let holds = Vec::from_iter(waiting.take(slots).map(|(wait, agent_id)| {
-            let length = wait
-                .saturating_mul(2)
-                .clamp(MIN_HOLD * (1 << failures), MAX_HOLD * (1 << failures));
-            let hold = TimedHold {
-                room: demand.room.clone(),
-                demand: demand.progress.id,
-                length,
-                expires_at: self.now + length,
-                backfillers: BTreeSet::new(),
-            };
+            let hold = TimedHold::new(demand, amounts.clone(), wait, self.now);
             (agent_id.clone(), hold)
         }));
         holds
@@ -227,14 +247,15 @@ impl Machine {
         holds
     }
 
-    /// Returns the time until an instance fits on the agent, if each task has run half of its time and
-    /// services never end.
-    fn guess_wait(&self, demand: &Demand, agent_id: &AgentId) -> Option<Duration> {
-        let Claim {
-            framework,
-            role,
-            amounts,
-        } = &demand.room;
+    /// Returns the time until `amounts` are free for a demand on the agent, if each task has run half of
+    /// its time and services never end.
+    pub(super) fn guess_wait(
+        &self,
+        demand: &Demand,
+        amounts: &Quantities,
+        agent_id: &AgentId,
+    ) -> Option<Duration> {
+        let (framework, role) = (&demand.room.framework, &demand.room.role);
         let mut free = demand.usable(&self.allocator.available_for(agent_id, framework, role)?);
         for number in self.offers.numbers_for_agent(agent_id) {
             free.add(&demand.usable(&self.offers.get(number)?.resources));
@@ -280,7 +301,13 @@ impl Machine {
         agent_id: &AgentId,
         used: &Quantities,
     ) {
-        if let Some(TimedHold { room, demand, .. }) = self.holds.get(agent_id)
+        // A gang's holds end together, with its demand.
+        if let Some(TimedHold {
+            room,
+            demand,
+            gang_size: None,
+            ..
+        }) = self.holds.get(agent_id)
             && (&room.framework, &room.role) == client
             && used.contains(&room.amounts)
         {

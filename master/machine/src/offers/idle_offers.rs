@@ -192,6 +192,7 @@ impl Machine {
             offer,
             self.config.idle_offer_timeout.saturating_mul(timeouts),
         ) && !self.idle_offers.dormant.contains_key(&offer.framework_id)
+            && !self.yields_to_gang(&offer.framework_id, &offer.agent_id)
             && self
                 .allocator
                 .is_served_before((&offer.framework_id, &offer.role), other)

@@ -2,9 +2,11 @@
 
 pub(crate) mod accept;
 pub(crate) mod allocation;
+pub(crate) mod claim_reports;
 pub(crate) mod claims;
 pub(crate) mod demand;
 pub(crate) mod explain;
+mod gangs;
 pub(crate) mod guarantees;
 mod hints;
 pub(crate) mod holds;
@@ -16,6 +18,8 @@ pub(crate) mod offer_turns;
 pub(crate) mod operation_status;
 pub(crate) mod oversubscription;
 pub(crate) mod preemption;
+mod preemption_settings;
 pub(crate) mod roles;
 pub(crate) mod room_plan;
 pub(crate) mod room_search;
+pub(crate) mod victims;

@@ -1,22 +1,19 @@
-//! Priority preemption: selects and kills tasks of lower-priority roles, to free the resources that
-//! a higher-priority role has requested.
+//! Priority preemption: selects the tasks whose end would free the resources that more important
+//! work has requested. [`super::victims`] stops them.
 //!
 //! Disabled unless the operator configures which roles may preempt and which may be preempted
-//! (`--preemption`, [`crate::config::PreemptionConfig`]). A role is never pushed below its own quota
+//! ([`crate::config::PreemptionConfig`]). A role is never pushed below its own quota
 //! guarantee or that of an ancestor role. See `docs/internals/decisions/0008-preemption.md`.
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use prost::Message as _;
 use tepui_framework_machine::request::PRIORITY_LABEL;
 use tepui_model::id::{AgentId, FrameworkId, TaskId};
 use tepui_model::resources::Quantities;
 use tepui_model::role::Role;
-use tepui_model::truncate::truncate_str;
-use tepui_model::wire::{self, TaskState, task_status::Reason};
+use tepui_model::wire;
 
-use crate::counters::Counter;
 use crate::machine::{Machine, holds_resources};
 use crate::offers::claims::unreserved_amounts;
 use crate::offers::demand::Demand;
@@ -28,41 +25,17 @@ const MAX_CANDIDATES_PER_AGENT: usize = 128;
 /// smallest first. With more, victims are picked greedily and unnecessary ones are then dropped.
 const EXHAUSTIVE_SEARCH_LIMIT: usize = 10;
 
-/// Maximum length of a workload's name in its victims' status updates.
-const MAX_NAME_BYTES: usize = 128;
-
-/// The tasks that this leader has preempted.
-#[derive(Debug, Default)]
-pub(crate) struct VictimTable {
-    /// Each victim that is not completed yet, with the message for its last status update.
-    tasks: BTreeMap<(FrameworkId, TaskId), (VictimCandidate, String)>,
-    /// What each role will lose when its victims have ended. Exact only during a scan.
-    losses: BTreeMap<Role, Quantities>,
-}
-
-impl VictimTable {
-    /// Subtracts what the running victims will free.
-    pub(crate) fn subtract_losses(&self, amounts: &mut Quantities) {
-        self.losses
-            .values()
-            .for_each(|it| amounts.saturating_sub(it));
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.tasks.is_empty()
-    }
-}
-
 /// A task that may be preempted.
 #[derive(Clone, Debug)]
 pub(crate) struct VictimCandidate {
-    framework_id: FrameworkId,
-    task_id: TaskId,
-    role: Role,
+    pub(crate) framework_id: FrameworkId,
+    pub(crate) task_id: TaskId,
     /// The role's priority, then the task's.
     pub(crate) priority: (i64, i64),
     /// The part of the task's resources that the requesting role could use.
     usable_amounts: Quantities,
+    /// The role that loses the resources, unless they stay in the role.
+    pub(crate) losing_role: Option<Role>,
     /// The part that counts toward quota guarantees: unreserved and non-revocable.
     pub(crate) quota_amounts: Quantities,
 }
@@ -70,15 +43,25 @@ pub(crate) struct VictimCandidate {
 impl Machine {
     /// Returns the priority of a role that may preempt.
     pub(crate) fn preemption_priority(&self, role: &Role) -> Option<i64> {
-        let setting = self.config.preemption.priority_for(role)?;
+        let setting = self.preemption.priority_for(role)?;
         setting.preempts.then_some(setting.priority)
     }
 
     /// Returns whether tasks of `victim` may be killed for `role`.
     pub(crate) fn may_preempt(&self, role: &Role, victim: &Role) -> bool {
-        let setting = self.config.preemption.priority_for(victim);
+        let setting = self.preemption.priority_for(victim);
         setting
             .is_some_and(|it| it.preemptible && Some(it.priority) < self.preemption_priority(role))
+    }
+
+    fn preempts_own_tasks(&self, role: &Role) -> bool {
+        (self.preemption.priority_for(role)).is_some_and(|it| it.by_priority)
+    }
+
+    /// Returns the role's priority and the workload's, if any task may be killed for a demand.
+    pub(crate) fn preemption_rank(&self, demand: &Demand) -> Option<(i64, i64)> {
+        let setting = self.preemption.priority_for(&demand.room.role)?;
+        (setting.preempts || setting.by_priority).then(|| (setting.priority, demand.priority()))
     }
 
     /// Returns the tasks to kill on an agent, beside those that are being killed already, or `None`
@@ -89,7 +72,7 @@ impl Machine {
         agent_id: &AgentId,
         mut shortfall: Quantities,
     ) -> Option<Vec<VictimCandidate>> {
-        self.preemption_priority(&demand.room.role)?;
+        self.preemption_rank(demand)?;
         let mut candidates = self.find_candidates(demand, agent_id, &mut shortfall);
         if shortfall.is_empty() {
             return Some(Vec::new());
@@ -123,6 +106,7 @@ impl Machine {
     ) -> Vec<VictimCandidate> {
         let mut missing = demand.room.amounts.clone();
         let mut candidates = self.find_candidates(demand, agent_id, &mut missing);
+        candidates.retain(|it| it.losing_role.is_some());
         candidates.sort_by_key(|it| it.priority);
         let mut chosen = Vec::new();
         for candidate in candidates.iter().take(MAX_CANDIDATES_PER_AGENT) {
@@ -148,27 +132,28 @@ impl Machine {
         let mut candidates = Vec::new();
         for (framework_id, task_id, task) in self.state.tasks_of_agent(agent_id) {
             let role = Role::from(task.role());
-            if !holds_resources(task) || !self.may_preempt(&demand.room.role, &role) {
+            let is_own = role == demand.room.role;
+            let is_preemptible = match is_own {
+                true => self.preempts_own_tasks(&role) && task_priority(task) < demand.priority(),
+                false => self.may_preempt(&demand.room.role, &role),
+            };
+            if !holds_resources(task) || !is_preemptible {
                 continue;
             }
             let resources = task.allocated_resources();
             let freed_amounts = demand.usable(&resources).quantities();
-            if task.kill_intended {
+            if task.kill_intended || self.victims.contains(framework_id, task_id) {
                 shortfall.saturating_sub(&freed_amounts);
                 continue;
             }
             if !reduces_shortfall(&freed_amounts, shortfall) {
                 continue;
             }
-            let role_priority = self
-                .config
-                .preemption
-                .priority_for(&role)
-                .map_or(0, |it| it.priority);
+            let role_priority = (self.preemption.priority_for(&role)).map_or(0, |it| it.priority);
             candidates.push(VictimCandidate {
                 framework_id: framework_id.clone(),
                 task_id: task_id.clone(),
-                role,
+                losing_role: (!is_own).then_some(role),
                 priority: (role_priority, task_priority(task)),
                 usable_amounts: freed_amounts,
                 quota_amounts: unreserved_amounts(&resources),
@@ -248,7 +233,10 @@ impl Machine {
     fn preserves_guarantees(&self, chosen: &[&VictimCandidate]) -> bool {
         let mut surplus: BTreeMap<Role, Quantities> = BTreeMap::new();
         for victim in chosen {
-            for (role, mut amounts) in self.allocator.excess_over_guarantees(&victim.role) {
+            let losing = victim.losing_role.iter();
+            for (role, mut amounts) in
+                losing.flat_map(|it| self.allocator.excess_over_guarantees(it))
+            {
                 let remaining = surplus.entry(role).or_insert_with_key(|role| {
                     let losses = self.victims.losses.iter();
                     for (_, loss) in losses.filter(|(it, _)| it.is_within(role)) {
@@ -270,74 +258,6 @@ impl Machine {
             }
         }
         true
-    }
-
-    /// Kills a task for a demand, with the grace period.
-    pub(crate) fn preempt(&mut self, agent_id: &AgentId, victim: VictimCandidate, demand: &Demand) {
-        let grace = self.config.preemption.grace_period;
-        let nanoseconds = i64::try_from(grace.as_nanos()).unwrap_or(i64::MAX);
-        let policy = wire::KillPolicy {
-            grace_period: Some(wire::DurationInfo { nanoseconds }),
-        };
-        let policy = Bytes::from(policy.encode_to_vec());
-        self.counters.increment(Counter::TasksPreempted);
-        self.issue_kill_command(&victim.framework_id, &victim.task_id, agent_id, policy);
-        let name = demand.workload.as_ref().map(|it| it.demand.name.as_str());
-        let name = truncate_str(
-            name.filter(|it| !it.is_empty()).unwrap_or("a task"),
-            MAX_NAME_BYTES,
-        );
-        let message = format!("Preempted for {name} in role {}", demand.room.role);
-        let loss = self.victims.losses.entry(victim.role.clone());
-        loss.or_default().add(&victim.quota_amounts);
-        let key = (victim.framework_id.clone(), victim.task_id.clone());
-        self.victims.tasks.insert(key, (victim, message));
-    }
-
-    /// Returns why a task was preempted, if it was.
-    pub(crate) fn preemption_message(
-        &self,
-        framework_id: &FrameworkId,
-        task_id: &TaskId,
-    ) -> Option<&str> {
-        let (_, message) = self
-            .victims
-            .tasks
-            .get(&(framework_id.clone(), task_id.clone()))?;
-        Some(message)
-    }
-
-    /// Adds the reason to the status update that reports the end of a victim.
-    pub(crate) fn mark_if_preempted(
-        &self,
-        framework_id: &FrameworkId,
-        task_id: &TaskId,
-        status: &mut wire::TaskStatus,
-    ) {
-        if status.state() == TaskState::TaskKilled
-            && let Some(message) = self.preemption_message(framework_id, task_id)
-        {
-            status.reason = Some(Reason::ContainerPreempted as i32);
-            status.message = Some(message.to_owned());
-        }
-    }
-
-    /// Forgets the victims that are completed, and sums up what the running ones hold.
-    pub(crate) fn prune_victims(&mut self) {
-        let VictimTable { tasks, losses } = &mut self.victims;
-        losses.clear();
-        tasks.retain(|(framework_id, task_id), (victim, _)| {
-            let task = self.state.task(framework_id, task_id);
-            // A task that runs without a kill has reused the ID.
-            let task = task.filter(|it| it.kill_intended || !holds_resources(it));
-            if task.is_some_and(|it| holds_resources(it)) {
-                losses
-                    .entry(victim.role.clone())
-                    .or_default()
-                    .add(&victim.quota_amounts);
-            }
-            task.is_some()
-        });
     }
 }
 

@@ -3,7 +3,7 @@
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use tepui_allocator::Quota;
+use tepui_allocator::{Lending, Quota};
 use tepui_model::log;
 use tepui_model::log::operation::Kind;
 use tepui_model::resources::{Quantities, Resources};
@@ -30,10 +30,34 @@ impl Machine {
         for (role, micro) in weights {
             self.allocator.set_weight(role, micro);
         }
+        self.load_quotas([]);
+    }
+
+    /// Gives the allocator the stored quotas, with each role's part in lending. The roles in `unset`
+    /// may have lost their quota or their preemption settings.
+    pub(crate) fn load_quotas(&mut self, unset: impl IntoIterator<Item = String>) {
+        let named = unset
+            .into_iter()
+            .chain(self.preemption.roles.keys().cloned());
+        let mut quotas = BTreeMap::from_iter(named.map(|it| (Role::from(it), None)));
         // Stored quotas were validated before they were logged.
-        let quotas = self.state.quotas();
-        let quotas = quotas.map(|(role, config)| (Role::from(role), parse_quota(config).ok()));
-        self.allocator.set_quotas(quotas.collect());
+        let stored = self.state.quotas();
+        quotas.extend(stored.map(|(role, config)| (Role::from(role), parse_quota(config).ok())));
+        let lenders = self.preemption.roles.values().filter(|it| it.lends);
+        if let Some(lowest) = lenders.map(|it| it.priority).min() {
+            for (role, quota) in &mut quotas {
+                if let Some(setting) = self.preemption.priority_for(role) {
+                    quota.get_or_insert_default().lending = if setting.lends {
+                        Lending::Lends
+                    } else if setting.preemptible && setting.priority < lowest {
+                        Lending::Borrows
+                    } else {
+                        Lending::None
+                    };
+                }
+            }
+        }
+        self.allocator.set_quotas(quotas.into_iter().collect());
     }
 
     /// Handles UPDATE_WEIGHTS. Roles that are not listed keep their weights.
@@ -101,11 +125,7 @@ impl Machine {
             self.validate_quota_capacity(&quotas).map_err(bad_request)?;
         }
         self.log_operation(Kind::SetQuotas(log::SetQuotas { quotas: configs }));
-        let quotas = quotas.into_iter().map(|(role, quota)| {
-            let stored = self.state.quota(&role).is_some().then_some(quota);
-            (Role::from(role), stored)
-        });
-        self.allocator.set_quotas(quotas.collect());
+        self.load_quotas(quotas.into_keys());
         // Best effort: rescind all outstanding offers, so that they are made again under the new
         // quotas.
         let outstanding: Vec<u64> = self.offers.iter().map(|(number, _)| number).collect();
@@ -321,5 +341,9 @@ fn parse_quota(config: &wire::quota::QuotaConfig) -> Result<Quota, String> {
             ));
         }
     }
-    Ok(Quota { guarantees, limits })
+    Ok(Quota {
+        guarantees,
+        limits,
+        lending: Lending::None,
+    })
 }

@@ -10,7 +10,7 @@ use tepui_model::resources::Quantities;
 use tepui_model::time::Instant;
 
 use crate::machine::Machine;
-use crate::offers::claims::{ClaimPurpose, TimedClaim};
+use crate::offers::claims::{CLAIM_MARGIN, ClaimPurpose, TimedClaim};
 use crate::offers::demand::Demand;
 use crate::offers::room_plan::RoomPlan;
 
@@ -31,9 +31,6 @@ const MAX_PLANS_PER_SCAN: usize = 512;
 
 /// Looking at the claims of this many agents counts as one plan.
 const CLAIMS_PER_PLAN: usize = 32;
-
-/// How long room stays claimed after the victims' grace period.
-const CLAIM_MARGIN: Duration = Duration::from_secs(15);
 
 /// When demand and claims are next scanned.
 #[derive(Debug, Default)]
@@ -81,12 +78,12 @@ impl Machine {
         };
         self.demands.prune(now);
         self.prune_claims();
-        self.prune_victims();
+        self.scan_victims();
         self.update_holds();
         self.reclaim_guarantees();
         self.allocator.update_shares();
         let has_idle_offers = self.offers.iter().any(|(_, it)| self.is_unanswered(it));
-        let priority = |it: &Demand| self.preemption_priority(&it.room.role);
+        let priority = |it: &Demand| self.preemption_rank(it);
         let due = self.demands.due(now);
         let due = due.filter(|it| has_idle_offers || priority(it).is_some());
         let mut due: Vec<Demand> = due.cloned().collect();
@@ -117,8 +114,16 @@ impl Machine {
         if let Some(agent_id) = &demand.agent_id {
             return [agent_id.clone()].into();
         }
+        if demand.is_gang() {
+            // Room for a part of a gang is of use only where the rest is being collected.
+            let held = self
+                .holds
+                .iter()
+                .filter(|(_, it)| it.demand == demand.progress.id);
+            return held.map(|(agent_id, _)| agent_id.clone()).collect();
+        }
         let cursor = demand.progress.cursor.take();
-        let preempts = self.preemption_priority(&demand.room.role).is_some();
+        let preempts = self.preemption_rank(demand).is_some();
         let ids = self.agents.iter().map(|(id, _)| id);
         let ids = ids.skip_while(|id| cursor.as_ref().is_some_and(|it| *id <= it));
         let ids = ids.filter(|it| preempts || self.offers.has_offer_on(it));
@@ -188,6 +193,10 @@ impl Machine {
                 cheapest.insert((plan.cost(), instances, agent_id));
                 continue;
             }
+            let role = &demand.room.role;
+            if !plan.victims.is_empty() && !self.allocator.could_use_preempted(role, &promised) {
+                break;
+            }
             self.carry_out(demand, agent_id, plan, scan);
             missing -= 1;
             promised.add(&demand.room.amounts);
@@ -203,7 +212,7 @@ impl Machine {
             return expected.or_default().add(&demand.room.amounts);
         }
         let wait = match plan.waits_for_kills {
-            true => self.config.preemption.grace_period,
+            true => self.preemption_time(),
             false => Duration::ZERO,
         };
         let claim = TimedClaim {
@@ -223,7 +232,7 @@ impl Machine {
             }
         }
         for victim in plan.victims {
-            self.preempt(agent_id, victim, demand);
+            self.preempt(victim, demand);
         }
     }
 }

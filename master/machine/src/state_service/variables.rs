@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use tepui_model::log;
 use tepui_model::log::operation::Kind;
-use tepui_state::{Owner, RECORD_OVERHEAD, variable_bytes};
+use tepui_state::{Owner, RECORD_OVERHEAD, master_variables, variable_bytes};
 
 use crate::input::{
     ConnectionId, IdempotencyKey, StateInput, StateRequest, VariableWrite, VersionCondition,
@@ -267,6 +267,22 @@ impl Machine {
             }
         }
         self.check_state_quota(owner, "value", added, removed_bytes)
+    }
+
+    /// Sets or deletes one of the [masters' own variables](master_variables).
+    pub(crate) fn write_master_variable(&mut self, name: &str, value: Option<Vec<u8>>) {
+        let (owner, name) = (Owner::from(master_variables::OWNER), Arc::from(name));
+        let write = match value {
+            Some(value) => VariableWrite::Set {
+                name,
+                value: value.into(),
+                lease_id: 0,
+            },
+            None if self.state.variable(&owner, &name).is_none() => return,
+            None => VariableWrite::Expunge { name },
+        };
+        let revision = self.state.state_revision(&owner) + 1;
+        self.apply_writes(&owner, revision, vec![write], bytes::Bytes::new());
     }
 
     /// Logs the writes of one revision and notifies watches. The operations are atomic, because a

@@ -120,7 +120,7 @@ impl Machine {
                     .add_allocation(framework_id, &agent_id, &resources);
             } else {
                 self.release_resources(framework_id, &agent_id, &resources);
-                if !unreachable && self.preemption_message(framework_id, task_id).is_none() {
+                if !unreachable && !self.victims.contains(framework_id, task_id) {
                     self.keep_freed_room(framework_id, &agent_id, &resources);
                 }
             }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::MasterHarness;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tepui_master_machine::config::RolePriority;
 use tepui_master_machine::output::MasterOutput;
 use tepui_model::id::AgentId;
@@ -29,6 +29,7 @@ impl RoomCluster {
                 priority,
                 preempts: priority == 1,
                 preemptible: priority == 0,
+                ..RolePriority::default()
             };
             master.config.preemption.roles.insert(role.into(), setting);
         }
@@ -79,6 +80,11 @@ impl RoomCluster {
         self.call(framework, "request", &format!("workload={workload}"))
     }
 
+    /// Changes the preemption settings of roles. Returns the output as text.
+    pub fn set_preemption(&mut self, roles: Value) -> String {
+        self.run(&format!("operator preemption {}", json!({"roles": roles})))
+    }
+
     /// Launches tasks of one CPU on all of the framework's offers of an agent. They are numbered
     /// from `t0`.
     pub fn launch(&mut self, framework: usize, agent: usize, count: usize) {
@@ -120,8 +126,9 @@ impl RoomCluster {
     /// Ends one of the tasks that [`Self::fill`] launched.
     pub fn end(&mut self, task: usize) -> String {
         self.run(&format!(
-            "update a{} m1-0000/t{task} TASK_KILLED uuid={task}",
-            task / 4
+            "update a{} m1-0000/t{task} TASK_KILLED uuid={}",
+            task / 4,
+            task + 1
         ))
     }
 

@@ -6,6 +6,7 @@
 
 use super::{event::LogPosition, reported};
 use crate::{autoscaler, records};
+use prost::Message as _;
 use std::sync::Arc;
 use tepui_master_machine::model::{
     id::{AgentId, FrameworkId},
@@ -16,6 +17,7 @@ use tepui_master_machine::model::{
 use tepui_service::{auth::acls::Authorizer, observability::system, reload::Reloadable};
 use tepui_state::{
     AgentRecord, ClusterState, REMOVAL_IN_PROGRESS, TaskRecord, is_being_removed, is_terminal,
+    master_variables::{self, Victim},
 };
 
 /// Maximum number of log entries whose events are queued for the writer. An entry has at most a few
@@ -60,6 +62,11 @@ pub(super) enum RawEventKind {
     FrameworkRemoved(usize),
     TaskFailed(Box<log::TaskStatus>),
     TaskKillRequested,
+    /// A task was chosen for preemption.
+    TaskPreempted(Box<Victim>),
+    /// The same, for the framework that gets the room. Also holds the task's ID.
+    RoomPreempted(Box<Victim>, String),
+    PreemptionChanged,
     /// A client ran this program in a task, or attached to the task's own if there is none.
     SessionOpened(Option<String>),
     /// A scheduler wrote this value to its variable `NAME/events`.
@@ -387,7 +394,9 @@ impl EntryEvents {
             }
             Kind::PutVariable(it) => {
                 let Some(variable) = &it.variable else { return };
-                if reported::is_autoscaler_report(variable) {
+                if variable.principal == master_variables::OWNER {
+                    self.observe_master_variable(state, operation_index, variable);
+                } else if reported::is_autoscaler_report(variable) {
                     let event_kind = RawEventKind::AutoscalerReported(Box::new(variable.clone()));
                     self.push(operation_index, event_kind);
                 } else if let Some(framework) = reported::reporting_framework(state, variable) {
@@ -538,6 +547,26 @@ impl EntryEvents {
         id: &str,
     ) {
         self.push(operation_index, event_kind).framework = find_framework(state, id);
+    }
+
+    fn observe_master_variable(
+        &mut self,
+        state: &ClusterState,
+        operation_index: usize,
+        variable: &log::Variable,
+    ) {
+        let ids = master_variables::parse_victim_variable(&variable.principal, &variable.name);
+        if variable.name == master_variables::PREEMPTION {
+            self.push(operation_index, RawEventKind::PreemptionChanged);
+        } else if let Some(task) = ids.and_then(|(framework, id)| state.task_by_str(framework, id))
+            && let Ok(victim) = Victim::decode(&variable.value[..]).map(Box::new)
+        {
+            let event_kind = RawEventKind::TaskPreempted(victim.clone());
+            self.push_task_event(state, operation_index, event_kind, task.clone());
+            let framework = find_framework(state, &victim.for_framework);
+            let event_kind = RawEventKind::RoomPreempted(victim, task.task_id.to_string());
+            self.push(operation_index, event_kind).framework = framework;
+        }
     }
 
     fn push_task_event(

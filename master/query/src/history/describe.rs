@@ -205,6 +205,23 @@ fn describe_kind(
             let text = format!("kill requested for task {} of {framework}", event.task);
             ("task_killed", Info, text)
         }
+        RawEventKind::TaskPreempted(victim) => {
+            let (task, beneficiary) = (&event.task, victim.beneficiary());
+            let text = format!("task {task} of {framework} is preempted for {beneficiary}");
+            ("task_preempted", Warning, text)
+        }
+        RawEventKind::RoomPreempted(victim, task) => {
+            let text = format!("{} preempts task {task}", victim.beneficiary());
+            event.role = victim.for_role.as_str().into();
+            if victim.for_workload.starts_with('/') {
+                event.service = truncate_name(&victim.for_workload);
+            }
+            ("room_preempted", Info, text)
+        }
+        RawEventKind::PreemptionChanged => {
+            let text = "the preemption settings were changed".to_owned();
+            ("preemption_changed", Info, text)
+        }
         RawEventKind::SessionOpened(program) => {
             let task = format!("task {} of {framework}", event.task);
             match program {

@@ -57,8 +57,9 @@ impl MarathonScheduler {
             is_delayed: self.launch_requirements(id).is_none()
                 || !self.has_quota_for_launch(id, None),
             is_daemon: app_state.is_daemon(),
-            held: None,
             kept: vacancies.map(|it| it.agent_id.clone()).collect(),
+            priority: app.priority.into(),
+            ..WorkloadRequest::default()
         })
     }
 }

@@ -125,6 +125,7 @@ pub fn configure(harness: &mut MasterHarness, args: &CommandArgs<'_>) {
             priority: parts[1].parse().expect("priority is an integer"),
             preempts: has_mode("preempts"),
             preemptible: has_mode("preemptible"),
+            ..RolePriority::default()
         };
         let roles = &mut config.preemption.roles;
         roles.insert(parts[0].to_owned(), priority);

@@ -29,6 +29,10 @@ pub(super) fn operator_request(harness: &mut MasterHarness, args: &CommandArgs<'
             framework_id: args.get("framework").map(Into::into),
             role: args.get("role").map(Into::into),
         },
+        "preemption" => OperatorRequest::UpdatePreemption(
+            serde_json::from_str(args.arg(2)).expect("settings in JSON"),
+        ),
+        "get-preemption" => OperatorRequest::GetPreemption,
         "upgrade" => OperatorRequest::RaiseClusterVersion {
             version: args.arg(2).parse().expect("a version"),
         },

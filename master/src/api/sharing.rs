@@ -1,0 +1,79 @@
+//! Handlers of `/tepui/v1/preemption` and `/tepui/v1/claims`. Only the leader's state machine knows
+//! what they show.
+
+use crate::api::{context::AppContext, post_handlers};
+use axum::response::Response;
+use std::sync::Arc;
+use tepui_master_machine::{config::PreemptionOverrides, input::OperatorRequest};
+use tepui_service::http::{
+    api_error::ApiError,
+    body::{self, HttpRejection},
+    respond::{self, ResponseOptions},
+    routing::RoutedRequest,
+};
+
+async fn respond_to_query(
+    app: &AppContext,
+    request: RoutedRequest,
+    query: OperatorRequest,
+) -> Result<Response, HttpRejection> {
+    let RoutedRequest { parts, client, .. } = request;
+    app.redirect_if_follower(&parts).await?;
+    respond::check_method(&parts.method, "GET")?;
+    let json = app.query_machine(&client, query).await?;
+    Ok(ResponseOptions::from_request(&parts).json(json))
+}
+
+/// Handles `GET /tepui/v1/claims`.
+pub(crate) async fn handle_claims(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    respond_to_query(&app, request, OperatorRequest::GetClaims).await
+}
+
+/// Handles `GET /tepui/v1/preemption`.
+pub(crate) async fn handle_get_preemption(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    respond_to_query(&app, request, OperatorRequest::GetPreemption).await
+}
+
+/// Handles `POST /tepui/v1/preemption/update`.
+pub(crate) async fn handle_update_preemption(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    post_handlers::handle_post(&app, request, parse_change).await
+}
+
+fn parse_change(body: &[u8]) -> Result<OperatorRequest, ApiError> {
+    if body::check_json_size(body).is_err() {
+        return Err(ApiError::bad_request("too many objects and values"));
+    }
+    let mut json = serde_json::Deserializer::from_slice(body);
+    let change: PreemptionOverrides = serde_path_to_error::deserialize(&mut json)
+        .map_err(|error| ApiError::bad_request(error.to_string()))?;
+    json.end()
+        .map_err(|error| ApiError::bad_request(error.to_string()))?;
+    Ok(OperatorRequest::UpdatePreemption(change))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_name_the_field() {
+        for (body, field) in [
+            (r#"{"grace_seconds": "5s"}"#, "grace_seconds"),
+            (r#"{"roles": [{"role": "a"}]}"#, "roles"),
+            (r#"{"roles": {"a": {"preempts": 1}}}"#, "roles.a.preempts"),
+            (r#"{"roles": {"a": {"preempt": true}}}"#, "`preempt`"),
+        ] {
+            let message = parse_change(body.as_bytes()).unwrap_err().message;
+            assert!(message.contains(field), "{message}");
+        }
+    }
+}
