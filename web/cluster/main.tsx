@@ -33,6 +33,7 @@ const TABS: Tab[] = [
     key: 'a',
     icon: 'agents',
     subtabs: [
+      { title: 'Map', path: 'map', key: 'p' },
       { title: 'Autoscaler', path: 'autoscaler', key: 'n' },
       { title: 'Maintenance', path: 'maintenance', key: 'm' },
     ],
@@ -67,6 +68,7 @@ const PAGES: Record<string, unknown> = {
   usage: page(() => import('./pages/usage')),
   agents: page(() => import('./pages/agents')),
   'agents/:id': page(() => import('./pages/agent')),
+  map: page(() => import('./pages/map')),
   tasks: page(() => import('./pages/tasks')),
   'tasks/output': page(() => import('./pages/outputs')),
   'tasks/:framework/:id': page(() => import('./pages/task')),

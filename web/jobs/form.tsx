@@ -94,7 +94,7 @@ function Constraints({ draft }: { draft: Draft }) {
 const SHOWN = [
   ...['name', 'command', 'description', 'container', 'schedule', 'scheduleTimeZone', 'scheduleEnd', 'excludedDays', 'excludedCalendars', 'misfirePolicy'],
   ...['parents', 'parentRule', 'concurrent', 'owner', 'retries', 'retryDelay', 'maxCompletionTime', 'softError', 'cpus', 'mem', 'disk'],
-  ...['runAsUser', 'environmentVariables', 'fetch', 'constraints', 'disabled'],
+  ...['priority', 'runAsUser', 'environmentVariables', 'fetch', 'constraints', 'disabled'],
 ];
 
 /** Fields that say something, and are not in the form. */
@@ -121,6 +121,7 @@ export function Form({ draft, isNew }: { draft: Draft; isNew: boolean }) {
           <Amount draft={draft} at={['cpus']} label="CPUs" />
           <Amount draft={draft} at={['mem']} label="Memory (MB)" />
           <Amount draft={draft} at={['disk']} label="Disk (MB)" />
+          <Amount draft={draft} at={['priority']} label="Priority" hint="Higher starts first." whole signed />
           <Text draft={draft} at={['runAsUser']} label="User" />
         </div>
       </Part>

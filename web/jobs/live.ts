@@ -1,6 +1,7 @@
 //! All jobs as the scheduler tells them: one stream for all pages (docs/reference/web-api.md, "Jobs").
 
 import { batch, computed, signal, type Signal } from '@preact/signals';
+import { useEffect } from 'preact/hooks';
 import type { Refused } from '../kit/api';
 import type { Answer } from '../kit/ask';
 import { now, setClock } from '../kit/connection';
@@ -8,6 +9,7 @@ import { createFeed, useFollowed as useNews } from '../kit/follow';
 import { names } from '../kit/known';
 import type { Row } from '../kit/list';
 import { call } from './links';
+import type { Run } from './rows';
 
 /** A job in a few words; what is zero, empty or false is left out. */
 interface Told {
@@ -92,6 +94,20 @@ export const feed = createFeed<Page>(() => call('tepui/v1/jobs'), take, problem)
 /** An answer that is asked for again whenever something about one of these jobs has changed. */
 export const useFollowed = <T>(address: string | undefined, about: string[]): Answer<T> =>
   useNews<T, News>(address, news, (it) => it === 'all' || about.some((name) => it.has(name)));
+
+const QUEUE_REFRESH_MS = 3000;
+
+/** The runs of a job. They are polled while one is queued, because the stream does not report places and reasons. */
+export function useRuns(name: string | undefined): Answer<Run[]> {
+  const answer = useFollowed<Run[]>(name && call(`v1/scheduler/job/${encodeURIComponent(name)}/runs`), name ? [name] : []);
+  const isQueued = answer.value.value?.some((it) => it.waitsFor?.kind === 'offers');
+  useEffect(() => {
+    if (!isQueued) return undefined;
+    const timer = setInterval(() => document.hidden || answer.again(), QUEUE_REFRESH_MS);
+    return () => clearInterval(timer);
+  }, [answer, isQueued]);
+  return answer;
+}
 
 const byName = computed(() => new Map((jobs.value ?? []).map((it) => [it.name, it])));
 

@@ -32,6 +32,17 @@ export type Wait =
   | { kind: 'role'; reason: string }
   | { kind: 'offers'; reason?: string; offers?: number; at?: string };
 
+/** Where a run is in the queue of its role. */
+export interface QueuePlace {
+  role: string;
+  /** From 1. */
+  place: number;
+  /** The length of the role's queue. */
+  queued: number;
+  /** The agent on which room is held for the run. */
+  held?: { agentId: string; hostname: string };
+}
+
 /** Of `/v1/scheduler/job/NAME/runs`. */
 export interface Run {
   /** `backup@1797000000123` */
@@ -50,6 +61,7 @@ export interface Run {
   attempts?: Attempt[];
   exitStatus?: number;
   waitsFor?: Wait;
+  queue?: QueuePlace;
 }
 
 /** Seconds since the epoch. */

@@ -62,7 +62,7 @@ function What({ of: { run } }: { of: Line }) {
       </span>
       {run.waitsFor && (
         <>
-          : <Why of={run.waitsFor} />
+          : <Why of={run.waitsFor} queue={run.queue} />
         </>
       )}
       {outcome && <>: {outcome}</>}

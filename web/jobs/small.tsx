@@ -1,14 +1,14 @@
 //! What several pages show of jobs and runs.
 
 import { to as consolePage } from '../kit/address';
-import { count, counted } from '../kit/format';
+import { count, counted, ordinal } from '../kit/format';
 import { isConsole } from '../kit/mount';
 import { meaning } from '../kit/reasons';
 import { Clock, Shape, State, Until } from '../kit/small';
 import { MARKS, partsOf, runPage } from './jobs';
 import { jobAddress, to } from './links';
 import { framework, type Job } from './live';
-import { timeOf, type Attempt, type Run, type Wait } from './rows';
+import { timeOf, type Attempt, type QueuePlace, type Run, type Wait } from './rows';
 import { clockOf, wordsOf } from './schedule';
 
 export function JobLink({ name }: { name: string }) {
@@ -44,7 +44,7 @@ export function RunLink({ id, isWhole }: { id: string; isWhole?: boolean }) {
 }
 
 /** A link to the agent's page in the console, and text elsewhere. */
-export function AgentLink({ of }: { of: Attempt | undefined }) {
+export function AgentLink({ of }: { of: Pick<Attempt, 'agentId' | 'hostname'> | undefined }) {
   return of && isConsole ? <a href={consolePage(['agents', of.agentId])}>{of.hostname}</a> : <>{of?.hostname}</>;
 }
 
@@ -126,9 +126,11 @@ function Cause({ of: cause }: { of: Run['cause'] }) {
 }
 
 /** Why a run waits. */
-export function Why({ of }: { of: Wait }) {
+export function Why({ of, queue }: { of: Wait; queue?: QueuePlace | undefined }) {
   return (
     <span class="words">
+      {queue && <>{ordinal(queue.place)} of {count(queue.queued)} in the <a href={to(['queue'])}>queue</a> of role {queue.role}; </>}
+      {queue?.held && <>room is held for it on <AgentLink of={queue.held} />; </>}
       <Reason of={of} />
     </span>
   );

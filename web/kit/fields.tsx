@@ -93,7 +93,7 @@ export function Text({ lines = 1, isKept, ...it }: Common & { lines?: number; is
 }
 
 /** A number, which is not there while nothing is written. */
-export function Amount({ whole, ...it }: Common & { whole?: boolean }) {
+export function Amount({ whole, signed, ...it }: Common & { whole?: boolean; signed?: boolean }) {
   const value = read(it.draft.value, it.at);
   const [text, setText] = useState(String(value ?? ''));
   // What is being written, such as `0.`, stays as it is.
@@ -107,7 +107,7 @@ export function Amount({ whole, ...it }: Common & { whole?: boolean }) {
   return (
     <Labelled {...it}>
       {(marks) => (
-        <input type="number" {...marks} min="0" step={whole ? 1 : 'any'} value={text} onInput={(event) => take(event.currentTarget.value)} />
+        <input type="number" {...marks} min={signed ? undefined : 0} step={whole ? 1 : 'any'} value={text} onInput={(event) => take(event.currentTarget.value)} />
       )}
     </Labelled>
   );

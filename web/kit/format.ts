@@ -12,6 +12,14 @@ export function counted(value: number, one: string, several = `${one}s`): string
   return value === 1 ? `1 ${one}` : `${count(value)} ${several}`;
 }
 
+const ordinals = new Intl.PluralRules('en', { type: 'ordinal' });
+const SUFFIXES: Record<string, string> = { one: 'st', two: 'nd', few: 'rd' };
+
+/** `1st`, `12th`, `23rd`. */
+export function ordinal(value: number): string {
+  return count(value) + (SUFFIXES[ordinals.select(value)] ?? 'th');
+}
+
 /** `37%`. A share that would round to nothing is `<1%`. */
 export function percent(part: number, whole: number): string {
   const share = whole > 0 ? (part / whole) * 100 : 0;

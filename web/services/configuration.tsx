@@ -45,6 +45,7 @@ export function Configuration({ app }: { app: object }) {
             ['Constraints', texts(it.constraints).map((one) => Object.values(one).join(' ')).join(', ')],
             ['Depends on', texts(it.dependencies).join(', ')],
             ['Role', it.role !== '*' && (it.role as string)],
+            ['Priority', it.priority as number],
             ['User', it.user as string],
             ['Environment', isFull(env) && <Pairs of={env} />],
             ['Labels', isFull(labels) && <Pairs of={labels} />],

@@ -9,8 +9,9 @@ import { meaning } from '../kit/reasons';
 import { Ago, Shape, State } from '../kit/small';
 import { Short } from '../kit/table';
 import { hindrance } from '../kit/who';
+import { Withheld } from '../kit/withheld';
 import { launchNow } from './actions';
-import type { App } from './live';
+import { framework, type App } from './live';
 import { AgentLink } from './master';
 import { timeOf, type Queued, type Whole } from './rows';
 
@@ -131,6 +132,7 @@ function Waiting({ app, queued }: { app: Whole; queued: Queued }) {
           </button>
         </p>
       )}
+      <Withheld framework={framework.value} role={queued.role} />
       <Needs app={app} />
       <Agents queued={queued} />
     </>

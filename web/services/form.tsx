@@ -212,7 +212,7 @@ function Autoscale({ draft: whole }: { draft: Draft }) {
 /** What the form shows. */
 const SHOWN = [
   ...['id', 'cmd', 'container', 'instances', 'cpus', 'mem', 'disk', 'env', 'labels', 'networks', 'portDefinitions'],
-  ...['healthChecks', 'constraints', 'upgradeStrategy', 'secrets', 'fetch', 'autoscale'],
+  ...['healthChecks', 'constraints', 'upgradeStrategy', 'secrets', 'fetch', 'autoscale', 'priority'],
 ];
 
 export function Form({ draft, isNew }: { draft: Draft; isNew: boolean }) {
@@ -228,6 +228,7 @@ export function Form({ draft, isNew }: { draft: Draft; isNew: boolean }) {
           <Amount draft={draft} at={['cpus']} label="CPUs" />
           <Amount draft={draft} at={['mem']} label="Memory (MB)" />
           <Amount draft={draft} at={['disk']} label="Disk (MB)" />
+          <Amount draft={draft} at={['priority']} label="Priority" hint="Higher starts first." whole signed />
         </div>
       </Part>
       <Autoscale draft={draft} />

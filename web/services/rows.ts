@@ -68,6 +68,7 @@ interface Reasons {
 
 /** Of `/v2/queue`. */
 export interface Queued {
+  role: string;
   count: number;
   since: string;
   delay: { timeLeftSeconds: number; overdue: boolean };

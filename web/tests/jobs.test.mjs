@@ -269,7 +269,7 @@ async function pages() {
   const [run] = await cluster.jobAsk('job/kept/runs');
   const at = run.id.split('@')[1];
   return [
-    ...['', 'timeline', 'graph', 'calendars', 'create', 'create?as=json', 'edit/kept', 'edit/bill', 'jobs/report', `runs/kept/${at}`, `runs/kept/${at}?tab=files`],
+    ...['', 'queue', 'timeline', 'graph', 'calendars', 'create', 'create?as=json', 'edit/kept', 'edit/bill', 'jobs/report', `runs/kept/${at}`, `runs/kept/${at}?tab=files`],
     ...['runs', 'coming', 'timeline', 'graph', 'definition'].map((it) => `jobs/bill?tab=${it}`),
     'jobs/kept?tab=versions',
   ];

@@ -8,6 +8,7 @@ import { quoted } from '../../kit/known';
 import { Notice } from '../../kit/notice';
 import { Head } from '../../kit/parts';
 import { Bar } from '../../kit/small';
+import { Preemption } from '../preemption';
 import { edit } from '../quota';
 import type { Role } from '../rows';
 
@@ -86,6 +87,7 @@ export default function Page() {
         quick={[['waiting', 'waiting>0']]}
         nothing={<Notice title="No roles in use" />}
       />
+      <Preemption />
     </div>
   );
 }

@@ -11,6 +11,7 @@ import { isConsole } from '../../kit/mount';
 import { Loading, Notice, Problem } from '../../kit/notice';
 import { Go, Head, Tabs, type Tab } from '../../kit/parts';
 import { Ago, DateTime, Facts, Shape, Until } from '../../kit/small';
+import { Withheld } from '../../kit/withheld';
 import { disable, enable, kill, remove, runNow } from '../actions';
 import { Coming } from '../coming';
 import { plain } from '../definition';
@@ -19,7 +20,7 @@ import { around } from '../graph';
 import { jobPage, partsOf, runPage } from '../jobs';
 import { Lanes } from '../lanes';
 import { call, path, to } from '../links';
-import { childrenOf, jobOf, jobs, problem, useFollowed, type Job } from '../live';
+import { childrenOf, framework, jobOf, jobs, problem, useRuns, type Job } from '../live';
 import { endOf, outcomeOf, type Run } from '../rows';
 import { Runs } from '../runs';
 import { zoneIdOf } from '../schedule';
@@ -51,9 +52,13 @@ function Buttons({ job }: { job: Job }) {
   );
 }
 
+/** The queued run that starts first. Runs are listed newest first. */
+const nextOf = (runs: Run[]): Run | undefined => runs.filter((it) => it.queue).at(-1);
+
 /** What somebody should know before anything else: why something waits, and how the last run has failed. */
 function Concerns({ job, runs }: { job: Job; runs: Run[] }) {
   const waiting = runs.filter((it) => it.waitsFor);
+  const next = nextOf(runs);
   const last = runs.find((it) => ['succeeded', 'failed', 'excused'].includes(it.status));
   const failed = last && last.status !== 'succeeded' ? last : undefined;
   if (waiting.length === 0 && !failed && !job.disabled) return null;
@@ -65,11 +70,11 @@ function Concerns({ job, runs }: { job: Job; runs: Run[] }) {
           <span>This job is disabled and runs only when started manually.</span>
         </li>
       )}
-      {waiting.slice(0, 1).map((it) => (
+      {(next ? [next] : waiting.slice(0, 1)).map((it) => (
         <li key={it.id} class="changing">
           <Shape mark="changing" />
           <span>
-            {waiting.length === 1 ? '1 run is waiting' : `${count(waiting.length)} runs are waiting`}: <Why of={it.waitsFor!} />.
+            {waiting.length === 1 ? '1 run is waiting' : `${count(waiting.length)} runs are waiting`}: <Why of={it.waitsFor!} queue={it.queue} />.
           </span>
         </li>
       ))}
@@ -104,6 +109,7 @@ function Configuration({ name }: { name: string }) {
             ['Retries', text('retries')],
             ['CPUs', text('cpus')],
             ['Memory', megabytes(Number(job.mem))],
+            ['Priority', text('priority')],
             ['User', text('runAsUser')],
             ['Succeeded', counted(Number(job.successCount), 'time')],
             ['Failed', counted(Number(job.errorCount), 'time')],
@@ -132,7 +138,7 @@ function History({ answer }: { answer: Answer<Run[]> }) {
 
 function One({ name }: { name: string }) {
   const job = jobOf(name);
-  const answer = useFollowed<Run[]>(job && call(`v1/scheduler/job/${encodeURIComponent(name)}/runs`), [name]);
+  const answer = useRuns(job?.name);
   if (!job) {
     if (!jobs.value) return problem.value ? <Problem of={problem.value} /> : <Loading />;
     return (
@@ -142,6 +148,7 @@ function One({ name }: { name: string }) {
     );
   }
   const children = childrenOf(name);
+  const role = nextOf(answer.value.value ?? [])?.queue?.role;
   return (
     <div class="jobs-section page">
       <Head title={name} state={<JobState of={job} />}>
@@ -161,6 +168,7 @@ function One({ name }: { name: string }) {
         )}
       </p>
       <Concerns job={job} runs={answer.value.value ?? []} />
+      {role && <Withheld framework={framework.value} role={role} />}
       <Tabs
         page={path(jobPage(name))}
         all={[

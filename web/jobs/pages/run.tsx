@@ -7,9 +7,9 @@ import { Loading, Notice, Problem } from '../../kit/notice';
 import { Head, Tabs } from '../../kit/parts';
 import { DateTime, Facts } from '../../kit/small';
 import { jobPage, MARKS, partsOf, runPage } from '../jobs';
-import { call, path, to } from '../links';
-import { framework, useFollowed } from '../live';
-import { endOf, outcomeOf, startOf, timeOf, type Attempt, type Run } from '../rows';
+import { path, to } from '../links';
+import { framework, useRuns } from '../live';
+import { endOf, outcomeOf, startOf, timeOf, type Attempt } from '../rows';
 import { Deeds, tookOf } from '../runs';
 import { AgentLink, CauseOf, JobLink, RunLink, RunState, TaskLink, Why } from '../small';
 
@@ -47,7 +47,7 @@ function Output({ job, at, attempt }: { job: string; at: string; attempt: Attemp
 
 function One({ job, at }: { job: string; at: string }) {
   const { query } = usePlace();
-  const answer = useFollowed<Run[]>(call(`v1/scheduler/job/${encodeURIComponent(job)}/runs`), [job]);
+  const answer = useRuns(job);
   const runs = answer.value.value;
   if (!runs && answer.problem.value?.status !== 400) return answer.problem.value ? <Problem of={answer.problem.value} again={answer.again} /> : <Loading />;
   const run = runs?.find((it) => partsOf(it.id).at === at);
@@ -74,7 +74,7 @@ function One({ job, at }: { job: string; at: string }) {
       )}
       {run.waitsFor && (
         <p class="outcome changing">
-          Waiting: <Why of={run.waitsFor} />
+          Waiting: <Why of={run.waitsFor} queue={run.queue} />
         </p>
       )}
       <div class="beside">

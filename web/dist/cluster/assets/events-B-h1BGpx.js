@@ -1,1 +1,0 @@
-import{N as e}from"./index-DvgWSnbk.js";import{Events as t}from"./events-B0Qsvemt.js";import{t as n}from"./preact-DvbPBA2G.js";function r(){return n(`div`,{class:`page full`,children:[n(e,{title:`Events`}),n(t,{})]})}export{r as default};
