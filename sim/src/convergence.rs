@@ -2,7 +2,10 @@
 //! checked.
 
 use crate::{
-    checkers::{availability::GroundTruth, groups::find_partial_group, updates::is_terminal},
+    checkers::{
+        availability::GroundTruth, claims::max_lifetime, groups::find_partial_group,
+        updates::is_terminal,
+    },
     clock::SECOND,
     framework::SimFramework,
     master::MAX_ELECTION_TIMEOUT,
@@ -13,7 +16,7 @@ use crate::{
     world::World,
 };
 use std::collections::{BTreeMap, BTreeSet};
-use tepui_framework_machine::request::KEPT_ROOM_TIME;
+use tepui_master_machine::{ClaimKind, ClaimReport, Machine};
 use tepui_model::{Resources, wire::TaskState};
 use tepui_state::ClusterState;
 
@@ -24,6 +27,9 @@ const ELECTION_DEADLINE: u64 = 2 * MAX_ELECTION_TIMEOUT + SECOND;
 /// Time after healing within which every service is at its target and routed. Jobs, and clusters with
 /// an autoscaler, have until the plan's convergence timeout.
 const RECOVERY_DEADLINE: u64 = 60 * SECOND;
+
+/// Time within which the master learns that a demand is gone, and ends its claims and holds.
+const RELEASE_DEADLINE: u64 = 5 * SECOND;
 
 impl World {
     /// Heals all faults and waits for the cluster to converge.
@@ -84,6 +90,7 @@ impl World {
         self.core.report_if_err("registers", verdict);
         note!(self.core, "CHECKER", "converged");
         self.check_steady_demand();
+        self.check_claims_end();
         self.probe_offers();
     }
 
@@ -104,11 +111,15 @@ impl World {
         false
     }
 
-    pub(crate) fn leader_state(&self) -> Option<(usize, &ClusterState)> {
+    fn leader_machine(&self) -> Option<(usize, &Machine)> {
         let leader = self.leader()?;
         let process = self.masters[leader].process.as_ref()?;
-        let leader_term = process.thread.leader_term.as_ref()?;
-        Some((leader, leader_term.machine().state()))
+        Some((leader, process.thread.leader_term.as_ref()?.machine()))
+    }
+
+    pub(crate) fn leader_state(&self) -> Option<(usize, &ClusterState)> {
+        let (leader, machine) = self.leader_machine()?;
+        Some((leader, machine.state()))
     }
 
     /// Returns why the cluster has not converged, or `None` if it has.
@@ -393,6 +404,38 @@ impl World {
         })
     }
 
+    /// Checks that no claim or hold remains for a framework that has nothing left to launch.
+    fn check_claims_end(&mut self) {
+        let started_at = self.core.now;
+        // The room of a daemon's ended instance stays claimed even if it gets no replacement.
+        let kept = u64::from(max_lifetime(ClaimKind::Kept)) * SECOND;
+        for (is_kept, time) in [(false, 0), (true, kept)] {
+            while let Some(claim) = self.find_needless_claim(is_kept) {
+                if self.core.now >= started_at + time + RELEASE_DEADLINE {
+                    let message = format!("a claim remains without demand: {claim:?}");
+                    return self.core.report_violation("claims", message);
+                }
+                if !self.run_until(self.core.now + SECOND / 4) {
+                    return;
+                }
+            }
+        }
+    }
+
+    /// Returns kept room, or else another claim or hold, whose framework has no pending demand.
+    fn find_needless_claim(&self, is_kept: bool) -> Option<ClaimReport> {
+        let has_demand = |id: &String| {
+            let owner = self
+                .frameworks
+                .iter()
+                .find(|it| it.store.id.as_ref() == Some(id));
+            let report = owner.and_then(|it| it.demand(&self.core));
+            report.is_some_and(|it| it.workloads.iter().any(|it| it.pending > 0))
+        };
+        let mut claims = self.leader_machine()?.1.claim_reports().into_iter();
+        claims.find(|it| (it.kind == ClaimKind::Kept) == is_kept && !has_demand(&it.framework_id))
+    }
+
     /// Checks that a new framework that holds all its offers is offered every free resource.
     fn probe_offers(&mut self) {
         let number = self.frameworks.len();
@@ -405,9 +448,7 @@ impl World {
         self.frameworks.push(probe);
         let started_at = self.core.now;
         let allocation = self.plan.cluster.timing.allocation_interval;
-        // The room of a daemon's ended instance stays claimed even if it gets no replacement.
-        let kept = u64::from(self.discovery.is_some()) * KEPT_ROOM_TIME.as_secs() * SECOND;
-        let end = started_at + 2 * MAX_ELECTION_TIMEOUT + 2 * allocation + 5 * SECOND + kept;
+        let end = started_at + 2 * MAX_ELECTION_TIMEOUT + 2 * allocation + 5 * SECOND;
         loop {
             let next = self.core.now + SECOND / 4;
             if !self.run_until(next) {

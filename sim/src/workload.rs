@@ -80,6 +80,28 @@ pub struct FrameworkSpec {
     pub is_elastic: bool,
     /// Whether the users of a service scheduler create every service, and then rarely change one.
     pub is_calm: bool,
+    /// If set, the users of a built-in scheduler submit only this work, and nothing of it fails.
+    pub contest: Option<Contest>,
+}
+
+/// A built-in scheduler's part in a contest between small tasks and one that needs a whole agent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Contest {
+    /// Keeps the cluster full of small jobs, with more of them queued.
+    SmallJobs,
+    /// Submits the large service, or the large job besides the small ones.
+    LargeTask,
+    /// Submits the large service, and deletes it before its room is free.
+    WithdrawnService,
+}
+
+impl Contest {
+    /// When the large task is submitted.
+    pub const LARGE_AT: u64 = 15 * SECOND;
+    /// When it is withdrawn.
+    pub const WITHDRAWN_AT: u64 = Contest::LARGE_AT + 4 * SECOND;
+    /// The shortest and the longest duration of a job.
+    pub const JOB_DURATION: (u64, u64) = (2 * SECOND, 4 * SECOND);
 }
 
 impl FrameworkSpec {
@@ -96,6 +118,7 @@ impl FrameworkSpec {
             rack: None,
             is_elastic: false,
             is_calm: false,
+            contest: None,
         }
     }
 
@@ -170,6 +193,7 @@ impl FrameworkSpec {
             rack: (kind != WorkloadKind::Rough && random.chance(150)).then(|| random.index(RACKS)),
             is_elastic: false,
             is_calm: false,
+            contest: None,
         }
     }
 }

@@ -6,6 +6,7 @@
 //! durability is looked up on the simulated disks.
 
 pub mod availability;
+pub mod claims;
 pub mod commands;
 pub mod durability;
 pub mod endpoints;
@@ -56,6 +57,8 @@ pub struct Checkers {
     pub commands: commands::CommandSequences,
     /// No resource is offered twice, and no quota is exceeded.
     pub offers: offers::OfferChecker,
+    /// No claim or hold outlives its bound.
+    pub claims: claims::ClaimChecker,
     /// The endpoint table follows the tasks.
     pub endpoints: endpoints::EndpointChecker,
     /// No framework is removed before its failover timeout.
@@ -94,6 +97,7 @@ impl Checkers {
             fences: fences::FencingChecker::default(),
             commands: commands::CommandSequences::default(),
             offers: offers::OfferChecker::default(),
+            claims: claims::ClaimChecker::default(),
             endpoints: endpoints::EndpointChecker::default(),
             frameworks: frameworks::FrameworkChecker::new(shape),
             operator_requests: operator_requests::OperatorRequestChecker::default(),
@@ -143,10 +147,15 @@ impl Checkers {
         machine: &Machine,
         output: &MasterOutput,
     ) -> Vec<(&'static str, String)> {
-        let _ = now;
         let mut violations = Vec::new();
         if let Err(text) = self.offers.check_step(master, machine.state(), output) {
             violations.push(("resources", text));
+        }
+        if let Err(text) = self
+            .claims
+            .check_step(now, master, &machine.claim_reports())
+        {
+            violations.push(("claims", text));
         }
         if !output.operations.is_empty()
             && let Err(text) = self.endpoints.check_step(master, machine.state())

@@ -9,7 +9,7 @@ use crate::{
     checkers::jobs::{SCHEDULED_JOBS, check_due_times, check_outcomes, check_workflows},
     core::SimContext,
     random::SimRng,
-    workload::FrameworkSpec,
+    workload::{Contest, FrameworkSpec},
 };
 use std::time::Duration;
 use tepui_chronos_machine::{
@@ -54,6 +54,10 @@ impl SimulatedScheduler for ChronosScheduler {
             true => users::next_elastic_command(random, view),
             false => users::next_command(random, view),
         }
+    }
+
+    fn contest_command(contest: Contest, now: u64, view: &ChronosView) -> Option<ChronosCommand> {
+        users::next_contest_command(contest, now, view)
     }
 
     fn drain_command(status: DrainStatus) -> Option<ChronosCommand> {

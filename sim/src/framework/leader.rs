@@ -380,7 +380,8 @@ impl SimFramework {
         if let Some(writes) = output.writes {
             // The process may crash in any step, before persisting or between persisting and
             // sending.
-            let crashes = !core.healed && self.random.chance(CRASHES_PER_MILLE);
+            let may_crash = !core.healed && self.style.contest.is_none();
+            let crashes = may_crash && self.random.chance(CRASHES_PER_MILLE);
             let persists = !crashes || self.random.chance(500);
             if persists {
                 self.persist(core, token, writes);
@@ -461,7 +462,10 @@ impl SimFramework {
     // ------------------------------------------------------------ users
 
     fn schedule_user_command(&mut self, core: &mut SimContext) {
-        let wait = self.random.between(SECOND / 20, 2 * SECOND);
+        let wait = match self.style.contest {
+            Some(_) => SECOND / 10,
+            None => self.random.between(SECOND / 20, 2 * SECOND),
+        };
         self.schedule(core, wait, FrameworkEvent::Leader(LeaderEvent::UserCommand));
     }
 

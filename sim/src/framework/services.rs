@@ -10,7 +10,7 @@ use crate::{
     checkers::services::check_up_instances,
     core::SimContext,
     random::SimRng,
-    workload::{FrameworkSpec, WorkloadKind},
+    workload::{Contest, FrameworkSpec, WorkloadKind},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -69,6 +69,14 @@ impl SimulatedScheduler for MarathonScheduler {
             true => elastic_users::draw_command(random, has_volumes, view),
             false => users::draw_command(random, has_volumes, view),
         }
+    }
+
+    fn contest_command(
+        contest: Contest,
+        now: u64,
+        view: &SchedulerView,
+    ) -> Option<MarathonCommand> {
+        users::next_contest_command(contest, now, view)
     }
 
     fn draw_decision(

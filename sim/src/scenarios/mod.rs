@@ -11,6 +11,7 @@ mod masters;
 mod operators;
 mod resources;
 mod services;
+mod starvation;
 mod tasks;
 
 use crate::{
@@ -99,6 +100,9 @@ pub const ALL: &[Scenario] = &[
     availability::MASS_PARTITION,
     availability::RESTORED_SERVICES,
     availability::SINGLE_INSTANCE,
+    starvation::LARGE_JOB,
+    starvation::LARGE_SERVICE,
+    starvation::WITHDRAWN_DEMAND,
 ];
 
 // ------------------------------------------------------------ final checks

@@ -1,8 +1,10 @@
 //! Simulated Chronos users, who define, start, stop and change jobs.
 
 use crate::{
+    agent::CPUS,
     checkers::jobs::{DEPENDENT_JOBS, SCHEDULED_JOBS},
     random::SimRng,
+    workload::Contest,
 };
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -21,6 +23,8 @@ const TRANSIENT_JOBS: [&str; 3] = ["x", "y", "z"];
 const LONG_RUNNING_JOB: &str = "long";
 /// The command of tasks that run until they are killed.
 pub(in super::super) const ENDLESS_COMMAND: &str = "stay";
+/// The number of runs that the users of a contest keep queued.
+const CONTEST_QUEUE_LENGTH: usize = 16;
 /// A time before the start of every simulation.
 const SCHEDULE_START: &str = "2023-11-14T00:00:00Z";
 
@@ -124,6 +128,34 @@ pub(super) fn next_elastic_command(
         job.into(),
         RunOverrides::default(),
     ))
+}
+
+/// Returns the next user command of a contest, if any. The large job has no past runs, so it comes
+/// after the small ones until it is overdue.
+pub(super) fn next_contest_command(
+    contest: Contest,
+    now: u64,
+    view: &ChronosView,
+) -> Option<ChronosCommand> {
+    let state = &view.state;
+    let is_large_due = contest == Contest::LargeTask
+        && now >= Contest::LARGE_AT
+        && state.runs_of(&"large".into()).next().is_none();
+    let (name, cpus) = match is_large_due {
+        true => ("large", CPUS),
+        false => ("small", 1),
+    };
+    if !state.jobs.contains_key(name) {
+        return Some(define_job(json!({
+            "name": name, "command": "work", "cpus": cpus, "concurrent": true,
+        })));
+    }
+    let queued = state
+        .runs
+        .values()
+        .filter(|it| !it.is_finished() && !it.has_task());
+    (is_large_due || queued.count() < CONTEST_QUEUE_LENGTH)
+        .then(|| ChronosCommand::StartRun(name.into(), RunOverrides::default()))
 }
 
 fn define_job(body: Value) -> ChronosCommand {

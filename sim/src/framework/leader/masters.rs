@@ -12,7 +12,7 @@ use crate::{
     clock::SECOND,
     core::SimContext,
     trace::note,
-    workload::{ExecutorPlan, TaskPlan, WorkloadKind, scalar_millis},
+    workload::{Contest, ExecutorPlan, TaskPlan, WorkloadKind, scalar_millis},
 };
 use tepui_framework_machine::SchedulerInput;
 use tepui_model::wire::{self, TaskInfo, offer::Operation, scheduler::Call};
@@ -157,7 +157,15 @@ impl SimFramework {
         let ranges = task.resources.iter().flat_map(|it| &it.ranges);
         let port = ranges.flat_map(|it| &it.range).map(|it| it.begin).next();
         let random = &mut self.random;
+        let is_contest = self.style.contest.is_some();
         let (runs_for, success_per_mille) = match self.style.kind {
+            kind if is_contest => {
+                let (min, max) = Contest::JOB_DURATION;
+                (
+                    (kind == WorkloadKind::Jobs).then(|| random.between(min, max)),
+                    1000,
+                )
+            }
             WorkloadKind::Jobs => {
                 let is_long = !core.workload_stopped && random.chance(100);
                 let max_duration = if is_long { 10 * SECOND } else { SECOND };
@@ -189,7 +197,7 @@ impl SimFramework {
             executor,
             runs_for,
             succeeds: random.chance(success_per_mille),
-            fails_to_launch: !core.workload_stopped && random.chance(30),
+            fails_to_launch: !core.workload_stopped && !is_contest && random.chance(30),
             first_health_result: None,
         };
         let known = TaskEntry {

@@ -1,7 +1,11 @@
 //! Common interface to the Marathon and Chronos state machines in the simulator.
 
 use crate::{
-    core::SimContext, network::SimHost, random::SimRng, trace::note, workload::FrameworkSpec,
+    core::SimContext,
+    network::SimHost,
+    random::SimRng,
+    trace::note,
+    workload::{Contest, FrameworkSpec},
 };
 use std::convert::Infallible;
 use tepui_endpoints::balancer::DrainStatus;
@@ -31,6 +35,9 @@ pub(in super::super) trait SimulatedScheduler:
         spec: &FrameworkSpec,
         view: &Self::View,
     ) -> Option<Self::Command>;
+
+    /// Returns the next user command of a contest, if any.
+    fn contest_command(contest: Contest, now: u64, view: &Self::View) -> Option<Self::Command>;
 
     /// Draws the operator's answer to what the scheduler leaves to them, if any. Unlike users, the
     /// operator goes on until the end of a run.
@@ -314,7 +321,10 @@ impl<S: SimulatedScheduler> DynScheduler for JournaledScheduler<S> {
         let command = match S::draw_decision(random, spec, &view) {
             Some(decision) => decision,
             None if core.workload_stopped => return None,
-            None => S::draw_command(random, spec, &view)?,
+            None => match spec.contest {
+                Some(contest) => S::contest_command(contest, core.now, &view)?,
+                None => S::draw_command(random, spec, &view)?,
+            },
         };
         Some(self.step_command(core, now, command))
     }

@@ -1,6 +1,6 @@
 //! Simulated Marathon users, who send random commands.
 
-use crate::random::SimRng;
+use crate::{agent::CPUS, random::SimRng, workload::Contest};
 use serde_json::{Value, json};
 use tepui_marathon_machine::{
     MarathonCommand, PathId,
@@ -39,6 +39,34 @@ pub(super) fn draw_command(
         _ => draw_update(random, id, 0),
     };
     Some(draw_options(random, change))
+}
+
+/// Returns the next user command of a contest, if any.
+pub(super) fn next_contest_command(
+    contest: Contest,
+    now: u64,
+    view: &SchedulerView,
+) -> Option<MarathonCommand> {
+    let app = PathId::new("/large");
+    let is_withdrawn = contest == Contest::WithdrawnService && now >= Contest::WITHDRAWN_AT;
+    let is_wanted = now >= Contest::LARGE_AT && !is_withdrawn;
+    let change = match (is_wanted, view.state.apps.contains_key(&app)) {
+        (true, false) => RequestedChange::UpdateApp {
+            app,
+            body: json!({"cmd": "sleep 1000", "cpus": CPUS, "mem": 16}).into(),
+            partial: true,
+            create: true,
+        },
+        (false, true) => RequestedChange::DeleteApp(app),
+        _ => return None,
+    };
+    Some(MarathonCommand {
+        change,
+        force: true,
+        dry_run: false,
+        queue: false,
+        origin: RequestOrigin::default(),
+    })
 }
 
 /// Draws a change that creates or updates an app.
