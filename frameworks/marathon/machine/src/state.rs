@@ -12,7 +12,7 @@ use crate::{
     update::ServicePorts,
 };
 use bytes::Bytes;
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use std::{
     collections::BTreeMap,
     ops::Bound::{Included, Unbounded},
@@ -170,6 +170,8 @@ pub struct SchedulerView {
     pub rejected_roles: RejectedRoles,
     /// The reason why no task can be launched, if any.
     pub launch_blocker: Option<&'static str>,
+    /// The apps that wait because room is kept for the replacements of others.
+    pub denied_kept_room: OrdSet<PathId>,
     /// Secrets by name. Their values are passed only to tasks and never appear in a response.
     pub secrets: OrdMap<String, SecretValue>,
     /// The framework ID. It is known before the scheduler has subscribed.

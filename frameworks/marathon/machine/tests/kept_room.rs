@@ -61,6 +61,15 @@ fn crashed_instance_gets_its_room_back() {
 }
 
 #[test]
+fn queue_names_kept_room_as_the_reason() {
+    let queue = crate::storage_quota::get_launch_queue(&after_crash(200));
+    let items = queue["queue"].as_array().unwrap().iter();
+    let mut kept = items.filter(|it| it["obstacle"].to_string().contains("room is kept"));
+    assert_eq!(kept.next().unwrap()["app"]["id"], "/next");
+    assert!(kept.next().is_none());
+}
+
+#[test]
 fn long_backoff_gives_the_room_up() {
     let mut world = after_crash(200);
     run_for(&mut world, 60);

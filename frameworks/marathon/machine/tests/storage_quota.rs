@@ -117,7 +117,7 @@ fn apps_can_be_deleted_when_the_quota_is_full() {
 }
 
 /// Returns the response to `GET /v2/queue`.
-fn get_launch_queue(world: &SchedulerHarness) -> Value {
+pub fn get_launch_queue(world: &SchedulerHarness) -> Value {
     let snapshot = ApiSnapshot {
         view: world.scheduler.view(),
         leader: None,

@@ -91,6 +91,9 @@ impl<'a> QueueItemJson<'a, &'a App> {
             .any(|(it, reason)| it.blames_quota(*reason));
         let general_obstacle = general_obstacle
             .or(is_limited.then_some("the quota of its role limits its offers; see `tepui roles`"));
+        let is_denied = ctx.view.denied_kept_room.contains(&queued.app.id);
+        let general_obstacle = general_obstacle.or(is_denied
+            .then_some("free room is kept for another service's replacement, for up to a minute"));
         QueueItemJson {
             count: queued.count,
             role: &queued.app.role,

@@ -3,6 +3,7 @@
 
 use super::{MarathonScheduler, offers::OfferInUse, timers::SchedulerTimer};
 use crate::{Instance, PathId, launch};
+use imbl::OrdSet;
 use std::{collections::BTreeMap, sync::Arc};
 use tepui_framework_machine::{
     offer_matching::{MismatchReason, ResourceRequirements},
@@ -24,8 +25,8 @@ pub(super) struct Vacancy {
 pub(super) struct KeptRoom {
     /// Oldest first.
     pub by_app: BTreeMap<PathId, Vec<Arc<Vacancy>>>,
-    /// Whether an instance was denied an offer because of a vacancy.
-    has_denied: bool,
+    /// The apps that were denied an offer because of a vacancy, since one was last given up.
+    pub denied: OrdSet<PathId>,
 }
 
 impl KeptRoom {
@@ -59,7 +60,9 @@ impl KeptRoom {
             let kept = offer.vacancies.iter().map(|it| amount(&it.size));
             let spare = kept.fold(offer.remainder.remaining(name), Scalar::saturating_sub);
             let fits = amount(needs) <= spare;
-            self.has_denied |= !fits;
+            if !fits && amount(needs) <= offer.remainder.remaining(name) {
+                self.denied.insert(app.clone());
+            }
             fits.then_some(()).ok_or(reason)
         };
         check("cpus", |it| it.cpus, MismatchReason::InsufficientCpus)?;
@@ -113,7 +116,7 @@ impl MarathonScheduler {
         vacancies.drain(..count_before.saturating_sub(needed));
         vacancies.retain(|it| now < it.expires_at);
         let has_shrunk = vacancies.len() < count_before || vacancies.is_empty();
-        if has_shrunk && std::mem::take(&mut self.kept_room.has_denied) {
+        if has_shrunk && !std::mem::take(&mut self.kept_room.denied).is_empty() {
             for role in self.launch_queue.roles() {
                 self.offer_demand.request_offers(role, now);
             }

@@ -285,6 +285,7 @@ impl Scheduler for MarathonScheduler {
             match_context: self.match_context(),
             rejected_roles: self.offer_demand.rejected_roles().clone(),
             launch_blocker: self.storage_quota.launch_blocker(0),
+            denied_kept_room: self.kept_room.denied.clone(),
             secrets: self.secrets.clone(),
             framework_id: self.session.framework_id.clone(),
             settings: self.settings.clone(),
