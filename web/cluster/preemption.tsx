@@ -7,15 +7,16 @@ import { count } from '../kit/format';
 import { Short } from '../kit/table';
 
 interface Settings {
-  source: 'flag' | 'command';
   grace_seconds: number;
-  roles: { role: string; priority: number; preempts: boolean; preemptible: boolean; lends: boolean }[];
+  roles: { role: string; priority: number; preempts: boolean; preemptible: boolean; by_priority: boolean; lends: boolean; source: 'flag' | 'command' }[];
 }
 
 const REFRESH_SECONDS = 10;
 
 const rulesOf = (it: Settings['roles'][number]): string =>
-  [it.preempts && 'preempts', it.preemptible && 'is preemptible', it.lends && 'lends its unused guarantee'].filter(Boolean).join(', ') || 'none';
+  [it.preempts && 'preempts', it.preemptible && 'is preemptible', it.by_priority && 'preempts its own tasks by priority', it.lends && 'lends its unused guarantee']
+    .filter(Boolean)
+    .join(', ') || 'none';
 
 /** Shows nothing if the leader does not report the settings. */
 export function Preemption(): JSX.Element | null {
@@ -28,11 +29,6 @@ export function Preemption(): JSX.Element | null {
       <h2 id="preemption">Preemption</h2>
       <p class="muted">
         {isOn ? `Victims get ${count(settings.grace_seconds)} s to stop. ` : 'Preemption is off. '}
-        {isOn && settings.source === 'flag' && (
-          <>
-            The masters' <code>--preemption</code> flag is in effect.{' '}
-          </>
-        )}
         Change the settings with <code>tepui preemption set</code>.
       </p>
       {isOn && (
@@ -43,6 +39,7 @@ export function Preemption(): JSX.Element | null {
             { name: 'role', title: 'Role', width: 240, line: 1, show: (it) => it.role },
             { name: 'priority', title: 'Priority', width: 90, isNumber: true, line: 2, show: (it) => it.priority },
             { name: 'rules', title: 'Rules', isWide: true, line: 2, show: rulesOf },
+            { name: 'source', title: 'Set by', width: 110, line: 2, show: (it) => it.source },
           ]}
         />
       )}

@@ -136,12 +136,12 @@ test('the map asks for one page of a large cluster', async () => {
 });
 
 test('the roles page shows the preemption settings', async () => {
-  const roles = [{ role: 'prod', priority: 100, preempts: true, preemptible: false, lends: false }];
-  let answer = { json: { source: 'command', grace_seconds: 30, roles } };
+  const roles = [{ role: 'prod', priority: 100, preempts: true, preemptible: false, by_priority: true, lends: false, source: 'command' }];
+  let answer = { json: { grace_seconds: 30, roles } };
   await page.route('**/tepui/v1/preemption', (route) => route.fulfill(answer));
   await visit('roles');
   await text('Victims get 30 s to stop. Change the settings with tepui preemption set.').waitFor();
-  assert.match(await row('Preemption', 'prod').innerText(), /prod\s+100\s+preempts\s*$/);
+  assert.match(await row('Preemption', 'prod').innerText(), /prod\s+100\s+preempts, preempts its own tasks by priority\s+command\s*$/);
   await assertAccessible();
   answer = { status: 404 };
   await Promise.all([page.waitForResponse('**/tepui/v1/preemption'), page.reload()]);

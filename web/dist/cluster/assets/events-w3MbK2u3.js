@@ -1,1 +1,0 @@
-import{P as e}from"./index-DNdNKhAH.js";import{Events as t}from"./events-BATwAA_J.js";import{t as n}from"./preact-DvbPBA2G.js";function r(){return n(`div`,{class:`page full`,children:[n(e,{title:`Events`}),n(t,{})]})}export{r as default};
