@@ -367,7 +367,16 @@ impl QuotaTracker {
 
     /// Returns what a role under the account `nearest` may claim beyond the free headroom.
     pub(crate) fn unmet(&self, nearest: Option<u32>) -> impl Iterator<Item = (usize, i128)> {
-        let lacking = move |(at, _)| (at, self.claimable(nearest, at) - self.headroom.get(at));
+        let lends = self.lending_of(nearest) == Lending::Lends;
+        let lacking = move |(at, required): (usize, i128)| {
+            let of_others = if lends {
+                required - self.lendable(at)
+            } else {
+                0
+            };
+            let free = (self.headroom.get(at) - of_others).max(0);
+            (at, self.claimable(nearest, at) - free)
+        };
         self.required.iter().map(lacking).filter(|(_, it)| *it > 0)
     }
 

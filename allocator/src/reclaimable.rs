@@ -1,6 +1,7 @@
 //! Queries for preemption: what a client could be allocated if resources were freed.
 
 use crate::{allocator::Allocator, offer_selection::DiscardReasons};
+use std::sync::Arc;
 use tepui_model::{AgentId, FrameworkId, Quantities, Resources, Role, Scalar};
 
 impl Allocator {
@@ -40,16 +41,22 @@ impl Allocator {
         })
     }
 
-    /// Returns whether the role could be offered `amounts` once they are preempted, or whether other
-    /// roles' guarantees would withhold them.
-    pub fn could_use_preempted(&self, role: &Role, amounts: &Quantities) -> bool {
+    /// Returns the names in `amounts` that other roles' guarantees withhold from the role, either now
+    /// or even once that much has been preempted.
+    pub fn withheld_names(
+        &self,
+        role: &Role,
+        amounts: &Quantities,
+        is_preempted: bool,
+    ) -> Vec<Arc<str>> {
         let nearest = self.quotas.nearest_account(role.as_str());
-        amounts.iter().all(|(name, amount)| {
-            let (amount, dimension) = (amount.as_millis().into(), self.dimensions.find(name));
-            let allowed =
-                dimension.and_then(|it| self.quotas.allowed_by_headroom(nearest, it, true, amount));
-            allowed.is_none_or(|it| amount <= it)
-        })
+        let withheld = amounts.iter().filter(|(name, amount)| {
+            let amount = i128::from(amount.as_millis());
+            let preempted = if is_preempted { amount } else { 0 };
+            let allowed = |it| (self.quotas).allowed_by_headroom(nearest, it, true, preempted);
+            (self.dimensions.find(name).and_then(allowed)).is_some_and(|it| it < amount)
+        });
+        withheld.map(|(name, _)| name.clone()).collect()
     }
 
     /// Returns the part of the role's guarantees that is neither allocated nor free.

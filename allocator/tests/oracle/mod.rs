@@ -540,7 +540,7 @@ impl Oracle {
                 false => surplus_with(lent),
             };
             if is_guarantee_stage {
-                bound = bound + claimable.get(name);
+                bound += claimable.get(name);
                 if !lent.is_zero() {
                     bound = bound.min(never_lent.get(name) + spare);
                 }

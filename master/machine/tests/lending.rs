@@ -75,3 +75,25 @@ fn nothing_is_killed_for_room_that_another_guarantee_would_absorb() {
     cluster.wait(5);
     assert!(cluster.victims().is_empty());
 }
+
+#[test]
+fn room_that_another_guarantee_withholds_does_not_prevent_preemption() {
+    for (lends, states_demand) in [(true, true), (true, false), (false, true)] {
+        let mut cluster = if lends {
+            lending()
+        } else {
+            RoomCluster::new(1)
+        };
+        cluster.run("operator quota third guarantees=cpus:2");
+        cluster.subscribe("roles=batch");
+        cluster.launch(BATCH, 0, 2);
+        let prod = cluster.subscribe("roles=prod");
+        if states_demand {
+            cluster.request(prod, json!({"role": "prod", "cpus": 1, "pending": 2}));
+        }
+        cluster.wait(5);
+        assert_eq!(cluster.victims(), [0, 1], "{lends} {states_demand}");
+        (0..2).for_each(|it| drop(cluster.end(it)));
+        assert_eq!(cluster.offered(prod), 2);
+    }
+}

@@ -1,5 +1,7 @@
 //! What it takes to fit one instance of a demand on one agent.
 
+use std::sync::Arc;
+
 use tepui_framework_machine::constraint::AgentFields;
 use tepui_framework_machine::offer_matching::ENGINE_DOWN_ATTRIBUTE;
 use tepui_model::id::AgentId;
@@ -129,12 +131,14 @@ impl Machine {
     }
 
     /// Returns the cheapest way to fit an instance on the agent, beside the claims there and the
-    /// room that other instances are `expected` to take.
+    /// room that other instances are `expected` to take. Free resources with a `withheld` name are
+    /// kept for other roles' guarantees.
     pub(crate) fn plan_room(
         &self,
         demand: &Demand,
         agent_id: &AgentId,
         expected: Option<&Quantities>,
+        withheld: &[Arc<str>],
     ) -> Option<RoomPlan> {
         if self.is_unsuitable(demand, agent_id) {
             return None;
@@ -149,7 +153,12 @@ impl Machine {
             .for_each(|it| shortfall.add(it));
         let is_needed = |name: &str| !demand.room.amounts.get(name).is_zero();
         shortfall.0.retain(|name, _| is_needed(name));
-        shortfall.saturating_sub(&free.quantities());
+        let mut available = free.quantities();
+        for name in withheld {
+            let taken = expected.map(|it| it.get(name)).unwrap_or_default();
+            available.insert(name, available.get(name).min(taken));
+        }
+        shortfall.saturating_sub(&available);
         let mut ports = free.ports();
 
         let mut rescindable = Vec::new();

@@ -4,6 +4,7 @@
 use core::cmp::Reverse;
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use tepui_model::id::AgentId;
 use tepui_model::resources::Quantities;
@@ -52,6 +53,8 @@ struct Scan {
     /// Free room that instances are expected to take. It is not claimed, because DRF decides who is
     /// offered it.
     expected: BTreeMap<AgentId, Quantities>,
+    /// The resources that guarantees withhold from the instance that is being planned.
+    withheld: Vec<Arc<str>>,
     plans: usize,
 }
 
@@ -172,8 +175,15 @@ impl Machine {
         }
         let plan_on = |machine: &Machine, agent_id: &AgentId, scan: &mut Scan| {
             scan.plans += 1;
-            machine.plan_room(demand, agent_id, scan.expected.get(agent_id))
+            machine.plan_room(
+                demand,
+                agent_id,
+                scan.expected.get(agent_id),
+                &scan.withheld,
+            )
         };
+        let role = &demand.room.role;
+        scan.withheld = self.allocator.withheld_names(role, &promised, false);
         // Among agents of equal cost, instances are spread.
         let costs = agents.iter();
         let costs = costs.filter_map(|it| Some((plan_on(self, it, scan)?.cost(), 0, it)));
@@ -193,13 +203,14 @@ impl Machine {
                 cheapest.insert((plan.cost(), instances, agent_id));
                 continue;
             }
-            let role = &demand.room.role;
-            if !plan.victims.is_empty() && !self.allocator.could_use_preempted(role, &promised) {
+            let is_vain = || !(self.allocator.withheld_names(role, &promised, true)).is_empty();
+            if !plan.victims.is_empty() && is_vain() {
                 break;
             }
             self.carry_out(demand, agent_id, plan, scan);
             missing -= 1;
             promised.add(&demand.room.amounts);
+            scan.withheld = self.allocator.withheld_names(role, &promised, false);
             constraints.add(&fields);
             let next = plan_on(self, agent_id, scan);
             cheapest.extend(next.map(|it| (it.cost(), instances + 1, agent_id)));
