@@ -113,6 +113,7 @@ impl ServiceProgress {
             () if is_deploying || is_complete => Verdict::Pending,
             () if old > 0 => Verdict::Canceled,
             () if !self.failures.is_empty() => Verdict::Failing,
+            () if self.is_new_instance_stopping(app) => Verdict::Pending,
             () if Some(version) == release.version => Verdict::Canceled,
             () => Verdict::Pending,
         }
@@ -199,6 +200,15 @@ impl ServiceProgress {
         parts.extend(self.unready.iter().map(|it| format!("one {}", it.1)));
         self.summary = parts.join(", ");
         old.len()
+    }
+
+    /// Returns whether a new instance is being killed. The reason may follow: the other containers of
+    /// a pod can be reported as killed before the one that failed.
+    fn is_new_instance_stopping(&self, app: &AppJson) -> bool {
+        app.tasks().iter().any(|task| {
+            matches!(&*task.state, "TASK_KILLING" | "TASK_KILLED")
+                && self.tasks.contains_key(instance::instance_id(&task.id))
+        })
     }
 
     /// A daemon service gets a new instance after each failure, so the total counts too.
@@ -323,6 +333,14 @@ mod tests {
         progress.record_failure("a.sidecar.1", "exited");
         assert_eq!(progress.failures.len(), 1);
         assert_eq!(progress.last_failure.unwrap().0, "a.sidecar.1");
+    }
+
+    #[test]
+    fn kill_that_is_reported_before_its_cause_is_no_cancellation() {
+        let mut scenario = Scenario::new(json!({}));
+        let tasks = ["a.1 KILLING 2", "a.1 KILLED", "a.1 FAILED"];
+        let verdicts = tasks.map(|it| scenario.observe(None, &[it]));
+        assert_eq!(verdicts, [Pending, Pending, Failing]);
     }
 
     #[test]
