@@ -48,8 +48,10 @@ export function Modal({ title, onClose, children }: { title: string; onClose(): 
     element.showModal();
     return () => element.close();
   }, []);
+  // A removed dialog reports its closing a frame later, when the next one may be open.
+  const closed = () => dialog.current?.isConnected && onClose();
   return (
-    <dialog ref={dialog} aria-label={title} onClose={onClose} onClick={(event) => event.target === dialog.current && onClose()}>
+    <dialog ref={dialog} aria-label={title} onClose={closed} onClick={(event) => event.target === dialog.current && onClose()}>
       <div class="inside">
         <h2>{title}</h2>
         {children}

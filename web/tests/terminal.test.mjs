@@ -79,8 +79,11 @@ test('a shell in a task: vi, Ctrl-C, resize, paste, exit status and reconnect', 
       element.dispatchEvent(new ClipboardEvent('paste', { clipboardData, bubbles: true, cancelable: true }));
     }, text);
   await paste('A=refused\nB=refused');
+  const refused = await page.getByRole('dialog').elementHandle();
   await button(page, 'Cancel').click();
   await paste('A=${A}one\nB=${B}two');
+  // The browser may report the closing of the first dialog this late.
+  await refused.evaluate((it) => it.dispatchEvent(new Event('close')));
   await page.getByRole('dialog', { name: 'Paste 2 lines?' }).getByRole('button', { name: 'Paste' }).click();
   await page.getByRole('dialog').waitFor({ state: 'detached' });
   await type('\necho got $A $B\n');
