@@ -696,6 +696,31 @@ impl World {
         }
     }
 
+    /// Reactivates an agent at the end of a run, if a service with a placement constraint waits. The
+    /// agent may be the only one of the rack that is next in turn.
+    pub(crate) fn reactivate_agent_for_constraint(&mut self) {
+        if self.core.checkers.operator_requests.pending_count() > 0 {
+            return;
+        }
+        let fixed_size = self.frameworks.iter().filter(|it| !it.style.is_elastic);
+        let reports = fixed_size.filter_map(|it| it.demand(&self.core));
+        let mut workloads = reports.flat_map(|it| it.workloads);
+        if !workloads.any(|it| it.pending > 0 && !it.constraints.is_empty()) {
+            return;
+        }
+        let Some((_, state)) = self.leader_state() else {
+            return;
+        };
+        let unused = state
+            .agents()
+            .find(|(_, it)| !it.is_draining() && (it.deactivated || it.drain.is_some()))
+            .map(|(id, _)| id.clone());
+        if let Some(agent_id) = unused {
+            let request = OperatorRequest::ReactivateAgent { agent_id };
+            self.operator.submit(&mut self.core, request);
+        }
+    }
+
     /// Removes all quota guarantees at the end of a run.
     pub(crate) fn clear_quota_guarantees(&mut self) {
         if self.core.checkers.operator_requests.pending_count() > 0 {
