@@ -41,18 +41,26 @@ impl Allocator {
         })
     }
 
-    /// Returns the names in `amounts` that other roles' guarantees withhold from the role, either now
-    /// or even once that much has been preempted.
-    pub fn withheld_names(
+    /// Returns the names in `amounts` that other roles' guarantees withhold from the role.
+    pub fn withheld_names(&self, role: &Role, amounts: &Quantities) -> Vec<Arc<str>> {
+        self.names_withheld_after(role, amounts, &Quantities::new())
+    }
+
+    /// Returns whether some of `amounts` would be withheld even once that much has been preempted.
+    pub fn is_withheld_after_preemption(&self, role: &Role, amounts: &Quantities) -> bool {
+        !self.names_withheld_after(role, amounts, amounts).is_empty()
+    }
+
+    fn names_withheld_after(
         &self,
         role: &Role,
         amounts: &Quantities,
-        is_preempted: bool,
+        preempted: &Quantities,
     ) -> Vec<Arc<str>> {
         let nearest = self.quotas.nearest_account(role.as_str());
         let withheld = amounts.iter().filter(|(name, amount)| {
             let amount = i128::from(amount.as_millis());
-            let preempted = if is_preempted { amount } else { 0 };
+            let preempted = i128::from(preempted.get(name).as_millis());
             let allowed = |it| (self.quotas).allowed_by_headroom(nearest, it, true, preempted);
             (self.dimensions.find(name).and_then(allowed)).is_some_and(|it| it < amount)
         });

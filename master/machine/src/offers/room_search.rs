@@ -183,7 +183,7 @@ impl Machine {
             )
         };
         let role = &demand.room.role;
-        scan.withheld = self.allocator.withheld_names(role, &promised, false);
+        scan.withheld = self.allocator.withheld_names(role, &promised);
         // Among agents of equal cost, instances are spread.
         let costs = agents.iter();
         let costs = costs.filter_map(|it| Some((plan_on(self, it, scan)?.cost(), 0, it)));
@@ -203,14 +203,14 @@ impl Machine {
                 cheapest.insert((plan.cost(), instances, agent_id));
                 continue;
             }
-            let is_vain = || !(self.allocator.withheld_names(role, &promised, true)).is_empty();
+            let is_vain = || self.allocator.is_withheld_after_preemption(role, &promised);
             if !plan.victims.is_empty() && is_vain() {
                 break;
             }
             self.carry_out(demand, agent_id, plan, scan);
             missing -= 1;
             promised.add(&demand.room.amounts);
-            scan.withheld = self.allocator.withheld_names(role, &promised, false);
+            scan.withheld = self.allocator.withheld_names(role, &promised);
             constraints.add(&fields);
             let next = plan_on(self, agent_id, scan);
             cheapest.extend(next.map(|it| (it.cost(), instances + 1, agent_id)));
