@@ -65,7 +65,7 @@ pub(super) enum RawEventKind {
     /// A task was chosen for preemption.
     TaskPreempted(Box<Victim>),
     /// The same, for the framework that gets the room. Also holds the task's ID.
-    RoomPreempted(Box<Victim>, String),
+    PreemptionStarted(Box<Victim>, String),
     PreemptionChanged,
     /// A client ran this program in a task, or attached to the task's own if there is none.
     SessionOpened(Option<String>),
@@ -564,7 +564,7 @@ impl EntryEvents {
             let event_kind = RawEventKind::TaskPreempted(victim.clone());
             self.push_task_event(state, operation_index, event_kind, task.clone());
             let framework = find_framework(state, &victim.for_framework);
-            let event_kind = RawEventKind::RoomPreempted(victim, task.task_id.to_string());
+            let event_kind = RawEventKind::PreemptionStarted(victim, task.task_id.to_string());
             self.push(operation_index, event_kind).framework = framework;
         }
     }

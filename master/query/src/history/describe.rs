@@ -210,13 +210,13 @@ fn describe_kind(
             let text = format!("task {task} of {framework} is preempted for {beneficiary}");
             ("task_preempted", Warning, text)
         }
-        RawEventKind::RoomPreempted(victim, task) => {
+        RawEventKind::PreemptionStarted(victim, task) => {
             let text = format!("{} preempts task {task}", victim.beneficiary());
             event.role = victim.for_role.as_str().into();
             if victim.for_workload.starts_with('/') {
                 event.service = truncate_name(&victim.for_workload);
             }
-            ("room_preempted", Info, text)
+            ("preemption_started", Info, text)
         }
         RawEventKind::PreemptionChanged => {
             let text = "the preemption settings were changed".to_owned();

@@ -83,7 +83,8 @@ pub static JOB: Type = Object(&[
         .doc("Match this job's runs with offers before those of other jobs of its `priority`."),
     field("priority", Integer).default("0").extension().section("resources")
         .doc("Within their role, runs with a higher value start first and are \
-              [preempted](../operate/sharing.md#priority) last. A 32-bit integer."),
+              [preempted](../operate/sharing.md#priority) last. The REST API ignores any value but a \
+              32-bit integer."),
     field("async", Boolean).default("false").section("chronos")
         .doc("The result is reported with `PUT /scheduler/task/ID` instead of the exit status. \
               Only the Chronos 2 API (`/scheduler`) can set it."),
