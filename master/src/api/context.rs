@@ -248,10 +248,11 @@ impl AppContext {
     }
 
     fn current_leader_location(&self, headers: &HeaderMap) -> LeaderLocation {
-        if self.shared.is_leading() {
+        let leadership = self.leadership.borrow();
+        // The state machine learns that it was deposed later than Raft does.
+        if leadership.is_leader && self.shared.is_leading() {
             return LeaderLocation::Local;
         }
-        let leadership = self.leadership.borrow();
         let dead_leader = headers.get(DEAD_LEADER_HEADER).map(|it| it.as_bytes());
         match leadership.remote_leader() {
             Some(leader) if dead_leader != Some(leader.as_bytes()) => {
