@@ -22,14 +22,15 @@ use tepui_model::wire::TaskState;
 const AGENT: &str = "cpus:12;mem:4096;disk:1000;ports:[31000-31099]";
 
 /// A scheduler with one agent, driven through its API.
-struct World(SchedulerHarness);
+/// A scheduler, and the task whose usage is not reported.
+struct World(SchedulerHarness, Option<String>);
 
 impl World {
     fn new(settings: Settings) -> World {
         let mut harness = SchedulerHarness::new(settings);
         harness.cluster.add_agent("a", AGENT, "");
         harness.subscribe();
-        World(harness)
+        World(harness, None)
     }
 
     /// Returns a world in which this app runs.
@@ -90,10 +91,14 @@ impl World {
     fn report(&mut self, seconds_later: u64, url: Option<f64>, cpus: Option<f64>) -> u32 {
         self.0.advance(Duration::from_secs(seconds_later));
         let usage = TaskUsage { cpus, mem: None };
+        let tasks = self
+            .tasks()
+            .into_iter()
+            .filter(|it| Some(it) != self.1.as_ref());
         let measurements = Measurements {
             app: PathId::new("/g/web"),
             version: self.0.scheduler.view().state.apps["/g/web"].version,
-            usage: Some(Ok(self.tasks().into_iter().map(|it| (it, usage)).collect())),
+            usage: Some(Ok(tasks.map(|it| (it, usage)).collect())),
             requests_per_second: None,
             url: Some(url.ok_or_else(|| "no response".to_owned())),
         };
@@ -182,12 +187,62 @@ fn a_new_leader_and_a_gap_in_the_measurements_restart_the_window() {
 #[test]
 fn the_highest_metric_wins_and_new_instances_are_ignored() {
     let mut world = World::with(&web(json!({"cpuPercent": 50})));
-    assert_eq!(world.report(0, Some(70.0), Some(1.0)), 2);
+    assert_eq!(world.report(0, Some(20.0), Some(1.0)), 2);
     assert!(world.reason().contains("ready for long enough"));
-    assert_eq!(world.report(60, Some(70.0), None), 2);
+    assert_eq!(world.report(60, Some(20.0), None), 2);
     assert_eq!(world.report(0, Some(30.0), Some(1.0)), 4);
     assert_eq!(world.report(30, Some(30.0), Some(1.0)), 4);
     assert_eq!(world.report(30, Some(50.0), Some(0.5)), 5);
+}
+
+#[test]
+fn a_missing_metric_prevents_scaling_in_but_not_out() {
+    let mut world = World::with(&web(json!({"cpuPercent": 50})));
+    assert_eq!(world.report(60, None, Some(1.0)), 4);
+    assert!(world.reason().contains("is unknown: no response"));
+    assert_eq!(world.report(0, Some(60.0), None), 6);
+    for _ in 0..3 {
+        assert_eq!(world.report(400, None, Some(0.01)), 6);
+    }
+}
+
+#[test]
+fn an_unreported_instance_prevents_scaling_in_but_not_out() {
+    let mut world = World::with(&web(json!({"cpuPercent": 50})));
+    world.1 = world.tasks().pop_first();
+    for _ in 0..3 {
+        assert_eq!(world.report(400, Some(0.0), Some(0.01)), 2);
+    }
+    assert_eq!(world.report(0, Some(0.0), Some(2.0)), 4);
+    assert!(world.reason().contains("unknown for 1 of 2 instances"));
+}
+
+#[test]
+fn unhealthy_instances_cause_scaling_out_but_not_in() {
+    let check =
+        json!({"protocol": "COMMAND", "command": {"value": "ok"}, "maxConsecutiveFailures": 0});
+    let app = with(
+        web(json!({"cpuPercent": 50})),
+        json!({"healthChecks": [check]}),
+    );
+    let mut world = World::with(&app);
+    let report_unhealthy = |world: &mut World, cpus: f64| {
+        world.0.advance(Duration::from_secs(400));
+        for id in world.tasks() {
+            let task = world.0.cluster.tasks.get_mut(&id).unwrap();
+            for probe in &mut task.probes {
+                (probe.success, probe.consecutive_failures) = (false, Some(1));
+            }
+            world.0.cluster.report_task(&id, None);
+        }
+        world.0.deliver_status_updates();
+        assert_eq!(world.get("/v2/apps/g/web")["app"]["tasksUnhealthy"], 2);
+        world.report(0, Some(0.0), Some(cpus))
+    };
+    for _ in 0..3 {
+        assert_eq!(report_unhealthy(&mut world, 0.01), 2);
+    }
+    assert_eq!(report_unhealthy(&mut world, 1.0), 4);
 }
 
 #[test]

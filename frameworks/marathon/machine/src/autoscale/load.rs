@@ -37,13 +37,16 @@ pub(crate) struct MetricLoad {
 }
 
 /// The load on an app, in the unit of the metric's target.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Load {
     pub total: f64,
     /// The number of instances that share `total`.
     pub measured: u32,
-    /// The number of instances that have tasks, but whose load is not part of `total`.
+    /// The number of instances whose share of `total` may be too low: they are starting, or they
+    /// fail their health checks and get no requests.
     pub ignored: u32,
+    /// The number of instances whose usage their agents have not reported.
+    pub unreported: u32,
 }
 
 impl Load {
@@ -58,7 +61,8 @@ fn round(value: f64) -> f64 {
 
 impl MetricLoad {
     /// Returns the instance count that meets the target. Ignored instances count as idle for a
-    /// scale-out and as on target for a scale-in, so that they never cause either.
+    /// scale-out and as on target for a scale-in, so that they never cause either. Unreported usage
+    /// prevents a scale-in.
     pub fn needed_instances(&self, current: u32) -> Measured<u32> {
         let load = self.load.clone()?;
         let at_least = load.total / self.target;
@@ -67,7 +71,7 @@ impl MetricLoad {
         let round_up = |count: f64| (count * (1.0 - 1e-12)).ceil() as u32;
         Ok(if at_least > f64::from(current) * (1.0 + TOLERANCE) {
             round_up(at_least)
-        } else if at_most < f64::from(current) * (1.0 - TOLERANCE) {
+        } else if load.unreported == 0 && at_most < f64::from(current) * (1.0 - TOLERANCE) {
             round_up(at_most)
         } else {
             current
@@ -89,6 +93,13 @@ impl fmt::Display for MetricLoad {
         };
         let (value, total, target) = (load.per_instance(), round(load.total), self.target);
         match self.kind {
+            MetricKind::Cpu | MetricKind::Mem if load.unreported > 0 => {
+                let (unreported, all) = (load.unreported, load.unreported + load.measured);
+                write!(
+                    f,
+                    "{name} is {value}% (target {target}%), and unknown for {unreported} of {all} instances"
+                )
+            }
             MetricKind::Cpu | MetricKind::Mem => write!(f, "{name} is {value}% (target {target}%)"),
             MetricKind::Requests => {
                 write!(f, "{name} is {total}/s (target {target}/s per instance)")
@@ -123,22 +134,22 @@ pub(crate) fn measure<'a>(
     let window = Duration::from_secs(autoscale.stabilization_seconds.into());
     let has_settled = |instance: &&Instance| {
         let age = instance.started_at.map(|it| now.since(it));
-        instance.is_up() && age.is_some_and(|it| it >= STARTUP_PERIOD.min(window))
+        // Overload can be the reason for which an instance fails its checks.
+        let has_started = instance.is_up() || instance.is_healthy() == Some(false);
+        has_started && age.is_some_and(|it| it >= STARTUP_PERIOD.min(window))
     };
     let launched = instances.filter(|it| it.goal == Goal::Running);
     let launched = launched.filter(|it| it.reachable_location().is_some());
-    let (settled, ignored): (Vec<&Instance>, Vec<&Instance>) = launched.partition(has_settled);
+    let (settled, starting): (Vec<&Instance>, Vec<&Instance>) = launched.partition(has_settled);
     let usage = |percent: fn(&TaskUsage, &App) -> Option<f64>| {
-        Ok(Load {
-            total: total_usage(&settled, required(&measurements.usage)?, percent)?,
-            measured: u32::try_from(settled.len()).unwrap_or(u32::MAX),
-            ignored: u32::try_from(ignored.len()).unwrap_or(u32::MAX),
-        })
+        let mut load = total_usage(&settled, required(&measurements.usage)?, percent)?;
+        load.ignored += u32::try_from(starting.len()).unwrap_or_default();
+        Ok(load)
     };
     let shared = |total: f64| Load {
         total,
         measured: app.instances,
-        ignored: 0,
+        ..Load::default()
     };
     let load = |kind| match kind {
         MetricKind::Url => required(&measurements.url).map(|it| shared(*it)),
@@ -165,23 +176,35 @@ fn percent_of(used: f64, requested: f64) -> Option<f64> {
     (requested > 0.0).then(|| 100.0 * used / requested)
 }
 
-/// Sums the usage of all tasks of the instances. It is missing if that of any task is.
+/// Sums the usage of the instances. It is missing if that of every instance is.
 fn total_usage(
     instances: &[&Instance],
     usage: &BTreeMap<String, TaskUsage>,
     percent: fn(&TaskUsage, &App) -> Option<f64>,
-) -> Measured<f64> {
-    if instances.is_empty() {
-        return Err("no instance has been ready for long enough".to_owned());
-    }
-    let mut total = 0.0;
+) -> Measured<Load> {
+    let mut load = Load::default();
+    let mut reason = "no instance has been ready for long enough".to_owned();
     for instance in instances {
-        for task in instance.live_task_ids() {
+        let values = instance.live_task_ids().map(|task| {
             let value = usage.get(&task).and_then(|it| percent(it, &instance.app));
-            total += value.ok_or_else(|| format!("the agent has not reported it for {task}"))?;
+            value.ok_or(task)
+        });
+        match values.sum::<Result<f64, _>>() {
+            Ok(value) => {
+                load.total += value;
+                load.measured += 1;
+                load.ignored += u32::from(!instance.is_up());
+            }
+            Err(task) => {
+                load.unreported += 1;
+                reason = format!("the agent has not reported it for {task}");
+            }
         }
     }
-    Ok(total)
+    match load.measured {
+        0 => Err(reason),
+        _ => Ok(load),
+    }
 }
 
 #[cfg(test)]
@@ -212,6 +235,7 @@ mod tests {
                     total,
                     measured: current - ignored,
                     ignored,
+                    unreported: 0,
                 }),
             };
             let needed = metric.needed_instances(current);

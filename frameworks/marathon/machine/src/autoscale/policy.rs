@@ -110,16 +110,22 @@ impl AutoscaleState {
     }
 }
 
-/// Returns the highest count that a metric needs and describes that metric, or else one that is
-/// missing.
+/// Returns the highest count that a metric needs, and describes that metric. A missing metric is
+/// the error, unless another needs more than `current`.
 fn highest_need(metrics: &[MetricLoad], current: u32) -> Result<(u32, String), String> {
-    let mut highest = (0, String::new());
+    let (mut highest, mut missing) = ((0, String::new()), None);
     for metric in metrics {
-        let needed = metric.needed_instances(current);
-        let needed = needed.map_err(|_| metric.to_string())?;
-        if needed >= highest.0 {
-            highest = (needed, metric.to_string());
+        match metric.needed_instances(current) {
+            Ok(needed) if needed >= highest.0 => highest = (needed, metric.to_string()),
+            Ok(_) => {}
+            Err(_) => missing = missing.or(Some(metric)),
         }
     }
-    Ok(highest)
+    match (highest, missing) {
+        ((needed, load), Some(missing)) if needed > current => {
+            Ok((needed, format!("{load}; {missing}")))
+        }
+        (_, Some(missing)) => Err(missing.to_string()),
+        (highest, None) => Ok(highest),
+    }
 }
