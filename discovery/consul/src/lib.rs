@@ -11,6 +11,7 @@ mod entry;
 mod fixtures;
 mod formats;
 mod http;
+mod master_addresses;
 mod nodes;
 mod options;
 mod reconciler;
@@ -21,6 +22,7 @@ pub use options::{Format, Options, Secret, TaskTag};
 use anyhow::{Context as _, Result};
 use api::{Api, Predecessor};
 use http::Http;
+use master_addresses::MasterAddresses;
 use nodes::Nodes;
 use reconciler::Reconciler;
 use std::{sync::Arc, time::Duration};
@@ -111,6 +113,8 @@ async fn bridge(options: Options, feed: Feed) -> Result<()> {
     // There is none before the first table, so nothing is sent.
     let mut api: Option<Arc<Api>> = None;
     let mut unwarned = options.formats.contains(&Format::Kv).then(Table::default);
+    let (mut addresses, mut lookups) = (MasterAddresses::default(), JoinSet::new());
+    let needs_addresses = options.formats.contains(&Format::Mesos);
     tables.mark_changed();
     loop {
         tokio::select! {
@@ -128,11 +132,23 @@ async fn bridge(options: Options, feed: Feed) -> Result<()> {
                     api = Some(Arc::new(Api { http, options, cluster_id: cluster_id.clone(), predecessor }));
                 }
                 unwarned.take_if(|before| warn_without_definitions(before, &table));
-                reconciler.set_table(&options, table);
+                if needs_addresses && !addresses.has_tried(&table.masters) {
+                    addresses.update(master_addresses::look_up(table.masters.clone()).await);
+                }
+                reconciler.set_table(&options, addresses.fill_in(table));
+            }
+            Some(found) = lookups.join_next() => {
+                addresses.update(found?);
+                tables.mark_changed();
             }
             Some(event) = events.recv() => match event {
                 Event::Nodes(nodes) => reconciler.set_nodes(nodes),
-                Event::Refresh => reconciler.refresh(),
+                Event::Refresh => {
+                    reconciler.refresh();
+                    if let Some(table) = &*tables.borrow() && needs_addresses && lookups.is_empty() {
+                        lookups.spawn(master_addresses::look_up(table.masters.clone()));
+                    }
+                }
             },
             Some(outcome) = jobs.join_next() => {
                 reconciler.finish(outcome?);

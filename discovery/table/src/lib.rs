@@ -25,7 +25,7 @@ pub use probe_targets::{ProbeTarget, probe_targets};
 pub use table::{Change, Table};
 pub use tracker::EndpointTracker;
 pub use types::{
-    Address, Agent, Endpoint, EndpointState, Framework, Labels, Masters, NetworkMode, Protocol,
-    Service, ServicePort, Task, Version,
+    Address, Agent, EarlierChecks, Endpoint, EndpointState, Framework, Labels, Masters,
+    NetworkMode, Protocol, Service, ServicePort, Task, Version,
 };
 pub use update::{Selection, Update};

@@ -3,7 +3,7 @@
 //! replicated with the tasks, so they are known even while no scheduler runs, and their format is
 //! stable across releases.
 
-use crate::{Framework, Protocol, Service, ServicePort};
+use crate::{EarlierChecks, Framework, Protocol, Service, ServicePort};
 use std::{borrow::Cow, sync::Arc};
 use tepui_marathon_records::{
     DefinitionSummary, InstanceSummary, PortSummary, current_version,
@@ -82,6 +82,40 @@ impl<'a> Records<'a> {
         DefinitionSummary::parse(&self.state.variable(self.owner, &last.name)?.value)
     }
 
+    /// Returns the checks of the stored versions before `current`, up to the last that differs.
+    fn earlier_checks(self, app: &str, current: &DefinitionSummary) -> Vec<EarlierChecks> {
+        let checks = |definition: &DefinitionSummary| {
+            let is_check = |key: &str| {
+                key.get(..6)
+                    .is_some_and(|it| it.eq_ignore_ascii_case("check_"))
+            };
+            let labels = definition.labels.iter().filter(|it| is_check(it.0));
+            Some(EarlierChecks {
+                until: definition.version_ms()?,
+                health_checks: definition.health_checks.clone(),
+                labels: labels.map(|it| (it.0.clone(), it.1.clone())).collect(),
+            })
+        };
+        let Some(current) = checks(current) else {
+            return Vec::new();
+        };
+        let prefix = keys::variable(self.scheduler, &keys::definition(app, ""));
+        let stored = self.state.variables(self.owner, &prefix, None);
+        let stored = stored.filter_map(|it| checks(&DefinitionSummary::parse(&it.value)?.1));
+        let mut all: Vec<_> = stored.filter(|it| it.until < current.until).collect();
+        all.push(current);
+        all.dedup_by(|later, earlier| {
+            let is_same =
+                (&later.health_checks, &later.labels) == (&earlier.health_checks, &earlier.labels);
+            if is_same {
+                earlier.until = later.until;
+            }
+            is_same
+        });
+        all.pop();
+        all
+    }
+
     /// Returns whether the app exists and should have instances.
     pub fn wants_instances(self, app: &str) -> bool {
         self.definition(app).is_some_and(|(_, it)| it.instances > 0)
@@ -97,6 +131,7 @@ impl<'a> Records<'a> {
         };
         service.ports = app.ports().iter().map(ServicePort::from).collect();
         service.needs_request_rate = exists && app.needs_request_rate();
+        service.earlier_checks = self.earlier_checks(&service.name, &app);
         service.labels = app.labels;
         service.health_checks = app.health_checks;
         service.version = app.version.filter(|_| exists);

@@ -41,6 +41,10 @@ pub struct Service {
     /// The app's health checks, in Marathon's format.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub health_checks: Vec<Value>,
+    /// The checks of the app's earlier versions where they differ, oldest first. Old tasks must be
+    /// checked as they were defined.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub earlier_checks: Vec<EarlierChecks>,
     /// Whether the app autoscales on requests, so that its balancers should report their rates.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub needs_request_rate: bool,
@@ -66,6 +70,18 @@ pub struct Service {
     /// The user that the tasks run as, for the ACLs. Known only to the master.
     #[serde(skip)]
     pub user: Arc<str>,
+}
+
+/// How the tasks of some earlier versions of an app are checked.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct EarlierChecks {
+    /// The last version with these checks, in milliseconds since the epoch.
+    pub until: i64,
+    /// The health checks, in Marathon's format.
+    pub health_checks: Vec<Value>,
+    /// The labels that define checks for Consul, whose keys start with `check_`.
+    pub labels: Labels,
 }
 
 /// One port of a service.
@@ -196,6 +212,15 @@ impl Task {
         }
     }
 
+    /// Returns the health checks of the task's own version, and labels with its `check_*` keys.
+    pub fn checks<'a>(&'a self, service: &'a Service) -> (&'a [Value], &'a Labels) {
+        let mut earlier = service.earlier_checks.iter();
+        match earlier.find(|it| self.version.is_some_and(|version| version <= it.until)) {
+            Some(earlier) => (&earlier.health_checks, &earlier.labels),
+            None => (&service.health_checks, self.labels(service)),
+        }
+    }
+
     /// Returns the task's endpoint for the service's port number `index`. Ports are matched by name
     /// if possible, because an upgrade may reorder them.
     pub fn endpoint(
@@ -283,6 +308,9 @@ pub struct Address {
     pub host: String,
     /// The port.
     pub port: u16,
+    /// The address of a host name, once a reader of the table has resolved it.
+    #[serde(skip)]
+    pub ip: Option<IpAddr>,
 }
 
 impl Address {
@@ -292,6 +320,7 @@ impl Address {
         Some(Address {
             host: host.trim_matches(['[', ']']).to_owned(),
             port: port.parse().ok()?,
+            ip: None,
         })
     }
 }
@@ -316,6 +345,9 @@ pub struct Masters {
     /// The IDs of the earlier tables that an operator has given up for this one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replaces: Vec<String>,
+    /// Whether the leader serves TLS.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub uses_tls: bool,
     /// The master that built the table.
     pub leader: Address,
     /// All masters, including the leader.

@@ -264,6 +264,34 @@ fn task_is_ready_once_its_checks_pass() {
 }
 
 #[test]
+fn task_keeps_the_checks_of_its_own_version() {
+    let mut cluster = Cluster::with_two_tasks();
+    let paths = ["/a", "/a", "/b", "/c", "/c"];
+    for (day, path) in (1..).zip(paths) {
+        let version = format!("2026-02-0{day}T00:00:00.000Z");
+        let labels = json!({"Check_HTTP": path, "release": version});
+        let definition =
+            json!({"version": version, "healthChecks": [{"path": path}], "labels": labels});
+        cluster.set(
+            &format!("marathon/rows/definitions/shop/web@{version}"),
+            definition,
+        );
+        cluster.set("marathon/rows/apps/shop/web", json!({"version": version}));
+    }
+    assert_eq!(cluster.service().earlier_checks.len(), 3);
+    let first_of_february = 1_769_904_000_000_i64;
+    for (day, path) in (0..).zip(paths) {
+        cluster.set_instance(1, json!({"version": first_of_february + day * 86_400_000}));
+        let task = cluster.tracker.table().tasks.values().next().unwrap();
+        let (checks, labels) = task.checks(cluster.service());
+        assert_eq!(
+            (&checks[0]["path"], &*labels["Check_HTTP"]),
+            (&json!(path), path)
+        );
+    }
+}
+
+#[test]
 fn dead_hosts_are_withdrawn_but_never_the_last_endpoints() {
     let mut cluster = Cluster::with_two_tasks();
     assert_eq!(cluster.set_down(&["1"]), [Unreachable, Ready]);

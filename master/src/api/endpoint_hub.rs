@@ -94,6 +94,7 @@ fn masters(app: &AppContext, view: &View) -> Masters {
         cluster_id: view.state().cluster().cluster_id.clone(),
         incarnation: (app.peers.local_member.get()).map(|it| it.identity.incarnation),
         replaces: tepui_endpoints::consumers::replaced_tables(view.state()),
+        uses_tls: app.settings.tls.is_some(),
         leader: leader.unwrap_or_default(),
         members: leadership
             .masters

@@ -16,7 +16,8 @@ pub(super) fn task(options: &Options, app: &Service, task: &Task) -> Vec<Entry> 
     let Some(app_label) = app.labels.get(LABEL) else {
         return Vec::new();
     };
-    if task.state != EndpointState::Ready || app.health_checks.is_empty() {
+    let (checks, _) = task.checks(app);
+    if task.state != EndpointState::Ready || checks.is_empty() {
         return Vec::new();
     }
     let no_labels = Labels::new();
@@ -35,8 +36,8 @@ pub(super) fn task(options: &Options, app: &Service, task: &Task) -> Vec<Entry> 
         ports.push((0, app_label, &no_labels));
     }
 
-    let checks = app.health_checks.iter();
     let checks: Vec<_> = checks
+        .iter()
         .filter_map(|it| check(options, app, task, it))
         .collect();
     let entry = |(index, label, port_labels): (usize, &str, &Labels)| {
@@ -97,7 +98,11 @@ fn check(options: &Options, app: &Service, task: &Task, definition: &Value) -> O
         )),
         None => {
             let index = definition["portIndex"].as_u64().unwrap_or(0);
-            endpoint(app, task, index.try_into().ok()?).map(Endpoint::socket_address)
+            // The index is that of the task's own version.
+            let mut endpoints = task.endpoints.iter();
+            endpoints
+                .find(|it| it.index as u64 == index)
+                .map(Endpoint::socket_address)
         }
     };
     let path = definition["path"].as_str().unwrap_or_default();

@@ -13,18 +13,29 @@ const CHECK_INTERVAL: &str = "10s";
 
 pub(super) fn masters(options: &Options, masters: &Masters) -> Vec<Entry> {
     let entry = |master: &Address| {
-        let roles: &[&str] = match *master == masters.leader {
-            true => &["leader", "master"],
-            false => &["master"],
-        };
+        let roles: &[&str] =
+            match (&master.host, master.port) == (&masters.leader.host, masters.leader.port) {
+                true => &["leader", "master"],
+                false => &["master"],
+            };
         let host = Host {
             name: master.host.clone(),
-            address: master.host.clone(),
+            // For a name, Consul's DNS answers with an alias that it cannot resolve.
+            address: master
+                .ip
+                .map_or_else(|| master.host.clone(), |it| it.to_string()),
         };
         let registration = Registration {
             // The table lists a master whether or not it responds.
             needs_agent: true,
-            ..server(options, host, master.port, roles, "master")
+            ..server(
+                options,
+                host,
+                master.port,
+                roles,
+                "master",
+                masters.uses_tls,
+            )
         };
         let (prefix, name) = (&options.service_id_prefix, &options.service_name);
         registration.into_entry(format!("{prefix}:{name}:{}:{}", master.host, master.port))
@@ -32,7 +43,7 @@ pub(super) fn masters(options: &Options, masters: &Masters) -> Vec<Entry> {
     masters.members.iter().map(entry).collect()
 }
 
-pub(super) fn agent(options: &Options, agent: &Agent) -> Entry {
+pub(super) fn agent(options: &Options, agent: &Agent, uses_tls: bool) -> Entry {
     let host = Host {
         name: agent.host.clone(),
         address: agent.address.to_string(),
@@ -44,40 +55,50 @@ pub(super) fn agent(options: &Options, agent: &Agent) -> Entry {
         agent.port,
         &["agent", "follower"],
         "slave(1)",
+        uses_tls,
     )
     .into_entry(format!("{prefix}:{name}:{}:{}", agent.id, agent.host))
 }
 
-fn server(options: &Options, host: Host, port: u16, roles: &[&str], process: &str) -> Registration {
+fn server(
+    options: &Options,
+    host: Host,
+    port: u16,
+    roles: &[&str],
+    process: &str,
+    uses_tls: bool,
+) -> Registration {
     let suffixed = |role| list(&options.service_tags).map(move |it| format!("{role}.{it}"));
     let mut tags = distinct(roles.iter().flat_map(suffixed));
     if tags.is_empty() {
         tags = distinct(roles.iter().copied());
     }
-    let url = format!(
-        "http://{}:{port}/{process}/health",
-        bracketed(&host.address)
-    );
+    let address = format!("{}:{port}", bracketed(&host.address));
+    let check = match uses_tls {
+        // Consul may lack the certificates for an HTTPS check.
+        true => CheckKind::Tcp(address),
+        false => CheckKind::Http(format!("http://{address}/{process}/health")),
+    };
     Registration {
         name: options.service_name.clone(),
         address: host.address.clone(),
         host,
         port,
         tags,
-        checks: vec![CheckKind::Http(url).every(Some(CHECK_INTERVAL.to_owned()))],
+        checks: vec![check.every(Some(CHECK_INTERVAL.to_owned()))],
         is_ready: true,
         needs_agent: false,
     }
 }
 
 pub(super) fn task(options: &Options, service: &Service, task: &Task) -> Vec<Entry> {
-    let labels = task.labels(service);
+    let (labels, (_, check_labels)) = (task.labels(service), task.checks(service));
     let name = labels.get("overrideTaskName").filter(|it| !it.is_empty());
     let name = clean_name(name.unwrap_or(&task.name), &options.group_separator);
     let is_listed = match task.state {
         EndpointState::Ready => true,
         // A check keeps the task out of Consul's answers until it passes.
-        EndpointState::Starting => check(options, labels, "", 0).is_some(),
+        EndpointState::Starting => check(options, check_labels, "", 0).is_some(),
         EndpointState::Draining | EndpointState::Unreachable => false,
     };
     if !is_listed
@@ -110,7 +131,7 @@ pub(super) fn task(options: &Options, service: &Service, task: &Task) -> Vec<Ent
             0 => format!("{prefix}:{agent}-{name}:{address}"),
             _ => format!("{prefix}:{agent}:{name}:{address}:{port}"),
         };
-        let check = check(options, labels, &address, port);
+        let check = check(options, check_labels, &address, port);
         // A script is meant for the task's own host.
         let is_remote = |it: &Check| !matches!(it.kind, CheckKind::Script(_));
         let registration = Registration {

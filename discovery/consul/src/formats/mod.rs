@@ -34,6 +34,9 @@ pub(crate) fn changed_sources(before: &Table, after: &Table) -> BTreeSet<Source>
     if before.masters != after.masters {
         sources.insert(Source::Masters);
     }
+    if before.masters.uses_tls != after.masters.uses_tls {
+        sources.extend(after.agents.keys().cloned().map(Source::Agent));
+    }
     let agents = after.changed_agents(before);
     let agents = agents.filter_map(|it| it.after.or(it.before));
     sources.extend(agents.map(|it| Source::Agent(it.id.clone())));
@@ -48,8 +51,17 @@ pub(crate) fn changed_sources(before: &Table, after: &Table) -> BTreeSet<Source>
         };
         // Only the tasks of apps take these from their service.
         let has_new_settings = new.is_app
-            && (&old.labels, &old.ports, &old.health_checks)
-                != (&new.labels, &new.ports, &new.health_checks);
+            && (
+                &old.labels,
+                &old.ports,
+                &old.health_checks,
+                &old.earlier_checks,
+            ) != (
+                &new.labels,
+                &new.ports,
+                &new.health_checks,
+                &new.earlier_checks,
+            );
         if has_new_settings
             || (old.is_app, &old.name, &old.framework) != (new.is_app, &new.name, &new.framework)
         {
@@ -68,7 +80,8 @@ pub(crate) fn entries(options: &Options, table: &Table, source: &Source) -> Vec<
             entries.extend(mesos::masters(options, &table.masters));
         }
         Source::Agent(id) if writes(Format::Mesos) => {
-            entries.extend(table.agents.get(id).map(|it| mesos::agent(options, it)));
+            let agent = table.agents.get(id);
+            entries.extend(agent.map(|it| mesos::agent(options, it, table.masters.uses_tls)));
         }
         Source::App(key) if writes(Format::Kv) => {
             let app = table.services.get(key).filter(|it| it.is_app);

@@ -142,6 +142,42 @@ fn masters_and_agents_are_tagged_by_role() {
         derive("", &table)[2].1["tags"],
         json!(["agent", "follower"])
     );
+
+    let masters = Arc::make_mut(&mut table.masters);
+    (masters.uses_tls, masters.members[0].ip) = (true, Some([10, 0, 0, 9].into()));
+    let entries = derive("", &table);
+    assert_eq!(entries[0].0, "mesos-consul:mesos:m1:5050");
+    assert_eq!(entries[0].1["tags"], json!(["leader", "master"]));
+    let checks = entries.iter().map(|it| &it.1["checks"][0]["TCP"]);
+    assert_eq!(
+        Vec::from_iter(checks),
+        ["10.0.0.9:5050", "[::1]:5050", "10.0.0.1:5051"]
+    );
+}
+
+#[test]
+fn old_tasks_keep_the_checks_of_their_version() {
+    let mut app = app(
+        "/x",
+        json!({"consul": "", "check_http": "http://{host}/new"}),
+    );
+    app.health_checks = vec![json!({"path": "/new"})];
+    app.earlier_checks = vec![tepui_endpoints::EarlierChecks {
+        until: 7,
+        health_checks: vec![json!({"path": "/old"})],
+        labels: [("check_http".to_owned(), "http://{host}/old".to_owned())].into(),
+    }];
+    for (version, path) in [(7, "/old"), (8, "/new")] {
+        let mut table = with_task(&app, EndpointState::Ready);
+        table.put_task(Task {
+            version: Some(version),
+            ..task(&app, "t1", "10.0.0.1", 31000)
+        });
+        for flags in ["--formats marathon", "--formats mesos"] {
+            let url = derive(flags, &table).pop().unwrap().1["checks"][0]["HTTP"].clone();
+            assert!(url.as_str().unwrap().ends_with(path), "{flags}: {url}");
+        }
+    }
 }
 
 #[test]

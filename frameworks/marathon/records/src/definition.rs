@@ -69,6 +69,12 @@ impl DefinitionSummary {
         Some((pod.to_string().into(), app))
     }
 
+    /// Returns the version in milliseconds since the Unix epoch, as instances have it.
+    pub fn version_ms(&self) -> Option<i64> {
+        let time: jiff::Timestamp = self.version.as_ref()?.parse().ok()?;
+        Some(time.as_millisecond())
+    }
+
     /// Returns the ports, in definition order.
     pub fn ports(&self) -> &[PortSummary] {
         let mappings = || self.container.as_ref()?.port_mappings.as_deref();
