@@ -46,7 +46,7 @@ impl SlurmProvider {
     }
 
     pub(super) async fn delete(&self, node: &str) -> Result<()> {
-        let flags = [own_jobs_flag(), format!("--name={node}")];
+        let flags = self.own_jobs_flags(&[&format!("--name={node}")]);
         self.run("scancel", &flags, "").await.map(drop)
     }
 
@@ -57,22 +57,38 @@ impl SlurmProvider {
     /// Returns one field of each of this user's jobs that has not ended.
     async fn queue(&self, field: &str) -> Result<Vec<String>> {
         let format = format!("--format={field}");
-        let flags = ["--noheader".into(), "--all".into(), own_jobs_flag(), format];
+        let flags = self.own_jobs_flags(&["--noheader", "--all", &format]);
         let output = self.run("squeue", &flags, "").await?;
         let output = String::from_utf8_lossy(&output);
-        Ok(output.lines().map(|it| it.trim().to_owned()).collect())
+        // With `--clusters`, a heading precedes the jobs of each cluster.
+        let jobs = output.lines().filter(|it| !it.starts_with("CLUSTER: "));
+        Ok(jobs.map(|it| it.trim().to_owned()).collect())
+    }
+
+    /// Returns `more`, and the flags that select this user's jobs where `sbatch` submits them.
+    fn own_jobs_flags(&self, more: &[&str]) -> Vec<String> {
+        let mut flags = vec![format!("--user={}", rustix::process::getuid().as_raw())];
+        // sbatch also accepts the abbreviation.
+        let clusters = self.sbatch_flags.iter().filter_map(|it| {
+            it.strip_prefix("--clusters=")
+                .or(it.strip_prefix("--cluster="))
+        });
+        flags.extend(clusters.map(|it| format!("--clusters={it}")));
+        flags.extend(more.iter().map(|it| (*it).to_owned()));
+        flags
     }
 
     /// Returns the flags of `sbatch` and the job's script.
     fn job(&self, node: &str, masters: &str, ports: Option<PortRange>) -> (Vec<String>, String) {
         let [cpus, mem, _, gpus] = self.shape.to_array().map(f64::ceil);
         let minutes = self.time.as_secs().div_ceil(60);
-        let mut flags = vec![
-            format!("--cpus-per-task={cpus}"),
-            format!("--mem={mem}M"),
-            format!("--output={node}.log"),
-        ];
-        flags.extend((gpus > 0.0).then(|| format!("--gres=gpu:{gpus}")));
+        // Slurm refuses two kinds of request for one resource.
+        let lacks = |prefix: &str| !self.sbatch_flags.iter().any(|it| it.starts_with(prefix));
+        let mut flags = Vec::new();
+        flags.extend(lacks("--cpus-per-gpu").then(|| format!("--cpus-per-task={cpus}")));
+        flags.extend(lacks("--mem-per-").then(|| format!("--mem={mem}M")));
+        flags.push(format!("--output={node}.log"));
+        flags.extend((gpus > 0.0 && lacks("--gpus")).then(|| format!("--gres=gpu:{gpus}")));
         // The last occurrence of a flag wins, so the operator can override only those above.
         flags.extend_from_slice(&self.sbatch_flags);
         flags.extend([
@@ -110,10 +126,6 @@ impl SlurmProvider {
         }
         process::run(command.args(flags), input, self.timeout).await
     }
-}
-
-fn own_jobs_flag() -> String {
-    format!("--user={}", rustix::process::getuid().as_raw())
 }
 
 #[cfg(test)]
@@ -155,6 +167,31 @@ mod tests {
              --resources=cpus:1.5;mem(web):400;gpus:2;ports:[150-199] \
              --attributes=note:it's $(id) `id`;autoscaler_pool:hpc;autoscaler_node:hpc-1 \
              --master=m:5050 --lifetime=3540secs --containerizers=mesos --port=5051\n"
+        );
+    }
+
+    #[test]
+    fn sbatch_flags_replace_requests_and_select_the_cluster() {
+        let config = Config::parse(
+            r#"[[pools]]
+            name = "hpc"
+            resources = "cpus:2;mem:400;gpus:2"
+            max = 2
+            [pools.provider]
+            type = "slurm"
+            work_dir = "/scratch"
+            time = "1h"
+            sbatch_flags = ["--mem-per-cpu=200", "--gpus-per-node=2", "--clusters=east"]"#,
+        );
+        let Provider::Slurm(slurm) = &config.unwrap().providers["hpc"] else {
+            panic!("not a Slurm pool");
+        };
+        let flags = slurm.job("hpc-1", "m:5050", None).0.join(" ");
+        let expected = "--cpus-per-task=2 --output=hpc-1.log --mem-per-cpu=200 --gpus-per-node=2 ";
+        assert!(flags.starts_with(expected), "{flags}");
+        assert_eq!(
+            slurm.own_jobs_flags(&["--all"])[1..],
+            ["--clusters=east", "--all"]
         );
     }
 }
