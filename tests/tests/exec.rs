@@ -293,6 +293,12 @@ fn check_copy(cli: Cli, task: &str) -> Result<()> {
     for name in ["back/file", "back/-renamed", "back/sub dir/file"] {
         ensure!(fs::read_to_string(local(name))? == "text");
     }
+    let grow =
+        "seq 500000 >log; (while [ -e log ]; do echo more; sleep 0.01; done >>log) 2>/dev/null &";
+    cli.stdout(&["exec", task, "--", "sh", "-c", grow])?;
+    cli.stdout(&["cp", &remote("log"), &local("back")])?;
+    cli.stdout(&["exec", task, "--", "rm", "log"])?;
+    ensure!(fs::read_to_string(local("back/log"))?.contains("\n500000\n"));
     cli.expect_failure(&["cp", &remote("missing"), &local("missing")], 1, "missing")?;
     ensure!(fs::read_dir(temp_dir.path())?.count() == 3);
     Ok(())

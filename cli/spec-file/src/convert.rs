@@ -45,6 +45,20 @@ pub(crate) fn is_extension(key: &str) -> bool {
     key.starts_with("x-") || key.starts_with('_') || key == "$schema"
 }
 
+/// Returns whether a service has a `user` that its container does not run as.
+fn ignores_user(service: &Value) -> bool {
+    let container = &service["container"];
+    let kind = container["type"].as_str().unwrap_or("DOCKER");
+    let parameters = container["docker"]["parameters"].as_array();
+    service["user"].is_string()
+        && container["docker"].is_object()
+        && kind.eq_ignore_ascii_case("DOCKER")
+        && !parameters
+            .into_iter()
+            .flatten()
+            .any(|it| it["key"] == "user" || it["key"] == "u")
+}
+
 #[derive(Default)]
 struct Converter {
     /// Sorted by line. A mistake under an anchor is reported once, however often it is used.
@@ -71,6 +85,11 @@ impl Converter {
         };
         let errors_before = self.errors.len();
         let value = self.value(node, definition, "")?;
+        if let Some(user) = node.entry("user").filter(|_| ignores_user(&value)) {
+            let message = "has no effect on a Docker container, which runs as its image's user; \
+                           add the Docker parameter `user`, or set container.type to MESOS";
+            self.warnings.insert(diagnostic(user.line, "user", message));
+        }
         let triggers = ["schedule", "parents"];
         let has_trigger = triggers.iter().any(|it| value.get(it).is_some());
         if !has_trigger

@@ -324,6 +324,23 @@ fn input_that_probably_misleads_causes_warnings() {
 }
 
 #[test]
+fn user_of_a_docker_container_causes_a_warning() {
+    for (container, count) in [
+        ("{docker: {image: db}}", 1),
+        ("{type: MESOS, docker: {image: db}}", 0),
+        (
+            "{docker: {image: db, parameters: [{key: user, value: db}]}}",
+            0,
+        ),
+    ] {
+        let parsed = parse_services(format!("user: db\ncontainer: {container}").as_bytes());
+        let warnings = messages(&parsed.unwrap().warnings);
+        assert_eq!(warnings.len(), count, "{container}");
+        assert!(warnings.iter().all(|it| it.contains("its image's user")));
+    }
+}
+
+#[test]
 fn nesting_and_alias_expansion_are_limited() {
     let levels = (1..40).map(|it| format!("&a{it} [*a{0}, *a{0}]", it - 1));
     let aliases = format!("x-a: [&a0 x, {}]", levels.collect::<Vec<_>>().join(", "));

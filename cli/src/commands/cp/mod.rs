@@ -12,8 +12,8 @@ use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::{Value, json};
 use std::{
     fs,
-    io::{self, BufWriter, Write},
-    path::Path,
+    io::{self, BufWriter, Read as _, Write},
+    path::{Path, PathBuf},
     process::ExitCode,
 };
 use tepui_operator_api::{Api, text};
@@ -114,12 +114,26 @@ impl RemoteTask {
 
     async fn tar(&self, arguments: &[&str], streams: Streams) -> Result<()> {
         let code = self.exec(&[&["tar"], arguments].concat(), streams).await?;
+        // GNU tar exits with 1 if a file changed while it was read, and its archive is complete.
+        // BusyBox exits with 1 after any error.
+        let has_changed = code == Some(1) && arguments[0] == "-c" && self.has_gnu_tar().await?;
         ensure!(
-            code == Some(0),
+            code == Some(0) || has_changed,
             "tar failed in task {}",
             text(&self.row, "id")
         );
         Ok(())
+    }
+
+    async fn has_gnu_tar(&self) -> Result<bool> {
+        let streams = Streams {
+            stdout: Box::new(io::sink()),
+            stderr: Box::new(io::sink()),
+            ..Streams::inherit(false)
+        };
+        // No other tar has this option.
+        let probe = self.exec(&["tar", "--show-defaults"], streams).await?;
+        Ok(probe == Some(0))
     }
 
     async fn download(&self, path: &str, destination: &str) -> Result<()> {
@@ -173,7 +187,7 @@ impl RemoteTask {
         };
         let (reader, writer) = io::pipe()?;
         let (local, name) = (source.to_owned(), name.to_owned());
-        let pack = spawn_blocking(move || pack(local.as_ref(), &name, is_directory, writer));
+        let pack = spawn_blocking(move || pack(local.as_ref(), &name, writer));
         let streams = Streams {
             stdin: Some(Box::new(reader)),
             ..Streams::inherit(false)
@@ -189,15 +203,31 @@ impl RemoteTask {
 }
 
 /// Writes an archive in which `source` is called `name`. Symbolic links are not followed.
-fn pack(source: &Path, name: &str, is_directory: bool, writer: impl Write) -> io::Result<()> {
+fn pack(source: &Path, name: &str, writer: impl Write) -> io::Result<()> {
     let mut archive = tar::Builder::new(BufWriter::with_capacity(64 << 10, writer));
     archive.follow_symlinks(false);
-    // BusyBox cannot read sparse entries.
-    archive.sparse(false);
-    match is_directory {
-        // Without an entry for itself, an existing directory keeps its permissions.
-        true => archive.append_dir_all(if name == "." { "" } else { name }, source)?,
-        false => archive.append_path_with_name(source, name)?,
+    let name = if name == "." { "" } else { name };
+    let mut pending = vec![(source.to_owned(), PathBuf::from(name))];
+    while let Some((path, name)) = pending.pop() {
+        let metadata = fs::symlink_metadata(&path)?;
+        if metadata.is_file() {
+            // The header states the size, and the file may change while it is read.
+            let content = fs::File::open(&path)?
+                .chain(io::repeat(0))
+                .take(metadata.len());
+            let mut header = tar::Header::new_gnu();
+            header.set_metadata(&metadata);
+            archive.append_data(&mut header, &name, content)?;
+        } else if name != Path::new("") {
+            // Without an entry for itself, an existing directory keeps its permissions.
+            archive.append_path_with_name(&path, &name)?;
+        }
+        if metadata.is_dir() {
+            for entry in fs::read_dir(&path)? {
+                let entry = entry?;
+                pending.push((entry.path(), name.join(entry.file_name())));
+            }
+        }
     }
     archive.into_inner()?.flush()
 }
@@ -234,5 +264,31 @@ mod tests {
         ] {
             assert_eq!(split_path(path), expected);
         }
+    }
+
+    /// Appends to a file whenever a part of the archive is written.
+    struct Growing(fs::File, Vec<u8>);
+
+    impl Write for Growing {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            self.0.write_all(b"more")?;
+            self.1.write(bytes)
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn growing_file_is_packed_with_its_first_size() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut log = fs::File::create(dir.path().join("log")).unwrap();
+        log.write_all(&vec![b'x'; 1 << 20]).unwrap();
+        let mut output = Growing(log, Vec::new());
+        pack(dir.path(), "copy", &mut output).unwrap();
+        let mut archive = tar::Archive::new(&output.1[..]);
+        let entries = archive.entries().unwrap().map(Result::unwrap);
+        assert_eq!(Vec::from_iter(entries.map(|it| it.size())), [0, 1 << 20]);
     }
 }
