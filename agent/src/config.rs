@@ -533,7 +533,6 @@ impl AgentSettings {
         config.network.dns = dns.clone();
         config.isolation = self.isolation.clone();
         config.port_watch = self.port_watch.clone();
-        let gpus = flags.nvidia_gpu_devices.as_ref();
         config.docker = match selection.docker {
             true => Some(containerizer::DockerConfig {
                 socket: flags.docker_socket.clone(),
@@ -542,7 +541,7 @@ impl AgentSettings {
                 login_config_path: std::env::home_dir().map(|it| it.join(".docker/config.json")),
                 enable_cfs,
                 kill_orphans: flags.docker_kill_orphans,
-                gpu_devices: gpus.map(|it| it.0.iter().copied().collect()),
+                gpu_devices: isolation_flags::gpu_indexes(flags),
                 dns: dns.clone(),
                 pulled_images_file: Some(self.work_dir.join("pulled-images.json")),
                 excluded_images: (flags.image_gc_config.iter())

@@ -92,14 +92,46 @@ impl GpuDevices {
         );
         Ok(())
     }
+}
 
-    /// Returns the variables that make CUDA use only these GPUs, numbered as by `nvidia-smi`.
-    pub(crate) fn environment(&self) -> Vec<(String, String)> {
-        let indexes: Vec<String> = self.0.iter().map(usize::to_string).collect();
-        vec![
-            ("CUDA_DEVICE_ORDER".to_owned(), "PCI_BUS_ID".to_owned()),
-            ("CUDA_VISIBLE_DEVICES".to_owned(), indexes.join(",")),
-        ]
+/// Returns the GPUs in the agent's own `CUDA_VISIBLE_DEVICES`, by index or UUID. A batch system
+/// names the GPUs of a job there.
+pub(crate) fn inherited_gpus() -> Option<Vec<String>> {
+    let list = std::env::var("CUDA_VISIBLE_DEVICES").ok()?;
+    let is_device =
+        |it: &&str| it.parse::<usize>().is_ok() || it.starts_with("GPU-") || it.starts_with("MIG-");
+    // CUDA stops at the first invalid entry, such as `-1` or Slurm's `NoDevFiles`.
+    Some(
+        split_list(&list)
+            .take_while(is_device)
+            .map(str::to_owned)
+            .collect(),
+    )
+}
+
+/// Returns the variables that make CUDA use only the agent's GPUs.
+pub(crate) fn gpu_environment(flags: &AgentFlags) -> Vec<(String, String)> {
+    let (devices, order) = match &flags.nvidia_gpu_devices {
+        // Numbered as by `nvidia-smi`.
+        Some(GpuDevices(indexes)) => (
+            Some(indexes.iter().map(usize::to_string).collect()),
+            Some("PCI_BUS_ID".to_owned()),
+        ),
+        None => (inherited_gpus(), std::env::var("CUDA_DEVICE_ORDER").ok()),
+    };
+    let Some(devices) = devices else {
+        return Vec::new();
+    };
+    let order = order.map(|it| ("CUDA_DEVICE_ORDER".to_owned(), it));
+    let devices = ("CUDA_VISIBLE_DEVICES".to_owned(), devices.join(","));
+    order.into_iter().chain([devices]).collect()
+}
+
+/// Returns the indexes of the GPUs that Docker containers may get, or `None` for all.
+pub(crate) fn gpu_indexes(flags: &AgentFlags) -> Option<Vec<usize>> {
+    match &flags.nvidia_gpu_devices {
+        Some(GpuDevices(indexes)) => Some(indexes.iter().copied().collect()),
+        None => inherited_gpus()?.iter().map(|it| it.parse().ok()).collect(),
     }
 }
 

@@ -54,7 +54,8 @@ pub(crate) fn total_resources(
         detected.push("ports:[31000-32000]".to_owned());
     }
     if is_omitted("gpus") {
-        let gpus = count_gpus(Path::new("/proc/driver/nvidia/gpus"));
+        let installed = || count_gpus(Path::new("/proc/driver/nvidia/gpus"));
+        let gpus = crate::isolation_flags::inherited_gpus().map_or_else(installed, |it| it.len());
         if gpus > 0 {
             detected.push(format!("gpus:{gpus}"));
         }

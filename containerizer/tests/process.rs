@@ -954,3 +954,34 @@ async fn each_task_gets_its_own_gpus_also_after_a_restart() {
         assert_eq!(env.run(&spec).await.exit, Exit::Code(3));
     }
 }
+
+#[tokio::test]
+async fn gpus_that_are_listed_by_uuid_are_not_shared() {
+    let mut env = TestEnv::new().await;
+    for (id, expected) in [("first", "GPU-a\n"), ("second", "GPU-b\n")] {
+        let mut spec = env.spec(
+            ContainerizerKind::Process,
+            id,
+            "echo $CUDA_VISIBLE_DEVICES; sleep 1000",
+        );
+        spec.amounts.gpus = 1.0;
+        spec.environment
+            .push(("CUDA_VISIBLE_DEVICES".into(), "GPU-a,GPU-b".into()));
+        env.launch(&spec).await;
+        eventually(expected, || read(spec.sandbox.join("stdout")) == expected).await;
+    }
+}
+
+/// Programs name their files in the shared `/tmp` after their PID.
+#[tokio::test]
+async fn running_tasks_have_different_pids() {
+    let mut env = TestEnv::new().await;
+    let mut pids = std::collections::BTreeSet::new();
+    for id in ["a", "b", "c"] {
+        let spec = env.spec(ContainerizerKind::Process, id, "echo $$; sleep 1000");
+        env.launch(&spec).await;
+        let pid = || read(spec.sandbox.join("stdout"));
+        eventually("the task prints its PID", || pid().ends_with('\n')).await;
+        assert!(pids.insert(pid()), "{pids:?}");
+    }
+}

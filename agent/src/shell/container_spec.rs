@@ -2,7 +2,7 @@
 
 use crate::{
     config::AgentSettings,
-    isolation_flags::GpuDevices,
+    isolation_flags::gpu_environment,
     shell::{
         executors::ExecutorRegistry, group_members, ignored_fields, task_field_support,
         volume_gids::VolumeGids,
@@ -49,8 +49,8 @@ pub(crate) struct ContainerLaunchContext {
     pub(crate) environment: Vec<(String, String)>,
     /// `--default_container_info`.
     pub(crate) default_container: Option<wire::ContainerInfo>,
-    /// `--nvidia_gpu_devices`.
-    pub(crate) gpu_devices: Option<GpuDevices>,
+    /// The variables that name the agent's GPUs.
+    pub(crate) gpu_environment: Vec<(String, String)>,
     /// `None` without `--volume_gid_range`.
     pub(super) volume_gids: Option<Arc<VolumeGids>>,
     /// `--executor_shutdown_grace_period`.
@@ -94,7 +94,7 @@ impl ContainerLaunchContext {
             address,
             environment: flags.executor_environment_variables.0.clone(),
             default_container: flags.default_container_info.clone().map(|it| it.0),
-            gpu_devices: flags.nvidia_gpu_devices.clone(),
+            gpu_environment: gpu_environment(flags),
             volume_gids: gid_ranges.map(|it| Arc::new(VolumeGids::new(&settings.work_dir, it.0))),
             kill_grace: flags.executor_shutdown_grace_period,
             switch_user: flags.switch_user,
@@ -460,8 +460,8 @@ fn build_environment(
     }
     // The Docker engine exposes only the GPUs that a container is assigned.
     if containerizer_kind(&launch.task) == ContainerizerKind::Process {
-        for (name, value) in context.gpu_devices.iter().flat_map(GpuDevices::environment) {
-            add(&name, value);
+        for (name, value) in &context.gpu_environment {
+            add(name, value.clone());
         }
     }
     let role = resources.iter().find_map(|it| it.allocation_role.as_ref());
@@ -513,7 +513,7 @@ mod tests {
             address: "127.0.0.1:5051".parse().unwrap(),
             environment: vec![("FROM_FLAG".into(), "1".into())],
             default_container: None,
-            gpu_devices: None,
+            gpu_environment: Vec::new(),
             volume_gids: None,
             kill_grace: Duration::from_secs(5),
             switch_user: true,

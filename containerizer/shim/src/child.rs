@@ -2,7 +2,7 @@
 //! and restrictions.
 
 use crate::{
-    network,
+    cgroup_view, network,
     protocol::{BindMount, ShimSpec},
     restrictions, sys,
 };
@@ -396,6 +396,8 @@ fn setup_mounts(spec: &ShimSpec<'_>) -> Result<(), (String, io::Error)> {
             Ok(()) => {}
         }
     }
+    cgroup_view::mount(&spec.cgroup_views)
+        .map_err(|error| ("cannot mount the task's cgroup".to_owned(), error))?;
     // Before the volumes, so that the task's own file takes precedence.
     network::mount_files(spec)?;
     if let Some(dir) = spec.shm {

@@ -36,7 +36,8 @@ fn run_command() -> Result<i32, String> {
         .map_err(|error| format!("/dev/null: {error}"))?;
     let format_error = |(step, error): (String, io::Error)| format!("{step}: {error}");
     let cgroups = child::open_cgroups(&spec).map_err(format_error)?;
-    if let Some(namespaces) = TaskNamespaces::of(&spec)? {
+    let namespaces = TaskNamespaces::of(&spec)?;
+    if let Some(namespaces) = &namespaces {
         let working_dir = spec.cwd.take().map(WorkingDir::resolve).transpose();
         let working_dir = working_dir.map_err(format_error)?;
         namespaces.enter_pid_namespace().map_err(format_error)?;
@@ -53,8 +54,13 @@ fn run_command() -> Result<i32, String> {
                 stdout: null.as_raw_fd(),
                 stderr: null.as_raw_fd(),
             };
-            let (step, error) = (child::join_cgroups(&spec, &cgroups).err())
-                .unwrap_or_else(|| child::exec_task(&spec, &stdio, None));
+            let joined = child::join_cgroups(&spec, &cgroups).and_then(|()| {
+                namespaces
+                    .as_ref()
+                    .map_or(Ok(()), TaskNamespaces::enter_cgroup_namespace)
+            });
+            let (step, error) =
+                (joined.err()).unwrap_or_else(|| child::exec_task(&spec, &stdio, None));
             let _ = sys::write(
                 error_writer.as_raw_fd(),
                 format!("{step}: {error}").as_bytes(),

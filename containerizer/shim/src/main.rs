@@ -28,6 +28,7 @@
 #![allow(unsafe_code)]
 
 mod adoption;
+mod cgroup_view;
 mod child;
 mod exec;
 mod fork_server;
@@ -37,6 +38,7 @@ mod logs;
 mod namespaces;
 mod network;
 mod packets;
+mod pid_range;
 mod process_tree;
 mod protocol;
 mod readers;

@@ -20,6 +20,8 @@ pub struct TaskNamespaces {
     pid_ns: File,
     /// The other namespaces, with their `CLONE_*` types.
     others: Vec<(File, libc::c_int)>,
+    /// The task's cgroup namespace, if it has its own.
+    cgroup_ns: Option<File>,
     /// Whether the task may have replaced files or names that privileged programs trust. Commands
     /// then run with `no_new_privs`.
     pub is_untrusted: bool,
@@ -49,6 +51,13 @@ impl TaskNamespaces {
                 others.push((namespace, kind));
             }
         }
+        // Kernels before 4.6 have no such file.
+        let own_cgroup_ns = File::open("/proc/self/ns/cgroup")
+            .and_then(|it| file_id(&it))
+            .ok();
+        let cgroup_ns = open("ns/cgroup")
+            .ok()
+            .filter(|it| file_id(it).ok() != own_cgroup_ns);
         let mut status = String::new();
         open("status")?.read_to_string(&mut status)?;
         let mut is_untrusted = status.contains("\nNoNewPrivs:\t1\n");
@@ -58,6 +67,7 @@ impl TaskNamespaces {
         let namespaces = TaskNamespaces {
             pid_ns: open("ns/pid")?,
             others,
+            cgroup_ns,
             is_untrusted,
         };
         // Checked last, to prove that all files above belong to the intended process and the pid
@@ -71,6 +81,13 @@ impl TaskNamespaces {
     /// Puts the future children of this process into the task's pid namespace.
     pub fn enter_pid_namespace(&self) -> Result<(), (String, io::Error)> {
         sys::setns(&self.pid_ns, libc::CLONE_NEWPID).map_err(enter_error)
+    }
+
+    /// Enters the task's cgroup namespace. Must follow joining its cgroups, which the kernel may
+    /// refuse to a process that is in the namespace but outside them.
+    pub fn enter_cgroup_namespace(&self) -> Result<(), (String, io::Error)> {
+        let enter = |it| sys::setns(it, libc::CLONE_NEWCGROUP).map_err(enter_error);
+        self.cgroup_ns.as_ref().map_or(Ok(()), enter)
     }
 
     /// Enters the other namespaces. The working directory becomes the root of the mount namespace.

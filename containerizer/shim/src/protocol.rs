@@ -22,6 +22,7 @@
 //! | `cgroup` | repeated: a file to which the task writes `0` to join a cgroup |
 //! | `cgroup_folder` | the task's cgroup v2 directory, for `CLONE_INTO_CGROUP` |
 //! | `cgroup_kill` | the `cgroup.kill` file of that cgroup |
+//! | `cgroup_view`, `to` | two records per hierarchy: the task's cgroup directory, and the mount point that it replaces |
 //! | `mount_namespace` | `1`: the task gets its own mount namespace |
 //! | `pid_namespace` | `1`: the task gets its own pid namespace, with the shim as init |
 //! | `bind`, `from`, `to` | three records per bind mount: `rw` or `ro`, source path, target path |
@@ -134,6 +135,8 @@ pub struct ShimSpec<'a> {
     pub cgroups: Vec<&'a CStr>,
     pub cgroup_dir: Option<&'a CStr>,
     pub cgroup_kill: Option<&'a CStr>,
+    /// Cgroup directories, and the mount points that they replace.
+    pub cgroup_views: Vec<(&'a CStr, &'a CStr)>,
     pub pid_namespace: bool,
     pub mount_namespace: bool,
     pub resolv_conf: Option<&'a CStr>,
@@ -209,6 +212,10 @@ pub fn parse(bytes: &[u8]) -> Result<ShimSpec<'_>, String> {
             b"cgroup" => spec.cgroups.push(value),
             b"cgroup_folder" => spec.cgroup_dir = Some(value),
             b"cgroup_kill" => spec.cgroup_kill = Some(value),
+            b"cgroup_view" => match records.next().transpose()?.map(split_record) {
+                Some(Ok((b"to", target))) => spec.cgroup_views.push((value, target)),
+                _ => return Err("spec: cgroup_view must be followed by to".into()),
+            },
             b"pid_namespace" => spec.pid_namespace = value.to_bytes() == b"1",
             b"mount_namespace" => spec.mount_namespace = value.to_bytes() == b"1",
             b"bind" => {

@@ -87,7 +87,15 @@ fn start(mut spec: ShimSpec<'_>) -> Result<(), String> {
         // nothing uses the descriptor in this process.
         unsafe { libc::close(AGENT) };
         let fds = StdioFds::from(&stdio.command);
+        // When memory runs out, the kernel kills the command and not the task. Done first, because a
+        // volume may hide `/proc`.
+        let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
         let entered = child::join_cgroups(&spec, &cgroups)
+            .and_then(|()| {
+                namespaces
+                    .as_ref()
+                    .map_or(Ok(()), TaskNamespaces::enter_cgroup_namespace)
+            })
             .and_then(|()| namespaces.as_ref().map_or(Ok(()), TaskNamespaces::enter))
             .and_then(|()| working_dir.as_ref().map_or(Ok(()), WorkingDir::enter));
         let can_execute = entered.is_ok();

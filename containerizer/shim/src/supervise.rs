@@ -4,6 +4,7 @@ use crate::{
     child::{self, StdioFds},
     interleave_index::TaskOutput,
     logs::RotatingLog,
+    pid_range,
     process_tree::ProcessTree,
     protocol::{self, ShimSpec},
     requests::RequestServer,
@@ -168,6 +169,9 @@ fn launch(
         sys::start_session();
     }
     let shim_pid = sys::own_pid_in_proc().ok_or("cannot find the shim process in /proc")?;
+    if spec.pid_namespace {
+        pid_range::choose_next_pid(shim_pid);
+    }
     let parent = sys::getpid();
     // Runs in the child, and reports to `read_launch_report` in the parent.
     let child_main = |in_cgroups: bool| {

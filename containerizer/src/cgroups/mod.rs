@@ -16,6 +16,7 @@ pub(crate) use v2::shares_to_weight;
 
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use std::{
+    collections::BTreeMap,
     fs, io,
     os::fd::OwnedFd,
     path::{Path, PathBuf},
@@ -233,13 +234,31 @@ impl Cgroup {
         }
     }
 
-    /// Returns whether a notification from [`Cgroup::oom_events`] means an out-of-memory kill.
-    pub fn is_out_of_memory(&self) -> bool {
+    /// Returns whether every notification from [`Cgroup::oom_events`] means an out-of-memory kill.
+    /// On v1 it does, and precedes the kernel's count of the kill.
+    pub fn notifies_only_of_oom(&self) -> bool {
+        matches!(self, Cgroup::V1(_))
+    }
+
+    /// Sets whether the OOM killer kills all processes of the cgroup together. Only v2 can.
+    pub fn set_oom_group(&self, is_enabled: bool) {
+        if let Cgroup::V2(group) = self {
+            // Fails without the memory controller.
+            let _ = write_value(group.dir().join("memory.oom.group"), u8::from(is_enabled));
+        }
+    }
+
+    /// Returns the cgroup's directories, each with the mount point of its hierarchy.
+    pub fn mounted_dirs(&self, hierarchy: &Path) -> BTreeMap<PathBuf, PathBuf> {
         match self {
-            // The v1 eventfd signals only OOM conditions, and does so before the kernel counts the
-            // kill.
-            Cgroup::V1(_) => true,
-            Cgroup::V2(group) => group.oom_kills() > 0,
+            Cgroup::V1(group) => {
+                let with_mount_point = |dir: PathBuf| {
+                    let mount_point = dir.ancestors().find(|it| it.parent() == Some(hierarchy))?;
+                    Some((dir.clone(), mount_point.to_owned()))
+                };
+                group.dirs().filter_map(with_mount_point).collect()
+            }
+            Cgroup::V2(group) => [(group.dir().to_owned(), hierarchy.to_owned())].into(),
         }
     }
 

@@ -27,6 +27,9 @@ use tokio::{io::unix::AsyncFd, sync::mpsc, task::AbortHandle, time::Instant};
 /// Delay before subscribing to a process task's OOM events. Shorter tasks skip the subscription;
 /// their OOM kills are detected when they exit.
 const OOM_WATCH_DELAY: Duration = Duration::from_millis(50);
+/// Delay before subscribing again after an event that did not end the task. A cgroup at its limit
+/// has many of those.
+const OOM_RECHECK_DELAY: Duration = Duration::from_secs(1);
 
 /// How long a killed launch waits for its fetched files to finish moving into the persistent
 /// volumes. A disk may hang forever.
@@ -77,7 +80,10 @@ impl ContainerizerInner {
                 .await;
                 self.watch(handle, running).await;
             }
-            Err(failure) => {
+            Err(mut failure) => {
+                if let Some(advice) = self.networks.describe_skipped_config(&handle.spec).await {
+                    failure.message = format!("{}; {advice}", failure.message);
+                }
                 if failure.class != FailureClass::Killed
                     && let Err(error) =
                         sandbox::append_to_stderr(&handle.spec.sandbox, &failure.message)
@@ -421,17 +427,23 @@ impl ContainerizerInner {
                         .and_then(|it| crate::async_fd::register_readable(it).ok());
                     // Catch up on OOM kills from before the subscription, including any while the
                     // agent was down.
-                    if shim.cgroup.as_ref().is_some_and(|it| it.oom_kills() > 0) {
+                    if shim.cgroup.as_ref().is_some_and(|it| handle.oom.has_task_kills(it)) {
                         let limitation = process::memory_limitation(shim.cgroup.as_ref());
                         handle.kill(Duration::ZERO, Some(limitation));
                     }
                 }
                 () = wait_readable(oom_events.as_ref()) => {
-                    // One event is enough, because an OOM terminates the container.
                     oom_events = None;
-                    if shim.cgroup.as_ref().is_some_and(Cgroup::is_out_of_memory) {
+                    let has_task_kills = |it: &Cgroup| {
+                        (it.notifies_only_of_oom() && !handle.oom.involves_sessions())
+                            || handle.oom.has_task_kills(it)
+                    };
+                    if shim.cgroup.as_ref().is_some_and(has_task_kills) {
                         let limitation = process::memory_limitation(shim.cgroup.as_ref());
                         handle.kill(Duration::ZERO, Some(limitation));
+                    } else {
+                        oom_watch_pending = true;
+                        oom_watch_delay.as_mut().reset(Instant::now() + OOM_RECHECK_DELAY);
                     }
                 }
             }
@@ -449,7 +461,7 @@ impl ContainerizerInner {
         killed |= progress.killed;
         limitation = limitation.or(progress.limitation);
         match &self.process {
-            Some(launcher) => launcher.termination(&handle.spec, end, limitation, killed),
+            Some(launcher) => launcher.termination(handle, end, limitation, killed),
             None => docker::DockerBackend::build_termination(
                 (Exit::Unknown, false, 0),
                 limitation,

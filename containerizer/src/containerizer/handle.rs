@@ -4,6 +4,7 @@
 use crate::{
     error::ContainerizerError,
     event::{Exit, Limitation, StartedContainer},
+    process::oom::OomAccount,
     runtime::{ContainerDir, now_ms},
     session::SessionSender,
     spec::{ContainerSpec, ContainerizerKind, ResourceAmounts},
@@ -39,6 +40,7 @@ pub(crate) struct ContainerHandle {
     pub(super) exit: OnceLock<Exit>,
     /// The command's input, which all attached sessions share.
     pub(super) input: OnceCell<SessionSender>,
+    pub oom: OomAccount,
     pub(super) driver: Mutex<Option<AbortHandle>>,
 }
 
@@ -63,6 +65,7 @@ pub(super) enum ContainerPhase {
 impl ContainerHandle {
     pub(super) fn new(container_dir: ContainerDir, spec: ContainerSpec) -> ContainerHandle {
         ContainerHandle {
+            oom: OomAccount::new(&container_dir),
             container_dir,
             amounts: Mutex::new(spec.amounts.clone()),
             was_resized: AtomicBool::new(false),

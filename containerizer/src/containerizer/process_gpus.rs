@@ -5,7 +5,7 @@ use crate::{process::LaunchError, spec::ContainerSpec};
 use std::borrow::Cow;
 
 const VISIBLE_DEVICES: &str = "CUDA_VISIBLE_DEVICES";
-/// The file in the container's runtime directory that has the value of that variable.
+/// The file in the container's runtime directory that has the [`numbers`] of its GPUs.
 const RECORD: &str = "gpus";
 
 impl ContainerizerInner {
@@ -20,10 +20,11 @@ impl ContainerizerInner {
         if spec.amounts.gpus < 1.0 || variable("MESOS_EXECUTOR_AUTHENTICATION_TOKEN").is_some() {
             return Ok(Cow::Borrowed(spec));
         }
-        let visible = variable(VISIBLE_DEVICES).map(|it| Vec::from_iter(parse_indices(&it.1)));
+        let listed =
+            variable(VISIBLE_DEVICES).map(|it| Vec::from_iter(it.1.split(',').map(str::trim)));
+        let visible = listed.as_deref().map(numbers);
         let count = spec.amounts.gpus as usize;
         let inherited = spec.parent.as_ref().and_then(|it| self.gpus.allocated(it));
-        // This fails if the operator has listed GPUs by UUID.
         let allocate = || {
             self.gpus
                 .allocate(&spec.container_id, count, visible.as_deref())
@@ -32,10 +33,17 @@ impl ContainerizerInner {
         let Some(own) = inherited.or_else(allocate) else {
             return Ok(Cow::Borrowed(spec));
         };
-        let own = own.join(",");
-        std::fs::write(handle.container_dir.file(RECORD), &own).map_err(|it| {
+        std::fs::write(handle.container_dir.file(RECORD), own.join(",")).map_err(|it| {
             LaunchError::runtime(format!("Failed to record the task's GPUs: {it}"))
         })?;
+        let name = |number: &String| {
+            let position = visible
+                .as_ref()?
+                .iter()
+                .position(|it| it.to_string() == *number)?;
+            Some(listed.as_ref()?[position])
+        };
+        let own = Vec::from_iter(own.iter().map(|it| name(it).unwrap_or(it))).join(",");
         let mut spec = spec.clone();
         spec.environment.retain(|it| it.0 != VISIBLE_DEVICES);
         spec.environment.push((VISIBLE_DEVICES.into(), own));
@@ -56,6 +64,9 @@ impl ContainerizerInner {
     }
 }
 
-fn parse_indices(list: &str) -> impl Iterator<Item = usize> {
-    list.split(',').filter_map(|it| it.trim().parse().ok())
+/// Returns the numbers under which GPUs are allocated: their indices, or their positions in the
+/// list if it has UUIDs.
+fn numbers(listed: &[&str]) -> Vec<usize> {
+    let indices: Option<_> = listed.iter().map(|it| it.parse().ok()).collect();
+    indices.unwrap_or_else(|| (0..listed.len()).collect())
 }

@@ -125,6 +125,13 @@ impl Exec {
         Ok(())
     }
 
+    /// See [`ExecProcesses::prefer_for_oom_kills`].
+    pub async fn prefer_for_oom_kills(&self) {
+        if let Ok(Some(processes)) = self.processes().await {
+            processes.prefer_for_oom_kills();
+        }
+    }
+
     /// Kills the command and everything that it started.
     pub async fn kill(&self) -> Result<(), String> {
         let Some(processes) = self.processes().await? else {

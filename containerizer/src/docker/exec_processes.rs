@@ -48,6 +48,16 @@ impl ExecProcesses {
         }
     }
 
+    /// Makes the command, and what it starts from now on, the first choice of the OOM killer.
+    pub fn prefer_for_oom_kills(&self) {
+        if let Some(pid) = self.pid.filter(|_| self.is_running)
+            && Process::new(pid).is_ok_and(|it| self.is_in_container(&it))
+        {
+            // Fails if the command has exited, or if the agent is not root.
+            let _ = std::fs::write(format!("/proc/{pid}/oom_score_adj"), "1000");
+        }
+    }
+
     /// Kills all processes of the exec. Blocks. Returns `false` if some may be left.
     ///
     /// Children are killed before their parents, so that the parents reap them. An orphan would go

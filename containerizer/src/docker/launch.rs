@@ -144,12 +144,17 @@ impl DockerBackend {
         let mut is_outcome_known = !created.as_ref().is_err_and(EngineError::is_outcome_unknown);
         let mut relay = None;
         let result = match created {
-            Ok(()) => {
-                let terminal = request.body.tty == Some(true);
-                relay = self.start_relay(spec, container_dir, terminal).await;
-                let started = self.client.start(&name, &is_killed);
-                started.await.map_err(engine_error)
-            }
+            Ok(()) => match self.give_volumes_to_user(spec, user).await {
+                Ok(()) => {
+                    let terminal = request.body.tty == Some(true);
+                    relay = self.start_relay(spec, container_dir, terminal).await;
+                    let started = self.client.start(&name, &is_killed);
+                    started.await.map_err(engine_error)
+                }
+                Err(error) => Err(StartError::Failed(LaunchError::runtime(format!(
+                    "cannot change the owner of a persistent volume: {error}"
+                )))),
+            },
             Err(EngineError::Rejected {
                 status: 404,
                 message,

@@ -27,6 +27,7 @@ mod session;
 mod supervise;
 mod task_files;
 mod unified;
+mod volume_owner;
 mod volume_pins;
 mod volumes;
 

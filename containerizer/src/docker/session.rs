@@ -154,6 +154,7 @@ impl SessionCommand {
         };
         *self.stdin.lock() = Some(writer);
         let forward = async {
+            self.exec.prefer_for_oom_kills().await;
             if let Some(size) = late_size {
                 self.resize(size).await;
             }

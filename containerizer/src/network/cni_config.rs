@@ -46,12 +46,10 @@ pub(super) fn find(dir: &Path, name: &str) -> Result<Option<CniNetwork>, String>
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         other => other.map_err(|error| unreadable(dir, error))?,
     };
-    let is_config = |path: &PathBuf| {
-        let extension = path.extension().and_then(|it| it.to_str());
-        extension.is_some_and(|it| EXTENSIONS.contains(&it)) && path.is_file()
-    };
     let paths = entries.flatten().map(|it| it.path());
-    let mut files: Vec<PathBuf> = paths.filter(is_config).collect();
+    let mut files: Vec<PathBuf> = paths
+        .filter(|it| has_extension(it) && it.is_file())
+        .collect();
     files.sort();
     for file in files {
         let content = fs::read(&file).map_err(|error| unreadable(&file, error))?;
@@ -67,6 +65,32 @@ pub(super) fn find(dir: &Path, name: &str) -> Result<Option<CniNetwork>, String>
         }
     }
     Ok(None)
+}
+
+fn has_extension(path: &Path) -> bool {
+    let extension = path.extension().and_then(|it| it.to_str());
+    extension.is_some_and(|it| EXTENSIONS.contains(&it))
+}
+
+/// Returns advice if the network `name` is defined only by a file that [`find`] skips. Mesos reads
+/// every file.
+pub(super) fn describe_skipped(dir: &Path, name: &str) -> Option<String> {
+    if find(dir, name).ok()?.is_some() {
+        return None;
+    }
+    let defines = |path: &PathBuf| {
+        let config = fs::read(path)
+            .ok()
+            .and_then(|it| serde_json::from_slice::<Value>(&it).ok());
+        config.is_some_and(|it| it["name"] == name)
+    };
+    let paths = fs::read_dir(dir).ok()?.flatten().map(|it| it.path());
+    let file = paths.filter(|it| it.is_file()).find(defines)?;
+    Some(format!(
+        "{} defines the network '{name}', but was skipped: its name must end with .{}",
+        file.display(),
+        EXTENSIONS.join(", .")
+    ))
 }
 
 impl CniNetwork {

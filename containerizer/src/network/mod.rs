@@ -18,6 +18,7 @@ pub(crate) use etc_files::ETC_FILES;
 pub(crate) use plan::{has_own_network, named_networks};
 
 use crate::{
+    blocking_io::run_blocking_with_timeout,
     dns::{DefaultDns, DnsSettings},
     docker::PauseContainers,
     event::StartedContainer,
@@ -299,6 +300,24 @@ impl Networks {
             namespace,
             docker_peer: None,
         })
+    }
+
+    /// Returns advice if a network of a container that failed to start is in a skipped CNI file.
+    pub async fn describe_skipped_config(&self, spec: &ContainerSpec) -> Option<String> {
+        let names: Vec<_> = named_networks(spec)
+            .map(|it| it.name().to_owned())
+            .collect();
+        let dir = self
+            .config
+            .config_dir
+            .clone()
+            .filter(|_| !names.is_empty())?;
+        let describe = move || {
+            names
+                .iter()
+                .find_map(|it| cni_config::describe_skipped(&dir, it))
+        };
+        run_blocking_with_timeout(describe).await.ok()?
     }
 
     /// Returns the name of the pause container of `id`'s network, if it is running.

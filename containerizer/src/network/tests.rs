@@ -108,6 +108,21 @@ fn invalid_configurations_and_requests_are_named() {
 }
 
 #[test]
+fn skipped_file_that_defines_the_network_is_named() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = json!({"name": "front", "type": "bridge"}).to_string();
+    std::fs::write(dir.path().join("front"), &config).unwrap();
+    let advice = cni_config::describe_skipped(dir.path(), "front").unwrap();
+    assert!(
+        advice.contains("/front defines") && advice.contains(".conflist"),
+        "{advice}"
+    );
+    assert_eq!(cni_config::describe_skipped(dir.path(), "back"), None);
+    std::fs::write(dir.path().join("front.conf"), &config).unwrap();
+    assert_eq!(cni_config::describe_skipped(dir.path(), "front"), None);
+}
+
+#[test]
 fn old_and_new_results_are_read_alike() {
     let dns = json!({"nameservers": ["10.0.0.1"], "domain": "a", "options": ["ndots:2"]});
     let old = json!({"ip4": {"ip": "10.0.0.2/24"}, "ip6": {"ip": "fd00::2/64"}, "dns": dns});

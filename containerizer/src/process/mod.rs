@@ -7,6 +7,7 @@
 
 mod command;
 mod fork_client;
+pub(crate) mod oom;
 pub(crate) mod orphans;
 mod packets;
 pub(crate) mod protocol;
@@ -22,6 +23,7 @@ use crate::{
         shared_parent::SharedParent,
     },
     config::{LogLimits, ProcessConfig},
+    containerizer::ContainerHandle,
     event::{Exit, FailureClass, Limitation, StartedContainer, Termination},
     isolation::{ProcessIsolation, Restrictions},
     network::JoinedNetwork,
@@ -376,6 +378,14 @@ impl ProcessLauncher {
         }
         if self.uses_pid_namespace(spec) {
             out.put("pid_namespace", "1");
+            // A task that asks for the host's `/sys`, such as a monitor, keeps the host's cgroups.
+            if let (Some(group), Some(hierarchy)) = (group, &self.config.cgroups_hierarchy)
+                && !volumes::mounts_sys(spec)
+            {
+                for (dir, mount_point) in group.mounted_dirs(hierarchy) {
+                    out.put("cgroup_view", dir).put("to", mount_point);
+                }
+            }
         }
         if self.mount_namespace {
             out.put("mount_namespace", "1");
@@ -507,7 +517,7 @@ impl ProcessLauncher {
     /// counter.
     pub fn termination(
         &self,
-        spec: &ContainerSpec,
+        container: &ContainerHandle,
         shim_exit: &ShimExit,
         enforced: Option<Limitation>,
         already_killed: bool,
@@ -528,8 +538,14 @@ impl ProcessLauncher {
             }
             ShimExit::Lost => (Exit::Unknown, false, false, false, now_ms()),
         };
-        let group = self.find_cgroup(&spec.container_id);
-        let out_of_memory = || group.as_ref().is_some_and(|it| it.oom_kills() > 0);
+        let group = self.find_cgroup(&container.spec.container_id);
+        let out_of_memory = || {
+            group.as_ref().is_some_and(|it| match exit {
+                // During a session, the kernel may have killed the task's own process too.
+                Exit::Signal(libc::SIGKILL) if !already_killed && !killed => it.oom_kills() > 0,
+                _ => container.oom.has_task_kills(it),
+            })
+        };
         let none_enforced = enforced.is_none();
         let limitation = match enforced {
             Some(it) if !exit.is_success() => Some(it),

@@ -10,6 +10,7 @@ use super::{
 };
 use crate::{
     blocking_io::run_blocking_with_timeout,
+    cgroups::Cgroup,
     containerizer::ContainerHandle,
     environment::{self, Environment},
     event::Exit,
@@ -43,6 +44,22 @@ const OUTPUT_GRACE: Duration = Duration::from_secs(2);
 /// Reads after that grace period: enough to empty a pipe or a terminal for a slow client.
 const MAX_FINAL_READS: usize = 64;
 
+/// While it lives, OOM kills do not end the container.
+struct OpenSession(Arc<ContainerHandle>, Cgroup);
+
+impl OpenSession {
+    fn new(container: Arc<ContainerHandle>, group: Cgroup) -> OpenSession {
+        container.oom.open_session(&group);
+        OpenSession(container, group)
+    }
+}
+
+impl Drop for OpenSession {
+    fn drop(&mut self) {
+        self.0.oom.close_session(&self.1);
+    }
+}
+
 impl ProcessLauncher {
     /// Starts a command in a task, and a background task that serves the session.
     pub async fn start_session(
@@ -53,11 +70,14 @@ impl ProcessLauncher {
         output: mpsc::Sender<SessionOutput>,
     ) -> Result<(), String> {
         let shim_spec = self.build_session_spec(&container, request).await?;
+        let group = self.find_cgroup(&container.spec.container_id);
+        let open_session = group.map(|it| OpenSession::new(container.clone(), it));
         let started = tokio::time::timeout(REPLY_TIMEOUT, self.start_shim(&shim_spec)).await;
         let started = started.map_err(|_| "timed out waiting for the shim")?;
         let (mut shim, command, streams) = started.map_err(|it| it.to_string())?;
         let has_terminal = request.tty.is_some();
         tokio::spawn(async move {
+            let _open_session = open_session;
             let end_with_container = async {
                 container.wait_for_end().await;
                 // The shim kills the command, and still reports its status.

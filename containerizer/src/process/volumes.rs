@@ -48,6 +48,20 @@ impl VolumeSource {
     }
 }
 
+/// Returns whether a volume of the task comes from or goes to `/sys`.
+pub(super) fn mounts_sys(spec: &ContainerSpec) -> bool {
+    let mut volumes = spec.container.iter().flat_map(|it| &it.volumes);
+    volumes.any(|volume| {
+        let source = volume.source.as_ref().and_then(|it| it.host_path.as_ref());
+        let paths = [volume.host_path(), &volume.container_path].into_iter();
+        let mut paths = paths
+            .chain(source.map(|it| it.path.as_str()))
+            .map(Path::new);
+        // A volume of the root directory contains `/sys`.
+        paths.any(|it| it.starts_with("/sys") || it == Path::new("/"))
+    })
+}
+
 /// Writes all volumes of the task to the spec. Disk access runs on a blocking thread, so an
 /// unresponsive disk does not delay other tasks.
 pub(super) async fn put_volumes(

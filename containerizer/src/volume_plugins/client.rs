@@ -39,6 +39,8 @@ struct Reply {
     err: Option<String>,
     #[serde(alias = "mountpoint")]
     mountpoint: Option<String>,
+    #[serde(alias = "volume")]
+    volume: Option<Value>,
 }
 
 /// A connection to one plugin.
@@ -73,9 +75,10 @@ impl Plugin {
         self.call("Plugin.Activate", json!({})).await?;
         let volume = json!({ "Name": request.name });
         let exists = async || {
-            self.call("VolumeDriver.Get", volume.clone())
-                .await
-                .map(drop)
+            let reply = self.call("VolumeDriver.Get", volume.clone()).await?;
+            // Some plugins report no error for an unknown volume.
+            let missing = || PluginError::Refused("VolumeDriver.Get: no such volume".to_owned());
+            reply.volume.map(drop).ok_or_else(missing)
         };
         match exists().await {
             Err(PluginError::Refused(_)) if request.may_create => {}
@@ -165,5 +168,43 @@ fn read_address(file: &Path) -> Result<String, String> {
             Ok(address.to_owned())
         }
         _ => Ok(format!("unix://{}", file.display())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use axum::{Router, http::Uri};
+
+    #[tokio::test]
+    async fn empty_answer_to_get_means_that_the_volume_is_missing() {
+        let (sender, mut calls) = tokio::sync::mpsc::channel(8);
+        let plugin = Router::new().fallback(async move |uri: Uri| {
+            sender.send(uri.path().to_owned()).await.unwrap();
+            "null"
+        });
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let address = format!("tcp://{}", listener.local_addr().unwrap());
+        fs::write(dir.path().join("nfs.spec"), address).unwrap();
+        tokio::spawn(axum::serve(listener, plugin).into_future());
+        let request = VolumeRequest {
+            driver: "nfs".into(),
+            name: "share".into(),
+            options: Default::default(),
+            may_create: true,
+            target: super::super::request::Target::Entry(0),
+        };
+        let plugin = Plugin::find(&[dir.path().to_owned()], "nfs").unwrap();
+        plugin.ensure_volume(&request).await.unwrap();
+        let calls = Vec::from_iter(std::iter::from_fn(|| calls.try_recv().ok()));
+        assert_eq!(
+            calls,
+            [
+                "/Plugin.Activate",
+                "/VolumeDriver.Get",
+                "/VolumeDriver.Create"
+            ]
+        );
     }
 }

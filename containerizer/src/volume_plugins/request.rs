@@ -19,12 +19,12 @@ pub(super) struct VolumeRequest {
     pub options: BTreeMap<String, String>,
     /// Whether a missing volume is created.
     pub may_create: bool,
-    target: Target,
+    pub target: Target,
 }
 
 /// Where the container sees a volume.
 #[derive(Debug, PartialEq)]
-enum Target {
+pub(super) enum Target {
     /// The entry of `container.volumes` at this index.
     Entry(usize),
     /// This container path.

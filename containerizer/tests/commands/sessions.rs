@@ -435,3 +435,68 @@ async fn pause_ends_successfully_on_sigterm() {
         .expect("kill");
     assert_eq!(env.wait_exited().await.exit, Exit::Code(0));
 }
+
+#[tokio::test]
+async fn command_that_runs_out_of_memory_does_not_end_its_task() {
+    for kind in KINDS {
+        let mut env = TestEnv::new().await;
+        let mut spec = env.spec(kind, "small", "exec sleep 1000");
+        spec.amounts.mem = 32.0;
+        env.launch(&spec).await;
+        for _ in 0..2 {
+            let hog = shell("x=x; while true; do x=$x$x; done");
+            assert_eq!(Client::exec(&env, &spec, hog).await.finish().await, 137);
+            // The agent checks for earlier kills when it watches the task again.
+            let mut later = Client::exec(&env, &spec, shell("sleep 1.5")).await;
+            assert_eq!(later.finish().await, 0, "{kind:?}");
+            env.restart().await;
+            let ids = [spec.container_id.clone()];
+            env.containerizer.recover(&ids).await.expect("recover");
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+        let mut last = Client::exec(&env, &spec, shell("true")).await;
+        assert_eq!(last.finish().await, 0, "{kind:?}");
+    }
+}
+
+#[tokio::test]
+async fn task_that_runs_out_of_memory_after_a_session_still_ends() {
+    let mut env = TestEnv::new().await;
+    let hog = "x=x; while true; do x=$x$x; done";
+    let command = format!(
+        "until [ -e go ]; do sleep 0.1; done; while true; do sh -c '{hog}'; sleep 0.5; done"
+    );
+    let mut spec = env.spec(ContainerizerKind::Process, "late", &command);
+    spec.amounts.mem = 32.0;
+    env.launch(&spec).await;
+    assert_eq!(
+        Client::exec(&env, &spec, shell(hog)).await.finish().await,
+        137
+    );
+    std::fs::write(spec.sandbox.join("go"), "").expect("write");
+    let termination = env.wait_exited().await;
+    assert!(termination.message.contains("32MB"), "{termination:?}");
+}
+
+#[tokio::test]
+async fn task_and_its_sessions_see_their_own_cgroup() {
+    let mut env = TestEnv::new().await;
+    // As Dask reads the limit, and as programs do that look up their cgroup first.
+    let limits = "cd /sys/fs/cgroup; own=$(grep -E '^(0:|[0-9]+:memory):' /proc/self/cgroup | sort | tail -1 | cut -d: -f3); \
+                  cat memory.max .$own/memory.max memory/memory.limit_in_bytes memory$own/memory.limit_in_bytes 2>/dev/null";
+    let mut spec = env.spec(
+        ContainerizerKind::Process,
+        "view",
+        &format!("{limits}; exec sleep 1000"),
+    );
+    spec.amounts.mem = 400.0;
+    env.launch(&spec).await;
+    let expected = format!("{}\n", 400 << 20).repeat(2);
+    eventually("the task has read its limit", || {
+        read(spec.sandbox.join("stdout")) == expected
+    })
+    .await;
+    let mut session = Client::exec(&env, &spec, shell(limits)).await;
+    session.finish().await;
+    assert_eq!(session.text(), expected);
+}

@@ -1,0 +1,135 @@
+//! Gives a task's new persistent volumes to the user that its container runs as.
+
+use super::{DockerBackend, is_unified};
+use crate::{blocking_io::run_blocking_with_timeout, spec::ContainerSpec, users::User};
+use bollard::query_parameters::DownloadFromContainerOptions;
+use futures_util::StreamExt as _;
+use std::{
+    fs,
+    io::Read as _,
+    os::unix::fs::{MetadataExt as _, chown},
+    path::Path,
+};
+
+/// How much of an image's `/etc/passwd` or `/etc/group` is read.
+const MAX_ACCOUNT_FILE_BYTES: usize = 1 << 20;
+
+impl DockerBackend {
+    /// Changes the owner of the volumes of a container that is created but not started. `host_user`
+    /// is the task's user on the host, to whom the agent has just given them.
+    ///
+    /// # Errors
+    /// The engine fails, or a directory cannot be changed.
+    pub(super) async fn give_volumes_to_user(
+        &self,
+        spec: &ContainerSpec,
+        host_user: Option<&User>,
+    ) -> Result<(), String> {
+        let writable = spec.volumes.iter().filter(|(_, _, read_only)| !read_only);
+        let dirs: Vec<_> = writable.map(|it| it.0.clone()).collect();
+        // A `MESOS` container runs as the host's user, and groups give access to shared volumes.
+        let has_access = is_unified(spec) || !spec.volume_gids.is_empty();
+        if dirs.is_empty() || has_access || !crate::users::is_root() {
+            return Ok(());
+        }
+        let name = spec.docker_name();
+        let inspect = self.client.inspect(&name).await;
+        let config = inspect.map_err(|it| it.to_string())?.config;
+        let Some(user) = config.and_then(|it| it.user).filter(|it| !it.is_empty()) else {
+            return Ok(());
+        };
+        let passwd = self.read_account_file(&name, "/etc/passwd").await;
+        let groups = self.read_account_file(&name, "/etc/group").await;
+        // The engine refuses to start a container with an unknown user.
+        let Some((uid, gid)) = resolve(&user, &passwd, &groups).filter(|it| it.0 != 0) else {
+            return Ok(());
+        };
+        let host_uid = host_user.map(|it| it.uid).filter(|it| *it != 0);
+        let change = move || {
+            for dir in dirs.iter().filter(|it| is_unclaimed(it, host_uid)) {
+                let changed = chown(dir, Some(uid), Some(gid));
+                changed.map_err(|error| format!("{}: {error}", dir.display()))?;
+            }
+            Ok(())
+        };
+        run_blocking_with_timeout(change).await?
+    }
+
+    /// Returns nothing if the image lacks the file.
+    async fn read_account_file(&self, container: &str, path: &str) -> String {
+        let download = self.client.call("read a file", async |docker| {
+            let options = DownloadFromContainerOptions {
+                path: path.to_owned(),
+            };
+            let mut chunks = docker.download_from_container(container, Some(options));
+            let mut archive = Vec::new();
+            while archive.len() < MAX_ACCOUNT_FILE_BYTES
+                && let Some(chunk) = chunks.next().await
+            {
+                archive.extend(chunk?);
+            }
+            Ok(archive)
+        });
+        let (bytes, mut content) = (download.await.unwrap_or_default(), Vec::new());
+        let mut archive = tar::Archive::new(&bytes[..]);
+        if let Some(Ok(mut entry)) = archive.entries().ok().and_then(|mut it| it.next()) {
+            // What was read before the limit is still usable.
+            let _ = entry.read_to_end(&mut content);
+        }
+        String::from_utf8_lossy(&content).into_owned()
+    }
+}
+
+/// Returns whether a volume is empty or belongs to the task's user on the host. Other volumes keep
+/// the owner that an earlier task or the operator has chosen.
+fn is_unclaimed(dir: &Path, host_uid: Option<u32>) -> bool {
+    let Ok(entries) = fs::read_dir(dir) else {
+        return false;
+    };
+    entries.flatten().all(|it| it.file_name() == "lost+found")
+        || fs::metadata(dir).is_ok_and(|it| Some(it.uid()) == host_uid)
+}
+
+/// Resolves `USER` or `USER:GROUP`, each a name or a number, as the engine does.
+fn resolve(text: &str, passwd: &str, groups: &str) -> Option<(u32, u32)> {
+    let (user, group) = text.split_once(':').unwrap_or((text, ""));
+    let find = |file: &str, key: &str| {
+        let mut entries = file.lines().map(|it| Vec::from_iter(it.split(':')));
+        let entry = entries.find(|it| it[0] == key || it.get(2) == Some(&key))?;
+        let number = |index: usize| entry.get(index)?.parse::<u32>().ok();
+        Some((number(2)?, number(3)))
+    };
+    let (uid, own_gid) = find(passwd, user).or_else(|| Some((user.parse().ok()?, None)))?;
+    let gid = match group {
+        "" => own_gid.unwrap_or(0),
+        _ => group
+            .parse()
+            .ok()
+            .or_else(|| Some(find(groups, group)?.0))?,
+    };
+    Some((uid, gid))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn users_are_resolved_with_the_files_of_the_image() {
+        let (passwd, groups) = (
+            "root:x:0:0::/:/bin/sh\n\ndb:x:70:71::/:/bin/sh",
+            "staff:x:50:db",
+        );
+        for (user, expected) in [
+            ("db", Some((70, 71))),
+            ("70", Some((70, 71))),
+            ("db:staff", Some((70, 50))),
+            ("1001", Some((1001, 0))),
+            ("1001:1002", Some((1001, 1002))),
+            ("nobody", None),
+            ("db:nogroup", None),
+        ] {
+            assert_eq!(resolve(user, passwd, groups), expected, "{user}");
+        }
+    }
+}
