@@ -22,7 +22,9 @@ impl CallbackNetworks {
                 "{pid} has no usable address: set LIBPROCESS_IP={peer}"
             ));
         }
-        if ip == peer || self.0.iter().any(|it| it.contains(&ip)) {
+        // libprocess takes the address of the host's name, which Debian maps to 127.0.1.1.
+        let is_own = ip == peer || (ip.is_loopback() && peer.is_loopback());
+        if is_own || self.0.iter().any(|it| it.contains(&ip)) {
             return Ok(());
         }
         Err(format!(
@@ -57,6 +59,8 @@ mod tests {
             ("", "192.0.2.1", "192.0.2.2:1", false),
             ("", "192.0.2.1", "127.0.0.1:1", false),
             ("", "192.0.2.1", "192.0.2.1:0", false),
+            ("", "127.0.0.1", "127.0.1.1:1", true),
+            ("", "127.0.0.1", "192.0.2.1:1", false),
             ("::1/128,192.0.2.0/28", "127.0.0.1", "192.0.2.15:1", true),
             ("192.0.2.0/28", "127.0.0.1", "192.0.2.16:1", false),
             ("::/0", "192.0.2.1", "[::ffff:127.0.0.1]:1", false),

@@ -10,6 +10,7 @@ pub mod executor;
 #[doc(hidden)]
 pub mod fuzzing;
 mod guard;
+mod inflow;
 mod link;
 mod message;
 mod pid;
@@ -17,6 +18,7 @@ mod request;
 pub mod scheduler;
 
 pub use guard::CallbackNetworks;
+pub use inflow::Inflow;
 pub use link::{Callback, Link, LinkLimits};
 pub use message::{InvalidMessage, Message};
 pub use pid::Pid;

@@ -72,7 +72,7 @@ impl Message {
     }
 
     /// Returns the HTTP request that delivers the message.
-    pub(crate) fn to_request(&self, from: &Pid, to: &Pid) -> Vec<u8> {
+    pub fn to_request(&self, from: &Pid, to: &Pid) -> Vec<u8> {
         // The user agent tells the receiver that no response is needed.
         let head = format!(
             "POST /{}/{} HTTP/1.1\r\nUser-Agent: libprocess/{from}\r\nLibprocess-From: {from}\r\n\

@@ -64,6 +64,7 @@ mod setup;
 mod startup;
 mod state_divergence;
 mod state_service;
+mod stream_ends;
 mod third_party_clients;
 mod tls;
 mod torture;

@@ -5,7 +5,7 @@ use anyhow::{Context as _, Result, ensure};
 use prost::Name;
 use serde_json::{Value, json};
 use std::{
-    io::{BufRead as _, BufReader, Read as _},
+    io::{BufRead as _, BufReader, Read as _, Write as _},
     net::{SocketAddr, TcpListener, TcpStream},
 };
 use tempfile::NamedTempFile;
@@ -59,6 +59,16 @@ impl Actor {
         let response = self.post(&Message::new(message))?;
         ensure!(response.status == 202, "{}", response.text());
         Ok(())
+    }
+
+    /// Writes the messages back to back, and closes its sockets without reading a response.
+    fn send_and_exit(self, messages: &[Message]) -> Result<()> {
+        let from = self.pid.parse()?;
+        let requests = messages
+            .iter()
+            .flat_map(|it| it.to_request(&from, &self.server));
+        let mut socket = TcpStream::connect(self.server.address())?;
+        Ok(socket.write_all(&Vec::from_iter(requests))?)
     }
 
     fn expect_refusal(&self, message: &Message, status: u16, reason: &str) -> Result<()> {
@@ -194,7 +204,7 @@ fn refusal_names_the_flag_when_the_protocol_is_off() -> Result<()> {
 
 #[test]
 fn malformed_messages_and_foreign_addresses_are_refused() -> Result<()> {
-    let cluster = Cluster::start(&[ENABLE, "--v0_callback_networks=127.0.0.2/32"])?;
+    let cluster = Cluster::start(&[ENABLE])?;
     let mut scheduler = Actor::scheduler(&cluster)?;
     let register = Message::new(&subscribe(None, false));
     let mut truncated = register.clone();
@@ -207,13 +217,16 @@ fn malformed_messages_and_foreign_addresses_are_refused() -> Result<()> {
     scheduler.pid = scheduler.pid.replace("127.0.0.1", "localhost");
     scheduler.expect_refusal(&register, 400, "LIBPROCESS_IP")?;
 
-    let unlisted = Actor::at("127.0.0.3", scheduler.server.clone())?;
+    // No connection can be made to the broadcast address, even without the check.
+    let mut unlisted = Actor::at("127.0.0.1", scheduler.server.clone())?;
+    unlisted.pid = unlisted.pid.replace("127.0.0.1", "255.255.255.255");
     unlisted.expect_refusal(&register, 403, "--v0_callback_networks")?;
     let pid = unlisted.pid.clone();
     let authenticate = Message::new(&v0::AuthenticateMessage { pid });
     unlisted.expect_refusal(&authenticate, 403, "--v0_callback_networks")?;
-    Actor::at("127.0.0.2", scheduler.server)?.register()?;
-    ensure!(unlisted.listener.accept().is_err(), "the master connected");
+    let mut on_loopback = Actor::at("127.0.1.1", scheduler.server)?;
+    on_loopback.register()?;
+    ensure!(frameworks(cluster.master.address)?[0]["pid"] == on_loopback.pid);
     Ok(())
 }
 
@@ -286,7 +299,8 @@ fn accounts_require_cram_md5_and_acls_apply() -> Result<()> {
     let mut alice = Actor::scheduler(&cluster)?;
     alice.authenticate("alice", "right")?;
     alice.register()?;
-    ensure!(frameworks(cluster.master.address)?[0]["principal"] == "alice");
+    let framework = &frameworks(cluster.master.address)?[0];
+    ensure!(framework["principal"] == "alice" && framework["pid"].is_null());
 
     wait_for("throttling", DEFAULT_TIMEOUT, || {
         Ok(guest
@@ -296,22 +310,17 @@ fn accounts_require_cram_md5_and_acls_apply() -> Result<()> {
     })
 }
 
-#[test]
-fn executor_needs_its_private_pid_and_survives_an_agent_restart() -> Result<()> {
-    let file = credentials_file()?;
-    let credentials = format!("--http_credentials={}", file.path().display());
-    let agent_flags = [ENABLE, &credentials, "--no-switch_user"];
-    let mut cluster = Cluster::start(&[ENABLE])?;
-    cluster.add_agent(&agent_flags)?;
-    let mut scheduler = Actor::scheduler(&cluster)?;
-    let framework_id = scheduler.register()?;
-    let offered: v0::ResourceOffersMessage = scheduler.expect()?;
-    let offer = &offered.offers[0];
-
-    // The container only reveals its environment; the test plays the executor.
+/// Launches the task `t` on an executor whose part the test plays. Its container reveals the agent's
+/// private PID in the file `slave_pid`, and exits when that is deleted.
+fn launch_executor(
+    cluster: &Cluster,
+    scheduler: &Actor,
+    framework_id: &v1::FrameworkId,
+    offer: &v1::Offer,
+) -> Result<Pid> {
     let pid_file = cluster.dir().join("slave_pid");
     let command = format!(
-        "echo \"$MESOS_SLAVE_PID\" >{}; exec sleep 120",
+        "echo \"$MESOS_SLAVE_PID\" >{0}; while [ -e {0} ]; do sleep 0.05; done",
         pid_file.display()
     );
     let scalar = |name, value| json!({"name": name, "type": "SCALAR", "scalar": {"value": value}});
@@ -330,9 +339,24 @@ fn executor_needs_its_private_pid_and_survives_an_agent_restart() -> Result<()> 
             "operations": [{"type": "LAUNCH", "launch": {"task_infos": [task]}}],
         },
     }))?)?;
-    let private_pid: Pid = wait_for("the executor", DEFAULT_TIMEOUT, || {
+    wait_for("the executor", DEFAULT_TIMEOUT, || {
         Ok(Some(std::fs::read_to_string(&pid_file)?.trim().parse()?))
-    })?;
+    })
+}
+
+#[test]
+fn executor_needs_its_private_pid_and_survives_an_agent_restart() -> Result<()> {
+    let file = credentials_file()?;
+    let credentials = format!("--http_credentials={}", file.path().display());
+    let agent_flags = [ENABLE, &credentials, "--no-switch_user"];
+    let mut cluster = Cluster::start(&[ENABLE])?;
+    cluster.add_agent(&agent_flags)?;
+    let mut scheduler = Actor::scheduler(&cluster)?;
+    let framework_id = scheduler.register()?;
+    let offered: v0::ResourceOffersMessage = scheduler.expect()?;
+    let offer = &offered.offers[0];
+
+    let private_pid = launch_executor(&cluster, &scheduler, &framework_id, offer)?;
 
     let executor_id = v1::ExecutorId { value: "e".into() };
     let register = v0::RegisterExecutorMessage {
@@ -384,4 +408,59 @@ fn executor_needs_its_private_pid_and_survives_an_agent_restart() -> Result<()> 
 
     scheduler.send(&v0::UnregisterFrameworkMessage { framework_id })?;
     executor.expect::<v0::ShutdownExecutorMessage>().map(drop)
+}
+
+#[test]
+fn messages_take_effect_before_the_exit_of_their_sender() -> Result<()> {
+    let mut cluster = Cluster::start(&[ENABLE])?;
+    cluster.add_agent(&[ENABLE, "--no-switch_user"])?;
+    let mut scheduler = Actor::scheduler(&cluster)?;
+    let framework_id = scheduler.register()?;
+    let offered: v0::ResourceOffersMessage = scheduler.expect()?;
+    let agent = launch_executor(&cluster, &scheduler, &framework_id, &offered.offers[0])?;
+    let mut executor = Actor::at("127.0.0.1", agent)?;
+    let executor_id = v1::ExecutorId { value: "e".into() };
+    executor.send(&v0::RegisterExecutorMessage {
+        framework_id: framework_id.clone(),
+        executor_id: executor_id.clone(),
+    })?;
+    let task_id = executor.expect::<v0::RunTaskMessage>()?.task.task_id;
+    let update = |number: u8, state: v1::TaskState| {
+        let update = v0::StatusUpdate {
+            framework_id: framework_id.clone(),
+            executor_id: Some(executor_id.clone()),
+            status: v1::TaskStatus {
+                task_id: task_id.clone(),
+                state: state.into(),
+                ..Default::default()
+            },
+            uuid: Some(vec![number; 16].into()),
+            ..Default::default()
+        };
+        Message::new(&v0::StatusUpdateMessage {
+            update,
+            ..Default::default()
+        })
+    };
+    let mut updates = Vec::from_iter((1..20).map(|it| update(it, v1::TaskState::TaskRunning)));
+    updates.push(update(20, v1::TaskState::TaskFinished));
+    executor.send_and_exit(&updates)?;
+    std::fs::remove_file(cluster.dir().join("slave_pid"))?;
+    let master = cluster.master.address;
+    let state = wait_for("the end of the task", DEFAULT_TIMEOUT, || {
+        let state = frameworks(master)?[0]["tasks"][0]["state"].clone();
+        Ok((state != "TASK_STAGING" && state != "TASK_RUNNING").then_some(state))
+    })?;
+    ensure!(state == "TASK_FINISHED", "{state}");
+
+    let kill = json!({"task_id": {"value": "unknown"}});
+    let kill = json!({"type": "KILL", "framework_id": {"value": framework_id.value}, "kill": kill});
+    let mut calls = vec![v0_call(kill)?; 50];
+    calls.push(Message::new(&v0::UnregisterFrameworkMessage {
+        framework_id,
+    }));
+    scheduler.send_and_exit(&calls)?;
+    wait_for("the teardown", DEFAULT_TIMEOUT, || {
+        Ok(frameworks(master)?.is_empty().then_some(()))
+    })
 }

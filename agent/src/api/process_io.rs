@@ -58,20 +58,26 @@ pub(super) fn negotiate(kind: Type, headers: &HeaderMap) -> Result<StreamFormat,
     );
     let accept = body::accept_header(headers);
     let message_accept = headers.get("message-accept");
+    let message_type = || {
+        let text = "Expecting 'Message-Accept' to allow application/json or \
+             application/x-protobuf\n";
+        let accept = message_accept.map(|it| it.to_str().unwrap_or_default());
+        media::negotiate(accept).map_err(|_| reject(StatusCode::NOT_ACCEPTABLE, text))
+    };
+    let accepts_stream = can_stream && media::accepts(accept.as_deref(), ContentType::RecordIo);
+    // mesos-go asks for a stream with a second `Accept` header, because Mesos reads only the last.
+    let last_accept = headers.get_all(header::ACCEPT).iter().next_back();
+    let prefers_stream = last_accept.is_some_and(|it| it == ContentType::RecordIo.as_str());
     let (response, messages) = match body::negotiate(headers) {
+        Ok(_) if accepts_stream && prefers_stream && message_accept.is_some() => {
+            (ContentType::RecordIo, message_type()?)
+        }
         Ok(_) if message_accept.is_some() => {
             let text = "Expecting 'Message-Accept' only if 'Accept' is application/recordio\n";
             return Err(reject(StatusCode::NOT_ACCEPTABLE, text));
         }
         Ok(content_type) => (content_type, content_type),
-        Err(_) if can_stream && media::accepts(accept.as_deref(), ContentType::RecordIo) => {
-            let accept = message_accept.map(|it| it.to_str().unwrap_or_default());
-            let text = "Expecting 'Message-Accept' to allow application/json or \
-                 application/x-protobuf\n";
-            let messages = media::negotiate(accept);
-            let messages = messages.map_err(|_| reject(StatusCode::NOT_ACCEPTABLE, text))?;
-            (ContentType::RecordIo, messages)
-        }
+        Err(_) if accepts_stream => (ContentType::RecordIo, message_type()?),
         Err(rejection) => return Err(rejection),
     };
     Ok(StreamFormat { response, messages })

@@ -385,6 +385,16 @@ impl ContainerManager {
             let id = event.container_id().to_owned();
             if is_terminal_event(&event) {
                 self.lock_tracked().killed.remove(&id);
+                let inflow = self.context.executors.v0_inflows.lock().get(&id).cloned();
+                if let Some(inflow) = inflow {
+                    // The last status updates of a v0 executor may still be in its socket.
+                    let manager = self.clone();
+                    tokio::spawn(async move {
+                        inflow.drained().await;
+                        manager.send_event(&id, convert_event(event)).await;
+                    });
+                    continue;
+                }
             }
             self.send_event(&id, convert_event(event)).await;
         }

@@ -19,6 +19,7 @@ use tepui_agent_machine::{
     model::wire::executor::{Event, event},
     output::SubscriptionCommand,
 };
+use tepui_libprocess::Inflow;
 use tokio::sync::mpsc;
 
 /// Capacity of an executor's event queue; more than it can have tasks. An executor that falls this
@@ -38,6 +39,8 @@ pub(crate) struct ExecutorRegistry {
     key: hmac::Key,
     subscriptions: Mutex<BTreeMap<SubscriptionId, ExecutorEventSender>>,
     last_id: AtomicU64,
+    /// The messages of each v0 executor, by its container ID.
+    pub(crate) v0_inflows: Mutex<BTreeMap<String, Inflow>>,
 }
 
 /// Sending side of an executor's event queue.
@@ -89,6 +92,7 @@ impl ExecutorRegistry {
             key: hmac::Key::new(hmac::HMAC_SHA256, &secret),
             subscriptions: Mutex::default(),
             last_id: AtomicU64::new(0),
+            v0_inflows: Mutex::default(),
         })
     }
 

@@ -29,9 +29,8 @@ pub struct ConnectionId(pub u64);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct RequestId(pub u64);
 
-/// The transport of a scheduler's events. An enum, so that the v0 protocol can be added without
-/// changing the tables.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// The transport of a scheduler's events.
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub enum SchedulerTransport {
     /// `/api/v1/scheduler` with RecordIO-framed JSON.
     V1Json,
@@ -39,6 +38,11 @@ pub enum SchedulerTransport {
     V1Protobuf,
     /// The gRPC service `tepui.scheduler.v1.Scheduler`.
     Grpc,
+    /// The v0 (libprocess) protocol.
+    V0 {
+        /// The scheduler's PID, if readers of the state may see it.
+        pid: Option<Arc<str>>,
+    },
 }
 
 /// An input to the state machine.

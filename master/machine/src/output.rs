@@ -105,6 +105,9 @@ pub enum SendCondition {
     LeadershipConfirmed,
 }
 
+/// The reason for which a removed framework cannot subscribe, in the words of Mesos.
+pub const FRAMEWORK_REMOVED: &str = "Framework has been removed";
+
 /// The content of an outgoing message.
 #[derive(Clone, Debug)]
 pub enum MessageBody {

@@ -146,7 +146,7 @@ pub(crate) fn leadership_lost() -> ApiError {
     ApiError::new(StatusCode::SERVICE_UNAVAILABLE, LEADERSHIP_LOST_MESSAGE)
 }
 
-fn is_leadership_lost(error: &ApiError) -> bool {
+pub(crate) fn is_leadership_lost(error: &ApiError) -> bool {
     error.status == StatusCode::SERVICE_UNAVAILABLE && error.message == LEADERSHIP_LOST_MESSAGE
 }
 
@@ -247,12 +247,16 @@ impl AppContext {
         leader_found.unwrap_or(LeaderLocation::Unknown)
     }
 
+    /// Returns whether both Raft and the state machine lead. Raft is the first to learn of a change.
+    pub(crate) fn is_serving_as_leader(&self) -> bool {
+        self.shared.is_leading() && self.leadership.borrow().is_leader
+    }
+
     fn current_leader_location(&self, headers: &HeaderMap) -> LeaderLocation {
-        let leadership = self.leadership.borrow();
-        // The state machine learns that it was deposed later than Raft does.
-        if leadership.is_leader && self.shared.is_leading() {
+        if self.is_serving_as_leader() {
             return LeaderLocation::Local;
         }
+        let leadership = self.leadership.borrow();
         let dead_leader = headers.get(DEAD_LEADER_HEADER).map(|it| it.as_bytes());
         match leadership.remote_leader() {
             Some(leader) if dead_leader != Some(leader.as_bytes()) => {
@@ -410,11 +414,23 @@ impl AppContext {
         producer: &InputSender<ReplicaEvent>,
         input: impl FnOnce(RequestId) -> MasterInput,
     ) -> Result<MachineResponse, ApiError> {
+        self.send_request(producer, input).await.await
+    }
+
+    /// Queues an input for the state machine, and returns the future of its response.
+    pub(crate) async fn send_request<F: FnOnce(RequestId) -> MasterInput>(
+        &self,
+        producer: &InputSender<ReplicaEvent>,
+        input: F,
+    ) -> impl Future<Output = Result<MachineResponse, ApiError>> + use<'_, F> {
         let (request, reply) = self.dispatcher.register_request();
-        // Unregisters the request if the client disconnects and this future is dropped.
-        let _guard = PendingRequestGuard(&self.dispatcher, request);
+        // Unregisters the request if the client disconnects and the future is dropped.
+        let guard = PendingRequestGuard(&self.dispatcher, request);
         producer.send(input(request)).await;
-        reply.await.map_err(|_| leadership_lost())
+        async move {
+            let _guard = guard;
+            reply.await.map_err(|_| leadership_lost())
+        }
     }
 
     /// Submits a read-only request, and returns the message of its response.

@@ -26,11 +26,17 @@ use tepui_service::{
 };
 use tonic::{
     Code, Request, Response, Status,
+    codec::CompressionEncoding,
     service::{Interceptor, Routes, interceptor::InterceptedService},
 };
+use tonic_health::server::HealthReporter;
+use tower::ServiceExt as _;
 
 /// Maximum size of a request message. Equal to the limit for HTTP bodies.
 pub(crate) const MAX_MESSAGE_BYTES: usize = tepui_service::http::body::MAX_BODY;
+/// Maximum size of a message, once decompressed, in a request that uses compression. The memory
+/// budget for large messages counts only the bytes that are received.
+const MAX_COMPRESSED_MESSAGE_BYTES: usize = 4 << 20;
 /// Maximum size of a request message for the unauthenticated services (health and reflection).
 const MAX_UNAUTHENTICATED_MESSAGE_BYTES: usize = 4 << 10;
 /// The metadata key under which a follower's rejection carries the leader's address.
@@ -43,33 +49,78 @@ pub(crate) type EventStream<E> = Pin<Box<dyn Stream<Item = Result<E, Status>> + 
 /// # Errors
 /// The embedded file descriptor sets are invalid.
 pub(crate) fn router(app: &Arc<AppContext>) -> anyhow::Result<Router> {
-    let reflection = tonic_reflection::server::Builder::configure()
-        .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
-        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-        .build_v1()?;
-    let reflection = reflection.max_decoding_message_size(MAX_UNAUTHENTICATED_MESSAGE_BYTES);
-    let (_, health) = tonic_health::server::health_reporter();
-    let health = health.max_decoding_message_size(MAX_UNAUTHENTICATED_MESSAGE_BYTES);
-    let operator_service = OperatorServer::new(OperatorService(app.clone()))
-        .max_decoding_message_size(MAX_MESSAGE_BYTES)
-        .max_encoding_message_size(usize::MAX);
-    let state_service = StateServer::new(StateService::new(app.clone()))
-        .max_decoding_message_size(MAX_MESSAGE_BYTES);
-    let mut routes = Routes::builder();
-    routes
-        .add_service(with_authentication(
-            app,
-            Realm::Frameworks,
-            SchedulerService::new(app.clone()),
-        ))
-        .add_service(with_authentication(app, Realm::ReadWrite, operator_service))
-        .add_service(with_authentication(app, Realm::Frameworks, state_service))
-        // Agent link streams authenticate themselves, before they read their first message.
-        .add_service(AgentLinkService::new(app.clone()))
-        .add_service(AgentExchangeService(app.clone()))
-        .add_service(health)
-        .add_service(reflection);
-    Ok(routes.routes().prepare().into_axum_router())
+    let reflection = || {
+        tonic_reflection::server::Builder::configure()
+            .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
+            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+    };
+    let (reporter, health) = tonic_health::server::health_reporter();
+    tokio::spawn(report_leadership(app.clone(), reporter));
+    // The generated servers have these methods, but no trait for them.
+    macro_rules! limited {
+        ($server:expr, $limit:expr) => {
+            $server
+                .accept_compressed(CompressionEncoding::Gzip)
+                .max_decoding_message_size($limit)
+        };
+    }
+    let health = limited!(health, MAX_UNAUTHENTICATED_MESSAGE_BYTES);
+    let v1 = limited!(reflection().build_v1()?, MAX_UNAUTHENTICATED_MESSAGE_BYTES);
+    let v1alpha = limited!(
+        reflection().build_v1alpha()?,
+        MAX_UNAUTHENTICATED_MESSAGE_BYTES
+    );
+    let state = Arc::new(StateService::new(app.clone()));
+    let router_with_limit = |limit: usize| {
+        let scheduler = SchedulerService::new(app.clone(), limit);
+        let operator = limited!(OperatorServer::new(OperatorService(app.clone())), limit)
+            .max_encoding_message_size(usize::MAX);
+        let state = limited!(StateServer::from_arc(state.clone()), limit);
+        let mut routes = Routes::builder();
+        routes
+            .add_service(with_authentication(app, Realm::Frameworks, scheduler))
+            .add_service(with_authentication(app, Realm::ReadWrite, operator))
+            .add_service(with_authentication(app, Realm::Frameworks, state))
+            // Agent link streams authenticate themselves, before they read their first message.
+            .add_service(AgentLinkService::new(app.clone()))
+            .add_service(AgentExchangeService(app.clone()))
+            .add_service(health.clone())
+            .add_service(v1.clone())
+            .add_service(v1alpha.clone());
+        routes.routes().prepare().into_axum_router()
+    };
+    let plain = router_with_limit(MAX_MESSAGE_BYTES);
+    let compressed = router_with_limit(MAX_COMPRESSED_MESSAGE_BYTES);
+    Ok(
+        Router::new().fallback(move |request: axum::extract::Request| {
+            let encoding = request.headers().get("grpc-encoding");
+            let router = match encoding.is_some_and(|it| it != "identity") {
+                true => &compressed,
+                false => &plain,
+            };
+            router.clone().oneshot(request)
+        }),
+    )
+}
+
+/// Keeps the health of the scheduler service at SERVING while this master leads, so that a client
+/// or a proxy can find the leader.
+async fn report_leadership(app: Arc<AppContext>, reporter: HealthReporter) {
+    let (mut leadership, mut term) = (app.leadership.clone(), app.shared.subscribe_fence());
+    loop {
+        match app.is_serving_as_leader() {
+            true => reporter.set_serving::<SchedulerService>().await,
+            false => reporter.set_not_serving::<SchedulerService>().await,
+        }
+        let is_running = tokio::select! {
+            changed = leadership.changed() => changed.is_ok(),
+            changed = term.changed() => changed.is_ok(),
+            () = app.stop.stopped() => false,
+        };
+        if !is_running {
+            return;
+        }
+    }
 }
 
 /// Wraps a service so that it authenticates a request before reading any message. Unauthenticated
@@ -166,6 +217,12 @@ pub(crate) fn stream_close_status(status: output::ResponseStatus, reason: &str) 
     (!http_status.is_success()).then(|| Status::new(grpc_code(http_status), reason))
 }
 
+/// Returns the status of a stream that ends because this master lost leadership, or because the
+/// client reads too slowly.
+pub(crate) fn subscription_closed() -> Status {
+    Status::unavailable("the master closed the subscription: subscribe again")
+}
+
 /// The gRPC operator service.
 #[derive(Debug)]
 struct OperatorService(Arc<AppContext>);
@@ -213,6 +270,7 @@ impl Operator for OperatorService {
         // cloned.
         let events = events
             .map(|it| Ok(Arc::try_unwrap(it).map_or_else(|it| it.event.clone(), |it| it.event)));
-        Ok(Response::new(Box::pin(events)))
+        let end = futures_util::stream::iter([Err(subscription_closed())]);
+        Ok(Response::new(Box::pin(events.chain(end))))
     }
 }

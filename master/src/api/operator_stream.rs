@@ -8,18 +8,17 @@ use crate::{
         view_thread::ViewMessage,
     },
 };
-use axum::{body::Body, response::Response};
+use axum::response::Response;
 use futures_util::{Stream, StreamExt};
 use http::{HeaderValue, header};
 use std::{
-    convert::Infallible,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 use tepui_master_machine::model::wire::master::event;
 use tepui_master_query::view::authorization::AuthorizedView;
 use tepui_service::{
-    http::{api_error::ApiError, common_endpoints::run_blocking},
+    http::{api_error::ApiError, common_endpoints::run_blocking, respond},
     proto::media::ContentType,
     security::access::ClientIdentity,
 };
@@ -126,8 +125,8 @@ pub(crate) fn subscribe_http(
     accept: ContentType,
 ) -> Result<Response, ApiError> {
     let events = subscribe(app, client, Some(accept));
-    let records = events.map(move |event| Ok::<_, Infallible>(event.to_recordio(accept)));
-    let mut response = Response::new(Body::from_stream(records));
+    let records = events.map(move |event| event.to_recordio(accept));
+    let mut response = Response::new(respond::subscription_body(records));
     let content_type = HeaderValue::from_static(accept.as_str());
     response
         .headers_mut()

@@ -232,10 +232,15 @@ async fn handle_subscribe(
                         ContentType::Json => Bytes::from(json::encode(&event)),
                         _ => event.encode_to_vec().into(),
                     };
-                    let record = Ok::<_, std::convert::Infallible>(recordio::encode(&payload));
+                    let record = Ok(recordio::encode(&payload));
                     Some((record, (None, messages, subscription)))
                 }
-                _ => None,
+                Some(_) => None,
+                // This master lost leadership, or the client reads too slowly.
+                None => {
+                    let error = Err(respond::break_connection().await);
+                    Some((error, (None, messages, subscription)))
+                }
             }
         },
     );

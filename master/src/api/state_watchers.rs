@@ -70,7 +70,7 @@ pub(super) fn list(app: &AppContext, principal: Option<&Principal>, prefix: &str
     let watchers: Vec<Value> = watchers.collect();
     let cluster_version = app.replica.get()?.cluster_version();
     // Checked last, because a master that steps down closes its watches.
-    if !app.shared.is_leading() || !app.leadership.borrow().is_leader {
+    if !app.is_serving_as_leader() {
         return None;
     }
     let is_first_leader = app.leadership.borrow().term == 1;

@@ -60,6 +60,9 @@ pub(crate) fn write_summary_fields(
 ) {
     writer.string_field("id", &record.framework_id);
     writer.string_field("name", &info.name);
+    if let Some(pid) = &link.pid {
+        writer.string_field("pid", pid);
+    }
     resources::write_summary(writer.key("used_resources"), &usage.used);
     resources::write_summary(writer.key("offered_resources"), &usage.offered);
     writer.array_field("capabilities", |writer| {

@@ -102,6 +102,8 @@ struct ConnectionState {
     /// When the still incomplete headers of a request started to arrive, in milliseconds; 0 if
     /// there are none.
     headers_started_ms: AtomicU64,
+    /// Whether the client can do without the latest response.
+    is_response_optional: AtomicBool,
     usage: ResponseUsage,
 }
 
@@ -174,6 +176,7 @@ impl ConnectionTracker {
             has_sent_request: AtomicBool::new(false),
             in_flight: AtomicUsize::new(0),
             headers_started_ms: AtomicU64::new(0),
+            is_response_optional: AtomicBool::new(false),
             usage: ResponseUsage::default(),
         });
         let mut table = self.lock();
@@ -366,6 +369,15 @@ impl ConnectionSlot {
     /// Records that a request has its response, so that further input belongs to the next request.
     pub(crate) fn finish_request(&self) {
         self.state.in_flight.fetch_sub(1, Relaxed);
+    }
+
+    /// Records whether the client can do without the response that is sent next.
+    pub(crate) fn set_response_optional(&self, is_optional: bool) {
+        self.state.is_response_optional.store(is_optional, Relaxed);
+    }
+
+    pub(crate) fn is_response_optional(&self) -> bool {
+        self.state.is_response_optional.load(Relaxed)
     }
 
     /// Records incoming data. Between requests, this starts the header timeout.

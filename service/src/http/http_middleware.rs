@@ -138,6 +138,8 @@ pub(crate) async fn handle_request(
             return Ok(response);
         }
     }
+    let is_optional = respond::is_optional(&response);
+    connection.slot.set_response_optional(is_optional);
     // The same holds for a WebSocket.
     if response.status() != http::StatusCode::SWITCHING_PROTOCOLS {
         connection.slot.finish_request();

@@ -4,8 +4,8 @@ use crate::{
     auth::BasicAuthenticator,
     http::{
         connection_limits::{ConnectionSlot, ConnectionTracker},
-        header_timeout::HeaderTimeoutIo,
         http_middleware::{self, ConnectionContext},
+        http1_io::Http1Io,
         port_owner,
         protocol_detect::{self, AsyncStream, DetectedConnection},
     },
@@ -376,7 +376,7 @@ impl ListenerContext {
             true => (self.http.clone().http2_only(), io),
             false => (
                 self.http.clone().http1_only(),
-                Box::new(HeaderTimeoutIo { io, slot }),
+                Box::new(Http1Io::new(io, slot)),
             ),
         };
         let service = TowerToHyperService::new(service);
@@ -497,6 +497,30 @@ mod tests {
         stop.stop();
         task.await.unwrap();
         assert!(tokio::net::TcpStream::connect(address).await.is_err());
+    }
+
+    /// The client's exit fails the writes of all responses but the first.
+    #[tokio::test]
+    async fn pipelined_requests_with_optional_responses_outlive_the_client() {
+        let (sender, mut bodies) = tokio::sync::mpsc::channel(1);
+        let router = Router::new().fallback(async move |body: String| {
+            let _ = tokio::spawn(async move { sender.send(body).await }).await;
+            crate::http::respond::optional(axum::response::Response::default())
+        });
+        let listener = Listener::bind(([127, 0, 0, 1], 0).into()).await.unwrap();
+        let (address, stop) = (listener.address(), ShutdownSignal::new());
+        let mut socket = TcpStream::connect(address).await.unwrap();
+        for index in 100..200 {
+            let request = format!("POST / HTTP/1.1\r\nContent-Length: 3\r\n\r\n{index}");
+            socket.write_all(request.as_bytes()).await.unwrap();
+        }
+        drop(socket);
+        tokio::spawn(listener.serve(router, stop.clone()));
+        for index in 100..200 {
+            let body = timeout(Duration::from_secs(60), bodies.recv()).await;
+            assert_eq!(body, Ok(Some(index.to_string())));
+        }
+        stop.stop();
     }
 
     /// Sends 20 requests on one HTTP/2 connection that accepts no response data.

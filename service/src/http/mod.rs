@@ -8,7 +8,7 @@ pub(crate) mod connection_limits;
 pub mod files;
 pub mod firewall;
 pub(crate) mod grpc_limits;
-pub(crate) mod header_timeout;
+pub(crate) mod http1_io;
 pub(crate) mod http_middleware;
 pub mod listener;
 pub mod port_owner;

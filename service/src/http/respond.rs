@@ -5,12 +5,44 @@ use crate::http::body::HttpRejection;
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
 use flate2::{Compression, write::GzEncoder};
+use futures_util::{Stream, StreamExt as _, stream};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header, request::Parts};
-use std::io::Write;
+use std::io::{self, Write};
 use tepui_proto::media::ContentType;
 
 /// Minimum body size in bytes for gzip compression.
 const MIN_COMPRESS_SIZE: usize = 1024;
+
+#[derive(Debug, Clone, Copy)]
+struct OptionalResponse;
+
+/// Marks a response that the client does not wait for. If it cannot be sent, the requests that
+/// the client has pipelined are still handled.
+pub fn optional(mut response: Response) -> Response {
+    response.extensions_mut().insert(OptionalResponse);
+    response
+}
+
+pub(crate) fn is_optional(response: &Response) -> bool {
+    response.extensions().get::<OptionalResponse>().is_some()
+}
+
+/// Returns the error with which a response body breaks its connection.
+///
+/// Mesos and Marathon exit when they lose leadership. Some of their clients therefore take a
+/// complete response for the end of their work, and subscribe again only if the connection breaks.
+pub async fn break_connection() -> io::Error {
+    // The server discards what it has not sent yet.
+    tokio::task::yield_now().await;
+    io::Error::other("the subscription was interrupted")
+}
+
+/// Returns the body of a subscription that has no regular end: after the last of `chunks`, it
+/// [breaks the connection](break_connection).
+pub fn subscription_body(chunks: impl Stream<Item = Bytes> + Send + 'static) -> Body {
+    let end = stream::once(break_connection()).map(Err);
+    Body::from_stream(chunks.map(Ok).chain(end))
+}
 
 /// The properties of a request that determine how its response is encoded.
 #[derive(Debug, Clone, Default)]

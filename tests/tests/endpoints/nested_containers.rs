@@ -163,6 +163,7 @@ fn commands_run_in_a_task() -> Result<()> {
     session_ends_with_its_connection(&client, &task)?;
     unread_output_is_not_lost(&client, &task)?;
     background_command_writes_files(&client, &task)?;
+    last_accept_header_selects_a_stream(&client, &task)?;
 
     let on_terminal = json!({
         "command": { "value": "read line; echo got $line" },
@@ -213,6 +214,27 @@ fn input_outlasts_its_connections(client: &Client, task: &Value) -> Result<()> {
     ensure!(read(&mut session, None)? == "ab");
     ensure!(client.wait(&id)? == 3 << 8);
     ensure!(client.input(&id, &[stdin("late")])? == 200);
+    Ok(())
+}
+
+/// mesos-go adds its choice to a default header.
+fn last_accept_header_selects_a_stream(client: &Client, task: &Value) -> Result<()> {
+    let id = child(task, "two-headers");
+    let call = call("LAUNCH_NESTED_CONTAINER_SESSION", &id, shell("echo hi"));
+    let headers = [
+        ("Content-Type", "application/json"),
+        ("Accept", "application/x-protobuf"),
+        ("Accept", "application/recordio"),
+        ("Message-Accept", "application/json"),
+    ];
+    let mut stream =
+        StreamingResponse::open(client.agent, &client.request(&headers, &call.to_string()))?;
+    ensure!(
+        stream.header("content-type") == Some("application/recordio"),
+        "{}",
+        stream.status
+    );
+    ensure!(read(&mut stream, None)? == "hi\n");
     Ok(())
 }
 

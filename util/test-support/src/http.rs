@@ -293,6 +293,17 @@ impl StreamingResponse {
         find_header(&self.headers, name)
     }
 
+    /// Reads until the connection closes, and fails if the response was complete by then.
+    ///
+    /// # Errors
+    /// Also if the connection stays open.
+    pub fn expect_broken(mut self) -> Result<()> {
+        let mut rest = Vec::new();
+        std::io::Read::read_to_end(&mut self.reader, &mut rest)?;
+        anyhow::ensure!(!rest.ends_with(b"0\r\n\r\n"), "the response is complete");
+        Ok(())
+    }
+
     /// Returns the next `RecordIO` record, or `None` at the end of the stream. Each chunk must hold
     /// exactly one record.
     ///

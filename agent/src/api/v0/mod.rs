@@ -16,7 +16,7 @@ use tepui_agent_machine::{
     model::wire::executor::{Call, call::Type},
 };
 use tepui_libprocess::{
-    Envelope, LinkLimits,
+    Envelope, Inflow, LinkLimits,
     executor::{self, AGENT_ACTOR, AgentRequest},
 };
 use tepui_service::{
@@ -77,11 +77,11 @@ impl V0Api {
     /// Handles a request that carries a v0 message.
     pub(super) async fn handle(self: Arc<Self>, request: Request) -> Response {
         // An executor may exit right after its last update, which must not cancel the handling.
-        match tokio::spawn(self.receive(request)).await {
+        respond::optional(match tokio::spawn(self.receive(request)).await {
             Ok(Ok(())) => respond::empty(StatusCode::ACCEPTED),
             Ok(Err(rejection)) => *rejection,
             Err(_) => respond::empty(StatusCode::INTERNAL_SERVER_ERROR),
-        }
+        })
     }
 
     async fn receive(self: Arc<Self>, request: Request) -> Result<(), HttpRejection> {
@@ -101,8 +101,8 @@ impl V0Api {
                 call,
                 is_reregistration,
             } => {
-                self.handle_call(&envelope, container, *call, is_reregistration)
-                    .await
+                let handler = self.handle_call(&envelope, container, *call, is_reregistration);
+                self.inflow(&envelope).handle(handler).await
             }
             AgentRequest::FrameworkMessage { .. } if container.is_some() => {
                 let reason = "only a scheduler may send a FrameworkToExecutorMessage\n";
@@ -133,6 +133,15 @@ impl V0Api {
         let reason = "this agent accepts v0 messages only from its executors, at the PID in their \
                       MESOS_SLAVE_PID; a scheduler must authenticate with the master\n";
         Err(ApiError::new(StatusCode::FORBIDDEN, reason))
+    }
+
+    /// Returns the inflow of the sender's session, or an unused one.
+    fn inflow(&self, envelope: &Envelope) -> Inflow {
+        let sessions = self.lock_sessions();
+        let is_sender =
+            |it: &ExecutorRecord| it.pid == envelope.from && it.peer == envelope.peer.ip();
+        let session = sessions.values().find(|it| is_sender(&it.record));
+        session.map(|it| it.inflow.clone()).unwrap_or_default()
     }
 
     async fn handle_call(

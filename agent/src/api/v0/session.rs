@@ -28,7 +28,7 @@ use tepui_agent_machine::{
     },
 };
 use tepui_libprocess::{
-    Callback, Link, Pid,
+    Callback, Inflow, Link, Pid,
     executor::{self, EventTranslator},
 };
 use tepui_service::http::api_error::ApiError;
@@ -44,6 +44,7 @@ const REREGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Session {
     pub(super) record: ExecutorRecord,
+    pub(super) inflow: Inflow,
     /// Hands new subscriptions to the session's task.
     subscriptions: mpsc::Sender<Subscription>,
     /// Whether the executor has subscribed since the agent started.
@@ -141,7 +142,13 @@ impl V0Api {
             return None;
         };
         let (subscriptions, receiver) = mpsc::channel(1);
+        let inflow = Inflow::default();
+        let inflows = &self.app.executors.v0_inflows;
+        inflows
+            .lock()
+            .insert(record.container_id.clone(), inflow.clone());
         let session = entry.insert(Arc::new(Session {
+            inflow,
             record: record.clone(),
             subscriptions,
             has_subscribed: AtomicBool::new(false),
@@ -183,6 +190,8 @@ impl V0Api {
             }
         }
         record.delete(&self.app.settings.work_dir);
+        let inflows = &self.app.executors.v0_inflows;
+        inflows.lock().remove(&record.container_id);
         self.lock_sessions().remove(&record.container_id);
     }
 

@@ -1,12 +1,11 @@
 //! `/v2/events`: the server-sent event (SSE) stream.
 
 use super::{ApiState, now};
-use axum::{body::Body, response::Response};
+use axum::response::Response;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
 use http::{HeaderValue, StatusCode, header};
 use std::{
-    convert::Infallible,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
@@ -15,7 +14,7 @@ use tepui_marathon_machine::{
     TimestampedEvent,
     api::events::{self, EventFilter},
 };
-use tepui_service::http::common_endpoints::run_blocking;
+use tepui_service::http::{common_endpoints::run_blocking, respond};
 use tokio::{
     sync::broadcast::{self, error::RecvError},
     time::timeout,
@@ -89,10 +88,8 @@ pub(super) fn serve_event_stream(
         scheduler_events,
         subscriber_events: state.event_streams.0.subscribe(),
     };
-    let frames = stream::iter(first)
-        .chain(frame_stream(subscriber))
-        .map(Ok::<_, Infallible>);
-    let mut response = Response::new(Body::from_stream(frames));
+    let frames = stream::iter(first).chain(frame_stream(subscriber));
+    let mut response = Response::new(respond::subscription_body(frames));
     let content_type = HeaderValue::from_static("text/event-stream;charset=utf-8");
     response
         .headers_mut()

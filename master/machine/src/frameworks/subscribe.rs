@@ -28,7 +28,8 @@ use crate::frameworks::framework_table::FrameworkSession;
 use crate::input::{ConnectionId, SubscribeInput};
 use crate::machine::Machine;
 use crate::output::{
-    Destination, MessageBody, OutboxMessage, ResponseStatus, SendCondition, ViewChange,
+    Destination, FRAMEWORK_REMOVED, MessageBody, OutboxMessage, ResponseStatus, SendCondition,
+    ViewChange,
 };
 
 /// Maximum encoded size of a framework's offer constraints.
@@ -151,7 +152,7 @@ impl Machine {
             && self.state.framework(id).is_some()
             && !self.is_framework_live(id)
         {
-            return Err("Framework has been removed".to_owned());
+            return Err(FRAMEWORK_REMOVED.to_owned());
         }
         info.validate_suppressed(suppressed)
             .map_err(|error| error.to_string())?;
@@ -411,7 +412,7 @@ impl Machine {
 
     /// Marks the framework as connected and activates it for offers.
     pub(crate) fn bind_session(&mut self, framework_id: &FrameworkId, session: FrameworkSession) {
-        let transport = session.transport;
+        let transport = session.transport.clone();
         let interval = self.config.heartbeat_interval;
         let old_session = self
             .frameworks

@@ -148,7 +148,7 @@ impl Machine {
         let session = FrameworkSession {
             connection: scheduler.connection,
             stream_id: scheduler.stream_id,
-            transport: scheduler.transport,
+            transport: scheduler.transport.clone(),
             format: FrameworkFormat::of(info),
             metrics: Arc::default(),
             ack_latency: AckLatency::default(),

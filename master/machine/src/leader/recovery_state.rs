@@ -128,7 +128,7 @@ impl RecoveryState {
                 SchedulerSubscription {
                     connection,
                     stream_id: request.stream_id,
-                    transport: request.transport,
+                    transport: request.transport.clone(),
                     principal: request.principal,
                     framework_id: framework_id.clone(),
                 },

@@ -20,7 +20,7 @@ use tepui_master_machine::{
         offer::Offer,
         wire,
     },
-    output::ViewChange,
+    output::{SchedulerTransport, ViewChange},
 };
 use tepui_state::{AgentRecord, ClusterState};
 
@@ -31,6 +31,8 @@ pub struct FrameworkConnection {
     pub connected: bool,
     /// Whether the framework is active.
     pub active: bool,
+    /// The PID of a connected v0 scheduler.
+    pub pid: Option<Arc<str>>,
     /// Per-framework metrics.
     pub metrics: Option<Arc<FrameworkMetrics>>,
 }
@@ -116,7 +118,7 @@ impl View {
                 let connection = FrameworkConnection {
                     connected,
                     active: connected,
-                    metrics: None,
+                    ..FrameworkConnection::default()
                 };
                 (id.clone(), connection)
             })
@@ -166,10 +168,14 @@ impl View {
                 framework_id,
                 connected,
                 active,
+                transport,
                 metrics,
-                ..
             } => {
                 let connection = FrameworkConnection {
+                    pid: match transport {
+                        Some(SchedulerTransport::V0 { pid }) => pid.clone(),
+                        _ => None,
+                    },
                     connected: *connected,
                     active: *active,
                     metrics: metrics.clone(),

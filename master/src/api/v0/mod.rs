@@ -59,11 +59,11 @@ impl V0Api {
     /// Handles a request that carries a v0 message.
     pub(super) async fn handle(self: Arc<Self>, request: Request) -> Response {
         // A driver may exit right after its last message, which must not cancel the handling.
-        match tokio::spawn(self.receive(request)).await {
+        respond::optional(match tokio::spawn(self.receive(request)).await {
             Ok(Ok(())) => respond::empty(StatusCode::ACCEPTED),
             Ok(Err(rejection)) => *rejection,
             Err(_) => respond::empty(StatusCode::INTERNAL_SERVER_ERROR),
-        }
+        })
     }
 
     async fn receive(self: Arc<Self>, request: Request) -> Result<(), HttpRejection> {
@@ -116,7 +116,10 @@ impl V0Api {
                 other => other.map(drop),
             },
             SchedulerRequest::Call(call) => match validate_call(*call, None) {
-                Ok((Some(framework_id), call)) => self.submit(&key, framework_id, call).await,
+                Ok((Some(framework_id), call)) => {
+                    let inflow = self.sessions.inflow(&key);
+                    inflow.handle(self.submit(&key, framework_id, call)).await
+                }
                 other => other.map(drop),
             },
         };

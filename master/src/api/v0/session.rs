@@ -11,10 +11,9 @@ use std::{
     collections::{HashMap, VecDeque},
     io,
     sync::Arc,
-    time::Duration,
 };
 use tepui_libprocess::{
-    Callback, Link, Message,
+    Callback, Inflow, Link, Message,
     scheduler::{self, EventTranslator},
 };
 use tepui_master_machine::{
@@ -29,9 +28,6 @@ use tepui_master_machine::{
 use tepui_service::{http::api_error::ApiError, security::access::ClientIdentity};
 use tokio::sync::mpsc;
 
-/// How long calls are still accepted after a link has failed. They arrive on another connection, so
-/// the exit of a scheduler can overtake its last call, which is often the teardown.
-const DISCONNECT_GRACE_PERIOD: Duration = Duration::from_millis(500);
 /// Number of schedulers with an ended session that are remembered.
 const MAX_DISCONNECTED: usize = 1024;
 
@@ -57,6 +53,7 @@ struct Session {
     registrations: mpsc::Sender<Registration>,
     /// Set once the state machine has accepted a registration.
     framework: Mutex<Option<Arc<SubscribedFramework>>>,
+    inflow: Inflow,
 }
 
 #[derive(Debug)]
@@ -75,6 +72,13 @@ struct EventSource {
 impl Sessions {
     fn framework(&self, key: &ClientKey) -> Option<Arc<SubscribedFramework>> {
         self.open.lock().get(key)?.framework.lock().clone()
+    }
+
+    pub(super) fn inflow(&self, key: &ClientKey) -> Inflow {
+        let open = self.open.lock();
+        open.get(key)
+            .map(|it| it.inflow.clone())
+            .unwrap_or_default()
     }
 
     pub(super) fn principal(&self, key: &ClientKey) -> Option<Principal> {
@@ -138,6 +142,7 @@ impl V0Api {
         let session = Arc::new(Session {
             registrations,
             framework: Mutex::default(),
+            inflow: Inflow::default(),
         });
         open.insert(key.clone(), session.clone());
         let api = self.clone();
@@ -153,7 +158,7 @@ impl V0Api {
             if let Err(error) = task.run(&callback, registration, receiver).await {
                 let problem = format!("{}: {error}", key.0);
                 api.warn("the connection to a v0 scheduler failed", &problem);
-                tokio::time::sleep(DISCONNECT_GRACE_PERIOD).await;
+                task.await_last_calls().await;
             }
             // ZooKeeper tells the driver about every new term.
             let has_term_ended = !api.app.shared.is_leading() || *fence.borrow() != first_fence;
@@ -244,6 +249,21 @@ impl SessionTask<'_> {
         Ok(())
     }
 
+    /// Keeps the subscription open while calls arrive. They use another connection than the link,
+    /// so the exit of a scheduler can overtake them, and the last is often the teardown.
+    async fn await_last_calls(&mut self) {
+        let discard_events = async {
+            if let Some(source) = &mut self.source {
+                while source.events.recv().await.is_some() {}
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            () = self.session.inflow.drained() => {}
+            () = discard_events => {}
+        }
+    }
+
     /// Opens a subscription. It replaces the session's previous one only after the state machine
     /// has accepted it, because a disconnection would start the failover timeout.
     ///
@@ -261,7 +281,12 @@ impl SessionTask<'_> {
             return Err(Some(scheduler::error("Framework failed over")));
         }
         let is_reregistration = returning_id.is_some();
-        let opened = open_subscription(app, subscribe, &client, SchedulerTransport::V1Protobuf);
+        // Whoever knows the PID of an authenticated scheduler on their host could act as it.
+        let pid = client
+            .principal
+            .is_none()
+            .then(|| self.key.0.to_string().into());
+        let opened = open_subscription(app, subscribe, &client, SchedulerTransport::V0 { pid });
         let (subscription, mut events) = opened.await.map_err(|_| None)?;
         let first = events.recv().await.ok_or(None)?;
         record_subscribe_outcome(&client, &subscription.session, &first);

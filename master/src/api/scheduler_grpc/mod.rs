@@ -4,19 +4,19 @@
 //! checked for required fields like any protobuf body, and its raw bytes are kept, so that fields
 //! unknown to this version still reach the agent.
 
+mod calls;
+mod events;
+
 use crate::{
     api::{
-        audit_names,
         context::{AppContext, MASTERS_HEADER},
-        grpc::{
-            EventStream, MAX_MESSAGE_BYTES, authenticate, require_leader, stream_close_status,
-            to_grpc_status,
-        },
-        scheduler_http::{self, SchedulerSubscription},
+        grpc::{EventStream, authenticate, require_leader, to_grpc_status},
+        scheduler_http,
     },
     shell::AbortOnDrop,
 };
 use bytes::{Buf, Bytes};
+use calls::{CallReader, RejectionPolicy};
 use futures_util::StreamExt;
 use std::{
     convert::Infallible,
@@ -27,21 +27,14 @@ use std::{
     task::{Context, Poll},
 };
 use tepui_master_machine::{
-    input::{AcceptBatch, MasterInput, SchedulerCall, SchedulerTransport, StreamRef},
+    input::{AcceptBatch, SchedulerCall, SchedulerTransport, StreamRef},
     model::{FrameworkId, Principal, call::Call, wire},
-    output::MessageBody,
 };
-use tepui_service::{
-    auth::Realm,
-    http::body,
-    proto,
-    proto::tepui::scheduler::v1::CallResponse,
-    security::{access::ClientIdentity, audit::record},
-};
-use tokio::sync::oneshot;
+use tepui_service::{auth::Realm, http::body, proto, proto::tepui::scheduler::v1::CallResponse};
+use tokio::sync::mpsc;
 use tonic::{
     Request, Response, Status, Streaming,
-    codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
+    codec::{Codec, CompressionEncoding, DecodeBuf, Decoder, EncodeBuf, Encoder},
     server::{Grpc, NamedService, StreamingService, UnaryService},
 };
 
@@ -107,21 +100,34 @@ impl<M: prost::Message + 'static> Decoder for CallCodec<M> {
 
 /// The gRPC scheduler service.
 #[derive(Debug, Clone)]
-pub(crate) struct SchedulerService(Arc<AppContext>);
+pub(crate) struct SchedulerService {
+    app: Arc<AppContext>,
+    max_message_bytes: usize,
+}
 
 impl SchedulerService {
-    pub(crate) fn new(app: Arc<AppContext>) -> SchedulerService {
-        SchedulerService(app)
+    pub(crate) fn new(app: Arc<AppContext>, max_message_bytes: usize) -> SchedulerService {
+        SchedulerService {
+            app,
+            max_message_bytes,
+        }
+    }
+
+    fn method_handler<M: prost::Message + 'static>(&self) -> Grpc<CallCodec<M>> {
+        Grpc::new(CallCodec(PhantomData))
+            .accept_compressed(CompressionEncoding::Gzip)
+            .max_decoding_message_size(self.max_message_bytes)
     }
 
     async fn handle_connect(
         self,
         request: Request<Streaming<RawCall>>,
     ) -> Result<Response<SchedulerEventStream>, Status> {
-        let SchedulerService(app) = self;
+        let app = self.app;
         let client = authenticate(&app, Realm::Frameworks, &request)?;
         let principal = client.principal.clone();
         require_leader(&app, &request).await?;
+        let policy = RejectionPolicy::from_metadata(request.metadata())?;
         let mut calls = request.into_inner();
         let missing_subscribe =
             || Status::invalid_argument("expecting SUBSCRIBE as the first call");
@@ -138,61 +144,15 @@ impl SchedulerService {
                 .map_err(to_grpc_status)?;
         let stream_id = subscription.stream_id.clone();
         let session = subscription.session.clone();
-        // If the handler rejects a later call, the error is sent on the event stream and ends it.
-        let (rejection_sender, rejection) = oneshot::channel::<Status>();
-        let reader_client = client.clone();
-        let reader_app = app.clone();
-        let reader = tokio::spawn(async move {
-            match forward_calls(&reader_app, calls, &subscription, &reader_client).await {
-                // The send fails only if the event stream has already ended.
-                Some(status) => drop(rejection_sender.send(status)),
-                // The client has half-closed the stream, but still receives events.
-                None => std::future::pending().await,
-            }
-            drop(subscription);
-        });
-        let events = futures_util::stream::unfold(
-            Some((
-                messages,
-                rejection,
-                AbortOnDrop(reader),
-                Some((client, session)),
-            )),
-            |state| async move {
-                let (mut messages, mut rejection, reader, unaudited) = state?;
-                let message = tokio::select! {
-                    biased;
-                    message = messages.recv() => message,
-                    status = &mut rejection => {
-                        let call_stream_ended = || Status::cancelled("the call stream ended");
-                        return Some((Err(status.unwrap_or_else(|_| call_stream_ended())), None));
-                    }
-                };
-                if let (Some((client, session)), Some(first)) = (unaudited, &message) {
-                    scheduler_http::record_subscribe_outcome(&client, &session, first);
-                }
-                match message {
-                    Some(MessageBody::Event { event, format }) => {
-                        let next = (messages, rejection, reader, None);
-                        Some((Ok(event.to_wire(format)), Some(next)))
-                    }
-                    Some(MessageBody::Close { status, reason }) => {
-                        stream_close_status(status, &reason).map(|status| (Err(status), None))
-                    }
-                    // The I/O shell closed the stream: a call was rejected, the client reads too
-                    // slowly, or this master lost leadership.
-                    _ => {
-                        let resubscribe = || {
-                            Status::unavailable(
-                                "the master closed the subscription: subscribe again",
-                            )
-                        };
-                        let status = rejection.try_recv().unwrap_or_else(|_| resubscribe());
-                        Some((Err(status), None))
-                    }
-                }
-            },
-        );
+        let (sender, rejections) = mpsc::channel(1);
+        let reader = CallReader {
+            app: app.clone(),
+            client: client.clone(),
+            subscription,
+            policy,
+        };
+        let reader = AbortOnDrop(tokio::spawn(reader.run(calls, sender)));
+        let events = events::stream(messages, rejections, reader, client, session);
         let mut response: Response<SchedulerEventStream> = Response::new(Box::pin(events));
         if let Ok(stream_id) = stream_id.parse() {
             response
@@ -212,7 +172,7 @@ impl SchedulerService {
         self,
         request: Request<RawCall>,
     ) -> Result<Response<CallResponse>, Status> {
-        let SchedulerService(app) = self;
+        let app = self.app;
         let client = authenticate(&app, Realm::Frameworks, &request)?;
         require_leader(&app, &request).await?;
         let stream_id = request.metadata().get(STREAM_ID_METADATA);
@@ -256,56 +216,6 @@ async fn parse_call(
     })
 }
 
-/// Forwards a subscription's calls to the state machine. Returns the error for the first rejected
-/// call, or `None` when the client closes its side of the stream.
-async fn forward_calls(
-    app: &AppContext,
-    mut calls: Streaming<RawCall>,
-    subscription: &SchedulerSubscription,
-    client: &ClientIdentity,
-) -> Option<Status> {
-    while let Some(call) = calls.next().await {
-        let stream = StreamRef::Connection(subscription.connection);
-        let call = match call {
-            Ok(call) => parse_call(call, stream, client.principal.clone()).await,
-            Err(status) => Err(status),
-        };
-        if let Ok(SchedulerCall { call, .. }) = &call
-            && let Err(error) = app.throttle_call(client, &subscription.session, call).await
-        {
-            return Some(to_grpc_status(error));
-        }
-        match call {
-            // Wait for the outcome, which the audit log records.
-            Ok(call) if matches!(call.call, Call::UpdateFramework(_)) => {
-                let result = app
-                    .submit_call_in_session(client, &subscription.session, call)
-                    .await;
-                if let Err(error) = result {
-                    return Some(to_grpc_status(error));
-                }
-            }
-            Ok(call) => {
-                // Audited up front: both a rejection and a TEARDOWN end the stream.
-                if let Some(description) = audit_names::describe_scheduler_call(&call) {
-                    let is_other_framework = subscription.session.is_for_other_framework(&call);
-                    let outcome = match is_other_framework {
-                        true => Err("the stream belongs to another framework"),
-                        false => Ok(()),
-                    };
-                    record(client, description, outcome);
-                }
-                subscription
-                    .producer
-                    .send(MasterInput::SchedulerCall(call))
-                    .await;
-            }
-            Err(status) => return Some(status),
-        }
-    }
-    None
-}
-
 type SchedulerEventStream = EventStream<wire::scheduler::Event>;
 type ResponseFuture<T> = Pin<Box<dyn Future<Output = Result<Response<T>, Status>> + Send>>;
 
@@ -332,11 +242,6 @@ impl NamedService for SchedulerService {
     const NAME: &'static str = "tepui.scheduler.v1.Scheduler";
 }
 
-/// Returns the handler for one method, with the same size limit as for HTTP bodies.
-fn method_handler<M: prost::Message + 'static>() -> Grpc<CallCodec<M>> {
-    Grpc::new(CallCodec(PhantomData)).apply_max_message_size_config(Some(MAX_MESSAGE_BYTES), None)
-}
-
 impl tower::Service<http::Request<tonic::body::Body>> for SchedulerService {
     type Response = http::Response<tonic::body::Body>;
     type Error = Infallible;
@@ -351,10 +256,10 @@ impl tower::Service<http::Request<tonic::body::Body>> for SchedulerService {
         Box::pin(async move {
             Ok(match request.uri().path() {
                 "/tepui.scheduler.v1.Scheduler/Connect" => {
-                    method_handler().streaming(service, request).await
+                    service.method_handler().streaming(service, request).await
                 }
                 "/tepui.scheduler.v1.Scheduler/Call" => {
-                    method_handler().unary(service, request).await
+                    service.method_handler().unary(service, request).await
                 }
                 _ => Status::unimplemented("unknown method").into_http(),
             })
