@@ -5,4 +5,5 @@ mod corpus;
 mod golden;
 mod mesos_schema;
 mod properties;
+mod reference;
 mod released_fields;
