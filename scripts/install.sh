@@ -55,6 +55,11 @@ mkdir -p "$share/bash-completion/completions" "$share/zsh/site-functions" "$shar
 install -D -m 644 LICENSE "$share/doc/tepui/LICENSE"
 install -D -m 644 -t "$share/tepui/autoscaler" deploy/autoscaler/*.py deploy/autoscaler/*.toml deploy/autoscaler/README.md
 install -D -m 644 -t "$share/tepui/autoscaler/terraform" deploy/autoscaler/terraform/main.tf
+# The public APIs, in the layout that their imports expect.
+for api in mesos/v1 mesos/v1/agent mesos/v1/allocator mesos/v1/executor mesos/v1/maintenance mesos/v1/master mesos/v1/quota \
+    mesos/v1/scheduler tepui/operator/v1 tepui/scheduler/v1 tepui/state/v1 tepui/task/v1; do
+    install -D -m 644 -t "$share/tepui/proto/$api" "proto/proto/$api"/*.proto
+done
 
 for unit in packaging/*.service; do
     configure 644 "${unit#*/}" "lib/systemd/system/${unit#*/}"
@@ -62,7 +67,7 @@ done
 configure 644 sysusers.conf lib/sysusers.d/tepui.conf
 configure 755 create-users lib/tepui/create-users
 
-echo "installed in $root: bin/tepui, tepui-master, tepui-agent, tepui-shim, tepui-marathon, tepui-chronos; completions; manual pages; systemd units; example providers"
+echo "installed in $root: bin/tepui, tepui-master, tepui-agent, tepui-shim, tepui-marathon, tepui-chronos; completions; manual pages; systemd units; example providers; .proto files"
 case ":$PATH:${DESTDIR:+:$prefix/bin:}" in
 *":$prefix/bin:"*) ;;
 *) echo "$prefix/bin is not in your PATH; add it with: export PATH=$prefix/bin:\$PATH" ;;

@@ -1,5 +1,6 @@
 #!/bin/sh
-# Checks the systemd units without running them: their syntax, and an exposure of at most 3.0 for all but the agent.
+# Checks what `make install` lays out, without a build: the .proto files, the syntax of the systemd units, and an exposure
+# of at most 3.0 for all units but the agent's.
 set -eu
 cd "$(dirname "$0")/../../.."
 command -v systemd-analyze >/dev/null 2>&1 || scripts/packages.sh systemd
@@ -11,6 +12,7 @@ trap 'rm -rf "$work"' EXIT
 cp /bin/true "$work/tepui"
 cp /bin/true "$work/tepui-shim"
 BUILT=$work PREFIX=$work/prefix DESTDIR="" scripts/install.sh >/dev/null
+tests/deploy/packages/protos.sh "$work/prefix"
 
 # Unknown settings and bad values are only warnings.
 if ! problems=$(systemd-analyze verify "$work"/prefix/lib/systemd/system/*.service 2>&1) || echo "$problems" | grep -q tepui; then

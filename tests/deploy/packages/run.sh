@@ -42,6 +42,7 @@ for tree in archive deb/usr rpm/usr; do
     echo "$tree: $bytes bytes"
     [ "$bytes" -le 80000000 ] || stop "$tree takes more than 80 MB"
     [ -s "$files/$tree/share/java/tepui-mesos-driver.jar" ] || stop "$tree lacks the JVM driver"
+    tests/deploy/packages/protos.sh "$files/$tree"
     objdump -p "$files/$tree/bin/tepui" "$files/$tree/bin/tepui-shim" >"$work/headers"
     newest=$(sed -n 's/.* GLIBC_\([0-9.]*\)$/\1/p' "$work/headers" | sort -V | tail -n 1)
     printf '%s\n' "$newest" 2.17 | sort -VC || stop "$tree needs glibc $newest"
