@@ -91,10 +91,10 @@ test-jvm: setup ## Test JVM frameworks, including Spark, on real clusters
 	@scripts/jvm.sh --test
 
 ##@ Slow suites
-.PHONY: release-check test-upgrade test-discovery test-dcos test-v0 test-elasticity test-chaos torture sim exact fuzz
+.PHONY: release-check test-upgrade test-discovery test-dcos test-v0 test-clients test-elasticity test-chaos torture sim exact fuzz
 
 SUITES ?= test-packages test-images test-deploy test-ansible test-salt test-templates test-zabbix test-cgroup2 \
-	test-upgrade test-discovery test-dcos test-v0 test-elasticity test-chaos sim exact fuzz
+	test-upgrade test-discovery test-dcos test-v0 test-clients test-elasticity test-chaos sim exact fuzz
 
 release-check: ## Run all slow suites (or SUITES) against one make dist; run it again to resume; requires root
 	@PROFILE=$(PROFILE) scripts/release-check.sh $(SUITES)
@@ -116,6 +116,10 @@ test-dcos: ## Test the DC/OS CLI from PyPI against three masters, with and witho
 test-v0: ## Test the v0 protocol with mesos-go and pesos, through a leader kill and an agent restart
 	@scripts/setup.sh test
 	@tests/v0/run.sh
+
+# STAGES="libmesos singularity toil mesos-go" selects the clients (default: all).
+test-clients: ## Test Apache's C++ driver, Singularity, Toil and mesos-go on real clusters; requires root and micromamba
+	@tests/clients/run.sh $(STAGES)
 
 test-elasticity: ## Test the autoscaler with Slurm, Grid Engine, HAProxy and the example providers; requires root
 	@tests/elasticity/run.sh $(STAGES)
