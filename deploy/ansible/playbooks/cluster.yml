@@ -91,3 +91,13 @@
   gather_facts: false
   roles:
     - role: tepui.cluster.autoscaler
+
+- name: Check that hosts resolve the cluster's names
+  hosts: mesos_masters:mesos_slaves:load_balancers
+  become: true
+  gather_facts: false
+  tasks:
+    - name: Check the resolver
+      ansible.builtin.import_role:
+        name: tepui.cluster.common
+        tasks_from: check_resolver

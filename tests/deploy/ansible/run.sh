@@ -9,6 +9,7 @@ if [ -z "${CONSUL:-}" ] && ! CONSUL=$(command -v consul); then
     [ -x "$CONSUL" ] || micromamba create -qy -p "$PWD/target/consul" -c conda-forge consul
 fi
 export CONSUL
+[ $# -gt 0 ] || tests/deploy/ansible/resolver.sh
 scripts/test-image.sh
 tests/deploy/hosts.sh image
 tools=$(scripts/deploy-tools.sh ansible)

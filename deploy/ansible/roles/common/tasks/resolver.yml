@@ -35,13 +35,19 @@
     managers:
       systemd-resolved:
         dir: /etc/systemd/resolved.conf.d
+        # DNS= adds to a list in which any server's NXDOMAIN is final. So this file sorts last, and clears the list.
+        file: zz-tepui.conf
         text: |
           [Resolve]
+          {% if tepui_host.resolved_servers is not none %}
+          DNS=
+          {% endif %}
           DNS={{ tepui_resolver_addresses | join(' ') }}
           Domains=~{{ consul_domain }} ~{{ tepui_dns_domain }}
         state: restarted
       NetworkManager:
         dir: /etc/NetworkManager/conf.d
+        file: tepui.conf
         text: |
           [main]
           dns=none
@@ -54,10 +60,15 @@
         state: directory
         mode: "0755"
 
+    - name: Remove the file that earlier releases wrote
+      ansible.builtin.file:
+        path: /etc/systemd/resolved.conf.d/tepui.conf
+        state: absent
+
     - name: Write its configuration
       ansible.builtin.copy:
         content: "{{ managers[manager].text }}"
-        dest: "{{ managers[manager].dir }}/tepui.conf"
+        dest: "{{ managers[manager].dir }}/{{ managers[manager].file }}"
         mode: "0644"
       register: tepui_resolver_manager
 

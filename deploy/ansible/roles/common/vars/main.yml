@@ -7,6 +7,10 @@ tepui_generated: "{{ tepui_secrets_path | replace('%', '%%') }}/%s.secret length
 tepui_ipv4_pattern: "^[0-9]+([.][0-9]+){3}$"
 # Docker leaves the loopback address out of the resolv.conf of a container, which then uses the bridge.
 tepui_resolver_addresses: "{{ ['127.0.0.1', tepui_host.bridge] | select | list }}"
+# The global servers of systemd-resolved that dnsmasq takes over, except those that lead back to it or to Consul.
+tepui_resolver_upstreams: >-
+  {{ (tepui_host.resolved_servers or [])
+     | reject('in', tepui_resolver_addresses + ['127.0.0.53', '127.0.0.54', '127.0.0.1#8600']) | unique | list }}
 tepui_ca_file: /etc/tepui/ca.pem
 tepui_ca_text: "{{ tepui_ca_certificate | trim }}\n"
 
