@@ -66,7 +66,7 @@ setup:
 	@scripts/setup.sh
 
 ##@ Checks that CI runs, besides test
-.PHONY: lint lint-deploy lint-web fresh test-web test-jvm
+.PHONY: lint lint-deploy lint-web fresh test-web test-jvm test-python
 
 lint: setup ## Check formatting and run clippy and the Python and shell linters, as in CI
 	scripts/lint-scripts.sh
@@ -89,6 +89,9 @@ test-web: ## Run the console's end-to-end tests in Chromium; requires Node
 
 test-jvm: setup ## Test JVM frameworks, including Spark, on real clusters
 	@scripts/jvm.sh --test
+
+test-python: setup ## Test the Python client, and the gRPC API with stock clients, on real clusters
+	@clients/python/test.sh
 
 ##@ Slow suites
 .PHONY: release-check test-upgrade test-discovery test-dcos test-v0 test-elasticity test-chaos torture sim exact fuzz
