@@ -257,7 +257,7 @@ class Machine:
             self._retry(now, immediately=age >= LEADER_WAIT)
 
     def _fatal_error(self, end: StreamEnd) -> SessionError | None:
-        # Masters of release 0.2.0 give no reason, but the same messages.
+        # Masters before 0.2.0 give no reason, but the same messages.
         message = self._error_event or end.message.strip()
         is_teardown_confirmed = self._is_tearing_down and self.is_subscribed and end.code == "OK"
         if end.reason == "framework-removed" or message == "Framework has been removed" or is_teardown_confirmed:
@@ -330,7 +330,10 @@ class Machine:
         age = self._sent_count - number
         call = self._sent[-1 - age] if 0 <= age < len(self._sent) else None
         self._deliver(Rejected(reason, call))
-        if call is None or call.type == Call.ACCEPT:
+        if call is not None and call.type == Call.TEARDOWN:
+            # Only a rate limit rejects it. The next subscription repeats it.
+            self.stream_ended(now, StreamEnd("UNAVAILABLE", reason, reason="rejected-call"))
+        elif call is None or call.type == Call.ACCEPT:
             self._tasks.doubt_launches()
             self._reconcile_at = now
 

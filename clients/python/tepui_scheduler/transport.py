@@ -21,7 +21,7 @@ _CHANNEL_OPTIONS = [
     ("grpc.http2.max_pings_without_data", 0),
     # Despite its name, this is the timeout of a connection attempt. It is short because another master may lead.
     ("grpc.min_reconnect_backoff_ms", 3000),
-    # Masters of release 0.2.0 do not split large OFFERS events.
+    # Masters before 0.2.0 do not split large OFFERS events.
     ("grpc.max_receive_message_length", 256 << 20),
     # The state machine decides when and where to connect, so channels share no connections and no backoff.
     ("grpc.use_local_subchannel_pool", 1),

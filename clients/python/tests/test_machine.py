@@ -210,12 +210,16 @@ class MachineTest(unittest.TestCase):
             self.assertIsInstance(self.machine.error, error)
             self.assertRaises(error, self.submit, Call(type="REVIVE"))
 
-    def test_a_lost_teardown_is_repeated(self):
+    def test_a_lost_or_rejected_teardown_is_repeated(self):
         self.subscribe()
         self.machine.teardown()
         self.assertEqual(self.call_types(), ["TEARDOWN"])
         self.resubscribe()
         self.assertEqual((self.call_types(), self.events()), (["TEARDOWN"], []))
+        self.wait(2)
+        self.receive(type="UNKNOWN", error={"message": "call 2 was rejected: rate limit exceeded"})
+        self.subscribe()
+        self.assertEqual(self.call_types(), ["TEARDOWN"])
         self.machine.stream_ended(self.now, StreamEnd("OK"))
         self.assertEqual((self.machine.is_finished, self.machine.error), (True, None))
         self.assertRaises(SessionClosed, self.submit, Call(type="REVIVE"))

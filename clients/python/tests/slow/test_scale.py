@@ -10,10 +10,12 @@ from pathlib import Path
 
 from local_cluster import BIN, EXAMPLE, ROOT, TIMEOUT, ClusterTest, wait_for
 from stock_client import Connection
-from tepui_scheduler import Offers
+from tepui_scheduler import framework
 from test_session import Framework
 
 AGENTS = 20_000
+# The allocator makes at most 4,000 offers at a time. They exceed 4 MiB only with a long role, which each resource repeats.
+ROLES = ["r" * 250]
 LONG = 5 * TIMEOUT
 
 
@@ -72,9 +74,9 @@ class ScaleTest(ClusterTest):
 
     def test_the_offers_of_20000_agents(self):
         self.start_large_cluster()
-        with Framework(self) as session:
+        with Framework(self, framework("test", roles=ROLES)) as session:
             session.until(lambda: len({it.agent_id.value for it in session.offers}) == AGENTS)
-            self.assertGreater(sum(o.ByteSize() for it in session.events(Offers) for o in it.offers), 4 << 20)
+            self.assertGreater(4000 * session.offers[0].ByteSize(), 4 << 20)
             session.teardown(TIMEOUT)
 
         # Tasks on no-op agents never end. The second round of offers shows that the first one was answered.
@@ -85,7 +87,8 @@ class ScaleTest(ClusterTest):
 
     def test_the_offers_of_20000_agents_fit_a_stock_client(self):
         self.start_large_cluster()
-        connection, agents = Connection(self, self.addresses).subscribed(), set()
+        connection = Connection(self, self.addresses, roles=ROLES, capabilities=[{"type": "MULTI_ROLE"}]).subscribed()
+        agents = set()
         while len(agents) < AGENTS:
             agents.update(it.agent_id.value for it in connection.expect("OFFERS").offers.offers)
         self.assertEqual(len(agents), AGENTS)
