@@ -88,22 +88,26 @@ fn answer_from_zone(
         response.set_truncated();
     }
 
-    // Like mesos-dns, this answers NS and SOA queries in the authority section.
-    let has_authority = if is_empty {
-        name.is_empty()
-    } else {
-        is_complete
+    // Like mesos-dns, this also sends the zone's records with the answers to ANY.
+    let section = match (name.is_empty(), is_empty) {
+        (true, _) => Some(Section::Answer),
+        (false, false) if is_complete => Some(Section::Authority),
+        _ => None,
     };
-    // It also sends no SOA with an NS record, or if an existing name has no SRV record.
-    let is_bare = has_authority && is_asked(RecordType::NS)
-        || query_type == RecordType::SRV && code == ResponseCode::NoError;
-    if has_authority && is_asked(RecordType::NS) {
-        response.ns();
-    }
-    if has_authority && is_asked(RecordType::SOA) {
-        response.soa(zone.serial, config.ttl);
+    let ns_section = section.filter(|_| is_asked(RecordType::NS));
+    let server = ns_section.and_then(|it| response.ns(it));
+    // It sends no SOA if an existing name has no SRV record.
+    let is_bare =
+        ns_section.is_some() || query_type == RecordType::SRV && code == ResponseCode::NoError;
+    if let Some(section) = section.filter(|_| is_asked(RecordType::SOA)) {
+        response.soa(section, zone.serial, config.ttl);
     } else if is_empty && !is_bare {
-        response.soa(zone.serial, config.negative_ttl);
+        response.soa(Section::Authority, zone.serial, config.negative_ttl);
+    }
+    if let Some(at) = server.filter(|_| name.is_empty())
+        && let Some(server) = names::relative(&config.soa_mname, &config.domain)
+    {
+        response.glue(at, &zone.addresses(server));
     }
 
     // Several ports can share a target.

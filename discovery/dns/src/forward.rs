@@ -10,11 +10,12 @@ use hickory_proto::{
     serialize::binary::{BinDecodable, BinDecoder},
 };
 use std::{
+    collections::VecDeque,
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -27,11 +28,22 @@ use tokio::{
 /// The queries in flight for each zone. Each holds a socket. The limit also ends a forwarding loop.
 const MAX_IN_FLIGHT: usize = 256;
 
+/// How long a query waits for a silent resolver before it goes on to the next.
+const TRIAL_PATIENCE: Duration = Duration::from_millis(250);
+/// The queries in flight to a silent resolver. Others skip it, so a dead one delays only a few.
+const MAX_TRIALS: usize = 16;
+
+struct Resolver {
+    address: SocketAddr,
+    /// Whether its last query got no response. The cause may be the name and not the resolver, so it
+    /// keeps its place in the order, and any response clears this.
+    is_silent: AtomicBool,
+    trials: Arc<Semaphore>,
+}
+
 /// The resolvers of one zone.
 struct Upstream {
-    servers: Vec<SocketAddr>,
-    /// The index of the server that answered last, so that a dead one delays only a few queries.
-    preferred: AtomicUsize,
+    servers: Vec<Resolver>,
     /// Whether the last query failed, so that an outage is logged once.
     is_failing: AtomicBool,
     slots: Arc<Semaphore>,
@@ -48,9 +60,13 @@ impl Forwarder {
     pub(crate) fn new(config: Arc<Config>) -> Forwarder {
         let zones = config.zone_resolvers.clone().into_iter();
         let zones = zones.chain([(String::new(), config.resolvers.clone())]);
-        let upstream = |servers| Upstream {
-            servers,
-            preferred: AtomicUsize::new(0),
+        let resolver = |address| Resolver {
+            address,
+            is_silent: AtomicBool::new(false),
+            trials: Arc::new(Semaphore::new(MAX_TRIALS)),
+        };
+        let upstream = |servers: Vec<_>| Upstream {
+            servers: servers.into_iter().map(resolver).collect(),
             is_failing: AtomicBool::new(false),
             slots: Arc::new(Semaphore::new(MAX_IN_FLIGHT)),
         };
@@ -108,56 +124,79 @@ impl Forward {
         // A random ID and a new source port make a response hard to forge, whatever the client's ID.
         let client_id = [self.query[0], self.query[1]];
         self.query[..2].copy_from_slice(&rand::random::<[u8; 2]>());
-        let mut out = Vec::new();
-        match self.ask_all().await {
-            Some((_, mut response)) if response.len() <= self.request.limit => {
+        let (forward, mut out) = (Arc::new(self), Vec::new());
+        let (request, config) = (&forward.request, &forward.config);
+        match forward.ask_all().await {
+            Some((_, mut response)) if response.len() <= request.limit => {
                 response[..2].copy_from_slice(&client_id);
                 return response;
             }
             Some((header, _)) => {
-                let mut response =
-                    Response::new(&self.request, header.response_code, &self.config, &mut out);
+                let mut response = Response::new(request, header.response_code, config, &mut out);
                 response.set_truncated();
                 response.finish();
             }
-            None => Response::new(
-                &self.request,
-                ResponseCode::ServFail,
-                &self.config,
-                &mut out,
-            )
-            .finish(),
+            None => Response::new(request, ResponseCode::ServFail, config, &mut out).finish(),
         }
         out
     }
 
-    async fn ask_all(&self) -> Option<(Header, Vec<u8>)> {
+    /// Keeps to the configured order, because the first resolver may know names that others do not.
+    async fn ask_all(self: &Arc<Self>) -> Option<(Header, Vec<u8>)> {
         let Upstream {
             servers,
-            preferred,
             is_failing,
             ..
         } = &*self.upstream;
-        let (first, mut failure) = (preferred.load(Relaxed), None);
-        let patience = Duration::from_secs(self.config.timeout.into());
-        for index in (first..servers.len()).chain(0..first) {
-            let Ok(Ok(response)) = timeout(patience, self.ask(servers[index])).await else {
-                continue;
+        let is_silent = |it: &Resolver| it.is_silent.load(Relaxed);
+        let (mut order, mut failure) = (VecDeque::from_iter(0..servers.len()), None);
+        let mut unvisited = servers.len();
+        while let Some(index) = order.pop_front() {
+            unvisited = unvisited.saturating_sub(1);
+            let mut later = servers.iter().rev().take(unvisited);
+            let response = if is_silent(&servers[index]) && later.any(|it| !is_silent(it)) {
+                let response = self.try_briefly(index).await;
+                // It gets the full time if all others fail.
+                order.extend(response.is_none().then_some(index));
+                response
+            } else {
+                self.ask_and_note(index).await
             };
+            let Some(response) = response else { continue };
             is_failing.store(false, Relaxed);
             if !matches!(
                 response.0.response_code,
                 ResponseCode::ServFail | ResponseCode::Refused
             ) {
-                preferred.store(index, Relaxed);
                 return Some(response);
             }
             failure = Some(response);
         }
         if failure.is_none() && !is_failing.swap(true, Relaxed) {
+            let servers = Vec::from_iter(servers.iter().map(|it| it.address));
             tracing::warn!(?servers, "no resolver responds");
         }
         failure
+    }
+
+    /// Asks a silent resolver. The trial goes on in the background, so a late response still counts.
+    async fn try_briefly(self: &Arc<Self>, index: usize) -> Option<(Header, Vec<u8>)> {
+        let trials = self.upstream.servers[index].trials.clone();
+        let (permit, forward) = (trials.try_acquire_owned().ok()?, self.clone());
+        let trial = tokio::spawn(async move {
+            let _permit = permit;
+            forward.ask_and_note(index).await
+        });
+        timeout(TRIAL_PATIENCE, trial).await.ok()?.ok()?
+    }
+
+    async fn ask_and_note(&self, index: usize) -> Option<(Header, Vec<u8>)> {
+        let server = &self.upstream.servers[index];
+        let patience = Duration::from_secs(self.config.timeout.into());
+        let response = timeout(patience, self.ask(server.address)).await;
+        let response = response.ok().and_then(Result::ok);
+        server.is_silent.store(response.is_none(), Relaxed);
+        response
     }
 
     async fn ask(&self, server: SocketAddr) -> io::Result<(Header, Vec<u8>)> {

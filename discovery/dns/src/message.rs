@@ -223,7 +223,7 @@ impl<'a> Response<'a> {
         }
     }
 
-    /// Adds the addresses of an SRV target if all of them fit, since clients cache them as a set.
+    /// Adds the addresses of an SRV or NS target if all of them fit, since clients cache them as a set.
     pub(crate) fn glue(&mut self, target: NameAt, addresses: &[IpAddr]) -> bool {
         let size = addresses
             .iter()
@@ -255,39 +255,36 @@ impl<'a> Response<'a> {
         fits.then_some(NameAt(target_at))
     }
 
-    pub(crate) fn ns(&mut self) -> bool {
-        let config = self.config;
-        self.record(
-            Section::Authority,
-            NameAt::QUESTION,
-            RecordType::NS,
-            config.ttl,
-            |out| {
-                write_name(labels(&config.soa_mname), out);
-            },
-        )
+    /// Returns where the domain is in the question, whose name must end with it.
+    fn apex(&self) -> NameAt {
+        NameAt(HEADER_SIZE + self.request.name.len() - self.config.domain.len())
     }
 
-    pub(crate) fn soa(&mut self, serial: u32, ttl: u32) -> bool {
+    /// Adds the zone's NS record, and returns where the server's name is.
+    pub(crate) fn ns(&mut self, section: Section) -> Option<NameAt> {
+        let (config, mut server_at) = (self.config, 0);
+        let fits = self.record(section, self.apex(), RecordType::NS, config.ttl, |out| {
+            server_at = out.len();
+            write_name(labels(&config.soa_mname), out);
+        });
+        fits.then_some(NameAt(server_at))
+    }
+
+    /// Adds the zone's SOA record.
+    pub(crate) fn soa(&mut self, section: Section, serial: u32, ttl: u32) -> bool {
         let config = self.config;
-        self.record(
-            Section::Authority,
-            NameAt::QUESTION,
-            RecordType::SOA,
-            ttl,
-            |out| {
-                write_name(labels(&config.soa_mname), out);
-                write_name(labels(&config.soa_rname), out);
-                let numbers = [
-                    serial,
-                    config.soa_refresh,
-                    config.soa_retry,
-                    config.soa_expire,
-                    config.soa_minttl,
-                ];
-                out.extend(numbers.map(u32::to_be_bytes).as_flattened());
-            },
-        )
+        self.record(section, self.apex(), RecordType::SOA, ttl, |out| {
+            write_name(labels(&config.soa_mname), out);
+            write_name(labels(&config.soa_rname), out);
+            let numbers = [
+                serial,
+                config.soa_refresh,
+                config.soa_retry,
+                config.soa_expire,
+                config.soa_minttl,
+            ];
+            out.extend(numbers.map(u32::to_be_bytes).as_flattened());
+        })
     }
 
     /// Completes the response with the OPT record, if the query had one.

@@ -64,7 +64,20 @@ pub fn compare_records(dns: &DnsProcess, placeholders: &Placeholders) -> Result<
             let authority = json!([[name, 60, "SOA", soa]]);
             entry = json!({ "rcode": "NXDOMAIN", "flags": entry["flags"], "authority": authority });
         }
+        // Fault: the owner of its SOA and NS records is the queried name, and not the zone.
+        let authority = entry.get_mut("authority").and_then(Value::as_array_mut);
+        for record in authority.into_iter().flatten() {
+            record[0] = "mesos.".into();
+        }
         match &*name {
+            // Fault: it has the zone's own records in the authority section, and without glue.
+            "mesos." if kind == "SOA" || kind == "NS" => {
+                let answer = json!([items(&entry["authority"][0])[1..]]);
+                entry = json!({ "rcode": "NOERROR", "flags": entry["flags"], "answer": answer });
+                if kind == "NS" {
+                    entry["additional"] = json!([["ns1.mesos.", 60, "A", dns.address.ip()]]);
+                }
+            }
             // Accident: the recorded server listened at the leader's address.
             "ns1.mesos." => entry["answer"] = json!([[60, "A", dns.address.ip()]]),
             // Accident: ZooKeeper determined the masters' numbers. They are compared below.

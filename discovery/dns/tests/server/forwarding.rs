@@ -5,7 +5,13 @@ use hickory_proto::{
     op::{Message, Query, ResponseCode},
     rr::{Name, RecordType},
 };
-use std::net::UdpSocket;
+use std::{
+    net::UdpSocket,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+};
 
 /// Starts a resolver for `domain`, in which `web.shop.marathon` has this many addresses.
 fn upstream(domain: &str, tasks: u16) -> Dns {
@@ -52,6 +58,57 @@ fn other_domains_go_to_the_resolvers_of_their_zone() {
         "web.shop.marathon.mesos",
         &["status: SERVFAIL", "qr rd ra;"],
     );
+}
+
+/// Starts a resolver that responds to a name with the code that `decide` returns, if any.
+fn resolver(
+    decide: impl Fn(&str) -> Option<ResponseCode> + Send + 'static,
+) -> std::net::SocketAddr {
+    let (socket, mut buffer) = (socket(), [0; 512]);
+    let address = socket.local_addr().unwrap();
+    socket.set_read_timeout(None).unwrap();
+    std::thread::spawn(move || {
+        while let Ok((size, sender)) = socket.recv_from(&mut buffer) {
+            let query = Message::from_vec(&buffer[..size]).unwrap();
+            if let Some(code) = decide(&query.queries[0].name.to_ascii()) {
+                buffer[2..4].copy_from_slice(&[0x80, code.low()]);
+                socket.send_to(&buffer[..size], sender).unwrap();
+            }
+        }
+    });
+    address
+}
+
+#[test]
+fn one_servfail_does_not_move_forwarding() {
+    let first = resolver(|name| match name {
+        "flaky.test." => Some(ResponseCode::ServFail),
+        _ => Some(ResponseCode::NoError),
+    });
+    let second = resolver(|_| Some(ResponseCode::NXDomain));
+    let dns = Dns::start(&format!(
+        r#""timeout": 30, "resolvers": ["{first}", "{second}"]"#
+    ));
+    dns.expect("flaky.test", &["status: NXDOMAIN"]);
+    dns.expect("db.test", &["status: NOERROR"]);
+}
+
+#[test]
+fn the_first_resolver_is_used_again_after_an_outage() {
+    let is_up = Arc::new(AtomicBool::new(false));
+    let first = resolver({
+        let is_up = is_up.clone();
+        move |_| is_up.load(SeqCst).then_some(ResponseCode::NoError)
+    });
+    let second = resolver(|_| Some(ResponseCode::NXDomain));
+    let dns = Dns::start(&format!(
+        r#""timeout": 1, "resolvers": ["{first}", "{second}"]"#
+    ));
+    for _ in 0..2 {
+        crate::until(|| dns.dig("db.test").contains("status: NXDOMAIN"));
+    }
+    is_up.store(true, SeqCst);
+    crate::until(|| dns.dig("db.test").contains("status: NOERROR"));
 }
 
 #[test]

@@ -68,7 +68,7 @@ fn missing_names_differ_from_missing_records() {
     dns.publish(cluster(1));
     let srv = dns.short("_web.shop._tcp.marathon.mesos SRV").remove(0);
     let parent_of_target = srv.split_once(" web.").unwrap().1;
-    let soa = "60 IN SOA ns1.mesos. root.ns1.mesos.";
+    let soa = "\nmesos. 60 IN SOA ns1.mesos. root.ns1.mesos.";
     for query in [
         "web.shop.marathon.mesos AAAA",
         "web.shop.marathon.mesos NS",
@@ -112,9 +112,25 @@ fn masters_agents_and_frameworks_have_names() {
     );
     dns.expect(
         "mesos SOA",
-        &["mesos. 7 IN SOA ns1.mesos.", " 60 600 86400 60"],
+        &[
+            "ANSWER: 1, AUTHORITY: 0",
+            "mesos. 7 IN SOA ns1.mesos.",
+            " 60 600 86400 60",
+        ],
     );
-    dns.expect("mesos NS", &["mesos. 7 IN NS ns1.mesos.", "AUTHORITY: 1"]);
+    dns.expect(
+        "mesos NS",
+        &[
+            "ANSWER: 1, AUTHORITY: 0",
+            "mesos. 7 IN NS ns1.mesos.",
+            "ns1.mesos. 7 IN A 127.0.0.1",
+        ],
+    );
+    dns.expect("mesos ANY", &["ANSWER: 2, AUTHORITY: 0"]);
+    dns.expect(
+        "leader.mesos ANY",
+        &["\nmesos. 7 IN NS ", "\nmesos. 7 IN SOA "],
+    );
     until(|| dns.short("batch-jobs.v2.mesos") == ["127.0.0.1"]);
 }
 
