@@ -35,6 +35,7 @@ const CHECKS: [(&str, &str, i16); 2] = [
 const CURL_FLAGS: &str = "-q --silent --fail --globoff --noproxy * --max-time 1 --output /dev/null";
 /// The number of failed checks in a row, one a second, after which the address moves.
 const MAX_FAILURES: u8 = 2;
+const NO_BFD: &str = "--no_bfd";
 const DEFAULT_PRIORITY: u8 = 100;
 const DEFAULT_ROUTER_ID: u8 = 51;
 /// If the first keepalived exits by itself this soon, a restart would fail in the same way.
@@ -344,6 +345,14 @@ async fn release_address(instance: &Instance) -> Result<()> {
     Ok(())
 }
 
+/// Returns whether keepalived was built with BFD. If so, versions from 2.3.2 do not start unless
+/// they can write its PID file in `/run`, or it is turned off. Other builds refuse the flag.
+async fn has_bfd(program: &Path) -> bool {
+    let output = Command::new(program).arg("--help").output().await;
+    output
+        .is_ok_and(|it| String::from_utf8_lossy(&[it.stdout, it.stderr].concat()).contains(NO_BFD))
+}
+
 /// Runs keepalived until it exits, or until `shutdown`, which gives `None`.
 async fn run_once(
     program: &Path,
@@ -353,6 +362,7 @@ async fn run_once(
     let mut command = Command::new("/bin/sh");
     command.args(["-c", EXIT_WITH_PARENT, "sh"]).arg(program);
     command.args(["--dont-fork", "--vrrp", "--log-console", "--no-syslog"]);
+    command.args(has_bfd(program).await.then_some(NO_BFD));
     command.arg("--use-file").arg(work_dir.join(CONFIG_FILE));
     for (flag, name) in [("--pid", "keepalived.pid"), ("--vrrp_pid", "vrrp.pid")] {
         // keepalived does not start if another process has the PID in an old file.

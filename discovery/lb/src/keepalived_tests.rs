@@ -67,6 +67,34 @@ fn errors_name_the_flag() {
     }
 }
 
+#[tokio::test]
+async fn bfd_is_turned_off_only_where_it_exists() {
+    let dir = tempfile::tempdir().unwrap();
+    let program = dir.path().join("keepalived");
+    for (help, is_passed) in [("-B, --no_bfd", true), ("-P, --vrrp", false)] {
+        let script = format!(
+            "#!/bin/sh\n[ $1 = --help ] && echo '{help}' >&2 || echo \"$@\" > \"$0.arguments\"\n"
+        );
+        // A file that this process writes may be busy while another test starts a child.
+        let mut install = Command::new("sh");
+        install.args(["-c", r#"printf %s "$1" > "$0" && chmod +x "$0""#]);
+        assert!(
+            install
+                .arg(&program)
+                .arg(script)
+                .status()
+                .await
+                .unwrap()
+                .success()
+        );
+        run_once(&program, dir.path(), pin!(std::future::pending()))
+            .await
+            .unwrap();
+        let arguments = fs::read_to_string(program.with_extension("arguments")).unwrap();
+        assert_eq!(arguments.contains(NO_BFD), is_passed, "{arguments}");
+    }
+}
+
 #[test]
 fn the_health_check_takes_only_plain_words() {
     let instance = instance("--vip=10.1.0.100/24").unwrap();
