@@ -251,7 +251,11 @@ impl Balancer {
                 self.announce(&plan).await;
                 self.loader.save(&plan, &servers)?;
                 match &mut self.process {
-                    Some(process) => process.reload().await?,
+                    Some(process) => {
+                        process
+                            .reload(self.loader.options.max_old_workers.into())
+                            .await?
+                    }
                     None => {
                         self.process = Some(self.loader.haproxy.start().await?);
                         self.started_at = Instant::now();
@@ -262,7 +266,10 @@ impl Balancer {
                     "HAProxy has loaded its configuration"
                 );
                 (self.plan, self.servers, self.unsaved_since) = (plan, servers, None);
-                self.loader.remove_unused_certificates();
+                // Until there is a table, the certificates that labels name are unknown.
+                if self.plan.has_table {
+                    self.loader.remove_unused_certificates();
+                }
                 break;
             }
         }

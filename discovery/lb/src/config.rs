@@ -2,11 +2,13 @@
 
 use crate::{
     Options,
-    plan::{APP_MAP, HOST_MAP, PATH_MAP, Plan},
-    sections::tls_options,
+    handover::{self, RECEIVER, SENDER},
+    plan::{APP_MAP, HOST_MAP, PATH_MAP, Plan, WILDCARD_MAP},
+    sections::{ALPN, STREAM_TIMEOUT, Sections, host_acl, tls_options},
     servers::Servers,
+    values::wildcard_suffix,
 };
-use std::net::SocketAddr;
+use std::{cmp::Reverse, collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 pub(crate) const CONFIG_FILE: &str = "haproxy.cfg";
 pub(crate) const RUNTIME_SOCKET: &str = "haproxy.sock";
@@ -17,33 +19,11 @@ pub(crate) const PRIORITY_PATH: &str = "/tepui/priority";
 /// HAProxy's health check fails while this variable is false.
 pub(crate) const HEALTH_VARIABLE: &str = "proc.healthy";
 
-/// After a reload, an old worker keeps its idle client connections, because closing one could cut
-/// off a request that is on its way. But its server lists can no longer be changed, so it hands
-/// each new request to the current worker. `proc.closing` is set when there will be no such worker.
-pub(crate) const HANDOVER_RULES: &str = "  acl is_replaced stopping
-  acl is_closing var(proc.closing) -m found
-  use_backend handover if is_replaced !is_closing";
-
-const HANDOVER: &str = "
-backend handover
-  mode http
-  timeout server 1h
-  http-request set-header X-Tepui-Backend %[var(txn.backend)]
-  http-request set-header X-Tepui-Tls %[ssl_fc]
-  server current unix@handover.sock send-proxy-v2
-
-frontend handover_in
-  bind unix@handover.sock mode 600 accept-proxy
-  mode http
-  http-request set-var(txn.backend) req.hdr(x-tepui-backend)
-  http-request set-var(txn.tls) req.hdr(x-tepui-tls)
-  http-request del-header X-Tepui-Backend
-  http-request del-header X-Tepui-Tls
-  use_backend %[var(txn.backend)]
-";
+/// The position of the app ID frontend among the shared ones.
+const APP_ID_FRONTEND: usize = 2;
 
 /// `http-server-close` leaves no idle connection to a server, so each request is balanced anew, and
-/// a server without requests can be stopped.
+/// a server without requests can be stopped. The retries are for failed connections only.
 const DEFAULTS: &str = "
 defaults
   retries 3
@@ -81,11 +61,10 @@ global
   no strict-limits
   stats socket unix@{RUNTIME_SOCKET} mode 600 level admin expose-fd listeners
   fd-hard-limit 110000
-  hard-stop-after 15m
   spread-checks 5
   set-var {HEALTH_VARIABLE} bool({})
   ssl-default-bind-options ssl-min-ver TLSv1.2
-{DEFAULTS}{}\n{}{HANDOVER}",
+{DEFAULTS}{SENDER}{DEFAULTS}{}\n{}{RECEIVER}",
             u8::from(self.is_healthy),
             self.extra,
             self.stats(),
@@ -95,14 +74,10 @@ global
         for (position, (name, bind, lookup)) in self.frontends().into_iter().enumerate() {
             let Some(bind) = bind else { continue };
             text += &format!("\nfrontend {name}\n  bind {bind}\n  mode http\n{lookup}");
-            for (backend, sections) in &backends {
-                if let Some(rule) = &sections.rules[position] {
-                    text += &format!(
-                        "  http-request unset-var(txn.backend) if {{ var(txn.backend) -m str -- {backend} }}\n{rule}"
-                    );
-                }
+            if backends.iter().any(|it| it.1.uses_http2) {
+                text += &format!("{STREAM_TIMEOUT}\n");
             }
-            text += &format!("{HANDOVER_RULES}\n  use_backend %[var(txn.backend)]\n");
+            text += &self.routing(position, &backends);
         }
         for (name, sections) in backends {
             text.push('\n');
@@ -111,6 +86,63 @@ global
             text += &sections.others;
         }
         text
+    }
+
+    /// Renders the rules of a shared frontend that choose between the backend from the maps and
+    /// the raw rules. A raw rule may match any host, so it comes first only for its route's own
+    /// hosts, or if the route's weight is raised. With a lowered weight it comes last.
+    fn routing(&self, position: usize, backends: &[(&Arc<str>, &Sections)]) -> String {
+        let mut lines = vec![
+            handover::ACLS.to_owned(),
+            "  acl is_mapped var(txn.backend) -m found".to_owned(),
+            "  acl is_claimed always_false".to_owned(),
+        ];
+        let repeats = !self.options.dont_repeat_requests;
+        lines.push(format!("  acl is_direct always_{}", !repeats));
+        let direct = backends.iter().filter(|it| repeats && it.1.is_direct);
+        lines.extend(
+            direct.map(|it| format!("  acl is_direct var(txn.backend) -m str -- {}", it.0)),
+        );
+        let raw = backends
+            .iter()
+            .filter_map(|(name, it)| Some((name, it.rank.as_ref()?, it.rules[position].as_ref()?)));
+        let mut raw: Vec<_> = raw.collect();
+        raw.sort_by_key(|it| Reverse(it.1));
+        let mapped = |condition: &str| {
+            let handover = handover::rule(condition, "is_direct");
+            format!("{handover}\n  use_backend %[var(txn.backend)] if {condition}")
+        };
+        let [mut raised, mut usual, mut lowered] = [const { Vec::new() }; 3];
+        // The last raw rule of the usual weight that names each host.
+        let claims = raw
+            .iter()
+            .filter(|it| it.1.extra_weight == 0 && position != APP_ID_FRONTEND);
+        let claims = claims.flat_map(|it| it.1.hosts.iter().map(|host| (host, it.0)));
+        let claims = BTreeMap::from_iter(claims.filter(|it| wildcard_suffix(it.0).is_none()));
+        lines.extend(claims.keys().map(|it| host_acl("is_claimed", it)));
+        for (name, rank, rule) in raw {
+            lines.push(format!(
+                "  http-request unset-var(txn.backend) if {{ var(txn.backend) -m str -- {name} }}"
+            ));
+            let rule = rule.trim_end().to_owned();
+            match rank.extra_weight {
+                _ if position == APP_ID_FRONTEND => raised.push(rule),
+                1.. => raised.push(rule),
+                0 => {
+                    // What the rule leaves of its hosts must not fall to a later one.
+                    let acl = format!("is_host_of_{name}");
+                    let hosts = rank.hosts.iter().filter(|it| claims.get(it) == Some(&name));
+                    usual.extend([rule, format!("  acl {acl} always_false")]);
+                    usual.extend(hosts.map(|it| host_acl(&acl, it)));
+                    usual.push(mapped(&format!("is_mapped {acl}")));
+                }
+                _ => lowered.push(rule),
+            }
+        }
+        lines.extend(raised);
+        lines.push(mapped("is_mapped !is_claimed"));
+        lines.extend(usual.into_iter().chain(lowered));
+        lines.join("\n") + "\n"
     }
 
     fn stats(&self) -> String {
@@ -143,7 +175,8 @@ global
             let unless_found = "unless { var(txn.backend) -m found }";
             format!(
                 "  http-request set-var(txn.backend) {host},lower,concat(,txn.path),map_reg({PATH_MAP}) {unless_found}
-  http-request set-var(txn.backend) {host},lower,map({HOST_MAP}) {unless_found}\n"
+  http-request set-var(txn.backend) {host},lower,map({HOST_MAP}) {unless_found}
+  http-request set-var(txn.backend) {host},lower,concat(,txn.path),map_reg({WILDCARD_MAP}) {unless_found}\n"
             )
         };
         let http = format!(
@@ -154,9 +187,21 @@ global
         let by_app = format!(
             "  http-request set-var(txn.backend) req.hdr(x-marathon-app-id),lower,map({APP_MAP})\n"
         );
-        let tls = tls_options(&self.plan.certificates);
+        let http = format!("  http-request set-var(txn.http_port) str(1)\n{http}");
+        let proxy = if options.accept_proxy {
+            " accept-proxy"
+        } else {
+            ""
+        };
+        // Without TLS, HAProxy recognizes HTTP/2 by itself.
+        let alpn = if options.http2 { ALPN } else { "" };
+        let tls = tls_options(&self.plan.certificates) + alpn + proxy;
         [
-            ("marathon_http_in", bind(options.http_port), http),
+            (
+                "marathon_http_in",
+                bind(options.http_port).map(|it| it + proxy),
+                http,
+            ),
             (
                 "marathon_https_in",
                 bind(options.https_port).map(|it| it + &tls),

@@ -12,6 +12,7 @@ use tepui_endpoints::{Protocol, Service};
 const LABELS: &[&str] = &[
     "AUTH",
     "BACKEND_HEALTHCHECK_PORT_INDEX",
+    "BACKEND_HTTP2",
     "BACKEND_NETWORK_ALLOWED_ACL",
     "BACKEND_WEIGHT",
     "BALANCE",
@@ -55,6 +56,8 @@ pub(crate) struct Deployment {
 pub(crate) struct Route {
     pub index: usize,
     pub is_http: bool,
+    /// Whether the tasks speak HTTP/2 without TLS, as gRPC servers do.
+    pub uses_http2: bool,
     /// Where the service port listens.
     pub address: Option<SocketAddr>,
     pub certificates: Vec<PathBuf>,
@@ -260,7 +263,8 @@ impl Port<'_> {
         // As in marathon-lb, `MESOS_HTTP` does not count.
         let has_http_check =
             (self.health_check(self.index)).is_some_and(|it| it["protocol"] == "HTTP");
-        let is_http = mode.unwrap_or(!hosts.is_empty() || has_http_check);
+        let uses_http2 = self.flag("BACKEND_HTTP2")?;
+        let is_http = mode.unwrap_or(!hosts.is_empty() || has_http_check || uses_http2);
         if !is_http && !std::mem::take(&mut hosts).is_empty() {
             let key = self.key("MODE");
             notes.push(format!("{key} is tcp, but virtual hosts need http"));
@@ -301,6 +305,7 @@ impl Port<'_> {
         Ok(Some(Route {
             index: self.index,
             is_http,
+            uses_http2: uses_http2 && is_http,
             address: number.map(|it| SocketAddr::new(ip.unwrap_or(options.bind), it)),
             certificates: certificates.unwrap_or_default(),
             bind_options,

@@ -10,6 +10,7 @@ mod balancer;
 mod certificates;
 mod config;
 mod fitness;
+mod handover;
 pub mod keepalived;
 mod labels;
 mod loader;
@@ -120,6 +121,7 @@ async fn balance(
 ) -> Result<()> {
     let (options, dir) = (loader.options.clone(), loader.haproxy.dir.clone());
     let (vip, stats_url) = (options.keepalived.clone(), stats_url(&options));
+    let shared_routes = status::with_metrics(feed.routes(), loader.bad_certificate_files());
     let balancer = balancer::Balancer::start(loader, reporter).await?;
     let (verdict, verdicts) = watch::channel(fitness::Verdict::default());
     let mut helpers = JoinSet::new();
@@ -128,7 +130,7 @@ async fn balance(
         dir.clone(),
         wants_reload,
         verdicts.clone(),
-        feed.routes(),
+        shared_routes,
     )?);
     helpers.spawn(fitness::watch_fitness(
         options,

@@ -11,12 +11,12 @@ use crate::{
     values,
     work_dir::WorkDir,
 };
-use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use std::{
     collections::BTreeSet,
     net::{SocketAddr, TcpListener},
     path::PathBuf,
-    sync::Arc,
+    sync::{Arc, atomic::AtomicUsize},
 };
 
 const OWNERS_FILE: &str = "owners.json";
@@ -67,9 +67,10 @@ impl Loader {
             certificates: Certificates::default(),
         };
         loader.inspect_host(&Catalog::default(), None).await;
-        for (path, copies) in &loader.facts.certificates {
-            let error = |it| anyhow!("cannot use --ssl_certs {}: {it}", path.display());
-            copies.as_ref().map_err(error)?;
+        if loader.facts.default_certificates.is_empty() {
+            let errors = loader.facts.certificates.values();
+            let errors = Vec::from_iter(errors.filter_map(|it| it.clone().err()));
+            bail!("cannot use --ssl_certs {}", errors.join("; "));
         }
         Ok(loader)
     }
@@ -177,6 +178,11 @@ impl Loader {
         }
         dir.write(OWNERS_FILE, serde_json::to_vec(&plan.owners)?)?;
         dir.write(CONFIG_FILE, self.config(plan, servers).render(|_| true))
+    }
+
+    /// Returns the counter of certificate files that are unusable or have expired.
+    pub fn bad_certificate_files(&self) -> Arc<AtomicUsize> {
+        self.certificates.bad_files.clone()
     }
 
     pub fn remove_unused_certificates(&self) {

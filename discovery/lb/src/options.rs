@@ -42,6 +42,19 @@ pub struct Options {
         value_delimiter = ','
     )]
     pub ssl_certs: Vec<PathBuf>,
+    /// Offer HTTP/2 on the HTTPS port
+    #[arg(long)]
+    pub http2: bool,
+    /// Require the PROXY protocol on the HTTP and HTTPS ports, for a TCP balancer in front
+    #[arg(long = "accept_proxy")]
+    pub accept_proxy: bool,
+    /// Do not repeat a GET or HEAD request that gets no response, which saves CPU time
+    #[arg(long = "dont_repeat_requests")]
+    pub dont_repeat_requests: bool,
+    /// How many replaced HAProxy workers may keep their connections; the oldest is stopped first
+    #[arg(long = "max_old_workers", value_name = "N", default_value_t = 50,
+          value_parser = clap::value_parser!(u16).range(1..))]
+    pub max_old_workers: u16,
     /// Name of this balancer, unique in the cluster [default: HOSTNAME:STATS_PORT]
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,

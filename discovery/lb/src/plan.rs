@@ -5,7 +5,7 @@ use crate::{
     labels::{self, Request, Route},
     sections::{self, Listener, Sections},
     urls,
-    values::{self, PathPrefix, literal_pattern},
+    values::{self, PathPrefix, host_pattern, literal_pattern, wildcard_suffix},
 };
 use std::{
     cmp::Reverse,
@@ -23,16 +23,19 @@ use tepui_endpoints::{
 const MAX_ERRORS: usize = 8;
 
 /// Where marathon-lb's image keeps its default certificate, which labels therefore name.
-const MARATHON_LB_CERTIFICATE: &str = "/etc/ssl/cert.pem";
+pub(crate) const MARATHON_LB_CERTIFICATE: &str = "/etc/ssl/cert.pem";
 
 /// Whole host names to backends.
 pub(crate) const HOST_MAP: &str = "domain2backend.map";
 /// Regular expressions for host name and path to backends. The first match counts.
 pub(crate) const PATH_MAP: &str = "path2backend.map";
+/// The same for wildcard hosts, with and without paths. It applies if the two others have no match.
+pub(crate) const WILDCARD_MAP: &str = "wildcard2backend.map";
 /// App IDs to backends.
 pub(crate) const APP_MAP: &str = "app2backend.map";
 
-/// The service or deployment group that holds each port and host name.
+/// The service or deployment group that holds each port and host name, and each group's first
+/// member.
 pub(crate) type Owners = BTreeMap<String, Arc<str>>;
 
 /// What the balancer has found out about its host.
@@ -77,6 +80,7 @@ pub(crate) struct Plan {
     pub backends: BTreeMap<Arc<str>, Arc<Backend>>,
     pub hosts: Vec<String>,
     pub paths: Vec<String>,
+    pub wildcards: Vec<String>,
     pub apps: Vec<String>,
     pub routes: Routes,
     pub urls: Arc<Urls>,
@@ -85,10 +89,11 @@ pub(crate) struct Plan {
 
 impl Plan {
     /// Returns the name and the lines of each map.
-    pub fn maps(&self) -> [(&'static str, &[String]); 3] {
+    pub fn maps(&self) -> [(&'static str, &[String]); 4] {
         [
             (HOST_MAP, &self.hosts),
             (PATH_MAP, &self.paths),
+            (WILDCARD_MAP, &self.wildcards),
             (APP_MAP, &self.apps),
         ]
     }
@@ -118,12 +123,15 @@ impl Plan {
 
 /// The requests of all services that are meant for this balancer, by service key.
 #[derive(Debug, Default)]
-pub(crate) struct Catalog(BTreeMap<Arc<str>, (Arc<Service>, Request)>);
+pub(crate) struct Catalog(BTreeMap<Arc<str>, Member>);
 
-/// A service, or the members of a deployment group. The first member's labels count.
+type Member = (Arc<Service>, Request);
+
+/// A service, or the members of a deployment group. A port or host name that several members ask
+/// for gets the labels of the first.
 struct Unit<'a> {
     id: Arc<str>,
-    members: Vec<&'a (Arc<Service>, Request)>,
+    members: Vec<&'a Member>,
 }
 
 impl Catalog {
@@ -146,7 +154,7 @@ impl Catalog {
     }
 
     /// Returns the units, with the oldest version first and other frameworks' services last.
-    fn units(&self) -> Vec<Unit<'_>> {
+    fn units(&self, owners: &Owners) -> Vec<Unit<'_>> {
         let mut by_id = BTreeMap::<Arc<str>, Vec<_>>::new();
         for entry @ (service, request) in self.0.values() {
             let id = match request.deployment {
@@ -160,11 +168,15 @@ impl Catalog {
             .map(|(id, members)| Unit { id, members })
             .collect();
         for unit in &mut units {
-            // A member without a valid route must not take the group's routes away.
-            unit.members.sort_by_key(|(_, it)| {
+            // A member without a valid route must not take the group's routes away. Between
+            // equal start times the first member stays first, since scaling changes a version.
+            let first = owners.get(&*unit.id);
+            unit.members.sort_by_key(|(service, it)| {
                 (
                     it.routes.is_empty(),
                     it.deployment.as_ref().map(|it| &it.started_at),
+                    first != Some(&service.key),
+                    &service.version,
                 )
             });
         }
@@ -184,7 +196,7 @@ impl Catalog {
             facts,
             wildcard_ports: wildcards.map(|it| it.port()).collect(),
             holders: BTreeMap::new(),
-            granted: BTreeSet::new(),
+            granted: BTreeMap::new(),
             rules: BTreeMap::new(),
             apps: BTreeMap::new(),
             urls: Urls::new(),
@@ -194,9 +206,9 @@ impl Catalog {
                 ..Plan::default()
             },
         };
-        let units = self.units();
+        let units = self.units(owners);
         for unit in &units {
-            for route in &unit.members[0].1.routes {
+            for route in unit.members.iter().flat_map(|it| &it.1.routes) {
                 let hosts = host_claims(route).map(|it| it.0);
                 for claim in hosts.chain(route.address.map(|it| planner.port_claim(it))) {
                     if owners.get(&claim) == Some(&unit.id) {
@@ -206,15 +218,30 @@ impl Catalog {
             }
         }
         for unit in &units {
-            for (service, request) in &unit.members {
+            for member @ (service, request) in &unit.members {
                 for error in &request.errors {
                     planner.plan.add_error(&service.key, error.clone());
                 }
+                // The app ID leads to the HTTP route with the lowest service port.
+                let mut routes: Vec<_> = request.routes.iter().collect();
+                routes.sort_by_key(|it| it.address.map_or(u16::MAX, |it| it.port()));
+                routes
+                    .into_iter()
+                    .for_each(|it| planner.add(unit, member, it));
             }
-            // The app ID leads to the HTTP route with the lowest service port.
-            let mut routes: Vec<_> = unit.members[0].1.routes.iter().collect();
-            routes.sort_by_key(|it| it.address.map_or(u16::MAX, |it| it.port()));
-            routes.into_iter().for_each(|it| planner.add(unit, it));
+            if let (
+                service,
+                Request {
+                    deployment: Some(_),
+                    ..
+                },
+            ) = unit.members[0]
+            {
+                planner
+                    .plan
+                    .owners
+                    .insert(unit.id.to_string(), service.key.clone());
+            }
         }
         planner.finish()
     }
@@ -249,8 +276,8 @@ struct Planner<'a> {
     /// The ports that some route wants on all addresses.
     wildcard_ports: BTreeSet<u16>,
     holders: BTreeMap<String, &'a Unit<'a>>,
-    /// The claims that a route has got. Two ports of one service can conflict too.
-    granted: BTreeSet<String>,
+    /// The service that has got each claim. Two ports of one service can conflict too.
+    granted: BTreeMap<String, Arc<str>>,
     rules: BTreeMap<&'a String, Vec<Rule<'a>>>,
     apps: BTreeMap<String, Arc<str>>,
     urls: Urls,
@@ -265,16 +292,34 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn claim(&mut self, unit: &'a Unit<'a>, claim: String) -> Result<(), String> {
+    /// Returns whether the claim is granted, or false if another member of the unit has it.
+    fn claim(
+        &mut self,
+        unit: &'a Unit<'a>,
+        service: &Service,
+        claim: String,
+    ) -> Result<bool, String> {
         let holder = *self.holders.entry(claim.clone()).or_insert(unit);
-        if holder.id == unit.id && self.granted.insert(claim.clone()) {
-            return Ok(());
+        if holder.id == unit.id {
+            match self.granted.get(&claim) {
+                None => {
+                    self.granted.insert(claim, service.key.clone());
+                    return Ok(true);
+                }
+                Some(member) if *member != service.key => return Ok(false),
+                Some(_) => {}
+            }
         }
         let name = values::clean(&holder.members[0].1.name, "/._- ", '?');
         Err(format!("{claim} is already routed to {name}"))
     }
 
-    fn listener(&mut self, unit: &'a Unit<'a>, route: &Route) -> Result<Option<Listener>, String> {
+    fn listener(
+        &mut self,
+        unit: &'a Unit<'a>,
+        service: &Service,
+        route: &Route,
+    ) -> Result<Option<Listener>, String> {
         let Some(address) = route.address else {
             return Ok(None);
         };
@@ -286,24 +331,31 @@ impl<'a> Planner<'a> {
         if !is_elsewhere && self.options.own_ports().any(|it| it.1 == port) {
             return Err(remedy(format!("port {port} is one of the balancer's own")));
         }
-        self.claim(unit, self.port_claim(address)).map_err(remedy)?;
+        if !self
+            .claim(unit, service, self.port_claim(address))
+            .map_err(remedy)?
+        {
+            return Ok(None);
+        }
         if let Some(reason) = self.facts.unavailable.get(&address) {
             return Err(remedy(format!("cannot listen on {address}: {reason}")));
         }
-        let mut certificates = Vec::new();
+        let (mut certificates, facts) = (Vec::new(), self.facts);
         for path in &route.certificates {
-            let error = |it: &str| format!("HAPROXY_{index}_SSL_CERT: {}: {it}", path.display());
-            let files = self
-                .facts
-                .certificates
-                .get(path)
-                .ok_or_else(|| error("not loaded"))?;
-            certificates.extend_from_slice(match files {
+            let unknown = Err(format!("{}: not loaded", path.display()));
+            match facts.certificates.get(path).unwrap_or(&unknown) {
+                Ok(files) => certificates.extend_from_slice(files),
                 Err(_) if path.as_os_str() == MARATHON_LB_CERTIFICATE => {
-                    &self.facts.default_certificates
+                    certificates.extend_from_slice(&facts.default_certificates);
                 }
-                files => files.as_ref().map_err(|it| error(it))?,
-            });
+                Err(reason) => {
+                    let error = format!("HAPROXY_{index}_SSL_CERT: {reason}");
+                    self.plan.add_error(&service.key, error);
+                }
+            }
+        }
+        if certificates.is_empty() && !route.certificates.is_empty() {
+            return Ok(None);
         }
         Ok(Some(Listener {
             address,
@@ -312,8 +364,8 @@ impl<'a> Planner<'a> {
     }
 
     /// Returns marathon-lb's name for a backend, made unique.
-    fn backend_name(&self, unit: &Unit<'_>, route: &Route) -> Arc<str> {
-        let app = values::clean(unit.members[0].1.name.trim_start_matches('/'), ".-", '_');
+    fn backend_name(&self, (service, request): &Member, route: &Route) -> Arc<str> {
+        let app = values::clean(request.name.trim_start_matches('/'), ".-", '_');
         let name = match route.address {
             Some(address) => format!("{app}_{}", address.port()),
             None => format!("{app}_index{}", route.index),
@@ -321,14 +373,14 @@ impl<'a> Planner<'a> {
         if !self.plan.backends.contains_key(name.as_str()) {
             return name.into();
         }
-        let hash = values::stable_hash(unit.id.as_bytes());
+        let hash = values::stable_hash(service.key.as_bytes());
         format!("{name}_{hash:x}_{}", route.index).into()
     }
 
-    fn add(&mut self, unit: &'a Unit<'a>, route: &'a Route) {
-        let (service, request) = unit.members[0];
-        let name = self.backend_name(unit, route);
-        let listener = self.listener(unit, route).unwrap_or_else(|error| {
+    fn add(&mut self, unit: &'a Unit<'a>, member: &Member, route: &'a Route) {
+        let (service, request) = member;
+        let name = self.backend_name(member, route);
+        let listener = self.listener(unit, service, route).unwrap_or_else(|error| {
             self.plan.add_error(&service.key, error);
             None
         });
@@ -344,9 +396,12 @@ impl<'a> Planner<'a> {
         let mut is_reachable = listener.is_some();
         let (mut seen, mut route_urls) = (BTreeSet::new(), Vec::new());
         for (claim, host, path) in host_claims(route).filter(|it| seen.insert(it.0.clone())) {
-            if let Err(error) = self.claim(unit, claim) {
+            let is_granted = self.claim(unit, service, claim).unwrap_or_else(|error| {
                 let error = format!("{error}; choose another host name or path");
                 self.plan.add_error(&service.key, error);
+                false
+            });
+            if !is_granted {
                 continue;
             }
             let (weight, backend) = (route.weight, name.clone());
@@ -404,17 +459,26 @@ impl<'a> Planner<'a> {
     fn finish(self) -> Plan {
         let mut plan = self.plan;
         plan.urls = urls::limit(self.urls);
-        for (host, mut rules) in self.rules {
+        let mut hosts = Vec::from_iter(self.rules);
+        // The longest wildcard is the most specific.
+        hosts.sort_by_key(|it| Reverse(wildcard_suffix(it.0).map(str::len)));
+        for (host, mut rules) in hosts {
             rules.sort_by_key(|it| Reverse((it.weight, it.path.map(|it| it.text.len()))));
+            let (pattern, is_wildcard) =
+                (host_pattern(host, false), wildcard_suffix(host).is_some());
             for Rule { path, backend, .. } in rules {
-                let Some(path) = path else {
-                    // The whole host takes every request that is left.
-                    plan.hosts.push(format!("{host} {backend}"));
-                    break;
+                let path = path.map(|it| literal_pattern(&it.text, it.ignores_case));
+                let (map, key) = match (&path, is_wildcard) {
+                    (None, false) => (&mut plan.hosts, host.clone()),
+                    (None, true) => (&mut plan.wildcards, format!("^{pattern}(/|$)")),
+                    (Some(path), false) => (&mut plan.paths, format!("^{pattern}{path}")),
+                    (Some(path), true) => (&mut plan.wildcards, format!("^{pattern}{path}")),
                 };
-                let path = literal_pattern(&path.text, path.ignores_case);
-                plan.paths
-                    .push(format!("^{}{path} {backend}", literal_pattern(host, false)));
+                map.push(format!("{key} {backend}"));
+                if path.is_none() {
+                    // The whole host takes every request that is left.
+                    break;
+                }
             }
         }
         plan.apps = self
@@ -423,7 +487,8 @@ impl<'a> Planner<'a> {
             .map(|(id, it)| format!("{id} {it}"))
             .collect();
         let holders = self.holders.into_iter();
-        plan.owners = holders.map(|(claim, it)| (claim, it.id.clone())).collect();
+        plan.owners
+            .extend(holders.map(|(claim, it)| (claim, it.id.clone())));
         plan
     }
 }

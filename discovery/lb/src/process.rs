@@ -65,6 +65,8 @@ impl Haproxy {
         };
         let output = output.with_context(|| format!("cannot run {}", self.program.display()))?;
         let errors = String::from_utf8_lossy(&output.stderr);
+        // An alert can go on in indented lines.
+        let errors = errors.replace("\n  ", "");
         let alert = errors.lines().find(|it| it.starts_with("[ALERT]"));
         let alert = alert.unwrap_or(errors.trim());
         // The position in the file means nothing to the author of a label.
@@ -155,13 +157,22 @@ impl Process {
     }
 
     /// Replaces the worker. The new one inherits the listening sockets. After a failure, the old
-    /// one goes on.
-    pub async fn reload(&mut self) -> Result<()> {
+    /// one goes on. Stops the oldest workers beyond `max_old_workers`.
+    pub async fn reload(&mut self, max_old_workers: usize) -> Result<()> {
         let before = self.wait_for(|_| true).await?;
         self.runtime.request_reload().await;
         self.known = self.wait_for(|it| it.reloads > before.reloads).await?;
         let is_new = self.known.worker.is_some() && self.known.worker != before.worker;
         ensure!(is_new, "HAProxy could not reload; the log has its messages");
+        // HAProxy's `mworker-max-reloads` would also stop a worker that is the only old one.
+        for worker in self.known.old_workers.iter().rev().skip(max_old_workers) {
+            tracing::warn!(
+                worker,
+                "closing the connections of the oldest HAProxy worker; see --max_old_workers"
+            );
+            let pid = i32::try_from(*worker).ok().and_then(Pid::from_raw);
+            _ = pid.map(|it| kill_process(it, Signal::TERM));
+        }
         Ok(())
     }
 

@@ -2,7 +2,7 @@
 
 use crate::{config::RUNTIME_SOCKET, rates::Counters, work_dir::WorkDir};
 use anyhow::{Context as _, Result, bail, ensure};
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{cmp::Reverse, collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::UnixStream,
@@ -19,7 +19,7 @@ pub(crate) struct Processes {
     /// The number of reloads, including those that failed.
     pub reloads: u64,
     pub worker: Option<u32>,
-    /// The workers that finish their connections after a reload.
+    /// The workers that finish their connections after a reload, from oldest to newest.
     pub old_workers: Vec<u32>,
 }
 
@@ -145,16 +145,20 @@ impl Runtime {
     pub async fn processes(&self) -> Result<Processes> {
         let reply = self.send(MASTER_SOCKET, "show proc").await?;
         ensure!(reply.contains("# workers"), "HAProxy is starting");
-        let (mut processes, mut is_old) = (Processes::default(), false);
+        let (mut processes, mut is_old, mut old) = (Processes::default(), false, Vec::new());
         for line in reply.lines() {
             match line.split_whitespace().collect::<Vec<_>>()[..] {
                 ["#", "old", "workers"] => is_old = true,
                 [_, "master", reloads, ..] => processes.reloads = reloads.parse()?,
-                [pid, "worker", ..] if is_old => processes.old_workers.push(pid.parse()?),
+                [pid, "worker", reloads, ..] if is_old => {
+                    old.push((Reverse(reloads.parse::<u64>()?), pid.parse()?));
+                }
                 [pid, "worker", ..] => processes.worker = Some(pid.parse()?),
                 _ => {}
             }
         }
+        old.sort_unstable();
+        processes.old_workers = old.into_iter().map(|it| it.1).collect();
         Ok(processes)
     }
 

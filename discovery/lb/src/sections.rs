@@ -1,17 +1,21 @@
 //! Renders the part of HAProxy's configuration that belongs to one route.
 
 use crate::{
-    Options,
-    config::HANDOVER_RULES,
+    Options, handover,
     labels::Route,
-    templates::{RULE_TEMPLATES, Templates, VARIANTS},
-    values::literal_pattern,
+    templates::{self, RULE_TEMPLATES, Templates, VARIANTS},
+    values::{host_pattern, literal_pattern, wildcard_suffix},
 };
 use std::net::SocketAddr;
 
 /// The health check of a server. The app's own checks decide whether a task is ready; this one
 /// finds servers that this balancer cannot reach, also while no master leads.
 const CHECK: &str = "check inter 3s fall 3 rise 1";
+
+/// Offers HTTP/2 to the clients of a `bind` line with TLS.
+pub(crate) const ALPN: &str = " alpn h2,http/1.1";
+/// Lets the client of a gRPC stream be silent for as long as that of a WebSocket.
+pub(crate) const STREAM_TIMEOUT: &str = "  timeout client 1h";
 
 /// A route's configuration without its servers. Any change to it needs a reload.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,11 +26,44 @@ pub(crate) struct Sections {
     pub others: String,
     /// Raw rules that replace the map lookup in the HTTP, HTTPS and app ID frontends.
     pub rules: [Option<String>; 3],
+    /// The place of the raw rules, if there are any.
+    pub rank: Option<Rank>,
+    /// Whether requests take the handover only in an old worker, and so are never repeated.
+    pub is_direct: bool,
+    pub uses_http2: bool,
     /// Options for every server, with a leading space.
     pub server_options: String,
     /// Options for the servers that are checked.
     pub check_options: String,
     pub cookie: Cookie,
+}
+
+/// Orders the raw rules of routes: the greatest comes first.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Rank {
+    /// How far the route's weight is above the default.
+    pub extra_weight: i32,
+    longest_host: usize,
+    longest_path: usize,
+    pub hosts: Vec<String>,
+}
+
+impl Rank {
+    fn of(route: &Route) -> Rank {
+        Rank {
+            extra_weight: route
+                .weight
+                .saturating_sub(i32::from(!route.paths.is_empty())),
+            longest_host: route.hosts.iter().map(String::len).max().unwrap_or(0),
+            longest_path: route
+                .paths
+                .iter()
+                .map(|it| it.text.len())
+                .max()
+                .unwrap_or(0),
+            hosts: route.hosts.clone(),
+        }
+    }
 }
 
 /// How the servers of a backend get their session cookies.
@@ -66,12 +103,20 @@ pub(crate) fn render(
     options: &Options,
 ) -> Sections {
     let tls = listener.map(|it| tls_options(&it.certificates));
-    let tls = tls.unwrap_or_default();
+    let mut tls = tls.unwrap_or_default();
+    if route.uses_http2 && !tls.is_empty() {
+        // An `alpn` in the route's own options comes later, and replaces this.
+        tls += ALPN;
+    }
+    let is_direct = options.dont_repeat_requests || templates::needs_client_connection(route);
     let templates = Templates::new(route, name, app_id, &tls);
     let part = |template, default: String| templates.get(template).unwrap_or(default);
     let mode = if route.is_http { "http" } else { "tcp" };
 
-    let head = format!("backend {name}\n  mode {mode}\n  balance {}", route.balance);
+    let mut head = format!("backend {name}\n  mode {mode}\n  balance {}", route.balance);
+    if route.uses_http2 {
+        head += "\n  timeout server 1h";
+    }
     // Only consistent hashing allows servers to be added at run time.
     let mut backend = vec![
         part("BACKEND_HEAD", head),
@@ -129,7 +174,9 @@ pub(crate) fn render(
         others.push(part("FRONTEND_HEAD", head));
         if route.is_http && !route.templates.keys().any(|it| it.starts_with("FRONTEND_")) {
             others.push(format!("  http-request set-var(txn.backend) str({name})"));
-            others.push(HANDOVER_RULES.to_owned());
+            others.extend(route.uses_http2.then(|| STREAM_TIMEOUT.to_owned()));
+            others.push(handover::ACLS.to_owned());
+            others.push(handover::rule("", if is_direct { "TRUE" } else { "FALSE" }));
         }
         others.push(part(
             "FRONTEND_BACKEND_GLUE",
@@ -146,10 +193,15 @@ pub(crate) fn render(
     };
     let check = templates.for_health_check("BACKEND_SERVER_*_HEALTHCHECK_OPTIONS");
     let backend = join(&backend);
+    let rules = RULE_TEMPLATES.map(|it| rule(it).filter(|_| route.is_http).map(|it| join(&[it])));
+    let protocol = if route.uses_http2 { " proto h2" } else { "" };
     Sections {
-        server_options: templates.server_options(&backend),
+        server_options: templates.server_options(&backend) + protocol,
         check_options: check.as_deref().unwrap_or(CHECK).trim().to_owned(),
-        rules: RULE_TEMPLATES.map(|it| rule(it).filter(|_| route.is_http).map(|it| join(&[it]))),
+        rank: rules.iter().any(Option::is_some).then(|| Rank::of(route)),
+        rules,
+        is_direct,
+        uses_http2: route.uses_http2,
         others: join(&others),
         backend,
         cookie,
@@ -167,28 +219,33 @@ fn literal(text: &str) -> String {
     text.replace('%', "%%")
 }
 
+/// Returns a line that adds a host to an ACL.
+pub(crate) fn host_acl(name: &str, host: &str) -> String {
+    let pattern = wildcard_suffix(host).map_or(host.to_owned(), |it| format!("-m end {it}"));
+    format!("  acl {name} req.hdr(host),field(1,:) -i {pattern}")
+}
+
 fn redirects(route: &Route, options: &Options) -> Vec<String> {
     let mut lines = Vec::new();
     let (http, https) = (options.http_port, options.https_port);
     if route.redirects_to_https && http != 0 {
+        // With the PROXY protocol, `dst_port` is that of the balancer in front.
+        lines.push("  acl is_http_port var(txn.http_port) -m str 1".to_owned());
         if https != 0 {
             // A client that names the HTTP port must be told the HTTPS port.
             lines.push(format!(
                 "  http-request redirect prefix https://%[req.hdr(host),field(1,:)]:{https} code 301 \
-                 if {{ dst_port {http} }} {{ req.hdr(host) -m end :{http} }}"
+                 if is_http_port {{ req.hdr(host) -m end :{http} }}"
             ));
         }
-        lines.push(format!(
-            "  http-request redirect scheme https code 301 if {{ dst_port {http} }}"
-        ));
+        lines.push("  http-request redirect scheme https code 301 if is_http_port".to_owned());
     }
     if let Some(location) = route
         .root_redirect
         .as_ref()
         .filter(|_| !route.hosts.is_empty())
     {
-        let acl = |it| format!("  acl is_own_host req.hdr(host),field(1,:) -i {it}");
-        lines.extend(route.hosts.iter().map(acl));
+        lines.extend(route.hosts.iter().map(|it| host_acl("is_own_host", it)));
         lines.push(format!(
             "  http-request redirect location '{}' code 301 if is_own_host {{ path / }}",
             literal(location)
@@ -203,17 +260,12 @@ fn rewrites(route: &Route, templates: &Templates<'_>) -> Vec<String> {
             .get(template)
             .unwrap_or_else(|| default.to_owned())
     };
-    let mut lines = vec![
-        // A request that may have had an effect is not sent again.
-        "  retry-on conn-failure empty-response".to_owned(),
-        "  http-request disable-l7-retry unless METH_GET".to_owned(),
-        part(
-            "BACKEND_HTTP_OPTIONS",
-            "  option forwardfor
+    let mut lines = vec![part(
+        "BACKEND_HTTP_OPTIONS",
+        "  option forwardfor
   http-request set-header X-Forwarded-Port %[dst_port]
   http-request set-header X-Forwarded-Proto https if { ssl_fc } || { var(txn.tls) -m str 1 }",
-        ),
-    ];
+    )];
     if route.uses_hsts {
         let header = "  http-response set-header Strict-Transport-Security max-age=15768000";
         lines.push(part("BACKEND_HSTS_OPTIONS", header));
@@ -221,7 +273,9 @@ fn rewrites(route: &Route, templates: &Templates<'_>) -> Vec<String> {
     if let Some(prefix) = &route.strip_prefix {
         let pattern = literal_pattern(prefix.trim_end_matches('/'), true);
         let mut rules = format!("  http-request replace-path '^{pattern}/?(.*)' '/\\1'");
-        if let [host] = &route.hosts[..] {
+        if let [host] = &route.hosts[..]
+            && wildcard_suffix(host).is_none()
+        {
             rules += &format!("\n  http-request set-header Host {host}");
         }
         lines.push(part("HTTP_BACKEND_PROXYPASS_GLUE", &rules));
@@ -230,7 +284,7 @@ fn rewrites(route: &Route, templates: &Templates<'_>) -> Vec<String> {
         let hosts: Vec<_> = route
             .hosts
             .iter()
-            .map(|it| literal_pattern(it, true))
+            .map(|it| host_pattern(it, true))
             .collect();
         let rule = format!(
             "  http-response replace-header Location \

@@ -46,6 +46,17 @@ pub(crate) fn is_template(name: &str) -> bool {
     SECTION_TEMPLATES.contains(&name) || families.iter().any(|it| name.starts_with(it))
 }
 
+/// Returns whether a route's backend must see the client's own connection, because a template
+/// refers to that or to the frontend, or has its own retry rules.
+pub(crate) fn needs_client_connection(route: &Route) -> bool {
+    let words = ["ssl_", "fc_", "fe_", "var(", "capture.", "retry-on"];
+    let mut texts = route
+        .templates
+        .iter()
+        .filter(|it| it.0.contains("BACKEND_"));
+    texts.any(|(_, text)| words.iter().any(|it| text.contains(it)))
+}
+
 /// Checks that a template can be applied.
 pub(crate) fn check(name: &str, text: &str) -> Result<(), String> {
     let is_rule = |rule: &&str| {

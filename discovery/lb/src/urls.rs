@@ -1,6 +1,6 @@
 //! Formats the URLs at which clients reach a route, for display.
 
-use crate::{Options, client_address, labels::Route, sections::Listener};
+use crate::{Options, client_address, labels::Route, sections::Listener, values};
 use std::sync::Arc;
 use tepui_endpoints::balancer::Urls;
 
@@ -17,13 +17,16 @@ fn format_url(scheme: &str, host: &str, port: u16, path: &str) -> String {
     }
 }
 
-/// Returns the URL of a host name and path on the shared ports, or `None` if they are closed.
+/// Returns the URL of a host name and path on the shared ports, or `None` if they are closed or the
+/// name is a wildcard.
 pub(crate) fn host_url(options: &Options, route: &Route, host: &str, path: &str) -> Option<String> {
     let (scheme, port) = match route.redirects_to_https || options.http_port == 0 {
         true => ("https", options.https_port),
         false => ("http", options.http_port),
     };
-    (port != 0 && !options.dont_bind_http_https).then(|| format_url(scheme, host, port, path))
+    let is_open = port != 0 && !options.dont_bind_http_https;
+    (is_open && values::wildcard_suffix(host).is_none())
+        .then(|| format_url(scheme, host, port, path))
 }
 
 /// Returns the URL of a service port.

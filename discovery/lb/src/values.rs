@@ -77,18 +77,33 @@ pub(crate) fn bind_address(text: &str) -> Parsed<Option<IpAddr>> {
     }
 }
 
-/// Parses host names. A port is dropped, because requests are matched without theirs.
+/// Parses host names, which may start with `*.`. A port is dropped, because requests are matched
+/// without theirs.
 pub(crate) fn hosts(text: &str) -> Parsed<Vec<String>> {
     let words = text.split([',', ' ']).filter(|it| !it.is_empty());
     let host = |word: &str| {
         let with_port = word.split_once(':').filter(|it| port(it.1).is_ok());
         let name = with_port.map_or(word, |it| it.0);
-        match is_word(name, ".-_") && !name.starts_with('-') {
+        let domain = name.strip_prefix("*.").unwrap_or(name);
+        match is_word(domain, ".-_") && !domain.starts_with('-') {
             true => Ok(name.to_ascii_lowercase()),
-            false => Err("host names separated by commas"),
+            false => Err("host names such as a.example.org or *.example.org, separated by commas"),
         }
     };
     words.map(host).collect()
+}
+
+/// Returns the end, from the first dot, of the names that a wildcard host stands for.
+pub(crate) fn wildcard_suffix(host: &str) -> Option<&str> {
+    host.strip_prefix('*')
+}
+
+/// Returns a regular expression for the names that a checked host stands for.
+pub(crate) fn host_pattern(host: &str, ignores_case: bool) -> String {
+    match wildcard_suffix(host) {
+        Some(suffix) => format!("[^/]+{}", literal_pattern(suffix, ignores_case)),
+        None => literal_pattern(host, ignores_case),
+    }
 }
 
 const PATH_CHARACTERS: &str = "/-._~%+=:@,!$&()*";

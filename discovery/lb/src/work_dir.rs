@@ -114,7 +114,7 @@ impl WorkDir {
     }
 
     /// Every user can create entries in `/dev/shm`.
-    fn owns_overflow(&self) -> bool {
+    pub fn owns_overflow(&self) -> bool {
         fs::symlink_metadata(&self.overflow).is_ok_and(|it| {
             it.is_dir() && it.uid() == rustix::process::geteuid().as_raw() && it.mode() & 0o077 == 0
         })

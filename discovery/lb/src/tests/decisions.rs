@@ -121,6 +121,9 @@ fn labels_stay_data() {
             .is_empty()
     );
     assert!(parse("0_BACKEND_HEAD", "backend x").errors[0].contains("--allow_templates"));
+    for host in ["*", "*.", "*a.test", "a.*.test", "*.*.test"] {
+        assert!(parse("0_VHOST", host).routes.is_empty(), "{host}");
+    }
     let typo = parse("0_VHOTS", "a.test");
     assert_eq!((typo.routes.len(), typo.errors.len()), (1, 1));
 }
@@ -279,6 +282,7 @@ fn a_task_that_never_listens_delays_drains_only_at_first() {
 fn a_deployment_group_replaces_old_tasks_one_for_one() {
     let member = |name, port, started_at| {
         let labels = [
+            ("0_PORT", "1"),
             ("DEPLOYMENT_GROUP", "shop"),
             ("DEPLOYMENT_STARTED_AT", started_at),
             ("DEPLOYMENT_TARGET_INSTANCES", "2"),

@@ -16,13 +16,6 @@ use tokio::net::TcpStream;
 /// The password is `secret`.
 const AUTH: &str = "My realm:ann:$6$tepui$Cgb7Do8CK9a92o6HQv2iVh1XVhE4Flfq8S8XT.rKnL1zNNO07gMewQGF1TGzeGCBpuOS.h4YC2Cc28/kafslD1";
 
-fn add(rig: &mut Rig, name: &str, server: &Server, labels: &[(&str, &str)]) -> u16 {
-    let port = free_port();
-    rig.table.put_service(app(name, port, labels));
-    rig.table.put_task(task(name, name, server.port, Ready));
-    port
-}
-
 #[tokio::test]
 async fn labels_shape_requests() {
     let mut rig = Rig::start("").await;
@@ -30,8 +23,7 @@ async fn labels_shape_requests() {
         Server::start("one", free_port()).await,
         Server::start("two", free_port()).await,
     );
-    let web = add(
-        &mut rig,
+    let web = rig.add(
         "/web",
         &one,
         &[("0_VHOST", "a.test"), ("0_USE_HSTS", "true")],
@@ -42,40 +34,28 @@ async fn labels_shape_requests() {
         ("0_HTTP_BACKEND_PROXYPASS_PATH", "/api.v1"),
         ("0_HTTP_BACKEND_REVPROXY_PATH", "/api.v1"),
     ];
-    add(&mut rig, "/api", &two, &api);
-    let private = add(
-        &mut rig,
-        "/private",
-        &one,
-        &[("0_VHOST", "b.test"), ("0_AUTH", AUTH)],
-    );
-    add(
-        &mut rig,
+    rig.add("/api", &two, &api);
+    let private = rig.add("/private", &one, &[("0_VHOST", "b.test"), ("0_AUTH", AUTH)]);
+    rig.add(
         "/tls",
         &one,
         &[("0_VHOST", "c.test"), ("0_REDIRECT_TO_HTTPS", "true")],
     );
-    add(
-        &mut rig,
+    rig.add(
         "/root",
         &one,
         &[("0_VHOST", "d.test"), ("0_HTTP_BACKEND_REDIR", "/a%20b")],
     );
     let only_remote = ("0_BACKEND_NETWORK_ALLOWED_ACL", "10.0.0.0/8");
-    add(
-        &mut rig,
-        "/closed",
-        &one,
-        &[("0_VHOST", "e.test"), only_remote],
-    );
-    let closed_tcp = add(&mut rig, "/closed-tcp", &one, &[only_remote]);
-    let tcp = add(&mut rig, "/tcp", &two, &[("0_BALANCE", "source")]);
+    rig.add("/closed", &one, &[("0_VHOST", "e.test"), only_remote]);
+    let closed_tcp = rig.add("/closed-tcp", &one, &[only_remote]);
+    let tcp = rig.add("/tcp", &two, &[("0_BALANCE", "source")]);
     let sticky = [
         ("0_VHOST", "f.test"),
         ("0_STICKY", "true"),
         ("0_BACKEND_HEALTHCHECK_PORT_INDEX", "0"),
     ];
-    add(&mut rig, "/cart", &one, &sticky);
+    rig.add("/cart", &one, &sticky);
     rig.send().await;
     assert_eq!(rig.report.borrow().routes.errors, Default::default());
     let is_healthy = async || rig.status("/_haproxy_health_check").await.contains(" 200 ");
@@ -184,26 +164,19 @@ async fn faults_stay_with_their_route() {
             "  use_backend {backend} if {{ hdr(host) -m end .{hostname} }}\n",
         ),
     ];
-    add(&mut rig, "/raw", &server, &raw);
-    add(
-        &mut rig,
+    rig.add("/raw", &server, &raw);
+    rig.add(
         "/refused",
         &server,
         &[("0_BACKEND_HEAD", "backend {backend}\n  nonsense\n")],
     );
     let busy = taken.port;
-    add(
-        &mut rig,
+    rig.add(
         "/busy",
         &server,
         &[("0_VHOST", "busy.test"), ("0_PORT", &busy.to_string())],
     );
-    let tls = add(
-        &mut rig,
-        "/tls",
-        &server,
-        &[("0_SSL_CERT", pem.to_str().unwrap())],
-    );
+    let tls = rig.add("/tls", &server, &[("0_SSL_CERT", pem.to_str().unwrap())]);
     rig.send().await;
     has(&rig.errors("/refused"), "unknown keyword 'nonsense'");
     has(&rig.errors("/busy"), "cannot listen on");
@@ -254,7 +227,7 @@ async fn a_drain_waits_for_requests_in_old_and_new_workers() {
         Server::start("old", free_port()).await,
         Server::start("new", free_port()).await,
     );
-    add(&mut rig, "/a", &old, &[("0_VHOST", "a.test")]);
+    rig.add("/a", &old, &[("0_VHOST", "a.test")]);
     let port = rig.options.http_port;
     for reloads in [false, true] {
         rig.table.tasks.remove(&("/a".into(), "new".into()));
@@ -265,7 +238,7 @@ async fn a_drain_waits_for_requests_in_old_and_new_workers() {
         let slow = tokio::spawn(get(port, "/slow", "Host: a.test"));
         old.slow_requests.acquire().await.unwrap().forget();
         if reloads {
-            add(&mut rig, "/b", &new, &[]);
+            rig.add("/b", &new, &[]);
             rig.send().await;
         }
         rig.table.put_task(task("/a", "new", new.port, Ready));

@@ -1,8 +1,11 @@
 //! Tests of the decisions, and of the balancer with a real HAProxy.
 
+mod certificates;
+mod connections;
 mod decisions;
 mod haproxy;
 mod rig;
+mod routing;
 
 use crate::Options;
 use clap::Parser;

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use tepui_endpoints::Table;
+use tepui_endpoints::{EndpointState, Table};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpListener, TcpStream},
@@ -150,6 +150,15 @@ impl Rig {
         }
     }
 
+    /// Adds an app with one task to the table, and returns its service port.
+    pub fn add(&mut self, name: &str, server: &Server, labels: &[(&str, &str)]) -> u16 {
+        let port = free_port();
+        self.table.put_service(super::app(name, port, labels));
+        self.table
+            .put_task(super::task(name, name, server.port, EndpointState::Ready));
+        port
+    }
+
     /// Hands the table to the balancer, and waits until it is in effect.
     pub async fn send(&mut self) {
         self.table.version.index += 1;
@@ -178,12 +187,28 @@ impl Rig {
         get(self.options.http_port, path, &format!("Host: {host}")).await
     }
 
+    /// Returns the whole response that curl gets with these flags.
+    pub async fn https(&self, host: &str, path: &str, flags: &str) -> String {
+        let mut curl = tokio::process::Command::new("curl");
+        curl.args("-q --silent --include --insecure --noproxy * --connect-to".split(' '));
+        curl.arg(format!("::127.0.0.1:{}", self.options.https_port));
+        curl.args(flags.split(' '))
+            .arg(format!("https://{host}{path}"));
+        let output = curl.output().await.expect("curl is missing; install it");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
     pub async fn status(&self, path: &str) -> String {
         get(self.options.stats_port, path, "Host: lb").await
     }
 
-    /// The current worker's PID. HAProxy's master does not answer while it reloads.
+    /// The current worker's PID.
     pub async fn worker(&self) -> String {
+        self.workers().await.remove(0)
+    }
+
+    /// The PIDs of all workers. HAProxy's master does not answer while it reloads.
+    pub async fn workers(&self) -> Vec<String> {
         let mut response = String::new();
         until("HAProxy's master", async || {
             response = self.status("/_haproxy_getpids").await;
@@ -191,7 +216,7 @@ impl Rig {
         })
         .await;
         let pids = response.split_once("\r\n\r\n").unwrap().1;
-        pids.split_whitespace().next().unwrap().to_owned()
+        pids.split_whitespace().map(str::to_owned).collect()
     }
 
     pub async fn stop(self) {
