@@ -121,8 +121,9 @@ test-v0: ## Test the v0 protocol with mesos-go and pesos, through a leader kill 
 	@tests/v0/run.sh
 
 # STAGES="libmesos singularity toil mesos-go" selects the clients (default: all).
-test-clients: ## Test Apache's C++ driver, Singularity, Toil and mesos-go on real clusters; requires root and micromamba
+test-clients: ## Test Apache's C++ driver, Singularity, Toil, mesos-go and our Python and Go clients; requires root and micromamba
 	@tests/clients/run.sh $(STAGES)
+	@$(if $(STAGES),true,clients/python/test.sh --slow)
 
 test-elasticity: ## Test the autoscaler with Slurm, Grid Engine, HAProxy and the example providers; requires root
 	@tests/elasticity/run.sh $(STAGES)

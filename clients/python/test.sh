@@ -2,7 +2,7 @@
 # Installs the Python package into target/python-client, and tests it and the gRPC API against real clusters.
 # Usage: clients/python/test.sh [--slow] [-k WORD]
 # --slow runs the other tests instead: 1,000 tasks through leader failures, 20,000 agents, and the Go example.
-# TEPUI_BIN names a directory with binaries that are already built; --slow needs tepui-bench there, or in TEPUI_BENCH.
+# TEPUI_BIN names a directory with binaries that are already built; --slow builds tepui-bench unless it is there, or in TEPUI_BENCH.
 # KEEP=1 keeps each test's logs.
 set -eu
 cd "$(dirname "$0")/../.."
@@ -36,6 +36,10 @@ if [ -z "${TEPUI_BIN:-}" ]; then
     echo "==> building the binaries"
     scripts/build-dev.sh
     TEPUI_BIN=$target/debug
+elif [ "$tests" != clients/python/tests ] && [ ! -x "${TEPUI_BENCH:-$TEPUI_BIN/tepui-bench}" ]; then
+    echo "==> building tepui-bench"
+    scripts/build-dev.sh
+    export TEPUI_BENCH="$target/debug/tepui-bench"
 fi
 TEPUI_BIN=$(realpath "$TEPUI_BIN") PYTHONPATH=$PWD/clients/python/tests \
     exec "$venv/bin/python" -Bu -W default -W ignore::ResourceWarning -m unittest discover -v -s "$tests" "$@"

@@ -17,6 +17,7 @@ const COPIES: &[(&str, &str)] = &[
     ("clients/java/pom.xml", r"\n  <version>"),
     ("clients/java/driver/pom.xml", PARENT_POM),
     ("clients/java/integration-tests/pom.xml", PARENT_POM),
+    ("clients/python/pyproject.toml", r#"\nversion = ""#),
     ("deploy/ansible/examples/inventory.ini", FILE_NAME),
     ("deploy/ansible/galaxy.yml", r"\nversion: "),
     (
