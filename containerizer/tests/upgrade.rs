@@ -85,7 +85,11 @@ async fn assert_legacy_processes_are_recovered(hierarchy: &Path, marker: &str) {
     let measured = tokio::time::timeout(common::WAIT_TIMEOUT, measured).await;
     measured.expect("CPU time is reported");
 
-    let in_cgroup = shell(&format!("grep -q {legacy}/{id} /proc/self/cgroup"));
+    // The task sees its cgroup at the root of the hierarchy.
+    let root = hierarchy.display();
+    let in_cgroup = shell(&format!(
+        "cat {root}/cgroup.procs {root}/memory/cgroup.procs | grep -qx $$"
+    ));
     let exit = containerizer.exec(id, &in_cgroup, None).await;
     assert_eq!(exit.expect("exec"), Exit::Code(0));
     std::fs::write(task.sandbox.join("upgraded"), "").expect("write");

@@ -362,6 +362,15 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
     ("agent/src/checkpoint.rs", "the checkpoints"),
     ("containerizer/src/docker/kernel_log.rs", "/dev/kmsg"),
     (
+        "containerizer/src/docker/exec_processes.rs",
+        "kernel interfaces",
+    ),
+    (
+        "containerizer/src/docker/volume_owner.rs",
+        "the root of a volume",
+    ),
+    ("containerizer/src/process/oom.rs", "the runtime directory"),
+    (
         "containerizer/src/containerizer/process_gpus.rs",
         "the runtime directory",
     ),

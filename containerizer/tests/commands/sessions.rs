@@ -282,7 +282,8 @@ async fn exec_as_another_user_does_not_trust_the_task() {
     spec.user = Some("nobody".into());
     spec.command.environment = environment("MINE", "set");
     let pid = env.launch(&spec).await.pid;
-    let line = "id -un; echo \"[$MINE]\"; readlink /proc/self/ns/pid; cat /proc/self/cgroup";
+    let line = "id -un; echo \"[$MINE]\"; readlink /proc/self/ns/pid; \
+                cd /sys/fs/cgroup; cd memory 2>/dev/null; grep -qx $$ cgroup.procs && wc -l <cgroup.procs";
     let namespace = std::fs::read_link(format!("/proc/{pid}/ns/pid")).expect("namespace");
     for (user, expected) in [(None, "nobody\n[set]\n"), (Some("root"), "root\n[]\n")] {
         let mut request = shell(line);
@@ -290,10 +291,11 @@ async fn exec_as_another_user_does_not_trust_the_task() {
         let mut client = Client::exec(&env, &spec, request).await;
         assert_eq!(client.finish().await, 0);
         let (text, expected) = (client.text(), format!("{expected}{}", namespace.display()));
-        assert!(
-            text.starts_with(&expected) && text.contains(&spec.container_id),
-            "{text}"
-        );
+        // The task's cgroup has few processes.
+        let count = text
+            .strip_prefix(&expected)
+            .and_then(|it| it.trim().parse::<u32>().ok());
+        assert!(count.is_some_and(|it| it < 5), "{text}");
     }
 
     // This task covers a directory of the host with its own files.
