@@ -2,7 +2,7 @@
 
 use crate::{
     Options,
-    handover::{self, RECEIVER, SENDER},
+    handover::{self, MAX_DESCRIPTORS, RECEIVER, SENDER},
     plan::{APP_MAP, HOST_MAP, PATH_MAP, Plan, WILDCARD_MAP},
     sections::{ALPN, STREAM_TIMEOUT, Sections, host_acl, tls_options},
     servers::Servers,
@@ -60,7 +60,7 @@ global
   # HAProxy counts a file descriptor for every checked server, far more than it uses.
   no strict-limits
   stats socket unix@{RUNTIME_SOCKET} mode 600 level admin expose-fd listeners
-  fd-hard-limit 110000
+  fd-hard-limit {MAX_DESCRIPTORS}
   spread-checks 5
   set-var {HEALTH_VARIABLE} bool({})
   ssl-default-bind-options ssl-min-ver TLSv1.2

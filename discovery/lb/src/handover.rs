@@ -9,6 +9,31 @@
 //! has crashed the task. A backend has a single count of retries for failed connections and for
 //! delivered requests. So the route's backend retries connections, and the handover repeats.
 
+use rustix::process::{Resource, getrlimit};
+
+/// The number of file descriptors that HAProxy may use. It allows half as many connections.
+pub(crate) const MAX_DESCRIPTORS: u64 = 110_000;
+
+/// Settings of `--extra_config` that do not suit a second pass: it would lack a connection slot or
+/// access to the sockets, or add a header twice.
+const SINGLE_PASS_SETTINGS: [&str; 7] = [
+    "maxconn",
+    "fd-hard-limit",
+    "user",
+    "uid",
+    "chroot",
+    "forwardfor",
+    "forwarded",
+];
+
+/// Returns the setting of `--extra_config` because of which requests cannot be repeated.
+pub(crate) fn obstacle(extra: &str) -> Option<&str> {
+    let mut settings = extra
+        .lines()
+        .filter_map(|line| line.split_whitespace().find(|it| *it != "option"));
+    settings.find(|it| SINGLE_PASS_SETTINGS.contains(it))
+}
+
 /// What [`rule`] refers to. `proc.closing` is set when there will be no current worker.
 pub(crate) const ACLS: &str = "  acl is_replaced stopping
   acl is_closing var(proc.closing) -m found
@@ -67,8 +92,13 @@ frontend handover_in
 /// Returns a frontend's rules for the requests that meet `condition`, and whose backend is named in
 /// `txn.backend`. Those that meet the ACL `is_direct` are not repeated.
 pub(crate) fn rule(condition: &str, is_direct: &str) -> String {
+    // A second pass needs a connection slot. If waiting clients held them all, none would finish.
+    let descriptors = getrlimit(Resource::Nofile)
+        .maximum
+        .unwrap_or(MAX_DESCRIPTORS);
+    let crowd = descriptors.min(MAX_DESCRIPTORS) / 2 / 8;
     format!(
         "  use_backend handover if {condition} !is_closing is_replaced
-  use_backend handover if {condition} !is_closing METH_GET !is_upgrade !{is_direct}"
+  use_backend handover if {condition} !is_closing METH_GET !is_upgrade !{is_direct} {{ fe_conn lt {crowd} }}"
     )
 }

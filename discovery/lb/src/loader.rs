@@ -35,7 +35,7 @@ pub(crate) struct Loader {
 
 impl Loader {
     /// Checks the options against the host.
-    pub async fn new(options: Options) -> Result<Loader> {
+    pub async fn new(mut options: Options) -> Result<Loader> {
         let is_domain = values::is_word(&options.domain, ".-_");
         ensure!(
             is_domain,
@@ -54,8 +54,13 @@ impl Loader {
             let context = || format!("cannot read --extra_config {}", path.display());
             tepui_text_file::read(path).with_context(context)
         });
+        let extra = extra.transpose()?.unwrap_or_default();
+        if let Some(setting) = crate::handover::obstacle(&extra) {
+            tracing::info!("requests are not repeated, because --extra_config sets {setting}");
+            options.dont_repeat_requests = true;
+        }
         let mut loader = Loader {
-            extra: extra.transpose()?.unwrap_or_default(),
+            extra,
             default_sources: match options.ssl_certs.is_empty() {
                 true => vec![certificates::self_signed(&haproxy, &options.domain)?],
                 false => options.ssl_certs.clone(),

@@ -384,8 +384,27 @@ impl<'a> Planner<'a> {
             self.plan.add_error(&service.key, error);
             None
         });
-        let sections =
-            sections::render(&name, &request.name, route, listener.as_ref(), self.options);
+        // The route also leads to the tasks of the first member, whose restrictions it must keep.
+        let mut guarded = route.clone();
+        if let Some(first) = unit.members[0]
+            .1
+            .routes
+            .iter()
+            .find(|it| it.index == route.index)
+        {
+            guarded.auth = first.auth.clone().or(guarded.auth);
+            guarded.is_http |= guarded.auth.is_some();
+            if !first.allowed_networks.is_empty() {
+                guarded.allowed_networks.clone_from(&first.allowed_networks);
+            }
+        }
+        let sections = sections::render(
+            &name,
+            &request.name,
+            &guarded,
+            listener.as_ref(),
+            self.options,
+        );
         if let Some((_, reason)) = self.facts.refused.get(&name).filter(|it| it.0 == sections) {
             let error = format!(
                 "HAProxy refuses the labels of port {}: {reason}",

@@ -66,7 +66,16 @@ async fn a_delivered_request_is_repeated_once_and_connections_more_often() {
     let extra = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&extra, "  log-format %r\n  retries 4\n").unwrap();
     let with_extra = format!("--extra_config {}", extra.path().display());
-    for (flags, deliveries) in [("", 2), (&with_extra, 2), ("--dont_repeat_requests", 1)] {
+    // A second pass could wait forever for a connection slot.
+    let limit = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&limit, "global\n  maxconn 50\n").unwrap();
+    let with_limit = format!("--extra_config {}", limit.path().display());
+    for (flags, deliveries) in [
+        ("", 2),
+        (&with_extra, 2),
+        (&with_limit, 1),
+        ("--dont_repeat_requests", 1),
+    ] {
         let (mut rig, count) = (Rig::start(flags).await, Arc::new(AtomicUsize::new(0)));
         let service_port = free_port();
         rig.table

@@ -304,6 +304,28 @@ fn a_deployment_group_replaces_old_tasks_one_for_one() {
 }
 
 #[test]
+fn every_port_of_a_deployment_group_has_the_restrictions_of_its_first_app() {
+    let group = ("DEPLOYMENT_GROUP", "shop");
+    let restricted = ("0_BACKEND_NETWORK_ALLOWED_ACL", "10.9.0.0/16");
+    let services = [
+        app("/canary", 2, &[group, ("DEPLOYMENT_STARTED_AT", "2021")]),
+        app(
+            "/web",
+            1,
+            &[group, ("DEPLOYMENT_STARTED_AT", "2020"), restricted],
+        ),
+    ];
+    let backends = plan(&services).backends;
+    assert_eq!(backends.len(), 2);
+    for backend in backends.values() {
+        assert!(
+            backend.sections.backend.contains("10.9.0.0/16"),
+            "{backend:?}"
+        );
+    }
+}
+
+#[test]
 fn http_health_check_makes_http_the_default_mode() {
     for (protocol, labels, is_http) in [
         ("HTTP", &[][..], true),
