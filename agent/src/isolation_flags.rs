@@ -131,7 +131,13 @@ pub(crate) fn gpu_environment(flags: &AgentFlags) -> Vec<(String, String)> {
 pub(crate) fn gpu_indexes(flags: &AgentFlags) -> Option<Vec<usize>> {
     match &flags.nvidia_gpu_devices {
         Some(GpuDevices(indexes)) => Some(indexes.iter().copied().collect()),
-        None => inherited_gpus()?.iter().map(|it| it.parse().ok()).collect(),
+        // The index of a GPU that is listed by UUID is unknown, and any guess may be another job's.
+        None => Some(
+            inherited_gpus()?
+                .iter()
+                .filter_map(|it| it.parse().ok())
+                .collect(),
+        ),
     }
 }
 

@@ -40,7 +40,7 @@ impl GpuAllocator {
         };
         if indices.len() < count {
             return Err(format!(
-                "fewer than {count} of the GPUs in --nvidia_gpu_devices are free"
+                "fewer than {count} of the GPUs in --nvidia_gpu_devices, or by index in CUDA_VISIBLE_DEVICES, are free"
             ));
         }
         let names = indices.iter().map(usize::to_string).collect();

@@ -207,7 +207,7 @@ async fn exec_runs_in_the_task_namespaces() {
     };
     assert_eq!(exec("exit 4", 20_000).await.expect("exec"), Exit::Code(4));
     // The command sees the task's processes and runs in its sandbox.
-    let check = "grep -q -a 'sleep.1000' /proc/[0-9]*/cmdline && test $(ls -d /proc/[0-9]* | wc -l) -lt 10 && test -f stdout";
+    let check = "grep -q -a '[s]leep.1000' /proc/[0-9]*/cmdline && test $(ls -d /proc/[0-9]* | wc -l) -lt 10 && test -f stdout";
     assert_eq!(exec(check, 20_000).await.expect("exec"), Exit::Code(0));
     let error = exec("sleep 100555", 200)
         .await

@@ -175,11 +175,11 @@ async fn image_determines_the_default_user() {
         ("unknown", "no-such-user", test_image(), None),
     ] {
         // Databases insist on owning their directory.
-        let command = "id -un; cd /srv && chmod 700 . && touch table";
+        let command = "id -un; cd /srv && chmod 700 .";
         let mut spec = env.spec(ContainerizerKind::Docker, id, command);
         let volume = tempfile::tempdir().expect("a temporary directory");
         spec.volumes = vec![(volume.path().to_owned(), "data".into(), false)];
-        add_volume(&mut spec, "data", "/srv");
+        add_volume(&mut spec, "data/db", "/srv");
         spec.command.user = Some(user.into());
         docker_info(&mut spec).image = image.into();
         if let Some(user) = parameter {

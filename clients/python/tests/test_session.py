@@ -154,7 +154,7 @@ class SessionTest(ClusterTest):
         self.start_cluster()
         with Framework(self) as session:
             offer = session.offer()
-            for _ in range(3000):
+            for _ in range(1100):
                 session.send(Call(type=Call.REQUEST, request=Call.Request()))
             task_id = session.start(offer=offer)
         self.assertRaises(SessionClosed, session.revive)

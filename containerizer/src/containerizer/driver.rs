@@ -480,7 +480,7 @@ impl ContainerizerInner {
         // At most two requests are ever sent: `Terminate` and `Kill`.
         let (sender, mut stop_requests) = mpsc::channel(2);
         let started_ms = started.map_or_else(now_ms, |it| it.started_ms);
-        let end = tokio::select! {
+        let mut end = tokio::select! {
             end = engine.wait(&handle.spec, &mut attached, &mut stop_requests) => end?,
             () = send_stop_requests(handle, started_ms, sender) => return None,
         };
@@ -488,6 +488,7 @@ impl ContainerizerInner {
         let progress = handle.container_dir.read_progress();
         killed |= progress.killed;
         limitation = limitation.or(progress.limitation);
+        end.1 = end.1 && !DockerBackend::is_session_oom(&handle.container_dir, end.0, killed);
         Some(DockerBackend::build_termination(end, limitation, killed))
     }
 

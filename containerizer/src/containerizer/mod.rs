@@ -324,7 +324,7 @@ impl Containerizer {
                 .await
                 .map_err(ContainerizerError::Engine),
             (ContainerizerKind::Process, _, Some(launcher)) => launcher
-                .resize(id, amounts)
+                .resize(&handle, amounts)
                 .map_err(ContainerizerError::Cgroup),
             _ => Ok(()),
         };

@@ -35,6 +35,10 @@ use tokio::{
 /// Start of the name of a session's record.
 const RECORD_PREFIX: &str = "session.";
 
+/// A file that says that a session's command was killed, possibly for lack of memory.
+const KILLED_RECORD: &str = "killed-session";
+const KILLED: Exit = Exit::Code(137);
+
 /// The engine always watches a terminal for keys that detach, and holds back a partial match. Its
 /// default would delay every Ctrl-P, so use a sequence that nobody types.
 const DETACH_KEYS: &str = "ctrl-^,ctrl-_,ctrl-],ctrl-@,ctrl-_,ctrl-],ctrl-@,ctrl-_";
@@ -78,11 +82,15 @@ impl DockerBackend {
         let record = (container.container_dir).file(&format!("{RECORD_PREFIX}{}", exec.marker));
         // A full disk must not lock out the operator who wants to clean it.
         let _ = fs::write(&record, &exec.id);
+        let killed_record = container.container_dir.file(KILLED_RECORD);
         let stdin = Mutex::default();
         let command = SessionCommand { exec, stdin };
         tokio::spawn(async move {
             let late_size = tty.filter(|_| !sets_size);
             let exit = command.run(tty.is_some(), late_size, queues, &output).await;
+            if exit == Some(KILLED) {
+                let _ = fs::write(killed_record, "");
+            }
             match (exit, output.reserve().await) {
                 (Some(exit), Ok(permit)) => {
                     let _ = fs::remove_file(record);
@@ -92,6 +100,12 @@ impl DockerBackend {
             }
         });
         Ok(())
+    }
+
+    /// Returns whether the OOM kill that the engine reports for a container may be that of a session.
+    /// The engine sets its flag for any process, and keeps it.
+    pub fn is_session_oom(dir: &ContainerDir, exit: Exit, killed: bool) -> bool {
+        (exit != KILLED || killed) && dir.file(KILLED_RECORD).exists()
     }
 
     /// Kills, in the background, the sessions that a previous run of the agent left in a container.

@@ -4,15 +4,20 @@ use super::{DockerBackend, is_unified};
 use crate::{blocking_io::run_blocking_with_timeout, spec::ContainerSpec, users::User};
 use bollard::query_parameters::DownloadFromContainerOptions;
 use futures_util::StreamExt as _;
+use rustix::fs::{Mode, OFlags, openat};
+use std::os::fd::OwnedFd;
 use std::{
     fs,
-    io::Read as _,
-    os::unix::fs::{MetadataExt as _, chown},
-    path::Path,
+    io::{self, Read as _},
+    os::unix::fs::{MetadataExt as _, fchown},
+    path::{Path, PathBuf},
 };
 
 /// How much of an image's `/etc/passwd` or `/etc/group` is read.
 const MAX_ACCOUNT_FILE_BYTES: usize = 1 << 20;
+
+/// A volume with more directories than this is not new.
+const MAX_EMPTY_DIRECTORIES: usize = 256;
 
 impl DockerBackend {
     /// Changes the owner of the volumes of a container that is created but not started. `host_user`
@@ -46,9 +51,13 @@ impl DockerBackend {
         };
         let host_uid = host_user.map(|it| it.uid).filter(|it| *it != 0);
         let change = move || {
-            for dir in dirs.iter().filter(|it| is_unclaimed(it, host_uid)) {
-                let changed = chown(dir, Some(uid), Some(gid));
-                changed.map_err(|error| format!("{}: {error}", dir.display()))?;
+            for volume in dirs {
+                let to_change = match has_own_data(&volume, host_uid, uid) {
+                    true => vec![PathBuf::from(".")],
+                    false => empty_tree(&volume).unwrap_or_default(),
+                };
+                let changed = chown_all(&volume, &to_change, uid, gid);
+                changed.map_err(|error| format!("{}: {error}", volume.display()))?;
             }
             Ok(())
         };
@@ -80,14 +89,41 @@ impl DockerBackend {
     }
 }
 
-/// Returns whether a volume is empty or belongs to the task's user on the host. Other volumes keep
-/// the owner that an earlier task or the operator has chosen.
-fn is_unclaimed(dir: &Path, host_uid: Option<u32>) -> bool {
-    let Ok(entries) = fs::read_dir(dir) else {
-        return false;
-    };
-    entries.flatten().all(|it| it.file_name() == "lost+found")
-        || fs::metadata(dir).is_ok_and(|it| Some(it.uid()) == host_uid)
+/// Returns the relative directories of a new volume, parents first. It has no files, but the agent
+/// may have created directories for the task's mounts. Other volumes keep their owner.
+fn empty_tree(volume: &Path) -> Option<Vec<PathBuf>> {
+    let (mut dirs, mut next) = (vec![PathBuf::from(".")], 0);
+    while let Some(dir) = dirs.get(next).cloned() {
+        let entries = fs::read_dir(volume.join(&dir)).ok()?.flatten();
+        for entry in entries.filter(|it| it.file_name() != "lost+found") {
+            if !entry.file_type().ok()?.is_dir() || dirs.len() == MAX_EMPTY_DIRECTORIES {
+                return None;
+            }
+            dirs.push(dir.join(entry.file_name()));
+        }
+        next += 1;
+    }
+    Some(dirs)
+}
+
+/// Another task may write to the volume, so its directories are changed by descriptor.
+fn chown_all(volume: &Path, dirs: &[PathBuf], uid: u32, gid: u32) -> io::Result<()> {
+    let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    for dir in dirs.iter().rev() {
+        let mut opened = OwnedFd::from(fs::File::open(volume)?);
+        for name in dir {
+            opened = openat(&opened, name, flags, Mode::empty())?;
+        }
+        fchown(opened, Some(uid), Some(gid))?;
+    }
+    Ok(())
+}
+
+/// Returns whether the agent has given a volume with data of `uid` to the task's user on the host.
+fn has_own_data(dir: &Path, host_uid: Option<u32>, uid: u32) -> bool {
+    let mut entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    fs::metadata(dir).is_ok_and(|it| Some(it.uid()) == host_uid)
+        && entries.any(|it| it.metadata().is_ok_and(|it| it.uid() == uid))
 }
 
 /// Resolves `USER` or `USER:GROUP`, each a name or a number, as the engine does.

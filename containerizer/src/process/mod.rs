@@ -339,8 +339,12 @@ impl ProcessLauncher {
     }
 
     /// Updates the resource limits of a running container. The hard memory limit is never lowered.
-    pub fn resize(&self, id: &str, amounts: &ResourceAmounts) -> Result<(), String> {
-        let Some(group) = self.find_cgroup(id) else {
+    pub fn resize(
+        &self,
+        container: &ContainerHandle,
+        amounts: &ResourceAmounts,
+    ) -> Result<(), String> {
+        let Some(group) = self.find_cgroup(&container.spec.container_id) else {
             return Ok(());
         };
         let mut limits = self.cgroup_limits(amounts);
@@ -352,7 +356,9 @@ impl ProcessLauncher {
         {
             limits.memory = None;
         }
-        group.create(&limits)
+        group.create(&limits)?;
+        container.oom.after_resize(&group);
+        Ok(())
     }
 
     async fn build_shim_spec(

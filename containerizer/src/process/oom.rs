@@ -37,6 +37,11 @@ impl OomAccount {
         group.set_oom_group(*open == 0);
     }
 
+    /// Restores the setting for open sessions, after the cgroup's limits were written again.
+    pub fn after_resize(&self, group: &Cgroup) {
+        group.set_oom_group(*self.open_sessions.lock() == 0);
+    }
+
     /// Returns whether a kill could be a session's.
     pub fn involves_sessions(&self) -> bool {
         *self.open_sessions.lock() > 0 || self.record.exists()
@@ -49,14 +54,20 @@ impl OomAccount {
             self.excuse(kills);
             return false;
         }
-        let excused = || fs::read_to_string(&self.record).ok()?.parse::<u64>().ok();
-        kills > 0 && kills > excused().unwrap_or(0)
+        kills > 0 && kills > self.excused()
+    }
+
+    fn excused(&self) -> u64 {
+        let text = fs::read_to_string(&self.record).unwrap_or_default();
+        text.parse().unwrap_or(0)
     }
 
     fn excuse(&self, kills: u64) {
-        if kills > 0 {
+        if kills > 0 && kills > self.excused() {
             // Without the record, the task is killed as if it had exceeded its limit itself.
-            let _ = fs::write(&self.record, kills.to_string());
+            let new = self.record.with_extension("new");
+            let _ =
+                fs::write(&new, kills.to_string()).and_then(|()| fs::rename(&new, &self.record));
         }
     }
 }

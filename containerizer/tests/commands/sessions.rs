@@ -458,6 +458,12 @@ async fn command_that_runs_out_of_memory_does_not_end_its_task() {
         }
         let mut last = Client::exec(&env, &spec, shell("true")).await;
         assert_eq!(last.finish().await, 0, "{kind:?}");
+        let killed = env
+            .containerizer
+            .kill(&spec.container_id, Some(Duration::ZERO))
+            .await;
+        killed.expect("kill");
+        assert_eq!(env.wait_exited().await.limitation, None, "{kind:?}");
     }
 }
 

@@ -1,17 +1,10 @@
 //! Resolves the host names of the masters, which Consul needs as IP addresses.
 
-use std::{
-    collections::BTreeMap,
-    net::{IpAddr, Ipv4Addr},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 use tepui_endpoints::{Masters, Table};
 use tokio::{net::lookup_host, task::JoinSet, time::timeout};
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
-/// Debian's hosts file gives a host's own name this address, which means nothing on other hosts.
-const OWN_NAME: Ipv4Addr = Ipv4Addr::new(127, 0, 1, 1);
 
 /// The last known address of each name that was looked up.
 #[derive(Debug, Default)]
@@ -38,8 +31,19 @@ impl MasterAddresses {
 
     /// Returns the table with the addresses of its masters.
     pub(crate) fn fill_in(&self, mut table: Table) -> Table {
+        // A hosts file may map a host's own name to loopback, which other hosts cannot use.
+        let is_one_host = table
+            .agents
+            .values()
+            .next()
+            .is_none_or(|it| it.address.is_loopback());
         for master in &mut Arc::make_mut(&mut table.masters).members {
-            master.ip = self.0.get(&master.host).copied().flatten();
+            master.ip = self
+                .0
+                .get(&master.host)
+                .copied()
+                .flatten()
+                .filter(|it| is_one_host || !it.is_loopback());
         }
         table
     }
@@ -52,7 +56,7 @@ pub(crate) async fn look_up(masters: Arc<Masters>) -> Lookups {
             let found = timeout(LOOKUP_TIMEOUT, lookup_host((name.clone(), 0))).await;
             let found = found.into_iter().flatten().flatten().map(|it| it.ip());
             // The lowest, so that all bridges agree. IPv4 sorts first.
-            let ip = found.filter(|it| *it != OWN_NAME).min();
+            let ip = found.min_by_key(|it| (it.is_loopback(), *it));
             (name, ip)
         }
     });
@@ -75,6 +79,6 @@ mod tests {
         addresses.update(vec![("localhost".to_owned(), None)]);
         assert!(addresses.has_tried(&table.masters));
         let ip = addresses.fill_in(table).masters.members[0].ip;
-        assert_eq!(ip, Some(Ipv4Addr::LOCALHOST.into()));
+        assert_eq!(ip, Some([127, 0, 0, 1].into()));
     }
 }
