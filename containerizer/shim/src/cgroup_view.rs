@@ -1,44 +1,73 @@
 //! Shows a task its own cgroup at the root of `/sys/fs/cgroup`, as in a Docker container. Runtimes
-//! read the limits there to size their heaps and thread pools.
+//! read the limits there to size their heaps and thread pools. Others append the path from
+//! `/proc/self/cgroup`, which must lead to the same files.
 
 use crate::sys;
 use std::{
-    ffi::CStr,
-    io,
-    os::fd::{AsRawFd, FromRawFd, OwnedFd},
+    ffi::{CStr, OsStr},
+    fs, io,
+    os::{
+        fd::{AsRawFd, FromRawFd, OwnedFd},
+        unix::{ffi::OsStrExt, fs::symlink},
+    },
+    path::Path,
 };
 
 const OPEN_TREE_CLONE: libc::c_int = 1;
 const MOVE_MOUNT_F_EMPTY_PATH: libc::c_int = 4;
 
-/// Replaces each mount point with a cgroup's directory, and enters a cgroup namespace so that
-/// `/proc/self/cgroup` agrees. Requires a mount namespace. Changes nothing before Linux 5.2.
+/// Replaces each mount point with a view of a cgroup's directory. Requires a mount namespace.
+/// Changes nothing before Linux 5.2.
 pub fn mount(views: &[(&CStr, &CStr)]) -> io::Result<()> {
-    let trees: io::Result<Vec<_>> = views.iter().map(|it| clone_tree(it.0)).collect();
-    let Some(trees) = trees.ok().filter(|it| !it.is_empty()) else {
-        return Ok(());
-    };
-    // SAFETY: the call takes no pointers.
-    if unsafe { libc::unshare(libc::CLONE_NEWCGROUP) } != 0 {
-        return Ok(());
-    }
-    for (tree, (_, target)) in trees.iter().zip(views) {
-        // SAFETY: the paths are NUL-terminated, and the descriptor is open.
-        let moved = unsafe {
-            // A covered mount would stay in `mountinfo`, where a JVM may take it for its own.
-            libc::umount2(target.as_ptr(), libc::MNT_DETACH);
-            libc::syscall(
-                libc::SYS_move_mount,
-                tree.as_raw_fd(),
-                c"".as_ptr(),
-                libc::AT_FDCWD,
-                target.as_ptr(),
-                MOVE_MOUNT_F_EMPTY_PATH,
-            )
+    for (dir, mount_point) in views {
+        let Ok(tree) = clone_tree(dir) else {
+            return Ok(());
         };
-        sys::check_errno(moved as libc::c_int)?;
+        let is_v2 = path(dir).join("cgroup.controllers").exists();
+        // SAFETY: the call takes no pointers.
+        if is_v2 && unsafe { libc::unshare(libc::CLONE_NEWCGROUP) } != 0 {
+            return Ok(());
+        }
+        // A covered mount would stay in `mountinfo`, where a JVM may take it for its own.
+        // SAFETY: the path is NUL-terminated.
+        unsafe { libc::umount2(mount_point.as_ptr(), libc::MNT_DETACH) };
+        match is_v2 {
+            // Programs recognize v2 by the type of this file system, so it must be the cgroup.
+            true => attach(&tree, mount_point)?,
+            false => link_files(&tree, dir, mount_point)?,
+        }
     }
     Ok(())
+}
+
+/// Keeps a v1 cgroup at its path, which is also valid on the host, and links to its files from the
+/// root of the hierarchy.
+fn link_files(tree: &OwnedFd, dir: &CStr, mount_point: &CStr) -> io::Result<()> {
+    let (tmpfs, options) = (c"tmpfs".as_ptr(), c"mode=755".as_ptr().cast());
+    let flags = libc::MS_NOSUID | libc::MS_NODEV | libc::MS_NOEXEC;
+    // SAFETY: the strings are NUL-terminated. The task gets this umask anyway.
+    unsafe {
+        libc::umask(0o022);
+        sys::check_errno(libc::mount(
+            tmpfs,
+            mount_point.as_ptr(),
+            tmpfs,
+            flags,
+            options,
+        ))?;
+    }
+    fs::create_dir_all(path(dir))?;
+    attach(tree, dir)?;
+    for entry in fs::read_dir(path(dir))? {
+        let entry = entry?;
+        symlink(entry.path(), path(mount_point).join(entry.file_name()))?;
+    }
+    // A directory that the task made there would only look like a cgroup.
+    sys::add_mount_flags(mount_point, libc::MS_RDONLY)
+}
+
+fn path(text: &CStr) -> &Path {
+    Path::new(OsStr::from_bytes(text.to_bytes()))
 }
 
 fn clone_tree(dir: &CStr) -> io::Result<OwnedFd> {
@@ -48,4 +77,19 @@ fn clone_tree(dir: &CStr) -> io::Result<OwnedFd> {
         let fd = libc::syscall(libc::SYS_open_tree, libc::AT_FDCWD, dir.as_ptr(), flags);
         Ok(OwnedFd::from_raw_fd(sys::check_errno(fd as libc::c_int)?))
     }
+}
+
+fn attach(tree: &OwnedFd, target: &CStr) -> io::Result<()> {
+    // SAFETY: the paths are NUL-terminated, and the descriptor is open.
+    let moved = unsafe {
+        libc::syscall(
+            libc::SYS_move_mount,
+            tree.as_raw_fd(),
+            c"".as_ptr(),
+            libc::AT_FDCWD,
+            target.as_ptr(),
+            MOVE_MOUNT_F_EMPTY_PATH,
+        )
+    };
+    sys::check_errno(moved as libc::c_int).map(drop)
 }
