@@ -135,7 +135,8 @@ def test_tasks_in_the_old_place() -> None:
     assert launch("new-process", "process").cgroup.parent == SLICE
     assert process.limits() == (20, 64 * MB, 96 * MB), process.limits()
     assert [number(it / "memory.low") for it in process.cgroup.parents[:2]] == [64 * MB] * 2
-    assert process.cgroup.name in process.exec("cat /proc/self/cgroup")
+    # The command is in the task's cgroup, which it sees as the root.
+    assert process.exec("cat /proc/self/cgroup /sys/fs/cgroup/memory.max").split() == ["0::/", str(96 * MB)]
     assert process.statistics()["mem_limit_bytes"] == 96 * MB
     assert docker.statistics()["mem_rss_bytes"] > 0
     Path("/srv/old").touch()
