@@ -18,6 +18,32 @@ pub const APP_TASK_NAME: &str = "_app";
 /// Separates the service from the UUID in an instance's ID.
 pub const INSTANCE_SEPARATOR: &str = ".instance-";
 
+/// Follows a service's ID in the ID under which its `preDeploy` command runs. No service can have
+/// such an ID, because of the capital letter.
+pub const PRE_DEPLOY_SUFFIX: &str = "/preDeploy";
+
+const VERSION_BITS: u128 = 0xf << 76;
+const INDEXED_VERSION: u128 = 8 << 76;
+const INDEX_BITS: u128 = 0xffff;
+
+/// Returns the UUID of a stateful service's instance: one of version 8 that ends with the index.
+/// Task IDs and reservations therefore tell the index even if the instance's record is lost.
+pub fn with_index(uuid: u128, index: u16) -> u128 {
+    uuid & !(VERSION_BITS | INDEX_BITS) | INDEXED_VERSION | u128::from(index)
+}
+
+/// Returns the index in an instance's UUID, if it has one.
+pub fn index_of(uuid: u128) -> Option<u16> {
+    let index = u16::try_from(uuid & INDEX_BITS).ok();
+    index.filter(|_| uuid & VERSION_BITS == INDEXED_VERSION)
+}
+
+/// Returns the index of the instance with this ID, if its service is stateful.
+pub fn instance_index(instance_id: &str) -> Option<u16> {
+    let (_, uuid) = parse_instance_id(instance_id)?;
+    index_of(u128::from_be_bytes(*uuid.as_bytes()))
+}
+
 /// Converts `/shop/web` to `shop_web`, the form that starts task IDs.
 pub fn task_id_prefix(service_id: &str) -> String {
     service_id.trim_start_matches('/').replace('/', "_")

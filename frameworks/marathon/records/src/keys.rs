@@ -5,6 +5,9 @@ use std::fmt::Display;
 
 /// Followed by a service's ID, which starts with a slash: its current version.
 pub const APPS: &str = "apps";
+/// Followed by a service's ID: its [`CanaryRecord`](crate::CanaryRecord), until the canaries are
+/// promoted or given up.
+pub const CANARIES: &str = "canaries";
 /// Starts the name of a [`definition`].
 pub const DEFINITIONS: &str = "definitions";
 /// Followed by an instance's ID: its state.

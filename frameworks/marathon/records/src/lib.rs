@@ -7,6 +7,7 @@
 //! `frameworks/marathon/machine/src/scheduler/records/reader_tests.rs` compares them with what the
 //! scheduler writes.
 
+mod canary;
 mod definition;
 pub mod id;
 mod instance;
@@ -14,6 +15,7 @@ pub mod keys;
 mod pod;
 pub mod reconciliation;
 
+pub use canary::CanaryRecord;
 pub use definition::{DefinitionSummary, PortSummary, current_version};
 pub use instance::InstanceSummary;
 

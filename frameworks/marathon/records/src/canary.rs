@@ -1,0 +1,13 @@
+//! The record that tells masters which instances are canaries.
+
+use serde::{Deserialize, Serialize};
+
+/// The value of a record under [`CANARIES`](crate::keys::CANARIES).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CanaryRecord {
+    /// The instances of this version or a later one are canaries. In milliseconds since the Unix
+    /// epoch.
+    pub version: i64,
+    /// The percentage of the balancers' requests that the canaries get together.
+    pub weight: u8,
+}
