@@ -15,6 +15,7 @@ use std::{
 /// `bench` and `tests` may depend on any library, and nothing depends on them.
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("tepui-commit", &[]),
+    ("tepui-config-file", &[]),
     ("tepui-errors", &[]),
     ("tepui-safe-fs", &[]),
     ("tepui-text-file", &[]),
@@ -82,7 +83,13 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("tepui-agent-machine", &["tepui-model", "tepui-auth"]),
     (
         "tepui-containerizer",
-        &["tepui-safe-fs", "tepui-errors", "tepui-model", "tepui-tls"],
+        &[
+            "tepui-safe-fs",
+            "tepui-config-file",
+            "tepui-errors",
+            "tepui-model",
+            "tepui-tls",
+        ],
     ),
     ("tepui-shim", &[]),
     (
@@ -124,7 +131,11 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     (
         "tepui-framework-machine",
-        &["tepui-model", "tepui-scheduler-machine"],
+        &[
+            "tepui-config-file",
+            "tepui-model",
+            "tepui-scheduler-machine",
+        ],
     ),
     (
         "tepui-framework-runtime",
@@ -286,6 +297,7 @@ const TOP_LEVEL_CRATES: &[&str] = &["tepui-bench", "tepui-fuzz", "tepui-tests"];
 
 /// Crates that use no tokio, clock, I/O or randomness, with their directories.
 const PURE_CRATES: &[(&str, &str)] = &[
+    ("tepui-config-file", "util/config-file"),
     ("tepui-errors", "util/errors"),
     ("tepui-linearizability", "util/linearizability"),
     ("tepui-fields", "frameworks/fields"),

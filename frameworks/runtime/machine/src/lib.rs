@@ -14,6 +14,7 @@
 //! - [`offer_demand`]: when to send SUPPRESS and REVIVE;
 //! - [`storage_quota`]: limits on the size of the stored records;
 //! - [`feature_gate`]: when features that older releases lack may be stored;
+//! - [`files`]: the configuration files of a definition;
 //! - [`task_outcome`]: classification of task statuses;
 //! - [`health`]: aggregation of health check results;
 //! - [`activity`]: events for the cluster's history;
@@ -36,6 +37,7 @@ pub mod api;
 pub mod constraint;
 pub mod demand;
 pub mod feature_gate;
+pub mod files;
 pub mod format;
 pub mod health;
 pub mod journal;

@@ -1,4 +1,4 @@
-//! Reads the path, query, method and media types of an HTTP request.
+//! Reads the path, query, method, media types and encoding of an HTTP request.
 
 use http::{HeaderMap, HeaderName, Uri, header};
 use std::borrow::Cow;
@@ -65,6 +65,21 @@ pub fn matches_media_type(headers: &HeaderMap, name: HeaderName, media_type: &st
             || name.strip_suffix("/*") == Some(main_type);
         is_match && !is_excluded
     })
+}
+
+/// Returns what to tell a client whose JSON body could not be parsed, if it is in UTF-16 or UTF-32.
+/// Without a byte order mark, the zero bytes of the first character, which is ASCII, show this.
+pub fn encoding_hint(body: &[u8]) -> Option<&'static str> {
+    match body {
+        [0, 0, 0xfe, 0xff, ..]
+        | [0xff, 0xfe, 0, 0, ..]
+        | [0, 0, 0, 1..=0x7f, ..]
+        | [1..=0x7f, 0, 0, 0, ..] => Some("The request body is in UTF-32: send it in UTF-8"),
+        [0xfe, 0xff, ..] | [0xff, 0xfe, ..] | [0, 1..=0x7f, ..] | [1..=0x7f, 0, ..] => {
+            Some("The request body is in UTF-16: send it in UTF-8")
+        }
+        _ => None,
+    }
 }
 
 fn media_ranges(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
