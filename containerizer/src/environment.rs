@@ -2,7 +2,7 @@
 //! very many, so they are indexed by name instead of searched linearly.
 
 use crate::process::LaunchError;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use tepui_model::wire;
 
 /// Environment variables, ordered by the first insertion of each name.
@@ -36,6 +36,13 @@ impl Environment {
             next
         });
         &mut self.variables[index].1
+    }
+
+    /// Returns the variables that have a value.
+    pub fn into_map(self) -> BTreeMap<String, String> {
+        let variables = self.variables.into_iter();
+        let variables = variables.filter_map(|(name, value)| Some((name, value?)));
+        variables.collect()
     }
 
     /// Returns each variable as `NAME=value`, or as a bare name if it has no value.

@@ -30,6 +30,7 @@
 //! fetcher/                fetches and caches URIs
 //! archive.rs              extracts archives
 //! secrets.rs              secret files, held in memory
+//! config_files.rs         configuration files and their templates
 //! environment.rs          task environment variables
 //! dns.rs                  default DNS settings of containers
 //! privileged_rlimits.rs   rlimits that need a privilege
@@ -60,6 +61,7 @@ mod blocking_io;
 pub mod cgroups;
 pub mod checks;
 mod config;
+mod config_files;
 mod containerizer;
 mod dns;
 pub mod docker;

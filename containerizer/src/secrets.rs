@@ -3,12 +3,14 @@
 //!
 //! Before a launch, [`SecretFiles::materialize`] writes a file for each secret volume, which is
 //! then mounted like any host path. For a process task, the file belongs to the task's user. In a
-//! Docker container it is world-readable, because only the image determines the user.
+//! Docker container it is world-readable, because only the image determines the user. So is a
+//! mounted [configuration file](crate::config_files), because servers read theirs after they switch
+//! users. The agent's directory still hides these files from the host's users.
 
 use crate::{
     process::LaunchError,
     spec::ContainerSpec,
-    tmpfs::{MOUNT_POINTS, ensure_private_dir, open_private_dir, usable_mount_points},
+    tmpfs::{MOUNT_POINTS, PRIVATE, SEARCHABLE, ensure_own_dir, open_own_dir, usable_mount_points},
     users::User,
 };
 use parking_lot::{Mutex, MutexGuard};
@@ -22,6 +24,7 @@ use std::{
     },
     path::{Path, PathBuf},
 };
+use tepui_config_file::file_path;
 use tepui_model::wire::{Secret, Volume, volume::Mode};
 
 /// Maximum size of a secret. Its memory is charged to the agent, not to the task.
@@ -33,8 +36,17 @@ pub(crate) const NEEDS_VALUE: &str = "must be given by value: only the master re
 
 /// The secret files of an agent's containers.
 pub(crate) struct SecretFiles {
-    /// Name of the agent's secrets directory, under any of the tmpfs mount points.
+    private: SecretDir,
+    /// For tasks that reach their files through a symlink, and so must search the directories.
+    /// Only its owner can read a file here.
+    linked: SecretDir,
+}
+
+/// A directory of the agent, with a subdirectory for each container.
+struct SecretDir {
+    /// The directory's name, under any of the tmpfs mount points.
     dir_name: String,
+    mode: u32,
     /// Held while the agent's directory is created or removed: once it is gone, any user can create
     /// one of that name.
     dir_lock: Mutex<()>,
@@ -43,39 +55,50 @@ pub(crate) struct SecretFiles {
 impl SecretFiles {
     /// Creates the store for the agent with this ownership label.
     pub fn new(owner: &str) -> SecretFiles {
-        SecretFiles {
-            dir_name: format!("tepui-secrets-{owner}"),
+        let dir = |name: &str, mode| SecretDir {
+            dir_name: format!("tepui-{name}-{owner}"),
+            mode,
             dir_lock: Mutex::default(),
+        };
+        SecretFiles {
+            private: dir("secrets", PRIVATE),
+            linked: dir("linked-secrets", SEARCHABLE),
         }
     }
 
     /// Writes the container's secrets to files, and returns a spec in which host volumes replace
-    /// the secret volumes. `user` is the user of a process task.
+    /// the secret volumes. `user` is the user of a process task, and `is_linked` says that
+    /// its volumes are symlinks.
     ///
     /// # Errors
     /// No in-memory file system is available, a file cannot be written, or a secret is too large or
     /// not given by value.
     pub fn materialize<'a>(
         &self,
-        spec: &'a ContainerSpec,
+        spec: Cow<'a, ContainerSpec>,
         user: Option<&User>,
+        is_linked: bool,
     ) -> Result<Cow<'a, ContainerSpec>, LaunchError> {
         let volumes = spec.container.iter().flat_map(|it| &it.volumes);
         let mut secrets = volumes
             .filter_map(|it| Some((it, secret_of(it)?)))
             .peekable();
         if secrets.peek().is_none() {
-            return Ok(Cow::Borrowed(spec));
+            return Ok(spec);
         }
-        let dir = self.create_container_dir(&spec.container_id);
+        let agent_dir = match is_linked && user.is_some() {
+            true => &self.linked,
+            false => &self.private,
+        };
+        let dir = agent_dir.create_container_dir(&spec.container_id);
         let dir =
             dir.map_err(|it| LaunchError::runtime(format!("failed to store secrets: {it}")))?;
-        let mut rewritten = spec.clone();
+        let mut rewritten = ContainerSpec::clone(&spec);
         for (index, (volume, secret)) in secrets.enumerate() {
-            let invalid = |it: String| {
-                let path = &volume.container_path;
-                LaunchError::invalid(format!("volume at {path}: source.secret {it}"))
-            };
+            let config_path = file_path(&volume.container_path);
+            let path = config_path.unwrap_or(&volume.container_path);
+            let invalid =
+                |it: String| LaunchError::invalid(format!("volume at {path}: source.secret {it}"));
             let value = secret.value.as_ref();
             let value = value.ok_or_else(|| invalid(NEEDS_VALUE.into()))?;
             if value.data.len() > MAX_SECRET_BYTES {
@@ -83,10 +106,15 @@ impl SecretFiles {
             }
             let read_only = volume.mode() == Mode::Ro;
             let file = dir.join(index.to_string());
-            write_secret(&file, &value.data, read_only, user)
+            let mode = match user {
+                _ if config_path.is_some() && !is_linked => 0o644,
+                Some(_) => 0o600,
+                None => 0o666,
+            };
+            let mode = if read_only { mode & 0o444 } else { mode };
+            write_secret(&file, &value.data, mode, user)
                 .map_err(|it| LaunchError::runtime(format!("failed to store secrets: {it}")))?;
-            let path = volume.container_path.clone();
-            rewritten.volumes.push((file, path, read_only));
+            rewritten.volumes.push((file, path.to_owned(), read_only));
         }
         if let Some(container) = &mut rewritten.container {
             container.volumes.retain(|it| secret_of(it).is_none());
@@ -99,15 +127,24 @@ impl SecretFiles {
     pub fn remove(&self, spec: &ContainerSpec) {
         let mut volumes = spec.container.iter().flat_map(|it| &it.volumes);
         if volumes.any(|it| secret_of(it).is_some()) {
-            self.remove_container_dir(&spec.container_id);
+            self.private.remove_container_dir(&spec.container_id);
+            self.linked.remove_container_dir(&spec.container_id);
         }
     }
 
+    /// Deletes the secrets of all containers that are not running.
+    pub fn retain(&self, is_running: impl Fn(&str) -> bool) {
+        self.private.retain(&is_running);
+        self.linked.retain(&is_running);
+    }
+}
+
+impl SecretDir {
     fn remove_container_dir(&self, id: &str) {
         let _guard = self.lock_dir();
         for mount_point in MOUNT_POINTS {
             let agent_dir = Path::new(mount_point).join(&self.dir_name);
-            let Ok(opened) = open_private_dir(&agent_dir) else {
+            let Ok(opened) = open_own_dir(&agent_dir, self.mode) else {
                 continue;
             };
             match fs::remove_dir_all(fd_path(&opened).join(id)) {
@@ -122,10 +159,9 @@ impl SecretFiles {
         }
     }
 
-    /// Deletes the secrets of all containers that are not running.
-    pub fn retain(&self, is_running: impl Fn(&str) -> bool) {
+    fn retain(&self, is_running: impl Fn(&str) -> bool) {
         let agent_dirs =
-            MOUNT_POINTS.map(|it| open_private_dir(&Path::new(it).join(&self.dir_name)));
+            MOUNT_POINTS.map(|it| open_own_dir(&Path::new(it).join(&self.dir_name), self.mode));
         let listings = agent_dirs
             .iter()
             .flatten()
@@ -150,8 +186,8 @@ impl SecretFiles {
         for mount_point in usable_mount_points() {
             let agent_dir = mount_point.join(&self.dir_name);
             let create = || {
-                ensure_private_dir(&agent_dir)
-                    .and_then(|()| ensure_private_dir(&agent_dir.join(id)))
+                ensure_own_dir(&agent_dir, self.mode)
+                    .and_then(|()| ensure_own_dir(&agent_dir.join(id), self.mode))
             };
             let result = match create() {
                 // Another user has taken the name. An agent that runs as root can rename that entry
@@ -182,7 +218,7 @@ fn fd_path(dir: &File) -> PathBuf {
     format!("/proc/self/fd/{}", dir.as_raw_fd()).into()
 }
 
-fn write_secret(path: &Path, data: &[u8], read_only: bool, user: Option<&User>) -> io::Result<()> {
+fn write_secret(path: &Path, data: &[u8], mode: u32, user: Option<&User>) -> io::Result<()> {
     let mut options = OpenOptions::new();
     let mut file = options
         .write(true)
@@ -191,12 +227,6 @@ fn write_secret(path: &Path, data: &[u8], read_only: bool, user: Option<&User>) 
         .mode(0o600)
         .open(path)?;
     file.write_all(data)?;
-    let mode = match (user, read_only) {
-        (Some(_), true) => 0o400,
-        (Some(_), false) => 0o600,
-        (None, true) => 0o444,
-        (None, false) => 0o666,
-    };
     if let Some(user) = user {
         fchown(&file, Some(user.uid), Some(user.gid))?;
     }

@@ -6,9 +6,9 @@ use rustix::{
     process::geteuid,
 };
 use std::{
-    fs::{self, DirBuilder, File},
+    fs::{self, DirBuilder, File, Permissions},
     io,
-    os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt},
+    os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt},
     path::Path,
 };
 
@@ -30,17 +30,27 @@ pub(crate) fn usable_mount_points() -> impl Iterator<Item = &'static Path> {
     MOUNT_POINTS.into_iter().map(Path::new).filter(is_usable)
 }
 
+/// The mode of a directory that only the agent's user can access.
+pub(crate) const PRIVATE: u32 = 0o700;
+/// The mode of a directory in which other users can reach the files whose names they know.
+pub(crate) const SEARCHABLE: u32 = 0o711;
+
 /// Creates a directory with mode 0700, unless the agent already has a private one at that path.
 ///
 /// # Errors
 /// `PermissionDenied` if the path exists and is not a private directory of the agent's user. Other
 /// I/O errors keep their kind.
 pub(crate) fn ensure_private_dir(dir: &Path) -> io::Result<()> {
-    match DirBuilder::new().mode(0o700).create(dir) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-            open_private_dir(dir).map(drop)
-        }
-        other => other,
+    ensure_own_dir(dir, PRIVATE)
+}
+
+/// Like [`ensure_private_dir`], for a directory with the given mode.
+pub(crate) fn ensure_own_dir(dir: &Path, mode: u32) -> io::Result<()> {
+    match DirBuilder::new().mode(PRIVATE).create(dir) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
+        Ok(()) if mode == PRIVATE => Ok(()),
+        // The agent's umask would remove the other bits.
+        _ => open_own_dir(dir, mode)?.set_permissions(Permissions::from_mode(mode)),
     }
 }
 
@@ -50,6 +60,11 @@ pub(crate) fn ensure_private_dir(dir: &Path) -> io::Result<()> {
 /// # Errors
 /// The same as [`ensure_private_dir`], and `NotFound`.
 pub(crate) fn open_private_dir(dir: &Path) -> io::Result<File> {
+    open_own_dir(dir, PRIVATE)
+}
+
+/// Like [`open_private_dir`], but other users may have the permissions in `mode`.
+pub(crate) fn open_own_dir(dir: &Path, mode: u32) -> io::Result<File> {
     let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW;
     let opened = File::options()
         .read(true)
@@ -72,14 +87,14 @@ pub(crate) fn open_private_dir(dir: &Path) -> io::Result<File> {
         ),
     })?;
     let metadata = opened.metadata()?;
-    let is_private = metadata.uid() == geteuid().as_raw() && metadata.mode() & 0o077 == 0;
+    let is_private = metadata.uid() == geteuid().as_raw() && metadata.mode() & 0o077 & !mode == 0;
     is_private.then_some(opened).ok_or_else(not_private)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::os::unix::fs::{PermissionsExt, symlink};
+    use std::os::unix::fs::symlink;
 
     #[test]
     fn files_symlinks_and_shared_directories_are_not_private() {

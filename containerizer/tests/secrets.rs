@@ -2,19 +2,37 @@
 
 use crate::common::{TestEnv, eventually, read};
 use std::{path::Path, process::Command};
+use tepui_config_file::{Envelope, volume_path};
 use tepui_containerizer::{ContainerSpec, ContainerizerKind, StartedContainer};
 use tepui_model::wire::{self, Secret, secret, volume};
 
 const SECRET_VALUE: &str = "hush-8c41";
 
 fn add_secret_volume(spec: &mut ContainerSpec, path: &str) {
+    add_volume(spec, path, SECRET_VALUE.into(), volume::Mode::Ro);
+}
+
+/// Adds a configuration file that renders to the secret.
+fn add_template(spec: &mut ContainerSpec, path: &str) {
+    let envelope = Envelope {
+        content: "{{ secrets.key }}".into(),
+        template: true,
+        secrets: [("key".into(), SECRET_VALUE.into())].into(),
+    };
+    add_volume(
+        spec,
+        &volume_path(path),
+        envelope.encode(),
+        volume::Mode::Rw,
+    );
+}
+
+fn add_volume(spec: &mut ContainerSpec, path: &str, data: Vec<u8>, mode: volume::Mode) {
     let source = volume::Source {
         r#type: Some(volume::source::Type::Secret as i32),
         secret: Some(Secret {
             r#type: Some(secret::Type::Value as i32),
-            value: Some(secret::Value {
-                data: SECRET_VALUE.into(),
-            }),
+            value: Some(secret::Value { data: data.into() }),
             ..Default::default()
         }),
         ..Default::default()
@@ -25,7 +43,7 @@ fn add_secret_volume(spec: &mut ContainerSpec, path: &str) {
     });
     container.volumes.push(wire::Volume {
         container_path: path.into(),
-        mode: volume::Mode::Ro as i32,
+        mode: mode as i32,
         source: Some(source),
         ..Default::default()
     });
@@ -58,7 +76,13 @@ async fn run_and_check_for_leaks(
         !contains_secret(env.work_dir.path()),
         "the secret is on disk"
     );
-    let dir_name = format!("tepui-secrets-{}", env.config.owner);
+    let has_namespaces = env.config.process.as_ref().is_some_and(|it| it.namespaces);
+    let kind = if has_namespaces {
+        "secrets"
+    } else {
+        "linked-secrets"
+    };
+    let dir_name = format!("tepui-{kind}-{}", env.config.owner);
     let in_memory = || {
         ["/run", "/dev/shm"]
             .iter()
@@ -107,6 +131,47 @@ async fn docker_task_reads_its_secret_and_inspect_omits_it() {
             .expect("inspect output")
             .contains(SECRET_VALUE)
     );
+}
+
+#[tokio::test]
+async fn file_is_linked_for_its_user_without_mount_namespaces() {
+    let mut env = TestEnv::with_config(|config| {
+        config
+            .process
+            .iter_mut()
+            .for_each(|it| it.namespaces = false);
+    })
+    .await;
+    let command = "echo $(cat conf/a) $(stat -Lc %a:%U conf/a); sleep 1000";
+    let mut spec = env.spec(ContainerizerKind::Process, "linked", command);
+    spec.user = Some("nobody".into());
+    add_template(&mut spec, "conf/a");
+    let (printed, _) = run_and_check_for_leaks(&mut env, &spec).await;
+    assert_eq!(printed, format!("{SECRET_VALUE} 600:nobody\n"));
+}
+
+#[tokio::test]
+async fn file_can_be_in_a_persistent_volume() {
+    let mut env = TestEnv::new().await;
+    let command = "echo $(cat data/conf/a); sleep 1000";
+    let mut spec = env.spec(ContainerizerKind::Process, "nested", command);
+    let dir = env.work_dir.path().join("volume");
+    std::fs::create_dir(&dir).expect("create");
+    spec.volumes.push((dir, "data".into(), false));
+    add_template(&mut spec, "data/conf/a");
+    let (printed, _) = run_and_check_for_leaks(&mut env, &spec).await;
+    assert_eq!(printed, format!("{SECRET_VALUE}\n"));
+}
+
+#[tokio::test]
+async fn ordinary_secret_is_never_read_as_an_envelope() {
+    let mut env = TestEnv::new().await;
+    let mut spec = env.spec(ContainerizerKind::Process, "lookalike", "cat key");
+    let value = r#"{"content":"{{ 1 }}","template":true,"secrets":{}}"#;
+    add_volume(&mut spec, "key", value.into(), volume::Mode::Ro);
+    add_template(&mut spec, "other");
+    env.run(&spec).await;
+    assert_eq!(read(spec.sandbox.join("stdout")), value);
 }
 
 /// Any user can create directories and symlinks in `/dev/shm`, and a task knows the name of its

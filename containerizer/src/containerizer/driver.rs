@@ -4,7 +4,7 @@
 use super::{ContainerHandle, ContainerPhase, ContainerizerInner, nesting, networks};
 use crate::{
     cgroups::Cgroup,
-    checks,
+    checks, config_files,
     docker::{self, DockerBackend, StartError, StopRequest},
     error::ContainerizerError,
     event::{ContainerEvent, Exit, FailureClass, Limitation, StartedContainer, Termination},
@@ -242,16 +242,24 @@ impl ContainerizerInner {
         Ok(user)
     }
 
-    /// Writes the secrets to files and prepares the image. Returns the spec to start, in which
-    /// those files replace the secrets.
+    /// Writes the secrets and configuration files, and prepares the image. Returns the spec to
+    /// start, in which those files replace the secret volumes.
     async fn prepare_secrets_and_image<'a>(
         &self,
         spec: &'a ContainerSpec,
         user: Option<&User>,
     ) -> Result<Cow<'a, ContainerSpec>, LaunchError> {
-        let spec = self
-            .secrets
-            .materialize(spec, user.filter(|_| has_mesos_semantics(spec)))?;
+        let environment = || match (spec.kind, &self.config.docker) {
+            (ContainerizerKind::Docker, Some(config)) => {
+                docker::build_environment(spec, config).map_err(LaunchError::invalid)
+            }
+            _ => process::task_environment(spec),
+        };
+        let owner = user.filter(|_| has_mesos_semantics(spec));
+        let is_linked = spec.kind == ContainerizerKind::Process
+            && self.process.as_ref().is_some_and(|it| it.links_volumes());
+        let spec = config_files::render(spec, environment).await?;
+        let spec = self.secrets.materialize(spec, owner, is_linked)?;
         let spec = docker::to_docker_spec(spec, user)?;
         if let (ContainerizerKind::Docker, Some(engine)) = (spec.kind, &self.docker) {
             engine.prepare(&spec, user).await?;

@@ -101,7 +101,11 @@ pub fn build_create_request(
     Ok(request)
 }
 
-fn build_environment(spec: &ContainerSpec, config: &DockerConfig) -> Result<Environment, String> {
+/// Returns the variables of a task, without those of its image and its parameters.
+pub(crate) fn build_environment(
+    spec: &ContainerSpec,
+    config: &DockerConfig,
+) -> Result<Environment, String> {
     let command_variables =
         environment::command_variables(&spec.command).map_err(|it| it.message)?;
     let mut variables = Environment::default();

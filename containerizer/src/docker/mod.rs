@@ -48,6 +48,7 @@ use bollard::models::ContainerUpdateBody;
 use engine::EngineClient;
 use events::EventHub;
 use mapping::HostInfo;
+pub(crate) use mapping::build_environment;
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
 use tokio::task::JoinHandle;

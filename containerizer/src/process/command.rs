@@ -81,14 +81,20 @@ pub(super) fn base_environment(
     variables
 }
 
+/// Returns the variables of a task's main process.
+pub(crate) fn task_environment(spec: &ContainerSpec) -> Result<Environment, LaunchError> {
+    let mut variables = base_environment(spec, &spec.environment);
+    variables.extend(environment::command_variables(&spec.command)?);
+    Ok(variables)
+}
+
 /// Writes the environment in order. A later value overrides an earlier one of the same name.
 pub(super) fn put_environment(
     out: &mut SpecWriter,
     spec: &ContainerSpec,
     command: &wire::CommandInfo,
 ) -> Result<(), LaunchError> {
-    let mut variables = base_environment(spec, &spec.environment);
-    variables.extend(environment::command_variables(&spec.command)?);
+    let mut variables = task_environment(spec)?;
     // A check's command can add its own variables.
     if !std::ptr::eq(command, &spec.command) {
         variables.extend(environment::command_variables(command)?);

@@ -33,6 +33,7 @@ use crate::{
     spec::{ContainerSpec, ResourceAmounts, ResourceLimit},
     users::{self, User},
 };
+pub(crate) use command::task_environment;
 use fork_client::ForkClient;
 pub(crate) use protocol::SpecWriter;
 pub(crate) use shim::{RecoveredShim, Shim, ShimExit, signal_process, wait_for_exit};
@@ -336,6 +337,11 @@ impl ProcessLauncher {
             limit_swap: self.config.limit_swap,
             pids: self.config.pids_limit,
         }
+    }
+
+    /// Returns whether volumes are symlinks in the sandbox, for lack of mount namespaces.
+    pub fn links_volumes(&self) -> bool {
+        !self.mount_namespace
     }
 
     /// Updates the resource limits of a running container. The hard memory limit is never lowered.

@@ -18,6 +18,7 @@ use tepui_safe_fs::SafeDir;
 struct BindMount {
     from: PathBuf,
     to: PathBuf,
+    is_dir: bool,
     read_only: bool,
 }
 
@@ -106,7 +107,7 @@ fn put_volumes_blocking(
             (relative != Path::new("")).then(|| outer.from.join(relative))
         };
         if let Some(mount_point) = binds[..index].iter().rev().find_map(path_in_outer)
-            && !ensure_mount_point(spec, &mount_point)?
+            && !ensure_mount_point(spec, &mount_point, bind.is_dir)?
         {
             let (to, mount_point) = (bind.to.display(), mount_point.display());
             return Err(LaunchError::invalid(format!(
@@ -165,6 +166,7 @@ fn collect_binds(
             binds.push(BindMount {
                 from: it.host_dir.clone(),
                 to: target,
+                is_dir: true,
                 read_only: read_only || it.read_only,
             });
         }
@@ -214,6 +216,7 @@ fn add_volume(
         binds.push(BindMount {
             from: source.path(),
             to,
+            is_dir,
             read_only,
         });
         return Ok(());
@@ -254,7 +257,11 @@ fn task_writable_dirs(spec: &ContainerSpec) -> impl Iterator<Item = &PathBuf> {
 
 /// Creates a missing mount point if it is in the sandbox or in a persistent volume. Returns whether
 /// the path exists.
-fn ensure_mount_point(spec: &ContainerSpec, path: &Path) -> Result<bool, LaunchError> {
+fn ensure_mount_point(
+    spec: &ContainerSpec,
+    path: &Path,
+    is_dir: bool,
+) -> Result<bool, LaunchError> {
     let resolved = task_writable_dirs(spec).find_map(|it| Some((it, path.strip_prefix(it).ok()?)));
     let Some((root, relative)) = resolved else {
         return Ok(path.exists());
@@ -263,7 +270,10 @@ fn ensure_mount_point(spec: &ContainerSpec, path: &Path) -> Result<bool, LaunchE
         relative: relative.to_owned(),
         ..ResolvedPath::from_root(root.clone())
     };
-    let created = resolved.ensure_dir();
+    let created = match is_dir {
+        true => resolved.ensure_dir(),
+        false => resolved.ensure_file(),
+    };
     created
         .map_err(|error| volume_error(path, &error))
         .map(|()| true)

@@ -17,8 +17,8 @@ const FUEL: u64 = 100_000;
 pub const RENDER_STACK_BYTES: usize = 256 << 20;
 /// The compiler recurses once for each operator of an expression and for each `elif`, without a
 /// limit of its own. These two keep it within the stack of any thread.
-const MAX_TOKENS_PER_TAG: usize = 500;
-const MAX_ELIF_TAGS: usize = 100;
+const MAX_TOKENS_PER_TAG: usize = 200;
+const MAX_ELIF_TAGS: usize = 50;
 /// Errors quote at most this many characters of the template.
 const MAX_QUOTED_CHARS: usize = 80;
 

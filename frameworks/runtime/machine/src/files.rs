@@ -2,7 +2,7 @@
 //! agent.
 
 use bytes::Bytes;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use tepui_config_file::{Envelope, template, volume_path};
 use tepui_model::wire::{
@@ -21,14 +21,14 @@ pub const MAX_TOTAL_BYTES: usize = 128 << 10;
 const MAX_PATH_BYTES: usize = 255;
 
 /// A file that every task of a definition gets.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigFile {
     /// Where the task finds the file. A relative path is in the sandbox.
     pub path: String,
     /// The file's text, or its template.
     pub content: String,
     /// Whether the agent renders `content` at launch.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub template: bool,
 }
 
