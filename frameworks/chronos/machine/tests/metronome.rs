@@ -67,6 +67,34 @@ fn secret_is_launched_as_a_reference() {
 }
 
 #[test]
+fn update_keeps_the_files() {
+    let mut harness = harness_with_job(&json!({}));
+    let mut stored = harness.get_json("job/a");
+    stored["files"] = json!([{ "path": "a.ini", "content": "{{ env.HOST }}", "template": true }]);
+    let (status, body) = harness.request("POST /v1/scheduler/iso8601", Some(&stored));
+    assert_eq!(status, 204, "{body}");
+    let update = job(&json!({ "cmd": "cat a.ini" }));
+    call(&mut harness, "PUT /a", Some(&update), 200);
+    harness.fail_over();
+    assert_eq!(harness.get_json("job/a")["files"], stored["files"]);
+}
+
+#[test]
+fn body_in_utf16_is_refused_by_name() {
+    let mut harness = harness_with_job(&json!({}));
+    let body: String = r#"{"name": "b"}"#.chars().flat_map(|it| [it, '\0']).collect();
+    for line in [
+        "POST /metronome/v1/jobs",
+        "POST /v1/scheduler/iso8601",
+        "POST /v1/scheduler/job/a/runs",
+    ] {
+        let json = Some("application/json");
+        let (status, text) = harness.request_with_content_type(line, json, body.clone());
+        assert!(status >= 400 && text.contains("UTF-16"), "{line}: {text}");
+    }
+}
+
+#[test]
 fn job_is_translated_field_by_field() {
     let run = json!({
         "cmd": null,

@@ -13,7 +13,10 @@ use bytes::Bytes;
 use http::StatusCode;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
-use tepui_framework_machine::{Timestamp, api::request::QueryParams};
+use tepui_framework_machine::{
+    Timestamp,
+    api::request::{QueryParams, encoding_hint},
+};
 
 /// An HTTP request with its parsed parameters and the state to serve it from.
 pub(super) struct ApiRequest<'a> {
@@ -105,6 +108,9 @@ impl ApiRequest<'_> {
     /// 400 if the body is empty or invalid.
     pub(super) fn parse_body<T: DeserializeOwned>(&self) -> Result<T, ChronosApiError> {
         let body = self.http.body();
+        if let Some(hint) = encoding_hint(body) {
+            return Err(ChronosApiError::bad_request(hint));
+        }
         serde_json::from_slice(body).map_err(|error| match body.is_empty() {
             true => ChronosApiError::bad_request("the request has no body"),
             false => ChronosApiError::bad_request(format!("invalid request body: {error}")),

@@ -35,16 +35,24 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-use tepui_framework_machine::{Feature, Timestamp, feature_gate::has_field};
+use tepui_framework_machine::{Feature, Timestamp, feature_gate::has_field, files::ConfigFile};
 
 /// The fields and records that an older release would drop or ignore. See "Gate a new feature" in
 /// `CONTRIBUTING.md`.
-pub(crate) const FEATURES: &[Feature] = &[Feature {
-    name: "priority",
-    format_version: 2,
-    cluster_version: 1,
-    is_used_by: |it| it.name.starts_with("jobs/") && has_field(it, "/priority"),
-}];
+pub(crate) const FEATURES: &[Feature] = &[
+    Feature {
+        name: "priority",
+        format_version: 2,
+        cluster_version: 1,
+        is_used_by: |it| it.name.starts_with("jobs/") && has_field(it, "/priority"),
+    },
+    Feature {
+        name: "files",
+        format_version: 2,
+        cluster_version: 4,
+        is_used_by: |it| it.name.starts_with("jobs/") && has_field(it, "/files"),
+    },
+];
 
 /// A job definition with its counters. Most fields of most jobs have their default value and are
 /// not stored, because a new leader must read all jobs before it can serve.
@@ -141,6 +149,9 @@ pub struct Job {
     /// URIs to fetch into the sandbox.
     #[serde(default, skip_serializing_if = "is_default")]
     pub fetch: Vec<FetchUri>,
+    /// Configuration files that each task gets.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub files: Vec<ConfigFile>,
     /// Environment variables, in order.
     #[serde(default, skip_serializing_if = "is_default")]
     pub environment: Vec<EnvironmentVariable>,
@@ -361,6 +372,7 @@ impl Job {
             run_as_user,
             uris,
             fetch,
+            files,
             environment,
             constraints,
             container,
@@ -399,6 +411,7 @@ impl Job {
             && *run_as_user == other.run_as_user
             && *uris == other.uris
             && *fetch == other.fetch
+            && *files == other.files
             && *environment == other.environment
             && *constraints == other.constraints
             && *container == other.container

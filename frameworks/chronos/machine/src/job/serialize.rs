@@ -70,6 +70,7 @@ impl Serialize for JobJson<'_> {
             run_as_user,
             uris,
             fetch,
+            files,
             environment,
             constraints,
             container,
@@ -134,6 +135,9 @@ impl Serialize for JobJson<'_> {
         }
         if *priority != 0 {
             map.serialize_entry("priority", priority)?;
+        }
+        if !files.is_empty() {
+            map.serialize_entry("files", files)?;
         }
         if *gpus != 0 {
             map.serialize_entry("gpus", gpus)?;

@@ -4,6 +4,8 @@ use crate::job::{
     ContainerEngine, IpVersion, JobContainer, JobNetwork, JobNetworkMode, JobPortMapping,
     JobVolume, JobVolumeMode, KeyValuePair,
 };
+use std::collections::BTreeMap;
+use tepui_framework_machine::files::{self, ConfigFile};
 use tepui_model::wire::{
     self, ContainerInfo, Image, Parameter, Parameters,
     container_info::{DockerInfo, MesosInfo, Type, docker_info},
@@ -28,6 +30,25 @@ pub(super) fn build_container_info(
         mapping.host_port = port.unwrap_or(mapping.host_port);
     }
     to_container_info(&container)
+}
+
+/// Adds a volume for each file. A job without an image gets a container only for them.
+pub(super) fn with_files(
+    container: Option<ContainerInfo>,
+    files: &[ConfigFile],
+) -> Option<ContainerInfo> {
+    if files.is_empty() {
+        return container;
+    }
+    let has_image = container.is_some();
+    let mut container = container.unwrap_or_else(|| ContainerInfo {
+        r#type: Type::Mesos as i32,
+        ..ContainerInfo::default()
+    });
+    // Only the agent learns a job's secrets, as variables.
+    let volume = |file| files::volume(file, &BTreeMap::new(), has_image);
+    container.volumes.extend(files.iter().map(volume));
+    Some(container)
 }
 
 fn to_container_info(container: &JobContainer) -> ContainerInfo {

@@ -86,6 +86,7 @@ pub(crate) fn build_task_info(launch: RunLaunch<'_>) -> TaskInfo {
     let job = launch.job;
     let container = job.container.as_ref();
     let container = container.map(|it| container::build_container_info(it.clone(), &launch.ports));
+    let container = container::with_files(container, &job.files);
     let task = TaskInfo {
         name: format!("ChronosTask:{}", job.name),
         task_id: TaskId {

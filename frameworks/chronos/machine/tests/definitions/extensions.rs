@@ -14,6 +14,41 @@ fn validation_messages(endpoint: JobEndpoint, fields: &Value) -> Result<Vec<Stri
 }
 
 #[test]
+fn files_are_validated_unless_they_mean_something_else() {
+    let messages = |files| validation_messages(JobEndpoint::Iso8601, &json!({"files": files}));
+    assert_eq!(messages(json!([{"path": "a", "content": ""}])), Ok(vec![]));
+    for (file, expected) in [
+        (json!({"path": "a", "source": "b"}), "content: is missing"),
+        (json!({"path": "a", "content": {}}), "content: {} is not"),
+        (json!({"path": "../a", "content": ""}), "path: must not"),
+        (
+            json!({"path": "a", "content": "", "template": "yes"}),
+            "template: ",
+        ),
+        (
+            json!({"path": "a", "content": "{{", "template": true}),
+            "content: invalid template",
+        ),
+    ] {
+        let errors = messages(json!([file])).unwrap_err();
+        assert!(
+            errors[0].starts_with(&format!("files[0].{expected}")),
+            "{errors:?}"
+        );
+    }
+    let warning = r#"files: ["a.txt"] is ignored: use a list of {path, content}"#;
+    assert_eq!(messages(json!(["a.txt"])), Ok(vec![warning.to_owned()]));
+}
+
+#[test]
+fn relative_host_path_causes_a_warning() {
+    let volume = json!({"containerPath": "/backups", "hostPath": "backups"});
+    let fields = json!({"container": {"image": "i", "volumes": [volume]}});
+    let warnings = validation_messages(JobEndpoint::Iso8601, &fields).unwrap();
+    assert!(warnings[0].contains("hostPath: 'backups' is relative"));
+}
+
+#[test]
 fn extension_fields_are_validated_and_round_trip() {
     let fields = json!({
         "schedule": "30 7 * * MON-FRI",

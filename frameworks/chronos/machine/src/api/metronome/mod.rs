@@ -23,6 +23,7 @@ use crate::{
 };
 use http::StatusCode;
 use serde_json::{Value, json};
+use tepui_framework_machine::api::request::encoding_hint;
 
 fn error(status: StatusCode, message: String) -> ChronosApiError {
     ChronosApiError::WithMessage(status, message)
@@ -118,6 +119,9 @@ fn define(
 
 /// Parses the body, which must have the ID `expected` if that is given.
 fn parse_body(request: &ApiRequest<'_>, expected: Option<&str>) -> Result<Value, FieldIssue> {
+    if let Some(hint) = encoding_hint(request.http.body()) {
+        return Err(FieldIssue::new("/", hint));
+    }
     let body: Value = serde_json::from_slice(request.http.body())
         .map_err(|it| FieldIssue::new("/", format!("is not valid JSON: {it}")))?;
     match expected {

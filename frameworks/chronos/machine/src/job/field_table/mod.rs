@@ -126,6 +126,8 @@ pub static JOB: Type = Object(&[
         .doc("Environment variables, each with either `value` or `secret`."),
     field("fetch", List(&FETCH)).if_omitted("empty").nested_section("fetch").section("command")
         .doc("[Files to download](#fetched-files) into the sandbox."),
+    field("files", List(&FILE)).if_omitted("empty").extension().section("command")
+        .doc("[Configuration files](../run/files.md) that each run gets."),
     field("constraints", CONSTRAINTS).if_omitted("empty").section("resources")
         .doc("At most 100 entries of the form `[ATTRIBUTE, OPERATOR, VALUE]`. All of them must \
               hold."),
@@ -146,6 +148,16 @@ const VARIABLE: Type = Object(&[
     field("secret", Text)
         .doc("Name of a [secret](../run/secrets.md), which the scheduler's principal must be \
               allowed to use."),
+]);
+
+#[rustfmt::skip]
+const FILE: Type = Object(&[
+    field("path", Text).required()
+        .doc("Where the task finds the file. A relative path is in the sandbox."),
+    field("content", PairValue).required()
+        .doc("Text of the file. The command line also reads it from the local file `source`."),
+    field("template", Boolean).default("false")
+        .doc("Render the text as a [template](../run/files.md#templates) at launch."),
 ]);
 
 #[rustfmt::skip]
@@ -210,7 +222,8 @@ const VOLUME: Type = Object(&[
     field("containerPath", Text).required()
         .doc("Mount point."),
     field("hostPath", Text)
-        .doc("Path on the agent's host."),
+        .doc("Absolute path on the agent's host. A relative path is not a Docker volume: it is in \
+              the run's sandbox, and is deleted with it."),
     field("mode", Text).if_omitted("`RW`").one_of(&["RO", "RW"])
         .doc("Read-only or writable."),
     field("external", EXTERNAL_VOLUME)

@@ -41,6 +41,7 @@ fn job_table_agrees_with_the_parser() {
             ".schedule": "0 2 * * *",
             ".scheduleEnd": "2030-01-01",
             ".excludedDays": ["SUN"],
+            ".hostPath": "/srv",
             ".excludedCalendars": [],
             ".constraints": [["rack", "EQUALS", "a"]],
         }),

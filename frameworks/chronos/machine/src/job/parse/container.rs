@@ -72,7 +72,7 @@ fn parse_port(fields: &mut FieldReader<'_, '_>, name: &'static str) -> u16 {
 
 fn parse_volume(fields: &mut FieldReader<'_, '_>) -> JobVolume {
     let modes = [("RO", JobVolumeMode::Ro), ("RW", JobVolumeMode::Rw)];
-    JobVolume {
+    let volume = JobVolume {
         container_path: fields.required_string("containerPath"),
         host_path: fields
             .has("hostPath")
@@ -83,7 +83,15 @@ fn parse_volume(fields: &mut FieldReader<'_, '_>) -> JobVolume {
             provider: fields.required_string("provider"),
             options: fields.objects("options", parse_key_value),
         }),
+    };
+    if let Some(path) = volume.host_path.as_ref().filter(|it| !it.starts_with('/')) {
+        let message = format!(
+            "'{path}' is relative, so it is in the run's sandbox and is deleted with it; to keep \
+             the data, use an absolute path or an external volume"
+        );
+        fields.warn("hostPath", message);
     }
+    volume
 }
 
 fn parse_key_value(fields: &mut FieldReader<'_, '_>) -> KeyValuePair {

@@ -67,6 +67,25 @@ impl<'a, 'r> FieldReader<'a, 'r> {
         value.is_some_and(|it| it.get(inner).is_none())
     }
 
+    /// Returns whether the field is a list in which an item has one of the subfields `inner`. Any
+    /// other value that is not empty causes a warning.
+    pub fn is_list_with_subfield(&mut self, name: &'static str, inner: &[&str]) -> bool {
+        let Some(value) = self.get_non_null(name) else {
+            return false;
+        };
+        let has_subfield = |item: &Value| inner.iter().any(|it| item.get(it).is_some());
+        let items = value.as_array();
+        let is_match = items.is_some_and(|it| it.is_empty() || it.iter().any(has_subfield));
+        if !is_match {
+            let (value, inner) = (abbreviate(value), inner.join(", "));
+            self.warn(
+                name,
+                format!("{value} is ignored: use a list of {{{inner}}}"),
+            );
+        }
+        is_match
+    }
+
     /// Records an error for a field.
     pub fn reject(&mut self, name: &str, message: impl Into<String>) {
         let error = FieldIssue::new(format!("{}{name}", self.path), message);
@@ -317,6 +336,25 @@ impl<'a, 'r> FieldReader<'a, 'r> {
                 None
             }
         }
+    }
+
+    /// Reads a string that may be empty but not missing, without coercion.
+    pub fn strict_required_string(&mut self, name: &'static str) -> String {
+        match self.get_non_null(name) {
+            Some(Value::String(text)) => return text.clone(),
+            Some(other) => self.reject(name, format!("{} is not a string", abbreviate(other))),
+            None => self.reject(name, "is missing"),
+        }
+        String::new()
+    }
+
+    /// Reads a boolean, without coercion. Defaults to `false`.
+    pub fn strict_boolean(&mut self, name: &'static str) -> bool {
+        let value = self.get_non_null(name).unwrap_or(&Value::Bool(false));
+        value.as_bool().unwrap_or_else(|| {
+            self.reject(name, format!("{} is not true or false", abbreviate(value)));
+            false
+        })
     }
 
     /// Reads a list of strings, without coercion.

@@ -16,7 +16,11 @@ use crate::{
 use fields::{FieldReader, ValidationReport};
 use serde_json::Value;
 use std::{collections::BTreeSet, time::Duration};
-use tepui_framework_machine::Timestamp;
+use tepui_framework_machine::{
+    Timestamp,
+    api::request::encoding_hint,
+    files::{self, ConfigFile},
+};
 
 /// The context in which a job definition is parsed.
 #[derive(Clone, Copy, Debug)]
@@ -109,6 +113,9 @@ const EARLIEST_START: Timestamp = Timestamp(1_000);
 /// # Errors
 /// Fails if the body is not valid JSON.
 pub fn parse_json(body: &[u8]) -> Result<Value, JobValidationError> {
+    if let Some(hint) = encoding_hint(body) {
+        return Err(FieldIssue::new("", hint).into());
+    }
     let body = body.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(body);
     let mut values = serde_json::Deserializer::from_slice(body).into_iter();
     let value = values.next().unwrap_or(Ok(Value::Null));
@@ -210,6 +217,7 @@ fn parse_job_fields(
         run_as_user: fields.string("runAsUser", &defaults.user),
         uris,
         fetch,
+        files: parse_files(fields),
         environment: fields.objects("environmentVariables", parse_variable),
         constraints: constraints::parse_constraints(fields),
         container: container::parse_container(fields),
@@ -345,6 +353,22 @@ fn parse_uris_and_fetch(
         );
     }
     (uris, fetch)
+}
+
+fn parse_files(fields: &mut FieldReader<'_, '_>) -> Vec<ConfigFile> {
+    // Clients of older releases may use the name with a meaning of their own.
+    if !fields.is_list_with_subfield("files", &["path", "content"]) {
+        return Vec::new();
+    }
+    let files = fields.objects("files", |fields| ConfigFile {
+        path: fields.strict_required_string("path"),
+        content: fields.strict_required_string("content"),
+        template: fields.strict_boolean("template"),
+    });
+    for (index, field, message) in files::validate(&files) {
+        fields.reject(&format!("files[{index}].{field}"), message);
+    }
+    files
 }
 
 fn parse_variable(fields: &mut FieldReader<'_, '_>) -> EnvironmentVariable {
