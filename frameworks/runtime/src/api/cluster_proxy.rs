@@ -2,8 +2,8 @@
 //! directly.
 //!
 //! Requests use the scheduler's own credentials. To keep a client from seeing more than the
-//! scheduler's own data, the proxy allows only the agent list and the endpoints, files and output
-//! of the scheduler's tasks.
+//! scheduler's own data, the proxy allows only the agent list, the scheduler's endpoints, traffic
+//! and volumes, and the files and output of its tasks.
 
 use crate::{SchedulerHandle, SendScheduler};
 use axum::{body::Body, response::Response};
@@ -27,8 +27,12 @@ const ALLOWED_AGENT_PATHS: [&str; 7] = [
 ];
 /// The master endpoint that lists agents.
 const AGENT_LIST_PATH: &str = "list/agents";
-/// The master endpoint that lists endpoints. It is limited to this scheduler's framework.
+/// The master endpoint that lists endpoints.
 pub(super) const ENDPOINTS_PATH: &str = "endpoints";
+/// The master endpoints whose responses are limited to this scheduler's framework.
+const FRAMEWORK_PATHS: [&str; 3] = [ENDPOINTS_PATH, "traffic", "volumes"];
+/// The query parameters that a client may pass to those endpoints.
+const FRAMEWORK_PARAMETERS: [&str; 3] = ["service", "since", "watch"];
 /// Response headers that are relayed to the client, in addition to those that start with `tepui-`.
 const RELAYED_HEADERS: [HeaderName; 3] = [
     header::CONTENT_TYPE,
@@ -40,7 +44,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Returns whether a path under `/tepui/v1/` is served by this proxy.
 pub fn is_proxied_path(path: &str) -> bool {
-    path == AGENT_LIST_PATH || path == ENDPOINTS_PATH || path.starts_with("agents/")
+    path == AGENT_LIST_PATH || FRAMEWORK_PATHS.contains(&path) || path.starts_with("agents/")
 }
 
 /// Proxies an authenticated client's request. `framework_id` is this scheduler's framework ID.
@@ -55,8 +59,8 @@ pub async fn proxy_request<S: SendScheduler>(
         return *rejection;
     }
     let mut query: Vec<_> = parse_urlencoded(parts.uri.query().unwrap_or_default()).collect();
-    if let (ENDPOINTS_PATH, Some(framework_id)) = (path, framework_id) {
-        query.retain(|(name, _)| name == "service" || name == "watch");
+    if let Some(framework_id) = framework_id.filter(|_| FRAMEWORK_PATHS.contains(&path)) {
+        query.retain(|(name, _)| FRAMEWORK_PARAMETERS.contains(&name.as_str()));
         query.push(("framework".to_owned(), framework_id.to_owned()));
     } else if !is_allowed(path, &query, framework_id.unwrap_or_default()) {
         let reason = "expected /tepui/v1/agents/ID/PATH, where PATH refers to the files or output of one \
