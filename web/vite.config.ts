@@ -35,7 +35,7 @@ export default defineConfig({
         // Libraries change seldom: their files stay as they are when a page changes.
         manualChunks: (id) => {
           if (!id.includes('node_modules')) return undefined;
-          return ['uplot', 'xterm'].find((it) => id.includes(it)) ?? 'preact';
+          return ['uplot', 'xterm', 'yaml'].find((it) => id.includes(it)) ?? 'preact';
         },
       },
     },

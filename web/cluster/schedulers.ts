@@ -75,9 +75,16 @@ export function useAvailability(kind: SectionKind): 'available' | Refused | unde
   return usePolled<'available' | Refused>(check, () => POLL_MILLISECONDS);
 }
 
-/** All services or jobs, or `undefined` while their scheduler is not available. */
-export function useSummary(kind: SectionKind): SummaryRow[] | undefined {
-  const load = async () => (await refreshSection(kind).catch(() => undefined))?.summary();
+/** All services or jobs, `null` if their scheduler is not running or refuses the user, or `undefined` until it answers. */
+export function useSummary(kind: SectionKind): SummaryRow[] | null | undefined {
+  const load = async () => {
+    try {
+      const section = await refreshSection(kind);
+      return section ? section.summary() : null;
+    } catch (problem) {
+      return problem instanceof Refused && problem.status >= 400 && problem.status < 500 ? null : undefined;
+    }
+  };
   // Larger responses are fetched less often: every 28 seconds for 5,000 services.
   return usePolled(load, (rows) => POLL_MILLISECONDS + 5 * (rows?.length ?? 0));
 }

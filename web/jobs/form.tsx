@@ -132,7 +132,7 @@ export function Form({ draft, isNew }: { draft: Draft; isNew: boolean }) {
       <Constraints draft={draft} />
       {others.length > 0 && (
         <p class="hint">
-          Other fields, left unchanged: {others.join(', ')}. Switch to <em>JSON</em> to see all fields.
+          Other fields, left unchanged: {others.join(', ')}. Switch to <em>JSON or YAML</em> to see all fields.
         </p>
       )}
     </div>

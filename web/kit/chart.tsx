@@ -13,6 +13,8 @@ export interface Figure {
   values: (number | null)[];
   /** Shades the area below the line. */
   isFilled?: boolean;
+  /** Tells the line from another without its colour. */
+  isDashed?: boolean;
 }
 
 /** An event on the time axis. Screen readers skip the plot, so the page must also list the events. */
@@ -123,6 +125,7 @@ export default function Chart({ title, times, figures, newest = [], markers, wri
             width: 1.5,
             // A single sample makes no line.
             points: { show: it.values.filter((value) => value !== null).length === 1 },
+            ...(it.isDashed && { dash: [6, 4] }),
             ...(it.isFilled && { fill: colour(it.colour).replace(')', ', 0.14)') }),
           })),
         ],

@@ -1,11 +1,12 @@
-//! Something is created or changed: by form, or as JSON, whichever way the same definition.
+//! Something is created or changed: by form, or as JSON or YAML, whichever way the same definition.
 
 import type { ComponentChildren } from 'preact';
 import { useEffect, useRef, useState } from 'preact/hooks';
 import { usePlace } from './address';
 import { Refused, type Fault } from './api';
-import { written, type Definition, type Json } from './definition';
+import { written, type Definition } from './definition';
 import type { Draft } from './fields';
+import { parseDefinition } from './parse';
 import { Head } from './parts';
 import { hindrance } from './who';
 
@@ -18,7 +19,7 @@ export interface EditorProps {
   back: string;
   /** What a text has to be like: `{"id": "/group/name", ...}` */
   example: string;
-  /** Without it the definition is edited only as JSON. */
+  /** Without it the definition is edited only as text. */
   form?: ((draft: Draft) => ComponentChildren) | undefined;
   /** Above the buttons, whichever way it is edited. There is no definition while the text has mistakes. */
   beside?(definition: Definition | undefined): ComponentChildren;
@@ -28,16 +29,6 @@ export interface EditorProps {
   preview?(definition: Definition): Promise<ComponentChildren>;
   /** Sends it, and leads away. */
   send(definition: Definition): Promise<void>;
-}
-
-/** What a JSON text says, or why it says nothing. */
-function parse(text: string, example: string): Definition | string {
-  try {
-    const value = JSON.parse(text) as Json;
-    return typeof value === 'object' && value !== null && !Array.isArray(value) ? value : `Expected a JSON object: ${example}`;
-  } catch (problem) {
-    return `Invalid JSON: ${problem instanceof Error ? problem.message : String(problem)}`;
-  }
 }
 
 export function Editor({ title, verb, first, back, example, form, beside, tidy = (it) => it, preview, send }: EditorProps) {
@@ -73,7 +64,7 @@ export function Editor({ title, verb, first, back, example, form, beside, tidy =
     setProblem(reason instanceof Error ? reason.message : String(reason));
     setFaults(reason instanceof Refused ? reason.faults : []);
   };
-  const found = isText ? parse(text, example) : value;
+  const found = isText ? parseDefinition(text, example) : value;
   /** The definition as it stands, whichever way it is edited. */
   const current = (): Definition | undefined => {
     const now = isText ? found : latest.current;
@@ -122,14 +113,14 @@ export function Editor({ title, verb, first, back, example, form, beside, tidy =
               Form
             </button>
             <button type="button" aria-pressed={isText} onClick={() => show(true)}>
-              JSON
+              JSON or YAML
             </button>
           </span>
         )}
       </Head>
       {isText ? (
         <label class="field">
-          <span>JSON definition</span>
+          <span>JSON or YAML definition</span>
           <textarea class="json" name="json" rows={Math.min(40, Math.max(16, text.split('\n').length + 1))} spellcheck={false} value={text} onInput={(event) => setText(event.currentTarget.value)} />
         </label>
       ) : (

@@ -123,9 +123,9 @@ export function Check({ draft, at, label }: Common) {
   );
 }
 
-/** The first one is meant where nothing is said. */
-export function Choice({ of, onChange, ...it }: Common & { of: [string, string][]; onChange?: (value: string) => void }) {
-  const value = String(read(it.draft.value, it.at) ?? of[0]![0]);
+/** An absent field shows `fallback`, or else the first choice. */
+export function Choice({ of, fallback = of[0]![0], onChange, ...it }: Common & { of: [string, string][]; fallback?: string; onChange?: (value: string) => void }) {
+  const value = String(read(it.draft.value, it.at) ?? fallback);
   const take = onChange ?? ((now: string) => put(it.draft, [it.at, now]));
   const known = of.some(([name]) => name === value) ? of : [...of, [value, value] as [string, string]];
   return (

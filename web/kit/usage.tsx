@@ -25,7 +25,7 @@ function chartsOf({ from, step, series }: UsageSeries): ChartProps[] {
   if (first < 0) return [];
   const times = allocated.map((_, at) => from + at * step).slice(first);
   const figures = (resource: string): ChartProps['figures'] => [
-    { name: 'Allocated', colour: '--allocated', values: (series[`${resource}_allocated`] ?? []).slice(first) },
+    { name: 'Allocated', colour: '--allocated', isDashed: true, values: (series[`${resource}_allocated`] ?? []).slice(first) },
     { name: 'Actual', colour: '--actual', isFilled: true, values: (series[`${resource}_used`] ?? []).slice(first) },
   ];
   return [
@@ -35,7 +35,7 @@ function chartsOf({ from, step, series }: UsageSeries): ChartProps[] {
 }
 
 /** Only masters have the series, so this works only in the console. */
-export function UsageCharts({ of, markers }: { of: { service: string } | { framework: string; task: string }; markers?: Marker[] }): JSX.Element | null {
+export function UsageCharts({ of, markers }: { of: { service: string; from: number } | { framework: string; task: string }; markers?: Marker[] | undefined }): JSX.Element | null {
   const { value, problem } = useAnswer<UsageSeries>(call('tepui/v1/usage/series', of), POLL_SECONDS);
   const charts = useMemo(() => value.value && chartsOf(value.value), [value.value]);
   if (!charts && problem.value?.status !== 404) return problem.value ? <Problem of={problem.value} /> : null;

@@ -11,9 +11,10 @@ import { isWithin } from './apps';
 import { Busy, newWay, queryOf } from './busy';
 import { versionsOf, type Versions } from './definition';
 import { call, shortOf } from './links';
-import { isPod, pathOf, type App } from './live';
+import { isPod, pathOf, type App, type Canary } from './live';
 import { change } from './plan';
 import { podTaskOf } from './rows';
+import { ReleasedByDeletion } from './storage';
 
 /** Instances whose end wants the name typed. */
 const MANY = 20;
@@ -146,10 +147,13 @@ export function destroy(app: App, then: () => void): Question {
     verb: 'Delete',
     ...((tasks > MANY || app.resident) && { typed: app.id }),
     children: (
-      <p>
-        The {kindOf(app)} <strong>{app.id}</strong> and its definition will be deleted. {ends(tasks)}
-        {app.resident && ' The data on its persistent volumes will be deleted.'} This cannot be undone.
-      </p>
+      <>
+        <p>
+          The {kindOf(app)} <strong>{app.id}</strong> and its definition will be deleted. {ends(tasks)}
+          {!app.resident && ' This cannot be undone.'}
+        </p>
+        {app.resident && <ReleasedByDeletion services={[app.id]} />}
+      </>
     ),
     command: () => `tepui service delete ${app.id}`,
     act: async () => {
@@ -176,8 +180,26 @@ export function rollBack(app: string, version: string, definition: Definition, d
       </>
     ),
     command: () => `tepui service rollback ${app} ${version}`,
-    act: () => send('PUT', '', isPod(app) ? definition : { version }),
+    act: () => send('PUT', '', isPod(app) ? definition : { version }, { rollback: true }),
     done: `Rolling back ${app} to the version from ${when}.`,
+  };
+}
+
+export function promote(app: string, canary: Canary): Question {
+  const force = canary.ready < canary.instances;
+  return {
+    title: `Promote the canaries of ${app}?`,
+    verb: force ? 'Promote anyway' : 'Promote',
+    isHarmless: !force,
+    children: (
+      <p>
+        {force && `Only ${count(canary.ready)} of ${counted(canary.instances, 'canary is', 'canaries are')} up. `}
+        The new version will replace all old instances, following the upgrade strategy.
+      </p>
+    ),
+    command: () => `tepui service promote ${app}${force ? ' --force' : ''}`,
+    act: () => change('POST', `tepui/v1/promote${app}`, { force }),
+    done: `Promoting ${app}.`,
   };
 }
 
@@ -269,17 +291,19 @@ export function scaleGroup(group: string, apps: App[]): Question {
 
 export function destroyGroup(group: string, apps: App[], then: () => void): Question {
   const tasks = apps.reduce((sum, it) => sum + tasksOf(it), 0);
+  const resident = apps.filter((it) => it.resident).map((it) => it.id);
   return {
     title: `Delete ${group}?`,
     verb: 'Delete',
-    ...((tasks > MANY || apps.some((it) => it.resident)) && { typed: group }),
+    ...((tasks > MANY || resident.length > 0) && { typed: group }),
     children: (
       <>
         <p>
           The group <strong>{group}</strong> {apps.length === 0 ? 'has no services and' : 'and everything in it'} will be deleted.
-          {tasks > 0 && ` ${counted(tasks, 'instance')} will be stopped.`} This cannot be undone.
+          {tasks > 0 && ` ${counted(tasks, 'instance')} will be stopped.`} {resident.length === 0 && 'This cannot be undone.'}
         </p>
         <Named apps={apps} say={(it) => counted(tasksOf(it), 'instance')} />
+        {resident.length > 0 && <ReleasedByDeletion services={resident} />}
       </>
     ),
     act: async () => {

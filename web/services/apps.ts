@@ -45,17 +45,20 @@ export interface Totals {
 
 const nothing = (): Totals => ({ apps: 0, instances: 0, running: 0, healthy: 0, unhealthy: 0, checked: false, cpus: 0, mem: 0, states: {} });
 
+/** The instance count that a service should have. A daemon's definition says 1, however many agents match. */
+export const desiredOf = (it: Pick<App, 'daemon' | 'running' | 'instances'>): number => (it.daemon ? it.running : it.instances);
+
 function add(to: Totals, it: App): void {
   // What one has too much does not make up for another's lack.
-  const wanted = it.daemon ? it.running : it.instances;
+  const wanted = desiredOf(it);
   to.apps += 1;
   to.instances += wanted;
   to.running += Math.min(it.running, wanted);
   to.healthy += it.healthy;
   to.unhealthy += it.unhealthy;
   to.checked ||= it.checked ?? false;
-  to.cpus += it.cpus * it.instances;
-  to.mem += it.mem * it.instances;
+  to.cpus += it.cpus * wanted;
+  to.mem += it.mem * wanted;
   to.states[it.state] = (to.states[it.state] ?? 0) + 1;
 }
 

@@ -5,18 +5,16 @@ import { useMemo } from 'preact/hooks';
 import { call as masterCall } from '../kit/address';
 import { useAnswer } from '../kit/ask';
 import type { Marker } from '../kit/chart';
-import { now } from '../kit/connection';
 import { count, counted } from '../kit/format';
 import { quoted } from '../kit/known';
 import { isConsole } from '../kit/mount';
 import { Problem } from '../kit/notice';
+import { useTimeRange } from '../kit/range';
 import { Clock, Facts } from '../kit/small';
-import { UsageCharts } from '../kit/usage';
+import { ServiceCharts } from './charts';
 import { call } from './links';
 
 const POLL_SECONDS = 5;
-/** Seconds that the usage charts cover. */
-const CHART_SECONDS = 3600;
 /** Decisions that are listed without opening the rest. */
 const NEWEST = 3;
 
@@ -73,12 +71,12 @@ function Decisions({ of }: { of: Decision[] }): JSX.Element {
   );
 }
 
-/** The panel of a service that has `autoscale`, followed in the console by its usage charts. */
-export function Autoscaling({ service }: { service: string }): JSX.Element {
+/** The panel of a service that has `autoscale`, followed by its charts. */
+export function Autoscaling({ service, isBalanced }: { service: string; isBalanced: boolean }): JSX.Element {
   const { value, problem } = useAnswer<Status>(call(`tepui/v1/autoscale${service}`), POLL_SECONDS);
   const status = value.value;
   // The history has the decisions of earlier leaders too. The address changes once a minute.
-  const from = Math.floor(now.peek() / 60) * 60 - CHART_SECONDS;
+  const from = useTimeRange('1h').since;
   const query = { where: `event=service_autoscaled service=${quoted(service)}`, from, columns: 'at,text', limit: 300 };
   const history = useAnswer<{ rows: Decision[] }>(isConsole ? masterCall('tepui/v1/history', query) : undefined, POLL_SECONDS).value.value?.rows ?? [];
   // New markers redraw the charts.
@@ -107,7 +105,7 @@ export function Autoscaling({ service }: { service: string }): JSX.Element {
           </details>
         )}
       </section>
-      {isConsole && <UsageCharts of={{ service }} markers={markers} />}
+      <ServiceCharts service={service} isBalanced={isBalanced} markers={markers} />
     </>
   );
 }

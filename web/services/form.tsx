@@ -58,12 +58,14 @@ function takeNetwork(draft: Draft, mode: string): void {
 }
 
 function Ports({ draft }: { draft: Draft }) {
-  const mode = String(read(draft.value, ['networks', 0, 'mode']) ?? 'host');
+  // A network without a mode is a container network.
+  const network = read(draft.value, ['networks', 0]);
+  const mode = String(network ? (read(network, ['mode']) ?? 'container') : 'host');
   const name = (at: Place) => <Text draft={draft} at={[...at, 'name']} label="Port name" />;
   const protocol = (at: Place) => <Choice draft={draft} at={[...at, 'protocol']} label="Protocol" of={PROTOCOLS} />;
   return (
     <Part title="Network and ports" hint="Ports are passed to instances as $PORT0, $PORT1 and so on. Set a service port to 0 to assign it automatically.">
-      <Choice draft={draft} at={['networks', 0, 'mode']} label="Network mode" of={NETWORKS} onChange={(it) => takeNetwork(draft, it)} />
+      <Choice draft={draft} at={['networks', 0, 'mode']} label="Network mode" of={NETWORKS} fallback={mode} onChange={(it) => takeNetwork(draft, it)} />
       {mode === 'host' ? (
         <Entries
           draft={draft}
@@ -95,6 +97,25 @@ function Ports({ draft }: { draft: Draft }) {
           )}
         />
       )}
+    </Part>
+  );
+}
+
+function Routes({ draft }: { draft: Draft }) {
+  return (
+    <Part title="Routes" hint="Load balancers send the HTTP requests for these addresses to the first port, unless a route's port field names another.">
+      <Entries
+        draft={draft}
+        at={['routes']}
+        what="route"
+        fresh={() => ({ host: '' })}
+        show={(at) => (
+          <>
+            <Text draft={draft} at={[...at, 'host']} label="Host name" isKept />
+            <Text draft={draft} at={[...at, 'path']} label="Path prefix" />
+          </>
+        )}
+      />
     </Part>
   );
 }
@@ -212,7 +233,7 @@ function Autoscale({ draft: whole }: { draft: Draft }) {
 /** What the form shows. */
 const SHOWN = [
   ...['id', 'cmd', 'container', 'instances', 'cpus', 'mem', 'disk', 'env', 'labels', 'networks', 'portDefinitions'],
-  ...['healthChecks', 'constraints', 'upgradeStrategy', 'secrets', 'fetch', 'autoscale', 'priority'],
+  ...['healthChecks', 'constraints', 'upgradeStrategy', 'secrets', 'fetch', 'autoscale', 'priority', 'routes'],
 ];
 
 export function Form({ draft, isNew }: { draft: Draft; isNew: boolean }) {
@@ -233,6 +254,7 @@ export function Form({ draft, isNew }: { draft: Draft; isNew: boolean }) {
       </Part>
       <Autoscale draft={draft} />
       <Ports draft={draft} />
+      <Routes draft={draft} />
       <Environment draft={draft} />
       <Volumes draft={draft} />
       <FetchedFiles draft={draft} />
@@ -249,7 +271,7 @@ export function Form({ draft, isNew }: { draft: Draft; isNew: boolean }) {
       </Part>
       {others.length > 0 && (
         <p class="hint">
-          Other fields, left unchanged: {others.join(', ')}. Switch to <em>JSON</em> to see all fields.
+          Other fields, left unchanged: {others.join(', ')}. Switch to <em>JSON or YAML</em> to see all fields.
         </p>
       )}
     </div>

@@ -12,7 +12,7 @@ import { shortOf, to } from './links';
 import type { App } from './live';
 import { AgentLink, TerminalLink } from './master';
 import { healthOf, outdatedVersions } from './progress';
-import { directUrl, instancePage, podTaskOf, timeOf, wordOf, type Task, type Whole } from './rows';
+import { directUrl, instancePage, podTaskOf, timeOf, unmappedPorts, wordOf, type Task, type Whole } from './rows';
 
 interface Instance extends Row, Omit<Task, 'state'> {
   state: string;
@@ -26,7 +26,8 @@ interface Instance extends Row, Omit<Task, 'state'> {
 const HEALTH_MARKS: Record<string, Mark> = { healthy: 'running', unhealthy: 'failed' };
 
 /** Only ports that serve HTTP are links. */
-export function Ports({ app, task }: { app: Whole; task: Pick<Task, 'host' | 'ports'> }) {
+export function Ports({ app, task }: { app: Whole; task: Pick<Task, 'host' | 'ports' | 'ipAddresses'> }) {
+  const address = task.ipAddresses[0]?.ipAddress;
   return (
     <span class="pairs">
       {task.ports.map((port, index) => {
@@ -39,6 +40,11 @@ export function Ports({ app, task }: { app: Whole; task: Pick<Task, 'host' | 'po
           <span key={port}>{port}</span>
         );
       })}
+      {unmappedPorts(app).map((port, index) => (
+        <span key={`container ${index}`} title={`On the container network${address ? `, at ${address}` : ''}`}>
+          {port}
+        </span>
+      ))}
     </span>
   );
 }
@@ -87,6 +93,8 @@ const columns: Choice<Instance>[] = [
   },
 ];
 
+const indexColumn: Choice<Instance> = { name: 'index', title: 'Index', width: 70, sort: 'index', line: 1, show: (it) => it.index !== undefined && `#${it.index}` };
+
 const containers: Choice<Instance> = { name: 'containers', title: 'Containers', isWide: true, width: 290, show: (it) => <ContainerLinks of={it} /> };
 
 /** The containers take the place of the health, which they include, and push out the ports and the age if there is no room. */
@@ -108,9 +116,9 @@ export function Instances({ app, row }: { app: Whole; row: App | undefined }) {
       title="Instances"
       list={{ rows, times: ['since'] }}
       example="host=a7, health=unhealthy"
-      columns={app.pod ? podColumns : columns}
+      columns={[...(row?.stateful ? [indexColumn] : []), ...(app.pod ? podColumns : columns)]}
       always={[]}
-      sort="-old,state"
+      sort={row?.stateful ? 'index' : '-old,state'}
       nothing={<Notice title={app.instances === 0 ? `No instances: this ${app.pod ? 'pod' : 'service'} is suspended` : 'No instances started yet'} />}
     />
   );

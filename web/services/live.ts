@@ -16,6 +16,29 @@ export interface Alert {
   text: string;
 }
 
+/** The canaries of a service. Errors and requests are counted since they started. */
+export interface Canary {
+  /** Instances of this version or a later one are canaries. */
+  version: string;
+  instances: number;
+  ready: number;
+  automatic: boolean;
+  requests: number;
+  errors: number;
+  stableRequests: number;
+  stableErrors: number;
+}
+
+/** What a service's deployment waits for before it replaces instances. */
+export interface Release {
+  phase: 'preDeploy' | 'canary' | 'resize';
+  deployment: string;
+  text: string;
+  /** The task of the preDeploy command. */
+  task?: string;
+  canary?: Canary;
+}
+
 /** An app in a few words; what is zero or false is left out. */
 interface Told {
   id: string;
@@ -29,12 +52,14 @@ interface Told {
   /** Why a waiting instance can never be placed: `fits on no agent: ...`. */
   unplaceable?: string;
   alert?: Alert;
+  release?: Release;
   delayed_until?: number;
   failed_at?: number;
   deploying?: boolean;
   checked?: boolean;
   daemon?: boolean;
   resident?: boolean;
+  stateful?: boolean;
   pod?: boolean;
   cpus: number;
   mem: number;

@@ -46,6 +46,12 @@ export function TerminalLink({ task }: { task: string }): JSX.Element | null {
   );
 }
 
+/** A link to a task's page in the console, for a task that is no instance of a service. */
+export function TaskPageLink({ task, children }: { task: string; children: string }): JSX.Element {
+  const address = useConsolePage(['tasks', framework.value, task]);
+  return address ? <a href={address}>{children}</a> : <code>{task}</code>;
+}
+
 /** A link to the agent's page in the console, and text elsewhere. */
 export function AgentLink({ id, host }: { id: string; host?: string | undefined }): JSX.Element {
   return isConsole ? <a href={consolePage(['agents', id])}>{host ?? id}</a> : <>{host ?? id}</>;

@@ -60,10 +60,13 @@ export function Plan({ steps }: { steps: Step[] }) {
   );
 }
 
-/** Asks for a change; the answer of a dry run has `steps`. Bodies are JSON. */
+/**
+ * Asks for a change; the answer of a dry run has `steps`. Bodies are JSON. `relaxed` lifts Marathon's restrictions on
+ * services with persistent volumes.
+ */
 export async function change<T = unknown>(method: string, path: string, query: Parameters = {}, body?: unknown): Promise<T> {
   const headers = { Accept: 'application/json', ...(body !== undefined && { 'Content-Type': 'application/json' }) };
-  const answer = await send(call(path, query), { method, headers, ...(body !== undefined && { body: JSON.stringify(body) }) });
+  const answer = await send(call(path, { ...query, relaxed: true }), { method, headers, ...(body !== undefined && { body: JSON.stringify(body) }) });
   const text = await answer.text();
   return (text ? JSON.parse(text) : undefined) as T;
 }

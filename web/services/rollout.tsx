@@ -17,6 +17,7 @@ import { call, shortOf, to } from './links';
 import { deployments, framework, pathOf, useFollowed, type App } from './live';
 import { Colored } from './logs';
 import { progressOf, type VersionProgress } from './progress';
+import { ReleaseStatus } from './release';
 import { instancePage, sourceOf, timeOf, wordOf, type Whole } from './rows';
 
 const TAIL_LINES = 10;
@@ -134,7 +135,11 @@ export function Rollout({ app, row }: { app: Whole; row: App }): JSX.Element {
   const last = lastFailureOf(app);
   const deadline = deployments.value.find((it) => it.id === app.deployments[0]?.id)?.deadline;
   const serving = versions.find((it) => !it.isCurrent && it.healthy > 0)?.key;
-  const back = <RollBack app={app} serving={serving} />;
+  const { release } = row;
+  // A release has its own button.
+  const back = !release && <RollBack app={app} serving={serving} />;
+  const [newer, older] = release?.canary ? ['canary', 'stable'] : ['current', 'outdated'];
+  const desiredOf = (it: VersionProgress) => (row.daemon ? 0 : ((it.isCurrent ? release?.canary?.instances : undefined) ?? row.instances));
   return (
     <section class="panel block rollout" aria-label="Deployment">
       <div class="head">
@@ -154,13 +159,14 @@ export function Rollout({ app, row }: { app: Whole; row: App }): JSX.Element {
         rows={versions}
         columns={[
           { name: 'version', title: 'Version', width: 235, line: 1, show: (it) => <DateTime at={timeOf(it.key)} /> },
-          { name: 'role', title: 'Status', width: 75, line: 1, show: (it) => (it.isCurrent ? <strong>current</strong> : 'outdated') },
-          { name: 'bar', title: 'Progress', isWide: true, width: 60, show: (it) => <ProgressBar of={it} desired={row.daemon ? 0 : row.instances} /> },
+          { name: 'role', title: 'Status', width: 75, line: 1, show: (it) => (it.isCurrent ? <strong>{newer}</strong> : older) },
+          { name: 'bar', title: 'Progress', isWide: true, width: 60, show: (it) => <ProgressBar of={it} desired={desiredOf(it)} /> },
           { name: 'starting', title: 'Starting', width: 70, isNumber: true, line: 2, show: (it) => <Count of={it.starting} mark="changing" /> },
           { name: 'healthy', title: row.checked ? 'Healthy' : 'Running', width: 70, isNumber: true, line: 2, show: (it) => <Count of={it.healthy} mark="running" /> },
           { name: 'failing', title: 'Failing', width: 70, isNumber: true, line: 2, show: (it) => <Count of={it.failing.length} mark="failed" /> },
         ]}
       />
+      {release && <ReleaseStatus service={app.id} of={release} />}
       {evidence ? (
         <div class="callout failed block">
           <div class="head">
@@ -176,7 +182,7 @@ export function Rollout({ app, row }: { app: Whole; row: App }): JSX.Element {
           <p>
             It failed <Ago at={timeOf(rolledBack.timestamp)} /> ago: {rolledBack.reason}.
           </p>
-          {last && app.lastTaskFailure?.version === rolledBack.plan?.version && <FailureDetails of={last} />}
+          {last && (app.lastTaskFailure?.version === rolledBack.plan?.version || rolledBack.reason?.includes(last.task)) && <FailureDetails of={last} />}
         </div>
       ) : (
         last && (

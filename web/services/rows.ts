@@ -12,6 +12,8 @@ export interface Task {
   stagedAt?: string;
   startedAt?: string;
   version?: string;
+  /** In a stateful service. */
+  index?: number;
   healthCheckResults: { alive: boolean; consecutiveFailures: number; lastFailureCause?: string }[];
   ipAddresses: { ipAddress: string }[];
   localVolumes: { containerPath: string; persistenceId: string }[];
@@ -25,7 +27,7 @@ export interface Pod {
     name: string;
     image?: { id: string };
     exec?: { command: { shell?: string; argv?: string[] } };
-    endpoints?: { name: string; hostPort?: number }[];
+    endpoints?: { name: string; containerPort?: number; hostPort?: number }[];
     resources: { cpus: number; mem: number };
   }[];
 }
@@ -50,7 +52,7 @@ export interface Whole {
   deployments: { id: string }[];
   lastTaskFailure?: Failure;
   portDefinitions?: { name?: string; labels?: Record<string, string> }[];
-  container?: { portMappings?: { name?: string }[] };
+  container?: { portMappings?: { name?: string; containerPort?: number; hostPort?: number }[] };
   healthChecks?: { protocol: string; portIndex?: number; gracePeriodSeconds: number }[];
   constraints?: string[][];
   cpus: number;
@@ -88,8 +90,8 @@ export const timeOf = (text: string | undefined) => (text ? Date.parse(text) / 1
 /** `TASK_RUNNING` as `running`. */
 export const wordOf = (state: string) => state.replace('TASK_', '').toLowerCase();
 
-/** The app of a task: `shop_web.instance-...` is of `/shop/web`. */
-export const appOf = (task: string) => `/${task.replace(/\.(instance|marathon)-.*$/, '').replaceAll('_', '/')}`;
+/** The app of a task: `shop_web.instance-...` and `shop_web_preDeploy.instance-...` are of `/shop/web`. */
+export const appOf = (task: string) => `/${task.replace(/(_preDeploy)?\.(instance|marathon)-.*$/, '').replaceAll('_', '/')}`;
 
 /** The parts of the task ID of a pod's container; nothing for an app's task, whose container is `_app`. */
 export function podTaskOf(task: string): { instance: string; container: string; executor: string } | undefined {
@@ -106,9 +108,14 @@ export function sourceOf(task: string, agent: string, framework: string): Source
   return { agent, framework, executor: ofPod?.executor ?? task, task: ofPod && task };
 }
 
+const portsOf = (app: Whole) => app.pod?.containers.flatMap((it) => it.endpoints ?? []) ?? app.container?.portMappings;
+
+/** The container ports that have no host port, and are reached at an instance's own IP address. */
+export const unmappedPorts = (app: Whole): number[] => (portsOf(app) ?? []).flatMap((it) => (it.hostPort === undefined && it.containerPort ? [it.containerPort] : []));
+
 /** A port's checks or its name tell whether it serves HTTP. Without either, it is assumed to. */
 function schemeOf(app: Whole, index: number): string {
-  const ports = app.pod?.containers.flatMap((it) => it.endpoints ?? []) ?? app.container?.portMappings ?? app.portDefinitions;
+  const ports = portsOf(app) ?? app.portDefinitions;
   const name = ports?.[index]?.name ?? 'default';
   const checks = (app.healthChecks ?? []).filter((it) => it.portIndex === index).map((it) => it.protocol);
   const hints = [name, ...checks].join(' ').toLowerCase();

@@ -22,6 +22,12 @@ function usedKeys(definition: Definition): (Json | undefined)[] {
   return users.map((it) => read(it, ['secret']));
 }
 
+/** Whether a file's template may read the secret. */
+function isInTemplate(definition: Definition, key: string): boolean {
+  const files = Array.isArray(definition.files) ? definition.files : [];
+  return files.some((it) => read(it, ['template']) === true && String(read(it, ['content'])).includes(key));
+}
+
 /** A draft whose changes also remove the declarations of the secrets that they stop using. */
 function pruning(draft: Draft): Draft {
   return {
@@ -31,7 +37,7 @@ function pruning(draft: Draft): Draft {
     faults: draft.faults,
     put(next) {
       const used = usedKeys(next);
-      const unused = usedKeys(draft.value).filter((it) => typeof it === 'string' && it in objectAt(next, 'secrets') && !used.includes(it));
+      const unused = usedKeys(draft.value).filter((it) => typeof it === 'string' && it in objectAt(next, 'secrets') && !used.includes(it) && !isInTemplate(next, it));
       draft.put(unused.reduce<Json>((all, key) => write(all, ['secrets', key as string], undefined), next) as Definition);
     },
   };

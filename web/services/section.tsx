@@ -35,10 +35,12 @@ const section: Section = {
     create: page(() => import('./pages/edit')),
     'edit/:id+': page(() => import('./pages/edit')),
     deployments: page(() => import('./pages/deployments')),
+    volumes: page(() => import('./pages/volumes')),
   },
   tabs: [
     { title: 'Services', path: '', key: 'a' },
     { title: 'Deployments', path: 'deployments', key: 'd' },
+    { title: 'Volumes', path: 'volumes', key: 'v' },
   ],
   feed,
   jumps,

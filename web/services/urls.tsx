@@ -8,6 +8,7 @@ import { isConsole } from '../kit/mount';
 import { Facts } from '../kit/small';
 import { ExternalLink } from '../kit/url';
 import { appPage } from './apps';
+import { plain } from './definition';
 import type { EndpointTable } from './endpoints';
 import { to } from './links';
 import { framework } from './live';
@@ -22,6 +23,11 @@ interface Route {
   urls?: string[];
   dns?: string;
 }
+
+/** An entry of a definition's `routes`. */
+type DeclaredRoute = { host: string; path?: string; port?: string | number };
+
+const describe = ({ host, path = '', port }: DeclaredRoute): string => `${host}${path}${port === undefined ? '' : ` → port ${port}`}`;
 
 const list = (urls: string[], more?: JSX.Element | false) => (
   <ul>
@@ -40,16 +46,14 @@ export function Urls({ app, table }: { app: Whole; table: EndpointTable | undefi
   const ready = (table?.tasks ?? []).filter((it) => it.state === 'ready');
   const direct = ready.flatMap((task) => task.endpoints.map((it) => directUrl(app, it.index, it.address, it.port, it.protocol)));
   const more = direct.length > MAX_DIRECT && <a href={to(appPage(app.id), { tab: 'endpoints' })}>and {count(direct.length - MAX_DIRECT)} more</a>;
-  const unrouted = (
-    <span class="muted">
-      None. To add one, set the labels <code>HAPROXY_GROUP</code> and <code>HAPROXY_0_VHOST</code>.
-    </span>
-  );
+  const declared = (plain(app).routes ?? []) as DeclaredRoute[];
+  const unrouted = <span class="muted">{declared.length > 0 ? 'No load balancer serves these routes.' : 'None. To get a URL, edit the service and add a route.'}</span>;
   return (
     <section class="panel block service-urls" aria-label="URLs">
       <h2>URLs</h2>
       <Facts
         of={[
+          ['Routes', declared.map(describe).join(', ')],
           ['Load balancer', route && (route.urls?.length ? list(route.urls) : unrouted)],
           ['DNS', route?.dns && <code>{route.dns}</code>],
           ['Direct', table && (direct.length > 0 ? list(direct.slice(0, MAX_DIRECT), more) : <span class="muted">{ready.length > 0 ? 'The service has no ports.' : 'No instance is ready.'}</span>)],

@@ -98,7 +98,7 @@ export function Volumes({ draft }: { draft: Draft }): JSX.Element {
         show={(at, volume) => <Volume draft={draft} at={at} volume={volume} />}
       />
       {volumesOf(draft.value).some((it) => typeOf(it) === 'persistent') && (
-        <Text draft={draft} at={['role']} label="Role" hint="Persistent volumes need a role other than *. Use the top-level group, such as shop for /shop/db, or the scheduler's --mesos_role." />
+        <Text draft={draft} at={['role']} label="Role" hint="Volumes are reserved for this role. Leave it empty to use the scheduler's --mesos_role, or else the top-level group, such as shop for /shop/db." />
       )}
     </Part>
   );

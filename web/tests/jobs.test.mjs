@@ -123,8 +123,8 @@ test('what is wrong in a form is said at its field', async () => {
 test('when a job runs can be said in many ways', async () => {
   await button('Create job').click();
   const json = async () => {
-    await button('JSON').click();
-    const { schedule, parents } = JSON.parse(await label('JSON definition').inputValue());
+    await button('JSON or YAML').click();
+    const { schedule, parents } = JSON.parse(await label('JSON or YAML definition').inputValue());
     await button('Form').click();
     return schedule ?? parents;
   };
@@ -245,8 +245,8 @@ test('a form changes what it shows, and nothing else', async () => {
   assert.deepEqual(await job('kept'), { ...before, mem: 32 });
 
   await button('Edit').click();
-  await button('JSON').click();
-  const json = label('JSON definition');
+  await button('JSON or YAML').click();
+  const json = label('JSON or YAML definition');
   const written = JSON.parse(await json.inputValue());
   await json.fill('{');
   await button('Save changes').click();

@@ -14,6 +14,7 @@ export async function allPages(cluster, service, job) {
     'service-instance': `services/instances/${task.id}?agent=${task.agent}`,
     'service-create': 'services/create',
     deployments: 'services/deployments',
+    volumes: 'services/volumes',
     jobs: 'jobs/',
     job: `jobs/jobs/${job}`,
     'job-run': `jobs/runs/${job}/${run.id.split(':')[1]}`,

@@ -6,6 +6,7 @@
 //! picture for `docs/overview.png`.
 
 import { mkdirSync } from 'node:fs';
+import { get } from 'node:http';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
@@ -37,18 +38,21 @@ function service(id, instances, cpus, mem, host) {
     disk: 2048,
     cmd: `exec python3 -c "$SERVER" ${Math.round(mem * 0.3)}`,
     env: { SERVER },
-    labels: host ? { HAPROXY_GROUP: 'external', HAPROXY_0_VHOST: host } : {},
+    routes: host ? [{ host }] : [],
     healthChecks: [{ protocol: 'MESOS_HTTP', intervalSeconds: 10, delaySeconds: 1 }],
   };
 }
 
+const withVolume = (app) => ({ ...app, stateful: true, container: { type: 'MESOS', volumes: [{ containerPath: 'data', mode: 'RW', persistent: { size: 1024 } }] } });
+
 const SERVICES = [
   service('/shop/web', 3, 0.5, 256, 'shop.example.com'),
-  service('/shop/api', 3, 0.5, 256, 'api.example.com'),
+  { ...service('/shop/api', 3, 0.5, 256, 'api.example.com'), upgradeStrategy: { canary: { instances: 1, weight: 20 } } },
   service('/shop/cart', 2, 0.25, 128),
   service('/shop/search', 1, 1, 512),
-  service('/data/postgres', 1, 1, 512),
-  service('/data/redis', 2, 0.25, 128),
+  withVolume(service('/data/postgres', 1, 1, 512)),
+  withVolume(service('/data/redis', 2, 0.25, 128)),
+  withVolume(service('/data/archive', 1, 0.1, 64)),
   service('/monitoring/grafana', 1, 0.25, 128, 'grafana.example.com'),
   service('/monitoring/prometheus', 1, 0.5, 256),
   { ...service('/shop/mailer', 1, 0.1, 64), cmd: 'echo "cannot reach smtp.example.com:587" >&2; exit 1', backoffSeconds: 5 },
@@ -75,17 +79,22 @@ export function startCluster() {
 
 /** Deploys the workload in steps, over `minutes`. */
 export async function populate(cluster, minutes) {
-  await cluster.startBalancer();
+  const port = await cluster.startBalancer();
+  const request = () => get({ host: '127.0.0.1', port, headers: { Host: 'api.example.com' } }, (it) => it.resume()).on('error', () => {});
+  const load = setInterval(request, 200).unref();
   for (const job of JOBS) await cluster.jobAsk(job.parents ? 'dependency' : 'iso8601', 'POST', { cpus: 0.5, mem: 128, ...job });
   for (const app of SERVICES) {
-    await cluster.serviceAsk('v2/apps', 'POST', app);
+    await cluster.serviceAsk('v2/apps?relaxed=true', 'POST', app);
     await sleep(minutes * 3000);
   }
   for (const name of ['backup-postgres', 'sales-report', 'rotate-logs']) await cluster.jobAsk(`job/${name}`, 'PUT');
   await sleep(minutes * 15_000);
   await cluster.serviceAsk('v2/apps/shop/web?force=true', 'PUT', { instances: 4 });
+  await cluster.serviceAsk('v2/apps/shop/api?force=true', 'PUT', { env: { SERVER, RELEASE: '2' } });
+  await cluster.serviceAsk('v2/apps/data/archive?force=true', 'DELETE');
   await sleep(minutes * 15_000);
   await until('a finished run', async () => (await cluster.ask('tepui/v1/list/tasks?where=job=backup-postgres state=finished')).matched);
+  clearInterval(load);
 }
 
 async function capture(cluster, browser, directory) {
@@ -93,7 +102,7 @@ async function capture(cluster, browser, directory) {
   const page = await open(browser, master);
   await page.goto(`http://${master}/ui/`);
   await logIn(page, ACCOUNT);
-  const paths = { ...(await allPages(cluster, '/shop/web', 'backup-postgres')), failing: 'services/apps/shop/mailer', unplaceable: 'services/apps/data/trainer' };
+  const paths = { ...(await allPages(cluster, '/shop/web', 'backup-postgres')), failing: 'services/apps/shop/mailer', unplaceable: 'services/apps/data/trainer', canary: 'services/apps/shop/api', database: 'services/apps/data/redis' };
   const save = async (name, width, height) => {
     await page.setViewportSize({ width, height });
     await widthOf(page);

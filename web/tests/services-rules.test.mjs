@@ -38,7 +38,7 @@ async function logIn(page, address) {
 }
 
 const pages = () => [
-  ...['', 'groups/shop', 'deployments', 'create', 'create?as=json', 'edit/shop/web', 'apps/huge?tab=explain', 'apps/broken'],
+  ...['', 'groups/shop', 'deployments', 'volumes', 'create', 'create?as=json', 'edit/shop/web', 'apps/huge?tab=explain', 'apps/broken'],
   ...['overview', 'logs', 'endpoints', 'configuration', 'versions', 'explain', 'events'].map((it) => `apps/shop/web?tab=${it}`),
   `instances/${task.id}?agent=${task.slaveId}`,
   `instances/${task.id}?agent=${task.slaveId}&tab=files`,

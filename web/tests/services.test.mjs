@@ -156,8 +156,8 @@ test('a form changes what it shows, and nothing else', async () => {
   assert.deepEqual(found, { ...before, cpus: 0.2, labels: { a: '1', team: 'shop' } });
 
   await button('Edit').click();
-  await button('JSON').click();
-  const json = label('JSON definition');
+  await button('JSON or YAML').click();
+  const json = label('JSON or YAML definition');
   const written = JSON.parse(await json.inputValue());
   delete written.labels.a;
   await json.fill(`${JSON.stringify(written)} x`);
@@ -310,8 +310,8 @@ test('the form sets volumes, secrets and fetched files', async () => {
   await field('Volume type', 'Volume 2').selectOption('external');
   await field('Volume name', 'Volume 2').fill('orders');
   await field('Driver', 'Volume 2').fill('rclone');
-  await button('JSON').click();
-  const { container } = JSON.parse(await label('JSON definition').inputValue());
+  await button('JSON or YAML').click();
+  const { container } = JSON.parse(await label('JSON or YAML definition').inputValue());
   assert.deepEqual(container.volumes[2].external, { name: 'orders', provider: 'dvdi', options: { 'dvdi/driver': 'rclone' } });
   await button('Form').click();
   await field('Volume type', 'Volume 2').selectOption('persistent');

@@ -9,6 +9,7 @@ import { count, megabytes, offset, percent } from '../../kit/format';
 import { useLive } from '../../kit/list';
 import { Loading, Problem } from '../../kit/notice';
 import { Head } from '../../kit/parts';
+import { RangeButtons, useTimeRange } from '../../kit/range';
 import { Bar, Clock, Shape } from '../../kit/small';
 import { Alerts, mergeAlerts, type MasterAlert } from '../alerts';
 import { NoAgents } from '../empty';
@@ -152,28 +153,33 @@ function drawn(day: Series) {
   const times = Array.from({ length }, (_, at) => day.from + at * day.step);
   const charts = CHARTS.map(([title, write, all, unit]) => {
     const known = all.filter(([name]) => day.series[name]);
-    const figures = known.map(([name, word, colour]) => ({ name: word, colour, isFilled: true, values: day.series[name]! }));
+    const figures = known.map(([name, word, colour]) => ({ name: word, colour, isFilled: true, isDashed: colour === '--allocated', values: day.series[name]! }));
     return { title, write, unit, times, figures, names: known.map(([name]) => name) };
   });
   return charts.filter((it) => it.figures.length > 0);
 }
 
 function Day({ now }: { now: Overview | undefined }) {
-  const ask = (step: number) => call('tepui/v1/series', { step, columns: NAMES.join() });
-  const rough = useAnswer<Series>(ask(300), 60).value.value;
+  const range = useTimeRange('24h');
+  const isDay = range.name === '24h';
+  const ask = (step: number) => call('tepui/v1/series', { step, from: !isDay && range.since, columns: NAMES.join() });
+  const rough = useAnswer<Series>(ask(isDay ? 300 : 60), 60).value.value;
   // A cluster that is some hours old has few points yet: each minute of it is one.
-  const isYoung = rough !== undefined && lengthOf(rough) < 24;
+  const isYoung = isDay && rough !== undefined && lengthOf(rough) < 24;
   const young = useAnswer<Series>(isYoung ? ask(60) : undefined, 60).value.value;
   const day = isYoung ? young : rough;
   // Drawn anew when there are new points, not whenever the rest of the page changes.
   const charts = useMemo(() => (day ? drawn(day) : []), [day]);
-  if (charts.length === 0) return null;
+  if (charts.length === 0 && isDay) return null;
   const newest = now ? present(now) : {};
   return (
     <section class="block" aria-labelledby="day">
-      <h2 id="day">
-        {isYoung ? 'Since master start' : 'Last 24 hours'} <span class="muted">{offset()}</span>
-      </h2>
+      <div class="title">
+        <h2 id="day">
+          {isYoung ? 'Since master start' : `Last ${range.name}`} <span class="muted">{offset()}</span>
+        </h2>
+        <RangeButtons of={range} />
+      </div>
       <div class="charts">
         {charts.map((it) => (
           <Chart key={it.title} {...it} newest={it.names.map((name) => newest[name])} />
@@ -188,6 +194,7 @@ export default function Page() {
   const [services, jobs] = [useSummary('services'), useSummary('jobs')];
   const now = value.value;
   const alerts = mergeAlerts(now?.attention ?? [], [...(services ?? []), ...(jobs ?? [])]);
+  const isLoading = services === undefined || jobs === undefined;
   const hasAgents = currentCounts(now?.agents ?? {}).some((it) => it.count > 0);
   return (
     <div class="page overview">
@@ -202,7 +209,12 @@ export default function Page() {
               <Alerts alerts={alerts} />
             </section>
           )}
-          {hasAgents && alerts.length === 0 && (
+          {isLoading && (
+            <p class="callout muted" role="status">
+              Loading services and jobs…
+            </p>
+          )}
+          {hasAgents && !isLoading && alerts.length === 0 && (
             <p class="callout running">
               <Shape mark="running" /> No issues: all agents are reachable and no tasks are failing repeatedly.
             </p>

@@ -130,7 +130,7 @@ export default function Page(): JSX.Element {
         nothing={
           <Notice title="No routes">
             <p>
-              A service with a port gets a DNS name. For a URL, add the labels <code>HAPROXY_GROUP=external</code> and <code>HAPROXY_0_VHOST=HOST</code>.
+              A service with a port gets a DNS name. For a URL, add a route in its form, or <code>{'routes: [{host: shop.example.com}]'}</code> in its file.
             </p>
           </Notice>
         }

@@ -9,12 +9,13 @@ import { isConsole } from '../../kit/mount';
 import { Loading, Notice, Problem } from '../../kit/notice';
 import { Go, Head, Tabs, type Tab } from '../../kit/parts';
 import { Shape, State } from '../../kit/small';
-import { UsageCharts } from '../../kit/usage';
 import { destroy, restart, resume, scale, suspend } from '../actions';
 import { appPage, editPage, groupPage, parentOf } from '../apps';
 import { Autoscaling } from '../autoscaling';
+import { ServiceCharts } from '../charts';
 import { Configuration } from '../configuration';
 import { Containers } from '../containers';
+import { Contents, ServiceVolumes } from '../contents';
 import { plain } from '../definition';
 import { Endpoints, routeErrorsOf, useEndpoints, type EndpointTable } from '../endpoints';
 import { Explain, reasonOf } from '../explain';
@@ -57,13 +58,17 @@ function Concerns({ app, queued, routeErrors }: { app: Whole; queued: Queued | u
 }
 
 function Overview({ app, row, endpoints }: { app: Whole; row: App | undefined; endpoints: EndpointTable | undefined }) {
+  const isBalanced = endpoints?.services.some((it) => it.balancers?.length) ?? false;
+  const Charts = plain(app).autoscale ? Autoscaling : ServiceCharts;
   return (
     <>
+      <Contents app={app} />
       <div class="service-overview">
         {row && <Rollout app={app} row={row} />}
         <Urls app={app} table={endpoints} />
       </div>
-      {plain(app).autoscale ? <Autoscaling service={app.id} /> : isConsole && <UsageCharts of={{ service: app.id }} />}
+      <Charts service={app.id} isBalanced={isBalanced} />
+      {row?.resident && <ServiceVolumes service={app.id} />}
       <h2>Instances</h2>
       <Instances app={app} row={row} />
     </>

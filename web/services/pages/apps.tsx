@@ -11,7 +11,7 @@ import { Loading, Notice, Problem } from '../../kit/notice';
 import { Go, Head } from '../../kit/parts';
 import { Ago, Command, Pairs } from '../../kit/small';
 import { createGroup, destroyGroup, scaleGroup } from '../actions';
-import { groupPage, isWithin, lineOf, parentOf, totalsOf, tree, type Line } from '../apps';
+import { desiredOf, groupPage, isWithin, lineOf, parentOf, totalsOf, tree, type Line } from '../apps';
 import { to } from '../links';
 import { apps, groups, orphans, problem } from '../live';
 import { AppLink, AppState, GroupLink, Health, Instances, States } from '../small';
@@ -37,6 +37,7 @@ function Name({ of }: { of: Line }) {
         <>
           <AppLink id={of.id} />
           {of.pod && <span class="muted">pod</span>}
+          {of.release && <span class="muted">{of.release.phase}</span>}
         </>
       )}
     </span>
@@ -45,13 +46,13 @@ function Name({ of }: { of: Line }) {
 
 const columns: Choice<Line>[] = [
   { name: 'id', title: 'Name', sort: 'id', line: 1, isWide: true, width: 260, show: (it) => <Name of={it} /> },
-  { name: 'state', title: 'State', width: 150, sort: 'state', line: 1, show: (it) => (it.totals ? <States of={it.totals} /> : <AppState of={it} />) },
-  { name: 'running', title: 'Instances', sort: '-instances', line: 2, width: 170, show: (it) => <Instances of={it} /> },
-  { name: 'health', title: 'Health', sort: '-unhealthy,-healthy', line: 2, width: 140, show: (it) => <Health of={it} /> },
-  { name: 'cpus', title: 'CPUs', sort: '-cpus', isNumber: true, isSpare: true, show: (it) => count(it.totals ? it.cpus : it.cpus * it.instances) },
-  { name: 'mem', title: 'Memory', width: 90, sort: '-mem', isNumber: true, isSpare: true, show: (it) => megabytes(it.totals ? it.mem : it.mem * it.instances) },
-  { name: 'changed', title: 'Updated', width: 90, sort: '-changed', isSpare: true, show: (it) => !it.totals && <><Ago at={it.changed} /> ago</> },
-  { name: 'failed_at', title: 'Last failure', width: 100, sort: '-failed_at', isExtra: true, show: (it) => it.failed_at && <><Ago at={it.failed_at} /> ago</> },
+  { name: 'state', title: 'State', width: 170, sort: 'state', line: 1, show: (it) => (it.totals ? <States of={it.totals} /> : <AppState of={it} />) },
+  { name: 'running', title: 'Instances', sort: '-instances', line: 2, width: 220, show: (it) => <Instances of={it} /> },
+  { name: 'health', title: 'Health', sort: '-unhealthy,-healthy', line: 2, width: 160, show: (it) => <Health of={it} /> },
+  { name: 'cpus', title: 'CPUs', sort: '-cpus', isNumber: true, isSpare: true, show: (it) => count(it.totals ? it.cpus : it.cpus * desiredOf(it)) },
+  { name: 'mem', title: 'Memory', width: 90, sort: '-mem', isNumber: true, isSpare: true, show: (it) => megabytes(it.totals ? it.mem : it.mem * desiredOf(it)) },
+  { name: 'changed', title: 'Updated', width: 120, sort: '-changed', isSpare: true, show: (it) => !it.totals && <><Ago at={it.changed} /> ago</> },
+  { name: 'failed_at', title: 'Last failure', width: 120, sort: '-failed_at', isExtra: true, show: (it) => it.failed_at && <><Ago at={it.failed_at} /> ago</> },
   { name: 'labels', title: 'Labels', width: 200, isExtra: true, show: (it) => <Pairs of={it.labels} /> },
 ];
 
@@ -86,7 +87,7 @@ export default function Page({ id }: { id?: string }) {
   }
   const totals = totalsOf(within);
   return (
-    <div class="services-section page full">
+    <div class={`services-section service-list page full${isRoot ? ' root' : ''}`}>
       <Head title={isRoot ? 'Services' : group} state={!isRoot && totals.apps > 0 && <States of={totals} />}>
         <Go isMain to={to(['create'], { group: isRoot ? undefined : group })}>
           Create service
@@ -116,12 +117,12 @@ export default function Page({ id }: { id?: string }) {
               Parent group: <GroupLink id={parentOf(group)} />
             </span>
           )}
-          <span>{counted(totals.apps, 'service')}</span>
-          <span>
-            {count(totals.running)} of {counted(totals.instances, 'instance')} running
+          <span class="sum">
+            {counted(totals.apps, 'service')}: <States of={totals} isWhole />
           </span>
-          <States of={totals} isWhole />
-          <Health of={totals} />
+          <span class="sum">
+            {count(totals.running)} of {counted(totals.instances, 'instance')} running{totals.running > 0 && ':'} <Health of={totals} />
+          </span>
         </p>
       )}
       <Browse<Line>

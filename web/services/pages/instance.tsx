@@ -16,7 +16,7 @@ import { call, path as fullPath, serviceAddress, shortOf } from '../links';
 import { apps, framework, statusPathOf, useFollowed } from '../live';
 import { AgentLink, TaskLink, TerminalLink } from '../master';
 import { healthOf } from '../progress';
-import { appOf, instancePage, podTaskOf, sourceOf, timeOf, wordOf, type Whole } from '../rows';
+import { appOf, instancePage, podTaskOf, sourceOf, timeOf, unmappedPorts, wordOf, type Whole } from '../rows';
 import { AppLink } from '../small';
 
 function One({ wanted }: { wanted: string }) {
@@ -75,9 +75,10 @@ function One({ wanted }: { wanted: string }) {
           <Facts
             of={[
               ['Service', <AppLink id={path} />],
+              ['Index', task?.index],
               ['Containers', task?.containers && <ContainerLinks of={task} current={id} />],
               ['Agent', <AgentLink id={agent} host={task?.host ?? failure?.host} />],
-              ['Ports', app && task && task.ports.length > 0 && <Ports app={app} task={task} />],
+              ['Ports', app && task && task.ports.length + unmappedPorts(app).length > 0 && <Ports app={app} task={task} />],
               ['Health', app && task && state === 'running' && <HealthOf health={healthOf(task, app, isChecked, now.peek())} />],
               ['Last check failure', task?.healthCheckResults.find((it) => !it.alive)?.lastFailureCause],
               ['IP address', task?.ipAddresses.map((it) => it.ipAddress).join(', ')],

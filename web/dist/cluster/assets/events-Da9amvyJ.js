@@ -1,1 +1,0 @@
-import{P as e}from"./index-BYPy2U7d.js";import{Events as t}from"./events-D33MOlNP.js";import{t as n}from"./preact-DvbPBA2G.js";function r(){return n(`div`,{class:`page full`,children:[n(e,{title:`Events`}),n(t,{})]})}export{r as default};
