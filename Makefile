@@ -94,10 +94,10 @@ test-python: setup ## Test the Python client, and the gRPC API with stock client
 	@clients/python/test.sh
 
 ##@ Slow suites
-.PHONY: release-check test-upgrade test-discovery test-dcos test-v0 test-clients test-elasticity test-chaos torture sim exact fuzz
+.PHONY: release-check test-upgrade test-discovery test-dcos test-v0 test-clients test-elasticity test-shop test-chaos torture sim exact fuzz
 
 SUITES ?= test-packages test-images test-deploy test-ansible test-salt test-templates test-zabbix test-cgroup2 \
-	test-upgrade test-discovery test-dcos test-v0 test-clients test-elasticity test-chaos sim exact fuzz
+	test-upgrade test-discovery test-dcos test-v0 test-clients test-elasticity test-shop test-chaos sim exact fuzz
 
 release-check: ## Run all slow suites (or SUITES) against one make dist; run it again to resume; requires root
 	@PROFILE=$(PROFILE) scripts/release-check.sh $(SUITES)
@@ -127,6 +127,9 @@ test-clients: ## Test Apache's C++ driver, Singularity, Toil, mesos-go and our P
 
 test-elasticity: ## Test the autoscaler with Slurm, Grid Engine, HAProxy and the example providers; requires root
 	@tests/elasticity/run.sh $(STAGES)
+
+test-shop: ## Follow docs/start/shop.md under load, with PostgreSQL, nginx and etcd; requires root and micromamba
+	@tests/shop/run.sh
 
 # SCENARIOS="calm agent-*" selects scenarios, and JOBS how many run at once. For more options, run: tests/chaos/run.sh --help
 test-chaos: ## Inject faults into whole clusters under load, and check that services stay up; requires root

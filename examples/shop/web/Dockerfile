@@ -1,0 +1,8 @@
+FROM python:3.13-slim
+COPY requirements.txt /app/
+RUN pip install --no-cache-dir --disable-pip-version-check -r /app/requirements.txt
+COPY app.py releases.toml /app/
+RUN chmod -R a+rX /app
+ARG RELEASE
+ENV RELEASE=$RELEASE
+CMD ["python", "/app/app.py", "serve"]
