@@ -10,7 +10,7 @@ use crate::{
 };
 use anyhow::{Context as _, Result, bail, ensure};
 use provider::{DefaultPorts, ProviderTable};
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer, de};
 use std::{collections::BTreeMap, path::Path, time::Duration};
 use tepui_autoscaler_machine::{self as machine, NODE_ATTRIBUTE, POOL_ATTRIBUTE, Pool};
 use tepui_framework_machine::{constraint::AgentFields, demand::WorkloadDemand};
@@ -49,15 +49,18 @@ struct PoolTable {
     attributes: String,
     region: Option<String>,
     zone: Option<String>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "number")]
     min: u32,
+    #[serde(deserialize_with = "number")]
     max: u32,
     idle_timeout: Option<DurationText>,
     join_timeout: Option<DurationText>,
     drain_timeout: Option<DurationText>,
     lost_timeout: Option<DurationText>,
     backoff: Option<DurationText>,
+    #[serde(default, deserialize_with = "number")]
     consolidate_below: Option<f64>,
+    #[serde(default, deserialize_with = "number")]
     parallelism: Option<u32>,
     provider: ProviderTable,
 }
@@ -65,16 +68,57 @@ struct PoolTable {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a [[spare]] table")]
 struct SpareTable {
+    #[serde(deserialize_with = "number")]
     count: u32,
+    #[serde(deserialize_with = "number")]
     cpus: f64,
+    #[serde(deserialize_with = "number")]
     mem: f64,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "number")]
     disk: f64,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "number")]
     gpus: f64,
     role: Option<String>,
     #[serde(default)]
     constraints: Vec<Vec<String>>,
+}
+
+/// Reads a number, which may be in quotes or have a zero fraction.
+fn number<'de, D: Deserializer<'de>, T: de::DeserializeOwned>(input: D) -> Result<T, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "expected a number")]
+    enum Written {
+        Number(f64),
+        Text(String),
+    }
+    let value = match Written::deserialize(input)? {
+        // JSON has no such values. They get their field's own error later.
+        Written::Number(it) if !it.is_finite() => {
+            return T::deserialize(de::value::F64Deserializer::new(it));
+        }
+        Written::Number(it) => serde_json::Value::from(it),
+        Written::Text(it) => it.into(),
+    };
+    let number = tepui_text_file::number(&value);
+    let number = number.ok_or_else(|| de::Error::custom("expected a number"))?;
+    T::deserialize(number).map_err(|_| de::Error::custom("expected a whole number from 0 up"))
+}
+
+/// Reads the file's tables. A syntax error at a pasted character names that character.
+fn parse_toml(text: &str) -> Result<File> {
+    if let Err(error) = toml_edit::Document::parse(text)
+        && let Some(before) = error.span().and_then(|it| text.get(..it.start))
+    {
+        // The parser does not always point at the character itself.
+        let index = before.matches('\n').count();
+        let line = text.lines().nth(index).unwrap_or_default();
+        let code = line.split(['#', '"', '\'']).next().unwrap_or_default();
+        let mut characters = code.chars().chain(text[before.len()..].chars().take(1));
+        if let Some(hint) = characters.find_map(tepui_text_file::pasted_character_hint) {
+            bail!("line {}: {hint}", index + 1);
+        }
+    }
+    Ok(toml_edit::de::from_str(text)?)
 }
 
 /// A duration. It accepts any type, so that a number gets the same advice as a misspelled string.
@@ -118,7 +162,7 @@ impl Config {
     /// # Errors
     /// The text is invalid. The message names the field.
     pub fn parse(text: &str) -> Result<Config> {
-        let file: File = toml_edit::de::from_str(text)?;
+        let file = parse_toml(text)?;
         ensure!(!file.pools.is_empty(), "add at least one [[pools]] table");
         let mut ports = DefaultPorts::new(&file.pools);
         let mut config = Config::default();

@@ -29,6 +29,14 @@ fn a_file_from_windows_is_read() {
 }
 
 #[test]
+fn numbers_may_be_quoted_or_have_a_zero_fraction() {
+    let fields = "max = \"10\"\nmin = 2.0\nconsolidate_below = '0.25'";
+    let config = Config::parse(&POOL.replace("max = 10", fields)).unwrap();
+    let pool = &config.machine.pools[0];
+    assert_eq!((pool.min, pool.max, pool.consolidate_below), (2, 10, 0.25));
+}
+
+#[test]
 fn only_nodes_that_share_hosts_divide_their_ports() {
     let pools = [
         POOL.to_owned(),
@@ -55,6 +63,12 @@ fn errors_name_the_field_and_the_remedy() {
         ("#provider", POOL, "two pools have the name \"workers\""),
         ("#pool", "idle = '1m'", "unknown field `idle`, expected one of"),
         ("#provider", "min = 1", "unknown field `min`"),
+        ("max = 10", "max =\u{a0}10", "line 5: replace the no-break space"),
+        ("name = ", "name\u{a0}= ", "line 3: replace the no-break space"),
+        ("name = ", "name =\u{a0}", "line 3: replace the no-break space"),
+        ("[[pools]]", "```toml\n[[pools]]", "line 2: remove the Markdown code fence"),
+        ("max = 10", "max = 'ten'", "expected a number"),
+        ("max = 10", "max = 1.5", "expected a whole number"),
         ("max = 10", "", "missing field `max`"),
         ("max = 10", "max = 20000", "a range of at least 20000"),
         ("#pool", "min = 11", "min is 11, but max is 10"),

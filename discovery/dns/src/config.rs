@@ -252,6 +252,12 @@ mod tests {
     }
 
     #[test]
+    fn numbers_may_be_quoted_or_have_a_zero_fraction() {
+        let config = load(&Options::default(), r#"{"ttl": "5", "port": 54.0}"#).unwrap();
+        assert_eq!((config.ttl, config.port), (5, 54));
+    }
+
+    #[test]
     fn errors_name_the_key() {
         for (text, expected) in [
             ("[]", "dns.json: expected a JSON object"),

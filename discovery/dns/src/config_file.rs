@@ -84,7 +84,12 @@ impl ConfigFile {
         let Some((value, place)) = entry.filter(|it| !it.0.is_null() && it.0 != "") else {
             return Ok(None);
         };
+        let as_number = |error| match tepui_text_file::number(value) {
+            Some(number) => T::deserialize(number).map_err(|_| error),
+            None => Err(error),
+        };
         let value = T::deserialize(value)
+            .or_else(as_number)
             .map_err(anyhow::Error::from)
             .and_then(check);
         value

@@ -83,10 +83,10 @@ fn syntax_error(text: &str, error: &serde_json::Error) -> JsonError {
     let message = error.to_string();
     let reason = match found {
         _ if text.trim().is_empty() => "there is no content",
-        Some('`') => "remove the Markdown code fence",
-        Some('\'' | '\u{2018}'..='\u{201f}') => "strings need straight double quotes (\")",
-        Some('\u{a0}') => "replace the no-break space with a space",
-        _ => message.split(" at line ").next().unwrap_or_default(),
+        Some('\'') => "strings need straight double quotes (\")",
+        _ => found
+            .and_then(crate::pasted_character_hint)
+            .unwrap_or_else(|| message.split(" at line ").next().unwrap_or_default()),
     };
     JsonError {
         line,

@@ -6,12 +6,16 @@
 mod encoding;
 mod json;
 mod json_file;
+mod numbers;
+mod pasted;
 mod spelling;
 mod values;
 
 pub use encoding::{DecodeError, decode};
 pub use json::strip_json_comments;
 pub use json_file::{JsonError, JsonFile};
+pub use numbers::number;
+pub use pasted::pasted_character_hint;
 pub use spelling::closest;
 pub use values::{SecondValue, secret, single_value, strip_comment, value_lines, words};
 
