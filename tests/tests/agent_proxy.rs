@@ -188,6 +188,9 @@ fn master_reports_usage_series_and_event_history() -> Result<()> {
         ("/tepui/v1/usage/series?service=/unknown".to_owned(), 200),
         ("/tepui/v1/routes".to_owned(), 200),
         ("/tepui/v1/routes?limit=1001".to_owned(), 400),
+        ("/tepui/v1/traffic?service=/unknown".to_owned(), 200),
+        ("/tepui/v1/traffic?service=/a&since=x".to_owned(), 400),
+        ("/tepui/v1/traffic".to_owned(), 400),
     ] {
         let response = http::send(master, "GET", &path, &[], &[])?;
         ensure!(response.status == status, "{path}: {response:?}");

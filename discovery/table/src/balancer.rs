@@ -2,7 +2,8 @@
 //!
 //! A balancer keeps two variables in the state service, both attached to a lease, so that they
 //! survive a master failover and disappear when the balancer dies: its [`Routes`] and its [`Ack`]. It
-//! may add its [`Urls`], which are only displayed, and its [`Rates`], which drive autoscaling.
+//! may add its [`Urls`], which are only displayed, its [`Rates`], which drive autoscaling, and its
+//! [`Traffic`], by which canaries are judged.
 
 use crate::Version;
 use serde::{Deserialize, Serialize};
@@ -39,6 +40,36 @@ pub fn urls_variable(balancer: &str) -> String {
 /// Returns the name of the variable that holds a balancer's [`Rates`] as JSON.
 pub fn rates_variable(balancer: &str) -> String {
     format!("{PREFIX}{balancer}/rates")
+}
+
+/// Returns the name of the variable that holds a balancer's [`Traffic`] as JSON.
+pub fn traffic_variable(balancer: &str) -> String {
+    format!("{PREFIX}{balancer}/traffic")
+}
+
+/// The most entries in a balancer's [`Traffic`], apart from those of services with canaries.
+pub const MAX_TRAFFIC_ENTRIES: usize = 500;
+
+/// What a balancer has counted for the versions that have had requests lately. These are running
+/// totals, so a master loses nothing if it skips a report.
+pub type Traffic = Vec<VersionTraffic>;
+
+/// The running totals of the tasks of one version of an app.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct VersionTraffic {
+    /// The key of the service.
+    pub service: Arc<str>,
+    /// The tasks' [version](crate::Task::version).
+    pub version: i64,
+    /// Changes whenever the totals start from 0 again.
+    pub series: u64,
+    /// The requests that a task has answered or failed. A TCP port counts connections.
+    pub requests: u64,
+    /// The 5xx responses, failed connections, and missing or broken responses among them.
+    pub errors: u64,
+    /// The sum of the requests' response times.
+    pub total_ms: u64,
 }
 
 /// The current requests a second at a balancer, by service key. It covers the services with

@@ -17,12 +17,14 @@ mod row_tasks;
 mod table;
 mod task_row;
 mod tracker;
+pub mod traffic;
 mod types;
 mod update;
 
 pub use drain::DrainState;
 pub use probe_targets::{ProbeTarget, probe_targets};
 pub use table::{Change, Table};
+pub use tepui_marathon_records::{CanaryRecord, RouteSummary, format_version};
 pub use tracker::EndpointTracker;
 pub use types::{
     Address, Agent, EarlierChecks, Endpoint, EndpointState, Framework, Labels, Masters,

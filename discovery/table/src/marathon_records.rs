@@ -3,12 +3,12 @@
 //! replicated with the tasks, so they are known even while no scheduler runs, and their format is
 //! stable across releases.
 
-use crate::{EarlierChecks, Framework, Protocol, Service, ServicePort};
+use crate::{CanaryRecord, EarlierChecks, Framework, Protocol, Service, ServicePort};
 use std::{borrow::Cow, sync::Arc};
 use tepui_marathon_records::{
     DefinitionSummary, InstanceSummary, PortSummary, current_version,
     id::TaskId,
-    keys::{self, APPS, FRAMEWORK_ID, INSTANCES},
+    keys::{self, APPS, CANARIES, FRAMEWORK_ID, INSTANCES},
 };
 use tepui_state::ClusterState;
 
@@ -68,6 +68,10 @@ impl<'a> Records<'a> {
             .and_then(InstanceSummary::parse);
         let record = record.filter(|it| it.row_id(instance) == row_id);
         Some((id.service_id()?, record))
+    }
+
+    pub fn canary(self, app: &str) -> Option<CanaryRecord> {
+        serde_json::from_slice(self.get(&format!("{CANARIES}{app}"))?).ok()
     }
 
     fn definition(self, app: &str) -> Option<(Cow<'a, str>, DefinitionSummary)> {
@@ -130,6 +134,8 @@ impl<'a> Records<'a> {
             return;
         };
         service.ports = app.ports().iter().map(ServicePort::from).collect();
+        service.routes = app.routes();
+        service.canary = self.canary(&service.name);
         service.needs_request_rate = exists && app.needs_request_rate();
         service.earlier_checks = self.earlier_checks(&service.name, &app);
         service.labels = app.labels;

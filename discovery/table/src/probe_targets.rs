@@ -37,6 +37,7 @@ pub fn probe_targets(state: &ClusterState, agent_id: &AgentId) -> Vec<ProbeTarge
             is_pod: false,
             executor: executor.map(|it| &**it),
             has_passed: true,
+            index: None,
         };
         let task = task_row::derive(&source, &agent, &unused);
         let endpoints = task

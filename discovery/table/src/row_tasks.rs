@@ -4,7 +4,8 @@ use tepui_marathon_records::{InstanceSummary, id::TaskId};
 use tepui_model::{id, wire::TaskState};
 use tepui_state::{ClusterState, TaskRecord};
 
-/// The tasks of a row, of which at least one is running, being killed or unreachable.
+/// The tasks of a row, of which at least one is running, being killed or unreachable. With
+/// `is_early`, one that is being launched is enough.
 pub(crate) struct RowTasks<'a>(Vec<&'a TaskRecord>);
 
 fn has_state(task: &TaskRecord, state: TaskState) -> bool {
@@ -15,18 +16,28 @@ fn is_unreachable(task: &TaskRecord) -> bool {
     task.unreachable || has_state(task, TaskState::TaskUnreachable)
 }
 
+fn is_launching(task: &TaskRecord) -> bool {
+    has_state(task, TaskState::TaskStaging) || has_state(task, TaskState::TaskStarting)
+}
+
 impl<'a> RowTasks<'a> {
-    fn new(tasks: Vec<&'a TaskRecord>) -> Option<RowTasks<'a>> {
+    fn new(tasks: Vec<&'a TaskRecord>, is_early: bool) -> Option<RowTasks<'a>> {
         let is_listed = |it: &&TaskRecord| {
             is_unreachable(it)
                 || has_state(it, TaskState::TaskRunning)
                 || has_state(it, TaskState::TaskKilling)
+                || (is_early && is_launching(it))
         };
         tasks.iter().any(is_listed).then_some(RowTasks(tasks))
     }
 
-    pub fn of_task(state: &'a ClusterState, framework: &str, id: &str) -> Option<RowTasks<'a>> {
-        RowTasks::new(vec![state.task_by_str(framework, id)?])
+    pub fn of_task(
+        state: &'a ClusterState,
+        framework: &str,
+        id: &str,
+        is_early: bool,
+    ) -> Option<RowTasks<'a>> {
+        RowTasks::new(vec![state.task_by_str(framework, id)?], is_early)
     }
 
     /// Returns the unfinished tasks of a pod instance, in the order of its containers. Returns
@@ -36,6 +47,7 @@ impl<'a> RowTasks<'a> {
         framework: &str,
         row: TaskId<'_>,
         instance: Option<&InstanceSummary>,
+        is_early: bool,
     ) -> Option<RowTasks<'a>> {
         if row.name.is_some() {
             return None;
@@ -49,7 +61,7 @@ impl<'a> RowTasks<'a> {
         });
         let mut tasks: Vec<&TaskRecord> = tasks.map(|(_, it)| &**it).collect();
         tasks.sort_by_key(|it| instance?.position(it.task_id.as_str()));
-        RowTasks::new(tasks)
+        RowTasks::new(tasks, is_early)
     }
 
     pub fn records(&self) -> &[&'a TaskRecord] {
@@ -66,7 +78,8 @@ impl<'a> RowTasks<'a> {
 
     /// Returns whether a task is being killed or has failed, which ends the others too.
     pub fn is_ending(&self) -> bool {
-        let has_stopped = |it| !has_state(it, TaskState::TaskRunning) && !is_unreachable(it);
+        let has_stopped =
+            |it| !has_state(it, TaskState::TaskRunning) && !is_unreachable(it) && !is_launching(it);
         self.0.iter().any(|it| it.kill_intended || has_stopped(it))
     }
 }

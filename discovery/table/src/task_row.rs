@@ -16,9 +16,10 @@ const MAX_PORTS: usize = 256;
 /// The names of networks that are private to a host.
 const BRIDGE_NAMES: [&str; 2] = ["bridge", "mesos-bridge"];
 
-/// A task that has run.
+/// A task that has been launched.
 struct StartedTask {
     info: wire::TaskInfo,
+    has_run: bool,
     /// Whether it has a health or readiness check.
     is_checked: bool,
     is_ready: bool,
@@ -35,13 +36,14 @@ impl StartedTask {
     }
 }
 
-/// Decodes a task if it has run. `has_passed` means that its scheduler has seen its readiness check
-/// pass; a cluster at version 1 does not store that.
-fn started_task(record: &TaskRecord, has_passed: bool) -> Option<StartedTask> {
+/// Decodes a task if it has run or has an index.
+fn started_task(record: &TaskRecord, source: &RowSource<'_>) -> Option<StartedTask> {
     let running = record
         .statuses()
         .filter(|it| it.state == TaskState::TaskRunning as i32);
-    let status = running.last()?.decode();
+    let status = running.last().map(|it| it.decode());
+    let has_run = status.is_some();
+    let status = status.or_else(|| source.index.map(|_| log::TaskStatus::default()))?;
     let info = wire::TaskInfo::decode(record.info_payload()).ok()?;
     let has_health = info.health_check.is_some() || info.probes.iter().any(|it| it.health());
     // A probe that only has to succeed once is a readiness check.
@@ -56,10 +58,12 @@ fn started_task(record: &TaskRecord, has_passed: bool) -> Option<StartedTask> {
             .iter()
             .any(|it| it.name == name && it.success)
     };
-    let is_ready = status.healthy.unwrap_or(!has_health)
-        && (has_passed || readiness.into_iter().all(|it| succeeded(&it.name)));
+    let is_ready = has_run
+        && status.healthy.unwrap_or(!has_health)
+        && (source.has_passed || readiness.into_iter().all(|it| succeeded(&it.name)));
     Some(StartedTask {
         info,
+        has_run,
         is_checked: has_health || has_readiness,
         is_ready,
     })
@@ -74,6 +78,7 @@ fn merge(tasks: Vec<StartedTask>) -> Option<StartedTask> {
             .iter()
             .all(|it| it.is_checked || it.ports().is_empty());
     let is_ready = tasks.iter().all(|it| it.is_ready);
+    let has_run = tasks.iter().all(|it| it.has_run);
     let mut info = tasks.into_iter().next()?.info;
     if let Some(discovery) = &mut info.discovery {
         discovery.ports = Some(wire::Ports { ports });
@@ -81,6 +86,7 @@ fn merge(tasks: Vec<StartedTask>) -> Option<StartedTask> {
     }
     Some(StartedTask {
         info,
+        has_run,
         is_checked,
         is_ready,
     })
@@ -94,20 +100,25 @@ pub(crate) struct RowSource<'a> {
     pub is_pod: bool,
     /// The executor of a task group, which holds the group's networks.
     pub executor: Option<&'a log::Executor>,
-    /// See [`started_task`].
+    /// Whether the scheduler has seen the readiness check pass; a cluster at version 1 does not
+    /// store that.
     pub has_passed: bool,
+    /// The index of a stateful service's instance.
+    pub index: Option<u16>,
 }
 
-/// Returns a row as ready or starting, without its service, once all its tasks have run.
+/// Returns a row as ready or starting, without its service, once all its tasks have run. With an
+/// index, a known address is enough: the members of a cluster look themselves up when they start.
 pub(crate) fn derive(
     source: &RowSource<'_>,
     agent: &Agent,
     framework_user: &Arc<str>,
 ) -> Option<Task> {
     let record = *source.tasks.first()?;
-    let mut tasks = (source.tasks.iter()).map(|it| started_task(it, source.has_passed));
+    let mut tasks = (source.tasks.iter()).map(|it| started_task(it, source));
     let StartedTask {
         mut info,
+        has_run,
         is_checked,
         is_ready,
     } = match source.is_pod {
@@ -125,7 +136,9 @@ pub(crate) fn derive(
         .map_while(|it| it.try_into().ok())
         .take(MAX_PORTS)
         .collect();
-    let network = TaskNetwork::new(&info, agent.address, own_addresses(record));
+    let own = own_addresses(record);
+    let awaits_address = !has_run && own.is_empty();
+    let network = TaskNetwork::new(&info, agent.address, own);
     let endpoints = network.endpoints(&info, &host_ports);
     if source.is_pod {
         // The executor holds a pod's host ports.
@@ -133,6 +146,9 @@ pub(crate) fn derive(
         host_ports = Vec::from_iter(BTreeSet::from_iter(on_host.map(|it| it.port)));
     }
     let mode = network.mode(&endpoints);
+    if awaits_address && mode == NetworkMode::Container {
+        return None;
+    }
     let executor_command = info.executor.as_ref().and_then(|it| it.command.as_ref());
     let mut commands = info.command.iter().chain(executor_command);
     let user = commands.find_map(|it| it.user.as_deref());
@@ -158,6 +174,7 @@ pub(crate) fn derive(
         endpoints,
         labels: labels(info.labels.as_ref()),
         version: None,
+        index: source.index,
         // Float-to-integer casts saturate.
         launched_at: (record.wall_launched * 1000.0) as i64,
         user: user.map_or_else(|| framework_user.clone(), Arc::from),

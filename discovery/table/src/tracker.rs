@@ -17,7 +17,7 @@ use std::{
 };
 use tepui_marathon_records::{
     InstanceSummary,
-    id::TaskId,
+    id::{PRE_DEPLOY_SUFFIX, TaskId, instance_index},
     keys::{self, RecordKey},
 };
 use tepui_model::{agent::Host, id::AgentId, log, wire};
@@ -336,6 +336,13 @@ impl EndpointTracker {
                     .tasks
                     .extend(stranded.map(|it| (framework.clone(), it.clone())));
             }
+            RecordKey::Canary(app) => {
+                dirty.apps.insert((framework.clone(), app.to_owned()));
+                let tasks = self.table.tasks_of(&service_key(framework, app));
+                dirty
+                    .tasks
+                    .extend(tasks.map(|it| (framework.clone(), it.id.clone())));
+            }
             RecordKey::Instance(instance) => {
                 let records = values
                     .into_iter()
@@ -366,10 +373,20 @@ impl EndpointTracker {
         let records = Records::of(&self.state, framework);
         let (app, instance) = records.and_then(|it| it.instance_of(id)).unzip();
         let instance = instance.flatten();
-        let pod = TaskId::parse(id).filter(|it| app.is_some() && it.is_of_pod());
+        if app
+            .as_ref()
+            .is_some_and(|it| it.ends_with(PRE_DEPLOY_SUFFIX))
+        {
+            return None;
+        }
+        let row = TaskId::parse(id).filter(|_| app.is_some());
+        let index = row.and_then(|it| instance_index(it.instance));
+        let (pod, is_early) = (row.filter(|it| it.is_of_pod()), index.is_some());
         let tasks = match pod {
-            Some(row) => RowTasks::of_pod(&self.state, &framework.id, row, instance.as_ref())?,
-            None => RowTasks::of_task(&self.state, &framework.id, id)?,
+            Some(row) => {
+                RowTasks::of_pod(&self.state, &framework.id, row, instance.as_ref(), is_early)?
+            }
+            None => RowTasks::of_task(&self.state, &framework.id, id, is_early)?,
         };
         let (record, is_unreachable) = (tasks.first(), tasks.is_unreachable());
         let agent_record = self.state.agent(&record.agent_id)?;
@@ -384,12 +401,17 @@ impl EndpointTracker {
             is_pod: pod.is_some(),
             executor: executor.map(|it| &**it),
             has_passed: instance.as_ref().is_some_and(|it| it.is_ready),
+            index,
         };
         let mut task = task_row::derive(&source, &agent, &framework.user)?;
         task.service = service_key(&framework.id, app.as_ref().unwrap_or(&task.name));
-        if app.is_some() {
+        if let Some(app) = &app {
             task.labels.clear();
             task.version = instance.as_ref().map(|it| it.version);
+            let canary = records?.canary(app);
+            if canary.and_then(|it| it.weight_of(task.version)) == Some(0) {
+                task.state = EndpointState::Starting;
+            }
         }
         let was_ready = task.state == EndpointState::Ready;
         // A reachable task without an instance serves until its scheduler adopts or kills it.
@@ -400,6 +422,8 @@ impl EndpointTracker {
             || instance.is_some_and(|it| it.is_stopping());
         let standing;
         (task.state, standing) = if is_abandoned && is_unreachable {
+            // Its replacement has the index now.
+            task.index = None;
             let is_wanted = records?.wants_instances(app.as_ref()?);
             (was_ready && is_wanted && !is_stopping)
                 .then_some((EndpointState::Unreachable, Standing::Abandoned))?

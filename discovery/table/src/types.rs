@@ -1,5 +1,6 @@
 //! The rows of the endpoint table. Their JSON form is the API of `/tepui/v1/endpoints`.
 
+use crate::{CanaryRecord, RouteSummary};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 use std::{
@@ -38,6 +39,12 @@ pub struct Service {
     pub labels: Labels,
     /// The app's current ports, or else the ports of that task.
     pub ports: Vec<ServicePort>,
+    /// The app's `routes`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub routes: Vec<RouteSummary>,
+    /// Which of the app's tasks are canaries, until they are promoted or stopped.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub canary: Option<CanaryRecord>,
     /// The app's health checks, in Marathon's format.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub health_checks: Vec<Value>,
@@ -125,7 +132,8 @@ impl Protocol {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum EndpointState {
-    /// The task runs, but does not pass its health and readiness checks, or not yet.
+    /// The task does not pass its health and readiness checks, or not yet, or is a canary with a
+    /// weight of 0.
     #[default]
     Starting,
     /// The task takes requests.
@@ -149,7 +157,8 @@ pub enum NetworkMode {
     Container,
 }
 
-/// A task that has started to run and has not ended, or all the tasks of such a pod instance.
+/// A task that has started to run and has not ended, or all the tasks of such a pod instance. An
+/// instance of a stateful service is listed earlier, as soon as its address is known.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Task {
     /// The key of its service.
@@ -191,6 +200,9 @@ pub struct Task {
     /// The version of the app that the task runs, in milliseconds since the epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<i64>,
+    /// The index of the instance, if its service is stateful.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub index: Option<u16>,
     /// When the task was launched, in milliseconds since the epoch.
     pub launched_at: i64,
     /// The user that the task runs as, for the ACLs. Known only to the master.
@@ -210,6 +222,11 @@ impl Task {
             true => &service.labels,
             false => &self.labels,
         }
+    }
+
+    /// Returns the percentage of requests that the task shares with the other canaries, if it is one.
+    pub fn canary_weight(&self, service: &Service) -> Option<u8> {
+        service.canary?.weight_of(self.version)
     }
 
     /// Returns the health checks of the task's own version, and labels with its `check_*` keys.

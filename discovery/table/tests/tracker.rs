@@ -7,6 +7,7 @@ use tepui_endpoints::{
     EndpointState::{self, *},
     EndpointTracker, Framework, Masters, Selection, Service, Table, Update,
     balancer::{self, Ack, Routes},
+    traffic::History,
 };
 use tepui_model::{
     id::AgentId,
@@ -132,16 +133,21 @@ impl Cluster {
     /// Launches instance `number` on the agent with that ID.
     fn launch(&mut self, number: u32, probes: Value) {
         self.set_instance(number, json!({}));
+        self.stage(&task_id(number), number, probes, Value::Null);
+        self.report(number, TaskState::TaskRunning, log::TaskStatus::default());
+    }
+
+    fn stage(&mut self, task_id: &str, agent: u32, probes: Value, container: Value) {
         let info: wire::TaskInfo = tepui_proto::json::from_value(&json!({
-            "name": "web.shop", "task_id": {"value": task_id(number)}, "agent_id": {"value": number.to_string()},
-            "probes": probes,
+            "name": "web.shop", "task_id": {"value": task_id}, "agent_id": {"value": agent.to_string()},
+            "probes": probes, "container": container,
             "discovery": {"visibility": "FRAMEWORK", "ports": {"ports": [{"number": 31000, "name": "http"}]}},
         }))
         .unwrap();
         let task = Some(log::Task {
             framework_id: "F".into(),
-            task_id: task_id(number),
-            agent_id: number.to_string(),
+            task_id: task_id.to_owned(),
+            agent_id: agent.to_string(),
             state: TaskState::TaskStaging.into(),
             task_info_payload: info.encode_to_vec().into(),
             ..Default::default()
@@ -150,7 +156,6 @@ impl Cluster {
             task,
             ..Default::default()
         })));
-        self.report(number, TaskState::TaskRunning, log::TaskStatus::default());
     }
 
     fn report(&mut self, number: u32, state: TaskState, status: log::TaskStatus) {
@@ -578,4 +583,161 @@ fn pod_instance_is_one_row_that_is_ready_when_all_its_containers_are() {
     assert_eq!(cluster.states(), [Draining]);
     cluster.report_container("web", TaskState::TaskKilled, None);
     assert_eq!(cluster.states(), []);
+}
+
+#[test]
+fn routes_name_their_ports_by_index() {
+    let routes = |ports: Value| {
+        let ports = ports.as_array().unwrap().iter();
+        Value::from_iter(ports.map(|port| json!({"host": "a.test", "port": port})))
+    };
+    let mappings =
+        json!([{"containerPort": 80, "servicePort": 81}, {"containerPort": 81, "name": "b"}]);
+    let endpoints = json!([{"name": "a", "hostPort": 80}, {"name": "b", "hostPort": 81}]);
+    let routes = routes(json!([null, "b", 81, 80, 82]));
+    for definition in [
+        json!({"routes": routes, "portDefinitions": [{"port": 80}, {"port": 81, "name": "b"}]}),
+        json!({"routes": routes, "container": {"portMappings": mappings}}),
+        json!({"instances": "pod", "pod": {
+            "routes": routes, "scaling": {"instances": 1}, "containers": [{"endpoints": endpoints}],
+        }}),
+    ] {
+        let mut cluster = Cluster::with_two_tasks();
+        cluster.set("marathon/rows/definitions/shop/web@2", &definition);
+        cluster.set("marathon/rows/apps/shop/web", json!({"version": "2"}));
+        let indexes = cluster.service().routes.iter().map(|it| it.port_index);
+        let expected = [Some(0), Some(1), Some(1), Some(0), None];
+        assert_eq!(Vec::from_iter(indexes), expected, "{definition}");
+    }
+}
+
+const CANARY: &str = "marathon/rows/canaries/shop/web";
+
+#[test]
+fn canary_without_weight_is_not_ready_until_it_is_promoted() {
+    let mut cluster = Cluster::with_two_tasks();
+    cluster.set_instance(2, json!({"version": 9}));
+    cluster.set(CANARY, json!({"version": 9, "weight": 10}));
+    assert_eq!(cluster.states(), [Ready, Ready]);
+    assert_eq!(cluster.service().canary.unwrap().weight, 10);
+    cluster.set(CANARY, json!({"version": 9, "weight": 0}));
+    assert_eq!(cluster.states(), [Ready, Starting]);
+    assert_eq!(cluster.set_down(&["1", "2"]), [Ready, Unreachable]);
+    cluster.set_down(&[]);
+    cluster.remove(CANARY);
+    assert_eq!(cluster.states(), [Ready, Ready]);
+    assert_eq!(cluster.service().canary, None);
+}
+
+#[test]
+fn stateful_instance_is_listed_once_its_address_is_known() {
+    let overlay = json!({"type": "MESOS", "network_infos": [{"name": "overlay"}]});
+    for (container, while_staging) in [(Value::Null, &[Starting][..]), (overlay, &[])] {
+        let mut cluster = Cluster::new();
+        let instance = "shop_web.instance-0193b5a0-7c00-8000-8000-000000000002";
+        let (record, id) = (
+            format!("marathon/rows/instances/{instance}"),
+            format!("{instance}._app.1"),
+        );
+        cluster.set(&record, json!({"incarnation": 1}));
+        cluster.stage(&id, 1, json!([]), container);
+        assert_eq!(cluster.states(), while_staging);
+        cluster.report_task(id.clone(), TaskState::TaskRunning, Default::default());
+        let index = |it: &Cluster| it.tracker.table().tasks.values().next().unwrap().index;
+        assert_eq!((cluster.states(), index(&cluster)), (vec![Ready], Some(2)));
+        cluster.report_task(id, TaskState::TaskUnreachable, Default::default());
+        assert_eq!(index(&cluster), Some(2));
+        cluster.remove(&record);
+        assert_eq!(index(&cluster), None);
+    }
+}
+
+#[test]
+fn pre_deploy_task_is_not_listed() {
+    let mut cluster = Cluster::new();
+    let id = "shop_web_preDeploy.instance-1._app.1";
+    cluster.stage(id, 1, json!([]), Value::Null);
+    cluster.report_task(id.to_owned(), TaskState::TaskRunning, Default::default());
+    assert_eq!(cluster.states(), []);
+    assert_eq!(cluster.tracker.table().services.len(), 1);
+}
+
+impl Cluster {
+    /// Reports the totals of version 1000, of which a tenth are errors, at 7 ms each.
+    fn report_traffic(&mut self, history: &mut History, now: u64, report: (&str, u64, u64)) {
+        let (name, series, requests) = report;
+        let traffic = json!([{
+            "service": "F//shop/web", "version": 1000, "series": series,
+            "requests": requests, "errors": requests / 10, "total_ms": requests * 7,
+        }]);
+        self.set(&balancer::traffic_variable(name), traffic);
+        history.update(&self.state, self.tracker.table(), now);
+    }
+
+    fn traffic(&self, history: &History, since: u64, now: u64) -> Value {
+        history.render(self.tracker.table(), &(), since, now)
+    }
+}
+
+#[test]
+fn traffic_adds_up_the_increases_of_all_balancers() {
+    let (mut cluster, mut history) = (Cluster::new(), History::new(3000));
+    for (now, report) in [
+        (3000, ("a", 1, 5000)),
+        (3000, ("b", 1, 0)),
+        (3003, ("a", 1, 5100)),
+        (3004, ("b", 1, 50)),
+        // The balancer has restarted.
+        (3033, ("a", 2, 30)),
+    ] {
+        cluster.report_traffic(&mut history, now, report);
+    }
+    // It has lost its lease, and reports the same totals again.
+    cluster.remove(&balancer::traffic_variable("b"));
+    history.update(&cluster.state, cluster.tracker.table(), 3040);
+    cluster.report_traffic(&mut history, 3041, ("b", 1, 50));
+    let point = |at, requests: f64, errors: f64, latency: Option<f64>| json!({"at": at, "requests_per_second": requests, "errors_per_second": errors, "latency_ms": latency});
+    let points = [
+        point(3000, 10.0, 1.0, Some(7.0)),
+        point(3015, 0.0, 0.0, None),
+        point(3030, 2.0, 0.2, Some(7.0)),
+    ];
+    let version = json!({"version": "1970-01-01T00:00:01.000Z", "requests": 180, "errors": 18, "points": points});
+    let expected = json!({"versions": [version], "since": 3000, "step": 15});
+    assert_eq!(cluster.traffic(&history, 0, 3050), expected);
+    assert_eq!(
+        cluster.traffic(&history, 3006, 3050)["versions"][0]["requests"],
+        30
+    );
+    assert_eq!(
+        cluster.traffic(&history, u64::MAX, 3050)["versions"],
+        json!([])
+    );
+
+    struct Nothing;
+    impl Selection for Nothing {
+        fn has_service(&self, _: &Service) -> bool {
+            false
+        }
+    }
+    let hidden = history.render(cluster.tracker.table(), &Nothing, 0, 3050);
+    assert_eq!(hidden["versions"], json!([]));
+}
+
+#[test]
+fn old_traffic_is_merged_unless_a_canary_waits_and_expires_after_a_day() {
+    let (mut cluster, mut history) = (Cluster::new(), History::new(3000));
+    cluster.set(CANARY, json!({"version": 9, "weight": 10}));
+    for (now, requests) in [(3000, 0), (3003, 10), (3006, 30)] {
+        cluster.report_traffic(&mut history, now, ("a", 1, requests));
+    }
+    let mut requests = |cluster: &Cluster, since, now| {
+        history.update(&cluster.state, cluster.tracker.table(), now);
+        cluster.traffic(&history, since, now)["versions"][0]["requests"].as_u64()
+    };
+    assert_eq!(requests(&cluster, 3006, 10_000), Some(20));
+    cluster.remove(CANARY);
+    assert_eq!(requests(&cluster, 3006, 11_000), None);
+    assert_eq!(requests(&cluster, 3000, 11_000), Some(30));
+    assert_eq!(requests(&cluster, 0, 90_000), None);
 }

@@ -79,6 +79,7 @@ mod tests {
             ("shop_web.@._app.3", Some("/shop/web"), None),
             ("a-b_c.d_e-f.v2.@._app.1", Some("/a-b/c.d/e-f.v2"), None),
             ("shop_pod.@.sidecar.1", Some("/shop/pod"), None),
+            ("shop_web_preDeploy.@._app.1", Some("/shop/web"), None),
             ("pod.@.instance-a.2", Some("/pod"), None),
             ("pod.@.@.2", Some("/pod"), None),
             ("db.instance-1.@._app.1", Some("/db.instance-1"), None),

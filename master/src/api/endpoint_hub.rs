@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use tepui_endpoints::{Address, DrainState, EndpointTracker, Masters, Table};
+use tepui_endpoints::{Address, DrainState, EndpointTracker, Masters, Table, traffic::History};
 use tepui_master_machine::input::MasterInput;
 use tepui_master_query::view::View;
 use tepui_service::observability::system;
@@ -43,6 +43,9 @@ pub(crate) struct EndpointHub {
     published: watch::Sender<Option<Published>>,
     /// When the table was last used, or `None` if no task maintains it.
     last_used: Mutex<Option<Instant>>,
+    /// What the balancers have counted while the table has been maintained. Locked only on blocking
+    /// threads.
+    pub(super) traffic: Arc<Mutex<History>>,
 }
 
 impl EndpointHub {
@@ -114,6 +117,8 @@ async fn maintain(app: Arc<AppContext>) -> Option<()> {
     let producer = app.input_queue.connect(source, ConnectionClass::Client);
     let mut checks = tokio::time::interval(CHECK_INTERVAL);
     checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    // Float-to-integer casts saturate.
+    let mut new_history = Some(History::new(system::now() as u64));
     loop {
         let started = Instant::now();
         let (state, down, masters) = (
@@ -121,8 +126,14 @@ async fn maintain(app: Arc<AppContext>) -> Option<()> {
             not_serving.borrow_and_update().clone(),
             masters(&app, &view),
         );
+        let (traffic, new_history) = (app.endpoints.traffic.clone(), new_history.take());
         let update = tokio::task::spawn_blocking(move || {
             tracker.update(state.state(), &down, &masters);
+            let mut traffic = traffic.lock();
+            if let Some(history) = new_history {
+                *traffic = history;
+            }
+            traffic.update(state.state(), tracker.table(), system::now() as u64);
             tracker
         });
         tracker = update.await.ok()?;

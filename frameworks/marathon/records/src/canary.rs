@@ -11,3 +11,10 @@ pub struct CanaryRecord {
     /// The percentage of the balancers' requests that the canaries get together.
     pub weight: u8,
 }
+
+impl CanaryRecord {
+    /// Returns the canaries' weight if an instance of this version is one of them.
+    pub fn weight_of(self, version: Option<i64>) -> Option<u8> {
+        (version? >= self.version).then_some(self.weight.min(100))
+    }
+}

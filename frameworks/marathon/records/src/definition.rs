@@ -1,7 +1,7 @@
 //! Reads the records of an app or pod: its definitions, and which of them is current.
 
 use crate::pod;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::{borrow::Cow, collections::BTreeMap};
 
@@ -9,6 +9,12 @@ use std::{borrow::Cow, collections::BTreeMap};
 pub fn current_version(value: &[u8]) -> Option<String> {
     let record: Value = serde_json::from_slice(value).ok()?;
     record["version"].as_str().map(str::to_owned)
+}
+
+/// Formats a version, given in milliseconds since the Unix epoch, as the Marathon API does.
+pub fn format_version(version_ms: i64) -> Option<String> {
+    let time = jiff::Timestamp::from_millisecond(version_ms).ok()?;
+    Some(format!("{time:.3}"))
 }
 
 /// The fields of a definition that affect its endpoints. A pod is described in an app's terms.
@@ -26,6 +32,7 @@ pub struct DefinitionSummary {
     /// The health checks, as in the Marathon API.
     pub health_checks: Vec<Value>,
     autoscale: Value,
+    routes: Value,
     port_definitions: Option<Vec<PortSummary>>,
     container: Option<ContainerPorts>,
 }
@@ -49,6 +56,20 @@ pub struct PortSummary {
     pub service_port: u32,
     /// The port's labels.
     pub labels: BTreeMap<String, String>,
+    container_port: Option<u32>,
+}
+
+/// A public address of a service. Its text is unchecked.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RouteSummary {
+    /// A host name, or a wildcard such as `*.example.org`.
+    pub host: String,
+    /// A prefix of whole path segments.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub path: Option<String>,
+    /// The index of the service's port, or `None` if it has no such port.
+    pub port_index: Option<usize>,
 }
 
 /// The record of a pod. It does not parse as an app's.
@@ -82,6 +103,24 @@ impl DefinitionSummary {
             .as_deref()
             .or_else(mappings)
             .unwrap_or_default()
+    }
+
+    /// Returns the routes, in definition order.
+    pub fn routes(&self) -> Vec<RouteSummary> {
+        let route = |route: &Value| {
+            let is_meant = |port: &PortSummary| match &route["port"] {
+                Value::Null => true,
+                Value::String(name) => port.name.as_ref() == Some(name),
+                number => *number == port.container_port.unwrap_or(port.service_port),
+            };
+            RouteSummary {
+                host: route["host"].as_str().unwrap_or_default().to_owned(),
+                path: route["path"].as_str().map(str::to_owned),
+                port_index: self.ports().iter().position(is_meant),
+            }
+        };
+        let routes = self.routes.as_array().into_iter().flatten();
+        routes.map(route).collect()
     }
 
     /// Returns whether the service is scaled by the request rate that balancers report.

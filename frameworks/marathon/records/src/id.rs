@@ -59,9 +59,12 @@ pub fn service_id(prefix: &str) -> String {
     id
 }
 
-/// Returns the [prefix](task_id_prefix) of a service's task, or `None` for any other task.
+/// Returns the [prefix](task_id_prefix) of a service's task, or `None` for any other task. The task
+/// of a `preDeploy` command belongs to the service that has the command.
 pub fn service_prefix(task_id: &str) -> Option<&str> {
     let (prefix, _) = parse_instance_id(TaskId::split(task_id)?.instance)?;
+    let parent = prefix.strip_suffix(&PRE_DEPLOY_SUFFIX[1..]);
+    let prefix = parent.and_then(|it| it.strip_suffix('_')).unwrap_or(prefix);
     // A job's arguments end its task IDs, and may look like a service's. Services have no colon.
     (!prefix.is_empty() && !prefix.contains(':')).then_some(prefix)
 }

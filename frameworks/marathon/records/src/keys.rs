@@ -40,6 +40,8 @@ pub fn secret(name: &str) -> String {
 pub enum RecordKey<'a> {
     /// The current version of the app or pod with this ID.
     App(&'a str),
+    /// The canaries of the app or pod with this ID.
+    Canary(&'a str),
     /// The instance with this ID.
     Instance(&'a str),
 }
@@ -47,7 +49,9 @@ pub enum RecordKey<'a> {
 /// Splits a variable's name into the scheduler's name and the record.
 pub fn parse_variable(variable: &str) -> Option<(&str, RecordKey<'_>)> {
     let (scheduler, record) = variable.split_once(ROWS)?;
-    let app = record.strip_prefix(APPS).filter(|id| id.starts_with('/'));
+    let service = |prefix| record.strip_prefix(prefix).filter(|id| id.starts_with('/'));
+    let app = service(APPS).map(RecordKey::App);
+    let canary = || service(CANARIES).map(RecordKey::Canary);
     let instance = || record.strip_prefix(INSTANCES).map(RecordKey::Instance);
-    Some((scheduler, app.map(RecordKey::App).or_else(instance)?))
+    Some((scheduler, app.or_else(canary).or_else(instance)?))
 }

@@ -16,7 +16,9 @@ mod pod;
 pub mod reconciliation;
 
 pub use canary::CanaryRecord;
-pub use definition::{DefinitionSummary, PortSummary, current_version};
+pub use definition::{
+    DefinitionSummary, PortSummary, RouteSummary, current_version, format_version,
+};
 pub use instance::InstanceSummary;
 
 /// The environment variable of a task that holds the version of its definition.

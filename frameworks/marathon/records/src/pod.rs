@@ -21,12 +21,17 @@ pub(crate) fn as_app(pod: &Value) -> Value {
         let own = endpoint["labels"].as_object().cloned().unwrap_or_default();
         labels.extend(balancer_labels(&own, index));
         let protocol = protocol(&endpoint["protocol"]);
-        ports.push(json!({"name": endpoint["name"], "protocol": protocol, "labels": own}));
+        // On the host network, a container listens on the host port.
+        let number = (endpoint["containerPort"].as_u64()).or(endpoint["hostPort"].as_u64());
+        ports.push(json!({
+            "name": endpoint["name"], "protocol": protocol, "labels": own, "containerPort": number,
+        }));
     }
     let checks = containers.filter_map(|it| health_check(&it["healthCheck"], &endpoints));
     json!({
         "instances": pod["scaling"]["instances"],
         "autoscale": pod["autoscale"],
+        "routes": pod["routes"],
         "labels": labels,
         "user": pod["user"],
         "version": pod["version"],
