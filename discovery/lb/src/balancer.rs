@@ -10,6 +10,7 @@ use crate::{
     rates::RateMeter,
     report::Reporter,
     servers::{InFlight, Servers},
+    traffic::TrafficMeter,
 };
 use anyhow::{Result, ensure};
 use std::{
@@ -39,6 +40,7 @@ pub(crate) struct Balancer {
     reporter: Reporter,
     prober: Prober,
     rate_meter: RateMeter,
+    traffic_meter: TrafficMeter,
     process: Option<Process>,
     started_at: Instant,
     /// The last table that was applied.
@@ -79,6 +81,7 @@ impl Balancer {
             reporter,
             prober: Prober::default(),
             rate_meter: RateMeter::default(),
+            traffic_meter: TrafficMeter::new(),
             table: None,
             catalog: Catalog::default(),
             plan,
@@ -252,9 +255,10 @@ impl Balancer {
                 self.loader.save(&plan, &servers)?;
                 match &mut self.process {
                     Some(process) => {
-                        process
-                            .reload(self.loader.options.max_old_workers.into())
-                            .await?
+                        let limit = self.loader.options.max_old_workers.into();
+                        let (worker, rows) = process.reload(limit).await?;
+                        let now = Instant::now();
+                        (self.traffic_meter).record(&rows, worker, &self.servers, &table, now);
                     }
                     None => {
                         self.process = Some(self.loader.haproxy.start().await?);
@@ -345,11 +349,7 @@ impl Balancer {
         self.needs_plan |= self.loader.inspect_host(&self.catalog, running).await;
         let result = self.tidy_haproxy().await;
         self.repair_after(result);
-        if let Err(error) = self.measure_requests().await {
-            tracing::debug!("cannot count the requests: {error:#}");
-        }
-        let rates = self.rate_meter.rates(Instant::now());
-        self.reporter.set_rates(rates);
+        self.report_requests().await;
         if let Some(since) = self.unsaved_since
             && since.elapsed() >= SAVE_INTERVAL_PER_SERVER * self.servers.count() as u32
         {
@@ -360,26 +360,51 @@ impl Balancer {
         }
     }
 
-    /// Reads the request counters of the services that autoscale on them.
+    async fn report_requests(&mut self) {
+        let (now, worker) = (
+            Instant::now(),
+            self.in_step().and_then(|it| it.known.worker),
+        );
+        let is_traffic_due = self.traffic_meter.is_due(now);
+        if (is_traffic_due || self.rate_meter.is_due(worker, now))
+            && let Err(error) = self.measure_requests().await
+        {
+            tracing::debug!("cannot count the requests: {error:#}");
+        }
+        self.reporter
+            .set_rates(self.rate_meter.rates(Instant::now()));
+        if is_traffic_due && let Some(traffic) = self.traffic_meter.take_report(now) {
+            self.reporter.set_traffic(traffic);
+        }
+    }
+
+    /// Reads HAProxy's counters: those of the backends for the services that autoscale on requests,
+    /// and those of the servers that have had requests.
     async fn measure_requests(&mut self) -> Result<()> {
         let (Some(process), Some(table)) = (self.in_step(), &self.table) else {
             return Ok(());
         };
-        let worker = process.known.worker;
-        if !self.rate_meter.is_due(worker, Instant::now()) {
-            return Ok(());
-        }
-        let mut services = BTreeMap::<_, Vec<_>>::new();
-        for (name, backend) in &self.plan.backends {
-            for key in &backend.source.services {
-                if (table.services.get(key)).is_some_and(|it| it.needs_request_rate) {
-                    services.entry(key.clone()).or_default().push(name.clone());
+        let (runtime, worker) = (process.runtime.clone(), process.known.worker);
+        let mut rows = runtime.backend_stats().await?;
+        let now = Instant::now();
+        if self.rate_meter.is_due(worker, now) {
+            let mut services = BTreeMap::<_, Vec<_>>::new();
+            for (name, backend) in &self.plan.backends {
+                for key in &backend.source.services {
+                    if (table.services.get(key)).is_some_and(|it| it.needs_request_rate) {
+                        services.entry(key.clone()).or_default().push(name.clone());
+                    }
                 }
             }
+            let counters = rows.iter().map(|it| (it.backend.clone(), it.sessions));
+            (self.rate_meter).record(&services, counters.collect(), worker, now);
         }
-        let backends = services.values().flatten();
-        let counters = process.runtime.request_counters(backends).await?;
-        (self.rate_meter).record(&services, counters, worker, Instant::now());
+        rows.retain(|it| {
+            self.plan.backends.contains_key(&it.backend) && self.traffic_meter.is_active(it, worker)
+        });
+        let of_servers = runtime.server_stats(&rows).await?;
+        rows.extend(of_servers);
+        (self.traffic_meter).record(&rows, worker, &self.servers, table, now);
         Ok(())
     }
 
@@ -391,7 +416,12 @@ impl Balancer {
         let (runtime, worker) = (process.runtime.clone(), process.known.worker);
         let is_same = runtime.processes().await?.worker == worker;
         ensure!(is_same, "another program has reloaded it");
-        for (server, path) in self.servers.sweep() {
+        let ended = self.servers.sweep();
+        if !ended.is_empty() {
+            // Their counters go with them.
+            self.measure_requests().await?;
+        }
+        for (server, path) in ended {
             if runtime.delete_server(&path).await? {
                 self.servers.forget(&server);
             }

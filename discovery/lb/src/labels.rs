@@ -1,4 +1,4 @@
-//! Turns a service's labels into routes, one for each port that this balancer serves.
+//! Turns a service's labels and `routes` into one [`Route`] for each port that this balancer serves.
 
 use crate::{
     ConsulMode, Options, templates,
@@ -33,6 +33,9 @@ const LABELS: &[&str] = &[
     "VHOST",
 ];
 
+/// The group of the balancers that serve `routes` without a group label.
+pub(crate) const DEFAULT_GROUP: &str = "external";
+
 /// What a service asks of this balancer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Request {
@@ -64,8 +67,13 @@ pub(crate) struct Route {
     pub bind_options: Option<String>,
     pub hosts: Vec<String>,
     pub paths: Vec<PathPrefix>,
-    /// Among the routes that match a request, the one with the highest weight gets it.
-    pub weight: i32,
+    /// The hosts and paths of the service's `routes`. Unlike those above, they are not combined.
+    pub pairs: Vec<(String, Option<PathPrefix>)>,
+    /// Whether only `routes` bring the port to this balancer, so that the app ID does not lead to it.
+    pub is_unlabelled: bool,
+    /// Among the routes that match a request, the one with the highest weight gets it. The default
+    /// is 1 with a path, and else 0.
+    pub weight: Option<i32>,
     pub balance: String,
     pub is_sticky: bool,
     pub redirects_to_https: bool,
@@ -81,6 +89,19 @@ pub(crate) struct Route {
     pub templates: BTreeMap<String, String>,
     /// The app's health check of this port, if a template may refer to it.
     pub health_check: Option<Value>,
+}
+
+impl Route {
+    /// Returns the host names of the labels, and then those that only `routes` have.
+    pub fn all_hosts(&self) -> Vec<&String> {
+        let mut hosts = Vec::from_iter(&self.hosts);
+        for (host, _) in &self.pairs {
+            if !hosts.contains(&host) {
+                hosts.push(host);
+            }
+        }
+        hosts
+    }
 }
 
 /// Returns what a service asks for, or `None` if it is not for this balancer.
@@ -104,6 +125,18 @@ pub(crate) fn parse(service: &Service, options: &Options) -> Option<Request> {
     if is_in_group && service.ports.is_empty() {
         let error = "HAPROXY_GROUP is set, but the service has no port";
         request.errors.push(error.to_owned());
+    }
+    if has_group(
+        options,
+        label(service, "HAPROXY_GROUP").unwrap_or(DEFAULT_GROUP),
+    ) {
+        for (position, route) in service.routes.iter().enumerate() {
+            let port = route.port_index.and_then(|it| service.ports.get(it));
+            if port.is_none_or(|it| it.protocols == [Protocol::Udp]) {
+                let error = format!("routes[{position}].port: expected a TCP port of the service");
+                request.errors.push(error);
+            }
+        }
     }
     if request.routes.is_empty() && request.errors.is_empty() {
         return None;
@@ -186,9 +219,27 @@ impl Port<'_> {
         }
     }
 
+    fn groups(&self) -> Option<&str> {
+        label(self.service, &self.key("GROUP")).or(label(self.service, "HAPROXY_GROUP"))
+    }
+
+    /// Returns the valid `routes` to this port, if they are for this balancer.
+    fn pairs(&self, notes: &mut Vec<String>) -> Vec<(String, Option<PathPrefix>)> {
+        let is_served = has_group(self.options, self.groups().unwrap_or(DEFAULT_GROUP));
+        let routes = self.service.routes.iter().enumerate();
+        let routes = routes.filter(|it| is_served && it.1.port_index == Some(self.index));
+        let pairs = routes.filter_map(|(position, it)| {
+            let note = |expected| notes.push(format!("routes[{position}]: expected {expected}"));
+            values::route(&it.host, it.path.as_deref())
+                .map_err(note)
+                .ok()
+        });
+        pairs.collect()
+    }
+
+    /// Returns whether labels or flags select the port for this balancer.
     fn is_selected(&self) -> bool {
-        let own = label(self.service, &self.key("GROUP"));
-        if let Some(groups) = own.or(label(self.service, "HAPROXY_GROUP")) {
+        if let Some(groups) = self.groups() {
             return has_group(self.options, groups);
         }
         let takes_all = self.options.group.iter().any(|it| it == "*");
@@ -250,7 +301,8 @@ impl Port<'_> {
     /// Returns the port's route. Problems that leave it usable are added to `notes`.
     fn route(&self, notes: &mut Vec<String>) -> Result<Option<Route>, String> {
         let (port, options) = (&self.service.ports[self.index], self.options);
-        if !self.is_selected() || port.protocols == [Protocol::Udp] {
+        let (mut pairs, is_unlabelled) = (self.pairs(notes), !self.is_selected());
+        if (is_unlabelled && pairs.is_empty()) || port.protocols == [Protocol::Udp] {
             return Ok(None);
         }
         let is_enabled = self.get("ENABLED", values::boolean)?;
@@ -264,8 +316,10 @@ impl Port<'_> {
         let has_http_check =
             (self.health_check(self.index)).is_some_and(|it| it["protocol"] == "HTTP");
         let uses_http2 = self.flag("BACKEND_HTTP2")?;
-        let is_http = mode.unwrap_or(!hosts.is_empty() || has_http_check || uses_http2);
-        if !is_http && !std::mem::take(&mut hosts).is_empty() {
+        let has_hosts = !hosts.is_empty() || !pairs.is_empty();
+        let is_http = mode.unwrap_or(has_hosts || has_http_check || uses_http2);
+        if !is_http && has_hosts {
+            (hosts, pairs) = (Vec::new(), Vec::new());
             let key = self.key("MODE");
             notes.push(format!("{key} is tcp, but virtual hosts need http"));
         }
@@ -275,7 +329,8 @@ impl Port<'_> {
             return Err(format!("{auth} needs HTTP: set {mode} to http"));
         }
         let number = self.get("PORT", values::port)?;
-        let number = number.or(port.service_port).filter(|it| *it != 0);
+        let service_port = port.service_port.filter(|_| !is_unlabelled);
+        let number = number.or(service_port).filter(|it| *it != 0);
         if number.is_none() && hosts.is_empty() && !(is_http && self.service.is_app) {
             let (port, host) = (self.key("PORT"), self.key("VHOST"));
             return match self.index {
@@ -301,6 +356,9 @@ impl Port<'_> {
         let networks = self.get("BACKEND_NETWORK_ALLOWED_ACL", values::networks)?;
         let certificates = self.get("SSL_CERT", values::certificates)?;
         let balance = self.get("BALANCE", values::balance)?;
+        // These algorithms go by open connections, so they would not give canaries their share.
+        let has_share = self.service.canary.is_some_and(|it| it.weight > 0);
+        let balance = balance.filter(|it| !has_share || !matches!(&**it, "leastconn" | "first"));
         let templates = self.templates(notes)?;
         Ok(Some(Route {
             index: self.index,
@@ -310,7 +368,9 @@ impl Port<'_> {
             certificates: certificates.unwrap_or_default(),
             bind_options,
             hosts,
-            weight: (weight.filter(|it| *it != 0)).unwrap_or(i32::from(!paths.is_empty())),
+            pairs,
+            is_unlabelled,
+            weight: weight.filter(|it| *it != 0),
             paths,
             balance: balance.unwrap_or_else(|| "roundrobin".to_owned()),
             is_sticky: self.flag("STICKY")? && is_http,

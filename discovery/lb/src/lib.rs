@@ -3,6 +3,7 @@
 //! The decisions are pure: `labels` reads what a service asks for, `plan` settles conflicts and
 //! tells whether a reload is needed, `sections` and `config` render, and `servers` and `pool` turn
 //! task changes into runtime commands and release draining tasks. `balancer` is the event loop.
+//! `weights` gives canaries their share, and `rates` and `traffic` count the requests in `stats`.
 //! `fitness` decides whether a balancer with a stale table steps back for the peers that
 //! `registration` finds.
 
@@ -25,12 +26,15 @@ mod report;
 mod runtime;
 mod sections;
 mod servers;
+mod stats;
 mod status;
 mod templates;
 #[cfg(test)]
 mod tests;
+mod traffic;
 mod urls;
 mod values;
+mod weights;
 mod work_dir;
 
 pub use keepalived::KeepalivedOptions;
@@ -121,7 +125,8 @@ async fn balance(
 ) -> Result<()> {
     let (options, dir) = (loader.options.clone(), loader.haproxy.dir.clone());
     let (vip, stats_url) = (options.keepalived.clone(), stats_url(&options));
-    let shared_routes = status::with_metrics(feed.routes(), loader.bad_certificate_files());
+    let bad_files = loader.bad_certificate_files();
+    let shared_routes = status::with_metrics(feed.routes(), bad_files, reporter.subscribe());
     let balancer = balancer::Balancer::start(loader, reporter).await?;
     let (verdict, verdicts) = watch::channel(fitness::Verdict::default());
     let mut helpers = JoinSet::new();

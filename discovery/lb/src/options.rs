@@ -14,7 +14,7 @@ pub struct Options {
     #[arg(
         long,
         value_name = "GROUP",
-        default_value = "external",
+        default_value = crate::labels::DEFAULT_GROUP,
         value_delimiter = ','
     )]
     pub group: Vec<String>,

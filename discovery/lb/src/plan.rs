@@ -56,6 +56,7 @@ pub(crate) struct Facts {
 pub(crate) struct Backend {
     pub sections: Sections,
     pub port: Option<u16>,
+    pub is_http: bool,
     pub source: Source,
 }
 
@@ -249,18 +250,19 @@ impl Catalog {
 
 /// Returns each pair of host and path, with the text that identifies it among the owners.
 fn host_claims(route: &Route) -> impl Iterator<Item = (String, &String, Option<&PathPrefix>)> {
-    route.hosts.iter().flat_map(move |host| {
+    let labelled = route.hosts.iter().flat_map(move |host| {
         let paths = route.paths.iter().map(Some);
-        paths
-            .chain(route.paths.is_empty().then_some(None))
-            .map(move |path| {
-                let text = path.map_or("", |it| &it.text);
-                let claim = match route.weight == i32::from(path.is_some()) {
-                    true => format!("{host}{text}"),
-                    false => format!("{host}{text} with weight {}", route.weight),
-                };
-                (claim, host, path)
-            })
+        let paths = paths.chain(route.paths.is_empty().then_some(None));
+        paths.map(move |path| (host, path))
+    });
+    let pairs = route.pairs.iter().map(|(host, path)| (host, path.as_ref()));
+    labelled.chain(pairs).map(move |(host, path)| {
+        let text = path.map_or("", |it| &it.text);
+        let claim = match route.weight.filter(|it| *it != i32::from(path.is_some())) {
+            None => format!("{host}{text}"),
+            Some(weight) => format!("{host}{text} with weight {weight}"),
+        };
+        (claim, host, path)
     })
 }
 
@@ -423,7 +425,8 @@ impl<'a> Planner<'a> {
             if !is_granted {
                 continue;
             }
-            let (weight, backend) = (route.weight, name.clone());
+            let weight = route.weight.unwrap_or(i32::from(path.is_some()));
+            let backend = name.clone();
             self.rules.entry(host).or_default().push(Rule {
                 weight,
                 path,
@@ -438,7 +441,8 @@ impl<'a> Planner<'a> {
                 .iter()
                 .map(|it| urls::port_url(self.options, route, it)),
         );
-        if route.is_http && service.is_app && values::is_word(&request.name, "/._-") {
+        let has_app_id = route.is_http && service.is_app && !route.is_unlabelled;
+        if has_app_id && values::is_word(&request.name, "/._-") {
             let entry = self.apps.entry(request.name.to_ascii_lowercase());
             is_reachable |= *entry.or_insert_with(|| name.clone()) == name;
         }
@@ -470,6 +474,7 @@ impl<'a> Planner<'a> {
             Arc::new(Backend {
                 sections,
                 port,
+                is_http: guarded.is_http,
                 source,
             }),
         );
@@ -486,7 +491,10 @@ impl<'a> Planner<'a> {
             let (pattern, is_wildcard) =
                 (host_pattern(host, false), wildcard_suffix(host).is_some());
             for Rule { path, backend, .. } in rules {
-                let path = path.map(|it| literal_pattern(&it.text, it.ignores_case));
+                let path = path.map(|it| {
+                    let end = if it.is_segments { "(/|$)" } else { "" };
+                    literal_pattern(&it.text, it.ignores_case) + end
+                });
                 let (map, key) = match (&path, is_wildcard) {
                     (None, false) => (&mut plan.hosts, host.clone()),
                     (None, true) => (&mut plan.wildcards, format!("^{pattern}(/|$)")),

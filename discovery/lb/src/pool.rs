@@ -1,7 +1,8 @@
 //! The servers of one backend, and which of them get requests.
 
-use crate::{plan::Backend, sections::Cookie, values};
+use crate::{plan::Backend, sections::Cookie, values, weights};
 use std::{
+    cmp::Ordering,
     collections::{BTreeMap, BTreeSet},
     net::{Ipv4Addr, SocketAddr},
     sync::Arc,
@@ -24,6 +25,16 @@ pub(crate) enum Role {
     Gone,
 }
 
+/// The release that a server's task belongs to.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Release {
+    /// The service's key.
+    pub service: Arc<str>,
+    pub version: Option<i64>,
+    /// The percentage of requests that it shares with the other canaries, if it is one.
+    pub canary_weight: Option<u8>,
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct Server {
     /// HAProxy's numeric ID. It follows from the address, so all balancers hash requests alike.
@@ -35,6 +46,9 @@ pub(crate) struct Server {
     has_refused: bool,
     is_enabled: bool,
     check_port: Option<u16>,
+    pub release: Release,
+    /// Replaces the configured weight while canaries and other servers are in service.
+    weight: Option<u16>,
 }
 
 /// Runtime commands. `first` brings servers into service, and must succeed before `then` takes
@@ -61,6 +75,8 @@ pub(crate) struct Pool {
     held: BTreeSet<Key>,
     /// Whether the waiting servers are in service, because there are no others.
     is_fallback: bool,
+    /// False if no server is a canary or has a weight.
+    may_have_weights: bool,
     /// The servers to add to HAProxy, and those whose state may have to change.
     added: Vec<Key>,
     touched: Vec<Key>,
@@ -91,6 +107,7 @@ impl Pool {
             starting: BTreeMap::new(),
             held: BTreeSet::new(),
             is_fallback: false,
+            may_have_weights: false,
             added: Vec::new(),
             touched: Vec::new(),
         }
@@ -128,9 +145,18 @@ impl Pool {
             has_refused: false,
             is_enabled: false,
             check_port,
+            release: Release::default(),
+            weight: None,
         };
         self.servers.insert(key.clone(), server);
         self.added.push(key.clone());
+    }
+
+    pub fn set_release(&mut self, key: &Key, release: Release) {
+        if let Some(server) = self.servers.get_mut(key) {
+            self.may_have_weights |= release.canary_weight.is_some();
+            server.release = release;
+        }
     }
 
     /// Changes a server's role, and notes if it accepts connections.
@@ -212,6 +238,7 @@ impl Pool {
                 .first
                 .push(format!("enable dynamic-cookie backend {}", self.name));
         }
+        let mut enabling = Vec::new();
         for key in std::mem::take(&mut self.touched) {
             let Some(server) = self.servers.get_mut(&key) else {
                 continue;
@@ -226,15 +253,47 @@ impl Pool {
                 std::mem::replace(&mut server.is_enabled, is_enabled),
                 is_enabled,
             ) {
-                (false, true) => commands
-                    .first
-                    .push(format!("enable server {}", self.path(&key))),
+                (false, true) => enabling.push(format!("enable server {}", self.path(&key))),
                 (true, false) => commands
                     .then
                     .push(format!("disable server {}", self.path(&key))),
                 _ => {}
             }
         }
+        if self.may_have_weights {
+            self.settle_weights(commands);
+        }
+        commands.first.extend(enabling);
+    }
+
+    /// Divides the requests between the canaries and the others, if both are in service. Weights are
+    /// raised before any is lowered, so that some server always has one.
+    fn settle_weights(&mut self, commands: &mut Commands) {
+        let enabled = self.servers.iter().filter(|it| it.1.is_enabled);
+        let enabled = enabled.map(|(key, it)| (key.clone(), it.release.canary_weight));
+        let (canaries, others): (Vec<_>, Vec<_>) = enabled.partition(|it| it.1.is_some());
+        let percent = canaries.iter().filter_map(|it| it.1).max();
+        let percent = percent.filter(|_| !others.is_empty());
+        let split = percent.map(|it| weights::split(it, canaries.len(), others.len()));
+        let mut split = split.into_iter().flatten().flatten();
+        let configured = weights::configured(&self.backend.sections.server_options);
+        for (key, _) in canaries.iter().chain(&others) {
+            let Some(server) = self.servers.get_mut(key) else {
+                continue;
+            };
+            let weight = split.next();
+            let old = std::mem::replace(&mut server.weight, weight).unwrap_or(configured);
+            let new = weight.unwrap_or(configured);
+            let list = match new.cmp(&old) {
+                Ordering::Greater => &mut commands.first,
+                Ordering::Less => &mut commands.then,
+                Ordering::Equal => continue,
+            };
+            list.push(format!("set weight {} {new}", self.path(key)));
+        }
+        let mut servers = self.servers.values();
+        self.may_have_weights =
+            servers.any(|it| it.weight.is_some() || it.release.canary_weight.is_some());
     }
 
     /// The name has a suffix if an earlier task at the same address is still listed.
@@ -259,7 +318,11 @@ impl Pool {
         if sections.cookie == Cookie::Static {
             line += &format!(" cookie {id:x}");
         }
-        line + &sections.server_options
+        line += &sections.server_options;
+        if let Some(weight) = server.weight {
+            line += &format!(" weight {weight}");
+        }
+        line
     }
 
     /// Appends the server lines of the configuration file.

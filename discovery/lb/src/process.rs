@@ -3,6 +3,7 @@
 use crate::{
     config::CONFIG_FILE,
     runtime::{MASTER_SOCKET, Processes, Runtime},
+    stats::Row,
     work_dir::WorkDir,
 };
 use anyhow::{Context as _, Result, bail, ensure};
@@ -22,6 +23,8 @@ use tokio::{
 const LOAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long requests in flight may take when the balancer stops.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a replaced worker without connections may take to end.
+const EXIT_TIMEOUT: Duration = Duration::from_millis(200);
 const POLL_INTERVAL: Duration = Duration::from_millis(3);
 
 /// A shell in HAProxy's process group, which kills the group when its standard input closes. That
@@ -157,13 +160,25 @@ impl Process {
     }
 
     /// Replaces the worker. The new one inherits the listening sockets. After a failure, the old
-    /// one goes on. Stops the oldest workers beyond `max_old_workers`.
-    pub async fn reload(&mut self, max_old_workers: usize) -> Result<()> {
+    /// one goes on. Stops the oldest workers beyond `max_old_workers`. Returns the PID of the replaced
+    /// worker, and the last counters of its servers.
+    pub async fn reload(&mut self, max_old_workers: usize) -> Result<(Option<u32>, Vec<Row>)> {
         let before = self.wait_for(|_| true).await?;
+        let held = self.runtime.hold_worker().await;
         self.runtime.request_reload().await;
         self.known = self.wait_for(|it| it.reloads > before.reloads).await?;
         let is_new = self.known.worker.is_some() && self.known.worker != before.worker;
         ensure!(is_new, "HAProxy could not reload; the log has its messages");
+        let rows = async { held?.server_stats().await }.await;
+        let rows =
+            rows.inspect_err(|error| tracing::debug!("cannot count the requests: {error:#}"));
+        if self.known.old_workers.len() > max_old_workers {
+            // If only `held` has kept the replaced worker, it must not displace one with clients.
+            let fits = self.wait_for(|it| it.old_workers.len() <= max_old_workers);
+            if let Ok(Ok(processes)) = timeout(EXIT_TIMEOUT, fits).await {
+                self.known = processes;
+            }
+        }
         // HAProxy's `mworker-max-reloads` would also stop a worker that is the only old one.
         for worker in self.known.old_workers.iter().rev().skip(max_old_workers) {
             tracing::warn!(
@@ -173,7 +188,7 @@ impl Process {
             let pid = i32::try_from(*worker).ok().and_then(Pid::from_raw);
             _ = pid.map(|it| kill_process(it, Signal::TERM));
         }
-        Ok(())
+        Ok((before.worker, rows.unwrap_or_default()))
     }
 
     /// Waits until HAProxy has ended. Cancel safe.

@@ -4,7 +4,7 @@ use crate::registration::Registrar;
 use anyhow::{Result, bail};
 use std::{convert::Infallible, sync::Arc, time::Duration};
 use tepui_discovery::Feed;
-use tepui_endpoints::balancer::{self, Ack, LEASE_TTL, Rates, Routes, Urls};
+use tepui_endpoints::balancer::{self, Ack, LEASE_TTL, Rates, Routes, Traffic, Urls};
 use tepui_scheduler_api::state::{self, Commit, Lease, State};
 use tokio::{
     sync::watch,
@@ -23,6 +23,7 @@ pub(crate) struct Report {
     pub urls: Arc<Urls>,
     pub ack: Ack,
     pub rates: Rates,
+    pub traffic: Arc<Traffic>,
 }
 
 /// The balancer's end of the connection to the [`Writer`].
@@ -77,6 +78,14 @@ impl Reporter {
     pub fn set_rates(&self, rates: Rates) {
         self.report
             .send_if_modified(|it| std::mem::replace(&mut it.rates, rates) != it.rates);
+    }
+
+    pub fn set_traffic(&self, traffic: Traffic) {
+        self.report.send_modify(|it| it.traffic = Arc::new(traffic));
+    }
+
+    pub fn subscribe(&self) -> watch::Receiver<Report> {
+        self.report.subscribe()
     }
 
     /// Waits briefly until the masters have the routes, so that no scheduler stops a task of a new
@@ -194,12 +203,14 @@ impl Writer {
     ) -> Result<Infallible> {
         let (mut statuses, mut was_stale) = (feed.status.clone(), false);
         let (mut written, mut written_urls, mut written_rates) = (None, None, None);
+        let mut written_traffic = None;
         loop {
             let Report {
                 routes,
                 urls,
                 ack,
                 rates,
+                traffic,
             } = self.report.borrow_and_update().clone();
             let ack = serde_json::to_vec(&ack)?;
             let mut commit = Commit::new().set_leased(balancer::ack_variable(name), ack, lease);
@@ -222,9 +233,14 @@ impl Writer {
                 let rates = serde_json::to_vec(&rates)?;
                 commit = commit.set_leased(balancer::rates_variable(name), rates, lease);
             }
+            if written_traffic.as_ref() != Some(&traffic) {
+                let traffic = serde_json::to_vec(&*traffic)?;
+                commit = commit.set_leased(balancer::traffic_variable(name), traffic, lease);
+            }
             // It has no preconditions that could fail.
             _ = state.commit(commit).await?;
             (written, written_urls, written_rates) = (Some(routes), Some(urls), Some(rates));
+            written_traffic = Some(traffic);
             self.published.send_replace(written.clone());
             tokio::select! {
                 Ok(()) = self.report.changed() => {}

@@ -1,6 +1,10 @@
 //! The client of HAProxy's runtime socket and master socket, which report errors only as text.
 
-use crate::{config::RUNTIME_SOCKET, rates::Counters, work_dir::WorkDir};
+use crate::{
+    config::RUNTIME_SOCKET,
+    stats::{self, Row},
+    work_dir::WorkDir,
+};
 use anyhow::{Context as _, Result, bail, ensure};
 use std::{cmp::Reverse, collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::{
@@ -103,32 +107,39 @@ impl Runtime {
         servers: &[(Arc<str>, u32)],
     ) -> Result<BTreeSet<(Arc<str>, u32)>> {
         let query = |(backend, id): &(Arc<str>, u32)| format!("show stat {backend} 4 {id}");
-        let replies = self
-            .ask(&servers.iter().map(query).collect::<Vec<_>>())
-            .await?;
-        let idle = |row: &str| {
-            // The columns pxname, qcur, scur and sid.
-            let fields: Vec<_> = row.split(',').take(29).collect();
-            let id = fields.get(28)?.parse().ok()?;
-            (fields[2] == "0" && fields[4] == "0").then(|| (fields[0].into(), id))
-        };
-        Ok(replies.lines().filter_map(idle).collect())
+        let queries = Vec::from_iter(servers.iter().map(query));
+        let rows = stats::parse(&self.ask(&queries).await?).into_iter();
+        let idle = rows.filter(|it| it.queued == 0 && it.in_flight == 0);
+        Ok(idle.map(|it| (it.backend, it.server_id)).collect())
     }
 
-    /// Returns how many requests, or in TCP mode connections, the current worker has sent to each
-    /// of the backends.
-    pub async fn request_counters(
-        &self,
-        backends: impl Iterator<Item = &Arc<str>>,
-    ) -> Result<Counters> {
-        let queries = Vec::from_iter(backends.map(|it| format!("show stat {it} 2 -1")));
-        let counter = |row: &str| {
-            // The columns pxname and stot.
-            let mut fields = row.split(',');
-            Some((fields.next()?.into(), fields.nth(6)?.parse().ok()?))
+    /// Returns the current worker's counters of all backends.
+    pub async fn backend_stats(&self) -> Result<Vec<Row>> {
+        let reply = self.send(RUNTIME_SOCKET, "show stat -1 2 -1").await?;
+        Ok(stats::parse(&reply))
+    }
+
+    /// Returns the current worker's counters of the servers of these backends.
+    pub async fn server_stats(&self, backends: &[Row]) -> Result<Vec<Row>> {
+        let query = |it: &Row| format!("show stat {} 4 -1", it.backend);
+        let queries = Vec::from_iter(backends.iter().map(query));
+        Ok(stats::parse(&self.ask(&queries).await?))
+    }
+
+    /// Connects to the current worker, which then outlives a reload until the connection ends.
+    pub async fn hold_worker(&self) -> Result<HeldWorker> {
+        let connect = async {
+            let mut stream = UnixStream::connect(self.0.socket(RUNTIME_SOCKET)).await?;
+            // The prompt shows that this worker has accepted the connection.
+            stream.write_all(b"set timeout cli 60;prompt\n").await?;
+            let mut reply = Vec::new();
+            while !reply.ends_with(b"> ") {
+                ensure!(stream.read_buf(&mut reply).await? > 0, "HAProxy hung up");
+            }
+            Ok(HeldWorker(stream))
         };
-        let replies = self.ask(&queries).await?;
-        Ok(replies.lines().filter_map(counter).collect())
+        let held = tokio::time::timeout(TIMEOUT, connect).await;
+        held.context("HAProxy does not respond")?
     }
 
     /// Returns the names, without a suffix, of the servers on which an old worker has requests.
@@ -166,5 +177,23 @@ impl Runtime {
     pub async fn request_reload(&self) {
         // The master drops the connection when it restarts. The caller checks the outcome.
         _ = self.send(MASTER_SOCKET, "reload").await;
+    }
+}
+
+/// A connection to one worker.
+pub(crate) struct HeldWorker(UnixStream);
+
+impl HeldWorker {
+    /// Returns the counters of all servers, and lets the worker go.
+    pub async fn server_stats(mut self) -> Result<Vec<Row>> {
+        let mut reply = Vec::new();
+        let exchange = async {
+            // Without the prompt, the worker closes the connection after the reply.
+            self.0.write_all(b"prompt;show stat -1 4 -1\n").await?;
+            self.0.read_to_end(&mut reply).await
+        };
+        let result = tokio::time::timeout(TIMEOUT, exchange).await;
+        result.context("HAProxy does not respond")??;
+        Ok(stats::parse(&String::from_utf8_lossy(&reply)))
     }
 }

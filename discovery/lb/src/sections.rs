@@ -51,9 +51,9 @@ pub(crate) struct Rank {
 impl Rank {
     fn of(route: &Route) -> Rank {
         Rank {
-            extra_weight: route
-                .weight
-                .saturating_sub(i32::from(!route.paths.is_empty())),
+            extra_weight: route.weight.map_or(0, |it| {
+                it.saturating_sub(i32::from(!route.paths.is_empty()))
+            }),
             longest_host: route.hosts.iter().map(String::len).max().unwrap_or(0),
             longest_path: route
                 .paths
@@ -240,12 +240,9 @@ fn redirects(route: &Route, options: &Options) -> Vec<String> {
         }
         lines.push("  http-request redirect scheme https code 301 if is_http_port".to_owned());
     }
-    if let Some(location) = route
-        .root_redirect
-        .as_ref()
-        .filter(|_| !route.hosts.is_empty())
-    {
-        lines.extend(route.hosts.iter().map(|it| host_acl("is_own_host", it)));
+    let hosts = route.all_hosts();
+    if let Some(location) = route.root_redirect.as_ref().filter(|_| !hosts.is_empty()) {
+        lines.extend(hosts.iter().map(|it| host_acl("is_own_host", it)));
         lines.push(format!(
             "  http-request redirect location '{}' code 301 if is_own_host {{ path / }}",
             literal(location)
@@ -273,7 +270,7 @@ fn rewrites(route: &Route, templates: &Templates<'_>) -> Vec<String> {
     if let Some(prefix) = &route.strip_prefix {
         let pattern = literal_pattern(prefix.trim_end_matches('/'), true);
         let mut rules = format!("  http-request replace-path '^{pattern}/?(.*)' '/\\1'");
-        if let [host] = &route.hosts[..]
+        if let [host] = route.all_hosts()[..]
             && wildcard_suffix(host).is_none()
         {
             rules += &format!("\n  http-request set-header Host {host}");
@@ -282,7 +279,7 @@ fn rewrites(route: &Route, templates: &Templates<'_>) -> Vec<String> {
     }
     if let Some(prefix) = &route.location_prefix {
         let hosts: Vec<_> = route
-            .hosts
+            .all_hosts()
             .iter()
             .map(|it| host_pattern(it, true))
             .collect();

@@ -2,7 +2,7 @@
 
 use crate::{
     plan::Plan,
-    pool::{Commands, Key, Pool, Role, address_name},
+    pool::{Commands, Key, Pool, Release, Role, address_name},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -80,7 +80,7 @@ impl Servers {
         let (mut stale, mut has_new_drain) = (BTreeSet::new(), false);
         for change in table.changed_services(before) {
             if let (Some(old), Some(new)) = (change.before, change.after)
-                && old.ports != new.ports
+                && (old.ports != new.ports || old.canary != new.canary)
             {
                 stale.extend(self.by_service.get(&new.key).into_iter().flatten().cloned());
             }
@@ -187,6 +187,13 @@ impl Servers {
             let check = pool.backend.source.check_index.and_then(endpoint);
             pool.add(&key, check.filter(|_| task.is_checked).map(|it| it.port));
         }
+        let service = table.services.get(&task.service);
+        let release = Release {
+            service: task.service.clone(),
+            version: task.version,
+            canary_weight: service.and_then(|it| task.canary_weight(it)),
+        };
+        pool.set_release(&key, release);
         let was_waiting = pool.is_waiting(&key);
         pool.set(&key, role, task.is_checked);
         let needs_probe = !was_waiting && pool.is_waiting(&key);
@@ -301,6 +308,10 @@ impl Servers {
     pub fn forget_gone(&mut self) {
         let gone: Vec<_> = self.gone.keys().cloned().collect();
         gone.iter().for_each(|it| self.forget(it));
+    }
+
+    pub fn pool(&self, backend: &str) -> Option<&Pool> {
+        self.pools.get(backend)
     }
 
     pub fn count(&self) -> usize {

@@ -4,6 +4,7 @@ use crate::{
     config::{self, CONFIG_FILE, PRIORITY_PATH, STATUS_SOCKET},
     fitness::Verdict,
     plan::{APP_MAP, HOST_MAP, PATH_MAP, WILDCARD_MAP},
+    report::Report,
     runtime::Runtime,
     work_dir::WorkDir,
 };
@@ -20,6 +21,7 @@ use std::sync::{
     Arc,
     atomic::{AtomicBool, AtomicUsize, Ordering},
 };
+use tepui_endpoints::{balancer::VersionTraffic, format_version};
 use tokio::{net::UnixListener, sync::watch};
 
 #[derive(Clone)]
@@ -51,11 +53,40 @@ pub(crate) fn listen(
     Ok(async move { _ = axum::serve(listener, router).await })
 }
 
-/// Adds the balancer's own gauge to the metrics that all discovery programs have.
-pub(crate) fn with_metrics(shared: Router, bad_certificate_files: Arc<AtomicUsize>) -> Router {
+/// Renders the counters of the traffic report for Prometheus.
+fn traffic_metrics(traffic: &[VersionTraffic]) -> String {
+    let counter = |name: &str, help: &str, value: fn(&VersionTraffic) -> f64| {
+        let mut text = format!("# HELP {name} {help}\n# TYPE {name} counter\n");
+        for totals in traffic {
+            let key = totals.service.replace('\\', r"\\");
+            let key = key.replace('"', r#"\""#).replace('\n', r"\n");
+            let (framework, service) = key.split_once('/').unwrap_or(("", &key));
+            let version = format_version(totals.version).unwrap_or_default();
+            let labels =
+                format!(r#"framework_id="{framework}",service="{service}",version="{version}""#);
+            text += &format!("{name}{{{labels}}} {}\n", value(totals));
+        }
+        text
+    };
+    let help = "Requests that the tasks of a version have answered or failed.";
+    let requests = counter("tepui_lb_requests_total", help, |it| it.requests as f64);
+    let help = "5xx responses, failed connections and broken responses.";
+    let errors = counter("tepui_lb_request_errors_total", help, |it| it.errors as f64);
+    let help = "The sum of the response times.";
+    let seconds = |it: &VersionTraffic| it.total_ms as f64 / 1000.0;
+    requests + &errors + &counter("tepui_lb_response_seconds_total", help, seconds)
+}
+
+/// Adds the balancer's own metrics to those that all discovery programs have.
+pub(crate) fn with_metrics(
+    shared: Router,
+    bad_certificate_files: Arc<AtomicUsize>,
+    report: watch::Receiver<Report>,
+) -> Router {
     const NAME: &str = "tepui_lb_bad_certificate_files";
     shared.route_layer(map_response(move |uri: Uri, response: Response| {
         let count = bad_certificate_files.load(Ordering::Relaxed);
+        let traffic = report.borrow().traffic.clone();
         async move {
             if uri.path() != "/tepui/metrics" {
                 return response;
@@ -65,8 +96,9 @@ pub(crate) fn with_metrics(shared: Router, bad_certificate_files: Arc<AtomicUsiz
             let others = to_bytes(body, usize::MAX).await.unwrap_or_default();
             let text = format!(
                 "{}# HELP {NAME} Certificate files that are unusable or have expired.\n\
-                 # TYPE {NAME} gauge\n{NAME} {count}\n",
-                String::from_utf8_lossy(&others)
+                 # TYPE {NAME} gauge\n{NAME} {count}\n{}",
+                String::from_utf8_lossy(&others),
+                traffic_metrics(&traffic),
             );
             Response::from_parts(head, text.into())
         }

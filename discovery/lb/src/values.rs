@@ -16,6 +16,8 @@ const MAX_WORDS: usize = 48;
 pub(crate) struct PathPrefix {
     pub text: String,
     pub ignores_case: bool,
+    /// Whether it matches only whole segments, so that `/api` does not match `/apiary`.
+    pub is_segments: bool,
 }
 
 /// The one user of a route with basic authentication.
@@ -122,8 +124,28 @@ pub(crate) fn paths(text: &str) -> Parsed<Vec<PathPrefix>> {
         None => (false, text),
     };
     let words = text.split(' ').filter(|it| !it.is_empty());
-    let prefix = |word| path(word).map(|text| PathPrefix { text, ignores_case });
+    let prefix = |word| {
+        path(word).map(|text| PathPrefix {
+            text,
+            ignores_case,
+            is_segments: false,
+        })
+    };
     words.map(prefix).collect()
+}
+
+/// Parses the host and the path of one of a service's `routes`.
+pub(crate) fn route(host: &str, prefix: Option<&str>) -> Parsed<(String, Option<PathPrefix>)> {
+    let host = hosts(host).ok().and_then(|it| <[_; 1]>::try_from(it).ok());
+    let [host] = host.ok_or("a host name such as a.example.org or *.example.org")?;
+    let prefix = prefix.map(|it| it.trim_end_matches('/'));
+    let text = prefix.filter(|it| !it.is_empty()).map(path).transpose()?;
+    let prefix = text.map(|text| PathPrefix {
+        text,
+        ignores_case: false,
+        is_segments: true,
+    });
+    Ok((host, prefix))
 }
 
 pub(crate) fn location(text: &str) -> Parsed<String> {

@@ -1,6 +1,6 @@
 //! The pure parts: labels, conflicts, reloads and the order of runtime commands.
 
-use super::{app, options, task, unchecked};
+use super::{app, options, routed, task, unchecked};
 use crate::{
     labels,
     plan::{Catalog, Facts, Owners, Plan},
@@ -337,4 +337,53 @@ fn http_health_check_makes_http_the_default_mode() {
         let request = labels::parse(&service, &options("--work_dir .")).unwrap();
         assert_eq!(request.routes[0].is_http, is_http, "{protocol} {labels:?}");
     }
+}
+
+#[test]
+fn routes_follow_group_labels_and_conflict_with_virtual_hosts() {
+    let labelled = |name, labels| Service {
+        routes: routed(name, 1, &["c.test"]).routes,
+        ..app(name, 3, labels)
+    };
+    let services = [
+        app("/a", 1, &[("0_VHOST", "a.test"), ("0_PATH", "/api")]),
+        routed("/b", 2, &["a.test/api/", "b.test/x"]),
+        labelled("/c", &[("GROUP", "internal"), ("0_VHOST", "d.test")]),
+    ];
+    let external = plan(&services);
+    assert_eq!(
+        external.paths,
+        ["^a[.]test/api a_1", "^b[.]test/x(/|$) b_index0"]
+    );
+    assert_eq!(external.urls["/b"], ["http://b.test/x"]);
+    assert!(external.routes.errors["/b"][0].starts_with("a.test/api is already routed to /a"));
+    assert!(external.hosts.is_empty());
+    let internal = plan_with("--group internal", &services, &Owners::new());
+    assert_eq!(internal.hosts, ["c.test c_3", "d.test c_3"]);
+    assert!(internal.paths.is_empty());
+}
+
+#[test]
+fn routes_stay_data_and_a_bad_one_affects_no_other() {
+    for text in [
+        "\nmode tcp",
+        " x",
+        ",x",
+        ";help",
+        "'",
+        "\"",
+        "\\",
+        "${HOME}",
+        "|",
+    ] {
+        for bad in [format!("b.test{text}"), format!("b.test/a{text};")] {
+            let plan = plan(&[routed("/a", 1, &["a.test", &bad])]);
+            assert_eq!(plan.hosts, ["a.test a_index0"], "{bad:?}");
+            assert!(plan.paths.is_empty(), "{bad:?}");
+            assert!(plan.routes.errors["/a"][0].starts_with("routes[1]: expected"));
+        }
+    }
+    let mut portless = routed("/a", 1, &["a.test"]);
+    portless.routes[0].port_index = None;
+    assert!(plan(&[portless]).routes.errors["/a"][0].starts_with("routes[0].port: expected"));
 }

@@ -4,13 +4,16 @@ mod certificates;
 mod connections;
 mod decisions;
 mod haproxy;
+mod releases;
 mod rig;
 mod routing;
 
 use crate::Options;
 use clap::Parser;
 use std::net::Ipv4Addr;
-use tepui_endpoints::{Endpoint, EndpointState, NetworkMode, Protocol, Service, ServicePort, Task};
+use tepui_endpoints::{
+    Endpoint, EndpointState, NetworkMode, Protocol, RouteSummary, Service, ServicePort, Task,
+};
 
 fn options(flags: &str) -> Options {
     #[derive(Parser)]
@@ -41,6 +44,23 @@ fn app(name: &str, service_port: u16, labels: &[(&str, &str)]) -> Service {
     }
 }
 
+/// Returns an app without labels, with `routes` such as `a.test/api` to its port.
+fn routed(name: &str, service_port: u16, routes: &[&str]) -> Service {
+    let route = |text: &&str| {
+        let (host, path) = text.split_at(text.find('/').unwrap_or(text.len()));
+        RouteSummary {
+            host: host.to_owned(),
+            path: Some(path.to_owned()).filter(|it| !it.is_empty()),
+            port_index: Some(0),
+        }
+    };
+    Service {
+        labels: Default::default(),
+        routes: routes.iter().map(route).collect(),
+        ..app(name, service_port, &[])
+    }
+}
+
 /// Returns a task that has a check and a port on the loopback address.
 fn task(service: &str, id: &str, port: u16, state: EndpointState) -> Task {
     let address = Ipv4Addr::LOCALHOST.into();
@@ -68,6 +88,7 @@ fn task(service: &str, id: &str, port: u16, state: EndpointState) -> Task {
         }],
         labels: Default::default(),
         version: None,
+        index: None,
         launched_at: 0,
         user: "".into(),
     }

@@ -3,7 +3,7 @@
 use super::{
     app,
     rig::{Rig, Server, free_port, get, has},
-    task,
+    routed, task,
 };
 use tepui_endpoints::EndpointState::Ready;
 
@@ -134,5 +134,64 @@ async fn a_canary_takes_nothing_from_its_group() {
         has(&responses, "from=canary");
     }
     has(&rig.http("c.test", "/").await, "strict-transport-security");
+    rig.stop().await;
+}
+
+#[tokio::test]
+async fn routes_need_no_label_and_match_whole_segments() {
+    let mut rig = Rig::start("").await;
+    let (mut servers, service_port) = (Vec::new(), free_port());
+    for (name, routes) in [
+        ("web", &["shop.test/", "*.shop.test"][..]),
+        ("api", &["shop.test/api", "other.test/v1.0/"]),
+        ("admin", &["shop.test/api/admin", "*.shop.test/admin"]),
+    ] {
+        let (server, id) = (Server::start(name, free_port()).await, format!("/{name}"));
+        rig.table.put_service(routed(&id, service_port, routes));
+        rig.table.put_task(task(&id, name, server.port, Ready));
+        servers.push(server);
+    }
+    let old = Server::start("old", free_port()).await;
+    rig.add(
+        "/old",
+        &old,
+        &[("0_VHOST", "shop.test"), ("0_PATH", "/old")],
+    );
+    rig.send().await;
+    assert_eq!(rig.report.borrow().routes.errors, Default::default());
+    for (host, path, expected) in [
+        ("shop.test", "/", "from=web "),
+        ("shop.test", "/api", "from=api "),
+        ("shop.test", "/api?x=1", "from=api "),
+        ("shop.test", "/api/x", "from=api "),
+        ("shop.test", "/apix", "from=web "),
+        ("shop.test", "/api/admin/x", "from=admin "),
+        ("shop.test", "/v1.0", "from=web "),
+        ("shop.test", "/older", "from=old "),
+        ("other.test", "/v1.0", "from=api "),
+        ("other.test", "/v1x0", " 503 "),
+        ("other.test", "/api", " 503 "),
+        ("a.shop.test", "/admin", "from=admin "),
+        ("a.shop.test", "/admins", "from=web "),
+    ] {
+        has(&rig.http(host, path).await, expected);
+        has(&rig.https(host, path, "--http1.1").await, expected);
+    }
+    assert_eq!(get(service_port, "/", "Host: shop.test").await, "refused");
+    let by_id = get(
+        rig.options.appid_port,
+        "/",
+        "Host: a\r\nX-Marathon-App-Id: /api",
+    );
+    has(&by_id.await, " 503 ");
+
+    // Routes change without a reload.
+    let worker = rig.worker().await;
+    rig.table
+        .put_service(routed("/api", service_port, &["shop.test/v2"]));
+    rig.send().await;
+    has(&rig.http("shop.test", "/v2/x").await, "from=api ");
+    has(&rig.http("shop.test", "/v2x").await, "from=web ");
+    assert_eq!(rig.worker().await, worker);
     rig.stop().await;
 }
