@@ -13,6 +13,11 @@ use hickory_proto::{
 use rand::Rng;
 use std::{collections::BTreeSet, sync::Arc};
 
+/// The longest TTLs of a name with an index, and of its absence. Peers look such a name up while the
+/// instance is being replaced, and must not wait for a cache to learn the new address.
+const INDEX_TTL: u32 = 5;
+const INDEX_NEGATIVE_TTL: u32 = 1;
+
 /// Writes the response to `query` to `out`, which stays empty if none is due. Returns the request
 /// instead if it is for another server. `zone` is `None` before the first table.
 pub(crate) fn answer(
@@ -71,6 +76,13 @@ fn answer_from_zone(
     };
     let mut response = Response::new(request, code, config, out);
     response.set_authoritative();
+    if names::has_index(name) {
+        response.limit_ttl(if is_empty {
+            INDEX_NEGATIVE_TTL
+        } else {
+            INDEX_TTL
+        });
+    }
 
     let (mut target, mut targets) = (String::new(), Vec::new());
     let records = sets.iter().filter(|it| !it.is_empty());

@@ -48,6 +48,7 @@ pub fn sample_table(tasks: u16) -> Table {
             }],
             labels: Default::default(),
             version: None,
+            index: None,
             launched_at: 0,
             user: Default::default(),
         });

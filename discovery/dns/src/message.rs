@@ -131,6 +131,7 @@ pub(crate) struct Response<'a> {
     request: &'a Request,
     config: &'a Config,
     code: ResponseCode,
+    max_ttl: u32,
 }
 
 impl<'a> Response<'a> {
@@ -155,7 +156,13 @@ impl<'a> Response<'a> {
             request,
             config,
             code,
+            max_ttl: u32::MAX,
         }
+    }
+
+    /// Limits the TTL of the records that follow.
+    pub(crate) fn limit_ttl(&mut self, seconds: u32) {
+        self.max_ttl = seconds;
     }
 
     pub(crate) fn set_authoritative(&mut self) {
@@ -197,7 +204,7 @@ impl<'a> Response<'a> {
         self.out.extend((0xc000 | owner.0 as u16).to_be_bytes());
         self.out.extend(u16::from(record_type).to_be_bytes());
         self.out.extend([0, 1]);
-        self.out.extend(ttl.to_be_bytes());
+        self.out.extend(ttl.min(self.max_ttl).to_be_bytes());
         self.out.extend([0, 0]);
         let data = self.out.len();
         write_data(self.out);

@@ -27,6 +27,17 @@ pub(crate) fn relative<'a>(name: &'a str, zone: &str) -> Option<&'a str> {
     }
 }
 
+/// Returns whether `name` has the form of a name with an instance's index, whether or not it exists.
+pub(crate) fn has_index(name: &str) -> bool {
+    let is_number = |it: &str| !it.is_empty() && it.bytes().all(|it| it.is_ascii_digit());
+    let mut labels = name.split('.');
+    let (Some(first), Some(second), Some(_)) = (labels.next(), labels.next(), labels.next()) else {
+        return false;
+    };
+    let is_srv = |it: &str| it.strip_prefix('_').is_some_and(is_number);
+    is_number(first) || is_srv(first) || is_srv(second)
+}
+
 /// Turns any text into one label, which may be empty.
 fn label(text: &str, config: &Config) -> String {
     let clean = |it: char| match it {
@@ -172,6 +183,7 @@ pub(crate) struct Instance {
     spellings: Box<[Box<str>]>,
     framework: Box<str>,
     is_ready: bool,
+    index: Option<u16>,
     addresses: Box<[IpAddr]>,
     host_address: IpAddr,
     host_ports: Box<[u16]>,
@@ -215,6 +227,7 @@ impl Instance {
             spellings: spellings.into_iter().map(Into::into).collect(),
             framework: framework.into(),
             is_ready: task.state == EndpointState::Ready,
+            index: task.index,
             addresses: task.addresses.as_slice().into(),
             host_address: task.host_address,
             host_ports: task.host_ports.as_slice().into(),
@@ -281,10 +294,15 @@ impl Instance {
             }
         };
         let views = [View::READY, View::HOST, View::ALL];
-        for view in views.into_iter().filter(|it| self.is_in(*it, with_all)) {
-            let parent = format!("{}{}", self.framework, view.suffix());
+        let views = views.into_iter().filter(|it| self.is_in(*it, with_all));
+        let views = views.map(|it| (it, String::new(), it.suffix()));
+        // The names with an index hold in every state, like those under `all`.
+        let indexed = self.index.map(|it| (View::ALL, format!("{it}."), ""));
+        for (view, prefix, suffix) in views.chain(indexed) {
+            let parent = format!("{}{suffix}", self.framework);
             let with_host = |is_host| View { is_host, ..view };
             for (spelling, service) in (0..).zip(&self.spellings) {
+                let service = &format!("{prefix}{service}");
                 let name = format!("{service}.{parent}");
                 for address in self.addresses(with_host(view.is_host || config.prefers_hosts())) {
                     add(&name, Data::Address(*address));

@@ -63,6 +63,7 @@ pub(crate) fn changed_sources(before: &Table, after: &Table) -> BTreeSet<Source>
                 &new.earlier_checks,
             );
         if has_new_settings
+            || old.canary != new.canary
             || (old.is_app, &old.name, &old.framework) != (new.is_app, &new.name, &new.framework)
         {
             sources.extend(after.tasks_of(&new.key).map(Source::of_task));
@@ -91,6 +92,10 @@ pub(crate) fn entries(options: &Options, table: &Table, source: &Source) -> Vec<
             let Some((task, service)) = table.tasks.get(key).zip(table.services.get(&key.0)) else {
                 return entries;
             };
+            // Some formats list tasks that are starting, and this one would pass their checks.
+            if task.canary_weight(service) == Some(0) {
+                return entries;
+            }
             if writes(Format::Mesos) {
                 entries.extend(mesos::task(options, service, task));
             }

@@ -306,3 +306,18 @@ fn mesos_ports_are_numbered_in_declared_order() {
         ]
     );
 }
+
+#[test]
+fn canary_without_weight_is_in_no_format() {
+    let mut app = app("/x", json!({"check_http": "http://{host}/"}));
+    let count =
+        |flags, app: &Service| derive(flags, &with_task(app, EndpointState::Starting)).len();
+    for flags in ["--formats mesos", "--formats kv"] {
+        app.canary = None;
+        let (before, listed) = (with_task(&app, EndpointState::Starting), count(flags, &app));
+        app.canary = serde_json::from_value(json!({"version": 1000, "weight": 0})).unwrap();
+        assert_eq!(count(flags, &app), listed - 1, "{flags}");
+        let changed = changed_sources(&before, &with_task(&app, EndpointState::Starting));
+        assert!(changed.iter().any(|it| matches!(it, Source::Task(_))));
+    }
+}

@@ -208,3 +208,31 @@ fn any_task_name_gives_names_that_can_be_asked() {
         ["10.0.0.4"]
     );
 }
+
+#[test]
+fn an_index_names_its_instance_in_every_state_and_is_cached_briefly() {
+    let dns = Dns::start("");
+    let mut table = cluster(2);
+    let name = "0.web.shop.marathon.mesos";
+    for (task, state, address) in [
+        ("web.1", EndpointState::Starting, "10.0.0.1"),
+        ("web.1", EndpointState::Draining, "10.0.0.1"),
+        ("web.2", EndpointState::Ready, "10.0.0.2"),
+    ] {
+        edit(&mut table, "web.1", |it| it.index = None);
+        edit(&mut table, task, |it| {
+            (it.index, it.state) = (Some(0), state)
+        });
+        dns.publish(table.clone());
+        dns.expect(name, &["ANSWER: 1,", &format!("{name}. 5 IN A {address}")]);
+        assert_eq!(
+            dns.endpoints("_http._0.web.shop._tcp.marathon.mesos"),
+            [format!("{address}:31000")]
+        );
+    }
+    dns.expect(
+        "1.web.shop.marathon.mesos",
+        &["status: NXDOMAIN", "mesos. 1 IN SOA"],
+    );
+    dns.expect("x.web.shop.marathon.mesos", &["mesos. 60 IN SOA"]);
+}
