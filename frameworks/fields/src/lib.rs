@@ -91,7 +91,8 @@ pub struct Field {
     pub value_type: Type,
     /// See [`Field::in_place`].
     pub is_in_place: bool,
-    is_extension: bool,
+    /// See [`Field::extension`].
+    pub is_extension: bool,
     default: DefaultValue,
     keywords: &'static [&'static str],
     doc: &'static str,

@@ -234,7 +234,7 @@ impl FakeCluster {
 
     fn handle_accept(&mut self, accept: &call::Accept) {
         let offer = &accept.offer_ids[0].value;
-        let Some((agent, role, mut pool)) = self.offers.remove(offer) else {
+        let Some((agent, role, offered)) = self.offers.remove(offer) else {
             let tasks: Vec<String> = (accept.operations.iter())
                 .flat_map(launched_tasks)
                 .map(|it| it.task_id.value.clone())
@@ -249,6 +249,7 @@ impl FakeCluster {
             }
             return;
         };
+        let mut pool = offered.clone();
         for operation in &accept.operations {
             let executor = operation
                 .launch_group
@@ -306,7 +307,9 @@ impl FakeCluster {
         }
         let refuse_seconds = accept.filters.as_ref().and_then(|it| it.refuse_seconds);
         if refuse_seconds.is_some_and(|it| it > 0.0) {
-            self.declined.insert((role, agent.clone()), pool.clone());
+            // What an operation has produced is not filtered.
+            let untouched = pool.difference(&pool.difference(&offered));
+            self.declined.insert((role, agent.clone()), untouched);
         }
         self.return_resources(&agent, &pool);
     }

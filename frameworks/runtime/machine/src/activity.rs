@@ -59,6 +59,12 @@ pub enum ActivityKind {
     JobRunFailed,
     /// The scheduler changed the instance count of a service with `autoscale`.
     ServiceAutoscaled,
+    /// A service's `preDeploy` command succeeded.
+    PreDeploySucceeded,
+    /// A service's canaries were promoted.
+    CanaryPromoted,
+    /// A service was given released volumes back.
+    VolumeRestored,
 }
 
 impl ActivityKind {
@@ -73,6 +79,9 @@ impl ActivityKind {
             ActivityKind::ServiceDestroyed => "services were destroyed",
             ActivityKind::DeploymentSucceeded => "deployments succeeded",
             ActivityKind::DeploymentFailed => "deployments failed",
+            ActivityKind::PreDeploySucceeded => "preDeploy commands succeeded",
+            ActivityKind::CanaryPromoted => "canaries were promoted",
+            ActivityKind::VolumeRestored => "volumes were restored",
             ActivityKind::JobCreated => "jobs were created",
             ActivityKind::JobChanged => "jobs were changed",
             ActivityKind::JobDeleted => "jobs were deleted",

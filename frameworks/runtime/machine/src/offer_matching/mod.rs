@@ -13,6 +13,7 @@ mod hints;
 mod mismatch_reason;
 mod plan;
 mod requirements;
+mod resize;
 
 pub use freed_ports::FreedPorts;
 pub use hints::{HINTS_ATTRIBUTE, OfferHints};
@@ -278,7 +279,6 @@ impl OfferRemainder {
         let released = self.pools.extract_if(.., is_owned);
         let all: Resources = released.map(|it| it.remaining).collect();
         let volumes = all.persistent_volumes().to_wire();
-        let resources = all.without_volumes().to_wire();
         let mut operations = Vec::new();
         if !volumes.is_empty() {
             operations.push(wire::offer::Operation {
@@ -287,13 +287,7 @@ impl OfferRemainder {
                 ..wire::offer::Operation::default()
             });
         }
-        if !resources.is_empty() {
-            operations.push(wire::offer::Operation {
-                r#type: Some(operation::Type::Unreserve as i32),
-                unreserve: Some(operation::Unreserve { resources }),
-                ..wire::offer::Operation::default()
-            });
-        }
+        operations.extend(resize::unreserve(&all.without_volumes()));
         operations
     }
 

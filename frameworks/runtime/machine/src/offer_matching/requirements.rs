@@ -58,6 +58,8 @@ pub struct InstanceReservation {
     pub volumes: Vec<VolumeRequest>,
     /// Whether the reservation still has to be created.
     pub is_new: bool,
+    /// Whether the new volumes are to get the data that the agent has kept under their IDs.
+    pub is_restored: bool,
 }
 
 /// The owner of a reservation, as recorded in its labels.
@@ -123,6 +125,8 @@ impl ResourceRequirements {
 /// Label keys that identify the owner of a reservation.
 const FRAMEWORK_ID_LABEL: &str = "framework_id";
 const INSTANCE_ID_LABEL: &str = "instance_id";
+/// Tells the agent not to create an empty volume in place of one whose data is gone.
+const RESTORED_LABEL: &str = "restored";
 
 impl InstanceReservation {
     /// Returns the Mesos reservation, labeled with its owner.
@@ -131,10 +135,11 @@ impl InstanceReservation {
             key: key.to_owned(),
             value: Some(value.to_owned()),
         };
-        let labels = vec![
+        let mut labels = vec![
             label(FRAMEWORK_ID_LABEL, &self.owner.framework_id),
             label(INSTANCE_ID_LABEL, &self.owner.instance_id),
         ];
+        labels.extend(self.is_restored.then(|| label(RESTORED_LABEL, "true")));
         Reservation {
             kind: ReservationKind::Dynamic,
             role: role.clone(),
