@@ -58,6 +58,7 @@ impl Harness {
             change,
             force: false,
             dry_run: false,
+            options: Default::default(),
             queue: false,
             origin: RequestOrigin::default(),
         };

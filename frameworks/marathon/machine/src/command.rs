@@ -5,9 +5,10 @@
 
 use crate::{
     App, DeploymentId, OrderedJson, PathId, Version, autoscale::Measurements,
-    deployment::DeploymentStep, instance::InstanceId,
+    deployment::DeploymentStep, instance::InstanceId, release::CanaryTraffic,
 };
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt, sync::Arc};
 use tepui_framework_machine::StorageLimitError;
 
@@ -22,8 +23,60 @@ pub struct MarathonCommand {
     pub dry_run: bool,
     /// Wait for conflicting deployments instead of being rejected.
     pub queue: bool,
+    /// Options of a change of definitions that Marathon does not have.
+    pub options: ChangeOptions,
     /// The client and request path, for events.
     pub origin: RequestOrigin,
+}
+
+impl From<RequestedChange> for MarathonCommand {
+    /// Returns a command without options or a client.
+    fn from(change: RequestedChange) -> MarathonCommand {
+        MarathonCommand {
+            change,
+            force: false,
+            dry_run: false,
+            queue: false,
+            options: ChangeOptions::default(),
+            origin: RequestOrigin::default(),
+        }
+    }
+}
+
+/// Options of a change of definitions that Marathon does not have.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ChangeOptions {
+    /// Accept what Marathon refuses: other resources for a service with volumes, a volume that is
+    /// larger, at an absolute path or without a role, and a group's role in the group's file.
+    pub relaxed: bool,
+    /// The definitions are earlier ones. They need no `preDeploy` or canaries, and may name a
+    /// smaller volume than the instances have.
+    pub rollback: bool,
+}
+
+/// The released volumes of one instance, whose data an agent has kept.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReleasedInstance {
+    /// The ID of the instance that had them.
+    pub instance: String,
+    /// The agent's ID.
+    pub agent: String,
+    /// The agent's host name.
+    pub host: String,
+    /// The role that they were reserved for.
+    pub role: String,
+    /// The volumes.
+    pub volumes: Vec<ReleasedVolume>,
+}
+
+/// One volume of a [`ReleasedInstance`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReleasedVolume {
+    /// The persistence ID.
+    pub id: String,
+    /// The root directory of its disk, unless that is the agent's own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub root: Option<String>,
 }
 
 /// The source of a command.
@@ -83,6 +136,12 @@ pub enum RequestedChange {
     ReportAgentFailures(AgentFailures),
     /// The load of an app with `autoscale`. It does not come from a client.
     ReportMeasurements(Measurements),
+    /// The requests of an app's canaries, whose version is given. It does not come from a client.
+    ReportTraffic(PathId, Version, CanaryTraffic),
+    /// `POST /tepui/v1/promote/ID`
+    Promote(PathId),
+    /// `POST /tepui/v1/restore/ID`
+    RestoreVolumes(PathId, Vec<ReleasedInstance>),
     /// `DELETE /v2/apps/ID`
     DeleteApp(PathId),
     /// `POST /v2/apps/ID/restart`
@@ -184,7 +243,7 @@ pub enum CommandRejection {
     Forbidden(String),
     /// 404: the resource named in the message does not exist.
     NotFound(String),
-    /// 409: the ID is already in use.
+    /// 409: the ID is already in use, or the service's state does not allow the command.
     AlreadyExists(String),
     /// 409: these deployments conflict with the change.
     Locked(Vec<DeploymentId>),

@@ -84,9 +84,20 @@ pub struct Deployment {
     /// For each daemon app: agents whose old instance was stopped in this step and whose new
     /// instance is not up yet.
     pub vacated_agents: BTreeMap<PathId, BTreeSet<String>>,
+    /// The apps whose `preDeploy` command has yet to succeed.
+    pub pre_deploys: BTreeSet<PathId>,
+    /// The apps whose canaries have yet to be promoted.
+    pub canaries: BTreeSet<PathId>,
+    /// Whether it changes the size of reservations.
+    pub resizes: bool,
 }
 
 impl Deployment {
+    /// Returns whether an app's new version has yet to pass its `preDeploy` or its canaries.
+    pub fn holds_back(&self, app: &PathId) -> bool {
+        self.pre_deploys.contains(app) || self.canaries.contains(app)
+    }
+
     /// Returns the apps that the steps act on. No other deployment changes them concurrently.
     pub fn affected_apps(&self) -> BTreeSet<&PathId> {
         let actions = self.steps.iter().flat_map(|it| &it.actions);

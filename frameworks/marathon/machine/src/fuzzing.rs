@@ -19,6 +19,8 @@ pub fn services(data: &[u8]) {
         current: None,
         force: false,
         lenient: false,
+        relaxed: true,
+        group: Some("ops".into()),
     };
     let (root, settings) = (PathId::root(), Settings::default());
     let app = pipeline::parse_app(&body)

@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt, sync::Arc};
 use tepui_framework_machine::{Timestamp, constraint::AgentFields};
 use tepui_marathon_records::id::{
-    APP_TASK_NAME, INSTANCE_SEPARATOR, TaskId, format_task_id, parse_instance_id, service_id,
+    APP_TASK_NAME, INSTANCE_SEPARATOR, TaskId, format_task_id, index_of, parse_instance_id,
+    service_id,
 };
 use tepui_model::id::Uuid;
 
@@ -17,11 +18,16 @@ pub use tepui_framework_machine::health::HealthCheckState;
 pub struct InstanceId {
     /// The app that the instance belongs to.
     pub app: PathId,
-    /// A UUID of version 1, 4 or 7, as an integer.
+    /// A UUID as an integer: of version 8 in a stateful service, and else of version 1, 4 or 7.
     pub uuid: u128,
 }
 
 impl InstanceId {
+    /// Returns the index of a stateful service's instance.
+    pub fn index(&self) -> Option<u16> {
+        index_of(self.uuid)
+    }
+
     /// Returns the task ID for an incarnation, counted from 1: `shop_web.instance-<uuid>._app.1`.
     pub fn task_id(&self, incarnation: u32) -> String {
         self.container_task_id(APP_TASK_NAME, incarnation)
@@ -260,6 +266,9 @@ pub struct Reservation {
     pub role: String,
     /// The persistent volumes, in definition order.
     pub volumes: Vec<LocalVolume>,
+    /// Set until the first launch on volumes that are restored: the root directory of each one's
+    /// disk, unless that is the agent's own.
+    pub restoring: Option<Vec<Option<String>>>,
 }
 
 /// A persistent volume of an instance.

@@ -30,6 +30,7 @@ pub mod definition;
 pub mod demand;
 pub mod deployment;
 pub mod event;
+mod features;
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod instance;
@@ -37,6 +38,7 @@ mod launch;
 pub mod offer_rejections;
 pub mod orphan;
 pub mod path;
+pub mod release;
 pub mod scheduler;
 pub mod settings;
 pub mod state;

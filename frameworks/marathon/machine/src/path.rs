@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use std::{borrow::Borrow, fmt, sync::Arc};
-use tepui_marathon_records::id::task_id_prefix;
+use tepui_marathon_records::id::{PRE_DEPLOY_SUFFIX, task_id_prefix};
 
 /// Maximum length of a path. Paths are part of record names, and every group along a path has its
 /// own record.
@@ -84,6 +84,18 @@ impl PathId {
     pub fn is_within(&self, group: &PathId) -> bool {
         let rest = self.0.strip_prefix(&*group.0);
         group.is_root() || rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    }
+
+    /// Returns the ID under which this service's `preDeploy` command runs.
+    #[must_use]
+    pub fn pre_deploy_run(&self) -> PathId {
+        PathId(format!("{}{PRE_DEPLOY_SUFFIX}", self.0).into())
+    }
+
+    /// Returns the service whose `preDeploy` command runs under this ID, if it is such an ID.
+    pub fn pre_deploy_of(&self) -> Option<PathId> {
+        let service = self.0.strip_suffix(PRE_DEPLOY_SUFFIX);
+        service.filter(|it| !it.is_empty()).map(PathId::new)
     }
 
     /// Returns the form that starts task IDs: `shop_web`. It is reversible, because segments

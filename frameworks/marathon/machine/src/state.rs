@@ -9,6 +9,7 @@ use crate::{
     command::SecretValue,
     instance::{Instance, InstanceId, TaskFailure},
     orphan::Orphan,
+    release::Release,
     update::ServicePorts,
 };
 use bytes::Bytes;
@@ -44,6 +45,8 @@ pub struct State {
     pub failures: OrdMap<PathId, Arc<TaskFailure>>,
     /// Earlier versions of apps, and the changes made by each version of the root group.
     pub history: VersionHistory,
+    /// What the deployments of these apps wait for. Derived from the rest, and not stored.
+    pub releases: OrdMap<PathId, Arc<Release>>,
 }
 
 /// A group's own settings, without its apps and subgroups.

@@ -73,6 +73,7 @@ fn state_with_app(app: Value) -> State {
         change: RequestedChange::CreateApp(app.into()),
         force: false,
         dry_run: false,
+        options: Default::default(),
         queue: false,
         origin: RequestOrigin::default(),
     };
@@ -332,6 +333,9 @@ fn deployment_json_includes_current_step() {
         is_rollback: false,
         rollback_versions: BTreeMap::new(),
         vacated_agents: BTreeMap::new(),
+        pre_deploys: Default::default(),
+        canaries: Default::default(),
+        resizes: false,
     };
     state.deployments.insert(id, Arc::new(deployment));
     let (_, response) = get(state.clone(), "/v2/deployments");
@@ -509,6 +513,9 @@ fn only_heavy_plans_include_the_target_group() {
         is_rollback: false,
         rollback_versions: BTreeMap::new(),
         vacated_agents: BTreeMap::new(),
+        pre_deploys: Default::default(),
+        canaries: Default::default(),
+        resizes: false,
     });
     let done = MarathonEvent::DeploymentSucceeded(deployment);
     let (_, light) = encode_and_parse(done.clone(), None);

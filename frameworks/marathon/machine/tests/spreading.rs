@@ -71,13 +71,17 @@ fn instance_waits_briefly_for_an_agent_that_is_not_on_offer() {
     }];
     world.put_app(
         "/web",
-        json!({"cmd": "serve", "instances": 2, "portDefinitions": []}),
+        json!({"cmd": "serve", "instances": 4, "portDefinitions": []}),
         "force",
     );
+    // The wait begins with the first offer, however late that comes.
+    world.advance(std::time::Duration::from_secs(10));
     world.send_offers();
-    assert_eq!(agents(world, "web"), "a");
-    run_for(world, 2);
     assert_eq!(agents(world, "web"), "aa");
+    run_for(world, 2);
+    assert_eq!(agents(world, "web"), "aaa");
+    run_for(world, 2);
+    assert_eq!(agents(world, "web"), "aaaa");
 }
 
 #[test]

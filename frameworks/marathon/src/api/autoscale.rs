@@ -11,7 +11,7 @@ use std::{
 };
 use tepui_framework_runtime::{LeaderLocation, SchedulerHandle};
 use tepui_marathon_machine::{
-    App, MarathonCommand, MarathonScheduler,
+    App, MarathonScheduler,
     autoscale::{Measured, Measurements, TaskUsage},
     command::RequestedChange,
 };
@@ -52,13 +52,7 @@ pub(super) async fn follow(handle: &Handle, api: &Api, interval: Duration) {
                 let of_app = of_app.map(|it| it.cloned().unwrap_or_default());
                 measurements.usage = Some(of_app.map_err(String::clone));
                 // This fails only if the term has ended.
-                handle.execute(MarathonCommand {
-                    change: RequestedChange::ReportMeasurements(measurements),
-                    force: false,
-                    dry_run: false,
-                    queue: false,
-                    origin: Default::default(),
-                })
+                handle.execute(RequestedChange::ReportMeasurements(measurements).into())
             });
             join_all(reports).await;
         }

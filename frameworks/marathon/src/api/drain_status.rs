@@ -3,7 +3,7 @@
 use tepui_framework_runtime::drain_status::DrainStatus;
 use tepui_marathon_machine::{
     MarathonCommand, PathId,
-    command::{AgentFailures, RequestOrigin, RequestedChange},
+    command::{AgentFailures, RequestedChange},
 };
 
 pub(super) fn commands(status: DrainStatus) -> Vec<MarathonCommand> {
@@ -20,12 +20,5 @@ pub(super) fn commands(status: DrainStatus) -> Vec<MarathonCommand> {
     };
     let changes = failures.map(RequestedChange::ReportAgentFailures);
     let commands = changes.into_iter().chain([drained]);
-    let commands = commands.map(|change| MarathonCommand {
-        change,
-        force: false,
-        dry_run: false,
-        queue: false,
-        origin: RequestOrigin::default(),
-    });
-    commands.collect()
+    commands.map(MarathonCommand::from).collect()
 }

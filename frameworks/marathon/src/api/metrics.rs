@@ -13,7 +13,8 @@ use tepui_framework_runtime::{
     metrics::{HttpMetrics, MetricsSnapshot},
 };
 use tepui_marathon_machine::{
-    MarathonScheduler, event::MarathonEvent, instance::Condition, state::SchedulerView,
+    MarathonScheduler, event::MarathonEvent, instance::Condition, release::ReleasePhase,
+    state::SchedulerView,
 };
 
 /// The counters of this process.
@@ -93,6 +94,13 @@ impl MarathonMetrics {
             unreachable += f64::from(instance.condition.is_unreachable());
         }
         let pods = state.apps.values().filter(|it| it.is_pod()).count();
+        let releases = |is_in: fn(&ReleasePhase) -> bool| {
+            state
+                .releases
+                .values()
+                .filter(|it| is_in(&it.phase))
+                .count() as f64
+        };
         let term = self.lock_term();
         let leader_seconds = term
             .leader_since
@@ -110,6 +118,18 @@ impl MarathonMetrics {
             ("instances.unreachable.gauge", unreachable),
             ("leadership.duration.gauge.seconds", leader_seconds),
             ("pods.active.gauge", pods as f64),
+            (
+                "releases.canary.gauge",
+                releases(|it| matches!(it, ReleasePhase::Canary(_))),
+            ),
+            (
+                "releases.pre-deploy.gauge",
+                releases(|it| matches!(it, ReleasePhase::PreDeploy(_))),
+            ),
+            (
+                "releases.resize.gauge",
+                releases(|it| matches!(it, ReleasePhase::Resize(_))),
+            ),
         ]);
         let counters = &mut metrics.counters;
         counters.extend(term.counts.clone());
@@ -175,6 +195,18 @@ mod tests {
                 "Instances without a record whose tasks or volumes are kept.",
             ),
             ("instances_running", "Running instances."),
+            (
+                "releases_canary",
+                "Services whose canaries wait for a decision.",
+            ),
+            (
+                "releases_pre_deploy",
+                "Services that wait for their `preDeploy` command.",
+            ),
+            (
+                "releases_resize",
+                "Services that wait for room on the agent of a volume.",
+            ),
             (
                 "instances_unreachable",
                 "Instances whose agent is unreachable.",

@@ -5,6 +5,7 @@
 //! live stream of all apps ([`ui_stream`]), and a proxy to masters and agents.
 
 mod autoscale;
+mod canary_traffic;
 mod drain_status;
 mod events;
 mod metrics;
@@ -135,6 +136,7 @@ pub(crate) fn router(config: &MarathonConfig, context: ServerContext<MarathonSch
         tokio::select! {
             () = drain_status.run() => {}
             () = autoscale::follow(handle, api, interval) => {}
+            () = canary_traffic::follow(handle, api) => {}
             () = unplaceable::follow(&background) => {}
             () = background.shutdown.stopped() => {}
         }

@@ -110,6 +110,7 @@ fn build_definition(body: &Value, is_pod: bool, settings: &Settings) -> Result<V
         change,
         force: false,
         dry_run: true,
+        options: Default::default(),
         queue: false,
         origin: RequestOrigin::default(),
     };

@@ -1,7 +1,7 @@
 //! The alerts that only this scheduler can raise. The CLI and the console show their text as it is.
 
 use super::{serialize::app_instances, types::AlertJson};
-use crate::{App, PathId, state::SchedulerView};
+use crate::{App, PathId, release::ReleasePhase, state::SchedulerView};
 use std::collections::BTreeMap;
 use tepui_framework_machine::Timestamp;
 
@@ -19,8 +19,9 @@ fn alert(level: &str, service: &PathId, text: String) -> AlertJson {
 
 /// Returns the most severe alert about a service.
 pub(super) fn of_service(view: &SchedulerView, app: &App, now: Timestamp) -> Option<AlertJson> {
-    let id = &app.id;
+    let (id, run) = (&app.id, app.id.pre_deploy_run());
     let stranded = app_instances(&view.state, id)
+        .chain(app_instances(&view.state, &run))
         .find(|it| it.condition.is_unreachable() && it.unreachable_timeouts().is_none());
     if let Some(instance) = stranded
         && let Some(location) = &instance.location
@@ -36,7 +37,10 @@ pub(super) fn of_service(view: &SchedulerView, app: &App, now: Timestamp) -> Opt
         );
         return Some(alert("error", id, text));
     }
-    let queued = view.queue.get(id)?;
+    if let Some(ReleasePhase::Resize(text)) = view.state.releases.get(id).map(|it| &it.phase) {
+        return Some(alert("warning", id, format!("{id} is {text}")));
+    }
+    let queued = view.queue.get(id).or(view.queue.get(&run))?;
     if let Some(reason) = queued.unplaceable() {
         return Some(alert("error", id, format!("{id} {reason}")));
     }

@@ -44,7 +44,8 @@ fn submit(ctx: &RequestContext<'_>, replace: bool) -> HandlerResult {
         CommandReply::Plan(steps, changes) => render_plan(&steps, &changes),
         reply => render_deployment(reply),
     };
-    let command = ctx.command(ctx.query_flag("force"), change);
+    let mut command = ctx.command(ctx.query_flag("force"), change);
+    command.options.relaxed = ctx.query_flag_or("relaxed", true);
     Ok(ApiAction::Submit(Box::new(command), Box::new(render)))
 }
 

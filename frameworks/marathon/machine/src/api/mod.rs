@@ -23,6 +23,7 @@ mod pod_status;
 mod pods;
 mod pods_as_apps;
 mod queue;
+mod releases;
 mod request;
 mod response;
 mod routes;

@@ -135,11 +135,16 @@ pub(super) fn list(ctx: &RequestContext<'_>) -> HandlerResult {
 }
 
 /// Handles `/tepui/v1/queue/ID`: the queue entry of one app or pod, with its unused offers. The list is
-/// empty if the app is not queued.
+/// empty if neither the app nor its `preDeploy` command is queued.
 pub(super) fn get(ctx: &RequestContext<'_>) -> HandlerResult {
     let id = &ctx.pod(&ctx.id).or_else(|_| ctx.app())?.id;
     let last_offers = LastOffers::new(ctx.view, ctx.now);
-    let item = ctx.view.queue.get(id).map(|it| {
+    let queued = ctx
+        .view
+        .queue
+        .get(id)
+        .or(ctx.view.queue.get(&id.pre_deploy_run()));
+    let item = queued.map(|it| {
         let mismatches: Vec<_> = last_offers
             .rejections(ctx.view, it, MAX_OFFER_EVALUATIONS)
             .collect();

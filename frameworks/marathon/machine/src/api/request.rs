@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     PathId,
-    command::{CommandReply, MarathonCommand, RequestOrigin, RequestedChange},
+    command::{ChangeOptions, CommandReply, MarathonCommand, RequestOrigin, RequestedChange},
     definition::App,
     state::SchedulerView,
 };
@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use tepui_framework_machine::{
     Timestamp,
-    api::request::{QueryParams, accepted_media_types, matches_media_type},
+    api::request::{QueryParams, accepted_media_types, encoding_hint, matches_media_type},
 };
 
 /// A handler's input: the request, its path and query parameters, and the current state.
@@ -81,7 +81,9 @@ impl RequestContext<'_> {
         let mut deserializer = serde_json::Deserializer::from_slice(body);
         T::deserialize(&mut deserializer).map_err(|error| match body.is_empty() {
             true => ErrorResponse::invalid_json("the request has no body"),
-            false => ErrorResponse::invalid_json(error.to_string()),
+            false => ErrorResponse::invalid_json(
+                encoding_hint(body).map_or(error.to_string(), str::to_owned),
+            ),
         })
     }
 
@@ -136,6 +138,10 @@ impl RequestContext<'_> {
             force,
             dry_run: self.query_flag("dryRun"),
             queue: self.query_flag("queue"),
+            options: ChangeOptions {
+                relaxed: self.query_flag("relaxed"),
+                rollback: self.query_flag("rollback"),
+            },
             origin: RequestOrigin {
                 address: self.client.address.clone(),
                 uri: self.request.uri().path().to_owned(),

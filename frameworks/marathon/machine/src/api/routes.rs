@@ -1,7 +1,7 @@
 //! The route table: paths, methods and handlers.
 
 use super::{
-    apply, apps, autoscale, deployments, groups, orphans, pods, pods_as_apps, queue,
+    apply, apps, autoscale, deployments, groups, orphans, pods, pods_as_apps, queue, releases,
     request::HandlerResult, request::RequestContext, secrets, server, tasks, versions,
 };
 use crate::PathId;
@@ -173,7 +173,9 @@ pub(super) const ROUTES: &[Route] = &[
     json_route("/tepui/v1/orphans/{id}", &[("DELETE", orphans::discard)]),
     json_route("/tepui/v1/pods", &[("GET", pods_as_apps::list)]),
     json_route("/tepui/v1/pods/{id}", &[("GET", pods_as_apps::get)]),
+    json_route("/tepui/v1/promote/{id}", &[("POST", releases::promote)]),
     json_route("/tepui/v1/queue/{id}", &[("GET", queue::get)]),
+    json_route("/tepui/v1/restore/{id}", &[("POST", releases::restore)]),
 ];
 
 impl Route {

@@ -85,6 +85,7 @@ impl<'a> AppRenderer<'a> {
             tasks_stats: embed
                 .task_stats
                 .then(|| StatsByVersionJson::new(app, instances(), self.now)),
+            release: self.state.releases.get(&app.id).map(|it| (&**it).into()),
         }
     }
 }
@@ -101,6 +102,7 @@ pub(super) fn created_app_json(app: &App, deployment: DeploymentId) -> impl Seri
         tasks: None,
         last_task_failure: None,
         tasks_stats: None,
+        release: None,
     }
 }
 
@@ -162,6 +164,7 @@ impl<'a> TaskJson<'a> {
             region: placement.agent.region.as_deref(),
             zone: placement.agent.zone.as_deref(),
             role: &instance.app.role,
+            index: instance.id.index(),
             containers: Vec::new(),
         })
     }

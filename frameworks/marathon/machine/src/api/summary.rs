@@ -24,6 +24,10 @@ pub struct AppSummary {
     pub instances: u32,
     /// Whether it runs on every matching agent.
     pub daemon: bool,
+    /// Whether its instances have indexes.
+    pub stateful: bool,
+    /// The role that it runs under.
+    pub role: String,
     /// Set if the instance count is autoscaled.
     pub autoscale: Option<IgnoredAny>,
     /// CPU cores per instance.

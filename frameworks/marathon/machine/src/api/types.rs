@@ -7,7 +7,11 @@
 //! Keys are written in the order of the fields.
 
 pub use super::summary::*;
-pub use crate::{Version, deployment::ActionKind};
+pub use crate::{
+    Version,
+    command::{ReleasedInstance, ReleasedVolume},
+    deployment::ActionKind,
+};
 
 use super::{
     offers::UnusedOfferJson,
@@ -67,6 +71,60 @@ pub struct AppJson<'a, Definition = AppSummary> {
     pub last_task_failure: Option<LastFailureJson<'a>>,
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
     pub(super) tasks_stats: Option<StatsByVersionJson>,
+    /// Tepui-specific: what its deployment waits for before it replaces instances.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub release: Option<ReleaseJson>,
+}
+
+/// What a service's deployment waits for.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ReleaseJson {
+    /// `preDeploy`, `canary` or `resize`.
+    pub phase: String,
+    /// The deployment's ID.
+    pub deployment: String,
+    /// The same in words.
+    pub text: String,
+    /// The task of the `preDeploy` command, once it is launched.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub task: Option<String>,
+    /// Set in the phase `canary`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub canary: Option<CanaryJson>,
+}
+
+/// The canaries of a service.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct CanaryJson {
+    /// Tasks of this version or a later one are canaries.
+    pub version: Version,
+    /// The version that a rollback restores.
+    pub stable_version: Version,
+    /// The desired number of canaries.
+    pub instances: u32,
+    /// The number that are up.
+    pub ready: u32,
+    /// Their percentage of the balancers' requests.
+    pub weight: u8,
+    /// Whether they promote themselves.
+    pub automatic: bool,
+    /// The requests that they have had.
+    pub requests: u64,
+    /// How many of those failed.
+    pub errors: u64,
+    /// The requests of the other instances in the same time.
+    pub stable_requests: u64,
+    /// How many of those failed.
+    pub stable_errors: u64,
+}
+
+/// The body of `/tepui/v1/restore/ID`.
+#[derive(Serialize, Deserialize)]
+pub struct RestoreJson {
+    /// The released volumes, by the instance that had them.
+    pub instances: Vec<ReleasedInstance>,
 }
 
 impl<'a> AppJson<'a> {
@@ -159,6 +217,9 @@ pub struct TaskJson<'a> {
     pub(super) zone: Option<&'a str>,
     #[serde(skip_deserializing)]
     pub(super) role: &'a str,
+    /// Tepui-specific: the index in a stateful service.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub index: Option<u16>,
     /// The tasks of a pod's instance.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub containers: Vec<ContainerTaskJson<'a>>,

@@ -5,7 +5,7 @@ use super::{
     alerts,
     response::AsString,
     serialize::{TaskCounts, app_instances},
-    types::AlertJson,
+    types::{AlertJson, ReleaseJson},
 };
 use crate::{
     App, Deployment, DeploymentId, PathId, State,
@@ -69,6 +69,8 @@ struct AppRow<'a> {
     unplaceable: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     alert: Option<AlertJson>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    release: Option<ReleaseJson>,
     /// The end of the restart backoff.
     #[serde(skip_serializing_if = "Option::is_none")]
     delayed_until: Option<f64>,
@@ -86,6 +88,8 @@ struct AppRow<'a> {
     /// Whether the app has persistent volumes on its agents.
     #[serde(skip_serializing_if = "is_false")]
     resident: bool,
+    #[serde(skip_serializing_if = "is_false")]
+    stateful: bool,
     #[serde(skip_serializing_if = "is_false")]
     pod: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -143,7 +147,11 @@ pub fn delta(before: &SchedulerView, view: &SchedulerView, now: Timestamp) -> Op
     changed_apps.extend(changed_keys(&old.apps, &new.apps));
     changed_apps.extend(changed_keys(&old.instances, &new.instances));
     changed_apps.extend(changed_keys(&old.failures, &new.failures));
+    changed_apps.extend(changed_keys(&old.releases, &new.releases));
     changed_apps.extend(changed_keys(&before.queue, &view.queue));
+    let services = Vec::from_iter(changed_apps.iter().filter_map(|it| it.pre_deploy_of()));
+    changed_apps.retain(|it| it.pre_deploy_of().is_none());
+    changed_apps.extend(&services);
     let mut deployments_changed = false;
     for it in old.deployments.diff(&new.deployments) {
         deployments_changed = true;
@@ -226,6 +234,7 @@ impl<'a> AppRow<'a> {
             waiting: queued.map_or(0, |it| it.count),
             unplaceable: queued.and_then(LaunchQueueEntry::unplaceable),
             alert: alerts::of_service(view, app, now),
+            release: state.releases.get(&app.id).map(|it| (&**it).into()),
             delayed_until: queued.and_then(delayed_until),
             failed_at: state
                 .failures
@@ -235,6 +244,7 @@ impl<'a> AppRow<'a> {
             checked: !app.health_checks.is_empty(),
             daemon: app.daemon,
             resident: app.is_resident(),
+            stateful: app.stateful,
             pod: app.is_pod(),
             autoscale: (app.autoscale.as_ref()).map(|it| InstanceBounds {
                 min: it.min,

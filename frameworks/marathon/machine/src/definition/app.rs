@@ -1,26 +1,13 @@
 //! The app definition, and what a change to each of its fields means for running instances.
 
 use super::{
-    Autoscale, Check, Container, ExternalVolume, HealthCheck, KillSelection, Network, Pod,
-    PortDefinition, ReadinessCheck, UnhealthyStrategy, UnreachableStrategy, UpgradeStrategy,
-    VolumeKind,
+    Autoscale, Check, Container, ExternalVolume, HealthCheck, KillSelection, Network,
+    PersistentVolume, Pod, PortDefinition, PreDeploy, ReadinessCheck, Route, UnhealthyStrategy,
+    UnreachableStrategy, UpgradeStrategy, VolumeKind,
 };
 use crate::{PathId, Version};
 use std::{collections::BTreeMap, sync::Arc};
-use tepui_framework_machine::feature_gate::has_field;
-use tepui_framework_machine::{Feature, constraint::Constraint};
-
-/// The fields and records that an older release would drop or ignore. See "Gate a new feature" in
-/// `CONTRIBUTING.md`.
-pub(crate) const FEATURES: &[Feature] = &[Feature {
-    name: "priority",
-    format_version: 2,
-    cluster_version: 1,
-    is_used_by: |it| {
-        it.name.starts_with("definitions/")
-            && (has_field(it, "/priority") || has_field(it, "/pod/priority"))
-    },
-}];
+use tepui_framework_machine::{constraint::Constraint, files::ConfigFile};
 
 /// An app: a long-running service made up of identical instances.
 #[derive(Clone, Debug, PartialEq)]
@@ -45,6 +32,14 @@ pub struct App {
     pub priority: i32,
     /// Tepui-specific: lets the scheduler set `instances` according to the load.
     pub autoscale: Option<Autoscale>,
+    /// Tepui-specific: each instance has an index, which no two run at once.
+    pub stateful: bool,
+    /// Tepui-specific: configuration files to mount.
+    pub files: Vec<ConfigFile>,
+    /// Tepui-specific: a command that must succeed before a new version gets instances.
+    pub pre_deploy: Option<PreDeploy>,
+    /// Tepui-specific: the addresses at which load balancers offer the service.
+    pub routes: Vec<Route>,
     /// CPU cores; may be fractional.
     pub cpus: f64,
     /// Memory in megabytes.
@@ -132,9 +127,16 @@ impl App {
 
     /// Returns whether the app has persistent volumes, which pin its instances to their agents.
     pub fn is_resident(&self) -> bool {
-        let volumes = self.container.iter().flat_map(|it| &it.volumes);
-        let mut kinds = volumes.map(|it| &it.kind);
-        kinds.any(|it| matches!(it, VolumeKind::Persistent(_)))
+        self.persistent_volumes().next().is_some()
+    }
+
+    /// Returns the persistent volumes, each with its container path.
+    pub fn persistent_volumes(&self) -> impl Iterator<Item = (&str, &PersistentVolume)> {
+        let all = self.container.iter().flat_map(|it| &it.volumes);
+        all.filter_map(|it| match &it.kind {
+            VolumeKind::Persistent(persistent) => Some((it.container_path.as_str(), persistent)),
+            _ => None,
+        })
     }
 
     /// Returns whether an instance must stop before its replacement starts: it mounts an external
@@ -170,10 +172,13 @@ impl App {
         !self.is_pod() && label.is_some_and(|it| it == "true")
     }
 
-    /// Returns whether a second copy of an instance would do harm: the app is marked as
-    /// single-instance, or has an unshared external volume.
+    /// Returns whether a second copy of an instance would do harm: the app is stateful, is marked
+    /// as single-instance, has an unshared external volume, or is a run of `preDeploy`.
     pub fn must_not_overlap(&self) -> bool {
-        self.is_single_instance() || self.has_unshared_external_volume()
+        self.stateful
+            || self.is_single_instance()
+            || self.has_unshared_external_volume()
+            || self.id.pre_deploy_of().is_some()
     }
 }
 
@@ -204,6 +209,10 @@ pub(crate) fn classify_change(from: &App, to: &App) -> AppChangeKind {
         daemon,
         priority,
         autoscale,
+        stateful,
+        files,
+        pre_deploy,
+        routes,
         cpus,
         mem,
         disk,
@@ -250,6 +259,9 @@ pub(crate) fn classify_change(from: &App, to: &App) -> AppChangeKind {
         || *env != to.env
         || *daemon != to.daemon
         || *priority != to.priority
+        || *stateful != to.stateful
+        || *files != to.files
+        || *pre_deploy != to.pre_deploy
         || *cpus != to.cpus
         || *mem != to.mem
         || *disk != to.disk
@@ -282,6 +294,7 @@ pub(crate) fn classify_change(from: &App, to: &App) -> AppChangeKind {
     // As in Marathon, changed executor resources apply only to instances launched later.
     let never_replaces = *executor_resources != to.executor_resources
         || *autoscale != to.autoscale
+        || *routes != to.routes
         || checks_changed;
 
     if always_replaces || replaces_unless_in_place && !to.upgrade.in_place {

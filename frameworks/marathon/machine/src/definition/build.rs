@@ -3,7 +3,7 @@
 use super::{
     App, Check, CheckKind, Container, ContainerEngine, DockerSpec, ExternalVolume, HealthCheck,
     HealthProtocol, HttpScheme, Network, NetworkMode, PersistentVolume, UnreachableStrategy,
-    UpgradeStrategy, Volume, VolumeKind,
+    Volume, VolumeKind,
     draft::{
         AppDraft, CheckDraft, ContainerDraft, DockerDraft, HealthCheckDraft, HealthProtocolName,
         VolumeDraft, VolumeKindDraft,
@@ -34,6 +34,7 @@ pub(crate) fn build_app(
     mut draft: AppDraft,
     default_network: Option<&str>,
 ) -> Result<App, CommandRejection> {
+    let upgrade = draft.upgrade.unwrap_or(draft.default_upgrade());
     let networks = build_networks(draft.networks.take(), default_network);
     let uses_host_network = networks.iter().all(|it| it.mode == NetworkMode::Host);
     let container = match draft.container.take() {
@@ -46,11 +47,8 @@ pub(crate) fn build_app(
     let container = container
         .map(|it| self::build_container(it, &networks))
         .transpose()?;
-    let volumes = container.iter().flat_map(|it: &Container| &it.volumes);
-    let kinds = || volumes.clone().map(|it| &it.kind);
-    let is_resident = kinds().any(|it| matches!(it, VolumeKind::Persistent(_)));
-    let has_stateful_volumes =
-        is_resident || kinds().any(|it| matches!(it, VolumeKind::External(_)));
+    let mut volumes = container.iter().flat_map(|it: &Container| &it.volumes);
+    let is_resident = volumes.any(|it| matches!(it.kind, VolumeKind::Persistent(_)));
 
     let health_checks = draft
         .health_checks
@@ -69,10 +67,7 @@ pub(crate) fn build_app(
         health_checks: HealthCheck::deduplicate(health_checks),
         check: draft.check.take().map(build_check).transpose()?,
         dependencies: build_dependencies(draft.dependencies.take()),
-        upgrade: draft.upgrade.unwrap_or(match has_stateful_volumes {
-            true => UpgradeStrategy::resident_default(),
-            false => UpgradeStrategy::default(),
-        }),
+        upgrade,
         unreachable: draft.unreachable.unwrap_or(match is_resident {
             true => UnreachableStrategy::Disabled,
             false => UnreachableStrategy::Replace {

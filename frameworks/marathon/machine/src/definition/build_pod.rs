@@ -64,7 +64,7 @@ pub(crate) fn build_pod(
 }
 
 /// Completes an app with its pod and the values that follow from the containers.
-fn with_pod(app: App, pod: Pod) -> App {
+pub(super) fn with_pod(app: App, pod: Pod) -> App {
     let containers = || pod.containers.iter();
     let sum = |amount: fn(PodResources) -> f64| containers().map(|it| amount(it.resources)).sum();
     let gpus = containers().map(|it| it.resources.gpus);

@@ -21,11 +21,14 @@ mod draft;
 pub mod field_table;
 pub(crate) mod json;
 mod legacy;
+mod mount_paths;
 mod network;
 pub(crate) mod parse;
 pub(crate) mod pipeline;
 mod pod;
+mod pre_deploy;
 pub(crate) mod roles;
+mod route;
 pub(crate) mod scala_hash_order;
 mod serialize;
 mod strategy;
@@ -37,7 +40,7 @@ pub use app::{
     App, EnvValue, ExecutorResources, FetchUri, LaunchBackoffConfig, ResourceLimit, ResourceLimits,
     SINGLE_INSTANCE_LABEL, VersionInfo,
 };
-pub(crate) use app::{AppChangeKind, FEATURES, classify_change};
+pub(crate) use app::{AppChangeKind, classify_change};
 pub use autoscale::{Autoscale, UrlMetric, is_forbidden_metric_address};
 pub use checks::{
     Check, CheckCommand, CheckKind, HealthCheck, HealthProtocol, HttpScheme, PortRef,
@@ -53,6 +56,10 @@ pub use pod::{
     Endpoint, Pod, PodBackoff, PodContainer, PodHealthCheck, PodHttpProbe, PodImage, PodResources,
     PodVolume, VolumeMount,
 };
+pub use pre_deploy::PreDeploy;
+pub use route::{Route, RoutePort};
 pub(crate) use serialize::without_nulls;
 pub use serialize::{from_record, to_record};
-pub use strategy::{KillSelection, UnhealthyStrategy, UnreachableStrategy, UpgradeStrategy};
+pub use strategy::{
+    Canary, KillSelection, UnhealthyStrategy, UnreachableStrategy, UpgradeStrategy,
+};

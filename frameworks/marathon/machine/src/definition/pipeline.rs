@@ -3,8 +3,8 @@
 
 use super::{
     App, NetworkMode, autoscale, build, build_pod,
-    draft::{AppDraft, ContainerDraft, PodDraft},
-    json, legacy, parse,
+    draft::{AppDraft, ContainerDraft, PodDraft, VolumeKindDraft},
+    json, legacy, mount_paths, parse,
     roles::RoleSettings,
     scala_hash_order,
     serialize::{from_record, to_record},
@@ -146,6 +146,7 @@ pub(crate) fn validate_built_app(app: &App, roles: &RoleSettings) -> Result<(), 
         false => validate::validate_app(app, roles)?,
     }
     autoscale::validate(app)?;
+    validate::validate_extensions(app)?;
     // The next leader must be able to read the stored record.
     let round_trip = from_record(&to_record(app));
     round_trip.map(drop).map_err(|error| {
@@ -170,6 +171,9 @@ pub(crate) fn build_app(
         .iter_mut()
         .flatten()
         .for_each(make_absolute);
+    if roles.relaxed {
+        mount_paths::expand(&mut draft)?;
+    }
     legacy::validate(&draft)?;
     // An empty list is equivalent to an absent one.
     draft.networks = draft.networks.take().filter(|it| !it.is_empty());
@@ -180,14 +184,15 @@ pub(crate) fn build_app(
     legacy::migrate(&mut draft, &settings.bridge_name)?;
     legacy::apply_network_defaults(&mut draft, has_definitions);
 
-    apply_role_defaults(&mut draft, roles);
+    let is_resident = draft.residency.is_some();
+    apply_role_defaults(&mut draft, roles, is_resident);
     validate::validate_draft(&draft, settings, roles)?;
     build::build_app(draft, settings.default_network.as_deref())
 }
 
-fn apply_role_defaults(draft: &mut AppDraft, roles: &RoleSettings) {
+fn apply_role_defaults(draft: &mut AppDraft, roles: &RoleSettings, is_resident: bool) {
     let requested_role = draft.role.take().filter(|_| !roles.lenient);
-    let role = requested_role.unwrap_or_else(|| roles.default.clone());
+    let role = requested_role.unwrap_or_else(|| roles.default_for(is_resident));
     if let Some(accepted) = &mut draft.accepted_resource_roles {
         *accepted = scala_hash_order::set_order(std::mem::take(accepted), |it| {
             scala_hash_order::string_hash(it)
@@ -224,7 +229,9 @@ pub(crate) fn build_pod(
     settings: &Settings,
     roles: &RoleSettings,
 ) -> Result<App, CommandRejection> {
-    apply_role_defaults(&mut draft.shared, roles);
+    let is_resident =
+        (draft.volume_sources()).any(|it| matches!(it, VolumeKindDraft::Persistent { .. }));
+    apply_role_defaults(&mut draft.shared, roles, is_resident);
     let pod = build_pod::build_pod(draft, settings.default_network.as_deref())?;
     validate_built_app(&pod, roles)?;
     Ok(pod)

@@ -1,5 +1,6 @@
 //! App strategies for upgrades, unreachable instances, unhealthy instances and kill selection.
 
+use serde::Serialize;
 use std::time::Duration;
 
 /// `upgradeStrategy`: limits on the number of instances during a rolling upgrade.
@@ -19,6 +20,26 @@ pub struct UpgradeStrategy {
     /// Tepui-specific: how long a new instance without health or readiness checks must run before
     /// it replaces another. `None` selects the scheduler's `--min_ready_seconds`.
     pub min_ready_seconds: Option<u32>,
+    /// Tepui-specific: try a new version beside the old one first.
+    pub canary: Option<Canary>,
+}
+
+/// `upgradeStrategy.canary`: the instances that try a new version, and how they are judged.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Canary {
+    /// The number of canaries, up to the app's instance count.
+    pub instances: u32,
+    /// The percentage of the balancers' requests that they get together.
+    pub weight: u8,
+    /// How long they must all be up before they are promoted. `None` waits for a client.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub promote_after_seconds: Option<u32>,
+    /// The percentage points by which their share of 5xx responses may exceed the old version's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_error_increase: Option<f64>,
+    /// The number of requests that they must get before any automatic decision.
+    pub min_requests: u32,
 }
 
 impl UpgradeStrategy {
@@ -43,6 +64,7 @@ impl Default for UpgradeStrategy {
             deadline_seconds: None,
             max_failures: None,
             min_ready_seconds: None,
+            canary: None,
         }
     }
 }

@@ -19,7 +19,8 @@ pub(super) fn build_container_info(
 ) -> Result<Option<ContainerInfo>, MissingSecret> {
     let mode = super::ports::network_mode(launch.app);
     let container = launch.app.container.as_ref();
-    if container.is_none() && mode == NetworkMode::Host && launch.app.tty.is_none() {
+    let is_plain = container.is_none() && launch.app.tty.is_none() && launch.app.files.is_empty();
+    if is_plain && mode == NetworkMode::Host {
         return Ok(None);
     }
     let engine = container.map_or(ContainerEngine::Mesos, |it| it.engine);
@@ -27,6 +28,7 @@ pub(super) fn build_container_info(
     let volumes = volumes.map(|it| build_volume(launch, engine, it));
     let volumes: Vec<Option<wire::Volume>> = volumes.collect::<Result<_, _>>()?;
     let docker = container.and_then(|it| it.docker.as_ref());
+    let files = super::file_volumes(launch, docker.is_some())?;
     let (r#type, docker, mesos) = match (engine, docker) {
         (ContainerEngine::Docker, Some(docker)) => {
             let docker = build_docker_info(launch, mode, ports, docker);
@@ -44,7 +46,7 @@ pub(super) fn build_container_info(
     let tty_info = launch.app.tty.filter(|it| *it);
     Ok(Some(ContainerInfo {
         r#type: r#type as i32,
-        volumes: volumes.into_iter().flatten().collect(),
+        volumes: volumes.into_iter().flatten().chain(files).collect(),
         docker,
         mesos,
         network_infos: build_network_infos(launch, mode, engine, ports),

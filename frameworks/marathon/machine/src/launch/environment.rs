@@ -122,7 +122,15 @@ fn instance_variables(launch: &LaunchContext<'_>) -> BTreeMap<String, String> {
     let mut variables = BTreeMap::new();
     let mut set = |name: &str, value: String| drop(variables.insert(name.to_owned(), value));
     set("HOST", launch.hostname.to_owned());
-    set("MARATHON_APP_ID", launch.app.id.to_string());
+    let id = &launch.app.id;
+    set(
+        "MARATHON_APP_ID",
+        id.pre_deploy_of().as_ref().unwrap_or(id).to_string(),
+    );
+    if let Some((index, count)) = launch.member {
+        set("TEPUI_TASK_INDEX", index.to_string());
+        set("TEPUI_TASK_COUNT", count.to_string());
+    }
     set(VERSION_VARIABLE, launch.app.version.to_string());
     if let Some(enforces) = launch.enforces_role {
         set("MARATHON_APP_ENFORCE_GROUP_ROLE", enforces.to_string());

@@ -16,11 +16,12 @@ use crate::{
     command::SecretValue,
     definition::{self, Container, FetchUri, NetworkMode, ResourceLimit, ResourceLimits},
 };
+use bytes::Bytes;
 use imbl::OrdMap;
 use ports::AssignedPort;
 use std::{collections::BTreeMap, time::Duration};
 use tepui_framework_machine::request::PRIORITY_LABEL;
-use tepui_framework_machine::{call, offer_matching::ResourceRequirements};
+use tepui_framework_machine::{call, files, offer_matching::ResourceRequirements};
 use tepui_model::{
     Role, Scalar, hash, time,
     wire::{self, CommandInfo, DiscoveryInfo, TaskInfo, command_info::Uri},
@@ -32,6 +33,8 @@ pub(crate) struct LaunchContext<'a> {
     pub app: &'a App,
     /// The [task's ID](crate::Instance::task_id).
     pub task_id: String,
+    /// The index of a stateful service's instance, and the service's current instance count.
+    pub member: Option<(u16, u32)>,
     /// The agent's ID.
     pub agent_id: wire::AgentId,
     /// The agent's hostname.
@@ -67,7 +70,12 @@ fn amount(name: &str, value: f64) -> Scalar {
 }
 
 /// Returns the CPUs, memory and disk of one instance, which for a pod include its executor's.
-fn scalar_requests(app: &App) -> [Scalar; 3] {
+pub(crate) fn scalar_requests(app: &App) -> [Scalar; 3] {
+    live_requests(app, |_| true)
+}
+
+/// Like [`scalar_requests`], but counts only those containers of a pod whose index `is_live`.
+pub(crate) fn live_requests(app: &App, is_live: impl Fn(usize) -> bool) -> [Scalar; 3] {
     let convert = |cpus, mem, disk| {
         [
             amount("cpus", cpus),
@@ -80,8 +88,8 @@ fn scalar_requests(app: &App) -> [Scalar; 3] {
     };
     // Amounts are rounded before they are added, so that the sum covers every task.
     let mut sums = convert(executor.cpus, executor.mem, executor.disk);
-    for requests in pod.containers.iter().map(task_group::requests) {
-        for (sum, (_, request)) in sums.iter_mut().zip(requests) {
+    for (_, container) in pod.containers.iter().enumerate().filter(|it| is_live(it.0)) {
+        for (sum, (_, request)) in sums.iter_mut().zip(task_group::requests(container)) {
             *sum = sum.saturating_add(request);
         }
     }
@@ -332,18 +340,42 @@ fn to_wire_labels(labels: &BTreeMap<String, String>) -> Option<wire::Labels> {
     (!labels.is_empty()).then_some(wire::Labels { labels })
 }
 
-/// Resolves an app's secret name to a `wire::Secret` that contains the value.
-fn resolve_secret(launch: &LaunchContext<'_>, name: &str) -> Result<wire::Secret, MissingSecret> {
+/// Returns the value of the secret that an app knows by `name`.
+fn secret_value(launch: &LaunchContext<'_>, name: &str) -> Result<Bytes, MissingSecret> {
     // The app's `secrets` map names to sources. An undeclared name is itself used as the source.
     let source = launch.app.secrets.get(name).map_or(name, String::as_str);
     let source = source.trim_start_matches('/');
     let value = launch.secrets.get(source);
     let SecretValue(data) = value.ok_or_else(|| MissingSecret(source.to_owned()))?;
+    Ok(data.clone())
+}
+
+/// Resolves an app's secret name to a `wire::Secret` that contains the value.
+fn resolve_secret(launch: &LaunchContext<'_>, name: &str) -> Result<wire::Secret, MissingSecret> {
+    let data = secret_value(launch, name)?;
     Ok(wire::Secret {
         r#type: Some(wire::secret::Type::Value as i32),
-        value: Some(wire::secret::Value { data: data.clone() }),
+        value: Some(wire::secret::Value { data }),
         ..wire::Secret::default()
     })
+}
+
+/// Returns the mounts of the app's `files`. A template gets the secrets whose names it contains.
+fn file_volumes(
+    launch: &LaunchContext<'_>,
+    has_image: bool,
+) -> Result<Vec<wire::Volume>, MissingSecret> {
+    let volumes = launch.app.files.iter().map(|file| {
+        let names = launch.app.secrets.keys();
+        let names = names.filter(|it| file.template && file.content.contains(*it));
+        let secrets = names.map(|it| Ok((it.clone(), secret_value(launch, it)?)));
+        Ok(files::volume(
+            file,
+            &secrets.collect::<Result<_, _>>()?,
+            has_image,
+        ))
+    });
+    volumes.collect()
 }
 
 /// Returns the assigned host ports, as reported by the API. Ports without a host mapping are

@@ -185,6 +185,8 @@ fn build_container_info(
     let image = image.map(|it| container::build_image(launch, &it));
     let mounts = of.volume_mounts.iter();
     let volumes = mounts.filter_map(|it| build_volume(launch, pod, it).transpose());
+    let files = super::file_volumes(launch, of.image.is_some())?;
+    let volumes = volumes.chain(files.into_iter().map(Ok));
     let linux_info = of.linux_info.as_ref().map(container::build_linux_info);
     Ok(ContainerInfo {
         r#type: Type::Mesos as i32,

@@ -20,7 +20,7 @@ pub(super) fn restored_version(change: &RequestedChange) -> Option<Version> {
 }
 
 /// Classifies a change as its author meant it: any update makes a check's default port explicit.
-fn classify_intent(from: &App, to: &App) -> AppChangeKind {
+pub(super) fn classify_intent(from: &App, to: &App) -> AppChangeKind {
     let (mut from, mut to) = (from.clone(), to.clone());
     from.default_health_check_ports();
     to.default_health_check_ports();

@@ -2,8 +2,8 @@
 //! instances.
 
 use super::{
-    instance_index::InstanceIndex, launch_backoff::LaunchBackoff, offer_ranking::ReplicaCounts,
-    reservations,
+    canary::CanaryPhase, instance_index::InstanceIndex, launch_backoff::LaunchBackoff,
+    offer_ranking::ReplicaCounts, reservations,
 };
 use crate::{
     App, DeploymentId, Instance, Settings, Version,
@@ -53,6 +53,8 @@ pub(super) struct ActiveAction {
     pub has_seen_offers: bool,
     /// For a daemon app: agents whose old instance was stopped to make way for a new one.
     pub vacated_agents: BTreeSet<String>,
+    /// Whether the action begins only once the new version's `preDeploy` command has succeeded.
+    pub awaits_pre_deploy: bool,
 }
 
 impl ActiveAction {
@@ -65,6 +67,7 @@ impl ActiveAction {
             awaited_not_up: 0,
             has_seen_offers: false,
             vacated_agents: BTreeSet::new(),
+            awaits_pre_deploy: false,
         }
     }
 
@@ -99,6 +102,8 @@ pub(super) struct AppState {
     pub target: AppTarget,
     /// The deployment action that is currently changing the app.
     pub active_action: Option<ActiveAction>,
+    /// Set while canaries of `app` wait for a decision.
+    pub canary: Option<CanaryPhase>,
     /// Deployments that affect the app, including queued ones, in the order they were accepted.
     pub deployments: BTreeSet<(Version, DeploymentId)>,
     /// The app's instances, counted by stage.
@@ -126,6 +131,8 @@ pub(super) struct AppState {
     pub launch_backoff: Option<LaunchBackoff>,
     /// The time since which instances have been waiting for an offer.
     pub queued_since: Option<Timestamp>,
+    /// The time since which they have been passing over offers in the hope of better ones.
+    pub passed_over_since: Option<Timestamp>,
     /// Offer statistics since the last configuration change.
     pub offer_stats: OfferStatistics,
     /// Incremented whenever an instance starts waiting or a waiting instance changes.
@@ -145,6 +152,7 @@ impl AppState {
             app: None,
             target,
             active_action: None,
+            canary: None,
             deployments: BTreeSet::new(),
             instance_index: InstanceIndex::new(None),
             constraint_tracker: ConstraintTracker::default(),
@@ -158,6 +166,7 @@ impl AppState {
             requirements: None,
             launch_backoff: None,
             queued_since: None,
+            passed_over_since: None,
             offer_stats: OfferStatistics::default(),
             waiting_generation: 0,
             offer_request: None,
@@ -307,6 +316,11 @@ impl AppState {
         self.app.is_some() && !is_backing_off && self.launch_blocker.is_none()
     }
 
+    /// Returns the canaries' phase if an instance of its old version could be launched now.
+    pub fn launchable_stable(&self, now: Instant) -> Option<&CanaryPhase> {
+        (self.canary.as_ref()).filter(|it| it.stable_backoff.is_none_or(|it| it.until <= now))
+    }
+
     /// Returns whether `instance` runs the configuration that new instances are launched with.
     pub fn is_current(&self, instance: &Instance) -> bool {
         let renewed_at = self.app.as_ref().map(|it| it.version_info.renewed_at);
@@ -328,6 +342,7 @@ impl AppState {
         };
         let target_count = self.target_count();
         match action.kind {
+            _ if action.awaits_pre_deploy || self.canary.is_some() => false,
             ActionKind::Start => true,
             ActionKind::Stop => self.instance_index.is_empty(),
             ActionKind::Restart => {

@@ -65,10 +65,7 @@ impl MarathonScheduler {
         let mut changes = RootGroupChanges::clone(&deployment.changes);
         changes.apps.retain(|id, _| !later.contains(id));
         for (id, change) in &mut changes.apps {
-            if let Some(rollback_version) = deployment.rollback_versions.get(id) {
-                let versions = self.state.history.apps.get(id);
-                change.from = rollback_version.and_then(|it| versions?.get(&it).cloned());
-            }
+            change.from = self.baseline(deployment, id);
         }
         changes
     }
@@ -82,16 +79,25 @@ impl MarathonScheduler {
         let others = others.filter(|it| it.waits_for.contains(&failed.id));
         for other in others.cloned().collect::<Vec<_>>() {
             let mut rollback_versions = other.rollback_versions.clone();
+            let mut pre_deploys = other.pre_deploys.clone();
             for (id, change) in &failed.changes.apps {
                 let next = other.changes.apps.get(id);
                 if next.is_some_and(|it| version(&it.from) == version(&change.to)) {
                     let before = failed.rollback_versions.get(id).copied();
                     rollback_versions.insert(id.clone(), before.unwrap_or(version(&change.from)));
+                    // Even if it only scales, it is now the first to bring the new version.
+                    let to = next.and_then(|it| it.to.as_ref());
+                    if failed.pre_deploys.contains(id)
+                        && to.is_some_and(|it| it.pre_deploy.is_some())
+                    {
+                        pre_deploys.insert(id.clone());
+                    }
                 }
             }
             if rollback_versions != other.rollback_versions {
                 self.put_deployment(Deployment {
                     rollback_versions,
+                    pre_deploys,
                     ..(*other).clone()
                 });
             }

@@ -36,15 +36,22 @@ pub(super) struct DeployOptions<'a> {
     pub restores: Option<Version>,
 }
 
-impl MarathonScheduler {
-    pub(super) fn handle_command(&mut self, command: &MarathonCommand) -> CommandReply {
-        let options = DeployOptions {
+impl DeployOptions<'_> {
+    /// Returns the options that a client's command asks for.
+    pub fn of(command: &MarathonCommand) -> DeployOptions<'static> {
+        DeployOptions {
             force: command.force,
             queue: command.queue,
             dry_run: command.dry_run,
             rollback_of: None,
             restores: activity::restored_version(&command.change),
-        };
+        }
+    }
+}
+
+impl MarathonScheduler {
+    pub(super) fn handle_command(&mut self, command: &MarathonCommand) -> CommandReply {
+        let options = DeployOptions::of(command);
         match &command.change {
             RequestedChange::Kill {
                 instances,
@@ -75,6 +82,14 @@ impl MarathonScheduler {
             RequestedChange::ReportMeasurements(measurements) => {
                 self.autoscale(measurements);
                 CommandReply::Done
+            }
+            RequestedChange::ReportTraffic(id, version, traffic) => {
+                self.handle_traffic(id, *version, *traffic);
+                CommandReply::Done
+            }
+            RequestedChange::Promote(id) => self.promote(id, command.force),
+            RequestedChange::RestoreVolumes(id, released) => {
+                self.restore_volumes(id, released, command)
             }
             _ => self.apply_definition_change(command, options),
         }
@@ -162,7 +177,12 @@ impl MarathonScheduler {
         next: RootGroupUpdate,
         options: DeployOptions<'_>,
     ) -> CommandReply {
-        let steps = plan::plan_steps(&next.tree, &next.changes);
+        let mut from_baselines = next.changes.clone();
+        let rollback_versions = match options.force && options.rollback_of.is_none() {
+            true => self.rebase(&mut from_baselines),
+            false => BTreeMap::new(),
+        };
+        let steps = plan::plan_steps(&next.tree, &from_baselines);
         if options.dry_run {
             return CommandReply::Plan(steps, next.changes);
         }
@@ -176,9 +196,14 @@ impl MarathonScheduler {
             waits_for: BTreeSet::new(),
             deadline: None,
             is_rollback: options.rollback_of.is_some(),
-            rollback_versions: BTreeMap::new(),
+            rollback_versions,
             vacated_agents: BTreeMap::new(),
+            pre_deploys: BTreeSet::new(),
+            canaries: BTreeSet::new(),
+            resizes: false,
         };
+        deployment.hold_back(&from_baselines, next.is_rollback);
+        (deployment.pre_deploys).retain(|it| !self.has_passed_pre_deploy(&next.tree.apps[it]));
         let conflicts =
             self.conflicting_deployments(&deployment, options.rollback_of.map(|(id, _)| id));
         if !conflicts.is_empty() && !options.force && !options.queue {

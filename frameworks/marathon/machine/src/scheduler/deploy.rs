@@ -11,6 +11,7 @@ use crate::{
     App, CommandReply, Deployment, DeploymentId, Instance, PathId,
     deployment::{ActionKind, DeploymentAction},
     event::MarathonEvent,
+    instance::Goal,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -75,11 +76,16 @@ impl MarathonScheduler {
         if let (ActionKind::Start, Some(new_app)) = (action.kind, &new_app) {
             self.adopt_orphans(new_app);
         }
-        let existing = self.app_states.get(&action.app);
-        let existing = existing.map_or(0, |it| it.instance_index.active_count());
+        if let Some(new_app) = new_app
+            .as_ref()
+            .filter(|_| action.kind != ActionKind::Start)
+            && deployment.pre_deploys.contains(&action.app)
+        {
+            return self.start_pre_deploy(deployment, new_app, active_action);
+        }
         let target = match (action.kind, &new_app) {
             // Instances may still exist if the app's deletion was rolled back.
-            (ActionKind::Start, _) => AppTarget::Maintain(existing),
+            (ActionKind::Start, _) => AppTarget::Maintain(self.present_count(&action.app)),
             (ActionKind::Scale, Some(new_app)) => AppTarget::Maintain(new_app.instances),
             (ActionKind::Restart, Some(new_app)) => AppTarget::Replace(new_app.instances),
             (ActionKind::Stop, _) | (_, None) => AppTarget::Stop,
@@ -87,6 +93,12 @@ impl MarathonScheduler {
         self.set_app_target(&action.app, new_app.clone(), target, Some(active_action));
         if target == AppTarget::Stop {
             self.abandon_awaited_tasks(&action.app);
+        }
+        if let Some(new_app) = new_app
+            .as_ref()
+            .filter(|_| deployment.canaries.contains(&action.app))
+        {
+            self.start_canaries(deployment, new_app);
         }
         match &new_app {
             Some(new_app) => self.emit_checks_added(new_app),
@@ -96,6 +108,17 @@ impl MarathonScheduler {
             // Failures of the old version must not delay the new one.
             self.reset_launch_backoff(&action.app);
         }
+    }
+
+    /// Returns the target that keeps the instances which an app has now.
+    pub(super) fn present_count(&self, id: &PathId) -> u32 {
+        let active = self
+            .app_states
+            .get(id)
+            .map_or(0, |it| it.instance_index.active_count());
+        let running = self.instances_of(id).filter(|it| it.goal == Goal::Running);
+        let highest = running.filter_map(|it| it.id.index()).max();
+        highest.map_or(active, |it| u32::from(it) + 1)
     }
 
     /// Sets an app's definition, target and active action, and marks the app dirty.
@@ -120,6 +143,7 @@ impl MarathonScheduler {
         if let Some(previous_app) = previous_app {
             self.release_role(&previous_app.role);
         }
+        self.review_reservations(id);
         self.dirty_apps.insert(id.clone());
     }
 
@@ -245,16 +269,18 @@ impl MarathonScheduler {
             let Some(app_state) = self.app_states.get_mut(app) else {
                 continue;
             };
-            if app_state
-                .active_action
-                .take_if(|it| it.deployment == id)
-                .is_some()
-            {
-                app_state.is_migration_stale = true;
-                app_state.target = match app_state.target {
-                    AppTarget::Replace(count) => AppTarget::Maintain(count),
-                    target => target,
-                };
+            let Some(action) = app_state.active_action.take_if(|it| it.deployment == id) else {
+                continue;
+            };
+            app_state.is_migration_stale = true;
+            app_state.target = match app_state.target {
+                AppTarget::Replace(count) => AppTarget::Maintain(count),
+                target => target,
+            };
+            self.give_up_canaries(app);
+            self.review_reservations(app);
+            if action.awaits_pre_deploy {
+                self.stop_pre_deploy(app);
             }
         }
         self.report_ended(&deployment, Some(reason));
@@ -283,7 +309,7 @@ impl MarathonScheduler {
             return;
         };
         let id = active_action.deployment;
-        let is_new = app_state.is_current(instance);
+        let is_new = app_state.is_current(instance) && !active_action.awaits_pre_deploy;
         let Some(max_failures) = app.upgrade.max_failures.filter(|_| is_new) else {
             return;
         };

@@ -62,8 +62,8 @@ impl MarathonScheduler {
     /// Returns the app versions referenced by instances, by changes in the history, or as a
     /// deployment's rollback version.
     fn referenced_versions(&self, id: &PathId) -> BTreeSet<Version> {
-        let instances = self.state.instances.get(id);
-        let instances = instances.into_iter().flat_map(|it| it.values());
+        let run = id.pre_deploy_run();
+        let instances = self.instances_of(id).chain(self.instances_of(&run));
         let running = instances.map(|it| it.app.version);
         let changes = self.state.history.changes.values();
         let changes = changes.filter_map(|it| it.apps.get(id));

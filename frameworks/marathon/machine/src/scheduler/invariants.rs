@@ -19,6 +19,34 @@ impl MarathonScheduler {
         self.check_app_states();
         self.check_deployments();
         self.check_roles();
+        self.check_releases();
+    }
+
+    fn check_releases(&self) {
+        for id in self.reservation_changes.keys() {
+            assert!(
+                self.instance(id).is_some(),
+                "the removed {id} has a reservation change"
+            );
+        }
+        for (id, app_state) in &self.app_states {
+            let action = app_state.active_action.as_ref();
+            let deployment = action.and_then(|it| self.state.deployments.get(&it.deployment));
+            assert!(
+                app_state.canary.is_none() || deployment.is_some_and(|it| it.canaries.contains(id)),
+                "{id} has canaries without a deployment"
+            );
+            if let Some(service) = id.pre_deploy_of().filter(|_| app_state.app.is_some()) {
+                let action = self
+                    .app_states
+                    .get(&service)
+                    .and_then(|it| it.active_action.as_ref());
+                assert!(
+                    action.is_some_and(|it| it.awaits_pre_deploy),
+                    "nothing waits for {id}"
+                );
+            }
+        }
     }
 
     fn check_roles(&self) {

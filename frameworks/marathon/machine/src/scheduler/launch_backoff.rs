@@ -63,14 +63,31 @@ impl MarathonScheduler {
         let app_state = self.app_states.get_mut(id);
         let Some(app_state) = app_state else { return };
         let Some(app) = &app_state.app else { return };
-        // An instance that an aborted restart left behind is outdated, but is relaunched as it is.
-        if !app_state.is_current(instance) && !is_same_task(&instance.app, app) {
-            return;
-        }
-        let backoff = LaunchBackoff::after_failure(app_state.launch_backoff, &app.backoff, now);
-        app_state.launch_backoff = Some(backoff);
+        let is_current = app_state.is_current(instance);
+        let (slot, config) = match &mut app_state.canary {
+            Some(phase) if !is_current => (&mut phase.stable_backoff, &phase.stable.backoff),
+            // An instance that an aborted restart left behind is outdated, but is relaunched as it is.
+            _ if is_current || is_same_task(&instance.app, app) => {
+                (&mut app_state.launch_backoff, &app.backoff)
+            }
+            _ => return,
+        };
+        let backoff = *slot.insert(LaunchBackoff::after_failure(*slot, config, now));
         self.timers
             .set(backoff.until, SchedulerTimer::Backoff(id.clone()));
+    }
+
+    /// Handles the end of a backoff. Beside canaries, the other side may have kept offers coming,
+    /// and declined them.
+    pub(super) fn end_launch_backoff(&mut self, id: PathId) {
+        if self
+            .app_states
+            .get(&id)
+            .is_some_and(|it| it.canary.is_some())
+        {
+            self.request_offers_again(&id);
+        }
+        self.dirty_apps.insert(id);
     }
 
     /// Records that an instance has started running. A failure long after this starts a new

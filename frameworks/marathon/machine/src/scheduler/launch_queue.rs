@@ -54,13 +54,14 @@ impl MarathonScheduler {
     /// Requests offers for an app while it has a launchable instance, and withdraws the request
     /// otherwise.
     pub(super) fn update_offer_demand(&mut self, id: &PathId) {
-        let now = self.now.monotonic;
+        let (now, has_open_change) = (self.now.monotonic, self.has_open_reservation_change(id));
         let Some(app_state) = self.app_states.get_mut(id) else {
             return;
         };
         let is_waiting = app_state.instance_index.waiting_count() > 0 || app_state.is_daemon();
+        let can_launch = app_state.can_launch(now) || app_state.launchable_stable(now).is_some();
         let role = app_state.app.as_ref().map(|it| it.role.clone());
-        let role = role.filter(|_| is_waiting && app_state.can_launch(now));
+        let role = role.filter(|_| is_waiting && can_launch || has_open_change);
         let request = role.map(|it| (it, app_state.waiting_generation));
         let previous = std::mem::replace(&mut app_state.offer_request, request.clone());
         if previous == request {

@@ -4,6 +4,7 @@
 //!
 //! - An instance with persistent volumes never moves.
 //! - An exclusive instance is restarted once its agent gets no new tasks.
+//! - The members of a stateful service follow [their own rule](super::members).
 //! - A daemon instance is stopped last, when the other instances have left its agent.
 //! - While a deployment changes an app, its migrations wait.
 
@@ -12,7 +13,7 @@ use crate::{Instance, PathId, instance::Goal};
 use std::sync::Arc;
 
 impl MarathonScheduler {
-    fn departure_of(&self, instance: &Instance) -> Option<Departure> {
+    pub(super) fn departure_of(&self, instance: &Instance) -> Option<Departure> {
         self.departure(&instance.reachable_location()?.agent_id)
     }
 

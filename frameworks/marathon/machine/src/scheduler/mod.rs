@@ -15,6 +15,8 @@
 //! | `plan`, `deploy` | planning and executing the steps of a deployment |
 //! | `app_state`, `instance_index` | the target of each app, and its instances by stage |
 //! | `reconcile_instances`, `rollout` | starting, stopping and replacing instances |
+//! | `members` | the same for stateful services, by index |
+//! | `release`, `pre_deploy`, `canary` | what a new version must pass before it replaces instances |
 //! | `connection_draining` | holding kills until load balancers have drained the tasks |
 //! | `autoscale` | setting instance counts according to the load |
 //! | `warm_up` | `minReadySeconds`: when a replacement without checks counts as up |
@@ -25,6 +27,7 @@
 //! | `requests`, `kept_room` | demand that is stated to the master, and room that is kept for replacements |
 //! | `launch_backoff` | exponential launch delay after task failures |
 //! | `reservations`, `orphaned_reservations` | reservations of resident instances and of deleted ones |
+//! | `reservation_changes`, `restore` | resizing reservations, and bringing released volumes back |
 //! | `statuses`, `health`, `unreachable` | status updates, check results and unreachable agents |
 //! | `failed_agents` | dead hosts and suspected network partitions, as the master reports them |
 //! | `vacated_agents` | agents that wait for a daemon's replacement |
@@ -39,6 +42,7 @@ mod activity;
 mod adoption;
 mod app_state;
 mod autoscale;
+mod canary;
 mod cancel;
 mod catching_up;
 mod commands;
@@ -55,6 +59,7 @@ mod kept_room;
 mod kill;
 mod launch_backoff;
 mod launch_queue;
+mod members;
 mod migration;
 mod offer_ranking;
 mod offers;
@@ -65,11 +70,15 @@ mod placement;
 mod placement_preference;
 mod plan;
 mod pod_tasks;
+mod pre_deploy;
 mod reconcile_instances;
 mod records;
 mod recovery;
+mod release;
 mod requests;
+mod reservation_changes;
 mod reservations;
+mod restore;
 mod roles;
 mod rollout;
 mod statuses;
@@ -135,6 +144,8 @@ pub struct MarathonScheduler {
     autoscale_decisions: u64,
     /// Reservations of deleted instances that still have to be released.
     orphaned_reservations: orphaned_reservations::OrphanedReservations,
+    /// The instances whose reservations are being resized or restored.
+    reservation_changes: BTreeMap<InstanceId, reservation_changes::ReservationChange>,
     orphans: OrdMap<InstanceId, Arc<Orphan>>,
     description_requests: orphans::DescriptionRequests,
     failed_agents: failed_agents::FailedAgents,
@@ -180,7 +191,7 @@ impl Scheduler for MarathonScheduler {
     type Event = TimestampedEvent;
     type View = SchedulerView;
 
-    const FEATURES: &'static [tepui_framework_machine::Feature] = crate::definition::FEATURES;
+    const FEATURES: &'static [tepui_framework_machine::Feature] = crate::features::FEATURES;
 
     fn recover(
         settings: Settings,

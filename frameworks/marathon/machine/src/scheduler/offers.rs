@@ -107,6 +107,7 @@ impl MarathonScheduler {
     pub(super) fn match_offers(&mut self, mut offers: Vec<OfferInUse>) {
         for offer in &mut offers {
             self.release_orphaned_reservations(offer);
+            self.change_reservations(offer);
             self.launch_on_reservations(offer);
         }
         // If this step could not try every waiting instance, the remaining resources must be
@@ -169,9 +170,16 @@ impl MarathonScheduler {
             let Some((app, requirements)) = self.launch_requirements(&instance.id.app) else {
                 continue;
             };
+            let Some(fitting) = self.fit_reservation(offer, &instance, &app) else {
+                continue;
+            };
+            let requirements = match Arc::ptr_eq(&fitting, &app) {
+                true => &*requirements,
+                false => &launch::resource_requirements(&fitting, &self.settings),
+            };
             let reservation =
-                reservations::existing_reservation(&self.settings, &app, &instance, owner);
-            let requirements = with_reservation(&requirements, reservation);
+                reservations::existing_reservation(&self.settings, &fitting, &instance, owner);
+            let requirements = with_reservation(requirements, reservation);
             let Some(app_state) = self.app_states.get_mut(&instance.id.app) else {
                 continue;
             };
@@ -181,8 +189,15 @@ impl MarathonScheduler {
                 .remainder
                 .place(&requirements, &app_state.constraint_tracker);
             app_state.add_instance(&instance);
-            if let Ok(offer_match) = matched {
-                self.launch_instance(offer, &app, &instance, offer_match, None);
+            let restored = instance.reservation.as_deref().map(|it| Reservation {
+                restoring: None,
+                ..it.clone()
+            });
+            if let Ok(offer_match) = matched
+                && self.launch_instance(offer, &fitting, &instance, offer_match, restored)
+                && Arc::ptr_eq(&fitting, &app)
+            {
+                self.reservation_changes.remove(&instance.id);
             }
         }
     }
@@ -267,9 +282,12 @@ impl MarathonScheduler {
         instance: &Instance,
         offer_match: OfferMatch,
     ) -> Result<(), launch::MissingSecret> {
+        let app_state = self.app_states.get(&instance.id.app);
+        let count = app_state.map(|it| it.target_count());
         let context = LaunchContext {
             app: &instance.app,
             task_id: instance.task_id(),
+            member: instance.id.index().zip(count),
             agent_id: offer.remainder.agent_id.clone(),
             hostname: &offer.remainder.agent.hostname,
             ports: &offer_match.ports,

@@ -156,8 +156,10 @@ impl MarathonScheduler {
 
     fn decide_on(&mut self, orphan: Orphan, may_be_lost: bool) {
         self.orphans.remove(&orphan.id);
+        // A command without a record belongs to no deployment.
+        let is_pre_deploy = orphan.id.app.pre_deploy_of().is_some();
         let app_state = self.app_states.get(&orphan.id.app);
-        let app_state = app_state.filter(|it| it.target != AppTarget::Stop);
+        let app_state = app_state.filter(|it| it.target != AppTarget::Stop && !is_pre_deploy);
         let app = app_state.and_then(|it| it.app.clone());
         // The history may have dropped the definition of a pod that has other containers by now.
         let may_be_lost = may_be_lost || app.as_ref().is_some_and(|it| it.is_pod());
@@ -165,7 +167,7 @@ impl MarathonScheduler {
             return;
         }
         // A stored definition shows that the records are not older than the task.
-        match may_be_lost && self.definition_of(&orphan).is_none() {
+        match may_be_lost && !is_pre_deploy && self.definition_of(&orphan).is_none() {
             true => drop(self.orphans.insert(orphan.id.clone(), Arc::new(orphan))),
             false => self.kill_orphan(&orphan),
         }

@@ -9,13 +9,14 @@ use super::{
     reconcile_instances::instance_id,
     reservations,
 };
-use crate::{App, Instance, PathId, instance::Reservation};
+use crate::{App, Instance, PathId, instance::Reservation, offer_rejections};
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, VecDeque},
     sync::Arc,
 };
 use tepui_framework_machine::{
+    constraint::ConstraintTracker,
     offer_matching::{MismatchReason, OfferMatch, ResourceRequirements},
     placement::Candidate,
     room::Room,
@@ -37,6 +38,8 @@ const MIN_SCORES_PER_APP: usize = 16;
 struct PendingApp {
     app: Arc<App>,
     requirements: Arc<ResourceRequirements>,
+    /// Set for the old version beside canaries: where its instances run.
+    stable_tracker: Option<ConstraintTracker>,
     ranking: OfferRanking,
     /// The number of agents, if not all of them are on offer.
     agents: Option<u32>,
@@ -131,10 +134,12 @@ impl MarathonScheduler {
             let agents = offer_indices
                 .iter()
                 .find_map(|it| offers[*it].remainder.hints.agents);
-            for id in self.launch_queue.apps(role) {
-                let Some((app, requirements)) = self.launch_requirements(&id) else {
-                    continue;
-                };
+            let apps = self.launch_queue.apps(role);
+            let launches = apps.iter().flat_map(|id| {
+                let current = self.launch_requirements(id).map(|it| (it.0, it.1, None));
+                current.into_iter().chain(self.stable_requirements(id))
+            });
+            for (app, requirements, stable_tracker) in Vec::from_iter(launches) {
                 let start = self.ids.random_index(offer_indices.len());
                 let priority = if self.session.is_placement_stuck {
                     0
@@ -145,6 +150,7 @@ impl MarathonScheduler {
                     precedence: (!app.daemon, Reverse(priority)),
                     app,
                     requirements,
+                    stable_tracker,
                     ranking: OfferRanking::new(offer_indices.clone(), start, window),
                     agents,
                     blocked_by_constraint: Vec::new(),
@@ -170,6 +176,31 @@ impl MarathonScheduler {
         pending_apps
     }
 
+    /// Returns what an instance of the old version beside an app's canaries is launched with.
+    fn stable_requirements(
+        &self,
+        id: &PathId,
+    ) -> Option<(
+        Arc<App>,
+        Arc<ResourceRequirements>,
+        Option<ConstraintTracker>,
+    )> {
+        let phase = self
+            .app_states
+            .get(id)?
+            .launchable_stable(self.now.monotonic)?;
+        if self.description_requests.blocks_launch(id) {
+            return None;
+        }
+        let instances = Vec::from_iter(self.instances_of(id).map(|it| &**it));
+        let tracker = offer_rejections::constraint_tracker(&phase.stable, &instances);
+        Some((
+            phase.stable.clone(),
+            phase.stable_requirements.clone(),
+            Some(tracker),
+        ))
+    }
+
     /// Places one instance of an app. Returns whether another instance may fit as well.
     fn place_next_instance(
         &mut self,
@@ -180,12 +211,12 @@ impl MarathonScheduler {
         let instance = match pending.app.daemon {
             // A daemon instance is created only once an offer matches.
             true => None,
-            false => match self.next_waiting_instance(&pending.app.id) {
+            false => match self.next_waiting_instance(pending) {
                 None => return false,
                 Some(it) if self.inherited_instances.contains(&it.id) => {
                     // A new instance has task IDs that cannot be in use.
                     self.retire_instance(&it.id);
-                    Some(self.create_instance(&pending.app))
+                    Some(self.create_instance(&pending.app, it.id.index()))
                 }
                 instance => instance,
             },
@@ -210,6 +241,13 @@ impl MarathonScheduler {
                 }
                 _ => {}
             }
+            if let Some(instance) = instance
+                .as_ref()
+                .filter(|_| pending.tolerated > AgentPreference::Preferred)
+                && self.waits_for_second_agent(instance, &offer.remainder, pending.agents)
+            {
+                continue;
+            }
             budget.match_attempts -= 1;
             let (match_result, reservation) = self.match_offer(pending, instance.as_deref(), offer);
             let outcome = match_result.as_ref().map(|_| ()).map_err(|it| *it);
@@ -226,7 +264,7 @@ impl MarathonScheduler {
                     continue;
                 }
             };
-            let instance = instance.unwrap_or_else(|| self.create_instance(&pending.app));
+            let instance = instance.unwrap_or_else(|| self.create_instance(&pending.app, None));
             let launched =
                 self.launch_instance(offer, &pending.app, &instance, placement, reservation);
             match launched {
@@ -236,6 +274,9 @@ impl MarathonScheduler {
             if !launched && pending.app.daemon {
                 // The daemon instance was created for this offer only.
                 self.expunge_instance(&instance.id);
+            }
+            if let Some(tracker) = pending.stable_tracker.as_mut().filter(|_| launched) {
+                tracker.add(&offer.remainder.agent);
             }
             budget.launches -= u32::from(launched);
             pending
@@ -308,12 +349,11 @@ impl MarathonScheduler {
         let (Some(instance), Some(instance_reservation)) =
             (instance, &pending.requirements.reservation)
         else {
-            return (
-                offer
-                    .remainder
-                    .place(&pending.requirements, &app_state.constraint_tracker),
-                None,
-            );
+            let tracker = pending
+                .stable_tracker
+                .as_ref()
+                .unwrap_or(&app_state.constraint_tracker);
+            return (offer.remainder.place(&pending.requirements, tracker), None);
         };
         let (app, now) = (&pending.app, self.now.wall);
         let reservation = reservations::new_reservation(app, || self.ids.next_uuid(now));
@@ -332,12 +372,21 @@ impl MarathonScheduler {
 
     /// Returns the app's next waiting instance that has no reservation and that the storage quota
     /// allows to launch.
-    fn next_waiting_instance(&self, id: &PathId) -> Option<Arc<Instance>> {
+    fn next_waiting_instance(&self, pending: &PendingApp) -> Option<Arc<Instance>> {
+        let id = &pending.app.id;
         let app_state = self.app_states.get(id)?;
+        let is_on_its_side = |it: &Instance| {
+            app_state.canary.is_none()
+                || app_state.is_current(it) == pending.stable_tracker.is_none()
+        };
         let waiting = app_state.instance_index.waiting_instances();
         let mut waiting = waiting.filter_map(|it| self.instance(&instance_id(id, it)));
         waiting
-            .find(|it| it.reservation.is_none() && self.has_quota_for_launch(id, Some(it)))
+            .find(|it| {
+                it.reservation.is_none()
+                    && is_on_its_side(it)
+                    && self.has_quota_for_launch(id, Some(it))
+            })
             .cloned()
     }
 

@@ -2,7 +2,11 @@
 
 use super::{MarathonScheduler, app_state::AppTarget, timers::SchedulerTimer};
 use crate::{App, Instance};
+use std::time::Duration;
 use tepui_framework_machine::{offer_matching::OfferRemainder, placement::BETTER_OFFER_WAIT};
+
+/// How long the last instance waits for another agent than the one that has all the others.
+const SECOND_AGENT_WAIT: Duration = Duration::from_secs(3);
 
 /// How suitable an agent is for an app's next instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,16 +65,43 @@ impl MarathonScheduler {
         }
     }
 
-    /// Returns whether the instance has waited long enough for a preferred agent. If it has not,
-    /// offers are requested again once it has.
+    /// Returns whether an instance must not take an offer yet, because its agent would then have the
+    /// whole service while other `agents` may have room.
+    pub(super) fn waits_for_second_agent(
+        &mut self,
+        instance: &Instance,
+        offer: &OfferRemainder,
+        agents: Option<u32>,
+    ) -> bool {
+        let is_last_there = self.app_states.get(&instance.id.app).is_some_and(|it| {
+            it.target_count() > 1
+                && it.replicas.on_agent(&offer.agent_id.value) + 1 == it.target_count()
+        });
+        agents.is_some() && is_last_there && !self.has_waited(instance, SECOND_AGENT_WAIT)
+    }
+
+    /// Returns whether the instance has waited long enough for a preferred agent.
     pub(super) fn may_use_avoided_agents(&mut self, instance: &Instance) -> bool {
-        let waited = self.now.wall.since(instance.since);
+        self.has_waited(instance, BETTER_OFFER_WAIT)
+    }
+
+    /// Returns whether `wait` has passed since the instance could first have taken an offer. The time
+    /// before the first offer does not count: slow storage holds up all frameworks' answers alike. If
+    /// it has not passed, offers are requested again once it has.
+    fn has_waited(&mut self, instance: &Instance, wait: Duration) -> bool {
+        let Some(app_state) = self.app_states.get_mut(&instance.id.app) else {
+            return true;
+        };
+        let since = instance
+            .since
+            .max(*app_state.passed_over_since.get_or_insert(self.now.wall));
+        let remaining = wait.saturating_sub(self.now.wall.since(since));
         // After the clock was set back, the time waited is unknown.
-        if waited >= BETTER_OFFER_WAIT || instance.since > self.now.wall {
+        if remaining.is_zero() || since > self.now.wall {
             return true;
         }
         let timer = SchedulerTimer::RelaxPlacement(instance.id.app.clone());
-        self.timers.set_after(self.now, BETTER_OFFER_WAIT, timer);
+        self.timers.set_after(self.now, remaining, timer);
         false
     }
 }

@@ -13,6 +13,7 @@ use crate::{
 };
 use std::sync::Arc;
 use tepui_framework_machine::constraint;
+use tepui_marathon_records::id::with_index;
 
 impl MarathonScheduler {
     /// Moves an app's instances toward its target, as far as is possible in this step.
@@ -23,6 +24,12 @@ impl MarathonScheduler {
         };
         match app_state.target {
             AppTarget::Stop => self.decommission_all(id),
+            target if app_state.app.as_ref().is_some_and(|it| it.stateful) => {
+                let is_upgrade = matches!(target, AppTarget::Replace(_))
+                    || app_state.leftover_count > 0 && app_state.active_action.is_none();
+                self.reconcile_members(id, app_state.target_count(), is_upgrade)
+            }
+            _ if app_state.canary.is_some() => self.maintain_canaries(id),
             AppTarget::Maintain(count)
                 if app_state.leftover_count > 0 && app_state.active_action.is_none() =>
             {
@@ -49,6 +56,7 @@ impl MarathonScheduler {
             // The step's budget is exhausted, so work may remain.
             self.dirty_apps.insert(id.clone());
         }
+        self.update_release(id.pre_deploy_of().as_ref().unwrap_or(id));
         self.update_queue_entry(id);
         self.update_offer_demand(id);
         self.release_unneeded_room(id);
@@ -105,7 +113,7 @@ impl MarathonScheduler {
     }
 
     /// Stops the unhealthy and migrating instances whose replacements are up.
-    fn retire_replaced(&mut self, id: &PathId, target: u32) {
+    pub(super) fn retire_replaced(&mut self, id: &PathId, target: u32) {
         let Some(app_state) = self.app_states.get(id) else {
             return;
         };
@@ -164,7 +172,9 @@ impl MarathonScheduler {
             let mut victims = app_state
                 .instance_index
                 .old_instances_to_kill(stop.min(self.work_budget));
-            victims.retain(|it| !self.may_be_up_unnoticed(id, *it));
+            victims.retain(|it| {
+                !self.may_be_up_unnoticed(id, *it) && !self.awaits_room(&instance_id(id, *it))
+            });
             for uuid in victims {
                 self.work_budget -= 1;
                 if app.daemon {
@@ -190,7 +200,7 @@ impl MarathonScheduler {
     }
 
     /// Adds `count` instances. Stopped instances that hold a reservation are reused first.
-    fn start_instances(&mut self, id: &PathId, count: u32) {
+    pub(super) fn start_instances(&mut self, id: &PathId, count: u32) {
         let count = count.min(self.work_budget);
         let Some((app, app_state)) = self.app_with_state(id) else {
             return;
@@ -203,31 +213,43 @@ impl MarathonScheduler {
         self.work_budget -= count;
         let to_create = count - u32::try_from(stopped.len()).unwrap_or(count);
         for uuid in stopped {
-            self.await_instance(id, uuid);
-            let Some(before) = self.instance(&instance_id(id, uuid)).cloned() else {
-                continue;
-            };
-            let after = self.put_instance(Instance {
-                app: app.clone(),
-                goal: Goal::Running,
-                condition: Condition::Scheduled,
-                since: self.now.wall,
-                containers: Vec::new(),
-                ..(*before).clone()
-            });
-            self.emit_instance_changed(&after);
+            if let Some(instance) = self.instance(&instance_id(id, uuid)).cloned() {
+                self.resume_stopped(&instance, &app);
+            }
         }
         for _ in 0..to_create {
-            self.create_instance(&app);
+            self.create_instance(&app, None);
         }
     }
 
-    /// Creates an instance that waits for an offer.
-    pub(super) fn create_instance(&mut self, app: &Arc<App>) -> Arc<Instance> {
+    /// Lets a stopped instance wait for an offer of its reservation, to run `app` on it.
+    pub(super) fn resume_stopped(&mut self, before: &Instance, app: &Arc<App>) {
+        self.await_instance(&app.id, before.id.uuid);
+        let after = self.put_instance(Instance {
+            app: app.clone(),
+            goal: Goal::Running,
+            condition: Condition::Scheduled,
+            since: self.now.wall,
+            containers: Vec::new(),
+            ..before.clone()
+        });
+        self.emit_instance_changed(&after);
+    }
+
+    /// Creates an instance that waits for an offer. In a stateful service it has an `index`.
+    pub(super) fn create_instance(&mut self, app: &Arc<App>, index: Option<u16>) -> Arc<Instance> {
+        let instance = self.new_instance(app, index);
+        self.await_instance(&app.id, instance.id.uuid);
+        let instance = self.put_instance(instance);
+        self.emit_instance_changed(&instance);
+        instance
+    }
+
+    /// Returns an instance with a new ID, without adding it.
+    pub(super) fn new_instance(&mut self, app: &Arc<App>, index: Option<u16>) -> Instance {
         let uuid = self.ids.next_uuid(self.now.wall);
-        self.await_instance(&app.id, uuid);
-        let instance = self.put_instance(Instance {
-            id: instance_id(&app.id, uuid),
+        Instance {
+            id: instance_id(&app.id, index.map_or(uuid, |it| with_index(uuid, it))),
             app: app.clone(),
             goal: Goal::Running,
             condition: Condition::Scheduled,
@@ -245,9 +267,7 @@ impl MarathonScheduler {
             is_warming_up: false,
             is_migrating: false,
             containers: Vec::new(),
-        });
-        self.emit_instance_changed(&instance);
-        instance
+        }
     }
 
     fn await_instance(&mut self, id: &PathId, uuid: u128) {
@@ -310,11 +330,11 @@ impl MarathonScheduler {
 
     /// Updates the app's entry in the launch queue that clients read.
     pub(super) fn update_queue_entry(&mut self, id: &PathId) {
-        let now = self.now;
+        let (now, lack_of_room) = (self.now, self.lack_of_room(id));
         let waiting = self.app_states.get_mut(id).and_then(|app_state| {
             let count = app_state.instance_index.waiting_count();
             if count == 0 {
-                app_state.queued_since = None;
+                (app_state.queued_since, app_state.passed_over_since) = (None, None);
                 return None;
             }
             let since = *app_state.queued_since.get_or_insert(now.wall);
@@ -328,7 +348,7 @@ impl MarathonScheduler {
                 count,
                 since,
                 delayed_until: backoff.map(|it| it.until_wall),
-                launch_blocker: app_state.launch_blocker.clone(),
+                launch_blocker: app_state.launch_blocker.clone().or(lack_of_room),
                 offers: app_state.offer_stats,
             })
         });

@@ -63,6 +63,8 @@ impl RecordsByKind {
                 ),
                 "failures" => by_kind.failures.push(record),
                 "released" => by_kind.released.push(record),
+                // Follows from the deployments.
+                "canaries" => {}
                 "secrets" => by_kind.secrets.push(record),
                 _ => {
                     return Err(invalid_record(
@@ -134,6 +136,7 @@ pub(super) fn recover(
         description_requests: super::orphans::DescriptionRequests::default(),
         failed_agents: super::failed_agents::FailedAgents::default(),
         freed_ports: BTreeMap::new(),
+        reservation_changes: BTreeMap::new(),
         requests: Default::default(),
         kept_room: Default::default(),
         draining: super::connection_draining::ConnectionDraining::default(),
@@ -247,7 +250,14 @@ fn load_instances(state: &mut State, records: &[StoredRecord]) -> Result<(), Inv
         let (id, _) = InstanceId::from_task_id(&id)
             .ok_or_else(|| invalid_record(record, "record name is not a valid instance ID"))?;
         let stored: records::InstanceRecord = parse_record(record)?;
-        let app = find_definition(state, record, &id.app, stored.version())?;
+        let app = match id.app.pre_deploy_of() {
+            None => find_definition(state, record, &id.app, stored.version())?,
+            Some(service) => {
+                let run =
+                    find_definition(state, record, &service, stored.version())?.pre_deploy_run();
+                Arc::new(run.ok_or_else(|| invalid_record(record, "its version has no preDeploy"))?)
+            }
+        };
         let instance = Arc::new(stored.into_instance(id.clone(), app));
         let app_instances = state.instances.entry(id.app).or_default();
         app_instances.insert(id.uuid, instance);
@@ -316,14 +326,12 @@ impl MarathonScheduler {
         let has_started = deployment.waits_for.is_empty();
         for (index, step) in deployment.steps.iter().enumerate().rev() {
             for action in &step.actions {
-                let change = deployment.changes.apps.get(&action.app);
-                let Some(change) = change else { continue };
                 if has_started && index == deployment.current_step {
                     let active_action = self.recover_active_action(deployment, action);
                     self.assign_action(deployment, action, active_action);
                 } else if !has_started || index > deployment.current_step {
                     // The app's step has not started, so the app keeps its previous definition.
-                    let before = change.from.clone();
+                    let before = self.baseline(deployment, &action.app);
                     let count = before.as_ref().map_or(0, |it| it.instances);
                     self.set_app_target(&action.app, before, AppTarget::Maintain(count), None);
                     if let Some(app_state) = self.app_states.get_mut(&action.app) {
@@ -345,6 +353,7 @@ impl MarathonScheduler {
     }
 
     fn resume_instance(&mut self, instance: &Instance) {
+        self.track_restore(instance);
         if instance.condition.is_unreachable() {
             let timer = SchedulerTimer::Unreachable(instance.id.clone());
             return self.timers.set_after(self.now, AGENT_REPORT_WAIT, timer);

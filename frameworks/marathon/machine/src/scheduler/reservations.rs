@@ -2,7 +2,7 @@
 
 use crate::{
     App, Instance, Settings,
-    definition::{PersistentDiskType, PersistentVolume, VolumeKind},
+    definition::PersistentDiskType,
     instance::{InstanceId, LocalVolume, Reservation},
     launch,
 };
@@ -15,23 +15,15 @@ use tepui_framework_machine::{
 };
 use tepui_model::{PersistenceId, Principal, Scalar, id::Uuid};
 
-/// Returns the app's persistent volumes, each with its container path.
-fn persistent_volumes(app: &App) -> impl Iterator<Item = (&str, &PersistentVolume)> {
-    let all = app.container.iter().flat_map(|it| &it.volumes);
-    all.filter_map(|it| match &it.kind {
-        VolumeKind::Persistent(persistent) => Some((it.container_path.as_str(), persistent)),
-        _ => None,
-    })
-}
-
 /// Creates the reservation for an instance that has never been placed.
 pub(super) fn new_reservation(app: &App, mut next_uuid: impl FnMut() -> u128) -> Reservation {
-    let volumes = persistent_volumes(app).map(|(path, _)| LocalVolume {
+    let volumes = app.persistent_volumes().map(|(path, _)| LocalVolume {
         container_path: path.to_owned(),
         uuid: next_uuid(),
     });
     Reservation {
         role: app.role.clone(),
+        restoring: None,
         volumes: volumes.collect(),
     }
 }
@@ -39,19 +31,33 @@ pub(super) fn new_reservation(app: &App, mut next_uuid: impl FnMut() -> u128) ->
 /// Reads a reservation from the resources that an instance holds. Returns `None` unless its volumes
 /// are those of the app.
 pub(super) fn held_reservation(app: &App, holdings: &OfferRemainder) -> Option<Reservation> {
-    let volumes = persistent_volumes(app).map(|(path, _)| {
-        holdings.volume_ids().find_map(|id| {
+    let role = holdings.reservation_role()?.as_str();
+    reservation_with(app, role, &Vec::from_iter(holdings.volume_ids()))
+}
+
+/// Returns the reservation that has these persistence IDs, if they are exactly the app's volumes.
+pub(super) fn reservation_with(app: &App, role: &str, ids: &[&str]) -> Option<Reservation> {
+    let volumes = app.persistent_volumes().map(|(path, _)| {
+        ids.iter().find_map(|id| {
             let uuid = Uuid::parse(id.rsplit_once('#')?.1)?;
             let volume = LocalVolume {
                 container_path: path.to_owned(),
                 uuid: u128::from_be_bytes(*uuid.as_bytes()),
             };
-            (volume.persistence_id(&app.id) == id).then_some(volume)
+            (volume.persistence_id(&app.id) == *id).then_some(volume)
         })
     });
     let volumes: Vec<LocalVolume> = volumes.collect::<Option<_>>()?;
-    let role = holdings.reservation_role()?.as_str().to_owned();
-    (volumes.len() == holdings.volume_ids().count()).then_some(Reservation { role, volumes })
+    (!ids.is_empty() && volumes.len() == ids.len()).then(|| Reservation {
+        role: role.to_owned(),
+        volumes,
+        restoring: None,
+    })
+}
+
+/// Converts a volume's size.
+pub(super) fn megabytes(size: u64) -> Scalar {
+    Scalar::from_units(i64::try_from(size).unwrap_or(i64::MAX / 1000))
 }
 
 /// Returns the requirements of a new instance, including a reservation template if the app is
@@ -123,6 +129,7 @@ pub(super) fn reservation_for_instance(
         principal: template.principal.clone(),
         volumes: volumes.collect(),
         is_new: true,
+        is_restored: false,
     }
 }
 
@@ -134,8 +141,11 @@ pub(super) fn to_instance_reservation(
     owner: ReservationOwner,
     is_new: bool,
 ) -> InstanceReservation {
-    let megabytes = |it: u64| Scalar::from_units(i64::try_from(it).unwrap_or(i64::MAX / 1000));
-    let volumes = persistent_volumes(app).zip(&reservation.volumes);
+    // A later version may list the volumes in another order.
+    let volumes = reservation.volumes.iter().filter_map(|local| {
+        let mut defined = app.persistent_volumes();
+        Some((defined.find(|it| it.0 == local.container_path)?, local))
+    });
     let volumes = volumes.map(|((path, volume), local)| VolumeRequest {
         id: PersistenceId::from(local.persistence_id(&app.id).as_str()),
         container_path: path.to_owned(),
@@ -159,5 +169,6 @@ pub(super) fn to_instance_reservation(
         principal: settings.principal.as_deref().map(Principal::from),
         volumes: volumes.collect(),
         is_new,
+        is_restored: false,
     }
 }

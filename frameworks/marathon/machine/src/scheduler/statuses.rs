@@ -257,6 +257,16 @@ impl MarathonScheduler {
                 self.forget_vacated_agent(&placement.agent_id);
             }
         }
+        // A command that never reached its agent is launched again.
+        let was_lost = before.started_at.is_none()
+            && (after.condition == Condition::Dropped
+                || after.condition == Condition::Gone && is_missing(status));
+        if let Some(service) = after.id.app.pre_deploy_of()
+            && before.goal == Goal::Running
+            && !was_lost
+        {
+            return self.finish_pre_deploy(&service, after, status);
+        }
         let should_be_running = before.goal == Goal::Running && !before.is_restarting;
         let (id, condition) = (&after.id, after.condition);
         let is_refused = self.note_group_refusal(after, status);
@@ -319,7 +329,14 @@ impl MarathonScheduler {
             failed_at: self.now.wall,
             version: instance.app.version,
         };
-        self.set_last_task_failure(&instance.id.app, Some(failure));
+        let id = &instance.id.app;
+        match id.pre_deploy_of() {
+            None => self.set_last_task_failure(id, Some(failure)),
+            Some(service) if instance.goal == Goal::Running => {
+                self.set_last_task_failure(&service, Some(failure))
+            }
+            Some(_) => {}
+        }
     }
 }
 

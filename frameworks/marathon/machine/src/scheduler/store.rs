@@ -92,6 +92,7 @@ impl MarathonScheduler {
             self.state.instances.remove(&id.app);
         }
         self.inherited_instances.remove(id);
+        self.reservation_changes.remove(id);
         if let Some(app_state) = self.app_states.get_mut(&id.app) {
             app_state.expunge_instance(&before);
         }
@@ -124,6 +125,9 @@ impl MarathonScheduler {
         self.emit_instance_changed(&after);
         if goal == Goal::Running {
             return;
+        }
+        if !after.is_restoring() {
+            self.reservation_changes.remove(id);
         }
         match after.condition {
             condition if !condition.has_task() => {

@@ -132,7 +132,7 @@ impl MarathonScheduler {
     pub(super) fn fire_timers(&mut self) {
         while let Some(timer) = self.timers.pop_expired(self.now.monotonic) {
             match timer {
-                SchedulerTimer::Backoff(app) => drop(self.dirty_apps.insert(app)),
+                SchedulerTimer::Backoff(app) => self.end_launch_backoff(app),
                 SchedulerTimer::LaunchTimeout(id, incarnation) => {
                     self.check_launch_timeout(&id, incarnation)
                 }

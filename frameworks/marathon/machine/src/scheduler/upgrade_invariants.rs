@@ -27,12 +27,16 @@ pub fn check(before: &SchedulerView, after: &SchedulerView) -> Result<(), String
         for action in actions.filter(|it| it.kind == ActionKind::Restart) {
             let change = deployment.changes.apps.get(&action.app);
             let new_app = change.and_then(|it| it.to.as_ref());
-            // A daemon's instance count depends on the number of agents.
-            let Some(app) = new_app.filter(|it| !it.daemon) else {
+            // A daemon's instance count depends on the number of agents, and canaries come in addition.
+            let Some(app) = new_app.filter(|it| !it.daemon && !deployment.holds_back(&it.id))
+            else {
                 continue;
             };
             let in_place = app.is_resident() || app.must_not_overlap();
-            let limits = capacity_limits(app.instances, &app.upgrade, in_place);
+            let limits = match app.stateful {
+                true => (app.instances.saturating_sub(1), app.instances),
+                false => capacity_limits(app.instances, &app.upgrade, in_place),
+            };
             let (old, new) = (
                 app_instances(before, &app.id),
                 app_instances(after, &app.id),

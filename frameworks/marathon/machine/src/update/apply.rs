@@ -73,6 +73,7 @@ fn replace_group(
 ) -> Result<(), CommandRejection> {
     let body = GroupBody::parse(body)?;
     let mut top_level = TreeTransaction::new(txn.state, txn.settings, txn.version, txn.force);
+    top_level.options = txn.options;
     let groups = txn
         .tree
         .groups

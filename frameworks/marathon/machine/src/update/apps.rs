@@ -104,6 +104,7 @@ pub(super) fn update(
     };
     if let AppUpdate::Rollback(version) = update {
         txn.set_event_group(id.parent());
+        txn.options.rollback = true;
         let app = app_at_version(txn, id, version)?;
         txn.put_app(app);
         return Ok(());

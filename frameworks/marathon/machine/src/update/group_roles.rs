@@ -14,14 +14,20 @@ pub(super) fn roles_for_app(txn: &TreeTransaction, id: &PathId) -> RoleSettings 
     let framework_role = &txn.settings.role;
     let current = txn.state.apps.get(id).map(|it| it.role.clone());
     let Some(top_level) = top_level_group(id).filter(|_| id.segments().count() > 1) else {
-        return build_roles(txn, framework_role, [framework_role.clone()], None);
+        return build_roles(txn, id, framework_role, [framework_role.clone()], None);
     };
     let group = txn.state.groups.get(&top_level);
     let enforce_role = group.and_then(|it| it.enforce_role);
     let name = top_level.segments().next().unwrap_or_default().to_owned();
     match enforce_role.unwrap_or(txn.settings.new_groups_enforce_role) {
-        true => build_roles(txn, &name, [name.clone()], current),
-        false => build_roles(txn, framework_role, [framework_role.clone(), name], current),
+        true => build_roles(txn, id, &name, [name.clone()], current),
+        false => build_roles(
+            txn,
+            id,
+            framework_role,
+            [framework_role.clone(), name],
+            current,
+        ),
     }
 }
 
@@ -35,17 +41,25 @@ pub(super) fn roles_in_group(
 ) -> RoleSettings {
     let current = txn.state.apps.get(id).map(|it| it.role.clone());
     let framework_role = txn.settings.role.clone();
-    let valid = [role.to_owned()].into_iter();
+    let group_role = group_name(id).filter(|_| txn.options.relaxed);
+    let valid = [role.to_owned()].into_iter().chain(group_role);
     build_roles(
         txn,
+        id,
         role,
         valid.chain((!enforced).then_some(framework_role)),
         current,
     )
 }
 
+/// Returns the name of an app's top-level group.
+fn group_name(id: &PathId) -> Option<String> {
+    id.parent()?.segments().next().map(str::to_owned)
+}
+
 fn build_roles(
     txn: &TreeTransaction,
+    id: &PathId,
     default: &str,
     valid: impl IntoIterator<Item = String>,
     current: Option<String>,
@@ -60,6 +74,8 @@ fn build_roles(
         current,
         force: txn.force,
         lenient,
+        relaxed: txn.options.relaxed,
+        group: group_name(id),
     }
 }
 

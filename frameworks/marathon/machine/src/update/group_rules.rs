@@ -92,7 +92,12 @@ impl GroupValidator<'_, '_> {
         errors.ensure(version, &path("version"), exclusive_message);
         let scale_by = body.scale_by.is_none() || is_only_field;
         errors.ensure(scale_by, &path("scaleBy"), exclusive_message);
-        if body.id.is_some() && self.changes_apps && !self.txn.settings.lenient_roles {
+        let is_intended = self.txn.options.relaxed && body.enforce_role.is_some() && is_top_level;
+        if body.id.is_some()
+            && self.changes_apps
+            && !self.txn.settings.lenient_roles
+            && !is_intended
+        {
             self.validate_enforce_role(body, location.marathon_id, &path("enforceRole"), errors);
         }
         for (index, app) in body.apps.iter().flatten().enumerate() {
@@ -135,11 +140,15 @@ impl GroupValidator<'_, '_> {
             true => Some(body.enforce_role.unwrap_or(default_enforce_role)),
             false => body.enforce_role,
         };
-        errors.ensure(
-            requested == group.enforce_role,
-            path,
-            "cannot be changed together with apps; to update an existing group, put its id in \
-             the request path and omit it from the body",
-        );
+        let error = match group.enforce_role.filter(|_| self.txn.options.relaxed) {
+            Some(current) => {
+                &format!("is {current} for the existing group; state it in the definition")
+            }
+            None => {
+                "cannot be changed together with apps; to update an existing group, put its id in \
+                 the request path and omit it from the body"
+            }
+        };
+        errors.ensure(requested == group.enforce_role, path, error);
     }
 }

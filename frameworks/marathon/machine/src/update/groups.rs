@@ -86,6 +86,7 @@ impl GroupOperation {
         txn.set_event_group(path.parent());
         match self {
             GroupOperation::Rollback(version) => {
+                txn.options.rollback = true;
                 let tree = txn.state.root_group_at(version);
                 let Some(tree) = tree.filter(|it| it.groups.contains_key(id)) else {
                     let error = format!("Group {id} not available in version {version}");
@@ -164,6 +165,7 @@ pub(super) fn patch(
         group: PathId::root(),
         created_app: None,
         created: false,
+        is_rollback: false,
     })
 }
 

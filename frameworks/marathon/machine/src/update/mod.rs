@@ -18,14 +18,16 @@ mod group_rules;
 mod groups;
 mod pods;
 mod ports;
+mod resident_changes;
 mod transaction;
 mod validate_root;
 
 pub use ports::ServicePorts;
+pub(crate) use resident_changes::is_resized;
 
 use crate::{
     App, PathId, Settings, State, Version,
-    command::{CommandRejection, MarathonCommand, RequestedChange},
+    command::{ChangeOptions, CommandRejection, MarathonCommand, RequestedChange},
     state::{RootGroup, RootGroupChanges},
 };
 use std::sync::Arc;
@@ -52,6 +54,8 @@ pub struct RootGroupUpdate {
     /// Whether an app or group was newly created. This matters for `PUT`, which usually updates an
     /// existing one.
     pub created: bool,
+    /// Whether the change returns to earlier definitions.
+    pub is_rollback: bool,
 }
 
 /// A rejected change.
@@ -78,6 +82,7 @@ pub fn compute_update(
     version: Version,
 ) -> Result<RootGroupUpdate, RejectedUpdate> {
     let mut txn = TreeTransaction::new(state, settings, version, command.force);
+    txn.options = command.options;
     let reject = |rejection, group| RejectedUpdate { rejection, group };
     if let RequestedChange::PatchGroup(path, body) = &command.change {
         return groups::patch(txn, path, body).map_err(|it| reject(it, None));
@@ -133,6 +138,9 @@ fn apply_change(
         | RequestedChange::ReportAgentFailures(_)
         | RequestedChange::DiscardOrphans(_)
         | RequestedChange::ReportMeasurements(_)
+        | RequestedChange::ReportTraffic(..)
+        | RequestedChange::Promote(_)
+        | RequestedChange::RestoreVolumes(..)
         | RequestedChange::SetSecret(..) => Err(CommandRejection::Malformed(
             "this command does not change any app or group definition".into(),
         )),
@@ -151,6 +159,10 @@ pub fn compute_rollback(
     version: Version,
 ) -> Result<RootGroupUpdate, CommandRejection> {
     let mut txn = TreeTransaction::new(state, settings, version, true);
+    txn.options = ChangeOptions {
+        relaxed: true,
+        rollback: true,
+    };
     for (id, change) in &changes.apps {
         match (&change.from, &change.to) {
             (Some(app), Some(to)) if app.instances == to.instances => txn.put_app(App::clone(app)),

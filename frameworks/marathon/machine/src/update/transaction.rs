@@ -3,7 +3,7 @@
 use super::{RootGroupUpdate, ServicePorts, autoscale, validate_root};
 use crate::{
     App, PathId, Settings, State, Version,
-    command::CommandRejection,
+    command::{ChangeOptions, CommandRejection},
     definition::{AppChangeKind, VersionInfo, classify_change, validation_errors::reject_field},
     state::{Group, RootGroup, RootGroupChanges, ValueChange},
 };
@@ -19,6 +19,7 @@ pub(super) struct TreeTransaction<'a> {
     pub version: Version,
     /// Whether the request has `force=true`.
     pub force: bool,
+    pub options: ChangeOptions,
     pub tree: RootGroup,
     /// Apps that may have changed, in the order of service port assignment. For duplicates, the
     /// last position counts.
@@ -43,6 +44,7 @@ impl<'a> TreeTransaction<'a> {
             settings,
             version,
             force,
+            options: ChangeOptions::default(),
             tree: RootGroup {
                 groups: state.groups.clone(),
                 apps: state.apps.clone(),
@@ -200,6 +202,7 @@ impl<'a> TreeTransaction<'a> {
             group: self.event_group.unwrap_or_else(PathId::root),
             created_app: self.created_app,
             created: self.created,
+            is_rollback: self.options.rollback,
         })
     }
 

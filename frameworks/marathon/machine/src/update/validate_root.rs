@@ -1,7 +1,7 @@
 //! Validation that needs the whole root group: limits, dependency cycles, and path and volume
 //! conflicts.
 
-use super::{graph, group_roles, transaction::TreeTransaction};
+use super::{graph, group_roles, resident_changes, transaction::TreeTransaction};
 use crate::{
     App, PathId,
     command::CommandRejection,
@@ -78,8 +78,8 @@ pub(super) fn validate(
     collector.into_result()?;
 
     let mut collector = ValidationErrors::default();
-    check_resident_updates(changes, "app", &mut collector);
-    check_resident_updates(changes, "pod", &mut collector);
+    resident_changes::check(changes, txn.options, &mut collector);
+    check_transitions(changes, txn.options.rollback, &mut collector);
     check_external_volume_conflicts(txn, changes, &mut collector);
     collector.into_result()
 }
@@ -158,31 +158,25 @@ fn group_indexes(tree: &RootGroup) -> BTreeMap<PathId, usize> {
     indexes
 }
 
-/// Rejects changes to the persistent volumes, resources or ports of a resident app or pod, as
-/// `kind` selects.
-fn check_resident_updates(changes: &RootGroupChanges, kind: &str, to: &mut ValidationErrors) {
-    let changed = changes
-        .apps
-        .values()
-        .filter_map(|it| it.to.as_ref().map(|to| (&it.from, to)))
-        .filter(|(_, it)| it.is_pod() == (kind == "pod"));
-    for (index, (from, app)) in changed.enumerate() {
-        if let Some(from) = from
-            .as_ref()
-            .filter(|it| it.is_resident() || app.is_resident())
+/// Checks the rules of `stateful` and `canary` that depend on the previous definition.
+fn check_transitions(changes: &RootGroupChanges, is_rollback: bool, errors: &mut ValidationErrors) {
+    for (id, change) in &changes.apps {
+        let (Some(from), Some(to)) = (&change.from, &change.to) else {
+            continue;
+        };
+        if from.stateful != to.stateful {
+            let error = format!("cannot be changed for the existing '{id}'; create a new service");
+            errors.add("/stateful", error);
+        }
+        if !is_rollback
+            && to.upgrade.canary.is_some()
+            && (from.role != to.role || !from.allows_canaries())
         {
-            let path = format!("/{kind}({index})");
-            to.ensure(
-                persistent_volumes(from) == persistent_volumes(app),
-                &path,
-                &format!("persistent volumes cannot be changed; create a new {kind} instead"),
+            let error = format!(
+                "canaries of '{id}' cannot run beside instances of another role or kind; make this \
+                 change without canary"
             );
-            to.ensure(
-                reserved_resources(from) == reserved_resources(app)
-                    && (!app.is_pod() || from.executor_resources == app.executor_resources),
-                &path,
-                "resources and ports cannot be changed with persistent volumes",
-            );
+            errors.add("/", error);
         }
     }
 }
@@ -231,36 +225,6 @@ fn check_external_volume_conflicts(
             format!("'{id}' uses the external volume '{name}', which '{owner}' uses exclusively"),
         );
     }
-}
-
-fn persistent_volumes(app: &App) -> Vec<(&str, &VolumeKind)> {
-    let volumes = app.container.iter().flat_map(|it| &it.volumes);
-    let volumes = volumes.filter(|it| matches!(it.kind, VolumeKind::Persistent(_)));
-    let mut volumes: Vec<_> = volumes
-        .map(|it| (it.container_path.as_str(), &it.kind))
-        .collect();
-    volumes.sort_unstable_by_key(|(path, _)| *path);
-    volumes
-}
-
-/// Returns the resources reserved for each instance.
-fn reserved_resources(app: &App) -> ([f64; 3], u32, bool, Vec<Option<u16>>) {
-    let mappings = app
-        .container
-        .iter()
-        .flat_map(|it| &it.port_mappings)
-        .flatten();
-    let mut ports: Vec<_> = mappings.map(|it| it.host_port).collect();
-    let endpoints = app.pod.iter().flat_map(|it| it.endpoints());
-    ports.extend(endpoints.map(|it| it.host_port));
-    ports.sort_unstable();
-    ports.dedup();
-    (
-        [app.cpus, app.mem, app.disk],
-        app.gpus,
-        app.require_ports,
-        ports,
-    )
 }
 
 /// Returns an app's external volumes by provider and name, each with whether it is exclusive to one

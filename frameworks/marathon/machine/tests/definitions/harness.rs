@@ -151,6 +151,7 @@ impl DefinitionHarness {
             change,
             force: query.contains("force=true"),
             dry_run: query.contains("dryRun=true"),
+            options: Default::default(),
             queue: false,
             origin: RequestOrigin::default(),
         };

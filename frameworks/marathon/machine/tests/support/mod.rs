@@ -20,7 +20,7 @@ use tepui_framework_machine::{
 };
 use tepui_marathon_machine::{
     CommandReply, MarathonCommand, MarathonScheduler, PathId, Settings, TimestampedEvent,
-    command::{RequestOrigin, RequestedChange},
+    command::{ChangeOptions, RequestOrigin, RequestedChange},
     state::SchedulerView,
 };
 use tepui_model::{
@@ -231,6 +231,10 @@ impl SchedulerHarness {
             change,
             force: has("force"),
             dry_run: has("dry-run"),
+            options: ChangeOptions {
+                relaxed: has("relaxed"),
+                rollback: has("rollback"),
+            },
             queue: has("queue"),
             origin: RequestOrigin::default(),
         };

@@ -5,6 +5,7 @@ use super::service::{
     LINUX_INFO, NETWORK, PERSISTENT_VOLUME, RESOURCE_LIMITS, SECRET_REFERENCE, SECRETS,
     UNREACHABLE_STRATEGY, UPGRADE_STRATEGY,
 };
+use super::{FILE, POD_PRE_DEPLOY, ROUTE};
 use tepui_fields::{
     TEXT_MAP, TEXTS,
     Type::{self, Boolean, Integer, List, Map, Megabytes, Number, Object, Text, Unsupported},
@@ -33,6 +34,17 @@ pub static POD: Type = Object(&[
     field("autoscale", AUTOSCALE).extension().collapsed()
         .doc("Sets the instance count according to the load, [as for \
               services](service-fields.md#autoscaling)."),
+    field("stateful", Boolean).default("false").extension()
+        .doc("Give each instance an [index and a name](../run/stateful.md) that survive its \
+              replacement."),
+    field("files", List(&FILE)).extension().collapsed()
+        .doc("[Configuration files](../run/files.md) for every container."),
+    field("preDeploy", POD_PRE_DEPLOY).extension()
+        .doc("A command that [must succeed](../run/releases.md#migrations) before a new version \
+              gets instances."),
+    field("routes", List(&ROUTE)).extension().collapsed()
+        .doc("Public addresses, [as for services](service-fields.md#networks). `port` names an \
+              endpoint."),
     field("legacySharedCgroups", Boolean).default("false")
         .doc("Marks a pod from Marathon before 1.10. Its containers cannot have \
               `resourceLimits`."),

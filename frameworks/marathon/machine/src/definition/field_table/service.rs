@@ -1,5 +1,6 @@
 //! The fields of services and groups.
 
+use super::{CANARY, FILE, PRE_DEPLOY, ROUTE};
 use tepui_fields::{
     CONSTRAINTS,
     Condition::{HasKey, IsMap, IsWord},
@@ -96,6 +97,17 @@ pub static SERVICE: Type = Object(&[
               ignored unless it is 0. Persistent volumes are not allowed."),
     field("autoscale", AUTOSCALE).extension().nested_section("autoscaling")
         .doc("Lets the scheduler [set `instances` according to the load](#autoscaling)."),
+    field("stateful", Boolean).default("false").extension()
+        .doc("Give each instance an [index and a name](../run/stateful.md) that survive its \
+              replacement. At most 1,000 instances. It cannot be changed later."),
+    field("files", List(&FILE)).if_omitted("empty").extension()
+        .doc("[Configuration files](../run/files.md)."),
+    field("preDeploy", PRE_DEPLOY).extension()
+        .doc("A command that [must succeed](../run/releases.md#migrations) before a new version \
+              gets instances."),
+    field("routes", List(&ROUTE)).if_omitted("empty").extension().section("networks")
+        .doc("At most 100 [public addresses](../run/discovery.md) at the load balancers. A change \
+              replaces no instance."),
     field("requirePorts", Boolean).default("false").section("networks")
         .doc("Use each `port` in `portDefinitions` as the host port, instead of any free port."),
     field("tty", Boolean)
@@ -148,6 +160,7 @@ pub static SERVICE: Type = Object(&[
     field("deployments", Status),
     field("lastTaskFailure", Status),
     field("readinessCheckResults", Status),
+    field("release", Status),
     field("tasks", Status),
     field("taskStats", Status),
     field("tasksStats", Status),
@@ -361,8 +374,8 @@ const IPC_INFO: Type = Object(&[
 #[rustfmt::skip]
 const VOLUME: Type = Object(&[
     field("containerPath", Text).required()
-        .doc("Mount point. For a persistent volume, it is a single directory name in the \
-              sandbox."),
+        .doc("Mount point. For a persistent volume, it is a directory name in the sandbox or an \
+              [absolute path](../run/volumes.md)."),
     field("hostPath", Text)
         .doc("Path on the agent's host."),
     field("mode", Text).if_omitted("required, except for secrets").one_of(&["RO", "RW"])
@@ -579,7 +592,7 @@ pub(crate) const URL_METRIC: Type = Object(&[
 ]);
 
 #[rustfmt::skip]
-pub(super) const UPGRADE_STRATEGY: Type = Object(&[
+pub(crate) const UPGRADE_STRATEGY: Type = Object(&[
     field("minimumHealthCapacity", Number).if_omitted("`1`")
         .doc("Fraction of `instances` that must stay healthy during an update. From 0 to 1."),
     field("maximumOverCapacity", Number).if_omitted("`1`")
@@ -591,6 +604,8 @@ pub(super) const UPGRADE_STRATEGY: Type = Object(&[
     field("minReadySeconds", Integer).if_omitted("`--min_ready_seconds` (3)").extension()
         .doc("How long a new instance without health or readiness checks must run before it \
               replaces an old one. First starts and scaling do not wait."),
+    field("canary", CANARY).extension()
+        .doc("Try a new version [beside the old one](../run/releases.md#canaries) first."),
     field("inPlace", Boolean).default("false").extension()
         .doc("[Keep the running instances](#changes-that-replace-instances) when a change does \
               not affect their processes."),

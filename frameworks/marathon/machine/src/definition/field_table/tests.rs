@@ -44,6 +44,7 @@ fn service_parser() -> Parser {
             ".lastConfigChangeAt": TIME,
             ".dependencies": ["/b"],
             ".jsonPointer": "/a",
+            ".routes.path": "/a",
             ".minimumHealthCapacity": 0.5,
             ".maximumOverCapacity": 0.5,
         }),

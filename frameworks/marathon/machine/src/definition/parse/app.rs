@@ -1,9 +1,9 @@
 //! The top-level fields of an app as submitted: their types, parsers and defaults.
 
 use super::{
-    KILL_SELECTIONS, ParseLimits, UNHEALTHY_STRATEGIES, autoscale, checks, container, fetch_parser,
-    is_valid_executor, network_parser, parse_env_value, parse_executor_resources, parse_ip_address,
-    parse_priority, parse_residency, parse_resource_limits, parse_secret,
+    KILL_SELECTIONS, ParseLimits, UNHEALTHY_STRATEGIES, autoscale, checks, container, extensions,
+    fetch_parser, is_valid_executor, network_parser, parse_env_value, parse_executor_resources,
+    parse_ip_address, parse_priority, parse_residency, parse_resource_limits, parse_secret,
     parse_unreachable_strategy, parse_upgrade_strategy, parse_version, parse_version_info,
     port_definition_parser,
 };
@@ -11,10 +11,13 @@ use crate::{
     PathId, Version,
     definition::{
         App, Autoscale, EnvValue, ExecutorResources, FetchUri, KillSelection, LaunchBackoffConfig,
-        Network, PortDefinition, ReadinessCheck, ResourceLimits, UnhealthyStrategy,
-        UnreachableStrategy, UpgradeStrategy, VersionInfo,
+        Network, PortDefinition, PreDeploy, ReadinessCheck, ResourceLimits, Route,
+        UnhealthyStrategy, UnreachableStrategy, UpgradeStrategy, VersionInfo,
         build::{DEFAULT_CPUS, DEFAULT_MEM},
-        draft::{CheckDraft, ContainerDraft, HealthCheckDraft, LegacyIpAddress, LimitsDraft},
+        draft::{
+            CheckDraft, ContainerDraft, HealthCheckDraft, LegacyIpAddress, LimitsDraft,
+            VolumeKindDraft,
+        },
         json::{
             ObjectParser, ParseResult, boolean, bounded_list, integer, list, map_of,
             non_empty_string, non_negative_int, number, one_of, string, string_matching,
@@ -22,6 +25,7 @@ use crate::{
     },
 };
 use std::collections::BTreeMap;
+use tepui_framework_machine::files::ConfigFile;
 
 /// Defines [`AppDraft`] from a list of fields, making each one optional.
 macro_rules! draft {
@@ -51,6 +55,10 @@ draft! {
     daemon: bool,
     priority: i32,
     autoscale: Autoscale,
+    stateful: bool,
+    files: Vec<ConfigFile>,
+    pre_deploy: PreDeploy,
+    routes: Vec<Route>,
     cpus: f64,
     mem: f64,
     disk: f64,
@@ -100,7 +108,7 @@ pub(super) fn parse_app_fields(
     id: Option<String>,
     limits: &ParseLimits,
 ) -> ParseResult<AppDraft> {
-    let draft = AppDraft {
+    let mut draft = AppDraft {
         id,
         cmd: fields.optional("cmd", non_empty_string),
         args: fields.optional("args", list(string)),
@@ -112,6 +120,12 @@ pub(super) fn parse_app_fields(
         autoscale: fields.optional("autoscale", |value| {
             autoscale::parse_autoscale(value, limits)
         }),
+        stateful: fields.optional("stateful", boolean),
+        files: fields.optional("files", |it| extensions::parse_files(it, limits)),
+        pre_deploy: fields.optional("preDeploy", |it| {
+            extensions::parse_pre_deploy(it, false, limits)
+        }),
+        routes: fields.optional("routes", |it| extensions::parse_routes(it, limits)),
         cpus: fields.optional("cpus", number(0.0)),
         mem: fields.optional("mem", number(0.0)),
         disk: fields.optional("disk", number(0.0)),
@@ -156,7 +170,7 @@ pub(super) fn parse_app_fields(
         check: fields.optional("check", checks::parse_check),
         kill_grace_seconds: fields.optional("taskKillGracePeriodSeconds", non_negative_int),
         dependencies: fields.optional("dependencies", list(string)),
-        upgrade: fields.optional("upgradeStrategy", parse_upgrade_strategy),
+        upgrade: None,
         unreachable: fields.optional("unreachableStrategy", parse_unreachable_strategy),
         unhealthy: fields.optional("unhealthyStrategy", one_of(UNHEALTHY_STRATEGIES)),
         kill_selection: fields.optional("killSelection", one_of(KILL_SELECTIONS)),
@@ -167,10 +181,26 @@ pub(super) fn parse_app_fields(
         version: fields.optional("version", parse_version),
         version_info: fields.optional("versionInfo", parse_version_info),
     };
+    let default = draft.default_upgrade();
+    draft.upgrade = fields.optional("upgradeStrategy", |it| {
+        parse_upgrade_strategy(it, default, limits)
+    });
     fields.finish(draft)
 }
 
 impl AppDraft {
+    /// Returns the upgrade strategy of an app that specifies none.
+    pub(in crate::definition) fn default_upgrade(&self) -> UpgradeStrategy {
+        use VolumeKindDraft::{Csi, Driver, Persistent};
+        let mut volumes = self.container.iter().flat_map(|it| &it.volumes);
+        let holds_data =
+            volumes.any(|it| matches!(it.kind, Persistent { .. } | Driver { .. } | Csi(_)));
+        match holds_data || self.stateful == Some(true) {
+            true => UpgradeStrategy::resident_default(),
+            false => UpgradeStrategy::default(),
+        }
+    }
+
     /// Returns an app with the fields that need only a default.
     pub(in crate::definition) fn into_plain_fields(self) -> App {
         App {
@@ -183,6 +213,10 @@ impl AppDraft {
             daemon: self.daemon.unwrap_or_default(),
             priority: self.priority.unwrap_or_default(),
             autoscale: self.autoscale,
+            stateful: self.stateful.unwrap_or_default(),
+            files: self.files.unwrap_or_default(),
+            pre_deploy: self.pre_deploy,
+            routes: self.routes.unwrap_or_default(),
             cpus: self.cpus.unwrap_or(DEFAULT_CPUS),
             mem: self.mem.unwrap_or(DEFAULT_MEM),
             disk: self.disk.unwrap_or_default(),

@@ -1,19 +1,17 @@
 //! Parses `autoscale`. Unlike in Marathon's fields, a client's unknown key is an error, because a
 //! misspelled target would go unnoticed.
 
-use super::ParseLimits;
+use super::{ParseLimits, strict_object};
 use crate::{
     OrderedJson,
     definition::{
         Autoscale, UrlMetric,
         field_table::{AUTOSCALE, URL_METRIC},
         json::{
-            ObjectParser, ParseResult, integer, non_negative_int, number, object, parse_error,
-            string, string_matching,
+            ParseResult, integer, non_negative_int, number, parse_error, string, string_matching,
         },
     },
 };
-use tepui_fields::Type;
 
 const DEFAULT_STABILIZATION_SECONDS: u32 = 300;
 const MAX_STABILIZATION_SECONDS: i64 = 86_400;
@@ -55,23 +53,4 @@ fn parse_target(value: &OrderedJson) -> ParseResult<f64> {
         target if target > 0.0 => Ok(target),
         _ => parse_error("must be greater than 0"),
     }
-}
-
-/// Returns a parser that has an error for the first key that is not in `table`.
-fn strict_object<'a>(
-    value: &'a OrderedJson,
-    table: &Type,
-    limits: &ParseLimits,
-) -> ParseResult<ObjectParser<'a>> {
-    let known = Vec::from_iter(table.fields().iter().map(|field| field.name));
-    let mut parser = object(value)?;
-    if let OrderedJson::Object(entries) = value
-        && !limits.allow_unknown_fields
-        && let Some(key) =
-            (entries.keys()).find(|it| !known.contains(&it.as_str()) && parser.has(it))
-    {
-        let error = format!("unknown field; expected one of {}", known.join(", "));
-        parser.optional(key, |_| parse_error::<()>(error));
-    }
-    Ok(parser)
 }

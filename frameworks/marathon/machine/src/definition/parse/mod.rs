@@ -7,6 +7,7 @@ mod app;
 mod autoscale;
 mod checks;
 mod container;
+mod extensions;
 mod pod;
 
 pub(crate) use app::AppDraft;
@@ -19,6 +20,7 @@ use super::{
     PortMapping, Protocol, ResourceLimit, UnhealthyStrategy, UnreachableStrategy, UpgradeStrategy,
     VersionInfo,
     draft::{LegacyIpAddress, LimitsDraft},
+    field_table::UPGRADE_STRATEGY,
     json::{
         ObjectParser, ParseResult, boolean, integer, list, map_of, non_empty_string,
         non_negative_int, number, object, one_of, parse_error, string, string_matching,
@@ -27,6 +29,7 @@ use super::{
 use crate::{OrderedJson, Version, path};
 use app::parse_app_fields;
 use std::time::Duration;
+use tepui_fields::Type;
 use tepui_framework_machine::now::InvalidTimestamp;
 
 pub(crate) const PROTOCOLS: &[(&str, Protocol)] = &[
@@ -82,7 +85,7 @@ struct ParseLimits {
     /// Skips the validation of fetch URIs and network names, which the deprecated fields did not
     /// restrict.
     allow_any_name: bool,
-    /// Ignores unknown keys in `autoscale`, which a later release may have stored.
+    /// Ignores unknown keys in the fields that Tepui adds, which a later release may have stored.
     allow_unknown_fields: bool,
 }
 
@@ -121,6 +124,25 @@ fn parse_priority(fields: &mut ObjectParser<'_>) -> Option<i32> {
     fields
         .optional("priority", |it| Ok(parse(it).ok()))
         .flatten()
+}
+
+/// Returns a parser that has an error for the first key that is not in `table`.
+fn strict_object<'a>(
+    value: &'a OrderedJson,
+    table: &Type,
+    limits: &ParseLimits,
+) -> ParseResult<ObjectParser<'a>> {
+    let known = Vec::from_iter(table.fields().iter().map(|field| field.name));
+    let mut parser = object(value)?;
+    if let OrderedJson::Object(entries) = value
+        && !limits.allow_unknown_fields
+        && let Some(key) =
+            (entries.keys()).find(|it| !known.contains(&it.as_str()) && parser.has(it))
+    {
+        let error = format!("unknown field; expected one of {}", known.join(", "));
+        parser.optional(key, |_| parse_error::<()>(error));
+    }
+    Ok(parser)
 }
 
 /// Parses the path of an app or group. It may be relative and contain `..` and redundant slashes.
@@ -311,28 +333,47 @@ fn parse_discovery_port(value: &OrderedJson) -> ParseResult<PortMapping> {
     fields.finish(mapping)
 }
 
-fn parse_upgrade_strategy(value: &OrderedJson) -> ParseResult<UpgradeStrategy> {
-    parse_upgrade_fields(value, None)
+/// Parses an app's upgrade strategy. Marathon requires both capacities, so they have their defaults
+/// only beside a field that Marathon does not know.
+fn parse_upgrade_strategy(
+    value: &OrderedJson,
+    default: UpgradeStrategy,
+    limits: &ParseLimits,
+) -> ParseResult<UpgradeStrategy> {
+    let mut fields = UPGRADE_STRATEGY.fields().iter();
+    let has_extension = fields.any(|it| it.is_extension && value.get(it.name).is_some());
+    parse_upgrade_fields(value, has_extension.then_some(default), limits)
 }
 
 /// Parses an upgrade strategy. Without a `default`, both capacities are required.
-fn parse_upgrade_fields(value: &OrderedJson, default: Option<f64>) -> ParseResult<UpgradeStrategy> {
+fn parse_upgrade_fields(
+    value: &OrderedJson,
+    default: Option<UpgradeStrategy>,
+    limits: &ParseLimits,
+) -> ParseResult<UpgradeStrategy> {
     let fraction = |value: &OrderedJson| match number(0.0)(value)? {
         fraction if fraction <= 1.0 => Ok(fraction),
         fraction => parse_error(format!("{fraction} is greater than 1")),
     };
     let mut fields = ObjectParser::new(value);
-    let mut capacity = |name| match default {
+    let mut capacity = |name, default| match default {
         Some(default) => fields.with_default(name, default, fraction),
         None => fields.required(name, fraction),
     };
     let upgrade = UpgradeStrategy {
-        maximum_over_capacity: capacity("maximumOverCapacity"),
-        minimum_health_capacity: capacity("minimumHealthCapacity"),
+        maximum_over_capacity: capacity(
+            "maximumOverCapacity",
+            default.map(|it| it.maximum_over_capacity),
+        ),
+        minimum_health_capacity: capacity(
+            "minimumHealthCapacity",
+            default.map(|it| it.minimum_health_capacity),
+        ),
         in_place: fields.with_default("inPlace", false, boolean),
         deadline_seconds: fields.optional("deadlineSeconds", integer(1, i32::MAX.into())),
         max_failures: fields.optional("maxFailures", non_negative_int),
         min_ready_seconds: fields.optional("minReadySeconds", non_negative_int),
+        canary: fields.optional("canary", |it| extensions::parse_canary(it, limits)),
     };
     fields.finish(upgrade)
 }

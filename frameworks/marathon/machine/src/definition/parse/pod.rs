@@ -5,15 +5,15 @@ use super::{
     KILL_SELECTIONS, ParseLimits, REQUEST_LIMITS, SCHEMES, STORED_LIMITS, UNHEALTHY_STRATEGIES,
     autoscale::parse_autoscale,
     container::{parse_dvdi_volume, parse_linux_info, parse_persistent},
-    fetch_parser, is_dns_label, network_parser, parse_env_value, parse_executor_resources,
-    parse_limit, parse_path, parse_port, parse_priority, parse_secret, parse_unreachable_strategy,
-    parse_upgrade_fields, parse_version,
+    extensions, fetch_parser, is_dns_label, network_parser, parse_env_value,
+    parse_executor_resources, parse_limit, parse_path, parse_port, parse_priority, parse_secret,
+    parse_unreachable_strategy, parse_upgrade_fields, parse_version,
 };
 use crate::{
     OrderedJson,
     definition::{
         CheckCommand, Endpoint, HttpScheme, PodBackoff, PodContainer, PodHealthCheck, PodHttpProbe,
-        PodImage, PodResources, ResourceLimit, ResourceLimits, VolumeMount,
+        PodImage, PodResources, ResourceLimit, ResourceLimits, UpgradeStrategy, VolumeMount,
         build::{DEFAULT_CPUS, DEFAULT_MEM},
         draft::{AppDraft, PodDraft, VolumeKindDraft},
         json::{
@@ -62,6 +62,12 @@ fn parse_pod(value: &OrderedJson, limits: &ParseLimits) -> ParseResult<PodDraft>
             daemon: fields.optional("daemon", boolean),
             priority: parse_priority(&mut fields),
             autoscale: fields.optional("autoscale", |it| parse_autoscale(it, limits)),
+            stateful: fields.optional("stateful", boolean),
+            files: fields.optional("files", |it| extensions::parse_files(it, limits)),
+            pre_deploy: fields.optional("preDeploy", |it| {
+                extensions::parse_pre_deploy(it, true, limits)
+            }),
+            routes: fields.optional("routes", |it| extensions::parse_routes(it, limits)),
             ..scheduling
         },
         containers: fields.required("containers", |value| match containers(value)? {
@@ -121,7 +127,9 @@ fn parse_scheduling(
         fields.finish(placement)
     });
     let scheduling = AppDraft {
-        upgrade: fields.optional("upgrade", |it| parse_upgrade_fields(it, Some(1.0))),
+        upgrade: fields.optional("upgrade", |it| {
+            parse_upgrade_fields(it, Some(UpgradeStrategy::default()), limits)
+        }),
         kill_selection: fields.optional("killSelection", one_of(KILL_SELECTIONS)),
         unreachable: fields.optional("unreachableStrategy", parse_unreachable_strategy),
         unhealthy: fields.optional("unhealthyStrategy", one_of(UNHEALTHY_STRATEGIES)),

@@ -71,6 +71,11 @@ impl App {
             tty,
             version,
             version_info,
+            // Written by `serialize_extensions`.
+            stateful: _,
+            files: _,
+            pre_deploy: _,
+            routes: _,
             // Written by `serialize_pod`.
             pod: _,
         } = self;
@@ -136,8 +141,17 @@ impl App {
             map.serialize_entry("daemon", &true)?;
         }
         serialize_if_some(map, "priority", &(*priority != 0).then_some(priority))?;
-        serialize_if_some(map, "autoscale", autoscale)
+        serialize_if_some(map, "autoscale", autoscale)?;
+        serialize_extensions(self, map)
     }
+}
+
+/// Serializes the fields of Tepui that end both apps and pods.
+fn serialize_extensions<M: SerializeMap>(app: &App, map: &mut M) -> Result<(), M::Error> {
+    serialize_if_some(map, "stateful", &app.stateful.then_some(true))?;
+    serialize_list_if_non_empty(map, "files", &app.files)?;
+    serialize_if_some(map, "preDeploy", &app.pre_deploy)?;
+    serialize_list_if_non_empty(map, "routes", &app.routes)
 }
 
 fn serialize_secrets<M: SerializeMap>(
@@ -171,6 +185,11 @@ fn serialize_pod<M: SerializeMap>(app: &App, pod: &Pod, map: &mut M) -> Result<(
         labels,
         secrets,
         version,
+        // Written by `serialize_extensions`.
+        stateful: _,
+        files: _,
+        pre_deploy: _,
+        routes: _,
         // Derived from `pod`.
         pod: _,
         cpus: _,
@@ -240,7 +259,8 @@ fn serialize_pod<M: SerializeMap>(app: &App, pod: &Pod, map: &mut M) -> Result<(
     serialize_if_some(map, "legacySharedCgroups", legacy_shared_cgroups)?;
     serialize_if_some(map, "priority", &(*priority != 0).then_some(priority))?;
     serialize_if_some(map, "autoscale", autoscale)?;
-    serialize_if_some(map, "daemon", &daemon.then_some(true))
+    serialize_if_some(map, "daemon", &daemon.then_some(true))?;
+    serialize_extensions(app, map)
 }
 
 fn pod_constraint(constraint: &Constraint) -> Value {

@@ -195,6 +195,7 @@ impl Serialize for UpgradeStrategy {
             deadline_seconds,
             max_failures,
             min_ready_seconds,
+            canary,
         } = self;
         let mut map = serializer.serialize_map(None)?;
         map.serialize_entry("maximumOverCapacity", maximum_over_capacity)?;
@@ -203,6 +204,7 @@ impl Serialize for UpgradeStrategy {
         serialize_if_some(&mut map, "deadlineSeconds", deadline_seconds)?;
         serialize_if_some(&mut map, "maxFailures", max_failures)?;
         serialize_if_some(&mut map, "minReadySeconds", min_ready_seconds)?;
+        serialize_if_some(&mut map, "canary", canary)?;
         map.end()
     }
 }

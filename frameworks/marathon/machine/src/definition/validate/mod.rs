@@ -5,11 +5,13 @@
 //! them. Rules that involve other apps are checked when the next root group is computed.
 
 mod container;
+mod extensions;
 mod external;
 mod health;
 mod normalized;
 mod pod;
 
+pub(crate) use extensions::validate_extensions;
 pub(crate) use normalized::validate_app;
 pub(crate) use pod::{validate_pod, validate_pod_draft};
 

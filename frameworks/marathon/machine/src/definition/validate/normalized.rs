@@ -71,7 +71,21 @@ pub(super) fn check_role(app: &App, roles: &RoleSettings, errors: &mut Validatio
     if !app.is_resident() || roles.lenient {
         return;
     }
-    let error = "persistent volumes require a role that can reserve resources, not *";
+    let error = match app
+        .id
+        .segments()
+        .next()
+        .filter(|_| app.id.segments().count() > 1)
+    {
+        Some(group) => {
+            &format!("persistent volumes require a role other than *; set role to '{group}'")
+        }
+        None => &format!(
+            "persistent volumes require a role other than *; put the service into a group, as in \
+             '/data{}', whose name it can use as its role, or start the scheduler with --mesos_role",
+            app.id
+        ),
+    };
     errors.ensure(app.role != "*", "/role", error);
     let is_unchanged = roles.current.as_ref().is_none_or(|it| *it == app.role);
     errors.ensure(

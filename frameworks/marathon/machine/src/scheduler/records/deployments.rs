@@ -12,6 +12,7 @@ use std::{
     sync::Arc,
 };
 use tepui_framework_machine::{RecordWrite, StoredRecord, Timestamp};
+use tepui_marathon_records::{CanaryRecord, keys::CANARIES};
 
 /// Stored form of a [`Deployment`]. Its changes are not included; they are looked up in the history
 /// by `version`.
@@ -40,6 +41,12 @@ pub struct ProgressRecord {
     back: BTreeMap<PathId, Option<Version>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     emptied: BTreeMap<PathId, BTreeSet<String>>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pre_deploys: BTreeSet<PathId>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    canaries: BTreeSet<PathId>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    resizes: bool,
 }
 
 impl From<&Deployment> for ProgressRecord {
@@ -52,6 +59,9 @@ impl From<&Deployment> for ProgressRecord {
             returns: deployment.is_rollback,
             back: deployment.rollback_versions.clone(),
             emptied: deployment.vacated_agents.clone(),
+            pre_deploys: deployment.pre_deploys.clone(),
+            canaries: deployment.canaries.clone(),
+            resizes: deployment.resizes,
         }
     }
 }
@@ -102,7 +112,22 @@ impl DeploymentRecord {
             is_rollback: progress.returns,
             rollback_versions: progress.back,
             vacated_agents: progress.emptied,
+            pre_deploys: progress.pre_deploys,
+            canaries: progress.canaries,
+            resizes: progress.resizes,
         }
+    }
+}
+
+/// Returns the write that tells the masters about an app's canaries, or with `None` about their end.
+pub fn write_for_canaries(app: &PathId, canaries: Option<CanaryRecord>) -> RecordWrite {
+    let name = format!("{CANARIES}{app}");
+    match canaries {
+        Some(record) => RecordWrite::Put(StoredRecord {
+            name,
+            value: to_json(&record),
+        }),
+        None => RecordWrite::Remove(name),
     }
 }
 

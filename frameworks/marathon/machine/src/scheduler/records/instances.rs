@@ -113,6 +113,8 @@ struct ReservationRecord {
     role: String,
     /// Container path and UUID of each volume.
     volumes: Vec<(String, String)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    restoring: Option<Vec<Option<String>>>,
 }
 
 fn is_running(goal: &Goal) -> bool {
@@ -154,6 +156,7 @@ impl From<&Instance> for InstanceRecord {
                 .iter()
                 .map(|it| (it.container_path.clone(), format!("{:032x}", it.uuid)))
                 .collect(),
+            restoring: it.restoring.clone(),
         });
         InstanceRecord {
             version: it.app.version.0,
@@ -207,6 +210,7 @@ impl InstanceRecord {
             Arc::new(Reservation {
                 role: it.role,
                 volumes: volumes.collect(),
+                restoring: it.restoring,
             })
         });
         let health = self.health.into_iter().map(|alive| HealthCheckState {

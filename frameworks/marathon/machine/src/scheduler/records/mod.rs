@@ -9,6 +9,7 @@
 //! | `changes/VERSION` | the changes made by one version of the root group |
 //! | `instances/shop_web.instance-UUID` | an instance that has, or had, a task |
 //! | `deployments/UUID`, `progress/UUID` | a deployment and its progress |
+//! | `canaries/shop/web` | which instances are canaries; only masters read it |
 //! | `failures/shop/web` | the app's last task failure |
 //! | `released/shop_web.instance-UUID` | a reservation that has yet to be released |
 //! | `secrets/NAME` | the raw value of a secret; masters read it to resolve references |
@@ -21,7 +22,7 @@ pub(super) use definitions::{
     ChangesRecord, CurrentVersionRecord, GroupRecord, changes_record_name, definition_record_name,
     writes_for_changes, writes_for_instance_count,
 };
-pub(super) use deployments::{DeploymentRecord, writes_for_deployment};
+pub(super) use deployments::{DeploymentRecord, write_for_canaries, writes_for_deployment};
 pub(super) use instances::{
     FailureRecord, InstanceRecord, OrphanedReservationRecord, encode_failure, failure_record_name,
     write_for_instance,

@@ -16,7 +16,10 @@ use tepui_format_test::{Coverage, Sample, assert_fields_vary, assert_variants, s
 use tepui_framework_machine::{
     Instant, Now, RecordWrite, Timestamp, constraint::ConstraintOperator,
 };
-use tepui_marathon_records::keys::DEFINITIONS;
+use tepui_marathon_records::{
+    CanaryRecord,
+    keys::{CANARIES, DEFINITIONS},
+};
 
 const SAMPLES: &str = include_str!("../../../tests/golden/stored_format.jsonl");
 
@@ -58,6 +61,7 @@ fn stored_records_are_loaded_and_written_back_unchanged() {
         apps: _,
         // Not stored.
         ports: _,
+        releases: _,
         version: _,
     } = &scheduler.state;
 
@@ -91,6 +95,13 @@ fn stored_records_are_loaded_and_written_back_unchanged() {
             parse_record::<OrphanedReservationRecord>(&record)
                 .unwrap()
                 .to_record(&id),
+        ));
+    }
+    for record in sample_records(CANARIES) {
+        let app = PathId::new(&record.name[CANARIES.len()..]);
+        writes.push(write_for_canaries(
+            &app,
+            Some(parse_record(&record).unwrap()),
         ));
     }
     for (name, secret) in &scheduler.secrets {
@@ -127,6 +138,7 @@ fn samples_cover_every_field_and_variant_of_derived_records() {
             Some("changes") => _ = coverage.read::<ChangesRecord>(value),
             Some("instances") => _ = coverage.read::<InstanceRecord>(value),
             Some("progress") => _ = coverage.read::<ProgressRecord>(value),
+            Some("canaries") => _ = coverage.read::<CanaryRecord>(value),
             Some("failures") => _ = coverage.read::<FailureRecord>(value),
             Some("released") => _ = coverage.read::<OrphanedReservationRecord>(value),
             Some("deployments") => {

@@ -1,0 +1,42 @@
+//! The fields and records that an older release would drop or ignore. See "Gate a new feature" in
+//! `CONTRIBUTING.md`.
+
+use tepui_framework_machine::{Feature, StoredRecord, feature_gate::has_field};
+
+pub(crate) const FEATURES: &[Feature] = &[
+    feature("priority", |it| defines(it, "/priority", "/pod/priority")),
+    feature("stateful", |it| defines(it, "/stateful", "/pod/stateful")),
+    feature("files", |it| defines(it, "/files", "/pod/files")),
+    feature("preDeploy", |it| {
+        defines(it, "/preDeploy", "/pod/preDeploy")
+    }),
+    feature("routes", |it| defines(it, "/routes", "/pod/routes")),
+    feature("canary", |it| {
+        defines(
+            it,
+            "/upgradeStrategy/canary",
+            "/pod/scheduling/upgrade/canary",
+        )
+    }),
+    feature("resizing a service with volumes", |it| {
+        it.name.starts_with("deployments/") && has_field(it, "/resizes")
+    }),
+    feature("restoring volumes", |it| {
+        it.name.starts_with("instances/") && has_field(it, "/reservation/restoring")
+    }),
+];
+
+const fn feature(name: &'static str, is_used_by: fn(&StoredRecord) -> bool) -> Feature {
+    Feature {
+        name,
+        format_version: 2,
+        // Its masters read indexes, routes and canaries from the records.
+        cluster_version: 4,
+        is_used_by,
+    }
+}
+
+fn defines(record: &StoredRecord, in_app: &str, in_pod: &str) -> bool {
+    record.name.starts_with("definitions/")
+        && (has_field(record, in_app) || has_field(record, in_pod))
+}

@@ -1,0 +1,106 @@
+//! Decides which new versions of a deployment must pass `preDeploy` or canaries, and publishes what
+//! each waits for.
+//!
+//! Until a version has passed both, the app's baseline keeps serving: the definition that a rollback
+//! would restore. A change that cancels such a version starts from the same baseline.
+
+use super::{MarathonScheduler, activity::classify_intent};
+use crate::{
+    App, Deployment, PathId, Version,
+    definition::AppChangeKind,
+    release::{Release, ReleasePhase},
+    state::RootGroupChanges,
+    update,
+};
+use std::{collections::BTreeMap, sync::Arc};
+
+impl Deployment {
+    /// Notes what each new version must pass. `changes` start from the baselines.
+    pub(super) fn hold_back(&mut self, changes: &RootGroupChanges, is_rollback: bool) {
+        for (id, change) in &changes.apps {
+            let (from, Some(to)) = (change.from.as_deref(), &change.to) else {
+                continue;
+            };
+            self.resizes |= from.is_some_and(|it| update::is_resized(it, to));
+            let is_new = |from: &App| {
+                from.version_info.renewed_at != to.version_info.renewed_at
+                    && classify_intent(from, to) == AppChangeKind::Replace
+            };
+            if is_rollback || !from.is_none_or(is_new) {
+                continue;
+            }
+            if to.pre_deploy.is_some() {
+                self.pre_deploys.insert(id.clone());
+            }
+            let has_both_sides = to.instances > 0 && from.is_some_and(|it| it.instances > 0);
+            if to.upgrade.canary.is_some() && has_both_sides {
+                self.canaries.insert(id.clone());
+            }
+        }
+    }
+}
+
+impl MarathonScheduler {
+    /// Returns the definition that a rollback of the deployment would restore.
+    pub(super) fn baseline(&self, deployment: &Deployment, id: &PathId) -> Option<Arc<App>> {
+        match deployment.rollback_versions.get(id) {
+            Some(version) => self
+                .state
+                .history
+                .apps
+                .get(id)?
+                .get(version.as_ref()?)
+                .cloned(),
+            None => deployment.changes.apps.get(id)?.from.clone(),
+        }
+    }
+
+    /// Makes a forced change start from the baselines of the versions that it cancels while they are
+    /// held back. Returns the versions of those baselines.
+    pub(super) fn rebase(
+        &self,
+        changes: &mut RootGroupChanges,
+    ) -> BTreeMap<PathId, Option<Version>> {
+        let mut versions = BTreeMap::new();
+        for (id, change) in changes.apps.iter_mut().filter(|it| it.1.to.is_some()) {
+            let deployments = self
+                .app_states
+                .get(id)
+                .into_iter()
+                .flat_map(|it| &it.deployments);
+            let mut deployments = deployments.filter_map(|it| self.state.deployments.get(&it.1));
+            if let Some(held) = deployments.find(|it| it.holds_back(id)) {
+                change.from = self.baseline(held, id);
+                versions.insert(id.clone(), change.from.as_ref().map(|it| it.version));
+            }
+        }
+        versions
+    }
+
+    /// Returns whether canaries of the same configuration wait, so that its `preDeploy` has succeeded.
+    pub(super) fn has_passed_pre_deploy(&self, app: &App) -> bool {
+        self.canary_status(&app.id).is_some()
+            && (self.app_with_state(&app.id))
+                .is_some_and(|it| classify_intent(&it.0, app) != AppChangeKind::Replace)
+    }
+
+    /// Publishes what the app's deployment waits for.
+    pub(super) fn update_release(&mut self, id: &PathId) {
+        let action = self
+            .app_states
+            .get(id)
+            .and_then(|it| it.active_action.as_ref());
+        let release = action.and_then(|action| {
+            let phase = match action.awaits_pre_deploy {
+                true => ReleasePhase::PreDeploy(self.pre_deploy_task(id)),
+                false => (self.canary_status(id).map(ReleasePhase::Canary))
+                    .or_else(|| self.lack_of_room(id).map(ReleasePhase::Resize))?,
+            };
+            let deployment = action.deployment;
+            Some(Release { deployment, phase })
+        });
+        if self.state.releases.get(id).map(|it| &**it) != release.as_ref() {
+            crate::state::set_or_remove(&mut self.state.releases, id, &release.map(Arc::new));
+        }
+    }
+}
