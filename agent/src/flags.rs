@@ -220,6 +220,9 @@ flags! {
         /// Unused group IDs, such as [10000-20000]. Each shared persistent volume and PARENT volume
         /// gets one, so that tasks of different users can write to it.
         pub volume_gid_range: Option<NumberRanges<u32>>,
+        /// How long to keep the data of a volume that tepui-marathon has released, so that it can be
+        /// restored; 0secs deletes it at once. A change also applies to the data that is already kept.
+        pub volume_retention: Duration = "24hrs",
         /// Directory for sandboxes and agent state; required.
         pub work_dir: Option<PathBuf>,
         /// ZooKeeper session timeout for --master=zk://, from 1secs to 1mins.

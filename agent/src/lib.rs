@@ -53,6 +53,7 @@ use crate::{
         master_links::MasterLinks,
         usage_history::UsageHistory,
         usage_reporter::UsageReporter,
+        volume_reporter::VolumeReporter,
         volumes::VolumeManager,
     },
 };
@@ -309,7 +310,8 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
         settings.master_tls.clone(),
     );
     let (exit, exited) = watch::channel(None);
-    let volumes = Arc::new(VolumeManager::new(&settings.work_dir));
+    let volumes = VolumeManager::new(&settings.work_dir, settings.flags.volume_retention);
+    let volumes = Arc::new(volumes);
     let executors = ExecutorRegistry::new(&settings.work_dir).context("--work_dir")?;
     let executors = Arc::new(executors);
     let context = ContainerLaunchContext::new(&settings, identity.address, executors.clone());
@@ -340,7 +342,7 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
         executors: executors.clone(),
         containers: containers.clone(),
         exit,
-        volumes,
+        volumes: volumes.clone(),
         counters: counters.clone(),
     };
     let thread = machine_thread::start(barrier, log, clock, events, sinks)?;
@@ -377,7 +379,17 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
         work_dir: settings.work_dir.clone(),
     };
     tasks.push(tokio::spawn(usage_reporter.run()).abort_handle());
+    let volume_reporter = VolumeReporter {
+        interval: settings.flags.usage_interval,
+        inbox: inbox.clone(),
+        links: links.clone(),
+        volumes: volumes.clone(),
+        counters: counters.clone(),
+        work_dir: settings.work_dir.clone(),
+    };
+    tasks.push(tokio::spawn(volume_reporter.run()).abort_handle());
     let reclaimer = DiskReclaimer {
+        volumes: volumes.clone(),
         conditions: conditions.clone(),
         containerizer: containerizer.clone(),
         collector: collector.clone(),
@@ -400,6 +412,7 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
             executors,
             nested: nested.clone(),
             usage_history,
+            volumes,
         },
     ));
     tasks.push(tokio::spawn(track_registered_master(links.clone(), app.clone())).abort_handle());

@@ -125,6 +125,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "tepui-agent-machine",
             "tepui-containerizer",
             "tepui-libprocess",
+            "tepui-marathon-records",
             "tepui-service",
             "tepui-tls",
         ],
@@ -428,6 +429,11 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
     ("agent/src/shell/gc.rs", "parent directories of sandboxes"),
     ("agent/src/shell/volume_gids.rs", "volume roots, records"),
     ("agent/src/shell/volumes.rs", "volume roots"),
+    ("agent/src/shell/disk_wipes.rs", "volume roots, markers"),
+    (
+        "agent/src/shell/released_volumes.rs",
+        "volume roots, records",
+    ),
     (
         "containerizer/src/isolation/ipc.rs",
         "the runtime directory",

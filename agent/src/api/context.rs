@@ -17,6 +17,7 @@ use crate::{
         machine_thread::MachineInbox,
         statistics::{STATISTICS_TIMEOUT, fetch_statistics},
         usage_history::UsageHistory,
+        volumes::VolumeManager,
     },
 };
 use futures_util::{StreamExt, stream};
@@ -64,6 +65,7 @@ pub(crate) struct SharedComponents {
     pub(crate) executors: Arc<ExecutorRegistry>,
     pub(crate) nested: Arc<NestedContainers>,
     pub(crate) usage_history: Arc<UsageHistory>,
+    pub(crate) volumes: Arc<VolumeManager>,
 }
 
 /// State shared by all handlers.
@@ -81,6 +83,7 @@ pub(crate) struct ApiContext {
     pub(crate) executors: Arc<ExecutorRegistry>,
     pub(crate) nested: Arc<NestedContainers>,
     pub(crate) usage_history: Arc<UsageHistory>,
+    pub(crate) volumes: Arc<VolumeManager>,
     /// Seconds since the epoch.
     pub(crate) start_time: f64,
     /// Host name of the master that the agent is registered with.
@@ -111,6 +114,7 @@ impl ApiContext {
             executors: shared.executors,
             nested: shared.nested,
             usage_history: shared.usage_history,
+            volumes: shared.volumes,
             start_time: system::now(),
             master_hostname: Mutex::new(None),
         }

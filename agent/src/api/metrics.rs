@@ -55,6 +55,11 @@ pub(crate) fn collect(app: &ApiContext, view: &AgentView) -> BTreeMap<String, f6
     put("tepui/disk_pressure", f64::from(conditions.disk_pressure));
     put("tepui/engine_down", f64::from(conditions.engine_down));
     put("tepui/tasks_evicted", read(&counters.evictions));
+    put("tepui/released_volumes", read(&counters.released_volumes));
+    put(
+        "tepui/released_volume_bytes",
+        read(&counters.released_volume_bytes),
+    );
     put(
         "tepui/images_removed",
         app.containerizer.removed_images() as f64,

@@ -16,6 +16,7 @@ mod output_interleaved;
 mod process_io;
 mod search;
 mod v0;
+mod volumes;
 
 use axum::{Router, extract, response::Response};
 use context::ApiContext;
@@ -107,6 +108,12 @@ fn routes() -> RouteTable<ApiContext> {
             "tepui/v1/usage/samples",
             Restricted(ReadOnly, PerObject(&[ViewFrameworks, ViewTasks])),
             get_handlers::handle_usage_samples,
+        ),
+        // The handler refuses every request that does not come from a master.
+        Route::call(
+            tepui_service::volume_reports::PURGE_ROUTE,
+            Public,
+            volumes::handle_purge,
         ),
     ]);
     RouteTable::new(ACTORS, routes)

@@ -283,7 +283,7 @@ impl ContainerManager {
         Ok(move || {
             let mut gids = BTreeSet::new();
             for (dir, target, read_only) in &dirs {
-                volumes.wait_until_wiped(dir)?;
+                volumes.wait_until_usable(dir)?;
                 let is_shared = !exclusive.iter().any(|it| it.0 == *dir);
                 let Some(volume_gids) = volume_gids.as_ref().filter(|_| is_shared) else {
                     // A reader in a group must not take the volume from the task that writes it.
@@ -297,7 +297,8 @@ impl ContainerManager {
                 let is_in_sandbox = group_sandbox.as_ref().is_some_and(|it| dir.starts_with(it));
                 let container = group.as_deref().filter(|_| is_in_sandbox);
                 let is_running = |id: &str| containerizer.has_ended(id) == Some(false);
-                let gid = volume_gids.share(dir, uid, container, is_running);
+                let is_kept = |dir: &Path| volumes.released.has(dir);
+                let gid = volume_gids.share(dir, uid, container, is_running, is_kept);
                 gids.insert(gid.map_err(|error| {
                     format!(
                         "volume at {target}: cannot share {}: {error}",

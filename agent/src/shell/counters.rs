@@ -21,6 +21,9 @@ pub(crate) struct AgentCounters {
     pub(crate) launch_errors: AtomicU64,
     /// Containers killed under disk pressure.
     pub(crate) evictions: AtomicU64,
+    /// Destroyed volumes whose data is kept, and the bytes that it takes.
+    pub(crate) released_volumes: AtomicU64,
+    pub(crate) released_volume_bytes: AtomicU64,
     /// Executors' status updates that failed validation.
     pub(crate) malformed_status_updates: AtomicU64,
     /// A copy of the state machine's counters, as of its latest view.

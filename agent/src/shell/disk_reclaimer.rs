@@ -1,6 +1,6 @@
-//! Frees disk space. Under disk pressure it deletes old sandboxes, the fetcher cache and unused
-//! images, in this order, and as a last resort evicts a task. With `--image_gc_config` it also
-//! removes images earlier.
+//! Frees disk space. Under disk pressure it deletes old sandboxes, the fetcher cache, unused images
+//! and released volumes, in this order, and as a last resort evicts a task. With `--image_gc_config`
+//! it also removes images earlier. It purges released volumes when their retention ends.
 
 use crate::{
     image_gc_config::ImageGcConfig,
@@ -10,6 +10,7 @@ use crate::{
         conditions::{DISK_INTERVAL, HostConditions},
         counters::AgentCounters,
         gc::SandboxCollector,
+        volumes::VolumeManager,
     },
 };
 use std::{
@@ -31,6 +32,8 @@ const IMAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// no task has caused can last for days.
 const SCAN_PAUSE_FACTOR: u32 = 4;
 const MAX_SCAN_PAUSE: Duration = Duration::from_secs(30);
+/// Interval between checks of the released volumes' ages and PATH disks.
+const VOLUME_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Frees disk space in the background.
 pub(crate) struct DiskReclaimer {
@@ -38,6 +41,7 @@ pub(crate) struct DiskReclaimer {
     pub(crate) containerizer: Containerizer,
     pub(crate) collector: Arc<SandboxCollector>,
     pub(crate) counters: Arc<AgentCounters>,
+    pub(crate) volumes: Arc<VolumeManager>,
     pub(crate) work_dir: PathBuf,
     pub(crate) image_gc: Option<ImageGcConfig>,
 }
@@ -46,24 +50,79 @@ impl DiskReclaimer {
     /// Runs until aborted.
     pub(crate) async fn run(self) {
         let this = Arc::new(self);
-        tokio::join!(this.relieve_pressure(), this.keep_image_headroom());
+        tokio::join!(
+            this.relieve_pressure(),
+            this.keep_image_headroom(),
+            this.purge_volumes()
+        );
     }
 
     async fn relieve_pressure(self: &Arc<Self>) {
         let mut conditions = self.conditions.clone();
         let mut next_scan = Instant::now();
+        // The condition does not say which file system is under pressure.
+        let mut full_dirs = Vec::new();
         while conditions.wait_for(|it| it.disk_pressure).await.is_ok() {
             // The panic hook has already reported any panic; do not propagate it.
             let this = self.clone();
-            let _ = spawn_blocking(move || this.free_files()).await;
+            let free_files = move || {
+                let mut dirs = this.monitored_dirs();
+                dirs.retain(|dir| {
+                    let was_full = full_dirs.contains(dir);
+                    disk_space(dir).is_some_and(|it| it.is_under_pressure(was_full))
+                });
+                this.free_files();
+                dirs
+            };
+            full_dirs = spawn_blocking(free_files).await.unwrap_or_default();
             let (this, start) = (self.clone(), Instant::now());
             if start >= next_scan {
                 let _ = timeout(IMAGE_TIMEOUT, self.remove_images_until(has_room)).await;
-                let _ = spawn_blocking(move || this.evict()).await;
+                let dirs = full_dirs.clone();
+                let last_resorts = move || {
+                    for dir in &dirs {
+                        this.volumes.released.make_room(dir);
+                    }
+                    if dirs.contains(&this.work_dir) {
+                        this.evict();
+                    }
+                };
+                let _ = spawn_blocking(last_resorts).await;
                 next_scan =
                     Instant::now() + (start.elapsed() * SCAN_PAUSE_FACTOR).min(MAX_SCAN_PAUSE);
             }
             sleep(DISK_INTERVAL).await;
+            if !conditions.borrow().disk_pressure {
+                full_dirs.clear();
+            }
+        }
+    }
+
+    /// Returns the directories whose file systems set the disk pressure condition.
+    fn monitored_dirs(&self) -> Vec<PathBuf> {
+        let docker_root = self.containerizer.engine_data_root();
+        docker_root
+            .into_iter()
+            .chain([self.work_dir.clone()])
+            .collect()
+    }
+
+    /// Purges released volumes when they expire, or when a PATH disk is nearly full. Such a disk
+    /// has nothing else to delete first.
+    async fn purge_volumes(self: &Arc<Self>) {
+        loop {
+            let this = self.clone();
+            let purge = move || {
+                let released = &this.volumes.released;
+                released.expire();
+                for dir in released.file_systems(&this.monitored_dirs()) {
+                    if disk_space(&dir).is_some_and(|it| it.is_nearly_full()) {
+                        released.make_room(&dir);
+                    }
+                }
+            };
+            let _ = spawn_blocking(purge).await;
+            sleep(VOLUME_INTERVAL).await;
         }
     }
 

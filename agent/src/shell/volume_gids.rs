@@ -37,8 +37,8 @@ impl VolumeGids {
     }
 
     /// Gives a volume's group access to its directory, and returns the group. `owner` takes over a
-    /// directory that belongs to root. The group can be reused once the directory is gone, or once
-    /// `container` is no longer running.
+    /// directory that belongs to root. The group can be reused once the directory is gone and its data
+    /// is not kept, or once `container` is no longer running.
     ///
     /// # Errors
     /// No group is free, or a file system operation fails.
@@ -48,9 +48,11 @@ impl VolumeGids {
         owner: Option<u32>,
         container: Option<&str>,
         is_running: impl Fn(&str) -> bool,
+        is_kept: impl Fn(&Path) -> bool,
     ) -> io::Result<u32> {
         let metadata = fs::metadata(dir)?;
-        let gid = self.allocate((dir.to_owned(), container.map(str::to_owned)), is_running)?;
+        let record = (dir.to_owned(), container.map(str::to_owned));
+        let gid = self.allocate(record, is_running, is_kept)?;
         chown(dir, owner.filter(|_| metadata.uid() == 0), Some(gid))?;
         fs::set_permissions(
             dir,
@@ -59,7 +61,12 @@ impl VolumeGids {
         Ok(gid)
     }
 
-    fn allocate(&self, record: Record, is_running: impl Fn(&str) -> bool) -> io::Result<u32> {
+    fn allocate(
+        &self,
+        record: Record,
+        is_running: impl Fn(&str) -> bool,
+        is_kept: impl Fn(&Path) -> bool,
+    ) -> io::Result<u32> {
         let records_dir = self.records_dir.lock();
         let records = read_records(&records_dir)?;
         if let Some((gid, _)) = records.iter().find(|it| *it.1 == record) {
@@ -67,7 +74,7 @@ impl VolumeGids {
         }
         let is_stale = |(dir, container): &Record| match container {
             Some(id) => !is_running(id),
-            None => dir.try_exists().is_ok_and(|exists| !exists),
+            None => !is_kept(dir) && dir.try_exists().is_ok_and(|exists| !exists),
         };
         let mut gids = self.ranges.iter().cloned().flatten();
         let free = gids.find(|gid| records.get(gid).is_none_or(is_stale));
@@ -110,7 +117,8 @@ mod tests {
             let dir = work_dir.path().join(name);
             fs::create_dir_all(&dir).unwrap();
             let gids = VolumeGids::new(work_dir.path(), vec![7..=7, 9..=9]);
-            let gid = gids.allocate((dir, container.map(str::to_owned)), |_| is_running);
+            let record = (dir, container.map(str::to_owned));
+            let gid = gids.allocate(record, |_| is_running, |it| it.ends_with("kept"));
             gid.map_err(|error| error.to_string())
         };
         assert_eq!(allocate("a", None, true), Ok(7));
@@ -123,6 +131,8 @@ mod tests {
         );
         assert_eq!(allocate("c", None, false), Ok(9));
         fs::remove_dir(work_dir.path().join("a")).unwrap();
-        assert_eq!(allocate("d", None, true), Ok(7));
+        assert_eq!(allocate("kept", None, true), Ok(7));
+        fs::remove_dir(work_dir.path().join("kept")).unwrap();
+        assert!(allocate("d", None, true).is_err());
     }
 }

@@ -1,17 +1,16 @@
-//! Directories of persistent volumes. They are created by a CREATE operation and deleted only by
-//! DESTROY.
+//! Directories of persistent volumes. They are created by a CREATE operation and removed only by
+//! DESTROY, after which the data of a service's volume is [kept](super::released_volumes) for a time.
+//!
+//! Both commands are repeated if the agent crashes before it has checkpointed them.
 
-use crate::shell::container_spec::volume_path;
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use crate::shell::{
+    container_spec::volume_path,
+    disk_wipes::{DiskWipes, remove_durably},
+    released_volumes::{ReleasedVolumes, prepare_release},
+};
 use std::{
-    collections::BTreeSet,
-    ffi::OsString,
-    fs,
-    io::{self, Write as _},
-    os::unix::{
-        ffi::{OsStrExt as _, OsStringExt as _},
-        fs::PermissionsExt as _,
-    },
+    fs, io,
+    os::unix::{ffi::OsStrExt as _, fs::PermissionsExt as _},
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -23,131 +22,67 @@ use tepui_agent_machine::{
     model::{Resource, hash, resources::DiskKind, wire},
     output::VolumeCommand,
 };
+use tepui_marathon_records::id::parse_instance_id;
 use tepui_safe_fs::create_shared_dir;
+use tepui_service::volume_reports::{VolumeInfo, reservation_label};
 
 /// Directory under `volumes` in which destroyed volumes await deletion.
 const TRASH_DIR: &str = ".destroyed";
 
-/// Directory under `volumes` with one marker file for each MOUNT disk that is being wiped. The file
-/// contains the disk's path.
-const WIPE_MARKER_DIR: &str = ".emptying";
-
-/// How long a launch waits for a disk to be wiped.
-const WIPE_WAIT_TIMEOUT: Duration = Duration::from_secs(60);
-/// Interval between attempts to wipe a disk.
-const WIPE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// Directory under `volumes` with an empty file for each volume that was to be restored, but whose
+/// data was gone.
+const GONE_DIR: &str = ".gone";
 
 /// Creates and destroys persistent volumes.
 #[derive(Debug)]
 pub(crate) struct VolumeManager {
     work_dir: PathBuf,
     trash_sequence: AtomicU64,
-    wipes: Arc<PendingWipes>,
-}
-
-/// MOUNT disks that are being wiped. This runs in the background, because a disk may hold millions
-/// of files. No task is launched on a disk until it is empty.
-#[derive(Debug, Default)]
-struct PendingWipes {
-    disks: Mutex<BTreeSet<PathBuf>>,
-    changed: Condvar,
-}
-
-impl PendingWipes {
-    fn lock_disks(&self) -> MutexGuard<'_, BTreeSet<PathBuf>> {
-        self.disks.lock()
-    }
-
-    /// Wipes a disk and removes its marker file, retrying until both succeed.
-    fn wipe(&self, disk: &Path, marker: &Path) {
-        while let Err(error) = remove_contents(disk).and_then(|()| remove_marker(marker)) {
-            tracing::warn!(disk = %disk.display(), %error, "cannot wipe the disk; retrying");
-            std::thread::sleep(WIPE_RETRY_INTERVAL);
-        }
-        self.lock_disks().remove(disk);
-        self.changed.notify_all();
-    }
-}
-
-fn remove_marker(marker: &Path) -> io::Result<()> {
-    match fs::remove_file(marker) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
-}
-
-fn remove_contents(disk: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(disk)? {
-        let entry = entry?;
-        match entry.file_type()?.is_dir() {
-            true => tepui_safe_fs::remove_all(&entry.path())?,
-            false => fs::remove_file(entry.path())?,
-        }
-    }
-    Ok(())
+    wipes: Arc<DiskWipes>,
+    pub(crate) released: ReleasedVolumes,
 }
 
 impl VolumeManager {
     /// Creates the manager for a work directory, and resumes deletions that the previous run did
     /// not finish.
-    pub(crate) fn new(work_dir: &Path) -> VolumeManager {
-        let volumes = VolumeManager {
-            work_dir: work_dir.to_owned(),
-            trash_sequence: AtomicU64::new(0),
-            wipes: Arc::default(),
-        };
+    pub(crate) fn new(work_dir: &Path, retention: Duration) -> VolumeManager {
         let trash = work_dir.join("volumes").join(TRASH_DIR);
         if trash.exists() {
             delete_in_background(trash);
         }
-        for marker in fs::read_dir(volumes.marker_dir())
-            .into_iter()
-            .flatten()
-            .flatten()
-        {
-            let disk = fs::read(marker.path()).unwrap_or_default();
-            let disk = PathBuf::from(OsString::from_vec(disk));
-            if disk.is_absolute() {
-                volumes.wipe_in_background(&disk, marker.path());
-            }
+        let wipes = DiskWipes::new(work_dir);
+        VolumeManager {
+            work_dir: work_dir.to_owned(),
+            trash_sequence: AtomicU64::new(0),
+            released: ReleasedVolumes::load(work_dir, retention, wipes.clone()),
+            wipes,
         }
-        volumes
-    }
-
-    fn marker_dir(&self) -> PathBuf {
-        self.work_dir.join("volumes").join(WIPE_MARKER_DIR)
     }
 
     /// Blocks until no data of a destroyed volume is left at `path`.
     ///
     /// # Errors
-    /// Fails if the wipe does not finish within [`WIPE_WAIT_TIMEOUT`].
-    pub(crate) fn wait_until_wiped(&self, path: &Path) -> Result<(), String> {
-        let mut disks = self.wipes.lock_disks();
-        let changed = &self.wipes.changed;
-        let waited =
-            changed.wait_while_for(&mut disks, |disks| disks.contains(path), WIPE_WAIT_TIMEOUT);
-        match waited.timed_out() {
-            true => Err(format!(
-                "the previous contents of the disk {} are still being deleted",
+    /// Fails if that takes too long, or if the volume's own data could not be restored.
+    pub(crate) fn wait_until_usable(&self, path: &Path) -> Result<(), String> {
+        if self.gone_marker(path).exists() {
+            return Err(format!(
+                "the volume {} cannot be restored, because its data is gone; to start with an \
+                 empty volume, kill the instance with ?wipe=true in the Marathon API",
                 path.display()
-            )),
-            false => Ok(()),
+            ));
         }
+        if self.released.occupies(path) {
+            return Err(format!(
+                "the disk {} holds the data of a released volume; restore or purge it",
+                path.display()
+            ));
+        }
+        self.wipes.wait(path)
     }
 
-    /// Wipes a disk on a background thread. `marker` lets a restarted agent resume the wipe.
-    fn wipe_in_background(&self, disk: &Path, marker: PathBuf) {
-        if !self.wipes.lock_disks().insert(disk.to_owned()) {
-            return;
-        }
-        let (wipes, disk_path) = (self.wipes.clone(), disk.to_owned());
-        let run = move || wipes.wipe(&disk_path, &marker);
-        let builder = std::thread::Builder::new().name("volumes".to_owned());
-        if let Err(error) = builder.spawn(run) {
-            // The disk stays marked, so nothing is launched on it until the agent restarts.
-            tracing::error!(disk = %disk.display(), %error, "cannot spawn a thread to wipe the disk");
-        }
+    fn gone_marker(&self, path: &Path) -> PathBuf {
+        let dir = self.work_dir.join("volumes").join(GONE_DIR);
+        dir.join(marker_name(path))
     }
 
     /// Executes a volume command. Failures are only logged: tasks that use a volume that could not
@@ -169,7 +104,7 @@ impl VolumeManager {
             }
         };
         let result = match command {
-            VolumeCommand::Create(_) => create(&volume, &path),
+            VolumeCommand::Create(_) => self.create(&volume, &path),
             VolumeCommand::Destroy(_) => self.destroy(&volume, &path),
         };
         match result {
@@ -187,22 +122,65 @@ impl VolumeManager {
         Ok((volume, path))
     }
 
+    /// Creates a volume's directory, with the data that was kept for it, if any.
+    fn create(&self, volume: &Resource, path: &Path) -> io::Result<()> {
+        let is_mount = volume.is_disk(DiskKind::Mount);
+        let (wire, gone) = (volume.to_wire(), self.gone_marker(path));
+        let info = VolumeInfo::from_wire(&wire).filter(is_of_service);
+        if !is_mount {
+            create_parents(path)?;
+            info.iter().try_for_each(|_| prepare_release(path))?;
+        }
+        let wants_data = info.is_some() && reservation_label(&wire, "restored") == Some("true");
+        if info.map_or(Ok(false), |it| self.released.restore(&it, path))? {
+            return remove_durably(&gone);
+        }
+        if wants_data && !self.has_own_data(path, is_mount) {
+            gone.parent().map_or(Ok(()), fs::create_dir_all)?;
+            fs::File::create(&gone)?.sync_all()?;
+            let reason = "it was to be restored, but its data is gone";
+            return Err(io::Error::other(reason));
+        }
+        self.released.vacate(path)?;
+        create_shared_dir(path)?;
+        remove_durably(&gone)
+    }
+
+    /// Returns whether there is a volume at `path` already, as there is when a CREATE is repeated.
+    fn has_own_data(&self, path: &Path, is_mount: bool) -> bool {
+        match is_mount {
+            // In this order, because a purge turns the first state into the second.
+            true => {
+                !self.released.occupies(path)
+                    && !self.wipes.is_wiping(path)
+                    && fs::read_dir(path).is_ok_and(|mut it| it.next().is_some())
+            }
+            false => path.exists(),
+        }
+    }
+
     fn destroy(&self, volume: &Resource, path: &Path) -> io::Result<()> {
-        if !path.exists() {
+        let (gone, is_mount) = (self.gone_marker(path), volume.is_disk(DiskKind::Mount));
+        if gone.exists() {
+            remove_durably(&gone)?;
+            // An agent of an earlier release ignores the marker, and may have run tasks here.
+            if !self.has_own_data(path, is_mount) {
+                return Ok(());
+            }
+        }
+        // No task has run on a disk that is occupied or being wiped.
+        if !path.exists() || self.released.occupies(path) || self.wipes.is_wiping(path) {
             return Ok(());
         }
-        if volume.is_disk(DiskKind::Mount) {
+        if let Some(info) = VolumeInfo::from_wire(&volume.to_wire()).filter(is_of_service)
+            && self.released.keep(info, path, is_mount)?
+        {
+            return Ok(());
+        }
+        if is_mount {
             // The directory is the mount point, so delete only its contents.
-            fs::create_dir_all(self.marker_dir())?;
-            let name = format!(
-                "{:016x}",
-                hash::bytes(hash::SEED, path.as_os_str().as_bytes())
-            );
-            let marker = self.marker_dir().join(name);
-            let mut file = fs::File::create(&marker)?;
-            file.write_all(path.as_os_str().as_bytes())?;
-            file.sync_all()?;
-            self.wipe_in_background(path, marker);
+            self.wipes.mark(path, &marker_name(path))?;
+            self.wipes.start(path, &marker_name(path));
             return Ok(());
         }
         // Deleting a large volume would block the agent, so rename it now and delete it in the
@@ -233,16 +211,24 @@ fn delete_in_background(path: PathBuf) {
     }
 }
 
-/// Creates a volume's directory. Its parents are not listable (mode 0711), so only users who know
-/// the volume's name can reach it.
-fn create(volume: &Resource, path: &Path) -> io::Result<()> {
-    create_shared_dir(path)?;
-    if volume.is_disk(DiskKind::Mount) {
-        return Ok(());
-    }
+/// Creates the parents of a volume's directory. They are not listable (mode 0711), so only users who
+/// know the volume's name can reach it.
+fn create_parents(path: &Path) -> io::Result<()> {
+    path.parent().map_or(Ok(()), create_shared_dir)?;
     // The three parents are `volumes/roles/ROLE`.
     let mut parents = path.ancestors().skip(1).take(3);
     parents.try_for_each(|it| fs::set_permissions(it, fs::Permissions::from_mode(0o711)))
+}
+
+/// Returns whether `tepui-marathon` made a volume.
+fn is_of_service(volume: &VolumeInfo) -> bool {
+    let instance = volume.instance.as_deref();
+    volume.framework_id.is_some() && instance.and_then(parse_instance_id).is_some()
+}
+
+fn marker_name(path: &Path) -> String {
+    let hash = hash::bytes(hash::SEED, path.as_os_str().as_bytes());
+    format!("{hash:016x}")
 }
 
 #[cfg(test)]
@@ -273,10 +259,10 @@ mod tests {
             });
             volume
         };
-        let mut volumes = VolumeManager::new(dir.path());
+        let mut volumes = VolumeManager::new(dir.path(), Duration::MAX);
         for agent_survives in [true, false] {
             volumes.execute(&VolumeCommand::Create(volume()));
-            volumes.wait_until_wiped(disk.path()).unwrap();
+            volumes.wait_until_usable(disk.path()).unwrap();
             for name in 0..100 {
                 let dir = disk.path().join(format!("{name}/b"));
                 fs::create_dir_all(&dir).unwrap();
@@ -286,14 +272,14 @@ mod tests {
                 true => volumes.execute(&VolumeCommand::Destroy(volume())),
                 false => {
                     // Simulate an agent that exited early in the wipe.
-                    let marker_dir = volumes.marker_dir();
+                    let marker_dir = dir.path().join("volumes/.emptying");
                     fs::create_dir_all(&marker_dir).unwrap();
                     fs::write(marker_dir.join("0"), disk.path().display().to_string()).unwrap();
-                    volumes = VolumeManager::new(dir.path());
+                    volumes = VolumeManager::new(dir.path(), Duration::MAX);
                 }
             }
             volumes.execute(&VolumeCommand::Create(volume()));
-            volumes.wait_until_wiped(disk.path()).unwrap();
+            volumes.wait_until_usable(disk.path()).unwrap();
             assert!(fs::read_dir(disk.path()).unwrap().next().is_none());
         }
     }
@@ -301,7 +287,7 @@ mod tests {
     #[test]
     fn create_and_destroy_are_idempotent() {
         let dir = tempfile::tempdir().unwrap();
-        let volumes = VolumeManager::new(dir.path());
+        let volumes = VolumeManager::new(dir.path(), Duration::MAX);
         volumes.execute(&VolumeCommand::Create(volume()));
         let path = dir.path().join("volumes/roles/a b/v");
         fs::write(path.join("file"), "kept").unwrap();

@@ -51,6 +51,7 @@ mod timers;
 pub use agents::conditions::{AgentCondition, AgentConditions, is_condition_report};
 pub use agents::removal_limits::AgentRemovalStatus;
 pub use agents::silence::AgentHealthSummary;
+pub use agents::volume_events::VOLUME_EVENT;
 pub use config::MachineConfig;
 pub use machine::Machine;
 pub use offers::claim_reports::{ClaimKind, ClaimReport};

@@ -1,5 +1,5 @@
-//! Information that agents report only for display: their Tepui release and their latest resource
-//! usage.
+//! Information that agents report only for display: their Tepui release, their latest resource
+//! usage and their volumes.
 //!
 //! It does not affect the state machine, is not replicated, and is lost with the leadership. Agents
 //! report it to a new leader immediately.
@@ -11,11 +11,21 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 use tepui_master_machine::{input::ConnectionId, model::AgentId};
-use tepui_service::proto::tepui::agent::v1::{Measured, Usage};
+use tepui_service::{
+    proto::tepui::agent::v1::{Measured, Usage},
+    volume_reports::VolumeReport,
+};
 
 /// Maximum number of containers stored per agent; more than any agent runs in practice.
 const MAX_CONTAINERS: usize = 10_000;
+/// A larger report of volumes is ignored. One with 2,000 released volumes has about 1 MB.
+const MAX_VOLUME_REPORT_BYTES: usize = 4 << 20;
 const BYTES_PER_MEGABYTE: f64 = 1_048_576.0;
+
+/// Converts bytes to megabytes, rounded to one decimal.
+pub(crate) fn megabytes(bytes: u64) -> f64 {
+    (bytes as f64 / BYTES_PER_MEGABYTE * 10.0).round() / 10.0
+}
 
 /// Measured resource usage: CPUs, and memory and disk in megabytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -36,7 +46,6 @@ impl MeasuredUsage {
     fn new(measured: Option<Measured>) -> MeasuredUsage {
         let measured = measured.unwrap_or_default();
         // Round to 0.1 MB and 0.01 CPUs, so that lists change, and are resent, less often.
-        let megabytes = |bytes: u64| (bytes as f64 / BYTES_PER_MEGABYTE * 10.0).round() / 10.0;
         let cpus = measured.cpus.filter(|it| it.is_finite() && *it >= 0.0);
         MeasuredUsage {
             cpus: cpus.map(|it| (f64::from(it) * 100.0).round() / 100.0),
@@ -117,10 +126,11 @@ pub(crate) struct AgentReport {
     pub(crate) metadata: AgentMetadata,
     /// The latest usage sample.
     pub(crate) usage: Option<Arc<AgentUsage>>,
+    pub(crate) volumes: Option<Arc<VolumeReport>>,
 }
 
 impl PartialEq for AgentReport {
-    /// Compares the fields that clients see. Usage samples are compared by pointer.
+    /// Compares the fields that lists show. Usage samples are compared by pointer.
     fn eq(&self, other: &AgentReport) -> bool {
         let usage = |it: &AgentReport| it.usage.as_ref().map(Arc::as_ptr);
         usage(self) == usage(other) && self.metadata == other.metadata
@@ -153,6 +163,7 @@ impl AgentReports {
             link,
             metadata,
             usage: None,
+            volumes: None,
         };
         let old = agents.insert(agent.clone(), report);
         // The old report may be large, so drop it outside the lock.
@@ -175,6 +186,24 @@ impl AgentReports {
         self.version.fetch_add(1, Ordering::Release);
     }
 
+    /// Stores a report of volumes, unless it is invalid or `link` is no longer the agent's.
+    pub fn record_volumes(&self, agent: &AgentId, link: ConnectionId, json: &[u8]) {
+        let json = Some(json).filter(|it| it.len() <= MAX_VOLUME_REPORT_BYTES);
+        let Some(Ok(volumes)) = json.map(serde_json::from_slice) else {
+            return;
+        };
+        let mut agents = self.lock();
+        let current = agents.get_mut(agent).filter(|it| it.link == link);
+        let old = current.and_then(|it| it.volumes.replace(Arc::new(volumes)));
+        drop(agents);
+        drop(old);
+    }
+
+    /// Returns an agent's latest report of its volumes.
+    pub fn volumes(&self, agent: &AgentId) -> Option<Arc<VolumeReport>> {
+        self.lock().get(agent)?.volumes.clone()
+    }
+
     /// Removes an agent's report when its link closes, unless it has already reconnected on another
     /// one.
     pub fn on_agent_disconnected(&self, agent: &AgentId, link: ConnectionId) {
@@ -185,7 +214,7 @@ impl AgentReports {
         }
     }
 
-    /// Returns a counter that changes whenever any report does.
+    /// Returns a counter that changes whenever an agent's metadata or usage does.
     pub(crate) fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
     }

@@ -3,8 +3,9 @@
 //! [`view`] is the state that readers see. [`listing`] filters, sorts and paginates it, together
 //! with the resource usage in [`agent_reports`]. [`history`] derives events from the replicated log
 //! and stores them on disk. [`json`] writes the responses, and [`records`] decodes the Mesos
-//! messages stored in the state. [`workload`] names a task's service or job, and [`autoscaler`]
-//! reads the cluster autoscaler's status. The handlers that serve the queries are in `tepui-master`.
+//! messages stored in the state. [`workload`] names a task's service or job, [`volumes`] lists the
+//! persistent volumes, and [`autoscaler`] reads the cluster autoscaler's status. The handlers that
+//! serve the queries are in `tepui-master`.
 
 pub mod agent_reports;
 pub mod autoscaler;
@@ -13,4 +14,5 @@ pub mod json;
 pub mod listing;
 pub mod records;
 pub mod view;
+pub mod volumes;
 pub mod workload;

@@ -55,6 +55,7 @@ use tepui_service::{
         codec::SmallBuffers,
         tepui::agent::v1::{AnswerPart, Answered, Leader, MasterMessage, Usage, agent_message},
     },
+    volume_reports::REPORT_ADDRESS,
 };
 use tokio::{
     sync::{Notify, OwnedSemaphorePermit, Semaphore, watch},
@@ -458,6 +459,16 @@ async fn read_agent_messages(
         if let Some(agent_message::Kind::Usage(usage)) = &mut message.kind {
             if let Some(session) = shared.session() {
                 session.record_usage(std::mem::take(usage));
+            }
+            continue;
+        }
+        if let Some(agent_message::Kind::ExecutorMessage(report)) = &message.kind
+            && report.framework_id == REPORT_ADDRESS
+        {
+            if let Some(session) = shared.session()
+                && let Some(id) = session.agent_id.get()
+            {
+                (session.usages).record_volumes(id, session.connection, &report.data);
             }
             continue;
         }

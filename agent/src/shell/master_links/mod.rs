@@ -366,8 +366,10 @@ impl MasterLinks {
         }
     }
 
-    /// Sends a best-effort message to every leader whose link has queue space for it.
-    pub(crate) fn try_broadcast(&self, message: &AgentMessage) {
+    /// Sends a best-effort message to every leader whose link has queue space for it, and returns
+    /// whether there was one.
+    pub(crate) fn try_broadcast(&self, message: &AgentMessage) -> bool {
+        let mut is_queued = false;
         for active in self.lock().active.values() {
             let frames = chunking::split(message.clone());
             // Queue all frames or none: a partial message would corrupt the stream.
@@ -375,8 +377,10 @@ impl MasterLinks {
                 permits
                     .zip(frames)
                     .for_each(|(permit, frame)| permit.send(frame));
+                is_queued = true;
             }
         }
+        is_queued
     }
 
     /// Reports the host's conditions to the current leader and to all later ones.
@@ -456,10 +460,13 @@ impl LinkControl {
     }
 }
 
-/// Returns the payload size of an executor's message, or 0 for other frames and condition reports.
+/// Returns the payload size of an executor's message, or 0 for other frames and for the agent's own
+/// reports, which name no executor or no framework.
 fn executor_message_len(frame: &AgentMessage) -> usize {
     match &frame.kind {
-        Some(agent_message::Kind::ExecutorMessage(it)) if !it.framework_id.is_empty() => {
+        Some(agent_message::Kind::ExecutorMessage(it))
+            if !it.framework_id.is_empty() && !it.executor_id.is_empty() =>
+        {
             it.data.len()
         }
         _ => 0,

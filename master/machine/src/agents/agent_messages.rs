@@ -8,6 +8,7 @@ use tepui_model::{link, log};
 use crate::agents::conditions::is_condition_report;
 use crate::agents::registration::RegistrationRejection;
 use crate::agents::unreachable::AgentRemovalReason;
+use crate::agents::volume_events::VOLUME_EVENT;
 use crate::authorization::agent_authz_requests;
 use crate::counters::Counter;
 use crate::input::ConnectionId;
@@ -83,6 +84,9 @@ impl Machine {
                 self.remove_agent(&agent_id, AgentRemovalReason::Unregistered);
             }
             FromAgent::ExecutorExited(exited) => self.handle_executor_exited(&agent_id, &exited),
+            FromAgent::ExecutorMessage(message) if message.framework_id == VOLUME_EVENT => {
+                self.log_volume_event(&agent_id, &message.data);
+            }
             FromAgent::ExecutorMessage(message) => {
                 self.forward_executor_message(&agent_id, message)
             }

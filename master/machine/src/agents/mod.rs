@@ -17,3 +17,4 @@ pub(crate) mod registration;
 pub(crate) mod removal_limits;
 pub(crate) mod silence;
 pub(crate) mod unreachable;
+pub(crate) mod volume_events;

@@ -8,13 +8,16 @@ use super::{event::LogPosition, reported};
 use crate::{autoscaler, records};
 use prost::Message as _;
 use std::sync::Arc;
+use tepui_master_machine::VOLUME_EVENT;
 use tepui_master_machine::model::{
     id::{AgentId, FrameworkId},
     label::DETACHED,
     log::{self, command, operation::Kind},
     wire::{DrainState, TaskState, task_status::Reason},
 };
-use tepui_service::{auth::acls::Authorizer, observability::system, reload::Reloadable};
+use tepui_service::{
+    auth::acls::Authorizer, observability::system, reload::Reloadable, volume_reports::VolumeEvent,
+};
 use tepui_state::{
     AgentRecord, ClusterState, REMOVAL_IN_PROGRESS, TaskRecord, is_being_removed, is_terminal,
     master_variables::{self, Victim},
@@ -51,6 +54,8 @@ pub(super) enum RawEventKind {
     AgentReactivated,
     /// A reservation or volume operation, as an encoded `mesos.v1.Offer.Operation`.
     ResourceOperation(bytes::Bytes),
+    /// An agent has released or purged a volume.
+    VolumeChanged(Box<VolumeEvent>),
     FrameworkSubscribed,
     FrameworkReconnected,
     FrameworkDisconnected,
@@ -558,6 +563,16 @@ impl EntryEvents {
         let ids = master_variables::parse_victim_variable(&variable.principal, &variable.name);
         if variable.name == master_variables::PREEMPTION {
             self.push(operation_index, RawEventKind::PreemptionChanged);
+        } else if variable.name == VOLUME_EVENT
+            && let Ok(value) = str::from_utf8(&variable.value)
+            && let Some((agent, json)) = value.split_once('\n')
+            && let Ok(event) = serde_json::from_str::<Box<VolumeEvent>>(json)
+        {
+            let framework = event.volume.framework_id.as_ref();
+            let framework = framework.and_then(|it| find_framework(state, it));
+            let event_kind = RawEventKind::VolumeChanged(event);
+            self.push_agent_event(state, operation_index, event_kind, agent)
+                .framework = framework;
         } else if let Some(task) = ids.and_then(|(framework, id)| state.task_by_str(framework, id))
             && let Ok(victim) = Victim::decode(&variable.value[..]).map(Box::new)
         {

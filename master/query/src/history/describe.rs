@@ -8,7 +8,7 @@ use super::{
 use crate::{
     records,
     view::authorization::{user_of_framework, user_of_task},
-    workload,
+    volumes, workload,
 };
 use prost::Message as _;
 use std::collections::BTreeMap;
@@ -17,6 +17,7 @@ use tepui_master_machine::model::{
     truncate::{MAX_NAME, truncate_str},
     wire::{self, TaskState, machine_info::Mode, offer::operation::Type},
 };
+use tepui_service::volume_reports::{VolumeChange, VolumeEvent};
 
 /// Size limit of an event's message.
 const MAX_TEXT_BYTES: usize = 2 << 10;
@@ -70,7 +71,9 @@ pub(super) fn to_history_events(raw_event: RawEvent) -> Vec<HistoryEvent> {
     event.event = kind.into();
     event.level = level;
     event.text = truncate_str(&text, MAX_TEXT_BYTES).as_ref().into();
-    event.principal = principal.unwrap_or_default().into();
+    if let Some(principal) = principal {
+        event.principal = principal.into();
+    }
     vec![event]
 }
 
@@ -173,6 +176,7 @@ fn describe_kind(
             ("agent_reactivated", Info, text)
         }
         RawEventKind::ResourceOperation(payload) => describe_operation(payload, event),
+        RawEventKind::VolumeChanged(change) => describe_volume_change(change, event),
         RawEventKind::FrameworkSubscribed => (
             "framework_subscribed",
             Info,
@@ -299,6 +303,41 @@ fn describe_task_failure(
         text.extend(message.chars().take(300));
     }
     (kind, EventLevel::Error, text)
+}
+
+/// Describes the release or the purge of a volume. An agent's text is not trusted.
+fn describe_volume_change(
+    VolumeEvent { volume, change }: &VolumeEvent,
+    event: &mut HistoryEvent,
+) -> (&'static str, EventLevel, String) {
+    use EventLevel::{Info, Warning};
+    let name = |text: &str| reported::sanitize(text, MAX_NAME);
+    event.service = name(&volumes::service_of(volume).unwrap_or_default());
+    event.role = name(&volume.role);
+    event.task_user = event.framework_user.clone();
+    let (id, service, host) = (name(&volume.id), &event.service, &event.host);
+    let subject = format!("volume {id} of {service} on {host}");
+    let (level, reason) = match change {
+        VolumeChange::Released(seconds) => {
+            let period = match seconds {
+                7200.. => format!("{} hours", seconds / 3600),
+                120.. => format!("{} minutes", seconds / 60),
+                _ => format!("{seconds} s"),
+            };
+            let text = format!("{subject} was released; its data is kept for {period}");
+            return ("volume_released", Info, text);
+        }
+        VolumeChange::NotKept => (Info, "on release, because --volume_retention is 0"),
+        VolumeChange::Expired => (Info, "because its retention ended"),
+        VolumeChange::DiskPressure => (Warning, "early, under disk pressure"),
+        VolumeChange::DiskReused => (Warning, "early, because its mount disk was reused"),
+        VolumeChange::Requested(principal) => {
+            event.principal = name(principal.as_deref().unwrap_or_default());
+            (Info, "by an operator")
+        }
+    };
+    let text = format!("{subject} was purged {reason}");
+    ("volume_purged", level, text)
 }
 
 /// Describes a reservation or volume operation.

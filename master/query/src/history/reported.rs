@@ -20,7 +20,7 @@ const MAX_TEXT_BYTES: usize = 2 << 10;
 
 /// The event types that a scheduler may report. Those that start with `job_` are about a job, and
 /// the others about a service.
-const EVENT_TYPES: [(&str, EventLevel); 14] = [
+const EVENT_TYPES: [(&str, EventLevel); 17] = [
     ("service_deployed", EventLevel::Info),
     ("service_scaled", EventLevel::Info),
     ("service_autoscaled", EventLevel::Info),
@@ -29,6 +29,9 @@ const EVENT_TYPES: [(&str, EventLevel); 14] = [
     ("service_destroyed", EventLevel::Info),
     ("deployment_succeeded", EventLevel::Info),
     ("deployment_failed", EventLevel::Error),
+    ("pre_deploy_succeeded", EventLevel::Info),
+    ("canary_promoted", EventLevel::Info),
+    ("volume_restored", EventLevel::Info),
     ("job_created", EventLevel::Info),
     ("job_changed", EventLevel::Info),
     ("job_deleted", EventLevel::Info),
@@ -141,7 +144,7 @@ fn parse_batch(value: &[u8]) -> impl Iterator<Item = ReportedEvent> {
 }
 
 /// Truncates a string and replaces its control characters, which a terminal would interpret.
-fn sanitize(text: &str, max_bytes: usize) -> Box<str> {
+pub(super) fn sanitize(text: &str, max_bytes: usize) -> Box<str> {
     let text = truncate_str(text, max_bytes);
     text.replace(char::is_control, " ").into()
 }

@@ -666,6 +666,22 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         ),
     ),
     (
+        "tepui/released_volumes",
+        metric(
+            Gauge,
+            "tepui_agent_released_volumes",
+            "Destroyed volumes whose data is kept for --volume_retention.",
+        ),
+    ),
+    (
+        "tepui/released_volume_bytes",
+        metric(
+            Gauge,
+            "tepui_agent_released_volume_bytes",
+            "Disk space that the data of released volumes takes.",
+        ),
+    ),
+    (
         "tepui/images_removed",
         metric(
             Counter,

@@ -1,0 +1,123 @@
+//! Measures the persistent volumes, and reports them and their events to the leading master.
+
+use crate::shell::{
+    container_spec::volume_path, counters::AgentCounters, machine_thread::MachineInbox,
+    master_links::MasterLinks, volumes::VolumeManager,
+};
+use std::{
+    path::{Path, PathBuf},
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+use tepui_agent_machine::model::{Resource, wire};
+use tepui_containerizer::sandbox;
+use tepui_service::volume_reports::{
+    EVENT_ADDRESS, MeasuredVolume, REPORT_ADDRESS, VolumeReport, to_message,
+};
+use tokio::{
+    sync::watch,
+    task::spawn_blocking,
+    time::{Instant, sleep},
+};
+
+/// Interval between looks for newly released volumes to measure, and between attempts to send.
+const TICK: Duration = Duration::from_secs(1);
+/// A scan of the volumes is followed by a pause at least this many times as long, because it
+/// competes with their tasks for the disk.
+const SCAN_PAUSE_FACTOR: u32 = 100;
+/// Maximum number of released volumes in a report. The newest are reported.
+const MAX_RELEASED: usize = 2000;
+/// Maximum number of events sent at once, so that they never fill the link's queue.
+const MAX_EVENT_BURST: usize = 16;
+
+/// Keeps the leading master informed of this agent's volumes.
+pub(crate) struct VolumeReporter {
+    /// The shortest interval between scans of the existing volumes.
+    pub(crate) interval: Duration,
+    pub(crate) inbox: MachineInbox,
+    pub(crate) links: Arc<MasterLinks>,
+    pub(crate) volumes: Arc<VolumeManager>,
+    pub(crate) counters: Arc<AgentCounters>,
+    pub(crate) work_dir: PathBuf,
+}
+
+impl VolumeReporter {
+    /// Runs until the agent exits. A long scan does not delay a report.
+    pub(crate) async fn run(self) {
+        let (sender, measured) = watch::channel(Vec::new());
+        tokio::join!(self.measure(sender), self.report(measured));
+    }
+
+    async fn measure(&self, measured: watch::Sender<Vec<MeasuredVolume>>) -> Option<()> {
+        let mut next_scan = Instant::now();
+        loop {
+            sleep(TICK.min(self.interval)).await;
+            let volumes = self.volumes.clone();
+            let measure_released = move || volumes.released.measure();
+            spawn_blocking(measure_released).await.ok()?;
+            if Instant::now() >= next_scan {
+                let (total, work_dir) = (self.inbox.view().await?.total, self.work_dir.clone());
+                let scan = move || {
+                    let start = Instant::now();
+                    let sizes = total.iter().filter_map(|it| measure_volume(it, &work_dir));
+                    (sizes.collect(), start.elapsed())
+                };
+                let (sizes, duration) = spawn_blocking(scan).await.ok()?;
+                measured.send_replace(sizes);
+                next_scan = Instant::now() + self.interval.max(duration * SCAN_PAUSE_FACTOR);
+            }
+        }
+    }
+
+    async fn report(&self, mut measured: watch::Receiver<Vec<MeasuredVolume>>) -> Option<()> {
+        let mut registered = self.links.watch_registered_master();
+        // An agent that never has a volume sends nothing.
+        let (mut sent, mut is_due) = (None, false);
+        loop {
+            let sizes = measured.borrow_and_update().clone();
+            let report = self.build_report(sizes).await?;
+            is_due |= report != *sent.as_ref().unwrap_or(&VolumeReport::default());
+            if is_due && (self.links).try_broadcast(&to_message(REPORT_ADDRESS, &report)) {
+                (sent, is_due) = (Some(report), false);
+            }
+            let released = &self.volumes.released;
+            // A master drops the events of an agent that has not registered.
+            if released.has_events() && self.inbox.view().await?.registered {
+                let send = |it: &_| self.links.try_broadcast(&to_message(EVENT_ADDRESS, it));
+                let _ = (0..MAX_EVENT_BURST).all(|_| released.send_event(send));
+            }
+            tokio::select! {
+                () = released.changed.notified() => {}
+                changed = measured.changed() => changed.ok()?,
+                changed = registered.changed() => {
+                    changed.ok()?;
+                    is_due |= sent.is_some();
+                }
+                () = sleep(TICK), if is_due || released.has_events() => {}
+            }
+        }
+    }
+
+    /// Builds the report, and updates the metrics from it.
+    async fn build_report(&self, measured: Vec<MeasuredVolume>) -> Option<VolumeReport> {
+        let volumes = self.volumes.clone();
+        let mut released = spawn_blocking(move || volumes.released.list()).await.ok()?;
+        let bytes = released.iter().filter_map(|it| it.used_bytes);
+        let bytes = bytes.fold(0, u64::saturating_add);
+        let counters = &self.counters;
+        counters.released_volume_bytes.store(bytes, Relaxed);
+        (counters.released_volumes).store(released.len() as u64, Relaxed);
+        released.truncate(MAX_RELEASED);
+        Some(VolumeReport { measured, released })
+    }
+}
+
+/// Measures a resource, if it is a persistent volume. Blocks during the scan.
+fn measure_volume(resource: &wire::Resource, work_dir: &Path) -> Option<MeasuredVolume> {
+    let volume = Resource::from_wire(resource).ok()?;
+    Some(MeasuredVolume {
+        id: volume.persistence_id()?.to_string(),
+        role: volume.reservation_role()?.to_string(),
+        used_bytes: sandbox::disk_usage(&volume_path(&volume, work_dir)?, u64::MAX),
+    })
+}
