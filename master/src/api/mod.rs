@@ -37,9 +37,11 @@ mod state_http;
 mod state_service;
 mod state_snapshot;
 mod state_watchers;
+mod traffic;
 pub(crate) mod usage;
 mod v0;
 pub(crate) mod v0_counters;
+mod volumes;
 mod web_ui;
 
 use axum::{Router, extract::Request, response::Response};
@@ -315,6 +317,11 @@ fn routes() -> RouteTable<AppContext> {
             routes::handle,
         ),
         Route::call(
+            "tepui/v1/traffic",
+            Restricted(ReadOnly, STATE_VIEW_ACTIONS),
+            traffic::handle,
+        ),
+        Route::call(
             "tepui/v1/search",
             Restricted(ReadOnly, STATE_VIEW_ACTIONS),
             listing::handle_search,
@@ -344,6 +351,15 @@ fn routes() -> RouteTable<AppContext> {
             "tepui/v1/usage/series",
             Restricted(ReadOnly, STATE_VIEW_ACTIONS),
             usage::handle_usage_series,
+        ),
+        // The handler admits only writers to a DELETE.
+        Route::call(
+            "tepui/v1/volumes",
+            Restricted(
+                ReadOnly,
+                PerObject(&[ViewFrameworks, ViewRoles, DestroyVolumes]),
+            ),
+            volumes::handle,
         ),
         Route::call(
             "unreserve",
