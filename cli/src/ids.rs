@@ -154,7 +154,10 @@ fn matches_partial(id: &str, input: &str) -> bool {
 pub(crate) fn abbreviate(id: &str) -> &str {
     const UUID_LEN: usize = 36;
     let is_generated = id.len() > UUID_LEN
-        && id.is_ascii()
+        && id
+            .bytes()
+            .take(UUID_LEN)
+            .all(|it| it == b'-' || it.is_ascii_hexdigit())
         && id.as_bytes()[UUID_LEN] == b'-'
         && id.bytes().take(UUID_LEN).filter(|it| *it == b'-').count() == 4;
     if is_generated {
@@ -209,7 +212,8 @@ mod tests {
     fn abbreviates_only_master_generated_ids() {
         let id = "15a92037-0808-4462-babb-122b5c06c8d2-0001";
         assert_eq!(abbreviate(id), "c8d2-0001");
-        for id in ["run-fa07dc59", "", "é", &id[..36], &"x".repeat(60)] {
+        let task = "web.instance-01a2caab-20f3-7021-bf78-d55c4d6112da._app.1";
+        for id in [task, "run-fa07dc59", "", "é", &id[..36], &"x".repeat(60)] {
             assert_eq!(abbreviate(id), id);
         }
     }

@@ -10,7 +10,7 @@
 //! - `ids` resolves abbreviated IDs.
 //! - `confirm` shows confirmation prompts.
 //! - `scheduler_client` locates and calls the service and job schedulers.
-//! - `response` decodes their responses.
+//! - `response` decodes their responses, and `field_errors` words their refusals.
 //!
 //! # Invariants
 //!
@@ -27,6 +27,7 @@ mod commands;
 mod completion;
 mod confirm;
 mod env_vars;
+mod field_errors;
 mod ids;
 mod lists;
 mod output;
@@ -106,6 +107,9 @@ enum Command {
     /// Manage the secrets of services
     #[command(visible_alias = "secrets")]
     Secret(commands::secret::SecretOptions),
+    /// List persistent volumes, and restore or purge released ones
+    #[command(visible_alias = "volumes")]
+    Volume(commands::volume::VolumeOptions),
     /// Manage scheduled and dependent jobs
     #[command(visible_alias = "jobs")]
     Job(commands::job::JobOptions),
@@ -276,6 +280,7 @@ async fn dispatch(context: &Context, command: Command) -> anyhow::Result<ExitCod
         Command::Service(options) => commands::service::run(context, options).await,
         Command::Apply(options) => commands::apply::run(context, options).await,
         Command::Secret(options) => commands::secret::run(context, options).await,
+        Command::Volume(options) => commands::volume::run(context, options).await,
         Command::Job(options) => commands::job::run(context, options).await,
         Command::Task(options) => commands::task::run(context, options).await,
         Command::Agent(options) => commands::agent::run(context, options).await,

@@ -1,6 +1,9 @@
 //! Discovery and HTTP client for the built-in schedulers, `tepui-marathon` and `tepui-chronos`.
 
-use crate::{Context, credentials::CREDENTIALS_HINT, exit_code::FailureKind, response::decode};
+use crate::{
+    Context, credentials::CREDENTIALS_HINT, exit_code::FailureKind, field_errors::FieldErrors,
+    response::decode,
+};
 use anyhow::Result;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -9,8 +12,14 @@ use tepui_operator_api::{Api, Error, StatusCode, error_for_status, list, text};
 
 /// Timeout for plain-text requests.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// Query parameters as the schedulers' error messages suggest them, each with its flag.
-const SUGGESTED_PARAMS: [(&str, &str); 3] = [
+/// The requests that the schedulers' error messages suggest, each with its flag or command.
+const SUGGESTED_PARAMS: [(&str, &str); 6] = [
+    ("force the promotion", "use --force"),
+    (" Use PUT to change this group.", ""),
+    (
+        "at '/v2/deployments/<DEPLOYMENT_ID>'",
+        "with `tepui service deployments`",
+    ),
     ("use force=true", "use --force"),
     ("'?force=true'", "--force"),
     (" children=detach", " --children=detach"),
@@ -84,13 +93,11 @@ impl SchedulerClient {
             let hosts = address.split(',').map(|it| strip_url(it.trim()).to_owned());
             let hosts: Vec<String> = hosts.collect();
             let route = Route::Explicit(hosts.join(","));
-            return Ok(Self::new(
-                context,
-                profile,
-                name,
-                route,
-                context.api_for(hosts)?,
-            ));
+            let api = context.api_for(hosts)?;
+            return Ok(match gateway_name(address) {
+                Some(name) => Self::new(context, profile, name, route, api.service(name)),
+                None => Self::new(context, profile, name, route, api),
+            });
         }
         // After a failover, the masters know the scheduler's URL only once it has subscribed again.
         let (client, reconnecting_gateway) = Self::find_routes(context, profile).await?;
@@ -332,6 +339,13 @@ fn strip_url(address: &str) -> &str {
     host.split('/').next().unwrap_or(host)
 }
 
+/// Returns the framework name in a gateway's URL, `http://MASTER/service/NAME`.
+fn gateway_name(address: &str) -> Option<&str> {
+    let (_, path) = address.split_once("/service/")?;
+    let name = path.split(['/', ',']).next()?.trim();
+    Some(name).filter(|it| !it.is_empty())
+}
+
 /// Looks up the scheduler's address among the master's active frameworks.
 async fn discover_address(
     context: &Context,
@@ -361,7 +375,12 @@ async fn discover_address(
 /// Converts an error body of the form `{"message", "details": [{"path", "errors"}], "deployments"}`
 /// into a multi-line error.
 fn rejection_error(status: StatusCode, body: &str, conflict_hint: Option<&str>) -> anyhow::Error {
-    let body: Value = serde_json::from_str(body).unwrap_or_else(|_| Value::from(body));
+    let reworded = SUGGESTED_PARAMS.iter();
+    let body = reworded.fold(body.to_owned(), |body, it| body.replace(it.0, it.1));
+    let body: Value = serde_json::from_str(&body).unwrap_or_else(|_| Value::from(body));
+    if let Some(errors) = FieldErrors::from_response(&body) {
+        return errors.into();
+    }
     let message = body["message"].as_str().or(body.as_str());
     let message = message.filter(|it| !it.is_empty());
     let mut lines = vec![message.map_or_else(|| status.to_string(), str::to_owned)];
@@ -381,10 +400,7 @@ fn rejection_error(status: StatusCode, body: &str, conflict_hint: Option<&str>) 
     if status == StatusCode::CONFLICT && blocking_deployments.is_none() {
         lines.extend(conflict_hint.map(|it| format!("  {it}")));
     }
-    let mut text = lines.join("\n");
-    for (param, flag) in SUGGESTED_PARAMS {
-        text = text.replace(param, flag);
-    }
+    let text = lines.join("\n");
     match status {
         StatusCode::NOT_FOUND => FailureKind::NotFound.error(text),
         _ => anyhow::anyhow!(text),
@@ -456,7 +472,7 @@ mod tests {
         let format_rejection =
             |status, body| rejection_error(status, body, Some("--update")).to_string();
         let text = format_rejection(StatusCode::UNPROCESSABLE_ENTITY, body);
-        assert_eq!(text, "Object is not valid\n  /cpus: must be more");
+        assert_eq!(text, "the definition is not valid:\n  cpus: must be more");
         assert_eq!(format_rejection(StatusCode::BAD_GATEWAY, "gone"), "gone");
         assert_eq!(format_rejection(StatusCode::NOT_FOUND, ""), "404 Not Found");
         assert_eq!(
@@ -464,6 +480,8 @@ mod tests {
             "there\n  --update"
         );
         assert_eq!(strip_url("http://a:8080/ui"), "a:8080");
+        assert_eq!(gateway_name("http://a:8080/ui"), None);
+        assert_eq!(gateway_name("http://a/service/m,http://b"), Some("m"));
     }
 
     #[test]

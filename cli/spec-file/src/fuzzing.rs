@@ -12,7 +12,10 @@ pub fn spec_files(data: &[u8]) {
             Err(errors) => assert!(!errors.is_empty()),
         }
     }
-    let documents = crate::parse_documents(data).unwrap_or_default();
+    let mut documents = crate::parse_documents(data).unwrap_or_default();
+    if let Err(errors) = crate::inline_sources(&mut documents, &|name| Ok(name.to_owned())) {
+        assert!(!errors.is_empty());
+    }
     match crate::convert_workloads(&documents) {
         Ok(all) => assert!(
             all.services

@@ -15,6 +15,7 @@ pub mod node;
 pub mod scalar;
 pub mod schema;
 mod sizes;
+mod sources;
 mod suggest;
 mod typography;
 mod yaml;
@@ -22,13 +23,13 @@ mod zone;
 
 pub use mixed::{Workloads, convert_workloads};
 pub use sizes::parse_megabytes;
+pub use sources::inline_sources;
 pub use zone::resolve_zone;
 
 use node::Node;
 use serde_json::Value;
 use std::fmt;
 use tepui_chronos_machine::job::field_table::JOB;
-use tepui_fields::Type;
 use tepui_marathon_machine::definition::field_table::SERVICE_POD_OR_GROUP;
 
 /// The contents of a file.
@@ -79,7 +80,15 @@ impl fmt::Display for Diagnostic {
 /// # Errors
 /// Returns the first syntax error, or else every unknown key and every value of the wrong type.
 pub fn parse_services(bytes: &[u8]) -> Result<Definitions, Vec<Diagnostic>> {
-    parse(bytes, &SERVICE_POD_OR_GROUP)
+    convert_services(&parse_documents(bytes).map_err(|error| vec![error])?)
+}
+
+/// Converts documents that hold services, pods and groups.
+///
+/// # Errors
+/// Returns every unknown key and every value of the wrong type.
+pub fn convert_services(documents: &[Node]) -> Result<Definitions, Vec<Diagnostic>> {
+    convert::convert_documents(documents, &SERVICE_POD_OR_GROUP)
 }
 
 /// Parses a file of jobs.
@@ -87,7 +96,15 @@ pub fn parse_services(bytes: &[u8]) -> Result<Definitions, Vec<Diagnostic>> {
 /// # Errors
 /// Returns the first syntax error, or else every unknown key and every value of the wrong type.
 pub fn parse_jobs(bytes: &[u8]) -> Result<Definitions, Vec<Diagnostic>> {
-    parse(bytes, &JOB)
+    convert_jobs(&parse_documents(bytes).map_err(|error| vec![error])?)
+}
+
+/// Converts documents that hold jobs.
+///
+/// # Errors
+/// Returns every unknown key and every value of the wrong type.
+pub fn convert_jobs(documents: &[Node]) -> Result<Definitions, Vec<Diagnostic>> {
+    convert::convert_documents(documents, &JOB)
 }
 
 /// Parses YAML or JSON into one syntax tree for each document.
@@ -102,9 +119,4 @@ pub fn parse_documents(bytes: &[u8]) -> Result<Vec<Node>, Diagnostic> {
         true => json::parse(&without_comments),
         false => yaml::parse(&text),
     }
-}
-
-fn parse(bytes: &[u8], definition: &'static Type) -> Result<Definitions, Vec<Diagnostic>> {
-    let documents = parse_documents(bytes).map_err(|error| vec![error])?;
-    convert::convert_documents(&documents, definition)
 }

@@ -96,6 +96,27 @@ fn mistakes_are_invalid() {
 }
 
 #[test]
+fn a_file_has_either_source_or_content() {
+    let pod = json!({"id": "a", "containers": [{"name": "c", "resources": {"cpus": 1, "mem": 1}}]});
+    for (schema, base) in [
+        (schema::service(), json!({"id": "a"})),
+        (schema::pod(), pod),
+        (schema::job(), json!({"name": "a"})),
+    ] {
+        let with = |mut file: Value| {
+            let mut definition = base.clone();
+            file["path"] = "a".into();
+            definition["files"] = json!([file]);
+            definition
+        };
+        let valid = [json!({"source": "a"}), json!({"content": "a"})];
+        assert_validity(&schema, &valid.map(with), true);
+        let invalid = [json!({}), json!({"source": "a", "content": "a"})];
+        assert_validity(&schema, &invalid.map(with), false);
+    }
+}
+
+#[test]
 fn fields_have_defaults_and_descriptions_without_links() {
     let fields = &schema::job()["definitions"]["job"]["properties"];
     assert_eq!(fields["retries"]["default"], 2);

@@ -5,10 +5,13 @@ use crate::{
     exit_code::FailureKind,
     session::{Outcome, Session, SignalMode, Streams, target, terminal},
 };
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, anyhow};
 use serde_json::json;
 use std::process::ExitCode;
 use tepui_operator_api::text;
+
+/// How a master refuses a command whose user it does not know.
+const UNKNOWN_USER_DENIAL: &str = "'launch_nested_container_sessions_as_user' is not permitted";
 
 /// Options of `tepui exec`.
 #[derive(Debug, clap::Args)]
@@ -41,6 +44,9 @@ pub(crate) struct ExecOptions {
     /// Container of a pod (default: its first)
     #[arg(short, long, value_name = "NAME")]
     container: Option<String>,
+    /// Instance of a stateful service (default: the newest)
+    #[arg(long, value_name = "INDEX")]
+    index: Option<u16>,
 }
 
 /// Runs the command and returns its exit status.
@@ -62,10 +68,17 @@ pub(crate) async fn run(context: &Context, options: ExecOptions) -> Result<ExitC
     let exec = async {
         terminal::check_stdin(options.interactive, options.tty)?;
         let api = context.api()?;
-        let task =
-            target::resolve(context, &api, &options.task, options.container.as_deref()).await?;
-        let session =
-            Session::open(&api, text(&task, "framework"), text(&task, "id"), start).await?;
+        let container = options.container.as_deref();
+        let task = target::resolve(context, &api, &options.task, container, options.index).await?;
+        let session = Session::open(&api, text(&task, "framework"), text(&task, "id"), start);
+        let session = session.await.map_err(|error| match options.user {
+            None if error.to_string().contains(UNKNOWN_USER_DENIAL) => anyhow!(
+                "{}; the master does not know the user of a Docker container, so name one that \
+                 the ACLs permit, as in -u root",
+                error.to_string().trim_end()
+            ),
+            _ => error,
+        })?;
         let outcome = match options.tty {
             true => terminal::run(session, options.interactive).await?,
             false => {

@@ -36,4 +36,5 @@ pub(crate) mod status;
 pub(crate) mod task;
 pub(crate) mod top;
 pub(crate) mod ui;
+pub(crate) mod volume;
 pub(crate) mod wait;

@@ -82,6 +82,7 @@ pub(crate) async fn run(context: &Context, options: SecretOptions) -> Result<Exi
             let result = json!({ "name": name, "bytes": value.len() });
             let size = output::format_count(value.len(), "byte");
             output::print_result(context, &result, &format!("stored secret {name} ({size})"))?;
+            print_warnings(&client, &name).await;
         }
         SecretCommand::Delete { name } => {
             confirm::prompt(
@@ -97,6 +98,30 @@ pub(crate) async fn run(context: &Context, options: SecretOptions) -> Result<Exi
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Tells where a secret that was just set has no effect yet. It is stored, so a failed lookup is
+/// no error.
+async fn print_warnings(client: &MarathonClient, name: &str) {
+    let (info, apps) = tokio::join!(client.fetch_info(), client.fetch_apps(&[]));
+    let features = info["marathon_config"]["features"].as_array();
+    if features.is_some_and(|it| !it.contains(&json!("secrets"))) {
+        eprintln!(
+            "tepui: warning: services cannot use secrets until tepui-marathon is started with \
+             --enable_features secrets"
+        );
+    }
+    for app in apps.unwrap_or_default() {
+        let mut secrets = app.json["secrets"].as_object().into_iter().flatten();
+        let is_user = secrets.any(|it| text(it.1, "source").trim_start_matches('/') == name);
+        if is_user && app.counts().tasks_running + app.counts().tasks_staged > 0 {
+            let id = app.id();
+            eprintln!(
+                "tepui: warning: {id} still runs with the old value; `tepui service restart {id}` \
+                 gives it the new one"
+            );
+        }
+    }
 }
 
 /// Accepts a name that stays the same as a URL path. The scheduler ignores a leading slash.

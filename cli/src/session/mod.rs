@@ -235,10 +235,25 @@ fn parse(message: &str) -> Result<Value> {
     if message["type"] == "error" {
         bail!(SessionError {
             reason: text(&message, "reason").to_owned(),
-            message: crate::output::sanitize(text(&message, "message")),
+            message: reword_denial(crate::output::sanitize(text(&message, "message"))),
         });
     }
     Ok(message)
+}
+
+/// Without ACLs, a master admits those who could tear the task's framework down, and its refusal
+/// names that action.
+fn reword_denial(message: String) -> String {
+    let denial = message.split_once("'teardown_frameworks'");
+    let Some((_, subject)) = denial.and_then(|it| it.1.split_once(" is not permitted to ")) else {
+        return message;
+    };
+    let subject = subject.split(": ").next().unwrap_or(subject).trim_end();
+    format!(
+        "entering this task is not permitted to {subject}: without ACLs, only the principal of its \
+         framework and those in the masters' --operators may; docs/run/exec.md has the ACLs for \
+         others"
+    )
 }
 
 /// Reads `input` on a new thread. The last chunk is empty or an error.
@@ -284,4 +299,19 @@ fn spawn_writer(
         }
     });
     (sender, results)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_denial_without_acls_does_not_speak_of_teardown() {
+        let denial = "'teardown_frameworks' for 'marathon' is not permitted to principal 'bob': x";
+        let message = reword_denial(denial.to_owned());
+        assert!(
+            message.starts_with("entering this task is not permitted to principal 'bob': with")
+        );
+        assert_eq!(reword_denial("other".to_owned()), "other");
+    }
 }

@@ -2,7 +2,10 @@
 
 use crate::{
     Context,
-    commands::service::{client::MarathonClient, instance::container_names},
+    commands::service::{
+        client::MarathonClient,
+        instance::{self, container_names},
+    },
     exit_code::FailureKind,
     ids,
     lists::columns::{TASKS, is_terminated},
@@ -18,22 +21,30 @@ pub(crate) async fn resolve(
     api: &Api,
     name: &str,
     container: Option<&str>,
+    index: Option<u16>,
 ) -> Result<Value> {
     let task = match ids::resolve(api, &TASKS, name).await {
-        Ok(task) if container.is_none() && !is_terminated(&task) => return Ok(task),
+        Ok(task) if container.is_none() && index.is_none() && !is_terminated(&task) => {
+            return Ok(task);
+        }
         Err(error) if FailureKind::from_error(&error) == Some(FailureKind::NoMaster) => {
             return Err(error);
         }
         task => task,
     };
-    let Some((_, service)) = MarathonClient::find_service(context, name).await? else {
+    let Some((_, mut service)) = MarathonClient::find_service(context, name).await? else {
         let task = task?;
         ensure!(
             container.is_none(),
             "{name} is a task; --container requires the ID of a pod"
         );
+        ensure!(
+            index.is_none(),
+            "{name} is a task; --index requires the ID of a stateful service"
+        );
         return Ok(task);
     };
+    instance::retain_index(&mut service.decoded, index)?;
     let running = running_tasks(&service, container)?;
     let id = service.id();
     let newest = running.first().with_context(|| {

@@ -33,8 +33,11 @@ struct JobChanges {
 pub(super) async fn run(context: &Context, options: &ApplyOptions, files: &Files) -> Result<()> {
     let services = plan_services(context, options, files).await?;
     let jobs = plan_jobs(context, options, files).await?;
-    if let Some((_, plan)) = &services {
-        plan.confirm(context)?;
+    if options.dry_run.is_some() {
+        return print_plans(context, services, jobs).await;
+    }
+    if let Some((client, plan)) = &services {
+        plan.confirm(context, client).await?;
     }
     if let Some(jobs) = &jobs {
         jobs.plan.confirm(context, true)?;
@@ -50,6 +53,38 @@ pub(super) async fn run(context: &Context, options: &ApplyOptions, files: &Files
         output::print_line(format_args!("{result:#}"))?;
     }
     outcome
+}
+
+/// Prints what would change, for `--dry-run=server`. Fails if a job is invalid.
+async fn print_plans(
+    context: &Context,
+    services: Option<(MarathonClient, ServicePlan)>,
+    jobs: Option<JobChanges>,
+) -> Result<()> {
+    if context.json {
+        let result = json!({
+            "services": services.as_ref().map(|it| it.1.to_json()),
+            "jobs": jobs.as_ref().map(|it| it.plan.to_json()),
+            "deleted_jobs": jobs.as_ref().map_or(&[][..], |it| &it.obsolete),
+        });
+        output::print_line(format_args!("{result:#}"))?;
+    }
+    if let Some((client, plan)) = &services {
+        if !context.json {
+            plan.print(context)?;
+        }
+        plan.print_released_volumes(client, true).await;
+    }
+    let Some(jobs) = jobs else {
+        return Ok(());
+    };
+    if !context.json {
+        jobs.plan.print_text(true)?;
+        for name in &jobs.obsolete {
+            try_println!("{name}: would be deleted");
+        }
+    }
+    jobs.plan.ensure_valid()
 }
 
 async fn submit(
@@ -87,7 +122,7 @@ async fn submit(
         job::wait::follow(&jobs.client, &files.jobs, deadline, &mut result["jobs"]).await?;
     }
     if options.wait && !context.json {
-        try_println!("done");
+        try_println!("{}", service::wait::closing_line(&result["services"]));
     }
     let client = services.as_ref().map(|it| &it.0);
     let values = outputs::fetch(client, files, options).await?;

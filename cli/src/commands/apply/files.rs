@@ -85,7 +85,7 @@ impl Files {
     fn add(&mut self, path: &Path, options: &ApplyOptions) -> Result<()> {
         let (file, bytes) = spec_file::read_bytes("--file", path)?;
         let refuse = |error| spec_file::refuse(&file, &[error]);
-        let documents = tepui_spec_file::parse_documents(&bytes).map_err(refuse)?;
+        let mut documents = tepui_spec_file::parse_documents(&bytes).map_err(refuse)?;
         if let Some(template) = Template::from_documents(&documents).map_err(refuse)? {
             let stem = path.file_stem().unwrap_or_default().to_string_lossy();
             let name = (options.name.clone()).unwrap_or_else(|| tepui_tosca::to_name(&stem));
@@ -101,7 +101,8 @@ impl Files {
             });
             return Ok(());
         }
-        let workloads = tepui_spec_file::convert_workloads(&documents);
+        let workloads = spec_file::inline_sources(path, &mut documents)
+            .and_then(|()| tepui_spec_file::convert_workloads(&documents));
         let workloads = workloads.map_err(|errors| spec_file::refuse(&file, &errors))?;
         spec_file::warn(&file, &workloads.warnings);
         if !workloads.services.is_empty() {

@@ -164,6 +164,9 @@ pub(super) async fn delete(context: &Context, options: &ApplyOptions, name: &str
     if !services.owned.is_empty() {
         services.ensure_no_foreign(name, "delete the group's other services first")?;
     }
+    if let Some(client) = &marathon {
+        client.print_released_volumes(&services.owned).await;
+    }
     confirm::prompt(context, Impact::Irreversible, &format!("Delete {all}?"))?;
     if let Some(client) = &chronos {
         delete_jobs(context, client, &jobs).await?;

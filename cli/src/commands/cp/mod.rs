@@ -46,7 +46,7 @@ pub(crate) async fn run(context: &Context, options: CpOptions) -> Result<ExitCod
         )
     })?;
     let api = context.api()?;
-    let row = target::resolve(context, &api, name, options.container.as_deref()).await?;
+    let row = target::resolve(context, &api, name, options.container.as_deref(), None).await?;
     let task = RemoteTask { api, row };
     // The prefix keeps a path from being taken for an option.
     let path = match path.starts_with('/') {

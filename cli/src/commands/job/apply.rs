@@ -124,33 +124,45 @@ impl JobPlan {
 
     /// Prints the plan, for `--dry-run`. Fails if a definition is invalid.
     pub(super) fn print(&self, context: &Context, may_update: bool) -> Result<()> {
-        if context.json {
-            let previews = self.jobs.iter().map(|job| {
-                let mut preview = job.preview.json.clone();
-                if job.is_valid() {
-                    preview["outcome"] = job.outcome().into();
-                    preview["changes"] = job.changes.clone().unwrap_or_default().into();
-                }
-                preview
-            });
-            output::print_line(format_args!("{:#}", previews.collect::<Value>()))?;
-        } else {
-            for job in &self.jobs {
-                let name = job.name();
-                match job.exists {
-                    _ if !job.is_valid() => {}
-                    true if !may_update => {
-                        try_println!("{name}: already exists; use `tepui job apply` to update it")
-                    }
-                    true if job.is_unchanged() => try_println!("{name}: unchanged"),
-                    _ => try_println!("{name}: would be {}", job.outcome()),
-                }
-                let lines = job
-                    .change_lines()
-                    .chain(display::format_preview(&job.definition, &job.preview));
-                output::print_lines(&lines.collect::<Vec<_>>())?;
-            }
+        match context.json {
+            true => output::print_line(format_args!("{:#}", self.to_json()))?,
+            false => self.print_text(may_update)?,
         }
+        self.ensure_valid()
+    }
+
+    pub(crate) fn to_json(&self) -> Value {
+        let previews = self.jobs.iter().map(|job| {
+            let mut preview = job.preview.json.clone();
+            if job.is_valid() {
+                preview["outcome"] = job.outcome().into();
+                preview["changes"] = job.changes.clone().unwrap_or_default().into();
+            }
+            preview
+        });
+        previews.collect()
+    }
+
+    pub(crate) fn print_text(&self, may_update: bool) -> Result<()> {
+        for job in &self.jobs {
+            let name = job.name();
+            match job.exists {
+                _ if !job.is_valid() => {}
+                true if !may_update => {
+                    try_println!("{name}: already exists; use `tepui job apply` to update it")
+                }
+                true if job.is_unchanged() => try_println!("{name}: unchanged"),
+                _ => try_println!("{name}: would be {}", job.outcome()),
+            }
+            let lines = job
+                .change_lines()
+                .chain(display::format_preview(&job.definition, &job.preview));
+            output::print_lines(&lines.collect::<Vec<_>>())?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn ensure_valid(&self) -> Result<()> {
         ensure!(
             self.jobs.iter().all(PlannedJob::is_valid),
             FailureKind::Usage.error("one or more job definitions are invalid")

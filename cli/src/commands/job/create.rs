@@ -98,7 +98,20 @@ pub(crate) fn parse_job_list(body: Value) -> Result<Vec<Value>> {
                  \"name\": \"backup\""
         )
     );
+    for job in jobs.iter().filter(|it| runs_nothing(it)) {
+        let name = output::sanitize(text(job, "name"));
+        eprintln!("tepui: warning: job {name} has no command and no image, so it runs nothing");
+    }
     Ok(jobs)
+}
+
+fn runs_nothing(job: &Value) -> bool {
+    let arguments = job["arguments"].as_array();
+    ["command", "executor"]
+        .iter()
+        .all(|it| text(job, it).trim().is_empty())
+        && text(&job["container"], "image").is_empty()
+        && arguments.is_none_or(Vec::is_empty)
 }
 
 /// Returns the IANA name of the system time zone, if it has one.
@@ -169,6 +182,13 @@ mod tests {
             let count = parse_job_list(body.clone()).ok().map(|it| it.len());
             assert_eq!(count, expected, "{body}");
         }
+    }
+
+    #[test]
+    fn a_job_needs_a_command_or_an_image_to_run_something() {
+        assert!(runs_nothing(&json!({ "name": "a", "command": " " })));
+        assert!(!runs_nothing(&json!({ "command": "true" })));
+        assert!(!runs_nothing(&json!({ "container": { "image": "a" } })));
     }
 
     #[test]

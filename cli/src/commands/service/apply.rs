@@ -8,8 +8,10 @@ use super::{
 };
 use crate::{
     Context,
+    commands::volume,
     confirm::{self, Impact},
     exit_code::FailureKind,
+    field_errors::FieldErrors,
     output::{self, try_println},
     response::{WithJson, decode},
     spec_file,
@@ -74,23 +76,61 @@ impl ServicePlan {
             Err(error) if FailureKind::from_error(&error) == Some(FailureKind::NotFound) => {
                 return Ok(None);
             }
-            plan => decode(&plan?)?,
+            plan => decode(&plan.map_err(|it| FieldErrors::attribute(it, definitions))?)?,
         };
-        Ok(Some(ServicePlan {
+        let plan = ServicePlan {
             definitions: definitions.to_vec(),
             method,
             changes: list_changes(&plan),
             plan,
-        }))
+        };
+        plan.warn_of_unknown_dependencies(client).await;
+        Ok(Some(plan))
     }
 
-    fn to_json(&self) -> Value {
+    /// The scheduler ignores a dependency that names no service.
+    async fn warn_of_unknown_dependencies(&self, client: &MarathonClient) {
+        let all = self.definitions.iter();
+        let mut unknown = Vec::from_iter(all.flat_map(|it| definition::dependencies(it, "")));
+        let names = |dependency: &str, id: &str| {
+            let rest = id.strip_prefix(dependency.trim_end_matches('/'));
+            rest.is_some_and(|it| it.is_empty() || it.starts_with('/'))
+        };
+        let Targets {
+            running, deleted, ..
+        } = self.targets();
+        unknown.retain(|it| !running.iter().any(|id| names(&it.1, id)));
+        if unknown.is_empty() {
+            return;
+        }
+        let Ok(mut apps) = client.fetch_apps(&[]).await else {
+            return;
+        };
+        apps.retain(|it| !deleted.contains(&it.definition.id));
+        unknown.retain(|it| !apps.iter().any(|app| names(&it.1, app.id())));
+        for (id, dependency) in unknown {
+            eprintln!(
+                "tepui: warning: {id}: dependencies: {dependency} is no service or group of \
+                 services, so nothing waits for it; to run a command first, use preDeploy"
+            );
+        }
+    }
+
+    /// Names the volumes of the services that the plan deletes.
+    pub(crate) async fn print_released_volumes(&self, client: &MarathonClient, is_dry_run: bool) {
+        let deleted = self.plan.apps.iter().filter(|app| app.to.is_null());
+        let deleted = deleted.filter(|app| definition::has_persistent_volumes(&app.from));
+        let ids = Vec::from_iter(deleted.map(|app| app.id.as_str()));
+        volume::notice::print(client, &ids, is_dry_run).await;
+    }
+
+    pub(crate) fn to_json(&self) -> Value {
         let ServicePlan { changes, plan, .. } = self;
         json!({"changed": !changes.is_empty(), "changes": changes, "steps": plan.json["steps"]})
     }
 
     /// Prints the plan, for `--dry-run`.
-    fn print(&self, context: &Context) -> Result<()> {
+    pub(crate) fn print(&self, context: &Context) -> Result<()> {
         let mut lines = format_changes(&self.changes, true);
         match lines.is_empty() {
             true => lines.push("no changes".to_owned()),
@@ -109,11 +149,12 @@ impl ServicePlan {
     }
 
     /// Asks before services are deleted.
-    pub(crate) fn confirm(&self, context: &Context) -> Result<()> {
+    pub(crate) async fn confirm(&self, context: &Context, client: &MarathonClient) -> Result<()> {
         let deleted = self.targets().deleted.join(", ");
         if deleted.is_empty() {
             return Ok(());
         }
+        self.print_released_volumes(client, false).await;
         let question = format!("Delete {deleted}, which the file does not list?");
         confirm::prompt(context, Impact::Irreversible, &question)
     }
@@ -169,9 +210,11 @@ pub(super) async fn run(
         return run_without_plan(context, client, options, &definitions, update).await;
     };
     if options.dry_run {
-        return plan.print(context);
+        plan.print(context)?;
+        plan.print_released_volumes(client, true).await;
+        return Ok(());
     }
-    plan.confirm(context)?;
+    plan.confirm(context, client).await?;
     let change = &options.change;
     let result = plan.submit(context, client, change.force).await?;
     let message = plan.message(change.wait);
@@ -202,7 +245,8 @@ async fn run_without_plan(
     }
     let response = client
         .request(request.method, &request.path, &query, &request.body)
-        .await?;
+        .await
+        .map_err(|it| FieldErrors::attribute(it, definitions))?;
     if options.dry_run {
         return output::print_result(
             context,

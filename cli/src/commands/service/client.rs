@@ -1,8 +1,9 @@
 //! Client for the Marathon API of `tepui-marathon`.
 
-use super::withheld;
+use super::{definition, withheld};
 use crate::{
     Context,
+    commands::volume,
     exit_code::FailureKind,
     ids,
     response::WithJson,
@@ -85,10 +86,32 @@ impl MarathonClient {
         Ok(Some((client, app)))
     }
 
+    /// Returns the command's connection settings, which also lead to the masters.
+    pub(crate) fn context(&self) -> &Context {
+        self.0.context()
+    }
+
+    /// Fetches the scheduler's framework ID and settings, or null if that fails.
+    pub(crate) async fn fetch_info(&self) -> Value {
+        self.0.get("/v2/info", &[]).await.unwrap_or_default()
+    }
+
+    /// Names the volumes that the deletion of these services releases.
+    pub(crate) async fn print_released_volumes(&self, ids: &[String]) {
+        if ids.is_empty() {
+            return;
+        }
+        let mut apps = self.fetch_apps(&[]).await.unwrap_or_default();
+        apps.retain(|it| {
+            ids.contains(&it.definition.id) && definition::has_persistent_volumes(&it.json)
+        });
+        let ids = Vec::from_iter(apps.iter().map(|it| it.id()));
+        volume::notice::print(self, &ids, false).await;
+    }
+
     /// Returns the quotas and claims for which the master withholds resources from a waiting service.
     pub(super) async fn fetch_withheld(&self, entry: &QueueItem) -> Vec<String> {
-        let info: Value = self.0.get("/v2/info", &[]).await.unwrap_or_default();
-        match info["frameworkId"].as_str() {
+        match self.fetch_info().await["frameworkId"].as_str() {
             Some(framework) => {
                 withheld::fetch(self.0.context(), framework, entry.json["role"].as_str()).await
             }
@@ -101,7 +124,8 @@ impl MarathonClient {
         self.0.put_bytes(path, body).await
     }
 
-    /// Sends a request and converts an error response into a readable error.
+    /// Sends a request and converts an error response into a readable error. A write asks
+    /// `tepui-marathon` to accept what only Marathon refuses, such as more memory beside a volume.
     pub(crate) async fn request(
         &self,
         method: &str,
@@ -109,7 +133,9 @@ impl MarathonClient {
         query: &[(&str, &str)],
         body: &Value,
     ) -> Result<Value> {
-        self.0.request(method, path, query, body).await
+        let mut query = query.to_vec();
+        query.extend(matches!(method, "PUT" | "POST").then_some(("relaxed", "true")));
+        self.0.request(method, path, &query, body).await
     }
 
     /// Fetches the apps, and the pods in the same form.
@@ -159,6 +185,14 @@ impl MarathonClient {
             response => response,
         }?;
         Ok(response.app)
+    }
+
+    /// Like [`Self::fetch_app_by_id`], but returns `None` if there is no such service.
+    pub(crate) async fn fetch_app_if_exists(&self, id: &str) -> Result<Option<Service>> {
+        match self.fetch_app_by_id(id).await {
+            Err(error) if is_not_found(&error) => Ok(None),
+            app => app.map(Some),
+        }
     }
 
     /// Fetches one snapshot of at least these services, with their tasks, keyed by ID.
@@ -227,6 +261,21 @@ impl MarathonClient {
         Ok(items.collect())
     }
 
+    /// Fetches the launch queue's entry of a service or, while that waits for it, of its `preDeploy`
+    /// command.
+    pub(super) async fn fetch_queue_entry(
+        &self,
+        id: &str,
+        is_in_pre_deploy: bool,
+    ) -> Result<Option<QueueItem>> {
+        if !is_in_pre_deploy {
+            return Ok(self.fetch_launch_queue().await?.remove(id));
+        }
+        let path = format!("/tepui/v1/queue{id}");
+        let mut response: QueueJson<Vec<QueueItem>> = self.0.get(&path, &[]).await?;
+        Ok(response.queue.pop())
+    }
+
     pub(super) async fn fetch_autoscale_status(
         &self,
         id: &str,
@@ -245,7 +294,7 @@ pub(super) fn subresource_path(app: &AppJson, name: &str) -> String {
     }
 }
 
-fn is_not_found(error: &anyhow::Error) -> bool {
+pub(super) fn is_not_found(error: &anyhow::Error) -> bool {
     FailureKind::from_error(error) == Some(FailureKind::NotFound)
 }
 

@@ -10,13 +10,20 @@ fn elements<'a>(value: &'a Value, key: &str) -> &'a [Value] {
     value[key].as_array().map_or(&[], Vec::as_slice)
 }
 
-pub(super) fn is_group(definition: &Value) -> bool {
+pub(crate) fn is_group(definition: &Value) -> bool {
     definition.get("apps").is_some() || definition.get("groups").is_some()
 }
 
 /// Returns whether this is the definition of a pod, or a pod in the form of an app.
 pub(super) fn is_pod(definition: &Value) -> bool {
     definition.get("containers").is_some() || definition.get("pod").is_some()
+}
+
+/// Returns whether an app or a pod has persistent volumes.
+pub(super) fn has_persistent_volumes(definition: &Value) -> bool {
+    let owner = definition.get("pod").unwrap_or(definition);
+    let volumes = elements(owner.get("container").unwrap_or(owner), "volumes");
+    volumes.iter().any(|it| it["persistent"].is_object())
 }
 
 /// Returns the apps, pods and groups of a file as complete definitions with absolute IDs.
@@ -62,7 +69,7 @@ fn complete_group(group: &mut Value) {
 }
 
 /// Resolves an ID, which may be relative to `group`.
-fn resolve_id(id: &str, group: &str) -> String {
+pub(crate) fn resolve_id(id: &str, group: &str) -> String {
     let base = if id.starts_with('/') { "" } else { group };
     let mut segments = Vec::new();
     for segment in base.split('/').chain(id.split('/')) {
@@ -91,6 +98,23 @@ fn member_ids(group: &Value, parent: &str) -> Vec<String> {
     let groups = elements(group, "groups").iter();
     apps.chain(groups.flat_map(|it| member_ids(it, &id)))
         .collect()
+}
+
+/// Returns the `dependencies` of a definition in `parent` and of its members, each as the absolute
+/// IDs of the dependent and of what it depends on.
+pub(super) fn dependencies(definition: &Value, parent: &str) -> Vec<(String, String)> {
+    let id = resolve_id(text(definition, "id"), parent);
+    let base = if is_group(definition) { &id } else { parent };
+    let own = elements(definition, "dependencies").iter();
+    let own = own.filter_map(|it| Some((id.clone(), resolve_id(it.as_str()?, base))));
+    let members = ["apps", "groups"].map(|key| elements(definition, key));
+    own.chain(
+        members
+            .into_iter()
+            .flatten()
+            .flat_map(|it| dependencies(it, &id)),
+    )
+    .collect()
 }
 
 /// A request to one of Marathon's own endpoints.
@@ -139,6 +163,7 @@ pub(super) fn without_status_fields(app: &Value) -> Value {
         "deployments",
         "lastTaskFailure",
         "readinessCheckResults",
+        "release",
         "tasks",
         "tasksHealthy",
         "tasksRunning",
@@ -200,5 +225,14 @@ mod tests {
         assert_eq!(app_ids(&definitions), ["/web", "/shop/a", "/shop/db/b"]);
         assert_eq!(definitions[1]["groups"][0]["dependencies"], json!([]));
         assert!(definitions[1].get("version").is_none());
+    }
+
+    #[test]
+    fn dependencies_are_relative_to_the_enclosing_group() {
+        let group = json!({"id": "/g", "dependencies": ["../x"],
+            "apps": [{"id": "a", "dependencies": ["b", "/c"]}]});
+        let expected = [("/g", "/x"), ("/g/a", "/g/b"), ("/g/a", "/c")];
+        let expected = expected.map(|it| (it.0.to_owned(), it.1.to_owned()));
+        assert_eq!(dependencies(&group, ""), expected);
     }
 }

@@ -91,6 +91,7 @@ pub(super) async fn run(
         let message = format!("stopped deployment {id} without a rollback");
         return output::print_result(context, &json!({ "canceled": id }), &message);
     }
+    print_released_volumes(client, deployment).await;
     confirm::prompt(
         context,
         Impact::Normal,
@@ -98,6 +99,12 @@ pub(super) async fn run(
     )?;
     let message = format!("canceled deployment {id}; rolling back {services}");
     roll_back(context, client, deployment, &change, &message).await
+}
+
+/// Names the volumes of the services that a deployment has created, and that its rollback deletes.
+pub(super) async fn print_released_volumes(client: &MarathonClient, deployment: &Deployment) {
+    let created = targets(deployment, ActionKind::Start).deleted;
+    client.print_released_volumes(&created).await;
 }
 
 /// Cancels a deployment. Unlike a new deployment of the old version, this keeps the old instances
@@ -113,17 +120,25 @@ pub(super) async fn roll_back(
     let path = format!("/v2/deployments/{id}");
     let mut response = client.request("DELETE", &path, &[], &Value::Null).await?;
     response["canceled"] = id.into();
-    let actions = deployment.steps.iter().flat_map(|step| &step.actions);
-    let created = actions.filter(|action| action.kind() == Some(ActionKind::Start));
-    let created: Vec<&str> = created.map(|action| action.service()).collect();
-    let services = affected_services(deployment).into_iter().map(str::to_owned);
-    let (deleted, running) = services.partition(|it| created.contains(&it.as_str()));
     let targets = Targets {
-        running,
-        deleted,
         is_rollback: true,
+        ..targets(deployment, ActionKind::Start)
     };
     wait::finish(context, client, options, targets, response, message).await
+}
+
+/// Returns the services of a deployment. Those with the action `deleting` count as deleted.
+pub(super) fn targets(deployment: &Deployment, deleting: ActionKind) -> Targets {
+    let actions = deployment.steps.iter().flat_map(|step| &step.actions);
+    let gone = actions.filter(|action| action.kind() == Some(deleting));
+    let gone: Vec<&str> = gone.map(|action| action.service()).collect();
+    let services = affected_services(deployment).into_iter().map(str::to_owned);
+    let (deleted, running) = services.partition(|it| gone.contains(&it.as_str()));
+    Targets {
+        running,
+        deleted,
+        is_rollback: false,
+    }
 }
 
 /// Finds a deployment by a service that it changes, or else by its ID.

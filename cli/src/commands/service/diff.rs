@@ -1,11 +1,12 @@
 //! Describes the difference between two definitions, field by field.
 
+use super::file_diff;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// Returns one line for each field that differs: `+ env.A: "1"` if it was added, `- env.A: "1"` if
 /// it was removed, and `~ cpus: 0.1 -> 0.2` if it changed. A null field counts as absent. Values
-/// are printed as JSON, so each change takes one line.
+/// are printed as JSON, so each change takes one line. Only `files` are compared line by line.
 pub(crate) fn describe_changes(old: &Value, new: &Value) -> Vec<String> {
     let mut lines = Vec::new();
     compare("", old, new, &mut lines);
@@ -14,6 +15,10 @@ pub(crate) fn describe_changes(old: &Value, new: &Value) -> Vec<String> {
 
 fn compare(path: &str, old: &Value, new: &Value, lines: &mut Vec<String>) {
     match (old, new) {
+        _ if path == "files" => {
+            let [old, new] = [old, new].map(|it| it.as_array().map_or(&[][..], Vec::as_slice));
+            lines.extend(file_diff::describe_changes(old, new));
+        }
         (Value::Object(_), Value::Object(_)) => compare_fields(path, old, new, lines),
         (Value::Object(_), Value::Null) | (Value::Null, Value::Object(_)) if path.is_empty() => {
             compare_fields(path, old, new, lines);

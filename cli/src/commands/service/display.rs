@@ -2,10 +2,13 @@
 
 use super::{
     client::{MarathonClient, QueueItem, Service},
+    definition::has_persistent_volumes,
     instance, routing,
 };
 use crate::{
     Context,
+    commands::volume,
+    ids::ELLIPSIS,
     output::{self, TableColumn},
     response::WithJson,
     scheduler_client::describe_decline_reason,
@@ -14,10 +17,12 @@ use crate::{
 use anyhow::Result;
 use serde::Serialize;
 use serde_json::{Value, json};
+use std::io::{self, IsTerminal as _};
 use tepui_marathon::responses::{
-    ActionJson, ActionKind, AppJson, AutoscaleStatusJson, PlanJson, PodContainerSummary,
-    QueueItemJson, TaskJson, Version,
+    ActionJson, ActionKind, AppJson, AutoscaleStatusJson, CanaryJson, PlanJson,
+    PodContainerSummary, QueueItemJson, TaskJson, Version,
 };
+use tepui_operator_api::text;
 
 /// A row of the service list.
 #[derive(Serialize)]
@@ -33,13 +38,19 @@ const SERVICE_COLUMNS: &[TableColumn<ServiceRow>] = &[
     ("STATE", |row| row.state.clone()),
     ("RUNNING", |row| {
         let running = row.app.counts().tasks_running;
-        format!("{running}/{}", row.app.definition.instances)
+        format!("{running}/{}", desired_count(&row.app))
     }),
     ("HEALTH", |row| health_summary(&row.app)),
     ("CHANGED", |row| {
         output::format_timestamp_age(row.app.definition.version)
     }),
-    ("RUNS", |row| image_or_command(&row.app)),
+    ("RUNS", |row| {
+        let text = image_or_command(&row.app);
+        match text.trim().split_once('\n') {
+            Some((first, _)) => format!("{first} {ELLIPSIS}"),
+            None => text.trim_matches('\n').to_owned(),
+        }
+    }),
 ];
 
 /// A row of the task table: an app's task, or that of one container of a pod.
@@ -51,8 +62,9 @@ struct TaskRow<'a> {
     health: &'static str,
 }
 
-fn task_columns<'a>() -> [TableColumn<TaskRow<'a>>; 7] {
-    [
+fn task_columns<'a>(is_stateful: bool) -> Vec<TableColumn<TaskRow<'a>>> {
+    let columns: [TableColumn<TaskRow<'a>>; 8] = [
+        ("INDEX", |row| join(row.instance.index, "")),
         ("TASK", |row| row.id.to_owned()),
         ("STATE", |row| {
             row.state.trim_start_matches("TASK_").to_owned()
@@ -64,7 +76,51 @@ fn task_columns<'a>() -> [TableColumn<TaskRow<'a>>; 7] {
         }),
         ("HEALTH", |row| row.health.to_owned()),
         ("VERSION", |row| format_version(row.instance.version)),
-    ]
+    ];
+    columns[usize::from(!is_stateful)..].to_vec()
+}
+
+/// Returns the number of instances that a service should have. A daemon has one for each agent that
+/// it was launched on.
+fn desired_count(app: &AppJson) -> u32 {
+    match app.definition.daemon {
+        true => app.counts().tasks_running + app.counts().tasks_staged,
+        false => app.definition.instances,
+    }
+}
+
+/// Compares the failed requests of the canaries with those of the old version.
+pub(super) fn format_traffic(canary: &CanaryJson) -> String {
+    format!(
+        "the canaries failed {} of {} requests, the old version {} of {}",
+        canary.errors, canary.requests, canary.stable_errors, canary.stable_requests
+    )
+}
+
+/// Describes what a service's deployment waits for, in up to two lines.
+fn format_release(app: &AppJson) -> Vec<String> {
+    let Some(release) = &app.release else {
+        return Vec::new();
+    };
+    let mut lines = vec![release.text.clone()];
+    lines.extend(
+        release
+            .task
+            .iter()
+            .map(|it| format!("`tepui logs {it}` shows its output")),
+    );
+    lines.extend(release.canary.iter().map(format_traffic));
+    lines
+}
+
+/// Formats an entry of `routes`, such as `shop.example.org/api to port http`.
+fn format_route(route: &Value) -> String {
+    let address = [text(route, "host"), text(route, "path")].concat();
+    match &route["port"] {
+        Value::Null => address,
+        Value::String(name) => format!("{address} to port {name}"),
+        number => format!("{address} to port {number}"),
+    }
 }
 
 fn join(items: impl IntoIterator<Item: ToString>, separator: &str) -> String {
@@ -130,6 +186,10 @@ pub(super) async fn list(
     let rows = apps.into_iter().map(|mut app| {
         let mut state = service_state(&app, queue.get(app.id())).to_owned();
         app.json["state"] = state.as_str().into();
+        let has_canaries = app.release.iter().any(|it| it.canary.is_some());
+        if has_canaries && io::stdout().is_terminal() {
+            state += ",canary";
+        }
         if let Some(routing) = routing.get(app.id()) {
             routing.add_to(&mut app.json);
             if !routing.route_errors.is_empty() {
@@ -177,7 +237,8 @@ pub(super) async fn show(context: &Context, client: &MarathonClient, app: Servic
     let labels = definition.labels.iter();
     let labels = labels.map(|(name, value)| format!("{name}={value}"));
     let service_ports = definition.service_ports().filter(|_| !app.is_pod());
-    let wants_balancers = definition.labels.contains_key("HAPROXY_GROUP");
+    let routes = app.json["routes"].as_array().map_or(&[][..], Vec::as_slice);
+    let wants_balancers = definition.labels.contains_key("HAPROXY_GROUP") || !routes.is_empty();
     let balancers = routing.as_ref().map(|it| {
         let stale = it.stale_balancers.iter().map(|it| format!("{it} (stale)"));
         Vec::from_iter(it.balancers.iter().cloned().chain(stale))
@@ -192,13 +253,14 @@ pub(super) async fn show(context: &Context, client: &MarathonClient, app: Servic
         ("state", state.to_owned()),
         (
             "instances",
-            format!("{running} of {} running", definition.instances),
+            format!("{running} of {} running", desired_count(&app)),
         ),
         ("autoscaling", autoscaling_summary(&autoscaling)),
         ("autoscaled", last_decision(&autoscaling)),
         ("health", health_summary(&app)),
         ("image/command", image_or_command(&app)),
         ("resources", resources),
+        ("role", definition.role.clone()),
         ("labels", join(labels, " ")),
         ("service ports", join(service_ports, " ")),
         ("balancers", balancers),
@@ -207,16 +269,23 @@ pub(super) async fn show(context: &Context, client: &MarathonClient, app: Servic
         ("version", format_version(definition.version)),
         ("versions", join(versions.iter().take(5), " ")),
     ];
+    fields.extend(format_release(&app).into_iter().map(|it| ("release", it)));
+    if has_persistent_volumes(&app.json) {
+        let volumes = volume::describe_all(context, id).await;
+        fields.extend(volumes.into_iter().map(|it| ("volume", it)));
+    }
+    fields.extend(routes.iter().map(|it| ("route", format_route(it))));
     let route_errors = routing.unwrap_or_default().route_errors.into_iter();
     fields.extend(route_errors.map(|error| ("route error", error)));
     let containers = definition.pod_containers().iter();
     fields.extend(containers.map(|container| ("container", describe_container(container))));
     output::print_fields(&fields)?;
     let tasks = app.tasks().iter();
-    let tasks: Vec<TaskRow> = tasks.flat_map(|task| task_rows(&app, task)).collect();
+    let mut tasks: Vec<TaskRow> = tasks.flat_map(|task| task_rows(&app, task)).collect();
+    tasks.sort_by_key(|row| row.instance.index);
     if !tasks.is_empty() {
         output::print_line(format_args!(""))?;
-        output::print_text_table(&tasks, &task_columns())?;
+        output::print_text_table(&tasks, &task_columns(definition.stateful))?;
     }
     Ok(())
 }
@@ -325,7 +394,8 @@ pub(super) async fn explain(
     client: &MarathonClient,
     app: &Service,
 ) -> Result<()> {
-    let queue_entry = client.fetch_launch_queue().await?.remove(app.id());
+    let is_in_pre_deploy = app.release.iter().any(|it| it.phase == "preDeploy");
+    let queue_entry = client.fetch_queue_entry(app.id(), is_in_pre_deploy).await?;
     let withheld = match &queue_entry {
         Some(entry) => client.fetch_withheld(entry).await,
         None => Vec::new(),
@@ -333,6 +403,9 @@ pub(super) async fn explain(
     if context.json {
         let failure = &app.json["lastTaskFailure"];
         let mut result = json!({ "id": app.id(), "waiting": queue_entry, "last_failure": failure });
+        if let Some(release) = &app.release {
+            result["release"] = json!(release);
+        }
         if !withheld.is_empty() {
             result["withheld"] = withheld.into();
         }
@@ -345,8 +418,9 @@ pub(super) async fn explain(
 
 fn format_explanation(app: &AppJson, queue_entry: Option<&QueueItemJson>) -> Vec<String> {
     let (id, running) = (app.id(), app.counts().tasks_running);
-    let instances = output::format_count(app.definition.instances, "instance");
+    let instances = output::format_count(desired_count(app), "instance");
     let mut lines = vec![format!("{id}: {running} of {instances} running")];
+    lines.extend(format_release(app).iter().map(|it| output::sanitize(it)));
     if let Some(queue_entry) = queue_entry {
         lines.push(format!("{} waiting to launch", queue_entry.count));
         let obstacles = launch_obstacles(id, queue_entry);
@@ -413,6 +487,18 @@ mod tests {
             let state = service_state(&decode(&app).unwrap(), item.as_ref());
             assert_eq!(state, expected, "{app}");
         }
+    }
+
+    #[test]
+    fn a_daemon_and_a_long_command_take_one_correct_row() {
+        let app = json!({"daemon": true, "instances": 1, "tasksRunning": 3, "cmd": "set -e\nrun\n",
+            "tasksStaged": 0, "tasksHealthy": 0, "tasksUnhealthy": 0});
+        let row = ServiceRow {
+            app: decode(&app).unwrap(),
+            state: String::new(),
+        };
+        let cells = Vec::from_iter(SERVICE_COLUMNS.iter().map(|it| it.1(&row)));
+        assert_eq!([&cells[2], &cells[5]], ["3/3", "set -e …"]);
     }
 
     #[test]

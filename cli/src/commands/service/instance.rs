@@ -1,12 +1,13 @@
 //! Interprets the tasks of a service: their health, readiness and failures.
 
-use crate::time_format;
+use crate::{exit_code::FailureKind, time_format};
+use anyhow::{Result, ensure};
 use tepui_marathon::responses::{AppJson, HealthCheckResultJson, TaskJson, Version};
-use tepui_marathon_records::id::TaskId;
+use tepui_marathon_records::id::{TaskId, instance_index};
 use tepui_operator_api::is_terminal;
 
 /// Returns the ID of the instance that a task belongs to. It stays the same across restarts.
-pub(super) fn instance_id(task_id: &str) -> &str {
+pub(crate) fn instance_id(task_id: &str) -> &str {
     launch_id(task_id).0
 }
 
@@ -21,6 +22,30 @@ pub(crate) fn container_names<'a>(app: &'a AppJson) -> Vec<&'a str> {
     containers
         .map(|container| container.name.as_str())
         .collect()
+}
+
+/// Reduces a stateful service to its instance with `index`, if that is given.
+pub(crate) fn retain_index(app: &mut AppJson, index: Option<u16>) -> Result<()> {
+    let (id, Some(number)) = (app.id().to_owned(), index) else {
+        return Ok(());
+    };
+    ensure!(
+        app.definition.stateful,
+        FailureKind::Usage.error(format!("{id} is not stateful; omit --index"))
+    );
+    let is_other = |task: &str| instance_index(instance_id(task)) != index;
+    app.tasks
+        .get_or_insert_default()
+        .retain(|it| !is_other(&it.id));
+    app.last_task_failure.take_if(|it| is_other(&it.task_id));
+    app.definition.instances = 1;
+    ensure!(
+        !app.tasks().is_empty(),
+        FailureKind::NotFound.error(format!(
+            "{id} has no instance with index {number}; `tepui service show {id}` lists them"
+        ))
+    );
+    Ok(())
 }
 
 /// Returns whether `version` differs from the current definition by scaling at most.
@@ -85,7 +110,7 @@ pub(super) fn check_problem(app: &AppJson, task: &TaskJson) -> Option<String> {
 }
 
 /// Returns whether a task is running and passes its checks.
-pub(super) fn is_ready(app: &AppJson, task: &TaskJson) -> bool {
+pub(crate) fn is_ready(app: &AppJson, task: &TaskJson) -> bool {
     is_running(task) && check_problem(app, task).is_none()
 }
 

@@ -36,6 +36,9 @@ pub(super) struct InstanceSelection {
     /// Print the logs of this container of a pod (default: a failing one, or else the first)
     #[arg(long, value_name = "NAME")]
     container: Option<String>,
+    /// Print the logs of this instance of a stateful service
+    #[arg(long, value_name = "INDEX")]
+    index: Option<u16>,
 }
 
 impl InstanceSelection {
@@ -70,11 +73,12 @@ impl InstanceSelection {
 /// Prints the logs of the selected instances of `app`.
 pub(super) async fn print(
     context: &Context,
-    app: &Service,
+    mut app: Service,
     instances: &InstanceSelection,
     selection: &LogSelection,
 ) -> Result<ExitCode> {
-    let id = app.id();
+    instance::retain_index(&mut app.decoded, instances.index)?;
+    let (app, id) = (&app, app.id());
     let mut tasks: Vec<_> = app.tasks().iter().collect();
     tasks.sort_by_key(|task| std::cmp::Reverse((instance::is_running(task), task.staged_at)));
     let tasks: Vec<&str> = tasks.iter().map(|task| task.id.as_str()).collect();
@@ -139,12 +143,12 @@ pub(crate) async fn print_if_service(
         return Ok(None);
     };
     let instances = InstanceSelection::default();
-    print(context, &app, &instances, selection).await.map(Some)
+    print(context, app, &instances, selection).await.map(Some)
 }
 
 /// Why a task failed, and the end of its output.
 #[derive(Debug, Default)]
-pub(super) struct FailureReport {
+pub(crate) struct FailureReport {
     task: String,
     /// The exit status, or the check that fails.
     reason: String,
@@ -155,7 +159,7 @@ pub(super) struct FailureReport {
 impl FailureReport {
     /// Asks the master and the agent about a task. Their failure must not hide that of the task, so
     /// whatever they do not provide is left out.
-    pub(super) async fn fetch(context: &Context, task: &str, reason: &str) -> FailureReport {
+    pub(crate) async fn fetch(context: &Context, task: &str, reason: &str) -> FailureReport {
         let mut report = FailureReport {
             task: task.to_owned(),
             reason: reason.to_owned(),
@@ -190,7 +194,7 @@ impl FailureReport {
         Ok(output)
     }
 
-    pub(super) fn lines(&self) -> Vec<String> {
+    pub(crate) fn lines(&self) -> Vec<String> {
         let reason = if self.reason.is_empty() {
             "failed"
         } else {

@@ -11,7 +11,9 @@ mod deployments;
 pub(crate) mod diff;
 mod display;
 mod endpoints;
+mod file_diff;
 pub(crate) mod hello;
+mod history;
 pub(crate) mod instance;
 pub(crate) mod logs;
 mod orphans;
@@ -79,6 +81,14 @@ enum SchedulerCommand {
         #[command(flatten)]
         change: DeploymentOptions,
     },
+    /// Accept the canaries of a service, and replace its other instances
+    #[command(mut_arg("force", |it| it.help("Promote even if some canaries are not up")))]
+    Promote {
+        #[command(flatten)]
+        one: ServiceArg,
+        #[command(flatten)]
+        change: DeploymentOptions,
+    },
     /// Roll a service back to a previous version, canceling its deployment if one is in progress
     Rollback {
         #[command(flatten)]
@@ -110,7 +120,7 @@ enum SchedulerCommand {
     },
     /// Explain why a service is not running as desired
     Explain(ServiceArg),
-    /// Delete a service and stop all its instances
+    /// Delete a service, stop all its instances and release its volumes; or delete an empty group
     #[command(visible_aliases = ["rm", "remove", "destroy"])]
     Delete {
         #[command(flatten)]
@@ -179,6 +189,9 @@ pub(crate) async fn run(context: &Context, options: ServiceOptions) -> Result<Ex
         SchedulerCommand::Restart { one, change } => {
             changes::restart(context, client, &one.service, &change).await?;
         }
+        SchedulerCommand::Promote { one, change } => {
+            changes::promote(context, client, &one.service, &change).await?;
+        }
         SchedulerCommand::Rollback {
             one,
             version,
@@ -196,7 +209,7 @@ pub(crate) async fn run(context: &Context, options: ServiceOptions) -> Result<Ex
             selection,
         } => {
             let app = client.fetch_app(&one.service).await?;
-            return logs::print(context, &app, &instances, &selection).await;
+            return logs::print(context, app, &instances, &selection).await;
         }
         SchedulerCommand::Explain(args) => {
             let app = client.fetch_app(&args.service).await?;

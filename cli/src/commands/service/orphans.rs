@@ -4,6 +4,7 @@
 use super::client::MarathonClient;
 use crate::{
     Context,
+    commands::volume,
     confirm::{self, Impact},
     exit_code::FailureKind,
     output::{self, TableColumn},
@@ -20,7 +21,7 @@ pub(super) enum OrphansCommand {
     /// List the orphaned tasks and volumes (the default)
     #[command(visible_alias = "ls")]
     List,
-    /// Kill a service's orphaned tasks and destroy its orphaned volumes
+    /// Kill a service's orphaned tasks and release its orphaned volumes
     Discard {
         /// The full service ID, such as /shop/web
         service: String,
@@ -62,7 +63,16 @@ pub(super) async fn run(
         count(|it| it.tasks.len(), "task"),
         count(|it| it.volumes.len(), "volume")
     );
-    let question = format!("Discard {what}? Their data cannot be recovered.");
+    for orphan in &orphans {
+        for volume in &orphan.volumes {
+            let line = format!("this releases volume {volume} on {}", orphan.host);
+            eprintln!("tepui: warning: {}", output::sanitize(&line));
+        }
+    }
+    if orphans.iter().any(|it| !it.volumes.is_empty()) {
+        volume::notice::print_remedy(&id);
+    }
+    let question = format!("Discard {what}?");
     confirm::prompt(context, Impact::Irreversible, &question)?;
     let path = format!("{ORPHANS_PATH}{id}");
     client.request("DELETE", &path, &[], &Value::Null).await?;

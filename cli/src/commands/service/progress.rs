@@ -2,12 +2,17 @@
 //!
 //! The API lists only deployments in progress, so the outcome is derived from the service itself.
 
-use super::instance::{self, launch_id};
+use super::{
+    client::Service,
+    instance::{self, launch_id},
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
-use tepui_marathon::responses::{ActionKind, AppJson, DeploymentJson, TaskJson, Version};
+use tepui_marathon::responses::{
+    ActionKind, AppJson, CanaryJson, DeploymentJson, TaskJson, Version,
+};
 
 /// Failures of one instance that make a crash loop.
 const CRASH_LOOP_FAILURES: usize = 3;
@@ -20,6 +25,8 @@ const DEFAULT_MIN_READY: Duration = Duration::from_secs(3);
 pub(super) enum Verdict {
     Pending,
     Done,
+    /// The canaries are up, and wait for a person.
+    AwaitsPromotion,
     /// New instances fail, and the scheduler will not roll back.
     Failing,
     /// The deployment ended before it had replaced or started all instances.
@@ -40,7 +47,7 @@ pub(super) struct Release {
 }
 
 /// What has been observed of one service.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct ServiceProgress {
     /// Whether the release is expected to delete the service.
     is_deleted: bool,
@@ -58,8 +65,17 @@ pub(super) struct ServiceProgress {
     pub(super) unready: Option<(String, String)>,
     /// Number of instances that are ready.
     pub(super) ready: usize,
-    /// Whether the scheduler will roll back at a deadline.
-    pub(super) has_deadline: bool,
+    /// Whether the wait is not stalled although no instance becomes ready: the scheduler will
+    /// decide at a deadline, a `preDeploy` command runs, or canaries get the requests they need.
+    pub(super) is_advancing: bool,
+    /// Whether nothing is left to do for this service until the deployment's next step.
+    pub(super) is_settled: bool,
+    /// Set while the service waits for its `preDeploy` command. Holds the task once it is launched.
+    pub(super) pre_deploy: Option<Option<String>>,
+    /// The canaries as last seen, also after they have ended.
+    pub(super) canary: Option<CanaryJson>,
+    /// Whether those canaries have been promoted.
+    pub(super) is_promoted: bool,
     /// One line that describes the state.
     pub(super) summary: String,
 }
@@ -78,9 +94,10 @@ impl ServiceProgress {
         &mut self,
         release: &Release,
         deployment: Option<&DeploymentJson>,
-        app: Option<&AppJson>,
+        app: Option<&Service>,
         now: Duration,
     ) -> Verdict {
+        self.is_settled = app.is_none();
         let Some(app) = app else {
             return match (deployment, self.is_deleted) {
                 (Some(_), _) => Verdict::Pending,
@@ -102,21 +119,65 @@ impl ServiceProgress {
         let is_deploying = deployment.is_some() || !app.deployments().is_empty();
         let strategy = &app.definition.upgrade_strategy;
         let can_roll_back = is_deploying && !release.is_rollback;
-        self.has_deadline = can_roll_back && strategy.deadline_seconds.is_some();
-        let will_roll_back = self.has_deadline || can_roll_back && strategy.max_failures.is_some();
+        let has_deadline = can_roll_back && strategy.deadline_seconds.is_some();
+        let will_roll_back = has_deadline || can_roll_back && strategy.max_failures.is_some();
+        self.is_advancing = self.read_phase(app) || has_deadline;
+        let canary = app.release.as_ref().and_then(|it| it.canary);
         let desired = desired_instances(app);
         let is_complete = self.ready >= desired && old == 0;
         let is_stable = is_complete && self.is_stable(release, app, version, now);
+        self.is_settled = is_queued || is_stable && app.release.is_none();
         match () {
+            () if self.pre_deploy.is_some() => Verdict::Pending,
+            () if canary.is_some_and(|it| !it.automatic && it.ready >= it.instances) => {
+                Verdict::AwaitsPromotion
+            }
             () if is_stable && !is_deploying => Verdict::Done,
             () if self.is_crash_loop(desired) && !will_roll_back => Verdict::Failing,
-            () if is_deploying || is_complete => Verdict::Pending,
+            () if is_deploying || is_complete || app.release.is_some() => Verdict::Pending,
             () if old > 0 => Verdict::Canceled,
             () if !self.failures.is_empty() => Verdict::Failing,
             () if self.is_new_instance_stopping(app) => Verdict::Pending,
             () if Some(version) == release.version => Verdict::Canceled,
             () => Verdict::Pending,
         }
+    }
+
+    /// Notes what the service's release waits for. Returns whether that wait is advancing.
+    fn read_phase(&mut self, app: &Service) -> bool {
+        let phase = app.release.as_ref();
+        let pre_deploy = phase.filter(|it| it.phase == "preDeploy");
+        self.pre_deploy = pre_deploy.map(|it| it.task.clone());
+        let canary = phase.and_then(|it| it.canary);
+        let before = self.canary;
+        self.canary = canary.or(before);
+        // A canceled deployment leaves no deployment behind, or a new version.
+        let is_going_on = !app.deployments().is_empty() || self.ready >= desired_instances(app);
+        self.is_promoted = canary.is_none() && before.is_some() && is_going_on;
+        let Some(phase) = phase else {
+            return false;
+        };
+        let mut parts = vec![phase.text.clone()];
+        parts.extend(phase.task.iter().map(|it| format!("in task {it}")));
+        if phase.phase != "preDeploy" {
+            parts.extend(self.problems());
+        }
+        self.summary = parts.join(", ");
+        let needed = app.json["upgradeStrategy"]["canary"]["minRequests"].as_u64();
+        let is_judged = |it: CanaryJson| {
+            it.ready >= it.instances
+                && (it.requests >= needed.unwrap_or_default()
+                    || it.requests > before.unwrap_or_default().requests)
+        };
+        phase.task.is_some() || canary.is_some_and(|it| it.automatic && is_judged(it))
+    }
+
+    /// Describes the new instances that have failed or do not pass their checks.
+    fn problems(&self) -> impl Iterator<Item = String> {
+        let count = self.failures.len();
+        let failed = (count > 0).then(|| format!("{count} failed"));
+        let unready = self.unready.iter().map(|it| format!("one {}", it.1));
+        failed.into_iter().chain(unready)
     }
 
     /// Notes whether the deployment restarts the service. Returns whether the service's turn has
@@ -148,7 +209,12 @@ impl ServiceProgress {
             let id = task.id.as_str();
             // A task that has ended is listed without its version.
             if instance::has_crashed(task) {
-                self.record_failure(id, "");
+                // The old version is kept running while a release waits, and may fail by itself.
+                let is_new = |it: &(String, _)| launch_id(&it.0) == launch_id(id);
+                let seen = self.tasks.get(instance::instance_id(id));
+                if app.release.is_none() || seen.is_some_and(is_new) {
+                    self.record_failure(id, "");
+                }
             } else if task.version == Some(version) {
                 let instance = instance::instance_id(id).to_owned();
                 let before = self.tasks.remove(&instance);
@@ -194,10 +260,8 @@ impl ServiceProgress {
         let kind = if self.is_restart { "new " } else { "" };
         let desired = desired_instances(app);
         let mut parts = vec![format!("{} of {desired} {kind}instances up", self.ready)];
-        for (count, label) in [(old.len(), "old running"), (self.failures.len(), "failed")] {
-            parts.extend((count > 0).then(|| format!("{count} {label}")));
-        }
-        parts.extend(self.unready.iter().map(|it| format!("one {}", it.1)));
+        parts.extend((!old.is_empty()).then(|| format!("{} old running", old.len())));
+        parts.extend(self.problems());
         self.summary = parts.join(", ");
         old.len()
     }
@@ -366,6 +430,41 @@ mod tests {
             assert_eq!(verdicts, [Pending, Pending, expected]);
             scenario.app["version"] = json!(version(3));
             assert_eq!(scenario.observe(None, &["a.1 RUNNING 1"]), Replaced);
+        }
+    }
+
+    #[test]
+    fn crashes_of_the_old_version_do_not_fail_a_pre_deploy_command() {
+        let mut scenario = Scenario::new(json!({}));
+        scenario.app["release"] = json!({"phase": "preDeploy", "text": "running", "task": "t"});
+        for number in 1..=4 {
+            let verdict = scenario.observe(RESTART, &[&format!("a.{number} FAILED")]);
+            assert_eq!(verdict, Pending);
+        }
+        let progress = &scenario.progress;
+        assert!(progress.is_advancing && progress.last_failure.is_none());
+        assert_eq!(progress.summary, "running, in task t");
+    }
+
+    #[test]
+    fn only_canaries_that_wait_for_a_person_end_the_wait() {
+        let tasks = ["a.1 RUNNING 1", "b.1 RUNNING 2"];
+        for (automatic, ready, requests, verdict, is_advancing) in [
+            (false, 0, 0, Pending, false),
+            (false, 1, 0, AwaitsPromotion, false),
+            (true, 1, 5, Pending, false),
+            (true, 1, 10, Pending, true),
+        ] {
+            let mut scenario = Scenario::new(json!({"canary": {"minRequests": 10}}));
+            scenario.app["release"] = json!({"phase": "canary", "canary":
+                {"instances": 1, "ready": ready, "automatic": automatic, "requests": requests}});
+            scenario.observe(RESTART, &tasks);
+            assert_eq!(scenario.observe(RESTART, &tasks), verdict);
+            assert_eq!(scenario.progress.is_advancing, is_advancing);
+            assert!(!scenario.progress.is_promoted);
+            scenario.app["release"] = Value::Null;
+            assert_eq!(scenario.observe(RESTART, &tasks), Pending);
+            assert!(scenario.progress.is_promoted);
         }
     }
 

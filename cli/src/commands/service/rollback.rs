@@ -4,26 +4,18 @@ use super::{
     DeploymentOptions, app_path,
     apply::DEFINITIONS_PATH,
     client::{MarathonClient, Service},
-    definition, deployments, instance,
+    definition, deployments, history, instance,
     wait::{self, Targets},
 };
 use crate::{
     Context,
     confirm::{self, Impact},
     exit_code::FailureKind,
-    lists::{
-        columns::EVENTS,
-        pages::{ListQuery, quote_value},
-    },
 };
 use anyhow::Result;
 use serde_json::{Value, json};
-use std::time::Duration;
 use tepui_marathon::responses::Version;
 use tepui_operator_api::text;
-
-/// A rollback must not stall on the event history while no master leads.
-const HISTORY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Rolls a service back to `version`, or by default to the last version that worked. A deployment
 /// of the service that is in progress is canceled.
@@ -41,7 +33,10 @@ pub(super) async fn run(
     let mut deployments = client.fetch_deployments().await?;
     deployments.retain(|it| deployments::affected_services(it).contains(&id));
     let is_explicit = version.is_some();
-    let version = match version {
+    // Canaries may have taken the place of others, whose version never ran alone.
+    let canary = app.release.as_ref().and_then(|it| it.canary);
+    let stable = canary.map(|it| it.stable_version);
+    let version = match version.or(stable.map(|it| it.to_string())) {
         Some(version) => version,
         None => {
             let failed = failed_versions(context, id).await;
@@ -51,8 +46,8 @@ pub(super) async fn run(
     let mut subject = format!("{id} to version {version}");
     if let [deployment] = deployments.as_slice()
         && deployment.version == current
-        && earlier
-            .first()
+        && stable
+            .or(earlier.first().copied())
             .is_some_and(|previous| previous.to_string() == version)
     {
         let mut others = deployments::affected_services(deployment);
@@ -63,6 +58,7 @@ pub(super) async fn run(
                 subject += &format!(", and {} of the same deployment", others.join(", "));
                 impact = Impact::Irreversible;
             }
+            deployments::print_released_volumes(client, deployment).await;
             confirm::prompt(context, impact, &format!("Roll back {subject}?"))?;
             let message = format!("rolling back {subject}");
             return deployments::roll_back(context, client, deployment, options, &message).await;
@@ -80,9 +76,8 @@ pub(super) async fn run(
     } else {
         (app_path(id), json!({ "version": version }))
     };
-    let response = client
-        .request("PUT", &path, &[("force", &force)], &body)
-        .await?;
+    let query = [("force", force.as_str()), ("rollback", "true")];
+    let response = client.request("PUT", &path, &query, &body).await?;
     let message = format!("rolling back {subject}");
     wait::finish(
         context,
@@ -98,17 +93,10 @@ pub(super) async fn run(
 /// Returns the versions of a service whose deployment failed, according to the event history. The
 /// result is empty if the masters are unreachable, or of a release without such events.
 async fn failed_versions(context: &Context, id: &str) -> Vec<String> {
-    let query = ListQuery {
-        path: EVENTS.path,
-        filter: format!("event=deployment_failed service={}", quote_value(id)),
-        ..ListQuery::default()
-    };
-    let fetch = async { query.fetch_all(&context.api()?).await };
-    let Ok(Ok(events)) = tokio::time::timeout(HISTORY_TIMEOUT, fetch).await else {
-        return Vec::new();
-    };
+    let events = history::fetch(context, "deployment_failed", id).await;
     events
         .iter()
+        .flatten()
         .map(|it| text(it, "version").to_owned())
         .collect()
 }
@@ -172,6 +160,7 @@ fn launch_settings(app: &Value) -> Value {
     app["instances"] = Value::Null;
     app["scaling"] = Value::Null;
     app["autoscale"] = Value::Null;
+    app["routes"] = Value::Null;
     app["executorResources"] = Value::Null;
     // Any update makes the default port of a health check explicit.
     let checks = app.get_mut("healthChecks").and_then(Value::as_array_mut);

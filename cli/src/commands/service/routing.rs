@@ -48,9 +48,9 @@ impl Routing {
         app["route_errors"] = self.route_errors.as_slice().into();
     }
 
-    /// Prints the balancers and the route errors to standard error.
+    /// Prints the route errors, or else the balancers, to standard error.
     pub(super) fn print(&self) {
-        if !self.balancers.is_empty() {
+        if !self.balancers.is_empty() && self.route_errors.is_empty() {
             let balancers = output::sanitize(&self.balancers.join(", "));
             eprintln!("{}: balanced by {balancers}", self.name);
         }
@@ -68,7 +68,7 @@ impl Routing {
 /// Prints a service's route errors to standard error.
 pub(super) fn print_errors(service: &str, errors: &[String]) {
     for error in errors {
-        let line = format!("{service}: route disabled: {error}");
+        let line = format!("{service}: warning: route disabled: {error}");
         eprintln!("{}", output::sanitize(&line));
     }
 }
