@@ -340,7 +340,7 @@ fn endpoints_and_routes_are_shown(cli: &Cli<'_>) -> Result<()> {
         let list = cli.expect("service list edge", "", 0, &[])?;
         Ok(list.contains("running,route-error").then_some(()))
     })?;
-    let parts = ["balanced by edge", "route disabled: ", "HAPROXY_1_MODE"];
+    let parts = ["warning: route disabled: ", "HAPROXY_1_MODE"];
     cli.expect(APPLY_AND_WAIT, &file, 0, &parts)?;
     let parts = ["balancers      edge", "route error ", "HAPROXY_1_MODE"];
     cli.expect("service show front", "", 0, &parts)?;
