@@ -210,6 +210,8 @@ def test_out_of_memory(driver: str) -> None:
 
 def test_memory_protection(driver: str) -> None:
     """Under memory pressure, a task keeps the page cache within its request and loses the rest."""
+    # In a guest that is full of earlier tests' cache, reclaim would start before these caches are full.
+    sh("sync && echo 1 >/proc/sys/vm/drop_caches")
     tasks = []
     for kind, size in (("process", 40), ("docker", 40), ("process", 200)):
         name = f"cache-{kind}-{size}-{driver}"
