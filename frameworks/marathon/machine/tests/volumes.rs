@@ -249,3 +249,13 @@ fn restored_volumes_return_to_their_indexes() {
         [ids(&empty[..1]), ids(&old[1..])].concat()
     );
 }
+
+#[test]
+fn error_in_a_group_names_its_app() {
+    let group = json!({"id": "/shop", "apps": [with(&db(1, 0), json!({"id": "db"}))]});
+    let error = submit(&mut cluster(&[]), &group, "").unwrap_err();
+    assert!(
+        error.contains("/shop/db: /container/volumes(0)/persistent/size"),
+        "{error}"
+    );
+}

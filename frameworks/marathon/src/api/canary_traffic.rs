@@ -3,11 +3,12 @@
 
 use futures_util::{StreamExt, stream};
 use serde::Deserialize;
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 use tepui_framework_runtime::{LeaderLocation, SchedulerHandle};
 use tepui_marathon_machine::{
-    MarathonScheduler, PathId, Version,
+    MarathonScheduler, PathId, State, Version,
     command::RequestedChange,
+    instance::Goal,
     release::{CanaryStatus, CanaryTraffic, ReleasePhase, RequestCounts},
 };
 use tepui_operator_api::Api;
@@ -44,7 +45,9 @@ pub(super) async fn follow(handle: &SchedulerHandle<MarathonScheduler>, api: &Ap
             .releases
             .iter()
             .filter_map(|(id, it)| match it.phase {
-                ReleasePhase::Canary(status) => Some((id.clone(), status)),
+                ReleasePhase::Canary(status) => {
+                    Some((id.clone(), status, stable_versions(&view.state, id, status)))
+                }
                 _ => None,
             });
         let canaries = Vec::from_iter(canaries);
@@ -53,9 +56,10 @@ pub(super) async fn follow(handle: &SchedulerHandle<MarathonScheduler>, api: &Ap
         let api = &api.first(format!("{}:{}", master.hostname(), master.port));
         let reports = stream::iter(canaries).for_each_concurrent(
             MAX_CONCURRENT_REQUESTS,
-            |(id, status)| async move {
+            |(id, status, stable)| async move {
                 // Without counts, only canaries that need no requests are promoted.
-                let traffic = read(api, framework, &id, status).await.unwrap_or_default();
+                let versions = read(api, framework, &id, status).await.unwrap_or_default();
+                let traffic = add_up(versions, status.version, &stable);
                 let report = RequestedChange::ReportTraffic(id, status.version, traffic);
                 // This fails only if the term has ended.
                 let _ = handle.execute(report.into()).await;
@@ -70,7 +74,7 @@ async fn read(
     framework: &str,
     id: &PathId,
     status: CanaryStatus,
-) -> Option<CanaryTraffic> {
+) -> Option<Vec<VersionTraffic>> {
     let since = (status.since.0 / 1000).to_string();
     let query = [
         ("framework", framework),
@@ -84,14 +88,60 @@ async fn read(
         tracing::warn!(service = %id, %error, "cannot read the canaries' requests from the masters");
     });
     let Traffic { versions } = serde_json::from_value(response.ok()?).ok()?;
+    Some(versions)
+}
+
+/// Returns the versions that the canaries are compared with. Canaries that were rolled back just
+/// before are not among them, although their last errors may be counted late.
+fn stable_versions(state: &State, id: &PathId, status: CanaryStatus) -> BTreeSet<Version> {
+    let instances = state
+        .instances
+        .get(id)
+        .into_iter()
+        .flat_map(|it| it.values());
+    let staying = instances.filter(|it| it.goal == Goal::Running);
+    let versions = staying.map(|it| it.app.version);
+    versions.chain([status.stable_version]).collect()
+}
+
+fn add_up(
+    versions: Vec<VersionTraffic>,
+    canary: Version,
+    stable: &BTreeSet<Version>,
+) -> CanaryTraffic {
     let mut traffic = CanaryTraffic::default();
     for VersionTraffic { version, counts } in versions {
-        let side = match version >= Some(status.version) {
-            true => &mut traffic.canary,
-            false => &mut traffic.stable,
+        let side = match version {
+            Some(it) if it >= canary => &mut traffic.canary,
+            Some(it) if stable.contains(&it) => &mut traffic.stable,
+            _ => continue,
         };
         side.requests = side.requests.saturating_add(counts.requests);
         side.errors = side.errors.saturating_add(counts.errors);
     }
-    Some(traffic)
+    traffic
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_of_an_earlier_canary_count_for_neither_side() {
+        let versions =
+            [(1, 0), (2, 9), (3, 1), (4, 2), (5, 3)].map(|(version, errors)| VersionTraffic {
+                version: Some(Version(version)),
+                counts: RequestCounts {
+                    requests: 10,
+                    errors,
+                },
+            });
+        let traffic = add_up(
+            versions.into(),
+            Version(4),
+            &[Version(1), Version(3)].into(),
+        );
+        assert_eq!((traffic.canary.errors, traffic.canary.requests), (5, 20));
+        assert_eq!((traffic.stable.errors, traffic.stable.requests), (1, 20));
+    }
 }

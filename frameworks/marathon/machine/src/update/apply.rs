@@ -105,7 +105,7 @@ fn keep_equivalent_health_checks(txn: &mut TreeTransaction) {
 }
 
 /// Adds the ID of the invalid definition to each error path.
-fn prefix_with_id(id: &PathId, mut rejection: CommandRejection) -> CommandRejection {
+pub(super) fn prefix_with_id(id: &PathId, mut rejection: CommandRejection) -> CommandRejection {
     if let CommandRejection::UnparsableFields(errors) | CommandRejection::InvalidFields(errors) =
         &mut rejection
     {

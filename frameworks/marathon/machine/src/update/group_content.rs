@@ -1,6 +1,8 @@
 //! Builds the new content of a group and validates each app in it.
 
-use super::{group_body::GroupBody, group_roles, transaction::TreeTransaction};
+use super::{
+    apply::prefix_with_id, group_body::GroupBody, group_roles, transaction::TreeTransaction,
+};
 use crate::{
     App, PathId,
     command::CommandRejection,
@@ -147,7 +149,12 @@ fn build_app(
 ) -> Result<App, CommandRejection> {
     let id = PathId::resolve(draft.id.as_deref().unwrap_or_default(), group);
     let roles = group_roles::roles_in_group(txn, &id, role, is_enforced);
-    pipeline::build_app(draft.clone(), group, txn.settings, &roles)
+    let app = pipeline::build_app(draft.clone(), group, txn.settings, &roles);
+    // Marathon does not say which of the group's apps is meant.
+    app.map_err(|it| match txn.options.relaxed {
+        true => prefix_with_id(&id, it),
+        false => it,
+    })
 }
 
 /// Reports field errors under the app's path, as Marathon does for errors found while it builds the
