@@ -91,6 +91,9 @@ impl RclonePlugin {
             ])
             .args(["--base-dir".as_ref(), path("mounts").as_os_str()])
             .args(["--cache-dir".as_ref(), path("cache").as_os_str()])
+            // rclone 1.60 deadlocks if an unmount overtakes the monitor that the call before it
+            // woke. With one thread, a busy host cannot delay that monitor alone.
+            .env("GOMAXPROCS", "1")
             .stdin(Stdio::null())
             .stderr(fs::File::create(path("log"))?)
             .spawn()?;
