@@ -43,7 +43,7 @@ pub static POD: Type = Object(&[
         .doc("A command that [must succeed](../run/releases.md#migrations) before a new version \
               gets instances."),
     field("routes", List(&ROUTE)).extension().collapsed()
-        .doc("Public addresses, [as for services](service-fields.md#networks). `port` names an \
+        .doc("Public addresses, [as for services](service-fields.md#networks-and-ports). `port` names an \
               endpoint."),
     field("legacySharedCgroups", Boolean).default("false")
         .doc("Marks a pod from Marathon before 1.10. Its containers cannot have \
