@@ -515,6 +515,9 @@ impl SimContainer {
                     .checkers
                     .check_task_started(core.now, agent, &self.task, id);
                 core.report_if_err("lives", verdict);
+                core.check_releases(|it, truth, services| {
+                    it.check_started(truth, services, &self.task)
+                });
                 return core.check_availability(|it, truth| it.check_started(truth, &self.task));
             }
             ContainerContent::DefaultExecutor(framework_id) => framework_id,

@@ -5,6 +5,7 @@ use crate::{
     checkers::{
         Checkers,
         availability::{AvailabilityChecker, GroundTruth},
+        releases::ReleaseChecker,
     },
     clock::SECOND,
     network::{ConnEnd, ConnId, FrameArrival, SimFrame, SimHost, SimNetwork},
@@ -271,6 +272,25 @@ impl SimContext {
         };
         let verdict = check(&mut self.checkers.availability, truth);
         self.report_if_err("availability", verdict);
+    }
+
+    /// Runs a check of the release checker, and reports its error.
+    pub fn check_releases(
+        &mut self,
+        check: impl FnOnce(
+            &mut ReleaseChecker,
+            GroundTruth<'_>,
+            &AvailabilityChecker,
+        ) -> Result<(), String>,
+    ) {
+        let checkers = &mut self.checkers;
+        let truth = GroundTruth {
+            now: self.now,
+            tasks: &checkers.tasks,
+            containers: &checkers.launches,
+        };
+        let verdict = check(&mut checkers.releases, truth, &checkers.availability);
+        self.report_if_err("releases", verdict);
     }
 
     /// Counts a step and returns whether the state machine should check its invariants after it.

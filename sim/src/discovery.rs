@@ -96,6 +96,7 @@ impl SimDiscovery {
             if self.tracker.table().version != before {
                 let table = self.tracker.table();
                 core.check_availability(|it, truth| it.check_table(truth, table));
+                core.check_releases(|it, _, _| it.check_table(table));
             }
         }
         if core.net.is_connected(SimHost::Balancer, master) && self.random.chance(500) {

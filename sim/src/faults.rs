@@ -12,6 +12,7 @@ use crate::{
     world::World,
 };
 use std::collections::{BTreeMap, BTreeSet};
+use tepui_marathon_machine::InstanceId;
 use tepui_master_machine::input::OperatorRequest;
 use tepui_model::{
     AgentId, Role, Scalar,
@@ -672,12 +673,15 @@ impl World {
         self.operator.submit(&mut self.core, request);
     }
 
-    /// Declares an agent gone if a single-instance app waits for it and its host has come back under
+    /// Declares an agent gone if a task there must not run twice and its host has come back under
     /// another ID, as the scheduler's alert asks, at the end of a run.
     pub(crate) fn declare_awaited_agent_gone(&mut self) {
         let tasks = self.frameworks.iter().flat_map(|it| &it.store.tasks);
         let mut awaited = tasks.filter(|(id, it)| {
-            id.starts_with(SINGLE_INSTANCE_TASK_PREFIX)
+            let instance = InstanceId::from_task_id(id);
+            let is_member_or_pre_deploy = instance
+                .is_some_and(|(it, _)| it.index().is_some() || it.app.pre_deploy_of().is_some());
+            (is_member_or_pre_deploy || id.starts_with(SINGLE_INSTANCE_TASK_PREFIX))
                 && it.state == Some(wire::TaskState::TaskUnreachable)
         });
         let is_replaced = |id: &str| {

@@ -7,7 +7,7 @@ use crate::{
     network::{NetworkQuality, SimHost},
     plan::{ClusterSpec, ClusterTiming, Fault, OperatorAction, PlanStep, ShellLimits, SimPlan},
     random::SimRng,
-    workload::{FrameworkSpec, WorkloadKind},
+    workload::{FrameworkSpec, ReleasedService, WorkloadKind},
 };
 use std::collections::BTreeSet;
 
@@ -33,6 +33,15 @@ pub enum PlanProfile {
 impl SimPlan {
     /// Generates a plan with faults of every kind.
     pub fn draw(seed: u64, profile: PlanProfile) -> SimPlan {
+        let mut plan = SimPlan::draw_without_releases(seed, profile);
+        if matches!(profile, PlanProfile::Services | PlanProfile::Pods) {
+            add_releases(&mut plan);
+        }
+        plan
+    }
+
+    /// Generates a plan in which users define no [`ReleasedService`].
+    pub(crate) fn draw_without_releases(seed: u64, profile: PlanProfile) -> SimPlan {
         let mut random = SimRng::new(seed, "plan");
         let mut cluster = draw_cluster(seed, profile, &mut random);
         if profile == PlanProfile::Autoscaler {
@@ -84,6 +93,39 @@ impl SimPlan {
         }
         plan
     }
+}
+
+/// Gives half of the plans users who release builds. Half of those with apps have volumes, and
+/// nothing that takes an agent away for good: its instances would wait for ever. Nor do they have
+/// a restore, after which an instance with volumes may use a task ID again.
+fn add_releases(SimPlan { cluster, steps }: &mut SimPlan) {
+    let mut random = SimRng::new(cluster.seed, "released services");
+    if random.chance(500) {
+        return;
+    }
+    // The feature gate refuses these services at older versions.
+    cluster.initial_version = tepui_state::VERSION;
+    let scheduler = &mut cluster.frameworks[0];
+    scheduler.released = &ReleasedService::ALL[..3];
+    if scheduler.kind == WorkloadKind::Pods || random.chance(500) {
+        return;
+    }
+    scheduler.kind = WorkloadKind::Services { has_volumes: true };
+    scheduler.released = ReleasedService::ALL;
+    steps.retain(|(_, step)| {
+        use OperatorAction::*;
+        !matches!(
+            step,
+            PlanStep::Fault(Fault::WipeAgent { .. } | Fault::Restore { .. })
+                | PlanStep::Action(
+                    Drain { .. }
+                        | DrainGracefully { .. }
+                        | Deactivate { .. }
+                        | MachineDown { .. }
+                        | Teardown { .. }
+                )
+        )
+    });
 }
 
 /// Adds faults that hit most of the cluster at once to a plan with a built-in scheduler.

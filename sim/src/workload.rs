@@ -82,6 +82,42 @@ pub struct FrameworkSpec {
     pub is_calm: bool,
     /// If set, the users of a built-in scheduler submit only this work, and nothing of it fails.
     pub contest: Option<Contest>,
+    /// If there are any, the users of a service scheduler define only these services.
+    pub released: &'static [ReleasedService],
+}
+
+/// A service whose users release one build after another. Any build may have a `preDeploy` command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReleasedService {
+    /// It is stateful.
+    Members,
+    /// Most of its builds have a `preDeploy` command.
+    Migrating,
+    /// It has canaries.
+    Canaried,
+    /// It is stateful, and has a volume that grows.
+    Database,
+    /// It has a volume that grows.
+    Cache,
+}
+
+impl ReleasedService {
+    /// All of them. The last two have volumes.
+    pub const ALL: &[ReleasedService] = {
+        use ReleasedService::*;
+        &[Members, Migrating, Canaried, Database, Cache]
+    };
+
+    /// Returns the service's ID.
+    pub fn id(self) -> &'static str {
+        match self {
+            ReleasedService::Members => "/members",
+            ReleasedService::Migrating => "/shop/back",
+            ReleasedService::Canaried => "/shop/front",
+            ReleasedService::Database => "/dev/db",
+            ReleasedService::Cache => "/dev/cache",
+        }
+    }
 }
 
 /// A built-in scheduler's part in a contest between small tasks and one that needs a whole agent.
@@ -119,6 +155,7 @@ impl FrameworkSpec {
             is_elastic: false,
             is_calm: false,
             contest: None,
+            released: &[],
         }
     }
 
@@ -194,6 +231,7 @@ impl FrameworkSpec {
             is_elastic: false,
             is_calm: false,
             contest: None,
+            released: &[],
         }
     }
 }

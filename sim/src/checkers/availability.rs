@@ -111,6 +111,7 @@ fn required_instances(app: &App) -> usize {
     let minimum = (f64::from(app.instances) * app.upgrade.minimum_health_capacity).ceil() as usize;
     match app.is_resident() || app.must_not_overlap() {
         _ if app.daemon => 0,
+        _ if app.stateful => (app.instances as usize).saturating_sub(1),
         true => minimum.min((app.instances as usize).saturating_sub(1)),
         false => minimum,
     }
@@ -200,7 +201,12 @@ impl AvailabilityChecker {
         let drain_timeout = after.settings.drain_timeout.as_nanos() as u64;
         for id in self.follow_view(truth, before, after, drain_timeout) {
             let target = |view: &SchedulerView| Some(view.state.apps.get(&id.0.app)?.instances);
-            let is_scaled_down = target(after) < target(before);
+            // The surplus members of a stateful service are stopped in later steps.
+            let is_scaled_down = target(after) < target(before)
+                || id
+                    .0
+                    .index()
+                    .is_some_and(|it| Some(it.into()) >= target(after));
             if !is_scaled_down && !matches!(change, Some(RequestedChange::Kill { .. })) {
                 self.check_loss(truth, &id, "the scheduler stops")?;
             }
@@ -253,7 +259,14 @@ impl AvailabilityChecker {
         drain_timeout: u64,
     ) -> Vec<LaunchId> {
         for (id, app) in &after.state.apps {
-            self.required.insert(id.clone(), required_instances(app));
+            // A version that is held back cannot raise the requirement yet.
+            let mut deployments = [before, after]
+                .into_iter()
+                .flat_map(|it| it.state.deployments.values());
+            let is_held = deployments.any(|it| it.holds_back(id));
+            let earlier = self.required.get(id).copied().filter(|_| is_held);
+            let required = required_instances(app).min(earlier.unwrap_or(usize::MAX));
+            self.required.insert(id.clone(), required);
         }
         let mut stopped = Vec::new();
         let mut listed = BTreeSet::new();
@@ -403,12 +416,8 @@ impl AvailabilityChecker {
         let Some((started, _)) = InstanceId::from_task_id(task) else {
             return Ok(());
         };
-        let launches = self.launches.iter().filter(|((id, _), it)| {
-            it.is_single_instance
-                && id.app == started.app
-                && !it.is_given_up
-                && !it.is_forgotten
-                && !it.is_evicted(truth, &self.gone_agents)
+        let launches = self.launches.iter().filter(|(id, it)| {
+            it.is_single_instance && id.0.app == started.app && !self.is_written_off(truth, id)
         });
         let running = launches.flat_map(|(_, it)| &it.tasks).filter(|it| {
             let execution = truth.containers.get(it);
@@ -421,6 +430,23 @@ impl AvailabilityChecker {
             )),
             _ => Ok(()),
         }
+    }
+
+    /// Returns whether a user, an operator or a restore has made the scheduler give a launch up.
+    pub(super) fn is_written_off(&self, truth: GroundTruth<'_>, id: &LaunchId) -> bool {
+        self.launches.get(id).is_some_and(|it| {
+            it.is_given_up || it.is_forgotten || it.is_evicted(truth, &self.gone_agents)
+        })
+    }
+
+    /// Returns whether a launch has been up, so that its volume must be kept.
+    pub(super) fn has_data(&self, truth: GroundTruth<'_>, id: &LaunchId) -> bool {
+        self.launches.get(id).is_some_and(|it| it.was_up) && !self.is_written_off(truth, id)
+    }
+
+    /// Returns whether a scheduler has ever decided to stop a launch.
+    pub(super) fn was_stopped(&self, id: &LaunchId) -> bool {
+        self.launches.get(id).is_some_and(|it| it.was_stopped)
     }
 
     /// Describes a serving instance that gets no requests, if there is one.

@@ -157,7 +157,11 @@ fn check_against_tasks(
             members.iter().any(|it| !has_run(it))
         };
         let is_listed = listed.contains(&(framework.as_str(), task.as_str()));
-        if is_serving && !is_listed && !is_starting_pod() {
+        let is_pre_deploy = || {
+            let instance = InstanceId::from_task_id(task.as_str());
+            instance.is_some_and(|(it, _)| it.app.pre_deploy_of().is_some())
+        };
+        if is_serving && !is_listed && !is_starting_pod() && !is_pre_deploy() {
             return Err(format!("task {task} runs, but has no endpoints"));
         }
     }

@@ -21,6 +21,7 @@ pub mod nodes;
 pub mod offers;
 pub mod operator_requests;
 pub mod outbox;
+pub mod releases;
 pub mod services;
 pub mod single_task;
 pub mod tasks;
@@ -75,6 +76,8 @@ pub struct Checkers {
     pub services: services::ServiceChecker,
     /// Services keep the ready instances that they require.
     pub availability: availability::AvailabilityChecker,
+    /// Indexes, `preDeploy`, canaries and resizes keep their promises.
+    pub releases: releases::ReleaseChecker,
     /// Job runs that readers have seen survive failover.
     pub jobs: jobs::JobChecker,
     /// The cluster autoscaler doubles no node and removes none that is in use.
@@ -106,6 +109,7 @@ impl Checkers {
             single_task: single_task::SingleTaskChecker::default(),
             services: services::ServiceChecker::default(),
             availability: availability::AvailabilityChecker::default(),
+            releases: releases::ReleaseChecker::default(),
             jobs: jobs::JobChecker::default(),
             nodes: nodes::NodeChecker::default(),
         }
@@ -136,6 +140,7 @@ impl Checkers {
         self.updates.on_backup_restored();
         self.services = services::ServiceChecker::default();
         self.availability.on_backup_restored();
+        self.releases.on_backup_restored();
     }
 
     /// Checks the output of one step of a master's state machine. Returns violations with their

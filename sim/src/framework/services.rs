@@ -3,6 +3,7 @@
 mod calm_users;
 mod elastic_users;
 mod pod_users;
+mod release_users;
 mod users;
 
 use super::leader::{ConvergenceContext, SimulatedScheduler, TrackedTask};
@@ -58,6 +59,9 @@ impl SimulatedScheduler for MarathonScheduler {
         spec: &FrameworkSpec,
         view: &SchedulerView,
     ) -> Option<MarathonCommand> {
+        if !spec.released.is_empty() {
+            return release_users::draw_command(random, spec, view);
+        }
         if spec.is_calm && !random.chance(100) {
             return calm_users::create_missing(random, spec, view);
         }
@@ -85,6 +89,7 @@ impl SimulatedScheduler for MarathonScheduler {
         view: &SchedulerView,
     ) -> Option<MarathonCommand> {
         calm_users::decide_on_orphans(random, spec, view)
+            .or_else(|| release_users::attend_canaries(random, view))
     }
 
     fn drain_command(status: DrainStatus) -> Option<MarathonCommand> {
@@ -103,6 +108,7 @@ impl SimulatedScheduler for MarathonScheduler {
             change,
             force: false,
             dry_run: false,
+            options: Default::default(),
             queue: false,
             origin: RequestOrigin::default(),
         })
@@ -145,6 +151,7 @@ impl SimulatedScheduler for MarathonScheduler {
     ) -> Result<(), String> {
         let change = command.map(|it| &it.change);
         core.check_availability(|it, truth| it.check_step(truth, change, from, to));
+        core.check_releases(|it, truth, _| it.check_step(truth, command, from, to));
         // An explicit kill or a canceled deployment may stop any number of instances.
         let is_exempt = |it: &MarathonCommand| {
             matches!(

@@ -9,6 +9,7 @@ mod executors;
 mod jobs;
 mod masters;
 mod operators;
+mod releases;
 mod resources;
 mod services;
 mod starvation;
@@ -103,6 +104,10 @@ pub const ALL: &[Scenario] = &[
     starvation::LARGE_JOB,
     starvation::LARGE_SERVICE,
     starvation::WITHDRAWN_DEMAND,
+    releases::STATEFUL_SERVICES,
+    releases::RESIZED_VOLUMES,
+    releases::PRE_DEPLOYS,
+    releases::CANARIES,
 ];
 
 // ------------------------------------------------------------ final checks

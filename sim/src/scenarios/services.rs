@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 pub(super) const SERVICES: Scenario = Scenario {
     name: "services",
     invariant: "services converge to their target state under any fault",
-    plan: |seed| SimPlan::draw(seed, PlanProfile::Services),
+    plan: |seed| SimPlan::draw_without_releases(seed, PlanProfile::Services),
     check: |_| Ok(()),
 };
 
@@ -41,7 +41,7 @@ pub(super) const LEADERS_OF_SERVICES: Scenario = Scenario {
 pub(super) const PODS: Scenario = Scenario {
     name: "pods",
     invariant: "pods converge to their target state under any fault",
-    plan: |seed| SimPlan::draw(seed, PlanProfile::Pods),
+    plan: |seed| SimPlan::draw_without_releases(seed, PlanProfile::Pods),
     check: |_| Ok(()),
 };
 

@@ -9,6 +9,7 @@ use super::{
     LeaderEvent, MAX_OPEN_CALLS,
 };
 use crate::{
+    checkers::releases::Build,
     clock::SECOND,
     core::SimContext,
     trace::note,
@@ -118,6 +119,9 @@ impl SimFramework {
         let volumes = operation.destroy.iter().flat_map(|it| &it.volumes);
         for volume in volumes.filter_map(persistence_id) {
             core.checkers.volumes.on_destroy_requested(volume);
+            core.check_releases(|it, truth, services| {
+                it.check_destroy_sent(truth, services, volume)
+            });
         }
         let launch = operation.launch.iter().flat_map(|it| &it.task_infos);
         let group = operation.launch_group.as_ref();
@@ -138,6 +142,7 @@ impl SimFramework {
             if let Some(owner) = scheduler.and_then(|it| it.task_owner(id)) {
                 core.checkers.single_task.on_launch(id, owner);
             }
+            core.check_releases(|it, _, _| it.check_launch_sent(task));
             self.plan_task(core, task, agent, executor.clone());
             tasks.push(id.clone());
         }
@@ -145,7 +150,7 @@ impl SimFramework {
     }
 
     /// Draws how a task behaves unless it is killed: most service tasks run forever, while job
-    /// tasks finish.
+    /// tasks and `preDeploy` commands finish.
     pub(super) fn plan_task(
         &mut self,
         core: &mut SimContext,
@@ -177,6 +182,10 @@ impl SimFramework {
                     successes,
                 )
             }
+            _ if let Some(build) = Build::of_task(task, Build::MIGRATE) => (
+                Some(random.between(SECOND / 20, 3 * SECOND)),
+                if build.is_migration_broken { 0 } else { 1000 },
+            ),
             _ => {
                 let ends = !core.workload_stopped && random.chance(150);
                 (ends.then(|| random.between(SECOND / 10, 10 * SECOND)), 300)

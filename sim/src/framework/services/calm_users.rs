@@ -1,7 +1,7 @@
 //! Simulated Marathon users who create every service and then rarely change one, and the operator
 //! who decides on orphans.
 
-use super::{pod_users, users};
+use super::{pod_users, release_users, users};
 use crate::{
     random::SimRng,
     workload::{FrameworkSpec, WorkloadKind},
@@ -37,6 +37,9 @@ pub(super) fn decide_on_orphans(
     let id = &view.orphans.keys().next()?.app;
     let change = match random.below(8) {
         0 => RequestedChange::DiscardOrphans(id.clone()),
+        1 | 2 if !view.state.apps.contains_key(id) && !spec.released.is_empty() => {
+            release_users::draw_release(random, spec, id, view)?
+        }
         1 | 2 if !view.state.apps.contains_key(id) => draw_creation(random, spec, id),
         1 | 2 => RequestedChange::DiscardOrphans(id.clone()),
         _ => return None,

@@ -64,6 +64,7 @@ pub(super) fn next_contest_command(
         change,
         force: true,
         dry_run: false,
+        options: Default::default(),
         queue: false,
         origin: RequestOrigin::default(),
     })
@@ -96,6 +97,7 @@ pub(super) fn draw_options(random: &mut SimRng, change: RequestedChange) -> Mara
         change,
         force: random.chance(600),
         dry_run: false,
+        options: Default::default(),
         queue: false,
         origin: RequestOrigin::default(),
     }
