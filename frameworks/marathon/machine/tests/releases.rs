@@ -477,3 +477,16 @@ fn running_member_stays_if_a_backup_has_an_earlier_one_of_its_index() {
     run_for(world, 5);
     assert_eq!(world.cluster.tasks_on_agent("b"), running);
 }
+
+#[test]
+fn drain_lets_pre_deploy_finish_where_it_runs() {
+    let world = &mut cluster(&[("a", 8)]);
+    apply(world, &migrating("v1"), "");
+    world.cluster.add_agent("b", "cpus:8;mem:4096", "");
+    world.announce_departure("a", None);
+    run_for(world, 5);
+    assert_eq!(world.cluster.tasks_on_agent("a").len(), 1);
+    assert_eq!(commands(world), "migrate");
+    end(world, "migrate", TaskState::TaskFinished);
+    assert_eq!(commands(world), "v1 v1");
+}

@@ -87,8 +87,9 @@ impl MarathonScheduler {
         }
         self.start_instances(id, wanted.saturating_sub(counts.new));
         self.retire_replaced(id, stable.instances.saturating_add(wanted));
-        // A canary may return with its agent after it has been replaced.
-        let Some(app_state) = self.app_states.get(id).filter(|_| counts.new > wanted) else {
+        // A canary may return after it has been replaced. It stays while old instances are missing.
+        let has_surplus = counts.new > wanted && counts.old_up >= stable.instances;
+        let Some(app_state) = self.app_states.get(id).filter(|_| has_surplus) else {
             return;
         };
         let all = app_state.instance_index.in_kill_order();

@@ -26,7 +26,9 @@ impl MarathonScheduler {
                 let may_be_gone =
                     it.condition.is_unreachable() || self.inherited_instances.contains(&it.id);
                 let (is_idle, has_no_data) = (!it.condition.has_task(), it.reservation.is_none());
-                (is_idle, has_no_data, may_be_gone, !it.is_up())
+                // Of two with volumes the older stays, since the other may have started empty.
+                let is_dispensable = has_no_data && !it.is_up();
+                (is_idle, has_no_data, may_be_gone, is_dispensable)
             });
             for duplicate in running.split_off(running.len().min(usize::from(index.is_some()))) {
                 self.retire_member(duplicate);
@@ -57,7 +59,12 @@ impl MarathonScheduler {
         if let Some(highest) = surplus {
             return self.retire_member(highest);
         }
-        if members.len() < target as usize {
+        // A member cannot be replaced while an unreachable second task of its index may still run.
+        let has_second_task = |member: &&Arc<Instance>| {
+            let mut instances = by_index[&member.id.index()].iter();
+            instances.any(|it| it.id != member.id && it.condition.has_task())
+        };
+        if members.len() < target as usize || members.iter().any(has_second_task) {
             return;
         }
         match is_upgrade {

@@ -2,7 +2,7 @@
 //! counting toward its app's target, so the reconciler starts a replacement, and stops the instance
 //! once that is up.
 //!
-//! - An instance with persistent volumes never moves.
+//! - An instance with persistent volumes never moves. Nor does a `preDeploy` command.
 //! - An exclusive instance is restarted once its agent gets no new tasks.
 //! - The members of a stateful service follow [their own rule](super::members).
 //! - A daemon instance is stopped last, when the other instances have left its agent.
@@ -52,7 +52,8 @@ impl MarathonScheduler {
         };
         let is_stale = std::mem::take(&mut app_state.is_migration_stale);
         let is_affected = !self.departing_agents.is_empty() || app_state.migrating_count > 0;
-        let may_move = is_stale && is_affected && app_state.active_action.is_none();
+        let is_free = app_state.active_action.is_none() && id.pre_deploy_of().is_none();
+        let may_move = is_stale && is_affected && is_free;
         let Some(app) = app_state.app.clone().filter(|_| may_move) else {
             return;
         };

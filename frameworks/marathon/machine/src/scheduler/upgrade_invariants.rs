@@ -34,13 +34,15 @@ pub fn check(before: &SchedulerView, after: &SchedulerView) -> Result<(), String
             };
             let in_place = app.is_resident() || app.must_not_overlap();
             let limits = match app.stateful {
-                true => (app.instances.saturating_sub(1), app.instances),
+                // An index is filled even while surplus members wait for their turn to stop.
+                true => (app.instances.saturating_sub(1), u32::MAX),
                 false => capacity_limits(app.instances, &app.upgrade, in_place),
             };
-            let (old, new) = (
+            let (mut old, new) = (
                 app_instances(before, &app.id),
                 app_instances(after, &app.id),
             );
+            old.retain(|id, _| id.index().is_none_or(|it| u32::from(it) < app.instances));
             check_step(&old, &new, limits).map_err(|it| format!("{} has {it}", app.id))?;
         }
     }
