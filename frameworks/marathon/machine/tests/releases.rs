@@ -490,3 +490,53 @@ fn drain_lets_pre_deploy_finish_where_it_runs() {
     end(world, "migrate", TaskState::TaskFinished);
     assert_eq!(commands(world), "v1 v1");
 }
+
+#[test]
+fn no_change_is_queued_behind_a_held_version() {
+    for next in [migrating("v2"), with_canary("v2", json!({"weight": 10}))] {
+        let world = &mut releasing(&next);
+        let scaled = with(&next, json!({"instances": 3}));
+        let error = submit(world, &scaled, "queue").unwrap_err();
+        assert!(error.contains("force"), "{error}");
+    }
+}
+
+#[test]
+fn forced_change_of_one_service_keeps_another_of_its_deployment_held() {
+    let group = |web: Value, other: &str| {
+        let other = json!({"id": "/g/other", "cmd": other, "portDefinitions": []});
+        json!({"id": "/g", "apps": [with(&web, json!({"id": "/g/web"})), other]})
+    };
+    let world = &mut cluster(&[("a", 8)]);
+    apply(world, &group(web("v1"), "o1"), "");
+    apply(world, &group(migrating("v2"), "o2"), "");
+    apply(world, &group(migrating("v2"), "o3"), "force");
+    world.fail_over();
+    end(world, "v1", TaskState::TaskFailed);
+    assert_eq!(commands(world), "migrate o3 v1 v1");
+    end(world, "migrate", TaskState::TaskFinished);
+    run_for(world, 2);
+    assert_eq!(commands(world), "o3 v2 v2");
+    assert!(is_settled(world));
+}
+
+#[test]
+fn canceled_rollback_does_not_skip_pre_deploy() {
+    let world = &mut releasing(&migrating("v2"));
+    for _ in 0..2 {
+        let deployments = world.scheduler.view().state.deployments;
+        let id = *deployments.keys().next().expect("a deployment");
+        // Without an instance and without offers, the rollback cannot finish.
+        let task = world
+            .cluster
+            .tasks
+            .iter()
+            .find(|it| it.0.starts_with("web."));
+        let task = task.unwrap().0.clone();
+        (world.cluster).set_task_state(&task, TaskState::TaskFailed, "");
+        world.deliver_status_updates();
+        world.send_command(RequestedChange::CancelDeployment(id), "");
+    }
+    run_for(world, 10);
+    assert_eq!(commands(world), "migrate v1 v1");
+}

@@ -1,10 +1,11 @@
 //! The indexes of stateful services.
 
 use crate::kept_room::run_for;
-use crate::releases::{apply, cluster, commands, is_settled, submit, variable, with};
+use crate::releases::{apply, cluster, commands, is_settled, outcome, submit, variable, with};
 use crate::support::SchedulerHarness;
 use serde_json::{Value, json};
 use std::time::Duration;
+use tepui_marathon_machine::{InstanceId, command::RequestedChange};
 use tepui_model::wire::TaskState;
 
 fn etcd(version: &str) -> Value {
@@ -134,4 +135,23 @@ fn drain_moves_one_member_at_a_time() {
         world.pass_checks();
     }
     assert_eq!(world.cluster.tasks_on_agent("b").len(), 3);
+}
+
+#[test]
+fn kill_with_scale_takes_only_the_highest_index() {
+    let world = &mut cluster(&[("a", 8)]);
+    apply(world, &with(&etcd("v1"), json!({"healthChecks": []})), "");
+    run_for(world, 10);
+    for (index, left) in [(0, vec![0, 1, 2]), (2, vec![0, 1])] {
+        let task = &members(world, false)[index].1;
+        let kill = RequestedChange::Kill {
+            instances: vec![InstanceId::from_task_id(task).unwrap().0],
+            scale: true,
+            wipe: false,
+        };
+        world.send_command(kill, "");
+        assert_eq!(outcome(world).is_ok(), index == 2);
+        run_for(world, 5);
+        assert_eq!(indexes(world, false), left);
+    }
 }

@@ -41,6 +41,8 @@ impl MarathonScheduler {
         match update::compute_rollback(&self.state, &self.settings, changes, version) {
             Ok(mut next) => {
                 restore_renewal_times(&mut next, changes);
+                // Undoing a rollback brings back a version that may never have passed its release.
+                next.is_rollback &= !deployment.is_rollback;
                 let has_started = deployment.waits_for.is_empty();
                 let options = DeployOptions {
                     force: has_started,
@@ -79,25 +81,16 @@ impl MarathonScheduler {
         let others = others.filter(|it| it.waits_for.contains(&failed.id));
         for other in others.cloned().collect::<Vec<_>>() {
             let mut rollback_versions = other.rollback_versions.clone();
-            let mut pre_deploys = other.pre_deploys.clone();
             for (id, change) in &failed.changes.apps {
                 let next = other.changes.apps.get(id);
                 if next.is_some_and(|it| version(&it.from) == version(&change.to)) {
                     let before = failed.rollback_versions.get(id).copied();
                     rollback_versions.insert(id.clone(), before.unwrap_or(version(&change.from)));
-                    // Even if it only scales, it is now the first to bring the new version.
-                    let to = next.and_then(|it| it.to.as_ref());
-                    if failed.pre_deploys.contains(id)
-                        && to.is_some_and(|it| it.pre_deploy.is_some())
-                    {
-                        pre_deploys.insert(id.clone());
-                    }
                 }
             }
             if rollback_versions != other.rollback_versions {
                 self.put_deployment(Deployment {
                     rollback_versions,
-                    pre_deploys,
                     ..(*other).clone()
                 });
             }

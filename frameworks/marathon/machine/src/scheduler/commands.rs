@@ -174,11 +174,12 @@ impl MarathonScheduler {
     /// with another deployment or exceeds the storage quota.
     pub(super) fn accept_deployment(
         &mut self,
-        next: RootGroupUpdate,
+        mut next: RootGroupUpdate,
         options: DeployOptions<'_>,
     ) -> CommandReply {
         let mut from_baselines = next.changes.clone();
-        let rollback_versions = match options.force && options.rollback_of.is_none() {
+        let is_forced_change = options.force && options.rollback_of.is_none();
+        let rollback_versions = match is_forced_change {
             true => self.rebase(&mut from_baselines),
             false => BTreeMap::new(),
         };
@@ -206,7 +207,13 @@ impl MarathonScheduler {
         (deployment.pre_deploys).retain(|it| !self.has_passed_pre_deploy(&next.tree.apps[it]));
         let conflicts =
             self.conflicting_deployments(&deployment, options.rollback_of.map(|(id, _)| id));
-        if !conflicts.is_empty() && !options.force && !options.queue {
+        if is_forced_change && self.take_over_held_apps(&conflicts, &mut next) {
+            return self.accept_deployment(next, options);
+        }
+        // A change that waits behind a held version would deploy it even after its rollback.
+        let builds_on_held = (self.held_apps(&conflicts).into_iter())
+            .any(|it| next.changes.apps.contains_key(it) && options.rollback_of.is_none());
+        if !conflicts.is_empty() && !options.force && (!options.queue || builds_on_held) {
             let rejection = CommandRejection::Locked(conflicts);
             let event =
                 MarathonEvent::GroupChangeFailed(next.group, next.version, rejection.to_string());

@@ -2,7 +2,7 @@
 
 use super::{MarathonScheduler, commands::DeployOptions};
 use crate::{
-    CommandReply, Instance, MarathonCommand,
+    CommandRejection, CommandReply, Instance, MarathonCommand,
     instance::{Goal, InstanceId},
 };
 use std::sync::Arc;
@@ -35,11 +35,29 @@ impl MarathonScheduler {
         options: DeployOptions<'_>,
     ) -> CommandReply {
         let instances = self.find_instances(ids);
+        if let Some(rejection) = self.refuse_gap(&instances) {
+            return CommandReply::Rejected(rejection);
+        }
         let reply = self.apply_definition_change(command, options);
         if let CommandReply::DeploymentStarted { .. } = reply {
             instances.iter().for_each(|it| self.retire_instance(&it.id));
         }
         reply
+    }
+
+    /// Scaling down removes the highest indexes, so killing others would stop twice as many members.
+    fn refuse_gap(&self, killed: &[Arc<Instance>]) -> Option<CommandRejection> {
+        killed.iter().find_map(|instance| {
+            let (id, index) = (&instance.id.app, instance.id.index()?);
+            let count = killed.iter().filter(|it| it.id.app == *id).count();
+            let is_kept = usize::from(index) + count < self.state.apps.get(id)?.instances as usize;
+            is_kept.then(|| {
+                CommandRejection::Unprocessable(format!(
+                    "scale: {id} is stateful, so scaling down removes its highest index, not index \
+                     {index}; kill the member without scale, or scale the service"
+                ))
+            })
+        })
     }
 
     fn find_instances(&self, ids: &[InstanceId]) -> Vec<Arc<Instance>> {

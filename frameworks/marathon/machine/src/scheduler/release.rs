@@ -6,13 +6,16 @@
 
 use super::{MarathonScheduler, activity::classify_intent};
 use crate::{
-    App, Deployment, PathId, Version,
+    App, Deployment, DeploymentId, PathId, Version,
     definition::AppChangeKind,
     release::{Release, ReleasePhase},
-    state::RootGroupChanges,
-    update,
+    state::{RootGroupChanges, ValueChange},
+    update::{self, RootGroupUpdate},
 };
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 impl Deployment {
     /// Notes what each new version must pass. `changes` start from the baselines.
@@ -75,6 +78,36 @@ impl MarathonScheduler {
             }
         }
         versions
+    }
+
+    /// Returns the apps whose new version one of these deployments holds back.
+    pub(super) fn held_apps(&self, deployments: &[DeploymentId]) -> BTreeSet<&PathId> {
+        let all = deployments.iter();
+        let all = all.filter_map(|it| self.state.deployments.get(it));
+        all.flat_map(|it| it.pre_deploys.iter().chain(&it.canaries))
+            .collect()
+    }
+
+    /// Adds to a forced change the held apps of the deployments that it cancels, which would
+    /// otherwise get their new version untested. Returns whether it added any.
+    pub(super) fn take_over_held_apps(
+        &self,
+        canceled: &[DeploymentId],
+        next: &mut RootGroupUpdate,
+    ) -> bool {
+        let count = next.changes.apps.len();
+        for id in self.held_apps(canceled) {
+            let untouched = next.tree.apps.get_mut(id);
+            if let Some(app) = untouched.filter(|_| !next.changes.apps.contains_key(id)) {
+                let from = Some(app.clone());
+                Arc::make_mut(app).version = next.version;
+                let to = Some(app.clone());
+                next.changes
+                    .apps
+                    .insert(id.clone(), ValueChange { from, to });
+            }
+        }
+        next.changes.apps.len() > count
     }
 
     /// Returns whether canaries of the same configuration wait, so that its `preDeploy` has succeeded.
