@@ -119,6 +119,8 @@ test('a volume keeps its data through a resize, a deletion and a restore, until 
   assert.deepEqual(await violations(page), []);
   await button('Restore', dialog()).click();
   assert.equal((await nextLaunch(resized.id)).first, created.id);
+  // A table keeps its rows while the pointer is on it.
+  await visit('volumes');
   await volumeRow('in use').waitFor();
   await idle();
 
