@@ -146,7 +146,7 @@ fn a_database_is_resized_released_restored_and_purged() -> Result<()> {
         .err("no released volume")?;
 
     let without = json!({"id": "/shop", "apps": []});
-    cli.apply(&without, "--dry-run=server", 0)?
+    cli.apply(&without, "--plan", 0)?
         .out("delete service /shop/db")?
         .err(&format!("would release volume {first} of /shop/db"))?;
     cli.apply(&without, WAIT, 0)?
@@ -300,7 +300,7 @@ fn mistakes_are_explained_in_the_words_of_the_file() -> Result<()> {
     );
 
     let ports = json!({"portDefinitions": [{"name": "Not valid"}]});
-    cli.apply(&idle("/bad", ports), "--dry-run=server", 1)?
+    cli.apply(&idle("/bad", ports), "--plan", 1)?
         .err("/bad: portDefinitions[0].name: ")?;
     let job = json!({"name": "nothing", "command": ""});
     cli.apply(&job, "--dry-run", 0)?

@@ -33,7 +33,7 @@ struct JobChanges {
 pub(super) async fn run(context: &Context, options: &ApplyOptions, files: &Files) -> Result<()> {
     let services = plan_services(context, options, files).await?;
     let jobs = plan_jobs(context, options, files).await?;
-    if options.dry_run.is_some() {
+    if options.plan {
         return print_plans(context, services, jobs).await;
     }
     if let Some((client, plan)) = &services {
@@ -55,7 +55,7 @@ pub(super) async fn run(context: &Context, options: &ApplyOptions, files: &Files
     outcome
 }
 
-/// Prints what would change, for `--dry-run=server`. Fails if a job is invalid.
+/// Prints what would change, for `--plan`. Fails if a job is invalid.
 async fn print_plans(
     context: &Context,
     services: Option<(MarathonClient, ServicePlan)>,

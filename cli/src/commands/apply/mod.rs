@@ -48,13 +48,16 @@ pub(crate) struct ApplyOptions {
     #[arg(long, env = "TEPUI_VOLUME_DIR", value_name = "DIR", value_parser = parse_volume_dir,
         default_value = "/var/lib/tepui/volumes")]
     volume_dir: String,
-    /// Change nothing, and print the definitions or the changes
-    #[arg(long, value_enum, value_name = "WHERE", num_args = 0..=1, require_equals = true,
-        default_missing_value = "client")]
-    dry_run: Option<DryRun>,
+    /// Print the definitions as JSON, without contacting a cluster
+    #[arg(long)]
+    dry_run: bool,
+    /// Change nothing: have the schedulers validate the files, and print the changes and the
+    /// volumes that they release
+    #[arg(long, conflicts_with = "dry_run")]
+    plan: bool,
     /// Delete the services, jobs and secrets of this TOSCA deployment
     #[arg(long, value_name = "NAME", value_parser = parse_name,
-        conflicts_with_all = ["file", "name", "input", "inputs", "dry_run"])]
+        conflicts_with_all = ["file", "name", "input", "inputs", "dry_run", "plan"])]
     delete: Option<String>,
     /// Cancel conflicting deployments of services
     #[arg(long)]
@@ -75,18 +78,10 @@ pub(crate) struct ApplyOptions {
     jobs: Option<String>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum)]
-enum DryRun {
-    /// Print the definitions as JSON, without contacting a cluster (the default)
-    Client,
-    /// Have the schedulers validate them, and print the changes and the volumes that they release
-    Server,
-}
-
 impl ApplyOptions {
     /// Returns whether the command needs no cluster.
     pub(crate) fn is_offline(&self) -> bool {
-        self.dry_run == Some(DryRun::Client)
+        self.dry_run
     }
 }
 
@@ -106,7 +101,7 @@ pub(crate) async fn run(context: &Context, options: ApplyOptions) -> Result<Exit
         });
         output::print_line(format_args!("{result:#}"))?;
         eprintln!(
-            "tepui: no scheduler has checked this; --dry-run=server shows their errors, the \
+            "tepui: no scheduler has checked this; --plan shows their errors, the \
              changes and the volumes that would be released"
         );
     } else {
