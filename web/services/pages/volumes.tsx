@@ -43,7 +43,7 @@ export default function Page(): JSX.Element {
     ...VOLUME_COLUMNS,
     { name: 'role', title: 'Role', width: 120, sort: 'role', isExtra: true, show: (it) => it.role },
     { name: 'id', title: 'Persistence ID', width: 480, isExtra: true, show: (it) => <code>{it.id}</code> },
-    { name: 'actions', title: 'Actions', width: 170, line: 1, show: (it) => <Actions of={it} all={volumes ?? []} /> },
+    { name: 'actions', title: 'Actions', width: 190, line: 1, show: (it) => <Actions of={it} all={volumes ?? []} /> },
   ];
   // A scheduler's proxy turns the 404 of an earlier master into 502.
   const isUnsupported = !volumes && (problem?.status === 404 || problem?.status === 502);
