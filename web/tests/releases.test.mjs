@@ -50,6 +50,8 @@ const heading = (name) => page.getByRole('heading', { name, exact: true, level: 
 const dialog = () => page.getByRole('dialog');
 const release = () => page.getByRole('group', { name: 'Release' });
 const volumeRow = (state, within = page) => within.getByRole('table', { name: 'Volumes' }).getByRole('row').filter({ hasText: '/data/store' }).filter({ hasText: state });
+// A table keeps its rows while the pointer or the focus is in it.
+const leaveTable = () => heading('Volumes').click();
 const app = async (id) => (await cluster.serviceAsk(`v2/apps${id}`)).app;
 const idle = () => until('the end of the deployments', async () => (await cluster.serviceAsk('v2/deployments')).length === 0);
 // The new fields are refused until the cluster has raised its version.
@@ -119,8 +121,7 @@ test('a volume keeps its data through a resize, a deletion and a restore, until 
   assert.deepEqual(await violations(page), []);
   await button('Restore', dialog()).click();
   assert.equal((await nextLaunch(resized.id)).first, created.id);
-  // A table keeps its rows while the pointer is on it.
-  await visit('volumes');
+  await leaveTable();
   await volumeRow('in use').waitFor();
   await idle();
 
@@ -132,6 +133,7 @@ test('a volume keeps its data through a resize, a deletion and a restore, until 
   await own.context().close();
   await button('Purge', volumeRow('released')).click();
   await confirmByName('Purge', '/data/store');
+  await leaveTable();
   await text('No persistent volumes').waitFor();
   assert.deepEqual((await cluster.ask('tepui/v1/volumes')).volumes, []);
 });
