@@ -121,7 +121,7 @@ test('a pod, from its creation to its deletion', async () => {
   const settled = (what, isDone) => until(what, async () => isDone(await view()) && (await view()).deployments.length === 0);
   await page.goto(`http://${cluster.services[0]}/ui/`);
   await button(page, 'Create pod').click();
-  await page.getByLabel('JSON definition').fill(JSON.stringify(pod));
+  await page.getByLabel('JSON or YAML definition').fill(JSON.stringify(pod));
   await button(page, 'Preview').click();
   await page.getByRole('region', { name: 'Preview' }).getByText('Scale /shop/duo').waitFor();
   assert.deepEqual(await cluster.serviceAsk('v2/pods'), []);
@@ -159,7 +159,7 @@ test('a pod, from its creation to its deletion', async () => {
   await text('2 of 2 instances running');
 
   await button(page, 'Edit').click();
-  await page.getByLabel('JSON definition').and(page.locator('textarea')).fill(JSON.stringify({ ...pod, labels: { tier: 'front' } }));
+  await page.getByLabel('JSON or YAML definition').and(page.locator('textarea')).fill(JSON.stringify({ ...pod, labels: { tier: 'front' } }));
   await button(page, 'Save changes').click();
   await settled('the label', (it) => it.labels.tier === 'front');
   await link(page, 'Versions').click();
