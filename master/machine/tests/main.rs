@@ -7,6 +7,7 @@ mod detected_gpus;
 mod disconnected_frameworks;
 mod gangs;
 mod group_commit;
+mod hints;
 mod holds;
 mod idle_offers;
 mod kept_room;

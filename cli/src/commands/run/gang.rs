@@ -59,13 +59,13 @@ impl TaskRunner<'_> {
             self.round.ends_at = None;
             self.launch_members(members).await?;
         }
-        self.return_offers(|_| true).await;
+        self.decline_offers(|_| true).await;
         Ok(())
     }
 
     /// Ends a round or a pause.
     pub(super) async fn advance_round(&mut self) {
-        self.return_offers(|_| true).await;
+        self.decline_offers(|_| true).await;
         self.round.is_paused = !self.round.is_paused;
         let pause = PAUSE + PAUSE * u32::from(Uuid::new_v4().as_bytes()[0]) / 256;
         self.round.ends_at = self.round.is_paused.then(|| Instant::now() + pause);
@@ -85,11 +85,11 @@ impl TaskRunner<'_> {
             *room = *room + placement::room_of(offer);
         }
         let needs = placement::needs(self.options);
-        self.return_offers(|it| !free[&it.agent_id.value].covers(needs))
+        self.decline_offers(|it| !free[&it.agent_id.value].covers(needs))
             .await;
     }
 
-    async fn return_offers(&mut self, filter: impl FnMut(&mut v1::Offer) -> bool) {
+    async fn decline_offers(&mut self, filter: impl FnMut(&mut v1::Offer) -> bool) {
         let ids = Vec::from_iter(self.round.offers.extract_if(.., filter).map(|it| it.id));
         if !ids.is_empty()
             && let Ok(permit) = self.driver.reserve().await

@@ -32,7 +32,9 @@ impl Machine {
         }
         let mut counts = BTreeMap::new();
         for offer in &*offers {
-            *counts.entry(offer.role.clone()).or_insert(0) += 1;
+            // What one task has freed says nothing about the room that another framework holds.
+            let is_whole = self.offers.is_only_holder(framework_id, &offer.agent_id);
+            *counts.entry(offer.role.clone()).or_insert(0) += usize::from(is_whole);
         }
         for offer in offers {
             let is_at_limit = |name: &&str| {

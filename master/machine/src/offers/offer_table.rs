@@ -90,6 +90,13 @@ impl OfferTable {
             .collect()
     }
 
+    /// Returns whether no other framework holds an offer of the agent.
+    pub(crate) fn is_only_holder(&self, framework_id: &FrameworkId, agent_id: &AgentId) -> bool {
+        let numbers = self.by_agent.get(agent_id).into_iter().flatten();
+        let mut offers = numbers.filter_map(|number| self.by_number.get(number));
+        offers.all(|it| it.framework_id == *framework_id)
+    }
+
     /// Returns the oldest offer whose timeout has expired.
     pub(crate) fn next_expired(&self, now: Instant) -> Option<u64> {
         let (number, expires) = self.expiries.first_key_value()?;
