@@ -39,7 +39,11 @@ pub(crate) fn generate_store(
         members: RaftMembership::from_voters([identity.node_id]),
     };
     let store = work_dir.join("replica");
-    let mut writer = SnapshotWriter::begin(&RaftStore::staging_dir(&store), origin.clone())?;
+    let mut writer = SnapshotWriter::begin(
+        &RaftStore::staging_dir(&store),
+        origin.clone(),
+        &Default::default(),
+    )?;
     let mut checksum = SnapshotChecksum::new();
     let mut bytes = 0;
     let mut state = ClusterState::load(Vec::<(Vec<u8>, Vec<u8>)>::new())?;

@@ -1,6 +1,6 @@
 //! The master's configuration, derived from its flags and validated once at startup.
 
-use crate::{flags::MasterFlags, shell::peers::channel::PeerSecurity};
+use crate::{encryption, flags::MasterFlags, shell::peers::channel::PeerSecurity};
 use anyhow::{Result, bail, ensure};
 use std::{
     collections::BTreeSet,
@@ -10,7 +10,7 @@ use std::{
 };
 use tepui_master_machine::{MachineConfig, model::wire};
 use tepui_master_query::history::RetentionLimits;
-use tepui_replication::RaftStore;
+use tepui_replication::{Keyring, RaftStore};
 use tepui_service::{
     auth::{
         BasicAuthenticator, Realm,
@@ -82,6 +82,8 @@ pub(crate) struct MasterSettings {
     pub(crate) join: Option<String>,
     /// How masters authenticate each other.
     pub(crate) peer_security: PeerSecurity,
+    /// The keys of `--encryption_key_file`.
+    pub(crate) keys: Keyring,
 }
 
 /// The values of `--zk` and `--zk_session_timeout`.
@@ -370,6 +372,10 @@ impl MasterSettings {
             peers: flags.peers.0.clone(),
             join: flags.join.clone().map(|it| it.0),
             peer_security: security,
+            keys: errors.unwrap_or(
+                encryption::read_keys(flags.encryption_key_file.as_deref()),
+                Keyring::default(),
+            ),
             work_dir,
             machine: build_machine_config(&flags, &auth_config),
             authenticator: errors.unwrap_or(

@@ -66,6 +66,9 @@ flags! {
         pub election_timeout: Duration = "150ms" from "50ms" to "60secs",
         /// Accept schedulers that use the v0 (libprocess) protocol, which is not encrypted.
         pub enable_v0_api: bool = "false",
+        /// File with keys from `openssl rand -hex 32`, one per line, read at startup. The first
+        /// encrypts this master's log, state and backups; the others only decrypt.
+        pub encryption_key_file: Option<PathBuf>,
         /// Comma-separated resource names to exclude from fair sharing.
         pub fair_sharing_excluded_resource_names: Vec<String>,
         /// Offer agents with GPUs only to frameworks that have the GPU_RESOURCES capability.

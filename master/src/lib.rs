@@ -16,7 +16,9 @@
 //! - Every rejection has the status code that Mesos returns, and a message that names the cause.
 
 mod api;
+mod backup;
 mod config;
+mod encryption;
 mod flag_values;
 mod flags;
 mod flow_control;
@@ -93,6 +95,10 @@ use tokio::{
 
 /// Finds the process that listens on a port. For callers that start masters in their own process.
 pub use tepui_service::http::port_owner::find_listening_process as port_holder;
+
+/// The header with the ID of a master's encryption key, on backups and on requests to other masters.
+/// It is not a field of their messages, because those are part of the public Rust API.
+pub const KEY_ID_HEADER: &str = "tepui-encryption-key";
 
 /// The configuration directory, which holds one file per flag.
 const CONFIG_DIR: &str = "/etc/tepui-master";
@@ -460,9 +466,10 @@ async fn open_store(
     app: &Arc<AppContext>,
     running: &Mutex<MasterThreads>,
 ) -> Result<Option<(SalvagedStore, u64)>> {
-    let store = app.peers.store_dir.clone();
+    let (store, keys) = (app.peers.store_dir.clone(), app.peers.keys.clone());
     if let Some(index) = divergence::take_marker(&app.peers) {
-        let salvage = tokio::task::spawn_blocking(move || RaftStore::salvage(&store)).await??;
+        let salvage =
+            tokio::task::spawn_blocking(move || RaftStore::salvage(&store, &keys)).await??;
         // `tepui master recover` may have removed the other members since.
         if salvage.members.ids().len() > 1 {
             app.peers
@@ -480,15 +487,16 @@ async fn open_store(
     match start_replication(app, running).await {
         Ok(()) => Ok(None),
         Err(error) => {
-            let salvage = salvage_store(&app.peers, &error).await.ok_or(error)?;
+            let salvage = salvage_store(&app.peers, error).await?;
             Ok(Some((salvage, 0)))
         }
     }
 }
 
 /// Returns the Raft state of a damaged store if the master can recover from another master's
-/// snapshot. That requires an intact log and at least one other member.
-async fn salvage_store(peers: &Arc<PeerContext>, error: &anyhow::Error) -> Option<SalvagedStore> {
+/// snapshot. That requires an intact log and at least one other member. Otherwise it fails with
+/// `error`, unless only the key of the log is missing.
+async fn salvage_store(peers: &Arc<PeerContext>, error: anyhow::Error) -> Result<SalvagedStore> {
     let is_damaged = matches!(
         error.downcast_ref::<StoreOpenError>(),
         Some(
@@ -498,21 +506,22 @@ async fn salvage_store(peers: &Arc<PeerContext>, error: &anyhow::Error) -> Optio
         )
     );
     if !is_damaged {
-        return None;
+        return Err(error);
     }
-    let store = peers.store_dir.clone();
-    let salvaged = tokio::task::spawn_blocking(move || RaftStore::salvage(&store)).await;
-    let salvage = salvaged.ok()?.ok()?;
-    let has_other_members = salvage.members.ids().len() > 1;
-    if has_other_members {
-        let error = format!("{error:#}");
-        tracing::error!(
-            error,
-            "the state database is damaged or missing, but the log is intact: fetching a \
-             snapshot from another master"
-        );
+    let (store, keys) = (peers.store_dir.clone(), peers.keys.clone());
+    let salvaged = tokio::task::spawn_blocking(move || RaftStore::salvage(&store, &keys)).await;
+    match salvaged {
+        Ok(Ok(salvage)) if salvage.members.ids().len() > 1 => {
+            tracing::error!(
+                error = format!("{error:#}"),
+                "the state database is damaged or missing, but the log is intact: fetching a \
+                 snapshot from another master"
+            );
+            Ok(salvage)
+        }
+        Ok(Err(missing @ StoreOpenError::MissingKey { .. })) => Err(missing.into()),
+        _ => Err(error),
     }
-    has_other_members.then_some(salvage)
 }
 
 /// Opens the store, then starts the replica, the state machine thread and the peer tasks.
@@ -541,6 +550,7 @@ async fn start_replication(app: &Arc<AppContext>, running: &Mutex<MasterThreads>
         replica: raft.clone(),
         shared: app.shared.clone(),
         panic_dump_dir: app.settings.work_dir.join("panics"),
+        is_encrypted: app.settings.keys.current.is_some(),
     };
     // Set only once, since a process opens one store.
     let _ = app.replica.set(raft);

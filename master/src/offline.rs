@@ -4,26 +4,18 @@
 //! Both start a new incarnation of the cluster. Agents accept commands only from the newer
 //! incarnation, and masters of different incarnations do not communicate.
 
-use crate::{api::members::BACKUP_MAGIC, shell::peers::snapshot_transfer};
+use crate::{backup::BackupReader, encryption, shell::peers::snapshot_transfer};
 use anyhow::{Context as _, Result, bail, ensure};
-use bytes::{Buf, Bytes};
-use prost::Message as _;
-use ring::digest::{Context, SHA256};
 use std::{
-    fs::File,
-    io::{BufReader, Read},
     path::Path,
     time::{SystemTime, UNIX_EPOCH},
 };
 use tepui_replication::{
-    FetchedSnapshot, RaftMembership, RaftStore, ReplicaOptions, SnapshotOrigin, SnapshotWriter,
-    StoreIdentity,
+    FetchedSnapshot, Keyring, RaftMembership, RaftStore, ReplicaOptions, SnapshotOrigin,
+    SnapshotWriter, StoreIdentity,
 };
-use tepui_service::proto::tepui::raft::v1::{RowsFrame, rows_frame::Kind};
+use tepui_service::proto::tepui::raft::v1::rows_frame::Kind;
 use tepui_state::ClusterState;
-
-/// Maximum frame size in a backup. A larger length is treated as corruption.
-const MAX_FRAME_BYTES: u64 = 1 << 30;
 
 /// The cluster that results from [`restore`] or [`recover`].
 #[derive(Debug, Clone)]
@@ -49,94 +41,27 @@ fn store_dir(work_dir: &Path) -> std::path::PathBuf {
     work_dir.join("replica")
 }
 
-/// Reads the frames of a backup file.
-struct BackupReader(BufReader<File>);
-
-impl BackupReader {
-    fn open(path: &Path) -> Result<BackupReader> {
-        let file = File::open(path).with_context(|| format!("cannot read {}", path.display()))?;
-        let mut reader = BufReader::with_capacity(1 << 20, file);
-        let mut magic = [0; BACKUP_MAGIC.len()];
-        let read = reader.read_exact(&mut magic);
-        ensure!(
-            read.is_ok() && &magic == BACKUP_MAGIC,
-            "{} is not a backup created by `tepui master backup`",
-            path.display()
-        );
-        Ok(BackupReader(reader))
-    }
-
-    /// Verifies the SHA-256 checksum at the end of a backup against the preceding bytes.
-    fn verify_checksum(path: &Path) -> Result<()> {
-        let BackupReader(mut reader) = BackupReader::open(path)?;
-        let mut digest = Context::new(&SHA256);
-        digest.update(BACKUP_MAGIC);
-        let length = reader.get_ref().metadata()?.len();
-        let overhead = (BACKUP_MAGIC.len() + SHA256.output_len()) as u64;
-        let checksum_error = "the backup is truncated or corrupted: checksum mismatch";
-        let mut remaining = length.checked_sub(overhead).context(checksum_error)?;
-        let mut buffer = vec![0; 1 << 20];
-        while remaining > 0 {
-            let count = remaining.min(buffer.len() as u64) as usize;
-            reader.read_exact(&mut buffer[..count])?;
-            digest.update(&buffer[..count]);
-            remaining -= count as u64;
-        }
-        let mut expected = vec![0; SHA256.output_len()];
-        reader.read_exact(&mut expected)?;
-        ensure!(digest.finish().as_ref() == expected, checksum_error);
-        Ok(())
-    }
-
-    fn next_frame(&mut self) -> Result<Kind> {
-        let truncated = "the backup is truncated: unexpected end of file";
-        let mut length = 0_u64;
-        for shift in (0..).step_by(7) {
-            ensure!(shift < 64, "the backup is corrupted: invalid frame length");
-            let mut byte = [0];
-            self.0.read_exact(&mut byte).context(truncated)?;
-            length |= u64::from(byte[0] & 0x7f) << shift;
-            if byte[0] & 0x80 == 0 {
-                break;
-            }
-        }
-        ensure!(
-            length <= MAX_FRAME_BYTES,
-            "the backup is corrupted: frame too large"
-        );
-        let mut bytes = vec![0; usize::try_from(length)?];
-        self.0.read_exact(&mut bytes).context(truncated)?;
-        let frame = RowsFrame::decode(Bytes::from(bytes).chunk())
-            .context("the backup is corrupted: cannot decode a frame")?;
-        frame
-            .kind
-            .context("the backup is corrupted: empty or unknown frame")
-    }
-
-    fn read_origin(&mut self) -> Result<SnapshotOrigin> {
-        match self.next_frame()? {
-            Kind::Origin(origin) => Ok(SnapshotOrigin::decode(&origin)?),
-            _ => bail!("the backup is corrupted: the header is missing"),
-        }
-    }
-}
-
 /// Restores a backup into a work directory that has no store. The result is a single-master cluster
-/// with a new incarnation, which other masters can join.
+/// with a new incarnation, which other masters can join. Any key of `key_file` decrypts the backup,
+/// and the first encrypts the store.
 ///
 /// # Errors
 /// The directory already has a store, or the backup is invalid. No store is created or changed in
 /// that case.
-pub fn restore(backup: &Path, work_dir: &Path) -> Result<RecoveredCluster> {
+pub fn restore(
+    backup: &Path,
+    work_dir: &Path,
+    key_file: Option<&Path>,
+) -> Result<RecoveredCluster> {
+    let keys = encryption::read_keys(key_file)?;
     let store = store_dir(work_dir);
     ensure!(
         !RaftStore::exists(&store),
         "{} already contains master state; restore into an empty --work-dir",
         work_dir.display()
     );
-    BackupReader::verify_checksum(backup)?;
     // This pass finds the cluster record, which is needed for the new store's identity.
-    let mut backup_reader = BackupReader::open(backup)?;
+    let mut backup_reader = BackupReader::open(backup, &keys)?;
     let mut origin = backup_reader.read_origin()?;
     let mut state = ClusterState::new();
     let mut record_count = 0;
@@ -172,7 +97,7 @@ pub fn restore(backup: &Path, work_dir: &Path) -> Result<RecoveredCluster> {
     if staging_dir.exists() {
         std::fs::remove_dir_all(&staging_dir)?;
     }
-    let fetched = stage_snapshot(backup, &staging_dir, &origin, &identity)?;
+    let fetched = stage_snapshot(backup, &staging_dir, &origin, &identity, &keys)?;
     // Verify now that a master will be able to load these records.
     snapshot_transfer::load_state(fetched.records())
         .context("cannot load the state in the backup")?;
@@ -190,10 +115,11 @@ fn stage_snapshot(
     staging_dir: &Path,
     origin: &SnapshotOrigin,
     identity: &StoreIdentity,
+    keys: &Keyring,
 ) -> Result<FetchedSnapshot> {
-    let mut backup_reader = BackupReader::open(backup)?;
+    let mut backup_reader = BackupReader::open(backup, keys)?;
     backup_reader.read_origin()?;
-    let mut writer = SnapshotWriter::begin(staging_dir, origin.clone())?;
+    let mut writer = SnapshotWriter::begin(staging_dir, origin.clone(), keys)?;
     loop {
         match backup_reader.next_frame()? {
             Kind::Rows(group) => {
@@ -216,7 +142,8 @@ fn stage_snapshot(
 ///
 /// # Errors
 /// The directory has no state, is in use by a running master, or is corrupted.
-pub fn recover(work_dir: &Path) -> Result<RecoveredCluster> {
+pub fn recover(work_dir: &Path, key_file: Option<&Path>) -> Result<RecoveredCluster> {
+    let keys = encryption::read_keys(key_file)?;
     let directory = store_dir(work_dir);
     ensure!(
         RaftStore::exists(&directory),
@@ -224,7 +151,10 @@ pub fn recover(work_dir: &Path) -> Result<RecoveredCluster> {
         work_dir.display()
     );
     let unused = StoreIdentity::for_first_member("unused", "unused");
-    let mut store = RaftStore::open(&ReplicaOptions::new(&directory, unused))?;
+    let mut store = RaftStore::open(&ReplicaOptions {
+        keys,
+        ..ReplicaOptions::new(&directory, unused)
+    })?;
     let identity = store.identity().clone();
     let members = store.members()?.unwrap_or_default();
     ensure!(

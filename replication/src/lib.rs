@@ -28,8 +28,9 @@
 //!   applied index that is durable.
 //! - After a failed write or fsync, nothing more is acknowledged and the process terminates
 //!   ([`ReplicaOptions::on_fatal`]).
-//! - Only `rocks.rs` uses RocksDB.
+//! - Only `rocks.rs` uses RocksDB, and only it sees encrypted values.
 
+mod encryption;
 mod fatal;
 mod listener;
 mod options;
@@ -39,9 +40,11 @@ mod rocks;
 mod slow_ops;
 mod snapshot_transfer;
 mod store;
+mod store_error;
 mod thread_priority;
 mod writer_threads;
 
+pub use encryption::{EncryptionKey, KeyId, Keyring, MissingKey};
 pub use fatal::FatalReplicaError;
 pub use listener::{BoxError, DirtyRecords, RecordChange, ReplicaListener};
 pub use options::ReplicaOptions;
@@ -54,7 +57,8 @@ pub use snapshot_transfer::{
     FetchedSnapshot, PreparedState, SnapshotChecksum, SnapshotChunk, SnapshotFetchError,
     SnapshotSink, SnapshotWriter,
 };
-pub use store::{RaftStore, RawRecord, SalvagedStore, StoreIdentity, StoreOpenError};
+pub use store::{RaftStore, RawRecord, SalvagedStore, StoreIdentity};
+pub use store_error::StoreOpenError;
 pub use tepui_replication_node::{
     CommittedEntry, LeaderElectionCause, MemberChange, NodeId, OutgoingMessage, PeerProgress,
     ProposedMemberChange, RaftMembership, RaftRole, SnapshotMeta, SnapshotOrigin, StepError,

@@ -4,7 +4,7 @@ use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
 use tepui_replication_node::NodeId;
 
-use crate::{fatal::FatalReplicaError, store::StoreIdentity};
+use crate::{encryption::Keyring, fatal::FatalReplicaError, store::StoreIdentity};
 
 /// Options for opening a store and starting a replica.
 #[derive(Clone)]
@@ -17,6 +17,8 @@ pub struct ReplicaOptions {
     pub identity: StoreIdentity,
     /// If set, a store that belongs to another cluster is rejected.
     pub expected_cluster: Option<String>,
+    /// Any of these keys opens the store. Starting a replica rewrites it with the current one.
+    pub keys: Keyring,
     /// Seed for the election timeouts.
     pub seed: u64,
     /// Duration of one tick.
@@ -50,6 +52,7 @@ impl ReplicaOptions {
             initial_voters: vec![1],
             identity,
             expected_cluster: None,
+            keys: Keyring::default(),
             seed: 0,
             tick: Duration::from_millis(10),
             election_ticks: 15,

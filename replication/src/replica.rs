@@ -29,7 +29,8 @@ use crate::{
     options::ReplicaOptions,
     raft_thread::{RaftCommand, RaftThread, ReplyCallback},
     snapshot_transfer::{FetchedSnapshot, SnapshotSink},
-    store::{RaftStore, StoreOpenError},
+    store::RaftStore,
+    store_error::StoreOpenError,
     thread_priority::raise_thread_priority,
     writer_threads::{self, WriterProgress},
 };
@@ -402,11 +403,12 @@ impl Replica {
     /// # Errors
     /// The store is inconsistent, or a thread cannot be spawned.
     pub fn start(
-        store: RaftStore,
+        mut store: RaftStore,
         options: &ReplicaOptions,
         listener: Box<dyn ReplicaListener>,
         runtime: &runtime::Handle,
     ) -> Result<Replica, StoreOpenError> {
+        store.change_key(options.keys.current.as_ref())?;
         let node = store.start_node(options)?;
         let (commands, incoming) = mpsc::channel(COMMAND_QUEUE_CAPACITY);
         let (log_tx, log_rx) = sync_channel(LOG_QUEUE_CAPACITY);

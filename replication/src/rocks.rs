@@ -3,20 +3,29 @@
 //! Keys begin with a tag: `0x00` for the store identity, `0x01` for the metadata (Raft state or
 //! applied position), and `0x10` for an entry (followed by its 64-bit big-endian index) or a record
 //! (followed by its key).
+//!
+//! In an encrypted instance, `0x02` holds the ID of the encryption key, and each of the values above
+//! is encrypted with its own key as the context. A release that cannot decrypt therefore finds no
+//! valid identity, and stops. `0x03` exists while files may hold values from before a change of key.
 
 use std::{path::Path, sync::Arc};
 
 use bytes::Bytes;
 use rocksdb::{
-    BlockBasedOptions, DB, DBRecoveryMode, Direction, IteratorMode, Options, ReadOptions,
-    WriteBatch, WriteOptions,
+    BlockBasedOptions, BottommostLevelCompaction, CompactOptions, DB, DBRecoveryMode, Direction,
+    IteratorMode, Options, ReadOptions, WriteBatch, WriteOptions,
 };
 use tepui_replication_node::{LogBatch, LogReadError, LogReader};
 
-use crate::listener::RecordChange;
+use crate::{
+    encryption::{EncryptionKey, KeyId, Keyring, MissingKey},
+    listener::RecordChange,
+};
 
 const IDENTITY_KEY: &[u8] = &[0x00];
 const META_KEY: &[u8] = &[0x01];
+const ENCRYPTION_ID_KEY: &[u8] = &[0x02];
+const NEEDS_PURGE_KEY: &[u8] = &[0x03];
 const ITEM_TAG: u8 = 0x10;
 const ITEMS_UPPER_BOUND: [u8; 1] = [ITEM_TAG + 1];
 
@@ -35,6 +44,7 @@ impl From<rocksdb::Error> for RocksDbError {
 #[derive(Debug)]
 pub(crate) enum DbOpenError {
     Locked,
+    MissingKey(MissingKey),
     Corrupted(RocksDbError),
     Other(RocksDbError),
 }
@@ -86,10 +96,133 @@ fn write_options(sync: bool) -> WriteOptions {
     options
 }
 
-fn put_synced(db: &DB, key: &[u8], value: &[u8]) -> Result<(), RocksDbError> {
-    let mut batch = WriteBatch::default();
-    batch.put(key, value);
-    Ok(db.write_opt(batch, &write_options(true))?)
+type Item<V> = (Box<[u8]>, V);
+
+/// A RocksDB instance, and the key with which all its values are encrypted.
+#[derive(Clone, Debug)]
+struct Instance {
+    db: Arc<DB>,
+    encryption: Option<EncryptionKey>,
+}
+
+impl Instance {
+    fn open(path: &Path, create: bool, keys: &Keyring) -> Result<Instance, DbOpenError> {
+        let db = open(path, create)?;
+        let corrupted = |reason| DbOpenError::Corrupted(RocksDbError(reason));
+        let id = db
+            .get(ENCRYPTION_ID_KEY)
+            .map_err(|it| corrupted(it.into_string()))?;
+        let encryption = match id.map(TryInto::try_into) {
+            None => None,
+            Some(Ok(id)) => Some(
+                keys.find(KeyId(id))
+                    .map_err(DbOpenError::MissingKey)?
+                    .clone(),
+            ),
+            Some(Err(_)) => return Err(corrupted("invalid encryption key ID".to_owned())),
+        };
+        Ok(Instance { db, encryption })
+    }
+
+    fn key_id(&self) -> Option<KeyId> {
+        self.encryption.as_ref().map(EncryptionKey::id)
+    }
+
+    fn put(&self, batch: &mut WriteBatch, key: &[u8], value: &[u8]) {
+        match &self.encryption {
+            Some(encryption) => batch.put(key, encryption.encrypt(key, value)),
+            None => batch.put(key, value),
+        }
+    }
+
+    fn put_synced(&self, key: &[u8], value: &[u8]) -> Result<(), RocksDbError> {
+        let mut batch = WriteBatch::default();
+        self.put(&mut batch, key, value);
+        Ok(self.db.write_opt(batch, &write_options(true))?)
+    }
+
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RocksDbError> {
+        self.db
+            .get(key)?
+            .map(|it| self.decrypt(key, it))
+            .transpose()
+    }
+
+    fn decrypt(&self, key: &[u8], stored: Vec<u8>) -> Result<Vec<u8>, RocksDbError> {
+        let Some(encryption) = &self.encryption else {
+            return Ok(stored);
+        };
+        let value = encryption.decrypt(key, &stored);
+        value.ok_or_else(|| RocksDbError("an encrypted value was modified".to_owned()))
+    }
+
+    fn decrypt_item(
+        &self,
+        item: Result<Item<Box<[u8]>>, rocksdb::Error>,
+    ) -> Result<Item<Vec<u8>>, RocksDbError> {
+        let (key, stored) = item?;
+        let value = self.decrypt(&key, stored.into())?;
+        Ok((key, value))
+    }
+
+    /// Rewrites all values with another key, or with none, in one atomic write. The instance must
+    /// have no clones.
+    fn change_key(&mut self, encryption: Option<&EncryptionKey>) -> Result<(), RocksDbError> {
+        let changed = Instance {
+            db: self.db.clone(),
+            encryption: encryption.cloned(),
+        };
+        if changed.key_id() != self.key_id() {
+            let mut batch = WriteBatch::default();
+            for item in self.db.iterator(IteratorMode::Start) {
+                let (key, stored) = item?;
+                if ![ENCRYPTION_ID_KEY, NEEDS_PURGE_KEY].contains(&&*key) {
+                    changed.put(&mut batch, &key, &self.decrypt(&key, stored.into())?);
+                }
+            }
+            if !batch.is_empty() {
+                // For the write-ahead log, its flush and the compaction.
+                self.check_free_space(3 * batch.size_in_bytes() as u64)?;
+                batch.put(NEEDS_PURGE_KEY, []);
+            }
+            match changed.key_id() {
+                Some(id) => batch.put(ENCRYPTION_ID_KEY, id.0),
+                None => batch.delete(ENCRYPTION_ID_KEY),
+            }
+            self.db.write_opt(batch, &write_options(true))?;
+            *self = changed;
+        }
+        match self.db.get(NEEDS_PURGE_KEY)? {
+            Some(_) => self.purge_old_values(),
+            None => Ok(()),
+        }
+    }
+
+    fn check_free_space(&self, needed: u64) -> Result<(), RocksDbError> {
+        match rustix::fs::statvfs(self.db.path()) {
+            Ok(it) if it.f_bavail.saturating_mul(it.f_frsize) < needed => {
+                let mebibytes = needed.div_ceil(1 << 20);
+                Err(RocksDbError(format!(
+                    "that needs {mebibytes} MiB of free disk space"
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Replaces every file, because overwritten and deleted values stay in them.
+    fn purge_old_values(&self) -> Result<(), RocksDbError> {
+        self.db.flush()?;
+        let mut options = CompactOptions::default();
+        options.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
+        self.db
+            .compact_range_opt(None::<&[u8]>, None::<&[u8]>, &options);
+        // RocksDB's C interface does not return the result of a compaction.
+        if self.db.property_int_value("rocksdb.background-errors")? != Some(0) {
+            return Err(RocksDbError("the compaction failed".to_owned()));
+        }
+        Ok(self.db.delete_opt(NEEDS_PURGE_KEY, &write_options(true))?)
+    }
 }
 
 fn entry_key(index: u64) -> [u8; 9] {
@@ -106,19 +239,27 @@ fn entry_index(key: &[u8]) -> Option<u64> {
 
 /// The RocksDB instance of the Raft log. Clones share it.
 #[derive(Clone)]
-pub(crate) struct LogDb(Arc<DB>);
+pub(crate) struct LogDb(Instance);
 
 impl LogDb {
-    pub(crate) fn open(path: &Path, create: bool) -> Result<LogDb, DbOpenError> {
-        open(path, create).map(LogDb)
+    pub(crate) fn open(path: &Path, create: bool, keys: &Keyring) -> Result<LogDb, DbOpenError> {
+        Instance::open(path, create, keys).map(LogDb)
+    }
+
+    pub(crate) fn change_key(&mut self, key: Option<&EncryptionKey>) -> Result<(), RocksDbError> {
+        self.0.change_key(key)
     }
 
     pub(crate) fn identity(&self) -> Result<Option<Vec<u8>>, RocksDbError> {
-        Ok(self.0.get(IDENTITY_KEY)?)
+        self.0.get(IDENTITY_KEY)
     }
 
     pub(crate) fn put_identity(&self, identity: &[u8]) -> Result<(), RocksDbError> {
-        put_synced(&self.0, IDENTITY_KEY, identity)
+        self.0.put_synced(IDENTITY_KEY, identity)
+    }
+
+    pub(crate) fn key_id(&self) -> Option<KeyId> {
+        self.0.key_id()
     }
 
     /// Returns the encoded persistent Raft state.
@@ -130,7 +271,7 @@ impl LogDb {
     pub(crate) fn verify(&self) -> Result<(), RocksDbError> {
         let mut options = ReadOptions::default();
         options.fill_cache(false);
-        for item in self.0.iterator_opt(IteratorMode::Start, options) {
+        for item in self.0.db.iterator_opt(IteratorMode::Start, options) {
             item?;
         }
         Ok(())
@@ -139,7 +280,7 @@ impl LogDb {
     /// Returns the index of the last entry, or 0 if the log is empty.
     pub(crate) fn last_index(&self) -> Result<u64, RocksDbError> {
         let mode = IteratorMode::From(&ITEMS_UPPER_BOUND, Direction::Reverse);
-        match self.0.iterator(mode).next() {
+        match self.0.db.iterator(mode).next() {
             None => Ok(0),
             Some(item) => Ok(entry_index(&item?.0).unwrap_or(0)),
         }
@@ -161,13 +302,13 @@ impl LogDb {
                 write.delete_range(entry_key(from).as_slice(), ITEMS_UPPER_BOUND.as_slice());
             }
             for (index, bytes) in &batch.entries {
-                write.put(entry_key(*index), bytes);
+                self.0.put(&mut write, &entry_key(*index), bytes);
             }
             if let Some(state) = &batch.state {
-                write.put(META_KEY, state);
+                self.0.put(&mut write, META_KEY, state);
             }
         }
-        Ok(self.0.write_opt(write, &write_options(sync))?)
+        Ok(self.0.db.write_opt(write, &write_options(sync))?)
     }
 }
 
@@ -178,8 +319,8 @@ impl LogReader for LogDb {
         let mode = IteratorMode::From(&entry_key(low), Direction::Forward);
         let mut bytes = 0;
         let mut entries: Vec<Bytes> = Vec::new();
-        for item in self.0.iterator_opt(mode, options) {
-            let (_, entry) = item.map_err(|it| LogReadError(it.into_string()))?;
+        for item in self.0.db.iterator_opt(mode, options) {
+            let (_, entry) = self.0.decrypt_item(item).map_err(|it| LogReadError(it.0))?;
             bytes += entry.len() as u64;
             if bytes > max_bytes && !entries.is_empty() {
                 break;
@@ -198,17 +339,17 @@ pub(crate) enum SnapshotItem {
 
 /// The RocksDB instance of the records. Clones share it.
 #[derive(Clone, Debug)]
-pub(crate) struct StateDb(Arc<DB>);
+pub(crate) struct StateDb(Instance);
 
 impl StateDb {
-    pub(crate) fn open(path: &Path, create: bool) -> Result<StateDb, DbOpenError> {
-        open(path, create).map(StateDb)
+    pub(crate) fn open(path: &Path, create: bool, keys: &Keyring) -> Result<StateDb, DbOpenError> {
+        Instance::open(path, create, keys).map(StateDb)
     }
 
     /// Closes the instance and removes its directory, or returns it if a clone is still in use. A
     /// failed removal is retried at the next start.
     pub(crate) fn remove_if_unused(self) -> Option<StateDb> {
-        match Arc::try_unwrap(self.0) {
+        match Arc::try_unwrap(self.0.db) {
             Ok(db) => {
                 let path = db.path().to_owned();
                 drop(db);
@@ -217,25 +358,33 @@ impl StateDb {
                 }
                 None
             }
-            Err(shared) => Some(StateDb(shared)),
+            Err(db) => Some(StateDb(Instance { db, ..self.0 })),
         }
     }
 
+    pub(crate) fn change_key(&mut self, key: Option<&EncryptionKey>) -> Result<(), RocksDbError> {
+        self.0.change_key(key)
+    }
+
     pub(crate) fn identity(&self) -> Result<Option<Vec<u8>>, RocksDbError> {
-        Ok(self.0.get(IDENTITY_KEY)?)
+        self.0.get(IDENTITY_KEY)
     }
 
     pub(crate) fn put_identity(&self, identity: &[u8]) -> Result<(), RocksDbError> {
-        put_synced(&self.0, IDENTITY_KEY, identity)
+        self.0.put_synced(IDENTITY_KEY, identity)
+    }
+
+    pub(crate) fn key_id(&self) -> Option<KeyId> {
+        self.0.key_id()
     }
 
     pub(crate) fn put_meta(&self, meta: &[u8]) -> Result<(), RocksDbError> {
-        put_synced(&self.0, META_KEY, meta)
+        self.0.put_synced(META_KEY, meta)
     }
 
     /// Returns the encoded metadata, which holds the applied position.
     pub(crate) fn meta(&self) -> Result<Option<Vec<u8>>, RocksDbError> {
-        Ok(self.0.get(META_KEY)?)
+        self.0.get(META_KEY)
     }
 
     /// Returns all records in key order.
@@ -245,8 +394,8 @@ impl StateDb {
         let mut options = ReadOptions::default();
         options.set_iterate_upper_bound(ITEMS_UPPER_BOUND);
         let mode = IteratorMode::From(&[ITEM_TAG], Direction::Forward);
-        self.0.iterator_opt(mode, options).map(|item| {
-            let (key, value) = item?;
+        self.0.db.iterator_opt(mode, options).map(|item| {
+            let (key, value) = self.0.decrypt_item(item)?;
             Ok((Bytes::from(key).slice(1..), Bytes::from(value)))
         })
     }
@@ -258,8 +407,11 @@ impl StateDb {
         chunk_bytes: usize,
         mut consume: impl FnMut(SnapshotItem) -> bool,
     ) -> Result<(), RocksDbError> {
-        let snapshot = self.0.snapshot();
-        if !consume(SnapshotItem::Meta(snapshot.get(META_KEY)?)) {
+        let snapshot = self.0.db.snapshot();
+        let meta = snapshot
+            .get(META_KEY)?
+            .map(|it| self.0.decrypt(META_KEY, it));
+        if !consume(SnapshotItem::Meta(meta.transpose()?)) {
             return Ok(());
         }
         let mut options = ReadOptions::default();
@@ -269,7 +421,7 @@ impl StateDb {
         let mode = IteratorMode::From(&[ITEM_TAG], Direction::Forward);
         let (mut chunk, mut size) = (Vec::new(), 0);
         for item in snapshot.iterator_opt(mode, options) {
-            let (key, value) = item?;
+            let (key, value) = self.0.decrypt_item(item)?;
             size += key.len() + value.len();
             chunk.push((Bytes::from(key).slice(1..), Bytes::from(value)));
             if size >= chunk_bytes {
@@ -293,22 +445,22 @@ impl StateDb {
             key.clear();
             key.push(ITEM_TAG);
             key.extend_from_slice(record_key);
-            write.put(&key, value);
+            self.0.put(&mut write, &key, value);
         }
         let mut options = WriteOptions::default();
         options.disable_wal(true);
-        Ok(self.0.write_opt(write, &options)?)
+        Ok(self.0.db.write_opt(write, &options)?)
     }
 
     /// Writes the metadata and identity, and makes them and all earlier records durable.
     pub(crate) fn seal(&self, identity: &[u8], meta: &[u8]) -> Result<(), RocksDbError> {
         let mut write = WriteBatch::default();
-        write.put(META_KEY, meta);
-        write.put(IDENTITY_KEY, identity);
+        self.0.put(&mut write, META_KEY, meta);
+        self.0.put(&mut write, IDENTITY_KEY, identity);
         let mut options = WriteOptions::default();
         options.disable_wal(true);
-        self.0.write_opt(write, &options)?;
-        Ok(self.0.flush()?)
+        self.0.db.write_opt(write, &options)?;
+        Ok(self.0.db.flush()?)
     }
 
     /// Writes records and their metadata atomically and syncs them.
@@ -320,12 +472,12 @@ impl StateDb {
             key.push(ITEM_TAG);
             key.extend_from_slice(record_key);
             match value {
-                Some(value) => write.put(&key, value),
+                Some(value) => self.0.put(&mut write, &key, value),
                 None => write.delete(&key),
             }
         }
-        write.put(META_KEY, meta);
-        Ok(self.0.write_opt(write, &write_options(true))?)
+        self.0.put(&mut write, META_KEY, meta);
+        Ok(self.0.db.write_opt(write, &write_options(true))?)
     }
 }
 

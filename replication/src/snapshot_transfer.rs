@@ -10,8 +10,10 @@ use ring::digest::{Context, SHA256};
 use tepui_replication_node::SnapshotOrigin;
 
 use crate::{
-    rocks::{DbOpenError, RocksDbError, SnapshotItem, StateDb},
+    encryption::Keyring,
+    rocks::{RocksDbError, SnapshotItem, StateDb},
     store::{RawRecord, StateDbMeta, set_current_state_db_dir},
+    store_error::StoreOpenError,
 };
 
 /// Approximate size of the records in one chunk.
@@ -159,13 +161,14 @@ pub struct SnapshotWriter {
 }
 
 impl SnapshotWriter {
-    /// Creates a new snapshot directory inside the store directory.
+    /// Creates a new snapshot directory inside the store directory, encrypted with the current key.
     ///
     /// # Errors
     /// The directory or its database cannot be created.
     pub fn begin(
         store: &Path,
         origin: SnapshotOrigin,
+        keys: &Keyring,
     ) -> Result<SnapshotWriter, SnapshotFetchError> {
         std::fs::create_dir_all(store)?;
         let is_free = |number: &u32| {
@@ -178,12 +181,10 @@ impl SnapshotWriter {
             name: format!("rows-{}-{number}", origin.index),
             keep: false,
         };
-        let db = StateDb::open(&dir.path(), true).map_err(|it| match it {
-            DbOpenError::Locked => {
-                SnapshotFetchError::Disk("the snapshot directory is in use".to_owned())
-            }
-            DbOpenError::Corrupted(it) | DbOpenError::Other(it) => it.into(),
+        let mut db = StateDb::open(&dir.path(), true, keys).map_err(|it| {
+            SnapshotFetchError::Disk(StoreOpenError::from_db(store, it).to_string())
         })?;
+        db.change_key(keys.current.as_ref())?;
         Ok(SnapshotWriter {
             dir,
             db,
@@ -331,7 +332,8 @@ mod tests {
     }
 
     fn writer_with_records(store: &Path, records: &[RawRecord]) -> SnapshotWriter {
-        let mut writer = SnapshotWriter::begin(store, origin()).expect("begin");
+        let mut writer =
+            SnapshotWriter::begin(store, origin(), &Keyring::default()).expect("begin");
         for chunk in records.chunks(1000) {
             writer.put(chunk).expect("put");
         }

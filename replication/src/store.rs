@@ -10,9 +10,11 @@ use tepui_replication_node::{
 use tepui_safe_fs::ensure_private_dir;
 
 use crate::{
+    encryption::{EncryptionKey, Keyring},
     options::ReplicaOptions,
-    rocks::{DbOpenError, LogDb, RocksDbError, StateDb},
+    rocks::{LogDb, RocksDbError, StateDb},
     snapshot_transfer::FetchedSnapshot,
+    store_error::{DAMAGED_STORE_REMEDY, StoreOpenError},
 };
 
 /// Maximum bytes of entries per message to a peer. It limits how long a heartbeat can wait behind
@@ -63,91 +65,9 @@ pub struct SalvagedStore {
     pub members: RaftMembership,
     /// Index of the last compacted entry. A replacement snapshot must not be older.
     pub compacted_index: u64,
+    /// Whether the log is encrypted.
+    pub is_encrypted: bool,
 }
-
-/// Error from opening or creating a store.
-#[derive(Debug, thiserror::Error)]
-pub enum StoreOpenError {
-    /// Another process holds the lock on the store.
-    #[error(
-        "store {} is in use by another process; stop that process or use a different --work_dir",
-        dir.display()
-    )]
-    Locked {
-        /// The store directory.
-        dir: PathBuf,
-    },
-    /// RocksDB detected corruption.
-    #[error(
-        "store {} is corrupted: {source}. Restore it from a backup, or, if other masters have \
-         the data, move the directory away and let this master rejoin the cluster",
-        dir.display()
-    )]
-    Corrupted {
-        /// The store directory.
-        dir: PathBuf,
-        /// The RocksDB error.
-        #[source]
-        source: RocksDbError,
-    },
-    /// The records are only partly readable or do not form a valid state.
-    #[error(
-        "the state database of store {} is corrupted: {reason}. Restore it from a backup, or, if \
-         other masters have the data, move the directory away and let this master rejoin the \
-         cluster",
-        dir.display()
-    )]
-    StateDbCorrupted {
-        /// The store directory.
-        dir: PathBuf,
-        /// A description of the corruption.
-        reason: String,
-    },
-    /// The log exists but the state database does not.
-    #[error(
-        "store {} cannot be used: its `rows*` directory (the state database) is missing or empty. \
-         {}",
-        dir.display(),
-        DAMAGED_STORE_REMEDY
-    )]
-    StateDbMissing {
-        /// The store directory.
-        dir: PathBuf,
-    },
-    /// The log and the state database belong to different stores or contradict each other.
-    #[error("store {} cannot be used: {reason}", dir.display())]
-    Inconsistent {
-        /// The store directory.
-        dir: PathBuf,
-        /// A description of the inconsistency.
-        reason: String,
-    },
-    /// The store belongs to another cluster.
-    #[error(
-        "store {} belongs to cluster {found}, not to cluster {expected}; set --work_dir to the \
-         directory of this cluster, or to a new directory",
-        dir.display()
-    )]
-    WrongCluster {
-        /// The store directory.
-        dir: PathBuf,
-        /// The cluster ID in the store.
-        found: String,
-        /// The expected cluster ID.
-        expected: String,
-    },
-    /// The directory cannot be created, or a file cannot be read or written.
-    #[error("cannot open store {}: {reason}", dir.display())]
-    Io {
-        /// The store directory.
-        dir: PathBuf,
-        /// The operating system's error message.
-        reason: String,
-    },
-}
-
-const DAMAGED_STORE_REMEDY: &str = "Restore it from a backup, or, if other masters have the data, \
-    move the directory away and let this master rejoin the cluster";
 
 /// An open store. It stays locked until this value and any replica started from it are dropped.
 pub struct RaftStore {
@@ -177,22 +97,13 @@ impl RaftStore {
                 format!("{reason}; move the directory away and let this master rejoin the cluster");
             return Err(StoreOpenError::Inconsistent { dir, reason });
         }
-        let open_error = |failure: DbOpenError| {
-            let dir = dir.clone();
-            match failure {
-                DbOpenError::Locked => StoreOpenError::Locked { dir },
-                DbOpenError::Corrupted(source) => StoreOpenError::Corrupted { dir, source },
-                DbOpenError::Other(source) => StoreOpenError::Io {
-                    dir,
-                    reason: source.to_string(),
-                },
-            }
-        };
+        let open_error = |it| StoreOpenError::from_db(&dir, it);
         let state_db_dir = current_state_db_dir(&dir).map_err(|it| io_error(it.to_string()))?;
         // The state database is created first. A log without one therefore means data loss, while
         // an empty state database without a log means that creation was interrupted.
-        let state_db = StateDb::open(&dir.join(&state_db_dir), true).map_err(open_error)?;
-        let log = LogDb::open(&dir.join("log"), true).map_err(open_error)?;
+        let state_db =
+            StateDb::open(&dir.join(&state_db_dir), true, &options.keys).map_err(open_error)?;
+        let log = LogDb::open(&dir.join("log"), true, &options.keys).map_err(open_error)?;
         // RocksDB verifies blocks only when it reads them. Read the log now, before anything
         // depends on it, rather than when a peer needs old entries. Log compaction keeps this fast.
         log.verify().map_err(|source| StoreOpenError::Corrupted {
@@ -309,10 +220,9 @@ impl RaftStore {
             remove_partial_store(&staging_dir).map_err(|it| io_error(it.to_string()))?;
         }
         ensure_private_dir(&staging_dir).map_err(|it| io_error(it.to_string()))?;
-        let open_error = |it: DbOpenError| match it {
-            DbOpenError::Locked => io_error("it is in use by another process".to_owned()),
-            DbOpenError::Corrupted(it) | DbOpenError::Other(it) => io_error(it.to_string()),
-        };
+        let open_error = |it| StoreOpenError::from_db(dir, it);
+        // The databases created here have no data yet. They are encrypted when the replica starts.
+        let no_keys = Keyring::default();
         let bytes = encode_identity(identity);
         match records {
             Some(records) => {
@@ -321,13 +231,14 @@ impl RaftStore {
                     .map_err(|it| io_error(it.to_string()))?;
             }
             None => {
-                let records = StateDb::open(&staging_dir.join("rows"), true).map_err(open_error)?;
+                let records =
+                    StateDb::open(&staging_dir.join("rows"), true, &no_keys).map_err(open_error)?;
                 records
                     .put_identity(&bytes)
                     .map_err(|it| io_error(it.to_string()))?;
             }
         }
-        let log = LogDb::open(&staging_dir.join("log"), true).map_err(open_error)?;
+        let log = LogDb::open(&staging_dir.join("log"), true, &no_keys).map_err(open_error)?;
         log.put_identity(&bytes)
             .map_err(|it| io_error(it.to_string()))?;
         let batch = LogBatch {
@@ -363,22 +274,13 @@ impl RaftStore {
     ///
     /// # Errors
     /// The log is also corrupted, is locked, or was never initialized.
-    pub fn salvage(dir: &Path) -> Result<SalvagedStore, StoreOpenError> {
+    pub fn salvage(dir: &Path, keys: &Keyring) -> Result<SalvagedStore, StoreOpenError> {
         let inconsistent = |reason: String| StoreOpenError::Inconsistent {
             dir: dir.to_owned(),
             reason,
         };
-        let log = LogDb::open(&dir.join("log"), false).map_err(|it| match it {
-            DbOpenError::Locked => StoreOpenError::Locked {
-                dir: dir.to_owned(),
-            },
-            DbOpenError::Corrupted(source) | DbOpenError::Other(source) => {
-                StoreOpenError::Corrupted {
-                    dir: dir.to_owned(),
-                    source,
-                }
-            }
-        })?;
+        let log = LogDb::open(&dir.join("log"), false, keys)
+            .map_err(|it| StoreOpenError::from_db(dir, it))?;
         let read_error = |it: RocksDbError| inconsistent(it.to_string());
         let identity = log.identity().map_err(read_error)?;
         let identity = identity.and_then(|it| decode_identity(&it));
@@ -398,6 +300,7 @@ impl RaftStore {
             identity,
             members,
             compacted_index,
+            is_encrypted: log.key_id().is_some(),
         })
     }
 
@@ -452,6 +355,30 @@ impl RaftStore {
         self.log.write([&batch]).map_err(error)?;
         self.identity = identity;
         Ok(())
+    }
+
+    /// Returns whether the records are encrypted.
+    pub fn is_encrypted(&self) -> bool {
+        self.state_db.key_id().is_some()
+    }
+
+    /// Rewrites the databases that are not encrypted with `key`. After a crash, each has either its
+    /// old key or the new one.
+    pub(crate) fn change_key(&mut self, key: Option<&EncryptionKey>) -> Result<(), StoreOpenError> {
+        let ids = [self.state_db.key_id(), key.map(EncryptionKey::id)];
+        let [from, to] = ids.map(|id| id.map_or("none".to_owned(), |it| it.to_string()));
+        if from != to {
+            tracing::info!(from, to, "changing the encryption key of the store");
+        }
+        let changed = self.log.change_key(key);
+        let changed = changed.and_then(|()| self.state_db.change_key(key));
+        changed.map_err(|error| StoreOpenError::Io {
+            dir: self.dir.clone(),
+            reason: format!(
+"cannot change its encryption key: {error}. Nothing is lost; correct this, and start \
+                 again with the same keys"
+            ),
+        })
     }
 
     /// Returns the identity of the store.

@@ -60,7 +60,8 @@ fn install_without_weight(
     );
     let identity = open(masters, index)?.identity().clone();
     let directory = masters.masters[index].work_dir.join("replica");
-    let mut writer = SnapshotWriter::begin(&directory, snapshot.origin.clone())?;
+    let mut writer =
+        SnapshotWriter::begin(&directory, snapshot.origin.clone(), &Default::default())?;
     writer.put(&records)?;
     let mut checksum = SnapshotChecksum::new();
     checksum.add(&records);

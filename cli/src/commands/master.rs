@@ -89,6 +89,9 @@ enum MasterCommand {
         /// Work directory (--work_dir) that the master will be started with; must contain no state
         #[arg(long, alias = "work_dir", value_name = "DIR")]
         work_dir: PathBuf,
+        /// Key file that the master will be started with; must have the key of an encrypted backup
+        #[arg(long, alias = "encryption_key_file", value_name = "FILE")]
+        encryption_key_file: Option<PathBuf>,
     },
     /// Recover from permanent loss of quorum by making one surviving master the only member. No
     /// master may be running in the work directory
@@ -99,6 +102,9 @@ enum MasterCommand {
         /// Confirm that the other masters will never run again with their current work directories
         #[arg(long)]
         others_are_gone: bool,
+        /// Key file of the surviving master, if its state is encrypted
+        #[arg(long, alias = "encryption_key_file", value_name = "FILE")]
+        encryption_key_file: Option<PathBuf>,
     },
 }
 
@@ -129,6 +135,12 @@ const COLUMNS: &[TableColumn] = &[
     ("RAFT ADDRESS", |it| text(it, "raft_address").to_owned()),
     ("VERSION", |it| text(it, "version").to_owned()),
 ];
+
+/// Shown if any master encrypts.
+const KEY_COLUMN: TableColumn = ("ENCRYPTION KEY", |it| {
+    let absent = if it["connected"] == true { "none" } else { "?" };
+    it["encryption_key"].as_str().unwrap_or(absent).to_owned()
+});
 
 /// Runs a `tepui master` subcommand.
 pub(crate) async fn run(context: &Context, options: MasterCommandOptions) -> Result<ExitCode> {
@@ -174,9 +186,15 @@ pub(crate) async fn run(context: &Context, options: MasterCommandOptions) -> Res
             )?;
         }
         MasterCommand::Backup { output } => backup(context, &output).await?,
-        MasterCommand::Restore { input, work_dir } => {
-            let outcome =
-                run_offline(move || tepui_master::offline::restore(&input, &work_dir)).await?;
+        MasterCommand::Restore {
+            input,
+            work_dir,
+            encryption_key_file,
+        } => {
+            let outcome = run_offline(move || {
+                tepui_master::offline::restore(&input, &work_dir, encryption_key_file.as_deref())
+            })
+            .await?;
             let next_steps = "start the master with this --work_dir, then start the others with an empty \
                  --work_dir, and with --join unless they have --peers";
             print_offline_result(context, &outcome, next_steps)?;
@@ -184,6 +202,7 @@ pub(crate) async fn run(context: &Context, options: MasterCommandOptions) -> Res
         MasterCommand::Recover {
             work_dir,
             others_are_gone,
+            encryption_key_file,
         } => {
             if !others_are_gone {
                 bail!(
@@ -192,7 +211,10 @@ pub(crate) async fn run(context: &Context, options: MasterCommandOptions) -> Res
                      --others-are-gone to confirm"
                 );
             }
-            let outcome = run_offline(move || tepui_master::offline::recover(&work_dir)).await?;
+            let outcome = run_offline(move || {
+                tepui_master::offline::recover(&work_dir, encryption_key_file.as_deref())
+            })
+            .await?;
             let next_steps = "start the master as before, then start the others with an empty \
                  --work_dir, and with --join unless they have --peers";
             print_offline_result(context, &outcome, next_steps)?;
@@ -248,7 +270,11 @@ async fn list(context: &Context) -> Result<()> {
         return Ok(output::print_line(format_args!("{response:#}"))?);
     }
     let leaderless = response["leader"].is_null();
-    output::print_table(context, &api::list(response, "masters")?, COLUMNS)?;
+    let (masters, mut columns) = (api::list(response, "masters")?, COLUMNS.to_vec());
+    if masters.iter().any(|it| it["encryption_key"].is_string()) {
+        columns.push(KEY_COLUMN);
+    }
+    output::print_table(context, &masters, &columns)?;
     if leaderless {
         bail!("the cluster has no leader: a majority of the voters must be connected");
     }
@@ -343,6 +369,8 @@ async fn is_leader(context: &Context, member: &str) -> Result<bool> {
 
 async fn backup(context: &Context, path: &Path) -> Result<()> {
     let mut response = context.api()?.stream("/tepui/v1/backup").await?;
+    let key_id = response.headers().get(tepui_master::KEY_ID_HEADER);
+    let key_id = key_id.and_then(|it| Some(it.to_str().ok()?.to_owned()));
     let mut file = tokio::fs::File::options()
         .write(true)
         .create_new(true)
@@ -362,12 +390,16 @@ async fn backup(context: &Context, path: &Path) -> Result<()> {
     };
     match written.await {
         Ok(bytes) => {
-            let response = json!({ "file": path.display().to_string(), "bytes": bytes });
-            let message = format!(
+            let mut response = json!({ "file": path.display().to_string(), "bytes": bytes });
+            let mut message = format!(
                 "saved {bytes} bytes to {}; the backup contains all framework and task data, \
                  including secrets",
                 path.display()
             );
+            if let Some(id) = key_id {
+                message += &format!(", and is encrypted with key {id}");
+                response["encryption_key"] = json!(id);
+            }
             output::print_result(context, &response, &message)
         }
         Err(error) => {

@@ -2,18 +2,17 @@
 //! cluster version, and back up the state.
 
 use crate::{
+    KEY_ID_HEADER,
     api::context::AppContext,
+    backup::BackupWriter,
     config::supported_cluster_version,
     shell::peers::{
         PeerContext, links::MAX_FRAME_BYTES, member_metadata, membership, snapshot_transfer,
     },
 };
 use axum::{body::Body, response::Response};
-use bytes::{Bytes, BytesMut};
-use futures_util::{StreamExt, stream};
+use futures_util::StreamExt;
 use http::{StatusCode, header};
-use prost::Message as _;
-use ring::digest::{Context, SHA256};
 use serde_json::{Value, json};
 use std::{
     collections::BTreeMap,
@@ -33,9 +32,6 @@ use tepui_service::{
     security::{access::ClientIdentity, audit::record},
 };
 
-/// The magic bytes at the start of a backup. They are followed by the records, as length-delimited
-/// `tepui.raft.v1.RowsFrame` messages.
-pub(crate) const BACKUP_MAGIC: &[u8; 8] = b"TEPUIBK2";
 /// Timeout for a leadership transfer. Longer than Raft itself keeps trying.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for connecting to a voter, and for its response to the greeting.
@@ -187,6 +183,8 @@ async fn describe_members(peers: &PeerContext) -> Result<Value, ApiError> {
     let leader = *peers.leader.borrow();
     let connected_peers = peers.inbound_links.lock().clone();
     let members = &status.members;
+    let mut key_ids = peers.advertised_key_ids.lock().clone();
+    key_ids.insert(own_id, peers.keys.current_id().map(|it| it.to_string()));
     let masters = members.ids().into_iter().map(|id| {
         let member = member_metadata(members, id).unwrap_or_default();
         let role = match (leader == Some(id), members.is_voter(id)) {
@@ -195,7 +193,7 @@ async fn describe_members(peers: &PeerContext) -> Result<Value, ApiError> {
             (false, false) => "learner",
         };
         let peer = status.peers.iter().find(|it| it.id == id);
-        json!({
+        let mut master = json!({
             "id": id,
             "role": role,
             "votes": members.is_voter(id),
@@ -207,7 +205,11 @@ async fn describe_members(peers: &PeerContext) -> Result<Value, ApiError> {
             // Only the leader tracks replication progress.
             "entries_behind": peer.map(|it| status.last_index.saturating_sub(it.matched)),
             "fetches_rows": peer.map(|it| it.needs_snapshot),
-        })
+        });
+        if let Some(Some(key_id)) = key_ids.get(&id) {
+            master["encryption_key"] = json!(key_id);
+        }
+        master
     });
     Ok(json!({
         "cluster_id": membership.identity.cluster_id,
@@ -492,38 +494,21 @@ pub(crate) async fn handle_backup(
     record(&request.client, "BACKUP", Ok(()));
     let parts =
         snapshot_transfer::read_snapshot_chunks(&membership.handle, 0).map_err(unavailable)?;
+    let mut writer = BackupWriter::new(app.peers.keys.current.clone());
     let frames = snapshot_transfer::encode_frames(
         parts,
         None::<snapshot_transfer::TransferOutcomeGuard<fn(bool)>>,
         false,
     )
-    .map(|frame| {
+    .map(move |frame| {
         // An error aborts the response, so the client gets a truncated backup without a checksum.
         let frame = frame.map_err(|status| std::io::Error::other(status.message().to_owned()))?;
-        let mut bytes = BytesMut::with_capacity(frame.encoded_len() + 10);
-        frame
-            .encode_length_delimited(&mut bytes)
-            .map_err(std::io::Error::other)?;
-        Ok::<Bytes, std::io::Error>(bytes.freeze())
+        Ok::<_, std::io::Error>(writer.encode(&frame))
     });
-    let magic = stream::once(async { Ok(Bytes::from_static(BACKUP_MAGIC)) });
-    // The backup ends with the SHA-256 of all preceding bytes.
-    let parts = magic
-        .chain(frames)
-        .map(Some)
-        .chain(stream::once(async { None }));
-    let with_checksum = parts.scan(Context::new(&SHA256), |digest, part| {
-        let part = match part {
-            Some(Ok(bytes)) => {
-                digest.update(&bytes);
-                Ok(bytes)
-            }
-            Some(Err(error)) => Err(error),
-            None => Ok(Bytes::copy_from_slice(digest.clone().finish().as_ref())),
-        };
-        std::future::ready(Some(part))
-    });
-    let mut response = Response::new(Body::from_stream(with_checksum));
+    let mut response = Response::new(Body::from_stream(frames));
+    if let Some(Ok(id)) = app.peers.keys.current_id().map(|it| it.to_string().parse()) {
+        response.headers_mut().insert(KEY_ID_HEADER, id);
+    }
     response.headers_mut().insert(
         header::CONTENT_TYPE,
         http::HeaderValue::from_static("application/octet-stream"),

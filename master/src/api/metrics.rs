@@ -192,6 +192,8 @@ pub(crate) async fn collect(app: &AppContext) -> BTreeMap<String, f64> {
     metrics.insert("tepui/partition_suspected".into(), is_suspected);
     let is_diverged = app.peers.divergence.is_diverged.load(Ordering::Relaxed);
     let replacements = app.peers.divergence.replacements.load(Ordering::Relaxed);
+    let is_encrypted = app.settings.keys.current.is_some();
+    metrics.insert("tepui/raft/encrypted".into(), f64::from(is_encrypted));
     metrics.insert("tepui/raft/diverged".into(), f64::from(is_diverged));
     metrics.insert("tepui/raft/state_replacements".into(), replacements as f64);
     metrics.insert(

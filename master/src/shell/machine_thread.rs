@@ -205,6 +205,8 @@ pub(crate) struct MachineThreadDeps {
     pub(crate) shared: Arc<MachineThreadShared>,
     /// Directory for dumps of inputs that caused a panic.
     pub(crate) panic_dump_dir: PathBuf,
+    /// Whether secrets must not reach the disk in plain text.
+    pub(crate) is_encrypted: bool,
 }
 
 /// Returns the wall-clock time in seconds since the Unix epoch.
@@ -564,6 +566,10 @@ impl MachineThread {
     }
 
     fn dump_panic_input(&self, source: ConnectionId, input: &MasterInput, text: &str) {
+        if self.deps.is_encrypted {
+            tracing::error!("not dumping the input that caused the panic: it may contain secrets");
+            return;
+        }
         let dir = &self.deps.panic_dump_dir;
         if std::fs::read_dir(dir).is_ok_and(|it| it.count() >= MAX_PANIC_DUMPS) {
             tracing::error!(

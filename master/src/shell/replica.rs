@@ -6,6 +6,7 @@
 
 use crate::{
     config::MasterSettings,
+    encryption,
     flow_control::input_queue::{ControlMessage, InputQueue},
     shell::{
         divergence,
@@ -391,6 +392,7 @@ pub(crate) fn start(
     // stores.
     let identity = StoreIdentity::for_first_member(uuid::Uuid::new_v4(), uuid::Uuid::new_v4());
     let mut options = ReplicaOptions::new(&peers.store_dir, identity);
+    options.keys = settings.keys.clone();
     options.seed = rand::random();
     (options.tick, options.election_ticks) = settings.election_ticks();
     options.log_retention_bytes = settings.flags.raft_log_keep;
@@ -400,6 +402,9 @@ pub(crate) fn start(
     let store = RaftStore::open(&options)?;
     let state = snapshot_transfer::load_state(store.records())
         .map_err(|it| it.into_store_error(&peers.store_dir))?;
+    if !store.is_encrypted() && state.is_formed() {
+        encryption::check_cluster_version(&settings.keys, state.cluster_version())?;
+    }
     let identity = store.identity().clone();
     tracing::info!(
         cluster_id = identity.cluster_id,

@@ -1,6 +1,7 @@
 //! Tests a replica on a real disk: starts, stops, crashes and corruption.
 
 mod corruption;
+mod encryption;
 mod harness;
 mod kill;
 mod lifecycle;

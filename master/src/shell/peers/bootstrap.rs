@@ -13,7 +13,7 @@ use super::{
     links::{MAX_FRAME_BYTES, initial_membership},
     member_metadata, snapshot_transfer,
 };
-use crate::{config::ZooKeeperSettings, shell::zookeeper::claim_zookeeper_path};
+use crate::{config::ZooKeeperSettings, encryption, shell::zookeeper::claim_zookeeper_path};
 use anyhow::{Context as _, Result, bail, ensure};
 use futures_util::future::join_all;
 use std::{
@@ -22,7 +22,9 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tepui_replication::{NodeId, RaftMembership, RaftStore, SalvagedStore, StoreIdentity};
+use tepui_replication::{
+    FetchedSnapshot, NodeId, RaftMembership, RaftStore, SalvagedStore, StoreIdentity,
+};
 use tepui_service::{
     proto::tepui::raft::v1::{
         Admission, Candidate, Ends, Founding, Greeting, Member, peer_client::PeerClient,
@@ -286,6 +288,12 @@ async fn create_initial_store(peers: &Arc<PeerContext>, founding: Founding) -> R
         node_id: *node_id,
         incarnation: 1,
     };
+    // The first leader sets the cluster version.
+    for founder in founding.founders.values() {
+        encryption::check_cluster_version(&peers.keys, founder.cluster_version)
+            .with_context(|| format!("master {} is too old", founder.raft_address))
+            .inspect_err(|it| peers.stop_with_error(format!("{it:#}")))?;
+    }
     let members = initial_membership(&founding);
     tracing::info!(
         cluster_id = identity.cluster_id,
@@ -299,7 +307,7 @@ async fn create_store(
     peers: &PeerContext,
     identity: StoreIdentity,
     members: RaftMembership,
-    snapshot: Option<tepui_replication::FetchedSnapshot>,
+    snapshot: Option<FetchedSnapshot>,
 ) -> Result<()> {
     let store_dir = peers.store_dir.clone();
     crate::shell::replica::check_free_disk_space(&store_dir)?;
@@ -316,9 +324,9 @@ async fn join_via(peers: &Arc<PeerContext>, address: &str) -> Result<()> {
     for _ in 0..MAX_LEADER_REDIRECTS {
         let channel = peers.security.connect(&address).await?;
         let mut client = PeerClient::new(channel).max_decoding_message_size(MAX_FRAME_BYTES);
-        let candidate = Candidate {
+        let candidate = peers.request_with_key_id(Candidate {
             member: Some(peers.local_info()),
-        };
+        });
         let response = tokio::time::timeout(Duration::from_secs(30), client.join(candidate)).await;
         let admission = response
             .with_context(|| format!("request to master {address} timed out"))?
@@ -361,7 +369,7 @@ async fn create_store_from_leader(
     };
     let staging_dir = RaftStore::staging_dir(&peers.store_dir);
     let transfer = snapshot_transfer::download_snapshot(
-        &peers.security,
+        peers,
         leader,
         header,
         admission.min_index,
@@ -375,7 +383,19 @@ async fn create_store_from_leader(
         members.ids().contains(&identity.node_id),
         "master {leader} sent a snapshot from before this master was admitted"
     );
+    check_may_encrypt(peers, &snapshot).inspect_err(|it| peers.stop_with_error(it.to_string()))?;
     create_store(peers, identity, members, Some(snapshot)).await
+}
+
+/// Checks the cluster version in a snapshot with which this master would start to encrypt.
+fn check_may_encrypt(peers: &PeerContext, snapshot: &FetchedSnapshot) -> Result<()> {
+    // The cluster's own record comes first. Other errors are reported when the store opens.
+    match snapshot_transfer::load_state(snapshot.records().take(1)) {
+        Ok(state) if state.is_formed() => {
+            encryption::check_cluster_version(&peers.keys, state.cluster_version())
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Explains a failed RPC. A server that requires authentication closes the connection of an
@@ -424,7 +444,7 @@ pub(crate) async fn restore_state_from_peers(
                 member: Some(local_info.clone()),
             };
             let snapshot = snapshot_transfer::download_snapshot(
-                &peers.security,
+                peers,
                 &member.raft_address,
                 header,
                 min_index.max(salvaged_store.compacted_index),
@@ -433,6 +453,9 @@ pub(crate) async fn restore_state_from_peers(
             );
             match snapshot.await {
                 Ok(snapshot_transfer::SnapshotDownload { snapshot, .. }) => {
+                    if !salvaged_store.is_encrypted {
+                        check_may_encrypt(peers, &snapshot)?;
+                    }
                     tracing::info!(
                         from = member.raft_address,
                         index = snapshot.origin.index,

@@ -171,7 +171,7 @@ async fn run_link(
         };
         Some((frame, (None, queue)))
     });
-    let mut replies = match client.link(frames).await {
+    let mut replies = match client.link(peers.request_with_key_id(frames)).await {
         Ok(replies) => replies.into_inner(),
         Err(status) => {
             return handle_link_rejection(peers, local_member, peer, &mut client, status).await;

@@ -29,6 +29,7 @@ pub(crate) mod service;
 pub(crate) mod snapshot_transfer;
 
 use crate::{
+    KEY_ID_HEADER,
     config::MasterSettings,
     shell::{divergence, leadership::LeadershipPublisher},
 };
@@ -42,7 +43,9 @@ use std::{
     sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
-use tepui_replication::{NodeId, RaftHandle, RaftMembership, StoreIdentity, raise_thread_priority};
+use tepui_replication::{
+    Keyring, NodeId, RaftHandle, RaftMembership, StoreIdentity, raise_thread_priority,
+};
 use tepui_service::{
     http::listener::ShutdownSignal,
     proto::tepui::raft::v1::{Ends, Greeting, Member},
@@ -80,6 +83,7 @@ pub(crate) struct PeerContext {
     /// The sorted addresses from `--peers`; empty if the flag is not set.
     pub(crate) initial_peers: Vec<String>,
     pub(crate) store_dir: PathBuf,
+    pub(crate) keys: Keyring,
     pub(crate) security: channel::PeerSecurity,
     pub(crate) queues: PeerQueues,
     pub(crate) leadership: LeadershipPublisher,
@@ -93,6 +97,8 @@ pub(crate) struct PeerContext {
     pub(crate) pending_snapshots: Mutex<BTreeMap<NodeId, Instant>>,
     /// The metadata that each member advertised when it opened its link.
     pub(crate) advertised_members: Mutex<BTreeMap<NodeId, Member>>,
+    /// The ID of the encryption key, if any, that each member named when it opened its link.
+    pub(crate) advertised_key_ids: Mutex<BTreeMap<NodeId, Option<String>>>,
     /// Serializes the handling of received snapshot notices.
     pub(crate) transfer_slot: Mutex<snapshot_transfer::TransferSlot>,
     /// Serializes admissions, because a new node ID is derived from the current membership.
@@ -171,6 +177,7 @@ impl PeerContext {
             self_info: Mutex::new(member),
             initial_peers: settings.peers.clone(),
             store_dir,
+            keys: settings.keys.clone(),
             security: settings.peer_security.clone(),
             queues: PeerQueues::default(),
             leadership,
@@ -179,6 +186,7 @@ impl PeerContext {
             leader: watch::Sender::default(),
             pending_snapshots: Mutex::default(),
             advertised_members: Mutex::default(),
+            advertised_key_ids: Mutex::default(),
             transfer_slot: Mutex::default(),
             admission_lock: tokio::sync::Mutex::default(),
             replication_lag: watch::Sender::default(),
@@ -193,6 +201,15 @@ impl PeerContext {
     /// Returns this master's store ID and addresses.
     pub(crate) fn local_info(&self) -> Member {
         self.self_info.lock().clone()
+    }
+
+    /// Returns a request that names this master's encryption key, for [`sender_key_id`].
+    pub(crate) fn request_with_key_id<T>(&self, message: T) -> tonic::Request<T> {
+        let mut request = tonic::Request::new(message);
+        if let Some(Ok(id)) = self.keys.current_id().map(|it| it.to_string().parse()) {
+            request.metadata_mut().insert(KEY_ID_HEADER, id);
+        }
+        request
     }
 
     /// Returns this master's greeting, used as both the request and the response of `Greet`.
@@ -292,6 +309,12 @@ impl PeerContext {
 
 /// Delay before retrying while the Raft thread's queue is full.
 pub(crate) const RAFT_QUEUE_RETRY_DELAY: Duration = Duration::from_millis(1);
+
+/// Returns the ID of the key with which a request's sender encrypts its store.
+fn sender_key_id<T>(request: &tonic::Request<T>) -> Option<String> {
+    let id = request.metadata().get(KEY_ID_HEADER)?;
+    Some(id.to_str().ok()?.to_owned())
+}
 
 /// Decodes a member's metadata from the Raft membership.
 pub(crate) fn member_metadata(members: &RaftMembership, id: NodeId) -> Option<Member> {

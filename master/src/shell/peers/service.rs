@@ -4,7 +4,7 @@ use super::{
     BootstrapCommand, LocalMember, PeerContext, RAFT_QUEUE_RETRY_DELAY,
     channel::PeerConnection,
     links::{MAX_FRAME_BYTES, NO_STORE_METADATA_KEY, REMOVED_METADATA_KEY},
-    member_metadata, membership, snapshot_transfer,
+    member_metadata, membership, sender_key_id, snapshot_transfer,
 };
 use crate::shell::AbortOnDrop;
 use futures_util::{Stream, StreamExt, stream};
@@ -211,6 +211,11 @@ impl Peer for PeerService {
     }
 
     async fn join(&self, request: Request<Candidate>) -> Result<Response<Admission>, Status> {
+        if self.0.keys.current.is_some() && sender_key_id(&request).is_none() {
+            return Err(Status::failed_precondition(
+                "the cluster's state is encrypted; start the new master with --encryption_key_file",
+            ));
+        }
         let candidate = request.into_inner().member;
         let candidate =
             candidate.ok_or_else(|| Status::invalid_argument("member: missing required field"))?;
@@ -223,6 +228,7 @@ impl Peer for PeerService {
         request: Request<Streaming<Frame>>,
     ) -> Result<Response<Self::LinkStream>, Status> {
         let peers = &self.0;
+        let key_id = sender_key_id(&request);
         let mut frames = request.into_inner();
         let first = tokio::time::timeout(super::PEER_REQUEST_TIMEOUT, frames.message()).await;
         let Ok(Ok(Some(Frame {
@@ -253,6 +259,13 @@ impl Peer for PeerService {
             }
             advertised.insert(from, member);
         }
+        if key_id.is_some() && peers.keys.current.is_none() {
+            tracing::warn!(
+                "master {from} encrypts its state, but this one stores secrets in plain text: set \
+                 --encryption_key_file on all masters"
+            );
+        }
+        peers.advertised_key_ids.lock().insert(from, key_id);
         peers.queue(from).notify_peer_connected();
         let link = InboundLink::new(peers.clone(), from);
         let reader = tokio::spawn(async move {

@@ -8,8 +8,7 @@
 //! involving its Raft thread. Neither side buffers more than a few chunks.
 
 use super::{
-    LocalMember, PEER_REQUEST_TIMEOUT, PeerContext, RAFT_QUEUE_RETRY_DELAY, channel::PeerSecurity,
-    links::MAX_FRAME_BYTES,
+    LocalMember, PEER_REQUEST_TIMEOUT, PeerContext, RAFT_QUEUE_RETRY_DELAY, links::MAX_FRAME_BYTES,
 };
 use crate::config::supported_cluster_version;
 use anyhow::{Context as _, Result, bail};
@@ -166,14 +165,14 @@ async fn next_frame(frames: &mut Streaming<RowsFrame>) -> Result<Option<RowsFram
 /// Fails if the master is unreachable or has no snapshot that includes `min_index`, or if the data
 /// fails verification.
 pub(crate) async fn download_snapshot(
-    security: &PeerSecurity,
+    peers: &PeerContext,
     address: &str,
     header: Ends,
     min_index: u64,
     store_dir: PathBuf,
     identity: StoreIdentity,
 ) -> Result<SnapshotDownload> {
-    let channel = security.connect(address).await?;
+    let channel = peers.security.connect(address).await?;
     let mut client = PeerClient::new(channel).max_decoding_message_size(MAX_FRAME_BYTES);
     let request = RowsRequest {
         ends: Some(header),
@@ -190,8 +189,9 @@ pub(crate) async fn download_snapshot(
     };
     let origin = SnapshotOrigin::decode(&origin)?;
     let (sender, mut pending_frames) = mpsc::channel::<Kind>(CHUNK_QUEUE_CAPACITY);
+    let keys = peers.keys.clone();
     let writer = tokio::task::spawn_blocking(move || -> Result<FetchedSnapshot> {
-        let mut writer = SnapshotWriter::begin(&store_dir, origin)?;
+        let mut writer = SnapshotWriter::begin(&store_dir, origin, &keys)?;
         while let Some(kind) = pending_frames.blocking_recv() {
             match kind {
                 Kind::Rows(snapshot) => {
@@ -316,7 +316,7 @@ async fn fetch_and_install(
         .resolve_member(from)
         .context("the sender's address is unknown")?;
     let SnapshotDownload { snapshot, stream } = download_snapshot(
-        &peers.security,
+        peers,
         &member.raft_address,
         peers.link_header(local_member, from),
         0,

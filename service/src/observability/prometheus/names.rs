@@ -617,6 +617,14 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         ),
     ),
     (
+        "tepui/raft/encrypted",
+        metric(
+            Gauge,
+            "tepui_master_state_encrypted",
+            "1 if this master encrypts its log, state and backups.",
+        ),
+    ),
+    (
         "tepui/raft/state_replacements",
         metric(
             Counter,
