@@ -67,6 +67,20 @@ tests:
             exp_annotations:
               summary: 'The p99 Raft commit latency is 800ms'
               description: 'Every state change waits for a commit. Check the disks of the masters and the network between them.'
+  - name: one master has no encryption key
+    interval: 1m
+    input_series:
+      - { series: 'tepui_master_state_encrypted{instance="a"}', values: '0x140' }
+      - { series: 'tepui_master_state_encrypted{instance="b"}', values: '0x70 1x70' }
+    alert_rule_test:
+      - { eval_time: 69m, alertname: TepuiMasterNotEncrypted, exp_alerts: [] }
+      - eval_time: 135m
+        alertname: TepuiMasterNotEncrypted
+        exp_alerts:
+          - exp_labels: { severity: 'warning', instance: 'a' }
+            exp_annotations:
+              summary: 'Master a does not encrypt its state, but others do'
+              description: 'Its disk and its backups hold secrets in plain text. Restart it with --encryption_key_file.'
   - name: diverged state is replaced
     interval: 1m
     input_series:

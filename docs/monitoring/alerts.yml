@@ -32,6 +32,13 @@ groups:
         annotations:
           summary: The p99 Raft commit latency is {{ $value | humanizeDuration }}
           description: Every state change waits for a commit. Check the disks of the masters and the network between them.
+      - alert: TepuiMasterNotEncrypted
+        expr: tepui_master_state_encrypted == 0 and on (job) tepui_master_state_encrypted == 1
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: Master {{ $labels.instance }} does not encrypt its state, but others do
+          description: Its disk and its backups hold secrets in plain text. Restart it with --encryption_key_file.
       - alert: TepuiMasterDiverged
         expr: tepui_master_state_diverged == 1 or increase(tepui_master_state_replacements_total[1h]) > 0
         labels: { severity: warning }

@@ -12,6 +12,7 @@ export interface Master {
   connected: boolean;
   version: string;
   entries_behind?: number | null;
+  encryption_key?: string;
 }
 
 export interface Masters {

@@ -38,6 +38,7 @@ function Members() {
           { name: 'address', title: 'Address', line: 1, isWide: true, show: (it) => <a href={`${location.protocol}//${it.address}/ui/masters`}>{it.address}</a> },
           { name: 'behind', title: 'Replication lag', width: 130, isNumber: true, line: 2, show: (it) => (it.role === 'leader' ? '' : it.entries_behind === undefined || it.entries_behind === null ? 'unknown' : counted(it.entries_behind, 'entry', 'entries')) },
           { name: 'version', title: 'Version', line: 2, show: (it) => it.version },
+          { name: 'key', title: 'Encryption key', width: 160, line: 2, show: (it) => it.encryption_key ?? (it.connected ? 'not encrypted' : 'unknown') },
           {
             name: 'act',
             title: 'Leadership',
