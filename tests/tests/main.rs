@@ -21,6 +21,7 @@ mod discovery;
 mod doc_tables;
 mod docker;
 mod docs;
+mod encryption;
 mod endpoints;
 mod ephemeral_agents;
 mod exec;
