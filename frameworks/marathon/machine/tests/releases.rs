@@ -521,8 +521,11 @@ fn forced_change_of_one_service_keeps_another_of_its_deployment_held() {
 }
 
 #[test]
-fn canceled_rollback_does_not_skip_pre_deploy() {
-    let world = &mut releasing(&migrating("v2"));
+fn canceled_rollback_repeats_only_the_pre_deploy_that_has_not_passed() {
+    let world = &mut cluster(&[("a", 8)]);
+    apply(world, &migrating("v1"), "");
+    end(world, "migrate", TaskState::TaskFinished);
+    apply(world, &migrating("v2"), "");
     for _ in 0..2 {
         let deployments = world.scheduler.view().state.deployments;
         let id = *deployments.keys().next().expect("a deployment");
@@ -539,6 +542,10 @@ fn canceled_rollback_does_not_skip_pre_deploy() {
     }
     run_for(world, 10);
     assert_eq!(commands(world), "migrate v1 v1");
+    end(world, "migrate", TaskState::TaskFailed);
+    run_for(world, 10);
+    assert_eq!(commands(world), "v1 v1");
+    assert!(is_settled(world));
 }
 
 #[test]

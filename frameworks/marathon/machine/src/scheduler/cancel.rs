@@ -42,7 +42,9 @@ impl MarathonScheduler {
             Ok(mut next) => {
                 restore_renewal_times(&mut next, changes);
                 // Undoing a rollback brings back a version that may never have passed its release.
-                next.is_rollback &= !deployment.is_rollback;
+                // While that version is held back, the way back leads to one that has.
+                let is_held = !self.held_apps(&[id]).is_empty();
+                next.is_rollback &= !deployment.is_rollback || is_held;
                 let has_started = deployment.waits_for.is_empty();
                 let options = DeployOptions {
                     force: has_started,
