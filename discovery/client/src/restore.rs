@@ -20,7 +20,8 @@ pub(crate) struct Restore {
     began: Duration,
     /// The services that keep their earlier rows, with their unanswered probes in a row.
     kept: BTreeMap<Arc<str>, u8>,
-    /// The IDs of the backup's tasks that the earlier table lacks, so that they have probably ended.
+    /// The IDs of the backup's tasks that are missing or not ready in the earlier table, which is
+    /// newer than the backup. They have probably ended.
     doubtful: BTreeSet<Arc<str>>,
 }
 
@@ -30,7 +31,8 @@ impl Restore {
         let services = earlier.services.keys();
         let kept = services.filter(|it| ready_addresses(&earlier, it).next().is_some());
         let tasks = restored.tasks.keys();
-        let doubtful = tasks.filter(|it| !earlier.tasks.contains_key(*it));
+        let earlier_state = |key| earlier.tasks.get(key).map(|it| it.state);
+        let doubtful = tasks.filter(|it| earlier_state(*it) != Some(EndpointState::Ready));
         Restore {
             kept: kept.map(|it| (it.clone(), 0)).collect(),
             doubtful: doubtful.map(|it| it.1.clone()).collect(),

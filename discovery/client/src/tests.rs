@@ -178,6 +178,20 @@ fn a_restore_keeps_neither_dead_nor_overtaken_endpoints() {
 }
 
 #[test]
+fn a_restore_does_not_bring_back_a_task_that_has_stopped_serving() {
+    for state in ["draining", "unreachable", "starting"] {
+        let mut guard = serving(&[("web", 1, state), ("web", 2, "ready")]);
+        guard.receive(START, table("a", 2, &[("web", 1, "ready")]));
+        probe(&mut guard, START, &[2]);
+        assert_eq!(ports(&guard, "web"), [2], "{state}");
+
+        let corrected = table("a", 2, &[("web", 1, state), ("web", 2, "ready")]);
+        guard.receive(START, corrected.clone());
+        assert_eq!(guard.table(), Some(&corrected), "{state}");
+    }
+}
+
+#[test]
 fn a_master_of_an_earlier_release_is_no_restore() {
     let mut guard = serving(&[("web", 1, "ready")]);
     let mut old = table("a", 1, &[]);
