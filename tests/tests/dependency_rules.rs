@@ -520,6 +520,7 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
     ),
     ("containerizer/src/process/shim.rs", "the runtime directory"),
     ("containerizer/src/process/session.rs", "kernel interfaces"),
+    ("containerizer/src/process/startup.rs", "kernel interfaces"),
     (
         "containerizer/src/process/task_input.rs",
         "the runtime directory",

@@ -6,6 +6,7 @@
 //! stopping the service also kills the shims.
 
 mod command;
+mod exec;
 mod fork_client;
 pub(crate) mod oom;
 pub(crate) mod orphans;
@@ -14,21 +15,18 @@ pub(crate) mod protocol;
 mod resolv_conf;
 mod session;
 mod shim;
+mod startup;
 mod task_input;
 mod volumes;
 
 use crate::{
-    cgroups::{
-        self, Cgroup, CgroupLimits, CgroupTree, CgroupUsage, devices::DeviceFilter,
-        shared_parent::SharedParent,
-    },
+    cgroups::{self, Cgroup, CgroupLimits, CgroupTree, CgroupUsage, devices::DeviceFilter},
     config::{LogLimits, ProcessConfig},
     containerizer::ContainerHandle,
     event::{Exit, FailureClass, Limitation, StartedContainer, Termination, TotalUsage},
-    isolation::{ProcessIsolation, Restrictions},
+    isolation::ProcessIsolation,
     network::JoinedNetwork,
     runtime::{ContainerDir, now_ms},
-    runtime_dirs::RuntimeDirs,
     sandbox,
     spec::{ContainerSpec, ResourceAmounts, ResourceLimit},
     users::{self, User},
@@ -37,18 +35,13 @@ pub(crate) use command::task_environment;
 use fork_client::ForkClient;
 pub(crate) use protocol::SpecWriter;
 pub(crate) use shim::{RecoveredShim, Shim, ShimExit, signal_process, wait_for_exit};
-use std::{path::PathBuf, process::Stdio, time::Duration};
+use std::{path::PathBuf, time::Duration};
 pub(crate) use task_input::TaskInput;
-use tepui_model::wire;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// Default `PATH` for tasks whose environment does not set one.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 const DEVICE_FILTER_ERROR: &str = "Failed to restrict the container's device access";
-
-/// Timeout for the process that tests cgroups at startup. It either exits immediately or hangs.
-const CGROUP_PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A launch failure. The message is reported in the task's status update.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,128 +90,6 @@ pub(crate) struct ProcessLauncher {
 }
 
 impl ProcessLauncher {
-    /// Creates a launcher, probing which isolation features the host supports.
-    pub async fn new(
-        config: &ProcessConfig,
-        owner: &str,
-        legacy_owner: Option<&str>,
-        shared_parent: Option<&SharedParent>,
-        runtime_dirs: &RuntimeDirs,
-        logs: LogLimits,
-    ) -> Result<ProcessLauncher, String> {
-        if protocol::start_time(std::process::id() as i32).is_none() {
-            return Err("/proc is not mounted: run `mount -t proc proc /proc`".into());
-        }
-        let output = tokio::process::Command::new(&config.shim)
-            .arg("probe")
-            .stdin(Stdio::null())
-            .output()
-            .await
-            .map_err(|error| format!("cannot run the shim {}: {error}", config.shim.display()))?;
-        let features = String::from_utf8_lossy(&output.stdout).into_owned();
-        let is_supported =
-            |name| config.namespaces && features.split_whitespace().any(|it| it == name);
-        let (tree, cgroups_error) = match open_cgroup_tree(config, owner, shared_parent).await {
-            Ok(tree) => (tree, None),
-            Err(error) => (None, Some(error)),
-        };
-        // Only a root agent needs the filter: an unprivileged agent's tasks cannot obtain root's
-        // device nodes.
-        let switches_user = config.switch_user && users::is_root();
-        let device_filter =
-            switches_user.then(|| build_device_filter(config, owner, tree.is_some()));
-        let (device_filter, device_filter_error) = match device_filter.transpose() {
-            Ok(device_filter) => (device_filter, None),
-            Err(error) => (None, Some(error)),
-        };
-        let legacy_trees: Vec<CgroupTree> = match (&tree, shared_parent) {
-            (None, _) => Vec::new(),
-            (Some(tree), None) => Vec::from_iter(legacy_owner.and_then(|it| tree.sibling(it))),
-            (Some(_), Some(parent)) => std::iter::once(owner)
-                .chain(legacy_owner)
-                .filter_map(|it| parent.previous_tree(&config.cgroups_root, it))
-                .collect(),
-        };
-        let slice = shared_parent.and_then(SharedParent::slice);
-        let legacy_root = slice.and(config.cgroups_hierarchy.as_ref());
-        let legacy_root = legacy_root.map(|it| it.join(&config.cgroups_root));
-        let resolv_conf = match &config.dns {
-            Some(dns) => resolv_conf::prepare(dns, runtime_dirs.disk(), is_supported("mount"))?,
-            None => None,
-        };
-        let launcher = ProcessLauncher {
-            config: config.clone(),
-            fork_client: ForkClient::new(&config.shim, runtime_dirs),
-            tree,
-            legacy_trees,
-            legacy_root,
-            cgroups_error,
-            device_filter,
-            pid_namespace: is_supported("pid"),
-            mount_namespace: is_supported("mount"),
-            resolv_conf,
-            logs,
-        };
-        launcher.log_isolation(device_filter_error);
-        Ok(launcher)
-    }
-
-    /// Logs, once at startup, which isolation features are in use and which the host lacks.
-    fn log_isolation(&self, device_filter_error: Option<String>) {
-        let mut missing = Vec::new();
-        if self.config.namespaces {
-            if !self.mount_namespace {
-                missing
-                    .push("mount namespaces (absolute-path and read-only volumes are unsupported)");
-            }
-            if !self.pid_namespace {
-                missing.push("PID namespaces");
-            }
-        }
-        if self.cgroups_error.is_some() {
-            missing.push("cgroups (CPU and memory limits are not enforced)");
-        }
-        if device_filter_error.is_some() {
-            missing.push("device filtering (tasks can open any device node that they can reach)");
-        }
-        if !missing.is_empty() {
-            let lacks_namespaces =
-                self.config.namespaces && !(self.mount_namespace && self.pid_namespace);
-            let namespaces_error = lacks_namespaces.then_some(
-                "cannot create namespaces: the agent needs CAP_SYS_ADMIN, and no seccomp filter \
-                 or security module may block them",
-            );
-            let causes = [
-                namespaces_error,
-                self.cgroups_error.as_deref(),
-                device_filter_error.as_deref(),
-            ];
-            let cause = causes.into_iter().flatten().collect::<Vec<_>>().join("; ");
-            tracing::warn!(
-                cause = cause.as_str(),
-                "some isolation features are unavailable on this host: process tasks run without \
-                 {}",
-                missing.join(", ")
-            );
-        }
-        let protected_hardlinks = std::fs::read_to_string("/proc/sys/fs/protected_hardlinks");
-        if self.config.switch_user
-            && users::is_root()
-            && protected_hardlinks.is_ok_and(|it| it.trim() == "0")
-        {
-            tracing::warn!(
-                "tasks can hard-link files that they cannot read, which keeps the data from \
-                 being deleted: set fs.protected_hardlinks=1 with sysctl"
-            );
-        }
-        tracing::info!(
-            cgroups = self.tree.as_ref().map(CgroupTree::describe),
-            pid_namespace = self.pid_namespace,
-            mount_namespace = self.mount_namespace,
-            "process containerizer ready"
-        );
-    }
-
     /// Returns why cgroups are unavailable, so that CPU and memory limits are not enforced. `None`
     /// if they work or are disabled.
     pub fn cgroups_error(&self) -> Option<&str> {
@@ -587,36 +458,6 @@ impl ProcessLauncher {
             usage,
         }
     }
-
-    /// Runs a command in the task's cgroup and namespaces. Fails if the command cannot be run or
-    /// times out.
-    pub async fn exec(
-        &self,
-        spec: &ContainerSpec,
-        dir: &ContainerDir,
-        command: &wire::CommandInfo,
-        timeout: Option<Duration>,
-    ) -> Result<Exit, String> {
-        let user = resolve_user(spec, self.config.switch_user).await;
-        let user = user.map_err(|it| it.message)?;
-        let mut out = SpecWriter::new();
-        command::put_command(&mut out, command).map_err(|it| it.message)?;
-        command::put_environment(&mut out, spec, command).map_err(|it| it.message)?;
-        out.put("cwd", &spec.sandbox);
-        Restrictions::read(dir)?.put(&mut out, true);
-        let group = self.find_cgroup(&spec.container_id);
-        self.put_user_and_cgroups(&mut out, user.as_ref(), group.as_ref());
-        if self.mount_namespace || self.pid_namespace {
-            let state =
-                protocol::ShimState::read(&dir.file("state")).map_err(|it| it.to_string())?;
-            let task = state.ok_or("the task has not started yet")?.task;
-            // Pass the start time too, because the PID may have been reused.
-            out.put("started", task.start_time.to_string());
-            out.put("join", task.pid.to_string());
-        }
-        let shim_spec = out.finish()?;
-        exec_via_shim(&self.config.shim, shim_spec, timeout).await
-    }
 }
 
 /// Resolves the host user that a task runs as. `None` means the agent's user, which is always the
@@ -647,61 +488,6 @@ pub(crate) async fn resolve_user(
     }
 }
 
-/// Opens the cgroup tree for this agent's tasks. Returns `None` if cgroups are disabled.
-///
-/// # Errors
-/// Cgroups are unusable on this host. Creating the directories proves little, so this also runs a
-/// process in a cgroup with limits.
-async fn open_cgroup_tree(
-    config: &ProcessConfig,
-    owner: &str,
-    shared_parent: Option<&SharedParent>,
-) -> Result<Option<CgroupTree>, String> {
-    let Some(hierarchy) = &config.cgroups_hierarchy else {
-        return Ok(None);
-    };
-    let tree = match shared_parent {
-        Some(parent) => parent.tree(owner),
-        None => CgroupTree::open(hierarchy, &format!("{}/{owner}", config.cgroups_root))?,
-    };
-    let group = tree.cgroup(&format!("trial-{}", std::process::id()));
-    let mut out = SpecWriter::new();
-    // In the shim, this path is the shim's own executable.
-    out.put("program", "/proc/self/exe");
-    out.put("arg", "tepui-shim").put("arg", "--version");
-    put_cgroup(&mut out, Some(&group));
-    let limits = CgroupLimits {
-        cpu_shares: Some(cgroups::cpu_shares(1.0, false)),
-        cpu_quota_us: config.enable_cfs.then(|| cgroups::cpu_quota_us(1.0)),
-        memory: Some(cgroups::memory_bytes(64.0)),
-        memory_reservation: None,
-        limit_swap: config.limit_swap,
-        pids: config.pids_limit,
-    };
-    let probe_result = match group.create(&limits) {
-        Ok(()) => exec_via_shim(&config.shim, out.finish()?, Some(CGROUP_PROBE_TIMEOUT)).await,
-        Err(error) => Err(error),
-    };
-    // If this fails, the next agent start removes the cgroup as an orphan.
-    let _ = remove_cgroup(&group).await;
-    probe_result.map(|_| Some(tree))
-}
-
-/// Builds the device filter for non-root tasks.
-fn build_device_filter(
-    config: &ProcessConfig,
-    owner: &str,
-    has_cgroups: bool,
-) -> Result<DeviceFilter, String> {
-    let hierarchy = config.cgroups_hierarchy.as_ref();
-    let hierarchy = hierarchy.ok_or("cgroups are disabled")?;
-    let root = format!("{}/{owner}", config.cgroups_root);
-    match DeviceFilter::build(hierarchy, &root, &config.allowed_devices)? {
-        DeviceFilter::V2(_) if !has_cgroups => Err("cgroups are unavailable for tasks".to_owned()),
-        device_filter => Ok(device_filter),
-    }
-}
-
 /// Kills the processes in a cgroup and removes it.
 async fn remove_cgroup(group: &Cgroup) -> std::io::Result<()> {
     // A killed process leaves its cgroup with a short delay, and cgroup v1 has no event for that.
@@ -717,60 +503,6 @@ async fn remove_cgroup(group: &Cgroup) -> std::io::Result<()> {
             }
         }
         backoff *= 2;
-    }
-}
-
-/// Runs a command with `tepui-shim exec`. Fails if the command cannot be run or times out.
-async fn exec_via_shim(
-    shim: &std::path::Path,
-    shim_spec: Vec<u8>,
-    timeout: Option<Duration>,
-) -> Result<Exit, String> {
-    let mut child = tokio::process::Command::new(shim)
-        .arg("exec")
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null())
-        .env_clear()
-        .current_dir("/")
-        // Dropping this future closes the pipe, which makes the helper kill the command. The helper
-        // must stay alive to do that.
-        .kill_on_drop(false)
-        .spawn()
-        .map_err(|error| format!("failed to start {}: {error}", shim.display()))?;
-    let (mut stdin, mut stdout) = child
-        .stdin
-        .take()
-        .zip(child.stdout.take())
-        .ok_or("the shim's stdin and stdout are not piped")?;
-    let exchange = async {
-        let mut message = format!("{}\n", shim_spec.len()).into_bytes();
-        message.extend_from_slice(&shim_spec);
-        stdin.write_all(&message).await?;
-        let mut reply = String::new();
-        stdout.read_to_string(&mut reply).await?;
-        Ok::<_, std::io::Error>(reply)
-    };
-    let reply = match timeout {
-        Some(limit) => match tokio::time::timeout(limit, exchange).await {
-            Ok(reply) => reply,
-            Err(_) => {
-                drop(stdin);
-                return Err(format!("timed out after {} ms", limit.as_millis()));
-            }
-        },
-        None => exchange.await,
-    };
-    drop(stdin);
-    let _ = child.wait().await;
-    let reply = reply.map_err(|error| error.to_string())?;
-    match reply.trim_end().split_once(' ') {
-        Some(("status", status)) => match status.parse() {
-            Ok(status) => Ok(shim::decode_wait_status(status).0),
-            Err(_) => Err(format!("unexpected reply from the shim: {reply:?}")),
-        },
-        Some(("failed", text)) => Err(text.to_owned()),
-        _ => Err("the shim exited without replying".into()),
     }
 }
 
