@@ -114,8 +114,9 @@ impl GangRoom {
         }
     }
 
-    /// Returns whether holds are paused, because the last one did not lead to a launch.
-    fn is_hold_paused(&mut self, needs: Room, now: Instant) -> bool {
+    /// Gives up a hold whose free room did not lead to a launch, and pauses holds after it. Returns
+    /// whether they are paused.
+    fn update_pause(&mut self, needs: Room, now: Instant) -> bool {
         if let Some(end) = self
             .free_since
             .map(|it| it + LAUNCH_TIME)
@@ -295,7 +296,7 @@ impl ChronosScheduler {
         offers: &mut [OpenOffer],
     ) -> Option<HeldAgent> {
         let (key, now) = (&search.demand.key, self.now.monotonic);
-        if self.unplaceable.contains_key(&*turn.run.job) || room.is_hold_paused(search.needs, now) {
+        if self.unplaceable.contains_key(&*turn.run.job) || room.update_pause(search.needs, now) {
             return None;
         }
         let placed = offers.iter().filter(|it| !it.placed.is_empty());
