@@ -135,17 +135,40 @@ struct Unit<'a> {
     members: Vec<&'a Member>,
 }
 
+/// Returns what a service asks for. A backend has one health check for all its servers, so the
+/// templates for it are left out while tasks of a version with other checks run.
+fn request(service: &Service, table: &Table, options: &Options) -> Option<Request> {
+    let mut request = labels::parse(service, options)?;
+    let mut tasks = table.tasks_of(&service.key);
+    if options.allow_templates && tasks.any(|it| it.checks(service).0 != service.health_checks) {
+        for route in &mut request.routes {
+            let templates = &mut route.templates;
+            templates.retain(|name, _| !name.ends_with("_HEALTHCHECK_OPTIONS"));
+        }
+    }
+    Some(request)
+}
+
 impl Catalog {
     /// Reads the labels of the services that changed. Returns whether a new plan is needed.
     pub fn update(&mut self, before: &Table, table: &Table, options: &Options) -> bool {
+        let services = table.changed_services(before);
+        let services = services.filter_map(|it| it.after.or(it.before));
+        let mut keys: BTreeSet<_> = services.map(|it| &it.key).collect();
+        if options.allow_templates {
+            let tasks = table.changed_tasks(before);
+            let tasks = tasks.filter_map(|it| it.after.or(it.before));
+            let services = tasks.filter_map(|it| table.services.get(&it.service));
+            let services = services.filter(|it| !it.earlier_checks.is_empty());
+            keys.extend(services.map(|it| &it.key));
+        }
         let mut has_changed = false;
-        for change in table.changed_services(before) {
-            let old = change.before.and_then(|it| self.0.remove(&it.key));
-            let new = change
-                .after
-                .and_then(|it| Some((it.clone(), labels::parse(it, options)?)));
+        for key in keys {
+            let old = self.0.remove(key);
+            let service = table.services.get(key);
+            let new = service.and_then(|it| Some((it.clone(), request(it, table, options)?)));
             has_changed |= old.as_ref().map(|it| &it.1) != new.as_ref().map(|it| &it.1);
-            self.0.extend(new.map(|it| (it.0.key.clone(), it)));
+            self.0.extend(new.map(|it| (key.clone(), it)));
         }
         has_changed
     }

@@ -7,8 +7,9 @@ use crate::{
     servers::{InFlight, Servers},
 };
 use tepui_endpoints::{
+    EarlierChecks,
     EndpointState::{Draining, Ready},
-    Protocol, Service, Table,
+    Protocol, Service, Table, Task,
 };
 
 fn table(services: &[Service]) -> Table {
@@ -336,6 +337,41 @@ fn http_health_check_makes_http_the_default_mode() {
         service.health_checks = vec![serde_json::json!({ "protocol": protocol, "portIndex": 0 })];
         let request = labels::parse(&service, &options("--work_dir .")).unwrap();
         assert_eq!(request.routes[0].is_http, is_http, "{protocol} {labels:?}");
+    }
+}
+
+#[test]
+fn check_template_waits_until_no_task_has_another_check() {
+    let options = options("--work_dir . --allow_templates");
+    let template = "  option httpchk GET {healthCheckPath}";
+    let mut service = app("/a", 1, &[("0_BACKEND_HTTP_HEALTHCHECK_OPTIONS", template)]);
+    let checks = |path| vec![serde_json::json!({ "protocol": "HTTP", "path": path })];
+    service.health_checks = checks("/new");
+    service.earlier_checks = vec![EarlierChecks {
+        until: 1,
+        health_checks: checks("/old"),
+        ..EarlierChecks::default()
+    }];
+    let (mut catalog, mut before) = (Catalog::default(), Table::default());
+    for (versions, expected) in [
+        (&[1][..], None),
+        (&[1, 2], None),
+        (&[2], Some("GET /new")),
+        (&[1, 2], None),
+    ] {
+        let mut table = table(std::slice::from_ref(&service));
+        for version in versions {
+            table.put_task(Task {
+                version: Some(*version),
+                ..task("/a", &version.to_string(), 80, Ready)
+            });
+        }
+        catalog.update(&before, &table, &options);
+        let plan = catalog.plan(&options, &Facts::default(), &Owners::new());
+        let mut lines = plan.backends["a_1"].sections.backend.lines();
+        let check = lines.find_map(|it| it.strip_prefix("  option httpchk "));
+        assert_eq!(check, expected, "{versions:?}");
+        before = table;
     }
 }
 
