@@ -93,7 +93,8 @@ fn invalid_message(file: &Path) -> String {
     format!("{file} is invalid: restore it, or remove it to start without its contents")
 }
 
-fn load(file: &Path) -> Result<Option<Value>> {
+/// Reads a JSON file, if it exists.
+pub(crate) fn load(file: &Path) -> Result<Option<Value>> {
     match fs::read(file) {
         Ok(bytes) => serde_json::from_slice(&bytes)
             .map(Some)
@@ -105,7 +106,7 @@ fn load(file: &Path) -> Result<Option<Value>> {
 
 /// Replaces a file atomically and durably. An unchanged one is not written, so that an agent can
 /// restart on a full disk.
-fn save(file: &Path, value: &Value) -> Result<()> {
+pub(crate) fn save(file: &Path, value: &Value) -> Result<()> {
     let (text, temporary) = (value.to_string(), file.with_extension("tmp"));
     if fs::read_to_string(file).is_ok_and(|it| it == text) {
         return Ok(());

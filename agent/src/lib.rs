@@ -265,6 +265,7 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
         checked.inspect_err(|_| containerizer.detach())?;
     }
     let (mut log, records) = stored_log.open()?;
+    let directory = shell::directory_copy::DirectoryCopy::load(&settings)?;
     let listener = listener
         .with_host_name(&identity.hostname)
         .with_tls(settings.tls.clone())
@@ -308,6 +309,7 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
         settings.is_open,
         counters.clone(),
         settings.master_tls.clone(),
+        directory,
     );
     let (exit, exited) = watch::channel(None);
     let volumes = VolumeManager::new(&settings.work_dir, settings.flags.volume_retention);

@@ -84,6 +84,11 @@ impl Credentials {
         self.secrets.is_empty()
     }
 
+    /// Returns the principals, sorted.
+    pub fn principals(&self) -> impl Iterator<Item = &str> {
+        self.secrets.keys().map(String::as_str)
+    }
+
     /// Returns the secret of a principal, for deriving keys from it.
     pub fn secret(&self, principal: &str) -> Option<&str> {
         self.secrets.get(principal).map(String::as_str)

@@ -1,5 +1,5 @@
-//! Authentication and authorization: credential files, HTTP Basic authentication and ACLs
-//! ([`acls`]).
+//! Authentication and authorization: credential files, HTTP authentication, ACLs ([`acls`]) and
+//! [`teams`].
 //!
 //! The crate does no I/O: the caller reads the `--credentials` file and passes in its content.
 //!
@@ -13,13 +13,18 @@ use base64::{
     engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig},
 };
 pub use credentials::{Credentials, CredentialsError, parse_credential};
-use std::sync::Arc;
+use parking_lot::Mutex;
+use std::{borrow::Cow, collections::BTreeMap, fmt, sync::Arc};
+use subtle::ConstantTimeEq as _;
+use teams::{Directory, secrets};
 pub use tepui_model::id::Principal;
 
 pub mod acls;
 mod credentials;
 #[doc(hidden)]
 pub mod fuzzing;
+pub mod privileged;
+pub mod teams;
 pub mod users;
 
 /// Lenient base64: some clients omit the padding or leave non-zero trailing bits.
@@ -52,11 +57,23 @@ pub struct AuthenticationError {
     pub reason: &'static str,
 }
 
-/// HTTP Basic authenticator: the credentials, and the realms that require them. A reload replaces
-/// the whole value.
+/// For each user of the directory, a fast hash of the password that was last found to be right.
+#[derive(Default)]
+struct CheckedPasswords(Mutex<BTreeMap<String, String>>);
+
+impl fmt::Debug for CheckedPasswords {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.0.lock().keys()).finish()
+    }
+}
+
+/// HTTP authenticator: the credentials, and the realms that require them. While teams are on, all
+/// realms do, and the directory's users and tokens count too. A reload replaces the whole value.
 #[derive(Debug, Clone, Default)]
 pub struct BasicAuthenticator {
     credentials: Arc<Credentials>,
+    directory: Arc<Directory>,
+    checked: Arc<CheckedPasswords>,
     readonly: bool,
     readwrite: bool,
     frameworks: bool,
@@ -90,6 +107,93 @@ impl BasicAuthenticator {
         self
     }
 
+    /// Returns a copy with another directory.
+    #[must_use]
+    pub fn with_directory(&self, directory: Arc<Directory>) -> BasicAuthenticator {
+        let mut checked = self.checked.0.lock();
+        checked.retain(|name, _| directory.users.contains_key(name));
+        BasicAuthenticator {
+            directory,
+            ..self.clone()
+        }
+    }
+
+    /// Takes over from `previous` what does not come from the credentials file.
+    #[must_use]
+    pub fn succeeding(self, previous: &BasicAuthenticator) -> BasicAuthenticator {
+        BasicAuthenticator {
+            directory: previous.directory.clone(),
+            checked: previous.checked.clone(),
+            ..self
+        }
+    }
+
+    /// Returns the teams, users and tokens, whether or not they are enforced.
+    pub fn directory(&self) -> &Arc<Directory> {
+        &self.directory
+    }
+
+    /// Returns the directory while teams are on.
+    pub fn teams(&self) -> Option<&Directory> {
+        self.directory.enforced.then_some(&*self.directory)
+    }
+
+    /// Returns the secret from which the key of a principal's sessions is derived. It changes with
+    /// the principal's password or token.
+    pub fn session_secret(&self, principal: &str) -> Option<Cow<'_, str>> {
+        let in_file = self.credentials.secret(principal);
+        let directory = self.teams().filter(|it| !it.session_key.is_empty());
+        match directory.and_then(|it| Some((it, it.secret_hash(principal)?))) {
+            Some((it, hash)) => {
+                Some(secrets::digest(&[&it.session_key, hash, in_file.unwrap_or("")]).into())
+            }
+            None => in_file.map(Cow::Borrowed),
+        }
+    }
+
+    /// Returns the principal that a name and a secret prove. With a token, the name is ignored. The
+    /// caller must check a token's expiry, and [a stored password](Self::check_password) first.
+    pub fn verify(&self, name: &str, secret: &str) -> Option<Principal> {
+        if self.credentials.verify(name, secret) {
+            return Some(name.into());
+        }
+        let is_checked = || {
+            self.is_checked(name, self.password_hash(name)?, secret)
+                .then_some(())
+        };
+        (self.verify_token(secret)).or_else(|| is_checked().map(|()| name.into()))
+    }
+
+    fn verify_token(&self, text: &str) -> Option<Principal> {
+        let (tokens, name) = (&self.teams()?.tokens, secrets::token_name(text)?);
+        let (expected, hash) = (&tokens.get(&name)?.hash, secrets::digest(&[text]));
+        bool::from(expected.as_bytes().ct_eq(hash.as_bytes())).then(|| name.into())
+    }
+
+    fn password_hash(&self, name: &str) -> Option<&str> {
+        self.teams()?.users.get(name)?.password.as_deref()
+    }
+
+    fn is_checked(&self, name: &str, hash: &str, password: &str) -> bool {
+        let (given, checked) = (secrets::digest(&[hash, password]), self.checked.0.lock());
+        (checked.get(name)).is_some_and(|it| it.as_bytes().ct_eq(given.as_bytes()).into())
+    }
+
+    /// Returns whether only [`check_password`](Self::check_password) can tell if a password is right.
+    pub fn needs_password_check(&self, name: &str, password: &str) -> bool {
+        self.password_hash(name).is_some() && self.verify(name, password).is_none()
+    }
+
+    /// Compares a password with its stored hash, which takes 0.2 s. If it is right,
+    /// [`verify`](Self::verify) accepts it from then on.
+    pub fn check_password(&self, name: &str, password: &str) {
+        let hash = self.password_hash(name);
+        if let Some(hash) = hash.filter(|it| secrets::is_password(it, password)) {
+            let digest = secrets::digest(&[hash, password]);
+            self.checked.0.lock().insert(name.to_owned(), digest);
+        }
+    }
+
     /// Returns the accepted credentials.
     pub fn credentials(&self) -> &Credentials {
         &self.credentials
@@ -97,12 +201,14 @@ impl BasicAuthenticator {
 
     /// Returns whether any realm requires authentication.
     pub fn is_enabled(&self) -> bool {
-        self.readonly || self.readwrite || self.frameworks || self.agents
+        let is_required = self.readonly || self.readwrite || self.frameworks || self.agents;
+        is_required || self.directory.enforced
     }
 
     /// Returns whether `realm` requires authentication.
     pub fn requires(&self, realm: Realm) -> bool {
         match realm {
+            _ if self.directory.enforced => true,
             Realm::ReadOnly => self.readonly,
             Realm::ReadWrite => self.readwrite,
             Realm::Frameworks => self.frameworks,
@@ -135,13 +241,18 @@ impl BasicAuthenticator {
         &self,
         authorization: Option<&str>,
     ) -> Result<Principal, AuthenticationError> {
-        let (principal, secret) = parse_basic_auth(authorization)?;
-        match self.credentials.verify(&principal, &secret) {
-            true => Ok(Principal::from(principal)),
-            false => Err(AuthenticationError {
-                reason: "unknown principal or wrong secret",
-            }),
+        let bearer = authorization.and_then(|it| it.split_once(' '));
+        let bearer =
+            bearer.filter(|it| self.directory.enforced && it.0.eq_ignore_ascii_case("bearer"));
+        if let Some((_, token)) = bearer {
+            return self.verify_token(token.trim()).ok_or(AuthenticationError {
+                reason: "unknown or revoked token",
+            });
         }
+        let (principal, secret) = parse_basic_auth(authorization)?;
+        self.verify(&principal, &secret).ok_or(AuthenticationError {
+            reason: "unknown principal or wrong secret",
+        })
     }
 }
 

@@ -7,6 +7,7 @@ use std::{
     io,
     time::{Duration, Instant},
 };
+use tepui_auth::teams;
 
 /// A user that a task runs as.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,6 +25,17 @@ pub struct User {
 }
 
 impl User {
+    fn of_team(name: &str) -> Option<User> {
+        let id = teams::unix_id(teams::team_of_unix_user(name)?);
+        Some(User {
+            uid: id,
+            gid: id,
+            groups: vec![id],
+            home: "/".to_owned(),
+            name: name.to_owned(),
+        })
+    }
+
     /// Returns an unprivileged stand-in for a user that does not exist on this host.
     pub(crate) fn unknown() -> User {
         // No system assigns this ID to an account. `nobody` is unsuitable, because tasks that run
@@ -61,8 +73,8 @@ pub fn cached(name: &str) -> Option<User> {
     (cached_at.elapsed() < CACHE_TTL).then(|| user.clone())
 }
 
-/// Looks up a user by name. Returns `None` if there is no such user. May block on the network
-/// (LDAP).
+/// Looks up a user by name. A team's user needs no account. Returns `None` if there is no such user.
+/// May block on the network (LDAP).
 ///
 /// # Errors
 /// The user database cannot be queried.
@@ -70,7 +82,7 @@ pub fn find(name: &str) -> io::Result<Option<User>> {
     if let Some(user) = cached(name) {
         return Ok(Some(user));
     }
-    let user = lookup_uncached(name)?;
+    let user = lookup_uncached(name)?.or_else(|| User::of_team(name));
     if let Some(user) = &user {
         let mut cache = lock_cache();
         cache.retain(|_, (cached_at, _)| cached_at.elapsed() < CACHE_TTL);

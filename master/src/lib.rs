@@ -311,6 +311,7 @@ async fn start_with_settings(mut settings: MasterSettings) -> Result<MasterHandl
     tokio::spawn(api::agent_monitor::run(app.clone()));
     tokio::spawn(set_initial_weights(app.clone()));
     tokio::spawn(watch_acls(app.clone()));
+    tokio::spawn(api::teams::send_copies_to_agents(app.clone()));
     tokio::spawn(app.settings.reloader.clone().run(stop.clone()));
     if let Some(path) = app.settings.whitelist.clone() {
         tokio::spawn(watch_whitelist(app.clone(), path));

@@ -45,18 +45,24 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A value that can be replaced while the process runs. Clones share the value.
 #[derive(Debug)]
-pub struct Reloadable<T>(watch::Receiver<Arc<T>>);
+pub struct Reloadable<T>(watch::Receiver<Arc<T>>, watch::Sender<Arc<T>>);
 
 impl<T> Clone for Reloadable<T> {
     fn clone(&self) -> Self {
-        Reloadable(self.0.clone())
+        Reloadable(self.0.clone(), self.1.clone())
     }
 }
 
 impl<T> Reloadable<T> {
-    /// Creates a value that never changes.
+    /// Creates a value that no file changes.
     pub fn fixed(value: T) -> Reloadable<T> {
-        Reloadable(watch::channel(Arc::new(value)).1)
+        let (sender, receiver) = watch::channel(Arc::new(value));
+        Reloadable(receiver, sender)
+    }
+
+    /// Replaces the value with one that is derived from it.
+    pub fn update(&self, derive: impl FnOnce(&T) -> T) {
+        self.1.send_modify(|it| *it = Arc::new(derive(it)));
     }
 
     /// Returns the current value.
@@ -64,13 +70,11 @@ impl<T> Reloadable<T> {
         self.0.borrow().clone()
     }
 
-    /// Waits until the value has been replaced since the previous call, and returns it. Never
-    /// completes for a fixed value.
+    /// Waits until the value has been replaced since the previous call, and returns it.
     pub async fn changed(&mut self) -> Arc<T> {
-        match self.0.changed().await {
-            Ok(()) => self.0.borrow_and_update().clone(),
-            Err(_) => std::future::pending().await,
-        }
+        // Cannot fail: this holds a sender.
+        let _ = self.0.changed().await;
+        self.0.borrow_and_update().clone()
     }
 }
 
@@ -139,12 +143,32 @@ impl Reloader {
         T: Send + Sync + 'static,
         E: Into<Box<dyn Error + Send + Sync>>,
     {
+        self.watch_merging(label, files, read, |value, _| value)
+    }
+
+    /// Like [`watch`](Self::watch), for a value that is also [updated](Reloadable::update). `merge`
+    /// combines what was read with the previous value.
+    ///
+    /// # Errors
+    /// Returns the error of the initial `read`.
+    pub fn watch_merging<T, E>(
+        &self,
+        label: &'static str,
+        files: Vec<PathBuf>,
+        read: impl Fn() -> Result<T, E> + Send + 'static,
+        merge: fn(T, &T) -> T,
+    ) -> Result<Reloadable<T>, E>
+    where
+        T: Send + Sync + 'static,
+        E: Into<Box<dyn Error + Send + Sync>>,
+    {
         // Take the stamps before reading, so that the next poll detects a concurrent change.
         let loaded_stamps = file_stamps(&files);
-        let (sender, value) = watch::channel(Arc::new(read()?));
+        let value = Reloadable::fixed(read()?);
+        let shared = value.clone();
         let reload = move || match read() {
             Ok(value) => {
-                sender.send_replace(Arc::new(value));
+                shared.update(|previous| merge(value, previous));
                 Ok(())
             }
             Err(error) => Err(tepui_errors::chain(&*error.into())),
@@ -157,7 +181,7 @@ impl Reloader {
             reload: Box::new(reload),
         };
         self.lock().push(source);
-        Ok(Reloadable(value))
+        Ok(value)
     }
 
     /// Requests an immediate reload of all files, whether or not they have changed.

@@ -55,6 +55,8 @@ pub struct Caller {
     pub is_operator: bool,
     /// Whether the caller could have registered the scheduler's framework itself.
     pub may_register: bool,
+    /// The version of the master's directory while teams are on. Its grants then decide.
+    pub directory_version: Option<u64>,
 }
 
 impl Caller {
@@ -65,6 +67,7 @@ impl Caller {
             "address": self.identity.address.map(|it| it.to_string()),
             "operator": self.is_operator,
             "may_register": self.may_register,
+            "directory": self.directory_version,
         });
         // Cannot fail: percent-encoded text is a valid header value.
         if let Ok(value) = HeaderValue::try_from(percent_encode(&caller.to_string())) {
@@ -85,6 +88,7 @@ impl Caller {
             },
             is_operator: caller["operator"] == true,
             may_register: caller["may_register"] == true,
+            directory_version: caller["directory"].as_u64(),
         }
     }
 }
@@ -168,6 +172,7 @@ mod tests {
                 },
                 is_operator: false,
                 may_register: true,
+                directory_version: Some(7),
             };
             let mut headers = HeaderMap::new();
             caller.write(&mut headers);

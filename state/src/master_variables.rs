@@ -9,6 +9,9 @@ pub const OWNER: &str = "tepui:masters";
 /// The variable with the settings of `tepui preemption`, in JSON.
 pub const PREEMPTION: &str = "preemption";
 
+/// The variable with the teams, users and tokens, in JSON.
+pub const TEAMS: &str = "teams";
+
 /// The prefix of the variables that hold a [`Victim`].
 pub const VICTIMS: &str = "victims/";
 

@@ -84,6 +84,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-containerizer",
         &[
+            "tepui-auth",
             "tepui-safe-fs",
             "tepui-config-file",
             "tepui-errors",
@@ -153,6 +154,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-marathon-machine",
         &[
+            "tepui-auth",
             "tepui-fields",
             "tepui-marathon-records",
             "tepui-model",
@@ -171,7 +173,12 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     (
         "tepui-chronos-machine",
-        &["tepui-fields", "tepui-model", "tepui-framework-machine"],
+        &[
+            "tepui-auth",
+            "tepui-fields",
+            "tepui-model",
+            "tepui-framework-machine",
+        ],
     ),
     (
         "tepui-chronos",
@@ -248,6 +255,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-cli-connection",
         &[
+            "tepui-auth",
             "tepui-discovery",
             "tepui-operator-api",
             "tepui-scheduler-api",

@@ -16,20 +16,29 @@ use tepui_agent_machine::{
 use tepui_containerizer::{sandbox, users};
 use tepui_service::{
     auth::{
-        acls::{Action, Forbidden},
+        acls::{Action, Authorizer, Forbidden},
         users::effective_user,
     },
     http::api_error::ApiError,
     security::access::{Authenticator, ClientIdentity, authorize, authorize_all, deny},
 };
 
-/// Returns the user that a task runs as, or `None` if its executor is no longer known.
+/// Returns the [owner](Authorizer::owner) of a task, which is the user that it runs as unless teams
+/// are on. Returns `None` if its executor is no longer known.
 fn task_user(
+    rules: &Authorizer,
     executors: &[link::KnownExecutor],
     framework: &FrameworkView,
     task: &TaskView,
 ) -> Option<String> {
     let info = tasks::redacted_task_info(task);
+    let allocation = info
+        .resources
+        .iter()
+        .find_map(|it| it.allocation_info.as_ref());
+    // A framework with one role need not name it in its resources.
+    #[allow(deprecated)]
+    let role = allocation.map_or(framework.info.role(), |it| it.role());
     let command = match (info.executor, task.task.under_executor) {
         // The sandbox belongs to the executor, so the executor's user counts, whatever the task
         // specifies.
@@ -42,7 +51,8 @@ fn task_user(
         (executor, _) => info.command.or_else(|| executor?.command),
     };
     let command_user = command.and_then(|it| it.user);
-    Some(effective_user(command_user.as_ref().unwrap_or(&framework.info.user)).to_owned())
+    let user = effective_user(command_user.as_ref().unwrap_or(&framework.info.user));
+    Some(rules.owner(user, role).into_owned())
 }
 
 /// Iterates over all tasks with their frameworks.
@@ -52,7 +62,7 @@ fn all_tasks(view: &AgentView) -> impl DoubleEndedIterator<Item = (&FrameworkVie
 }
 
 /// Returns the user of the task or executor that runs in a container.
-pub(super) fn container_user(view: &AgentView, id: &str) -> Option<String> {
+pub(super) fn container_user(rules: &Authorizer, view: &AgentView, id: &str) -> Option<String> {
     if let Some(executor) = view.executors.iter().find(|it| it.container_id == id) {
         let info = wire::ExecutorInfo::decode(executor.info_payload.clone()).ok()?;
         return match info.command.and_then(|it| it.user) {
@@ -61,7 +71,7 @@ pub(super) fn container_user(view: &AgentView, id: &str) -> Option<String> {
         };
     }
     let (framework, task) = all_tasks(view).find(|(_, task)| task.task.container_id == id)?;
-    task_user(&view.executors, framework, task)
+    task_user(rules, &view.executors, framework, task)
 }
 
 /// Removes the frameworks that the client may not view, and the tasks and executors of users for
@@ -98,7 +108,7 @@ pub(super) fn filter_view(
     for framework in &mut view.frameworks {
         let mut tasks = std::mem::take(&mut framework.tasks);
         tasks.retain(|task| {
-            let user = task_user(&view.executors, framework, task);
+            let user = task_user(&authorizer, &view.executors, framework, task);
             actions.iter().all(|it| match &user {
                 Some(user) => is_allowed(*it, user),
                 None => authorizer.authorize_all(principal, *it).is_ok(),
@@ -155,7 +165,8 @@ pub(super) async fn authorize_file(
     client: &ClientIdentity,
     path: &str,
 ) -> Result<(), Forbidden> {
-    if app.rules().allows_all_reads() {
+    let rules = app.rules();
+    if rules.allows_all_reads() {
         return Ok(());
     }
     if path.trim_end_matches('/') == super::LOG_VIRTUAL_PATH {
@@ -177,11 +188,12 @@ pub(super) async fn authorize_file(
         let mut members = all_tasks(&view)
             .filter(|(_, it)| parent_container_id(&it.task.container_id) == Some(group));
         return members.try_for_each(|(framework, task)| {
-            let user = task_user(&view.executors, framework, task);
+            let user = task_user(&rules, &view.executors, framework, task);
             authorize(app, client, Action::AccessSandboxes, user.as_deref())
         });
     }
-    let user = task.and_then(|(framework, task)| task_user(&view.executors, framework, task));
+    let user =
+        task.and_then(|(framework, task)| task_user(&rules, &view.executors, framework, task));
     let user = match (user, &run) {
         (None, Some(run)) => match framework_user(&view, run.framework) {
             Some(user) => {

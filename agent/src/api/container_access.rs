@@ -12,6 +12,7 @@ use tepui_service::{
     auth::{
         Principal, Realm,
         acls::Action,
+        teams::team_of_unix_user,
         users::{effective_user, is_root},
     },
     http::{api_error::ApiError, body::HttpRejection},
@@ -83,7 +84,7 @@ impl Caller {
         what: &str,
     ) -> Result<(), ApiError> {
         use Action::*;
-        if self.is_owner || !app.rules().has_mesos_acls() {
+        if self.is_owner || !app.rules().replaces_defaults() {
             return Ok(());
         }
         let (nested, standalone) = match &call.operation {
@@ -131,7 +132,19 @@ impl Caller {
         plan: &LaunchPlan,
         what: &str,
     ) -> Result<(), ApiError> {
-        if self.is_owner {
+        let has_teams = app.rules().teams().is_some();
+        // Such a container counts against no quota, and the masters have not confined it.
+        let escapes_team = has_teams
+            && plan.is_own_container()
+            && (owner(app, id).await?).is_some_and(|it| team_of_unix_user(&it).is_some());
+        if self.is_owner && escapes_team {
+            let reason = "a team's executor can launch only commands in its own container; \
+                 launch a task group instead\n";
+            audit::record(&self.client, what, Err(reason.trim_end()));
+            return Err(ApiError::new(StatusCode::FORBIDDEN, reason));
+        } else if escapes_team {
+            self.require(app, Action::LaunchStandaloneContainers, None, what)?;
+        } else if self.is_owner {
             // The masters have allowed the framework only the executor's user.
             if plan.gains_rights && !owner(app, id).await?.is_some_and(|it| is_root(&it)) {
                 let reason = "an executor that does not run as root cannot launch a container \
@@ -139,7 +152,8 @@ impl Caller {
                 audit::record(&self.client, what, Err(reason.trim_end()));
                 return Err(ApiError::new(StatusCode::FORBIDDEN, reason));
             }
-        } else if id.parent.is_some() {
+        } else if id.parent.is_some() && (plan.gains_rights || !has_teams) {
+            // A team's deployers may do what its containers can.
             for user in &plan.users {
                 self.require(app, as_user_action(kind), user.as_deref(), what)?;
             }
@@ -176,7 +190,7 @@ pub(super) async fn owner(app: &ApiContext, id: &ContainerId) -> Result<Option<S
     if let Some(user) = app.nested.standalone_user(id.outermost()) {
         return Ok(Some(user));
     }
-    let view = app.view().await?;
+    let (view, rules) = (app.view().await?, app.rules());
     let mut ancestors = std::iter::successors(Some(id), |it| it.parent.as_deref());
-    Ok(ancestors.find_map(|it| authorization::container_user(&view, &it.to_string())))
+    Ok(ancestors.find_map(|it| authorization::container_user(&rules, &view, &it.to_string())))
 }

@@ -38,7 +38,7 @@ use tepui_agent_machine::{
 use tepui_containerizer::Containerizer;
 use tepui_service::{
     auth::{
-        Principal, Realm,
+        BasicAuthenticator, Principal, Realm,
         acls::{Action, Authorizer, Forbidden},
     },
     http::{
@@ -46,6 +46,7 @@ use tepui_service::{
         files::AttachedFiles, respond,
     },
     observability::{system, version},
+    reload::Reloadable,
     security::{
         access::{Authenticator, ClientIdentity, authorize},
         accounts,
@@ -258,12 +259,18 @@ impl Authenticator for ApiContext {
         self.settings.authorizer.current()
     }
 
-    /// If writes require a password, the principal must have an account on this agent too.
+    fn accounts(&self) -> &Reloadable<BasicAuthenticator> {
+        &self.settings.authenticator
+    }
+
+    /// If writes require a password and teams are off, the principal must have an account on this
+    /// agent too.
     fn accepts_forwarded(&self, realm: Realm, principal: &Principal) -> bool {
         let authenticator = self.settings.authenticator.current();
         let certificates =
             tepui_service::security::tls::client_cert_mode(&self.settings.startup_info.common);
         realm != Realm::ReadWrite
+            || authenticator.teams().is_some()
             || !authenticator.requires(realm)
             || certificates != tepui_tls::ClientAuth::No
             || authenticator

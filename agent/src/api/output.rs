@@ -235,9 +235,13 @@ pub(super) async fn find_run(
         _ => "latest".to_owned(),
     };
     let run = format!("{runs}/{}", container_id.as_deref().unwrap_or(&latest));
+    let latest = app.files.real_path(&format!("{runs}/{latest}"));
+    // A team's member who follows a task may ask before the agent knows whose it is.
+    if latest.is_none() && app.settings.authorizer.current().teams().is_some() {
+        return Err(not_found());
+    }
     let permitted = authorization::authorize_file(app, client, &run).await;
     permitted.map_err(|forbidden| deny(client, format_args!("READ of {run}"), &forbidden))?;
-    let latest = app.files.real_path(&format!("{runs}/{latest}"));
     let latest = latest.ok_or_else(not_found)?;
     let sandbox = match container_id {
         Some(container_id) if is_safe_name(&container_id) => latest.with_file_name(container_id),

@@ -40,6 +40,13 @@ pub(crate) struct LaunchPlan {
     pub(crate) gains_rights: bool,
 }
 
+impl LaunchPlan {
+    /// Returns whether it gets resources and networks apart from its parent's.
+    pub(crate) fn is_own_container(&self) -> bool {
+        matches!(self.runner, Runner::Container(_))
+    }
+}
+
 /// How a container runs.
 pub(super) enum Runner {
     /// As a command in its parent's container.

@@ -31,6 +31,7 @@ use tepui_containerizer::{
 use tepui_service::{
     auth::{
         acls::{Action, Authorizer},
+        teams::team_of_unix_user,
         users::effective_user,
     },
     flags::value::format_duration,
@@ -117,8 +118,9 @@ impl ContainerLaunchContext {
     /// Returns the reason for the denial.
     pub(crate) fn authorize(&self, launch: &LaunchRequest) -> Result<(), String> {
         let (task, framework) = (&launch.task, &launch.framework);
-        if is_group(launch) {
-            // It runs nothing. Its tasks are authorized when they launch.
+        // A group runs nothing, and its tasks are authorized when they launch. The masters decide
+        // what teams may run.
+        if is_group(launch) || self.authorizer.current().teams().is_some() {
             return Ok(());
         }
         let command_user = task.command.as_ref().and_then(|it| it.user.as_ref());
@@ -281,6 +283,13 @@ pub(crate) fn build_spec(
         context
             .warnings
             .log_once(rule, &launch.framework_id, &task.task_id.value);
+    }
+    if !context.switch_user
+        && kind != ContainerizerKind::Docker
+        && team_of_unix_user(command.user()).is_some()
+        && tepui_containerizer::users::is_root()
+    {
+        return Err("a team's task would run as root: start this agent with --switch_user".into());
     }
     let user = match context.switch_user && !is_group(launch) {
         true => Some(

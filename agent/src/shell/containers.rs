@@ -31,6 +31,7 @@ use tepui_containerizer::{
     self as containerizer, ContainerSpec, Containerizer, ContainerizerError, FailureClass,
     Limitation, docker::parameters, sandbox, sandbox_paths::SandboxView, users,
 };
+use tepui_service::auth::teams::team_of_unix_user;
 use tokio::sync::mpsc;
 
 /// Capacity of the container event queue. The state machine never blocks on a container, so the
@@ -486,7 +487,7 @@ fn has_delayed_removal(spec: &ContainerSpec) -> bool {
 ///
 /// For a Docker task, the image determines the user and may have accounts that the host lacks, so
 /// an unknown user is not an error. Root can write anywhere, so it does not take volumes away from
-/// those accounts.
+/// those accounts. Neither does a team's user, which no image has.
 fn volume_owner(
     kind: containerizer::ContainerizerKind,
     name: &str,
@@ -494,7 +495,11 @@ fn volume_owner(
 ) -> Result<Option<users::User>, String> {
     match (kind, lookup) {
         (containerizer::ContainerizerKind::Docker, lookup) => {
-            Ok(lookup.ok().flatten().filter(|it| it.uid != 0))
+            let is_of_team = team_of_unix_user(name).is_some();
+            Ok(lookup
+                .ok()
+                .flatten()
+                .filter(|it| it.uid != 0 && !is_of_team))
         }
         (_, Ok(None)) => Err(format!("user {name:?} does not exist on this host")),
         (_, Err(error)) => Err(format!("cannot look up user {name:?}: {error}")),
@@ -506,7 +511,7 @@ fn volume_owner(
 /// Mesos does. A missing directory is not recreated: its data is lost, and the launch must fail so
 /// that the framework finds out.
 fn chown_volume(dir: &Path, owner: Option<&users::User>) -> Result<(), String> {
-    use std::os::unix::fs::{MetadataExt, chown};
+    use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
     let path = dir.display();
     let metadata = std::fs::metadata(dir)
         .ok()
@@ -514,7 +519,12 @@ fn chown_volume(dir: &Path, owner: Option<&users::User>) -> Result<(), String> {
         .ok_or_else(|| format!("the persistent volume {path} is missing from this agent's disk"))?;
     match owner {
         Some(user) if users::is_root() && metadata.uid() != user.uid => {
-            chown(dir, Some(user.uid), Some(user.gid)).map_err(|it| {
+            // Other teams could guess its name.
+            let closed = team_of_unix_user(&user.name).map_or(Ok(()), |_| {
+                std::fs::set_permissions(dir, PermissionsExt::from_mode(metadata.mode() & !0o007))
+            });
+            let changed = closed.and_then(|()| chown(dir, Some(user.uid), Some(user.gid)));
+            changed.map_err(|it| {
                 format!("cannot change the owner of the persistent volume {path}: {it}")
             })
         }

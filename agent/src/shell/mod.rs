@@ -9,6 +9,7 @@ pub(crate) mod container_spec;
 pub(crate) mod containers;
 pub(crate) mod counters;
 pub(crate) mod detector;
+pub(crate) mod directory_copy;
 pub(crate) mod disk_reclaimer;
 mod disk_wipes;
 pub(crate) mod estimator;

@@ -1,14 +1,24 @@
 //! The authorizer of a process: its ACLs, its operators, and the defaults that apply if no rule
-//! matches.
+//! matches. While teams are on, their grants decide instead.
 
 use super::{Acls, Action, DefaultPolicy, EnforcedBy, ObjectKind};
-use crate::Principal;
-use std::collections::BTreeSet;
+use crate::{
+    Principal, Realm,
+    teams::{self, Component, Denial, Directory, Level, Need, need_for},
+};
+use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 
-/// An authorization failure. The message names the ACL key that would allow the request.
+/// An authorization failure. The message names the ACL key or the level that would allow the
+/// request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Forbidden(String);
+
+impl From<Denial> for Forbidden {
+    fn from(denial: Denial) -> Forbidden {
+        Forbidden(denial.to_string())
+    }
+}
 
 impl Forbidden {
     fn new(
@@ -81,29 +91,119 @@ impl OperatorSet {
 pub struct Authorizer {
     acls: Option<Acls>,
     operators: OperatorSet,
+    directory: Arc<Directory>,
 }
 
 impl Authorizer {
     /// Creates an authorizer from `--acls`, if given, and the operators. Some actions are
     /// restricted to operators when no rule matches: see [`DefaultPolicy`].
     pub fn new(acls: Option<Acls>, operators: OperatorSet) -> Authorizer {
-        Authorizer { acls, operators }
+        Authorizer {
+            acls,
+            operators,
+            directory: Arc::default(),
+        }
+    }
+
+    /// Returns a copy with another directory.
+    #[must_use]
+    pub fn with_directory(&self, directory: Arc<Directory>) -> Authorizer {
+        Authorizer {
+            directory,
+            ..self.clone()
+        }
+    }
+
+    /// Returns the teams, users and tokens, whether or not they are enforced.
+    pub fn directory(&self) -> &Arc<Directory> {
+        &self.directory
+    }
+
+    /// Returns the directory while teams are on.
+    pub fn teams(&self) -> Option<&Directory> {
+        self.directory.enforced.then_some(&*self.directory)
+    }
+
+    /// Returns the principals that `--operators` names.
+    pub fn named_operators(&self) -> BTreeSet<String> {
+        match &self.operators {
+            OperatorSet::All => BTreeSet::new(),
+            OperatorSet::Named(names) => names.clone(),
+        }
+    }
+
+    /// Returns the object for which actions on a workload are authorized: its Unix user or, in the
+    /// role of a team that may use that user, the team's.
+    pub fn owner<'a>(&self, user: &'a str, role: &str) -> Cow<'a, str> {
+        let team = self.teams().and_then(|directory| {
+            let name = directory.team_of_role(role)?;
+            let is_other = teams::team_of_unix_user(user) != Some(name);
+            (is_other && directory.teams.get(name)?.allows_user(name, user)).then_some(name)
+        });
+        team.map_or(Cow::Borrowed(user), |it| teams::unix_user(it).into())
+    }
+
+    /// Checks that an authenticated principal may use a realm at all.
+    ///
+    /// # Errors
+    /// Teams are on, and the principal has no grant that is of use there.
+    pub fn authorize_realm(
+        &self,
+        principal: Option<&Principal>,
+        realm: Realm,
+    ) -> Result<(), Forbidden> {
+        let (name, need) = (
+            principal.map(Principal::as_str),
+            Need::Anywhere(Level::Viewer),
+        );
+        match self.teams() {
+            None => Ok(()),
+            Some(_) if realm == Realm::Agents => {
+                self.authorize(principal, Action::RegisterAgents, None)
+            }
+            Some(it) if it.grants(name).permit(need, &Component::CLIENTS) => Ok(()),
+            Some(_) => Err(Denial::new(name, "every request", need).into()),
+        }
+    }
+
+    /// Returns the decision of the teams' grants, or `None` if teams are off.
+    fn decide_by_grants(
+        &self,
+        principal: Option<&Principal>,
+        action: Action,
+        object: Option<&str>,
+    ) -> Option<Result<(), Forbidden>> {
+        let (directory, name) = (self.teams()?, principal.map(Principal::as_str));
+        let (need, components) = need_for(directory, action, object);
+        if directory.grants(name).permit(need, components) {
+            return Some(Ok(()));
+        }
+        let key = action.row().key;
+        let what = match (object, need) {
+            (Some(it), Need::Cluster(_)) if action.row().objects != ObjectKind::Paths => {
+                format!("'{key}' for '{it}', which belongs to no team,")
+            }
+            (Some(it), _) => format!("'{key}' for '{it}'"),
+            (None, _) => format!("'{key}'"),
+        };
+        Some(Err(Denial::new(name, what, need).into()))
     }
 
     /// Returns whether all principals may view everything. Callers can then skip per-object checks,
     /// which matters with 100,000 tasks.
     pub fn allows_all_reads(&self) -> bool {
-        !self.has_mesos_acls()
+        !self.replaces_defaults()
     }
 
-    /// Returns whether ACLs replace the default permissions for the actions that Mesos has.
-    pub fn has_mesos_acls(&self) -> bool {
-        self.permissive().is_some()
+    /// Returns whether ACLs or teams replace the default permissions for the actions that Mesos has.
+    pub fn replaces_defaults(&self) -> bool {
+        self.permissive().is_some() || self.directory.enforced
     }
 
     /// Returns [`Acls::open_actions_warning`], if there are ACLs.
     pub fn open_actions_warning(&self, daemon: EnforcedBy) -> Option<String> {
-        self.acls.as_ref()?.open_actions_warning(daemon)
+        let acls = self.acls.as_ref().filter(|_| !self.directory.enforced);
+        acls?.open_actions_warning(daemon)
     }
 
     fn permissive(&self) -> Option<bool> {
@@ -121,6 +221,9 @@ impl Authorizer {
         action: Action,
         object: Option<&str>,
     ) -> Result<(), Forbidden> {
+        if let Some(decision) = self.decide_by_grants(principal, action, object) {
+            return decision;
+        }
         let decision = self.evaluate(principal, action, object);
         decision.into_result(principal, action, object)
     }
@@ -132,7 +235,10 @@ impl Authorizer {
         action: Action,
         object: Option<&str>,
     ) -> bool {
-        self.evaluate(principal, action, object) == AuthzDecision::Allowed
+        match self.decide_by_grants(principal, action, object) {
+            Some(decision) => decision.is_ok(),
+            None => self.evaluate(principal, action, object) == AuthzDecision::Allowed,
+        }
     }
 
     /// Authorizes a reference to the secret `name`. `owner` is the principal of the secret store,
@@ -147,6 +253,9 @@ impl Authorizer {
         owner: Option<&Principal>,
     ) -> Result<(), Forbidden> {
         let (action, object) = (Action::UseSecrets, Some(name));
+        if let Some(decision) = self.decide_by_grants(principal, action, object) {
+            return decision;
+        }
         let subject = principal.map(Principal::as_str);
         let acls = self.acls.as_ref();
         let acl_decision = acls
@@ -166,6 +275,9 @@ impl Authorizer {
         principal: Option<&Principal>,
         action: Action,
     ) -> Result<(), Forbidden> {
+        if let Some(decision) = self.decide_by_grants(principal, action, None) {
+            return decision;
+        }
         let name = principal.map(Principal::as_str);
         let acls = self.acls.as_ref();
         let acl_decision = acls.and_then(|it| it.decide_for_all(name, action));
@@ -177,6 +289,19 @@ impl Authorizer {
     /// to the user.
     pub fn is_authorized_for_any(&self, principal: Option<&Principal>, action: Action) -> bool {
         let name = principal.map(Principal::as_str);
+        if let Some(directory) = self.teams() {
+            let grants = directory.grants(name);
+            let in_team = |team: &String| {
+                let object = match action.row().objects {
+                    ObjectKind::Users | ObjectKind::Principals => teams::unix_user(team),
+                    _ => format!("{team}/any"),
+                };
+                self.is_authorized(principal, action, Some(&object))
+            };
+            let any_team = grants.cluster.and(directory.teams.keys().next());
+            return self.is_authorized(principal, action, None)
+                || grants.teams.keys().chain(any_team).any(in_team);
+        }
         let acls = self.acls.as_ref();
         let acl_decision = acls.and_then(|it| it.decide_for_some(name, action));
         acl_decision.unwrap_or_else(|| {

@@ -79,7 +79,7 @@ mod tests {
                 json!({"principals": {"values": ["eve"]}, own.row().field: {"type": "NONE"}});
             let acls = json!({"comment": "a note", own.row().key: [rule]});
             let rules = authorizer(Some(&acls));
-            assert!(!rules.has_mesos_acls());
+            assert!(!rules.replaces_defaults());
             assert!(!rules.is_authorized(Some(&"eve".into()), own, None));
             assert_eq!(warning(&acls, EnforcedBy::Master), "");
             for action in Action::ALL {

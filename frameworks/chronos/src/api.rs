@@ -13,6 +13,7 @@ use tepui_chronos_machine::{
     api::{
         self, ChronosApiAction, ChronosSnapshot, ReplyToResponse,
         ui_stream::{self, StreamContext},
+        visible_view,
     },
     command::ChronosCommand,
     state::ChronosView,
@@ -33,6 +34,7 @@ use tepui_framework_runtime::{
 };
 use tepui_operator_api::Api;
 use tepui_service::{
+    auth::teams::Access,
     http::{
         body,
         common_endpoints::run_blocking,
@@ -110,9 +112,10 @@ fn now() -> Timestamp {
 }
 
 /// Renders snapshots and deltas of the job list for the web UI.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 struct JobListRenderer {
     has_mail: bool,
+    access: Access,
 }
 
 impl ViewRenderer<ChronosView> for JobListRenderer {
@@ -122,11 +125,12 @@ impl ViewRenderer<ChronosView> for JobListRenderer {
             is_stale,
             is_mail_enabled: self.has_mail,
         };
-        ui_stream::full_snapshot(view, context)
+        ui_stream::full_snapshot(&visible_view(&self.access, view.clone()), context)
     }
 
     fn delta(&self, before: &ChronosView, view: &ChronosView) -> Option<Vec<u8>> {
-        ui_stream::delta(before, view, now())
+        let [before, view] = [before, view].map(|it| visible_view(&self.access, it.clone()));
+        ui_stream::delta(&before, &view, now())
     }
 }
 
@@ -168,10 +172,10 @@ impl ChronosApiState {
         self.handle().view().unwrap_or_default()
     }
 
-    fn request_context(&self) -> ChronosSnapshot {
+    fn request_context(&self, access: &Access) -> ChronosSnapshot {
         let leader = self.handle().leader_url();
         ChronosSnapshot {
-            view: self.view(),
+            view: visible_view(access, self.view()),
             settings: self.settings.clone(),
             leader: leader.map(|url| url.split_once("://").map_or(&*url, |it| it.1).to_owned()),
             now: now(),
@@ -199,8 +203,9 @@ impl ChronosApiState {
         let (state, options) = (self.clone(), ResponseOptions::from_request(&parts));
         // Run on a blocking thread, because a response may list a very large number of jobs.
         let result = run_blocking(move || {
+            let access: Access = parts.extensions.get().cloned().unwrap_or_default();
             let request = http::Request::from_parts(parts, bytes);
-            match api::handle(&state.request_context(), &request) {
+            match api::handle(&state.request_context(&access), &request) {
                 ChronosApiAction::Respond(api_response) => {
                     DispatchResult::Response(encode_response(&options, api_response))
                 }
@@ -247,8 +252,10 @@ impl ChronosApiState {
             return Some(*rejection);
         }
         if resource == "jobs" {
-            let has_mail = self.has_mail;
-            let resource = JobListRenderer { has_mail };
+            let resource = JobListRenderer {
+                has_mail: self.has_mail,
+                access: parts.extensions.get().cloned().unwrap_or_default(),
+            };
             return Some(
                 change_stream::serve_change_stream(self.handle(), &self.shutdown, parts, resource)
                     .await,

@@ -5,6 +5,8 @@
 //! compile until its required permissions are defined.
 
 use tepui_auth::acls::{Action, Forbidden};
+use tepui_auth::privileged::find_privileged_task_setting;
+use tepui_auth::teams;
 use tepui_auth::users::{effective_user, is_root};
 use tepui_model::call::Call;
 use tepui_model::executor::ExecutorInfo;
@@ -12,13 +14,13 @@ use tepui_model::framework::FrameworkInfo;
 use tepui_model::id::{FrameworkId, Principal};
 use tepui_model::operation::{OfferOperation, OperationKind};
 use tepui_model::resources::{DiskKind, Reservation, Resource, Resources};
+use tepui_model::role::Role;
 use tepui_model::task::TaskInfo;
 use tepui_model::wire::resource::disk_info::source::Type as Disk;
 
 use crate::input::OperatorRequest;
 use crate::machine::Machine;
 use crate::output::AuditDenial;
-use crate::tasks::privileged::find_privileged_task_setting;
 
 /// An ACL action to authorize, and the object that it applies to, if any.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -122,10 +124,33 @@ impl Machine {
 
     /// Returns the permissions that an operator request requires.
     pub(crate) fn operator_authz_requests(&self, request: &OperatorRequest) -> Vec<AuthzRequest> {
+        let directory = self.config.authorizer.teams();
         match request {
-            OperatorRequest::RaiseClusterVersion { .. } | OperatorRequest::UpdatePreemption(_) => {
-                AuthzRequest::without_object(Action::ManageMasters)
+            // The directory authorizes each change itself.
+            OperatorRequest::ChangeTeams(_) if directory.is_some() => Vec::new(),
+            // No quota limits this way to reserve resources.
+            OperatorRequest::AgentOperation { .. } if directory.is_some() => {
+                AuthzRequest::without_object(Action::ReserveResources)
             }
+            OperatorRequest::Teardown { framework_id } if directory.is_some() => {
+                let user = self.framework_infos.get(framework_id).map(|it| &it.user);
+                AuthzRequest::for_each_object(Action::TeardownFrameworks, user)
+            }
+            OperatorRequest::KillTask {
+                framework_id,
+                task_id,
+            } if directory.is_some() => {
+                let task = self.state.task(framework_id, task_id);
+                let team = task.and_then(|it| directory?.team_of_role(it.role()));
+                AuthzRequest::for_each_object(
+                    Action::TeardownFrameworks,
+                    team.map(teams::unix_user),
+                )
+            }
+            OperatorRequest::RaiseClusterVersion { .. }
+            | OperatorRequest::UpdatePreemption(_)
+            | OperatorRequest::ChangeTeams(_)
+            | OperatorRequest::PlanTeams(_) => AuthzRequest::without_object(Action::ManageMasters),
             // The response omits what the principal may not view.
             OperatorRequest::GetPreemption | OperatorRequest::GetClaims => Vec::new(),
             OperatorRequest::Teardown { framework_id }
@@ -194,13 +219,23 @@ impl Machine {
     }
 
     /// Returns the permissions that a scheduler call requires as a whole.
-    pub(crate) fn call_authz_requests(&self, call: &Call) -> Vec<AuthzRequest> {
+    pub(crate) fn call_authz_requests(
+        &self,
+        call: &Call,
+        info: Option<&FrameworkInfo>,
+    ) -> Vec<AuthzRequest> {
         match call {
             Call::Subscribe(it) | Call::UpdateFramework(it) => {
                 framework_authz_requests(&it.framework_info)
             }
             // Each operation is authorized separately.
             Call::Accept { .. } => Vec::new(),
+            // Its principal may have lost its level since it subscribed.
+            Call::Teardown | Call::Kill { .. } | Call::Shutdown { .. } | Call::Message { .. }
+                if self.config.authorizer.teams().is_some() =>
+            {
+                info.map(framework_authz_requests).unwrap_or_default()
+            }
             // These calls affect only the framework's own objects, and the caller has already been
             // verified as that framework.
             Call::Teardown
@@ -220,7 +255,7 @@ impl Machine {
         }
     }
 
-    /// Checks that the framework may run the task as the task's users. With `--root_submissions`
+    /// Checks that the framework may run the task as the task's users, or as its team may. With `--root_submissions`
     /// off, also rejects root users and privileged containers.
     ///
     /// # Errors
@@ -228,12 +263,15 @@ impl Machine {
     pub(crate) fn check_task_permissions(
         &self,
         framework_id: &FrameworkId,
+        role: &Role,
         task: &TaskInfo,
         executor: Option<&ExecutorInfo>,
     ) -> Result<(), String> {
         let Some(framework) = self.framework_infos.get(framework_id) else {
             return Ok(());
         };
+        self.check_team_task(framework, role, task, executor)
+            .map_err(|it| format!("Task '{}' is not authorized: {it}", task.task_id))?;
         let executor_info = task.executor.as_ref().or(executor).map(|it| &*it.wire);
         if !self.config.root_submissions
             && let Some(setting) = find_privileged_task_setting(&task.wire, executor_info)
@@ -255,6 +293,9 @@ impl Machine {
                         _ => "root",
                     }
                 ));
+            }
+            if self.config.authorizer.teams().is_some() {
+                continue;
             }
             let user = Some(effective_user(user));
             let principal = framework.principal.as_ref();
@@ -279,7 +320,20 @@ impl Machine {
     ) -> Result<(), Forbidden> {
         let info = self.framework_infos.get(framework_id);
         let principal = info.and_then(|it| it.principal.as_ref());
-        self.authorize(principal, &operation_authz_requests(kind))
+        let requests = match (self.config.authorizer.teams(), info) {
+            (Some(_), _)
+                if matches!(
+                    kind,
+                    OperationKind::Launch { .. } | OperationKind::LaunchGroup { .. }
+                ) =>
+            {
+                return Ok(());
+            }
+            // An operation uses only what was offered to one of the framework's roles.
+            (Some(_), Some(info)) => framework_authz_requests(info),
+            _ => operation_authz_requests(kind),
+        };
+        self.authorize(principal, &requests)
     }
 
     fn framework_principal(&self, framework_id: &FrameworkId) -> Option<&str> {

@@ -374,6 +374,10 @@ pub enum OperatorRequest {
     GetPreemption,
     /// GET `/tepui/v1/claims`. The response's message is the JSON. Read-only.
     GetClaims,
+    /// `/tepui/v1/teams/update`. Returns 200, or 409 if running work would be affected.
+    ChangeTeams(Box<crate::teams::SealedChange>),
+    /// GET `/tepui/v1/teams/plan`. The response's message is the JSON. Read-only.
+    PlanTeams(crate::teams::KnownAccounts),
     /// RESERVE_RESOURCES, UNRESERVE_RESOURCES, CREATE_VOLUMES, DESTROY_VOLUMES, GROW_VOLUME,
     /// SHRINK_VOLUME and their HTTP endpoints. Applies one offer operation. Returns 202, or 409 if
     /// the resources are not available.

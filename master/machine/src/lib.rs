@@ -14,6 +14,7 @@
 //!   `authorization` defines the permissions that each request needs.
 //! - [`flow_control`] decides the order and size of steps.
 //! - [`leader`] surrounds the state machine: group commit, the outbox and panic recovery.
+//! - [`teams`] keeps the teams, users and tokens, and confines the teams' workloads.
 //! - [`accounting`] records how long resources were allocated.
 //! - `tick` runs timers, and `invariants` checks that the tables agree.
 //!
@@ -47,6 +48,7 @@ mod operator_calls;
 pub mod output;
 pub mod state_service;
 mod tasks;
+pub mod teams;
 mod tick;
 mod timers;
 

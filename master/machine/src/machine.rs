@@ -201,6 +201,7 @@ impl Machine {
         machine.begin_term(term);
         machine.index_maintenance_windows();
         machine.load_preemption();
+        machine.load_directory();
         machine.recover_weights_and_quotas();
         machine.recover_frameworks();
         machine.recover_agents();
@@ -257,7 +258,7 @@ impl Machine {
             } => self.open_watch(connection, principal.as_ref(), prefix),
             MasterInput::StateWatchClosed { connection } => self.close_watch(connection),
             MasterInput::UpdateWhitelist(hosts) => self.set_whitelist(hosts),
-            MasterInput::UpdateAcls(rules) => self.config.authorizer = rules,
+            MasterInput::UpdateAcls(rules) => self.update_acls(&rules),
             MasterInput::InjectPanic { connection } => {
                 panic!("injected test panic (connection {connection:?})")
             }

@@ -55,6 +55,13 @@ impl Machine {
             OperatorRequest::GetClaims => {
                 return self.respond(reply, ResponseStatus::Ok, self.render_claims(principal));
             }
+            OperatorRequest::PlanTeams(known) => {
+                return self.respond(
+                    reply,
+                    ResponseStatus::Ok,
+                    self.render_plan(principal, known),
+                );
+            }
             _ => {}
         }
         let author = (!input.is_internal).then(|| input.principal.clone());
@@ -119,9 +126,13 @@ impl Machine {
             OperatorRequest::UpdatePreemption(change) => {
                 self.update_preemption(change).map_err(bad_request)?
             }
+            OperatorRequest::ChangeTeams(change) => {
+                self.change_directory(input.principal.as_ref(), *change)?
+            }
             // Already handled by `handle_operator_call`.
             OperatorRequest::Explain { .. }
             | OperatorRequest::GetPreemption
+            | OperatorRequest::PlanTeams(_)
             | OperatorRequest::GetClaims => {}
             OperatorRequest::AgentOperation {
                 agent_id,

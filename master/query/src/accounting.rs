@@ -148,7 +148,7 @@ fn is_visible(account: Option<&Account>, approver: &Approver) -> bool {
         Some(it) => {
             approver.can_view_role(&it.role)
                 && approver.can_view_framework(&it.framework_user)
-                && approver.can_view_task(&it.user)
+                && approver.can_view_task(&it.user, &it.role)
         }
         None => approver.can_view_all_workloads() && approver.can_view_all_roles(),
     }

@@ -17,7 +17,10 @@ use tepui_master_query::view::authorization::{
 };
 use tepui_service::{
     auth::{
-        acls::Action::{self, *},
+        acls::{
+            Action::{self, *},
+            Authorizer,
+        },
         users::{effective_user, is_root},
     },
     http::api_error::ApiError,
@@ -139,7 +142,8 @@ pub(super) async fn authorize_call(
         audit::record(client, operation(), Err(reason));
         return Err(ApiError::new(StatusCode::FORBIDDEN, format!("{reason}\n")));
     }
-    let has_acls = app.rules().has_mesos_acls();
+    let rules = app.rules();
+    let has_acls = rules.replaces_defaults();
     if !has_acls && client.principal.is_none() {
         return Ok(());
     }
@@ -173,10 +177,12 @@ pub(super) async fn authorize_call(
         let object = match object {
             AclObject::All => None,
             AclObject::Named(name) => Some(name.to_owned()),
-            AclObject::ContainerUser(id) => task(id).and_then(|it| task_user(state, it)),
+            AclObject::ContainerUser(id) => task(id).and_then(|it| task_owner(&rules, state, it)),
             AclObject::CommandUser(id) => {
-                let task = task(id).filter(|it| !is_docker_type(state, it));
-                task.and_then(|it| task_user(state, it))
+                // A team's container confines whatever runs as its user.
+                let is_known = |it: &&_| rules.teams().is_some() || !is_docker_type(state, it);
+                let task = task(id).filter(is_known);
+                task.and_then(|it| task_owner(&rules, state, it))
             }
         };
         let decision = match object {
@@ -322,12 +328,17 @@ fn is_docker_type(state: &ClusterState, task: &TaskRecord) -> bool {
     container.is_some_and(|it| it.r#type() == container_info::Type::Docker)
 }
 
-/// Returns the user of the container that a task runs in, or `None` if its framework is unknown.
-pub(super) fn task_user(state: &ClusterState, task: &TaskRecord) -> Option<String> {
+/// Returns the [owner](Authorizer::owner) of the container that a task runs in, or `None` if its
+/// framework is unknown.
+pub(super) fn task_owner(
+    rules: &Authorizer,
+    state: &ClusterState,
+    task: &TaskRecord,
+) -> Option<String> {
     let user = match custom_executor(state, task) {
         Some(executor) => user_of_command(executor),
         None => user_of_task(task.info_payload()),
     };
     let user = user.or_else(|| Some(user_of_framework(state.framework(&task.framework_id)?)))?;
-    Some(effective_user(&user).to_owned())
+    Some(rules.owner(effective_user(&user), task.role()).into_owned())
 }

@@ -19,6 +19,7 @@ use crate::{
         grpc::{EventStream, MAX_MESSAGE_BYTES, authenticate},
     },
     flow_control::input_queue::{ConnectionClass, InputSender},
+    shell::relay::send_directory,
     shell::{
         AbortOnDrop,
         dispatcher::{Dispatcher, StreamReceiver},
@@ -48,6 +49,7 @@ use tepui_master_machine::{
 use tepui_master_query::agent_reports::{AgentMetadata, AgentReports};
 use tepui_service::{
     auth::Realm,
+    auth::teams::Recipient,
     links,
     links::grpc_framing,
     observability::log_throttle::LogThrottle,
@@ -55,6 +57,7 @@ use tepui_service::{
         codec::SmallBuffers,
         tepui::agent::v1::{AnswerPart, Answered, Leader, MasterMessage, Usage, agent_message},
     },
+    security::teams::COPY_VERSION_METADATA,
     volume_reports::REPORT_ADDRESS,
 };
 use tokio::{
@@ -313,6 +316,8 @@ impl AgentLinkService {
             release: release.map(Arc::from),
             is_open: request.metadata().contains_key(OPEN_METADATA),
         };
+        let directory_version = request.metadata().get(COPY_VERSION_METADATA);
+        let directory_version = directory_version.and_then(|it| it.to_str().ok()?.parse().ok());
         let shared = Arc::<SharedLinkState>::default();
         let reader_guard = ReaderClosedGuard(shared.clone());
         let frames =
@@ -325,6 +330,7 @@ impl AgentLinkService {
             app: app.clone(),
             pacer: self.pacer.clone(),
             metadata,
+            directory_version: Some(directory_version.unwrap_or(0)),
             had_session: false,
             leadership: app.leadership.clone(),
             term_fence: app.shared.subscribe_fence(),
@@ -503,6 +509,9 @@ struct LinkWriter {
     app: Arc<AppContext>,
     pacer: Arc<LinkPacer>,
     metadata: AgentMetadata,
+    /// The version of the agent's copy of the directory when it opened the link, until it has
+    /// registered.
+    directory_version: Option<u64>,
     /// Whether the agent may believe that it still has a session. If so, it is told immediately
     /// that this master is not the leader.
     had_session: bool,
@@ -585,6 +594,13 @@ impl LinkWriter {
                     (&message.kind, self.shared.session())
                 {
                     session.on_registered(&self.app, &it.agent_id);
+                    let directory = self.app.settings.authorizer.current().directory().clone();
+                    let held = self.directory_version.take().unwrap_or(0);
+                    // `--operators` can change without a new version.
+                    if held != directory.version || directory.enforced {
+                        let copy = directory.copy_for(Recipient::Agent);
+                        send_directory(&self.app.dispatcher, session.connection, copy);
+                    }
                 }
                 // The monitor's pings have no fence.
                 if message.fence.is_some()

@@ -5,7 +5,7 @@
 //! may differ from the master's, so both must permit the request. A sandbox is authorized by the
 //! user that its task runs as.
 
-use crate::api::{agent_call_acls::task_user, context::AppContext};
+use crate::api::{agent_call_acls::task_owner, context::AppContext};
 use axum::{body::Body, response::Response};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use std::sync::Arc;
@@ -15,7 +15,12 @@ use tepui_master_query::view::{
     authorization::{has_executor_info, user_of_command, user_of_framework, user_of_task},
 };
 use tepui_service::{
-    auth::{Realm, acls::Action, users::effective_user},
+    auth::{
+        Realm,
+        acls::{Action, Authorizer},
+        teams::team_of_unix_user,
+        users::effective_user,
+    },
     http::{
         api_error::ApiError,
         body::HttpRejection,
@@ -226,8 +231,15 @@ async fn authorize_read(
             None => (Action::AccessMesosLogs, None),
             Some((framework, task)) => {
                 let view = app.snapshot().await?;
-                let member = || member_user(&view, &framework, &member_container(kind, query)?);
-                let user = member().or_else(|| sandbox_user(&view, &framework, &task));
+                let member = || {
+                    member_user(
+                        &authorizer,
+                        &view,
+                        &framework,
+                        &member_container(kind, query)?,
+                    )
+                };
+                let user = member().or_else(|| sandbox_user(&authorizer, &view, &framework, &task));
                 let record = view.state().framework(&FrameworkId::from(&*framework));
                 if let (None, Some(record)) = (&user, record) {
                     // The sandbox's user is unknown. A client that is denied the framework user's
@@ -237,6 +249,11 @@ async fn authorize_read(
                         Action::AccessSandboxes,
                         Some(effective_user(&framework_user)),
                     )?;
+                    // All of a team's framework is the team's.
+                    if authorizer.teams().is_some() && team_of_unix_user(&framework_user).is_some()
+                    {
+                        return Ok(());
+                    }
                 }
                 if user.is_none() {
                     return authorize_every_object(Action::AccessSandboxes);
@@ -283,15 +300,24 @@ fn member_container(kind: AgentEndpointKind, query: Option<&str>) -> Option<Stri
     container.contains('.').then_some(container)
 }
 
-fn member_user(view: &View, framework: &str, container: &str) -> Option<String> {
+fn member_user(
+    rules: &Authorizer,
+    view: &View,
+    framework: &str,
+    container: &str,
+) -> Option<String> {
     let (id, state) = (FrameworkId::from(framework), view.state());
     let live = state.tasks_of_framework(&id).map(|(_, record)| record);
     let mut tasks = live.chain(state.completed_tasks(&id));
-    task_user(state, tasks.find(|it| it.container_id() == container)?)
+    task_owner(
+        rules,
+        state,
+        tasks.find(|it| it.container_id() == container)?,
+    )
 }
 
 /// Returns the user that a task or executor runs or ran as, or `None` if it is unknown.
-fn sandbox_user(view: &View, framework: &str, task: &str) -> Option<String> {
+fn sandbox_user(rules: &Authorizer, view: &View, framework: &str, task: &str) -> Option<String> {
     let id = FrameworkId::from(framework);
     let state = view.state();
     let live = state.tasks_of_framework(&id).map(|(_, record)| record);
@@ -310,7 +336,7 @@ fn sandbox_user(view: &View, framework: &str, task: &str) -> Option<String> {
     let framework = || state.framework(&id).map(|it| user_of_framework(it));
     explicit_user
         .or_else(framework)
-        .map(|it| effective_user(&it).to_owned())
+        .map(|it| rules.owner(effective_user(&it), record.role()).into_owned())
 }
 
 #[cfg(test)]

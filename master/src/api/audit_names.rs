@@ -47,6 +47,8 @@ pub(crate) fn describe_operator_request(request: &OperatorRequest) -> String {
         }
         OperatorRequest::GetPreemption => "GET_PREEMPTION".to_owned(),
         OperatorRequest::GetClaims => "GET_CLAIMS".to_owned(),
+        OperatorRequest::ChangeTeams(it) => it.change.describe(),
+        OperatorRequest::PlanTeams(_) => "PLAN_TEAMS".to_owned(),
         OperatorRequest::AgentOperation {
             agent_id,
             operation,

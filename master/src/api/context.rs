@@ -55,7 +55,7 @@ use tepui_master_query::{
 };
 use tepui_service::{
     auth::{
-        Realm,
+        BasicAuthenticator, Realm,
         acls::{Action, Authorizer, Forbidden},
     },
     http::{
@@ -63,6 +63,7 @@ use tepui_service::{
         files::AttachedFiles, listener::ShutdownSignal, respond, routing,
     },
     observability::version,
+    reload::Reloadable,
     security::{
         access::{Authenticator, ClientIdentity, authorize},
         accounts,
@@ -561,6 +562,10 @@ impl Authenticator for AppContext {
 
     fn rules(&self) -> Arc<Authorizer> {
         self.settings.authorizer.current()
+    }
+
+    fn accounts(&self) -> &Reloadable<BasicAuthenticator> {
+        &self.settings.authenticator
     }
 }
 

@@ -19,7 +19,7 @@ use tepui_service::{
     },
     observability::version,
     security::access::{Authenticator, RouteAccess::Public},
-    web_ui::{TOKEN_LOGIN_PATH, WebUiService, handle_token_login, is_ui_request},
+    web_ui::{TOKEN_LOGIN_PATH, handle_token_login, is_ui_request},
 };
 
 type Outcome = Result<Response, HttpRejection>;
@@ -122,7 +122,8 @@ fn capabilities(_: &AppContext, request: &RoutedRequest) -> Outcome {
 
 fn login_providers(app: &AppContext, request: &RoutedRequest) -> Outcome {
     let mut providers = json!({});
-    if !app.authority().credentials().is_empty() {
+    let accounts = app.settings.authenticator.current();
+    if !accounts.credentials().is_empty() || accounts.teams().is_some() {
         providers["dcos-users"] = json!({
             "authentication-type": "dcos-uid-password",
             "client-method": "dcos-usercredential-post-receive-authtoken",

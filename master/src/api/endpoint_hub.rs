@@ -46,6 +46,8 @@ pub(crate) struct EndpointHub {
     /// What the balancers have counted while the table has been maintained. Locked only on blocking
     /// threads.
     pub(super) traffic: Arc<Mutex<History>>,
+    /// The principals that have followed the whole table. There is one for each account at most.
+    pub(super) followers: Mutex<std::collections::BTreeSet<String>>,
 }
 
 impl EndpointHub {

@@ -96,11 +96,14 @@ impl Selection for Visible<'_> {
     fn has_service(&self, service: &Service) -> bool {
         let wanted = self.query.service.as_deref();
         wanted.is_none_or(|it| it.trim_start_matches('/') == service.name.trim_start_matches('/'))
-            && self.approver.can_view_task(&service.user)
+            && self
+                .approver
+                .can_view_task(&service.user, app_id(&service.key))
     }
 
     fn has_task(&self, task: &Task) -> bool {
-        self.approver.can_view_task(&task.user)
+        self.approver
+            .can_view_task(&task.user, app_id(&task.service))
     }
 
     /// Only for clients that could read the scheduler's records in the state service anyway.
@@ -110,6 +113,11 @@ impl Selection for Visible<'_> {
         self.query.wants_definitions
             && owner.is_some_and(|it| it.is_empty() || Some(it) == principal)
     }
+}
+
+/// Returns the app's ID in the key of a service, or an empty string if it is not an app.
+fn app_id(key: &str) -> &str {
+    key.split_once("//").map_or("", |it| it.1)
 }
 
 fn to_json(value: &impl Serialize) -> String {
@@ -146,6 +154,11 @@ pub(crate) async fn handle(
     let param = |name| query_param(parts.uri.query(), name);
     let is_watch = wants_event_stream(&parts) || param("watch").is_some_and(|it| it == "true");
     if is_watch && !is_prometheus {
+        if let (Some(principal), None, None) = (&query.principal, &query.service, &query.framework)
+            && query.rules.teams().is_none()
+        {
+            (app.endpoints.followers.lock()).insert(principal.to_string());
+        }
         return Ok(stream_table(app, query, updates, table));
     }
     let (options, port) = (ResponseOptions::from_request(&parts), param("port"));
@@ -320,7 +333,7 @@ async fn stream_drain_status(
             .principal
             .as_ref()
             .is_some_and(|it| it.as_str() == record.principal);
-        is_own || approver.can_view_framework(&user) && approver.can_view_task(&user)
+        is_own || approver.can_view_framework(&user) && approver.can_view_task(&user, "")
     });
     if !is_visible {
         let message = format!(

@@ -34,7 +34,9 @@ use tepui_service::{
         respond,
         routing::{AdmittedRequest, RoutedRequest, query_param},
     },
-    security::accounts::{VERIFIED_PRINCIPAL, identify, set_verified_principal},
+    security::accounts::{
+        VERIFIED_PRINCIPAL, check_stored_password, identify, set_verified_principal,
+    },
     web_ui::is_ui_request,
 };
 use tokio::sync::mpsc;
@@ -338,11 +340,16 @@ pub(crate) async fn serve_forwarded(
         let (app, router, http) = (app.clone(), router.clone(), http.clone());
         tokio::spawn(async move {
             let is_trusted = !app.peers.security.is_open();
+            let accounts = app.settings.authenticator.clone();
             let service =
                 tower::service_fn(move |request: http::Request<hyper::body::Incoming>| {
                     let request = prepare_forwarded_request(request.map(Body::new), is_trusted);
-                    let router = router.clone();
-                    async move { router.oneshot(request).await }
+                    let (router, accounts) = (router.clone(), accounts.current());
+                    async move {
+                        let (parts, body) = request.into_parts();
+                        check_stored_password(accounts, &parts.headers).await;
+                        router.oneshot(http::Request::from_parts(parts, body)).await
+                    }
                 });
             let service = TowerToHyperService::new(service);
             let result = http.serve_connection(TokioIo::new(connection), service);

@@ -22,7 +22,7 @@ use tepui_service::{
             state::v1::state_server::StateServer,
         },
     },
-    security::access::ClientIdentity,
+    security::access::{ClientIdentity, deny},
 };
 use tonic::{
     Code, Request, Response, Status,
@@ -146,12 +146,16 @@ pub(crate) fn authenticate<T>(
     let principal = app
         .authenticate(realm, &headers)
         .map_err(Status::unauthenticated)?;
-    match app.is_quarantined(principal.as_ref()) {
+    let client = ClientIdentity::new(principal, request.extensions());
+    let rules = app.settings.authorizer.current();
+    let admitted = rules.authorize_realm(client.principal.as_ref(), realm);
+    admitted.map_err(|it| to_grpc_status(deny(&client, "gRPC call", &it)))?;
+    match app.is_quarantined(client.principal.as_ref()) {
         true => Err(Status::unavailable(
             "this principal is temporarily blocked because one of its requests caused an \
              internal error; retry later",
         )),
-        false => Ok(ClientIdentity::new(principal, request.extensions())),
+        false => Ok(client),
     }
 }
 

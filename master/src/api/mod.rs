@@ -38,6 +38,7 @@ mod state_http;
 mod state_service;
 mod state_snapshot;
 mod state_watchers;
+pub(crate) mod teams;
 mod traffic;
 pub(crate) mod usage;
 mod v0;
@@ -51,16 +52,20 @@ use http::header;
 use std::sync::Arc;
 use tepui_service::{
     auth::{
-        Realm::{Frameworks, ReadOnly, ReadWrite},
+        Realm::{self, Frameworks, ReadOnly, ReadWrite},
         acls::Action::*,
     },
     http::{
         common_endpoints::{self, STATE_VIEW_ACTIONS},
         routing::{Route, RouteTable},
     },
-    security::access::{
-        RequiredPermission::{self, Global, Nothing, PerObject},
-        RouteAccess::{self, Public, Restricted},
+    security::{
+        access::{
+            RequiredPermission::{self, Global, Nothing, PerObject},
+            RouteAccess::{self, Public, Restricted},
+        },
+        accounts,
+        teams::Revocation,
     },
 };
 use tower::ServiceExt;
@@ -92,11 +97,16 @@ const MANAGE_MASTERS_ACCESS: RouteAccess = Restricted(ReadWrite, Global(ManageMa
 
 /// Routes that are the same endpoint, for `--firewall_rules`.
 const SYNONYMS: [[&str; 2]; 2] = [["agent", "slave"], ["agents", "slaves"]];
-/// The gRPC services that `--firewall_rules` disables together with their HTTP endpoint.
-const GRPC_ENDPOINTS: [(&str, &str); 3] = [
-    ("/tepui.operator.v1.Operator/", "/api/v1"),
-    ("/tepui.scheduler.v1.Scheduler/", "/api/v1/scheduler"),
-    ("/tepui.state.v1.State/", "/tepui/v1/state"),
+/// The clients' gRPC services, each with the HTTP endpoint that `--firewall_rules` disables it with,
+/// and its realm.
+const GRPC_ENDPOINTS: [(&str, &str, Realm); 3] = [
+    ("/tepui.operator.v1.Operator/", "/api/v1", ReadWrite),
+    (
+        "/tepui.scheduler.v1.Scheduler/",
+        "/api/v1/scheduler",
+        Frameworks,
+    ),
+    ("/tepui.state.v1.State/", "/tepui/v1/state", Frameworks),
 ];
 
 /// Returns the route table: the Mesos endpoints and the Tepui-specific ones.
@@ -342,6 +352,27 @@ fn routes() -> RouteTable<AppContext> {
             Restricted(ReadOnly, Nothing),
             usage::handle_series,
         ),
+        // The handlers and the directory decide who may see and change what.
+        Route::call(
+            "tepui/v1/teams",
+            Restricted(ReadOnly, PerObject(&[])),
+            teams::handle_get,
+        ),
+        Route::call(
+            "tepui/v1/teams/copy",
+            Restricted(Frameworks, PerObject(&[])),
+            teams::handle_copy,
+        ),
+        Route::call(
+            "tepui/v1/teams/plan",
+            MANAGE_MASTERS_ACCESS,
+            teams::handle_plan,
+        ),
+        Route::call(
+            "tepui/v1/teams/update",
+            Restricted(ReadWrite, PerObject(&[])),
+            teams::handle_update,
+        ),
         // Only the framework's own principal may open its tunnel.
         Route::call(
             tepui_service::tunnel::ROUTE,
@@ -399,16 +430,25 @@ pub(crate) fn router(app: Arc<AppContext>, grpc: Router) -> Router {
                 .is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"));
             if is_grpc {
                 let path = request.uri().path();
-                if let Some((_, endpoint)) = GRPC_ENDPOINTS.iter().find(|it| path.starts_with(it.0))
+                let service = GRPC_ENDPOINTS.iter().find(|it| path.starts_with(it.0));
+                if let Some((_, endpoint, _)) = service
                     && let Err(error) = routes.check_enabled(endpoint)
                 {
                     return self::grpc::to_grpc_status(error).into_http();
                 }
+                let revocation = service.filter(|_| !path.ends_with("/Call")).map(|it| {
+                    let accounts = &app.settings.authenticator;
+                    let principal = accounts::identify(&accounts.current(), request.headers());
+                    Revocation::new(accounts, principal, it.2)
+                });
                 // The router's error type is `Infallible`.
-                return grpc
-                    .oneshot(request)
-                    .await
-                    .unwrap_or_else(|never| match never {});
+                let Ok(response) = grpc.oneshot(request).await;
+                // A status in the headers refuses the call.
+                return match revocation.filter(|_| !response.headers().contains_key("grpc-status"))
+                {
+                    Some(revocation) => revocation.guard(response),
+                    None => response,
+                };
             }
             let next = |request| handle_http_request(app.clone(), &routes, request);
             tepui_service::web_ui::handle_with_session(&*app, request, next).await

@@ -51,6 +51,19 @@ pub(super) async fn handle_post(
     ))
 }
 
+/// Parses a JSON body. An error names the field.
+pub(super) fn parse_typed<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
+    if body::check_json_size(body).is_err() {
+        return Err(ApiError::bad_request("too many objects and values"));
+    }
+    let mut json = serde_json::Deserializer::from_slice(body);
+    let value = serde_path_to_error::deserialize(&mut json)
+        .map_err(|error| ApiError::bad_request(error.to_string()))?;
+    json.end()
+        .map_err(|error| ApiError::bad_request(error.to_string()))?;
+    Ok(value)
+}
+
 fn is_get_or_head(parts: &Parts) -> bool {
     parts.method == Method::GET || parts.method == Method::HEAD
 }

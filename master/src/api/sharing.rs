@@ -4,10 +4,10 @@
 use crate::api::{context::AppContext, post_handlers};
 use axum::response::Response;
 use std::sync::Arc;
-use tepui_master_machine::{config::PreemptionOverrides, input::OperatorRequest};
+use tepui_master_machine::input::OperatorRequest;
 use tepui_service::http::{
     api_error::ApiError,
-    body::{self, HttpRejection},
+    body::HttpRejection,
     respond::{self, ResponseOptions},
     routing::RoutedRequest,
 };
@@ -49,15 +49,7 @@ pub(crate) async fn handle_update_preemption(
 }
 
 fn parse_change(body: &[u8]) -> Result<OperatorRequest, ApiError> {
-    if body::check_json_size(body).is_err() {
-        return Err(ApiError::bad_request("too many objects and values"));
-    }
-    let mut json = serde_json::Deserializer::from_slice(body);
-    let change: PreemptionOverrides = serde_path_to_error::deserialize(&mut json)
-        .map_err(|error| ApiError::bad_request(error.to_string()))?;
-    json.end()
-        .map_err(|error| ApiError::bad_request(error.to_string()))?;
-    Ok(OperatorRequest::UpdatePreemption(change))
+    post_handlers::parse_typed(body).map(OperatorRequest::UpdatePreemption)
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use std::{sync::Arc, time::Duration};
 use tepui_master_machine::model::AgentId;
 use tepui_master_query::volumes::{self, AgentVolumes};
 use tepui_service::{
-    auth::{Realm, acls::Action},
+    auth::{Realm, acls::Action, teams::unix_user},
     http::{
         api_error::ApiError,
         body::HttpRejection,
@@ -110,8 +110,11 @@ async fn purge(
         });
     }
     for released in &found.released {
-        let creator = released.volume.principal.as_deref();
-        authorize(app, client, Action::DestroyVolumes, creator)
+        let owner = match app.rules().teams() {
+            Some(it) => it.team_of_role(&released.volume.role).map(unix_user),
+            None => released.volume.principal.clone(),
+        };
+        authorize(app, client, Action::DestroyVolumes, owner.as_deref())
             .map_err(|it| ApiError::new(StatusCode::FORBIDDEN, it.to_string()))?;
     }
     for released in &found.released {

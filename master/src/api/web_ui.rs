@@ -4,11 +4,11 @@ use crate::api::{context::AppContext, operator};
 use http::{HeaderMap, request::Parts};
 use include_dir::{Dir, include_dir};
 use serde_json::{Map, Value};
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 use tepui_master_machine::model::wire::master::call::Type;
 use tepui_service::{
     auth::{
-        BasicAuthenticator, Realm,
+        Realm,
         acls::{Action, EnforcedBy},
     },
     http::api_error::ApiError,
@@ -42,10 +42,6 @@ impl WebUiService for AppContext {
             is_unauthenticated: !(settings.listen.ip().is_loopback() || is_protected),
             is_tls: settings.tls.is_some(),
         }
-    }
-
-    fn authority(&self) -> Arc<BasicAuthenticator> {
-        self.settings.authenticator.current()
     }
 
     fn cookies(&self) -> &SessionCookies {

@@ -120,7 +120,9 @@ fn write_framework(
         resources::write_summary(it.key("resources"), &used_and_offered);
         if records::is_multi_role(&info) {
             it.array_field("roles", |it| {
-                info.roles.iter().for_each(|role| it.string(role))
+                let roles = info.roles.iter();
+                let roles = roles.filter(|it| visible.approver.can_view_framework_in(it));
+                roles.for_each(|role| it.string(role))
             });
         } else {
             it.string_field("role", info.role());
@@ -141,7 +143,10 @@ fn write_framework(
             }
         });
         it.array_field("offers", |it| {
-            for offer in view.offers_of_framework(id) {
+            let offers = view.offers_of_framework(id);
+            for offer in
+                offers.filter(|it| visible.approver.can_view_framework_in(it.role.as_str()))
+            {
                 it.object(|it| {
                     it.string_field("id", offer.id.as_str());
                     it.string_field("framework_id", offer.framework_id.as_str());
@@ -235,16 +240,14 @@ fn write_command(writer: &mut JsonWriter, command: &wire::CommandInfo) {
 
 /// Builds the GET_FRAMEWORKS response.
 pub(crate) fn get_frameworks(visible: &AuthorizedView) -> wire::master::response::GetFrameworks {
-    let view = visible.unfiltered();
+    let to_v1 = |(id, record): (_, &std::sync::Arc<_>)| {
+        let mut framework = framework_v1(visible.unfiltered(), id, record);
+        hide_other_teams(&mut framework, &visible.approver);
+        framework
+    };
     wire::master::response::GetFrameworks {
-        frameworks: visible
-            .frameworks()
-            .map(|(id, record)| framework_v1(view, id, record))
-            .collect(),
-        completed_frameworks: visible
-            .completed_frameworks()
-            .map(|(id, record)| framework_v1(view, id, record))
-            .collect(),
+        frameworks: visible.frameworks().map(to_v1).collect(),
+        completed_frameworks: visible.completed_frameworks().map(to_v1).collect(),
         ..Default::default()
     }
 }
@@ -257,6 +260,21 @@ pub(crate) fn info_v1(record: &log::Framework) -> wire::FrameworkInfo {
         }),
         ..records::decode_framework_info(record)
     }
+}
+
+/// Removes the roles, offers and resources that a shared scheduler has for other teams.
+pub(crate) fn hide_other_teams(
+    framework: &mut wire::master::response::get_frameworks::Framework,
+    approver: &tepui_master_query::view::authorization::Approver,
+) {
+    let is_visible = |it: &Option<wire::resource::AllocationInfo>| {
+        it.as_ref()
+            .is_none_or(|it| approver.can_view_framework_in(it.role()))
+    };
+    (framework.framework_info.roles).retain(|it| approver.can_view_framework_in(it));
+    (framework.offers).retain(|it| is_visible(&it.allocation_info));
+    (framework.allocated_resources).retain(|it| is_visible(&it.allocation_info));
+    (framework.offered_resources).retain(|it| is_visible(&it.allocation_info));
 }
 
 /// Converts a framework to the form used in operator events, which omits offers and resources.

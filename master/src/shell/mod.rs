@@ -3,6 +3,7 @@
 //!
 //! The handlers in `api` use this module. It must not use them.
 
+mod directory_feed;
 pub(crate) mod dispatcher;
 pub(crate) mod divergence;
 mod invariant_checker;

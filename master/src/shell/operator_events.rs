@@ -36,10 +36,12 @@ enum EventScope {
     Cluster,
     /// An event about a framework, with the framework's user.
     Framework(String),
-    /// An event about a task, with the user of its framework and its own user, if it sets one.
+    /// An event about a task, with the user of its framework its own user, if it sets one, and
+    /// its role.
     Task {
         framework: String,
         task: Option<String>,
+        role: String,
     },
 }
 
@@ -55,6 +57,7 @@ impl EventScope {
                 .map(|it| user_of_framework(it))
                 .unwrap_or_default(),
             task: user_of_task(record.info_payload()),
+            role: record.role().to_owned(),
         }
     }
 }
@@ -91,9 +94,13 @@ impl EncodedEvent {
         let permitted = match &self.scope {
             EventScope::Cluster => true,
             EventScope::Framework(user) => approver.can_view_framework(user),
-            EventScope::Task { framework, task } => {
+            EventScope::Task {
+                framework,
+                task,
+                role,
+            } => {
                 approver.can_view_framework(framework)
-                    && approver.can_view_task(task.as_ref().unwrap_or(framework))
+                    && approver.can_view_task(task.as_ref().unwrap_or(framework), role)
             }
         };
         if !permitted {
@@ -105,6 +112,16 @@ impl EncodedEvent {
                 agents::filter_resources(&mut added.agent, approver);
                 let mut event = empty_event(event::Type::AgentAdded);
                 event.agent_added = Some(added);
+                Some(Arc::new(EncodedEvent::new(event)))
+            }
+            _ if matches!(self.scope, EventScope::Framework(_)) && approver.has_teams() => {
+                let mut event = self.event.clone();
+                let added = event.framework_added.iter_mut().map(|it| &mut it.framework);
+                let updated = event
+                    .framework_updated
+                    .iter_mut()
+                    .map(|it| &mut it.framework);
+                (added.chain(updated)).for_each(|it| frameworks::hide_other_teams(it, approver));
                 Some(Arc::new(EncodedEvent::new(event)))
             }
             _ => Some(self),

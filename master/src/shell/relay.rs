@@ -17,9 +17,10 @@ use tepui_master_machine::{
 use tepui_service::{
     http::api_error::ApiError,
     proto::tepui::agent::v1::{
-        AnswerHead, AnswerPart, Fetch, MasterMessage, RequestPart, answer_part::Kind,
+        AnswerHead, AnswerPart, Fetch, Header, MasterMessage, RequestPart, answer_part::Kind,
         master_message,
     },
+    security::teams::COPY_PATH,
 };
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch},
@@ -70,6 +71,11 @@ impl AgentRelay {
     /// Records the link on which an agent has registered.
     pub(crate) fn on_agent_connected(&self, agent: &AgentId, connection: ConnectionId) {
         self.links.lock().insert(agent.clone(), connection);
+    }
+
+    /// Returns the links of the registered agents.
+    pub(crate) fn links(&self) -> Vec<ConnectionId> {
+        self.links.lock().values().copied().collect()
     }
 
     /// Removes a closed link, unless the agent has already reconnected on another one.
@@ -246,6 +252,32 @@ impl AgentRelay {
     }
 }
 
+fn send_fetch(dispatcher: &Dispatcher, connection: ConnectionId, fetch: Fetch) {
+    let message = MasterMessage {
+        fence: None,
+        kind: Some(master_message::Kind::Fetch(fetch)),
+    };
+    // The request changes no replicated state, so it is sent without waiting for a commit.
+    dispatcher.deliver(vec![OutboxMessage {
+        to: Destination::Agent(connection),
+        message: MessageBody::ToAgent(Box::new(message)),
+        condition: SendCondition::Committed,
+    }]);
+}
+
+/// Sends an agent its copy of the directory of teams.
+pub(crate) fn send_directory(dispatcher: &Dispatcher, connection: ConnectionId, copy: String) {
+    let fetch = Fetch {
+        path: COPY_PATH.to_owned(),
+        headers: vec![Header {
+            name: "directory".to_owned(),
+            value: copy,
+        }],
+        ..Fetch::default()
+    };
+    send_fetch(dispatcher, connection, fetch);
+}
+
 fn not_connected(agent: &AgentId) -> ApiError {
     let message = format!("agent {agent} is not connected to this master\n");
     ApiError::new(StatusCode::NOT_FOUND, message)
@@ -293,16 +325,7 @@ impl PendingRequestGuard<'_> {
         let (sender, response) = oneshot::channel();
         let token = self.1.clone();
         self.0.pending.lock().insert(token.clone(), sender);
-        let message = MasterMessage {
-            fence: None,
-            kind: Some(master_message::Kind::Fetch(Fetch { token, ..fetch })),
-        };
-        // The request changes no replicated state, so it is sent without waiting for a commit.
-        dispatcher.deliver(vec![OutboxMessage {
-            to: Destination::Agent(connection),
-            message: MessageBody::ToAgent(Box::new(message)),
-            condition: SendCondition::Committed,
-        }]);
+        send_fetch(dispatcher, connection, Fetch { token, ..fetch });
         response
     }
 }

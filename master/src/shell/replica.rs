@@ -9,6 +9,7 @@ use crate::{
     encryption,
     flow_control::input_queue::{ControlMessage, InputQueue},
     shell::{
+        directory_feed::DirectoryFeed,
         divergence,
         machine_thread::ReplicaEvent,
         peers::{
@@ -152,6 +153,7 @@ struct MasterReplicaListener {
     peers: Arc<PeerContext>,
     /// Derives the event history from committed entries. `None` if the history could not be opened.
     event_collector: Option<EventCollector>,
+    directory: DirectoryFeed,
 }
 
 impl ReplicaListener for MasterReplicaListener {
@@ -182,6 +184,8 @@ impl ReplicaListener for MasterReplicaListener {
             None => self.committed.lock().apply(position, &encoded)?,
         };
         drop_in_background(old);
+        // Before the change is confirmed, so that its author's next request meets it.
+        self.directory.follow(&self.committed.lock().state);
         if entry.term == self.leader_term {
             self.input_queue
                 .send_control(ControlMessage::Replica(ReplicaEvent::Committed {
@@ -247,6 +251,7 @@ impl ReplicaListener for MasterReplicaListener {
         // snapshot.
         let old = std::mem::replace(&mut *self.committed.lock(), CommittedState::new(*state));
         drop_in_background(Some(old));
+        self.directory.follow(&self.committed.lock().state);
         if let Some(event_collector) = &mut self.event_collector {
             event_collector.record_missing_history();
         }
@@ -438,6 +443,8 @@ pub(crate) fn start(
                 (None, None)
             }
         };
+    let mut directory = DirectoryFeed::new(settings);
+    directory.follow(&state);
     let committed = SharedCommittedState::new(state);
     let listener = MasterReplicaListener {
         committed: committed.clone(),
@@ -447,6 +454,7 @@ pub(crate) fn start(
         incarnation: identity.incarnation,
         peers: peers.clone(),
         event_collector,
+        directory,
     };
     let runtime = peers.runtime.handle();
     let replica = Replica::start(store, &options, Box::new(listener), runtime)?;

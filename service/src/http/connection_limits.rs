@@ -352,12 +352,22 @@ impl ConnectionSlot {
         self.state.has_sent_request.store(true, Relaxed);
         self.state.in_flight.fetch_add(1, Relaxed);
         self.state.headers_started_ms.store(0, Relaxed);
+        self.identify(headers);
+    }
+
+    /// Records the connection's principal, if the headers prove one.
+    pub(crate) fn identify(&self, headers: &HeaderMap) {
         if self.state.principal.get().is_none()
             && let Some(principal) = accounts::identify(&self.tracker.authority.current(), headers)
         {
             // If two concurrent requests race, either principal will do.
             let _ = self.state.principal.set(principal);
         }
+    }
+
+    /// Returns the listener's accounts.
+    pub(crate) fn authority(&self) -> Arc<BasicAuthenticator> {
+        self.tracker.authority.current()
     }
 
     /// Returns whether accounts are configured and the request's credentials match none of them.

@@ -172,6 +172,8 @@ async fn route_throttled(
     {
         return Ok(rejection);
     }
+    accounts::check_stored_password(connection.slot.authority(), request.headers()).await;
+    connection.slot.identify(request.headers());
     let is_wrong = connection.slot.has_invalid_credentials(request.headers());
     let response = router.oneshot(request).await?;
     match is_wrong {

@@ -6,7 +6,10 @@
 
 use crate::{
     http::{api_error::ApiError, body::HttpRejection, firewall::FirewallRules, respond},
-    security::access::{self, Authenticator, ClientIdentity, RouteAccess},
+    security::{
+        access::{self, Authenticator, ClientIdentity, RouteAccess},
+        teams::Revocation,
+    },
 };
 use axum::{body::Body, extract, response::Response};
 use http::{StatusCode, request::Parts};
@@ -73,6 +76,8 @@ impl<A> Route<A> {
 /// A request that has passed the access check and is ready for its handler.
 pub struct AdmittedRequest<'a, A> {
     route: &'a Route<A>,
+    /// `None` for a public route.
+    revocation: Option<Revocation>,
     /// The request to be passed to the handler.
     pub request: RoutedRequest,
 }
@@ -88,6 +93,7 @@ impl<A> AdmittedRequest<'_, A> {
     pub fn clone_without_body(&self) -> Self {
         AdmittedRequest {
             route: self.route,
+            revocation: self.revocation.clone(),
             request: RoutedRequest {
                 parts: self.request.parts.clone(),
                 body: Body::empty(),
@@ -100,7 +106,10 @@ impl<A> AdmittedRequest<'_, A> {
     /// Runs the route's handler and returns its response.
     pub async fn run_handler(self, app: Arc<A>) -> Response {
         let result = (self.route.handler)(app, self.request).await;
-        result.unwrap_or_else(|rejection| *rejection)
+        match (result, self.revocation) {
+            (Ok(response), Some(revocation)) => revocation.guard(response),
+            (result, _) => result.unwrap_or_else(|rejection| *rejection),
+        }
     }
 }
 
@@ -206,13 +215,25 @@ impl<A> RouteTable<A> {
         let (route, subpath) = found.ok_or_else(|| Box::new(respond::not_found()))?;
         let (parts, body) = request.into_parts();
         let client = access::authorize_request(app, route.access, route.path, &parts)?;
+        let revocation = match route.access {
+            RouteAccess::Restricted(realm, _) => Some(Revocation::new(
+                app.accounts(),
+                client.principal.clone(),
+                realm,
+            )),
+            RouteAccess::Public => None,
+        };
         let request = RoutedRequest {
             parts,
             body,
             subpath,
             client,
         };
-        Ok(AdmittedRequest { route, request })
+        Ok(AdmittedRequest {
+            route,
+            revocation,
+            request,
+        })
     }
 
     /// Returns the longest route that equals `path` or is an ancestor of it, and the remaining

@@ -5,6 +5,7 @@
 
 use crate::{
     http::{api_error::ApiError, body::HttpRejection},
+    reload::Reloadable,
     security::audit,
 };
 use axum::extract::ConnectInfo;
@@ -15,7 +16,7 @@ use std::{
     sync::Arc,
 };
 use tepui_auth::{
-    Principal, Realm,
+    BasicAuthenticator, Principal, Realm,
     acls::{Action, Authorizer, Forbidden},
 };
 
@@ -110,6 +111,9 @@ pub trait Authenticator {
     /// Returns the current ACLs.
     fn rules(&self) -> Arc<Authorizer>;
 
+    /// Returns the accounts, whose changes can end a response.
+    fn accounts(&self) -> &Reloadable<BasicAuthenticator>;
+
     /// Returns whether a principal that a master authenticated may use `realm` here.
     fn accepts_forwarded(&self, _realm: Realm, _principal: &Principal) -> bool {
         true
@@ -140,7 +144,9 @@ pub(crate) fn authorize_request(
     };
     let client = ClientIdentity::new(principal, &parts.extensions);
     let endpoint = format!("/{path}");
+    let admitted = (authenticator.rules()).authorize_realm(client.principal.as_ref(), realm);
     let permitted = match required {
+        _ if admitted.is_err() => admitted,
         RequiredPermission::Nothing | RequiredPermission::PerObject(_) => Ok(()),
         RequiredPermission::Global(action) => authorize(authenticator, &client, action, None),
         RequiredPermission::Endpoint => authorize(

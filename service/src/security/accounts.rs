@@ -2,11 +2,14 @@
 
 use crate::{
     auth::{AuthenticationError, BasicAuthenticator, Credentials, Principal, Realm},
+    http::common_endpoints::run_blocking,
+    observability::system,
     reload::{Reloadable, Reloader},
 };
 use http::{HeaderMap, HeaderName, HeaderValue, header};
-use std::{collections::BTreeMap, path::PathBuf};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 use tepui_tls::ClientAuth;
+use tokio::sync::Semaphore;
 
 /// Invalid authentication settings. Each message names the flag.
 #[derive(Debug, thiserror::Error)]
@@ -102,7 +105,8 @@ impl AuthConfig {
     ) -> Result<Reloadable<BasicAuthenticator>, AuthConfigError> {
         let config = self.clone();
         let files = self.path.iter().cloned().collect();
-        reload.watch(self.flag, files, move || config.load())
+        let read = move || config.load();
+        reload.watch_merging(self.flag, files, read, BasicAuthenticator::succeeding)
     }
 
     fn load(&self) -> Result<BasicAuthenticator, AuthConfigError> {
@@ -183,7 +187,7 @@ pub fn verify_throttled(
     digest: &str,
     verify: impl FnOnce() -> bool,
 ) -> Option<bool> {
-    let throttle = extensions.get::<std::sync::Arc<super::login_throttle::LoginThrottle>>()?;
+    let throttle = extensions.get::<Arc<super::login_throttle::LoginThrottle>>()?;
     let attempt = throttle.attempt_with(peer, principal, digest);
     let now = std::time::Instant::now();
     if throttle.reject_if_throttled(attempt, now).is_some() {
@@ -230,10 +234,57 @@ fn password_header(headers: &HeaderMap) -> Option<&HeaderValue> {
 /// Returns the principal that the headers authenticate, regardless of realm. A wrong password
 /// yields `None` even if the request also has a valid certificate or cookie.
 pub fn identify(authority: &BasicAuthenticator, headers: &HeaderMap) -> Option<Principal> {
-    match password_header(headers) {
+    let principal = match password_header(headers) {
         Some(password) => authority.authenticate(password.to_str().ok()).ok(),
         None => verified_principal(headers),
+    };
+    check_expiry(authority, principal?).ok()
+}
+
+/// Returns the principal, unless it is a token that has expired.
+pub(crate) fn check_expiry(
+    authority: &BasicAuthenticator,
+    principal: Principal,
+) -> Result<Principal, AuthenticationError> {
+    let token = (authority.teams()).and_then(|it| it.tokens.get(principal.as_str()));
+    match token.is_some_and(|it| it.expires as f64 <= system::now()) {
+        true => Err(AuthenticationError {
+            reason: "the token has expired; create another with `tepui token create`",
+        }),
+        false => Ok(principal),
     }
+}
+
+/// Compares a request's password with its stored hash, if that has not been done yet. The other
+/// functions here accept such a password only afterwards.
+pub async fn check_stored_password(authority: Arc<BasicAuthenticator>, headers: &HeaderMap) {
+    let header = authority.teams().and(password_header(headers));
+    let parse = |it: &HeaderValue| tepui_auth::parse_basic_auth(it.to_str().ok()).ok();
+    if let Some((name, password)) = header.and_then(parse) {
+        check_password(authority, name, password).await;
+    }
+}
+
+/// Like [`check_stored_password`], for a password from a request's body.
+pub(crate) async fn check_password(
+    authority: Arc<BasicAuthenticator>,
+    name: String,
+    password: String,
+) {
+    // Unauthenticated clients can cause checks, so these get one core at most.
+    static PERMIT: Semaphore = Semaphore::const_new(1);
+    if !authority.needs_password_check(&name, &password) {
+        return;
+    }
+    let permit = PERMIT.acquire().await;
+    let check = move || {
+        // A request that waited with this one may have had the same password.
+        if authority.needs_password_check(&name, &password) {
+            authority.check_password(&name, &password);
+        }
+        drop(permit);
+    };
+    run_blocking(check).await;
 }
 
 /// Authenticates a request in `realm`, by password or else by the connection's client certificate.
@@ -252,13 +303,14 @@ pub fn authenticate(
         verified_principal(headers),
         authority.requires(realm),
     ) {
-        return Ok(Some(principal));
+        return check_expiry(authority, principal).map(Some);
     }
     if authority.requires(realm) && session_token(headers).is_some() {
         let reason = "the session token is invalid or has expired; log in again";
         return Err(AuthenticationError { reason });
     }
-    authority.authenticate_for_realm(realm, header.and_then(|it| it.to_str().ok()))
+    let principal = authority.authenticate_for_realm(realm, header.and_then(|it| it.to_str().ok()));
+    principal?.map(|it| check_expiry(authority, it)).transpose()
 }
 
 #[cfg(test)]

@@ -120,12 +120,16 @@ pub fn load(
         }
         Some(AclSource::File(path)) => path.clone(),
     };
-    reloader.watch("--acls", vec![path.clone()], move || {
+    let files = vec![path.clone()];
+    let read = move || {
         let (acls, warnings) = read(&path)?;
         // Shown on a reload. At startup, logging is not initialized yet.
         for warning in all_warnings(&acls, &warnings, daemon) {
             tracing::warn!("{warning}");
         }
         Ok(Authorizer::new(Some(acls), operators.clone()))
+    };
+    reloader.watch_merging("--acls", files, read, |rules, previous| {
+        rules.with_directory(previous.directory().clone())
     })
 }

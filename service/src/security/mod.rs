@@ -6,4 +6,5 @@ pub mod acl_file;
 pub mod audit;
 pub mod csrf;
 pub(crate) mod login_throttle;
+pub mod teams;
 pub mod tls;

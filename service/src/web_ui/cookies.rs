@@ -15,7 +15,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, header};
 use parking_lot::{Mutex, MutexGuard};
 use ring::{hmac, pbkdf2};
 use std::{collections::BTreeMap, fmt, num::NonZeroU32};
-use tepui_auth::{Credentials, Principal};
+use tepui_auth::{BasicAuthenticator, Principal};
 use tokio::sync::Semaphore;
 
 /// Header that the web UI sends with every request, with the value `1`.
@@ -79,10 +79,10 @@ impl SessionCookies {
     async fn signing_key(
         &self,
         id: &str,
-        accounts: &Credentials,
+        accounts: &BasicAuthenticator,
         principal: &str,
     ) -> Option<hmac::Key> {
-        let secret = accounts.secret(principal)?;
+        let secret = &*accounts.session_secret(principal)?;
         if let Some(key) = self.cached_key(id, principal, secret) {
             return Some(key);
         }
@@ -109,7 +109,7 @@ impl SessionCookies {
         let derived = run_blocking(derive).await;
         let key = derived.key.clone();
         let mut keys = self.lock();
-        keys.retain(|name, _| accounts.secret(name).is_some());
+        keys.retain(|name, _| accounts.session_secret(name).is_some());
         keys.insert(principal.to_owned(), derived);
         Some(key)
     }
@@ -119,7 +119,7 @@ impl SessionCookies {
     pub(super) async fn issue(
         &self,
         id: &str,
-        accounts: &Credentials,
+        accounts: &BasicAuthenticator,
         principal: &Principal,
         now: u64,
     ) -> Option<String> {
@@ -138,7 +138,7 @@ impl SessionCookies {
     pub(super) async fn verify(
         &self,
         id: &str,
-        accounts: &Credentials,
+        accounts: &BasicAuthenticator,
         headers: &HeaderMap,
         now: u64,
     ) -> Option<Principal> {
@@ -151,7 +151,7 @@ impl SessionCookies {
     pub(super) async fn verify_value(
         &self,
         id: &str,
-        accounts: &Credentials,
+        accounts: &BasicAuthenticator,
         value: &str,
         now: u64,
     ) -> Option<Principal> {
@@ -252,8 +252,8 @@ fn cookie_path(headers: &HeaderMap) -> String {
 mod tests {
     use super::*;
 
-    fn accounts(text: &str) -> Credentials {
-        Credentials::parse(text).unwrap()
+    fn accounts(text: &str) -> BasicAuthenticator {
+        BasicAuthenticator::new(tepui_auth::Credentials::parse(text).unwrap())
     }
 
     #[tokio::test]
@@ -262,7 +262,7 @@ mod tests {
         let credentials = accounts("ops secret\nweb secret");
         let value = issuer.issue("blue", &credentials, &"ops".into(), 100).await;
         let value = value.unwrap();
-        let verify = async |id: &str, accounts: &Credentials, value: &str, now| {
+        let verify = async |id: &str, accounts: &BasicAuthenticator, value: &str, now| {
             let mut headers = HeaderMap::new();
             let cookie = format!("{}={value}", cookie_name(id));
             headers.insert(header::COOKIE, cookie.parse().unwrap());

@@ -22,7 +22,7 @@ use crate::{
     observability::system,
     security::{
         access::{Authenticator, ClientIdentity, RouteAccess::Public},
-        accounts::{identify, set_verified_principal},
+        accounts::{check_expiry, identify, set_verified_principal},
         audit::record,
     },
 };
@@ -56,9 +56,6 @@ pub trait WebUiService: Authenticator + Send + Sync + 'static {
 
     /// Returns the service information shown on every page.
     fn ui_info(&self) -> WebUiInfo<'_>;
-
-    /// Returns the accounts, and the realms that require authentication.
-    fn authority(&self) -> Arc<BasicAuthenticator>;
 
     /// Returns the signer of session cookies.
     fn cookies(&self) -> &SessionCookies;
@@ -123,10 +120,8 @@ async fn authenticate_cookie(
     let Some(scope) = app.ui_info().session_scope else {
         return Ok(());
     };
-    let (authority, now) = (app.authority(), system::now() as u64);
-    let verified = app
-        .cookies()
-        .verify(scope, authority.credentials(), headers, now);
+    let (authority, now) = (app.accounts().current(), system::now() as u64);
+    let verified = app.cookies().verify(scope, &authority, headers, now);
     let Some(principal) = verified.await else {
         return Ok(());
     };
@@ -159,17 +154,23 @@ pub fn check_writable(app: &impl WebUiService, headers: &HeaderMap) -> Result<()
 
 /// Returns the client's principal and permissions, and the service information, as JSON for the UI.
 fn session_info(app: &impl WebUiService, headers: &HeaderMap) -> Value {
-    let (authority, info) = (app.authority(), app.ui_info());
+    let (authority, info) = (app.accounts().current(), app.ui_info());
     let principal = identify(&authority, headers);
-    json!({
+    let name = principal.as_ref().map(Principal::as_str);
+    let grants = authority.teams().map(|it| json!(it.grants(name)));
+    let mut info = json!({
         "login": authority.requires(Realm::ReadOnly) && principal.is_none(),
         "principal": principal.map(|it| it.to_string()),
-        "accounts": !authority.credentials().is_empty(),
+        "accounts": !authority.credentials().is_empty() || grants.is_some(),
         "readonly": info.is_readonly,
         "open": info.is_unauthenticated,
         "cluster": info.cluster,
         "permitted": app.permitted_actions(headers),
-    })
+    });
+    if let Some(grants) = grants {
+        info["grants"] = grants;
+    }
+    info
 }
 
 /// The page served at `/` to clients other than browsers.
@@ -218,10 +219,11 @@ async fn handle_session<A: WebUiService>(
             cookie,
         )));
     }
-    let authority = app.authority();
+    let authority = app.accounts().current();
     let password = parts.headers.get(header::AUTHORIZATION);
     let principal = authority.authenticate(password.and_then(|it| it.to_str().ok()));
     let principal = principal
+        .and_then(|it| check_expiry(&authority, it))
         .map_err(|error| Box::new(respond::text(StatusCode::UNAUTHORIZED, error.reason)))?;
     let value = start_session(&*app, &authority, &principal, &parts.extensions).await?;
     parts.headers.remove(header::AUTHORIZATION);
@@ -250,10 +252,10 @@ async fn start_session(
     principal: &Principal,
     extensions: &Extensions,
 ) -> Result<String, ApiError> {
-    let (accounts, now) = (authority.credentials(), system::now() as u64);
+    let now = system::now() as u64;
     let issued = app
         .cookies()
-        .issue(session_scope(app)?, accounts, principal, now);
+        .issue(session_scope(app)?, authority, principal, now);
     let value = issued.await.ok_or_else(|| {
         // The account was removed after the password was checked.
         ApiError::new(StatusCode::UNAUTHORIZED, "the account no longer exists\n")

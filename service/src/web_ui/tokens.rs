@@ -12,7 +12,7 @@ use crate::{
     },
     observability::system,
     security::{
-        accounts::{session_token, set_verified_principal},
+        accounts::{check_expiry, check_password, session_token, set_verified_principal},
         login_throttle::LoginThrottle,
     },
 };
@@ -35,10 +35,8 @@ pub(super) async fn authenticate_token(app: &impl WebUiService, headers: &mut He
     let Some(scope) = app.ui_info().session_scope else {
         return;
     };
-    let (authority, now) = (app.authority(), system::now() as u64);
-    let verified = app
-        .cookies()
-        .verify_value(scope, authority.credentials(), token, now);
+    let (authority, now) = (app.accounts().current(), system::now() as u64);
+    let verified = app.cookies().verify_value(scope, &authority, token, now);
     if let Some(principal) = verified.await {
         set_verified_principal(headers, &principal);
     }
@@ -72,13 +70,15 @@ pub async fn handle_token_login<A: WebUiService>(
     if let Some(rejection) = throttle.reject_if_throttled(attempt, Instant::now()) {
         return Ok(rejection);
     }
-    let authority = app.authority();
-    if !authority.credentials().verify(uid, password) {
+    let authority = app.accounts().current();
+    check_password(authority.clone(), uid.to_owned(), password.to_owned()).await;
+    let principal = authority.verify(uid, password);
+    let Some(principal) = principal.and_then(|it| check_expiry(&authority, it).ok()) else {
         throttle.record_failure(attempt, Instant::now());
         let reason = "unknown principal or wrong secret\n";
         return Err(ApiError::new(StatusCode::UNAUTHORIZED, reason).into());
-    }
-    let token = start_session(&*app, &authority, &uid.into(), &parts.extensions).await?;
+    };
+    let token = start_session(&*app, &authority, &principal, &parts.extensions).await?;
     let body = json!({ "token": token }).to_string();
     Ok(no_store(ResponseOptions::from_request(&parts).json(body)))
 }

@@ -18,6 +18,7 @@ use tepui_agent_machine::{
     input::{AgentInput, LinkId},
     model::link::{AgentMessage, Leader, MasterMessage, master_message},
 };
+use tepui_service::security::teams::COPY_PATH;
 use tokio::{
     sync::{Notify, mpsc},
     time::timeout,
@@ -290,6 +291,10 @@ async fn receive_messages(
         };
         received_any = true;
         let message = match (message.kind, &session) {
+            (Some(master_message::Kind::Fetch(fetch)), Some(_)) if fetch.path == COPY_PATH => {
+                (links.directory).replace(fetch.headers.first().map_or("", |it| &it.value));
+                continue;
+            }
             (Some(master_message::Kind::Fetch(fetch)), Some(_)) => {
                 links.reverse_proxy.handle_fetch(links, master, fetch);
                 continue;

@@ -9,7 +9,7 @@ mod link_task;
 
 use crate::shell::{
     condition_reports::build_report, conditions::HostConditions, counters::AgentCounters,
-    machine_thread::MachineInbox, reverse_proxy::ReverseProxy,
+    directory_copy::DirectoryCopy, machine_thread::MachineInbox, reverse_proxy::ReverseProxy,
 };
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream::BoxStream};
 use parking_lot::{Mutex, MutexGuard};
@@ -31,6 +31,7 @@ use tepui_service::{
     observability::{log_throttle::LogThrottle, version},
     proto::tepui::agent::v1::agent_link_client::AgentLinkClient,
     reload::Reloadable,
+    security::teams::COPY_VERSION_METADATA,
 };
 use tepui_tls::Client as Tls;
 use tokio::{
@@ -139,6 +140,7 @@ pub(crate) struct MasterLinks {
     counters: Arc<AgentCounters>,
     /// Serves the HTTP requests that masters forward.
     pub(crate) reverse_proxy: ReverseProxy,
+    directory: Arc<DirectoryCopy>,
 }
 
 impl MasterLinks {
@@ -149,6 +151,7 @@ impl MasterLinks {
         is_open: bool,
         counters: Arc<AgentCounters>,
         tls: Option<Tls>,
+        directory: Arc<DirectoryCopy>,
     ) -> Arc<MasterLinks> {
         Arc::new(MasterLinks {
             state: Mutex::default(),
@@ -161,6 +164,7 @@ impl MasterLinks {
             rejection_log: LogThrottle::default(),
             counters,
             reverse_proxy: ReverseProxy::default(),
+            directory,
         })
     }
 
@@ -249,6 +253,9 @@ impl MasterLinks {
             request
                 .metadata_mut()
                 .insert("tepui-open", AsciiMetadataValue::from_static("true"));
+        }
+        if let version @ 1.. = self.directory.version() {
+            (request.metadata_mut()).insert(COPY_VERSION_METADATA, version.into());
         }
         let authorization = self.authorization.current();
         // `Basic` followed by Base64 is always a valid header value.

@@ -88,6 +88,8 @@ pub struct RequestOrigin {
     pub uri: String,
     /// The authenticated principal, if authentication is enabled.
     pub principal: Option<String>,
+    /// What the client may do.
+    pub access: tepui_auth::teams::Access,
 }
 
 /// The change that a command requests.

@@ -42,6 +42,7 @@ pub mod release;
 pub mod scheduler;
 pub mod settings;
 pub mod state;
+pub mod teams;
 pub mod unplaceable;
 pub mod update;
 

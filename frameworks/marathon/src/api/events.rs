@@ -13,8 +13,12 @@ use tepui_framework_runtime::{EventId, EventSubscriber};
 use tepui_marathon_machine::{
     TimestampedEvent,
     api::events::{self, EventFilter},
+    teams::{can_view_event, visible_view},
 };
-use tepui_service::http::{common_endpoints::run_blocking, respond};
+use tepui_service::{
+    auth::teams::Access,
+    http::{common_endpoints::run_blocking, respond},
+};
 use tokio::{
     sync::broadcast::{self, error::RecvError},
     time::timeout,
@@ -48,6 +52,7 @@ impl EventStreams {
 struct EventStreamClient {
     state: Arc<ApiState>,
     address: String,
+    access: Access,
     filter: EventFilter,
     scheduler_events: EventSubscriber<TimestampedEvent>,
     subscriber_events: broadcast::Receiver<(&'static str, Bytes)>,
@@ -64,6 +69,7 @@ impl Drop for EventStreamClient {
 pub(super) fn serve_event_stream(
     state: &Arc<ApiState>,
     address: String,
+    access: Access,
     filter: EventFilter,
 ) -> Response {
     let after = filter
@@ -84,6 +90,7 @@ pub(super) fn serve_event_stream(
     let subscriber = EventStreamClient {
         state: state.clone(),
         address,
+        access,
         filter,
         scheduler_events,
         subscriber_events: state.event_streams.0.subscribe(),
@@ -105,7 +112,7 @@ fn frame_stream(subscriber: EventStreamClient) -> impl Stream<Item = Bytes> + Se
             Ok(StreamItem::Frame(frame)) => frame,
             // A heavy event can include all groups, so it is encoded on the blocking pool.
             Ok(StreamItem::Event(id, event)) if subscriber.filter.is_heavy => {
-                let view = subscriber.state.view();
+                let view = visible_view(&subscriber.access, subscriber.state.view());
                 run_blocking(move || events::encode_event(&id, &event, Some(&view.state)).into())
                     .await
             }
@@ -135,6 +142,8 @@ impl EventStreamClient {
     /// Waits for the next item that matches the filter. Cancel safe: a matching item that is
     /// received is always returned.
     async fn next(&mut self) -> StreamItem {
+        // The other subscribers' addresses belong to no team.
+        let sees_others = self.access.visible_teams().is_none();
         loop {
             let (id, event) = tokio::select! {
                 event = self.scheduler_events.next() => match event {
@@ -142,13 +151,15 @@ impl EventStreamClient {
                     None => return StreamItem::End,
                 },
                 received = self.subscriber_events.recv() => match received {
-                    Ok((name, frame)) if self.filter.matches(name) => return StreamItem::Frame(frame),
+                    Ok((name, frame)) if sees_others && self.filter.matches(name) => return StreamItem::Frame(frame),
                     Ok(_) | Err(RecvError::Lagged(_)) => continue,
                     Err(RecvError::Closed) => return StreamItem::End,
                 },
                 () = self.state.shutdown.stopped() => return StreamItem::End,
             };
-            if self.filter.matches(events::event_type(&event.event)) {
+            if self.filter.matches(events::event_type(&event.event))
+                && can_view_event(&self.access, &event.event)
+            {
                 return StreamItem::Event(id, event);
             }
         }

@@ -42,10 +42,12 @@ use tepui_marathon_machine::{
     MarathonScheduler, Version,
     api::{self, ApiAction, ApiSnapshot, ClientInfo, ServerInfo, ShellAction, ui_stream},
     state::SchedulerView,
+    teams::visible_view,
     unplaceable::UnplaceableApps,
 };
 use tepui_operator_api::Api;
 use tepui_service::{
+    auth::teams::Access,
     http::{
         body, common_endpoints::run_blocking, listener::ShutdownSignal, respond::ResponseOptions,
     },
@@ -205,20 +207,27 @@ struct ServicesRenderer {
     unplaceable: watch::Receiver<Arc<UnplaceableApps>>,
     /// The value of `unplaceable` that the client has.
     sent: watch::Sender<Arc<UnplaceableApps>>,
+    access: Access,
+}
+
+impl ServicesRenderer {
+    fn visible(&self, view: &SchedulerView, unplaceable: &UnplaceableApps) -> SchedulerView {
+        visible_view(&self.access, unplaceable.annotate(view.clone()))
+    }
 }
 
 impl ViewRenderer<SchedulerView> for ServicesRenderer {
     fn snapshot(&self, view: &SchedulerView, is_stale: bool) -> Vec<u8> {
         let current = self.unplaceable.borrow().clone();
         self.sent.send_replace(current.clone());
-        ui_stream::full_snapshot(&current.annotate(view.clone()), now(), is_stale)
+        ui_stream::full_snapshot(&self.visible(view, &current), now(), is_stale)
     }
 
     fn delta(&self, before: &SchedulerView, view: &SchedulerView) -> Option<Vec<u8>> {
         let current = self.unplaceable.borrow().clone();
         let sent = self.sent.send_replace(current.clone());
-        let before = sent.annotate(before.clone());
-        ui_stream::delta(&before, &current.annotate(view.clone()), now())
+        let before = self.visible(before, &sent);
+        ui_stream::delta(&before, &self.visible(view, &current), now())
     }
 }
 
@@ -294,12 +303,14 @@ impl ApiState {
             scheme: self.scheme,
         };
         let state = self.clone();
+        let access: Access = parts.extensions.get().cloned().unwrap_or_default();
+        let reader = access.clone();
         let (address, principal) = (client.address.clone(), client.principal.clone());
         // Run on the blocking pool: the state can be large, and a response may serialize all of it.
         let handled = run_blocking(move || {
             let request = http::Request::from_parts(parts, bytes);
             let snapshot = ApiSnapshot {
-                view: state.view(),
+                view: visible_view(&reader, state.view()),
                 leader: state.leader(),
                 now: now(),
             };
@@ -323,7 +334,7 @@ impl ApiState {
                 }
             }
             HandlerOutcome::Deferred(ApiAction::StreamEvents(filter), _) => {
-                events::serve_event_stream(&self, address, filter)
+                events::serve_event_stream(&self, address, access, filter)
             }
             HandlerOutcome::Deferred(ApiAction::RunInShell(action), options) => {
                 self.run_shell_action(action, &options)
@@ -343,6 +354,7 @@ impl ApiState {
                     ServicesRenderer {
                         unplaceable: self.unplaceable.subscribe(),
                         sent: watch::Sender::default(),
+                        access: parts.extensions.get().cloned().unwrap_or_default(),
                     },
                 )
                 .await

@@ -10,9 +10,12 @@ use axum::{body::Body, response::Response};
 use http::{HeaderName, StatusCode, header, request::Parts};
 use std::time::Duration;
 use tepui_operator_api::Api;
-use tepui_service::http::{
-    respond::{check_method, text},
-    routing::parse_urlencoded,
+use tepui_service::{
+    auth::teams::{Access, Level, Need},
+    http::{
+        respond::{check_method, text},
+        routing::parse_urlencoded,
+    },
 };
 
 /// The agent endpoints that may be read through the proxy.
@@ -59,6 +62,11 @@ pub async fn proxy_request<S: SendScheduler>(
         return *rejection;
     }
     let mut query: Vec<_> = parse_urlencoded(parts.uri.query().unwrap_or_default()).collect();
+    let access: Access = parts.extensions.get().cloned().unwrap_or_default();
+    let what = "reading the cluster with the scheduler's account, instead of at the masters,";
+    if let Err(denial) = access.require(need(&access, path, &query), what) {
+        return text(StatusCode::FORBIDDEN, denial.to_string());
+    }
     if let Some(framework_id) = framework_id.filter(|_| FRAMEWORK_PATHS.contains(&path)) {
         query.retain(|(name, _)| FRAMEWORK_PARAMETERS.contains(&name.as_str()));
         query.push(("framework".to_owned(), framework_id.to_owned()));
@@ -81,6 +89,17 @@ pub async fn proxy_request<S: SendScheduler>(
         // by logging in.
         Err(error) => text(StatusCode::BAD_GATEWAY, error.to_string()),
     }
+}
+
+/// Returns what a request needs while teams are on. The response is not filtered for the client.
+fn need<'a>(access: &'a Access, path: &str, query: &'a [(String, String)]) -> Need<'a> {
+    let services = Vec::from_iter(query.iter().filter(|it| it.0 == "service"));
+    let team = match (path, &services[..]) {
+        (ENDPOINTS_PATH | "traffic", [(_, id)]) => access.team(|it| it.team_of_path(id)),
+        (AGENT_LIST_PATH, _) => return Need::Anywhere(Level::Viewer),
+        _ => None,
+    };
+    Need::on(team.map(|it| it.0), Level::Viewer)
 }
 
 /// Returns whether a request is for the agent list or for a task of this framework.

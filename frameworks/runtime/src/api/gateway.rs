@@ -100,17 +100,24 @@ impl<S: SendScheduler> GatewayClient<S> {
     }
 
     async fn open(&self, framework: &str) -> Result<tepui_operator_api::Upgraded, Error> {
-        // Try the leading master first: it may not be among those configured at startup.
-        let cluster = match self.handle.master() {
-            Some(it) if it.hostname().contains(':') => {
-                self.cluster
-                    .first(format!("[{}]:{}", it.hostname(), it.port))
-            }
-            Some(it) => self.cluster.first(format!("{}:{}", it.hostname(), it.port)),
-            None => self.cluster.clone(),
-        };
+        let cluster = leading_master_first(&self.cluster, &self.handle);
         let (path, query) = (format!("/{}", tunnel::ROUTE), [("framework", framework)]);
         cluster.upgrade(&path, &query, tunnel::PROTOCOL).await
+    }
+}
+
+/// Returns a client that tries the leading master first, which may not be among those configured at
+/// startup.
+pub(super) fn leading_master_first<S: SendScheduler>(
+    cluster: &Api,
+    handle: &SchedulerHandle<S>,
+) -> Api {
+    match handle.master() {
+        Some(it) if it.hostname().contains(':') => {
+            cluster.first(format!("[{}]:{}", it.hostname(), it.port))
+        }
+        Some(it) => cluster.first(format!("{}:{}", it.hostname(), it.port)),
+        None => cluster.clone(),
     }
 }
 
@@ -119,6 +126,8 @@ fn refusal(authority: &BasicAuthenticator, caller: &Caller) -> Option<&'static s
     let (accounts, principal) = (authority.credentials(), caller.identity.principal.as_ref());
     let has_account = principal.is_some_and(|it| accounts.secret(it.as_str()).is_some());
     match authority.is_enabled() {
+        // The handlers apply the caller's grants.
+        _ if caller.directory_version.is_some() => None,
         true => (!has_account && !caller.is_operator).then_some(tunnel::NO_ACCOUNT),
         false => (!caller.may_register).then_some(tunnel::NOT_PERMITTED),
     }

@@ -9,7 +9,8 @@
 //! ```
 //!
 //! Every process rejects an unauthenticated client based on the headers alone, without reading the
-//! body.
+//! body. While teams are on, the process that serves a request gives its handlers the client's
+//! [`Access`].
 //!
 //! During a failover, requests wait for the next leader. A request that was in flight to the old
 //! leader is retried if it is a read, or if it certainly did not arrive.
@@ -19,6 +20,7 @@
 
 pub mod change_stream;
 pub mod cluster_proxy;
+pub(crate) mod directory;
 mod forwarded_auth;
 pub(crate) mod gateway;
 pub mod response;
@@ -32,10 +34,15 @@ use std::{
     net::{IpAddr, Ipv4Addr},
     time::Duration,
 };
+use tepui_operator_api::Api;
 use tepui_service::{
-    auth::{BasicAuthenticator, Realm},
+    auth::{
+        BasicAuthenticator, Principal, Realm,
+        teams::{Access, Component, Denial, Level, Need},
+    },
     http::{
         body::{self, HttpRejection},
+        listener::ShutdownSignal,
         respond,
     },
     reload::Reloadable,
@@ -43,10 +50,12 @@ use tepui_service::{
         access::ClientIdentity,
         accounts::{self, VERIFIED_PRINCIPAL},
         audit,
+        teams::Revocation,
     },
     tunnel::Caller,
 };
 use tepui_tls::Client as Tls;
+use tokio::sync::watch;
 
 /// How long a request waits for a leader. A failover takes less than this.
 const LEADER_WAIT_TIMEOUT: Duration = Duration::from_millis(2500);
@@ -94,6 +103,7 @@ pub struct SchedulerApi<S: SendScheduler> {
     settings: ApiSettings,
     http: reqwest::Client,
     leader_wait_timeout: Duration,
+    directory_version: directory::CopyVersion,
 }
 
 /// A request that has passed authentication. Only these can be handled or forwarded.
@@ -154,7 +164,23 @@ impl<S: SendScheduler> SchedulerApi<S> {
             settings,
             http: http.build().map_err(ApiSetupError::Http)?,
             leader_wait_timeout: LEADER_WAIT_TIMEOUT,
+            directory_version: watch::channel(Some(0)).1,
         })
+    }
+
+    /// Makes this follow the masters' teams. No request is served until it is known whether they
+    /// are on.
+    #[must_use]
+    pub fn following_teams(mut self, cluster: Api, stop: ShutdownSignal) -> SchedulerApi<S> {
+        let follower = directory::DirectoryFollower {
+            handle: self.handle.clone(),
+            cluster,
+            accounts: self.settings.authority.clone(),
+            version: watch::Sender::new(None),
+        };
+        self.directory_version = follower.version.subscribe();
+        tokio::spawn(follower.run(stop));
+        self
     }
 
     /// Returns the scheduler's handle.
@@ -172,8 +198,8 @@ impl<S: SendScheduler> SchedulerApi<S> {
         mut request: Request,
     ) -> Result<AuthenticatedRequest, HttpRejection> {
         // The master authenticated a request from the gateway, and the tunnel admitted it.
-        if let Some(caller) = request.extensions_mut().remove::<Caller>() {
-            let client = caller.identity;
+        if let Some(caller) = request.extensions().get::<Caller>() {
+            let client = caller.identity.clone();
             return Ok(AuthenticatedRequest { client, request });
         }
         let forwarded_client =
@@ -203,7 +229,8 @@ impl<S: SendScheduler> SchedulerApi<S> {
     }
 
     /// Routes a request to the leader. If this process serves it, calls `local_handler` and writes
-    /// an audit record for anything but a read.
+    /// an audit record for anything but a read. The request then has the client's [`Access`] as an
+    /// extension.
     pub async fn dispatch<F>(
         &self,
         authenticated: AuthenticatedRequest,
@@ -213,27 +240,49 @@ impl<S: SendScheduler> SchedulerApi<S> {
         F: Future<Output = Response>,
     {
         let AuthenticatedRequest { client, request } = authenticated;
-        let request = match self.handle.leader_location() {
+        let mut request = match self.handle.leader_location() {
             LeaderLocation::Local => request,
             _ => match self.forward_to_leader(&client, request).await {
                 Ok(request) => request,
                 Err(response) => return *response,
             },
         };
-        let audit_record = match *request.method() {
-            Method::GET | Method::HEAD | Method::OPTIONS => None,
-            ref method => {
-                let action = format!("{method} {}", request.uri().path());
-                Some(audit::PendingAuditRecord::new(&client, action))
+        let caller = request.extensions_mut().remove::<Caller>();
+        if !(self.wait_for_directory(caller.and_then(|it| it.directory_version))).await {
+            return *bad_gateway("cannot get the teams' grants from the leading master");
+        }
+        let accounts = &self.settings.authority;
+        let revocation = Revocation::new(accounts, client.principal.clone(), Realm::ReadWrite);
+        let principal = client.principal.as_ref().map(Principal::as_str);
+        let access = Access::new(accounts.current().directory(), principal);
+        let (method, uri) = (request.method().clone(), request.uri().clone());
+        let start_audit =
+            || audit::PendingAuditRecord::new(&client, format!("{method} {}", uri.path()));
+        let is_read = matches!(method, Method::GET | Method::HEAD | Method::OPTIONS);
+        let audit_record = (!is_read).then(start_audit);
+        let response = match admit(access, is_read, uri.path()) {
+            Ok(access) => {
+                request.extensions_mut().insert(access);
+                local_handler(client.clone(), request).await
             }
+            Err(denial) => respond::text(StatusCode::FORBIDDEN, denial.to_string()),
         };
-        let response = local_handler(client, request).await;
-        if let Some(audit_record) = audit_record {
-            let status = response.status();
+        let status = response.status();
+        let is_denied = status == StatusCode::FORBIDDEN;
+        if let Some(audit_record) = audit_record.or_else(|| is_denied.then(start_audit)) {
             let failed = status.is_client_error() || status.is_server_error();
             audit_record.finish((!failed).then_some(()).ok_or(status.as_str()));
         }
-        response
+        revocation.guard(response)
+    }
+
+    /// Waits until the copy of the directory is known, and as new as the gateway's if `at_least` is
+    /// given. Returns whether it is.
+    async fn wait_for_directory(&self, at_least: Option<u64>) -> bool {
+        let mut version = self.directory_version.clone();
+        let known = version.wait_for(|it| *it >= Some(at_least.unwrap_or(0)));
+        let known = tokio::time::timeout(self.leader_wait_timeout, known).await;
+        known.is_ok_and(|it| it.is_ok())
     }
 
     /// Forwards a request to the leader. Returns the request if this process must serve it after
@@ -340,6 +389,27 @@ impl<S: SendScheduler> SchedulerApi<S> {
         let request = self.http.request(parts.method.clone(), url);
         Ok(request.headers(headers).body(body.clone()))
     }
+}
+
+/// Checks what a request needs regardless of the objects that it concerns. Returns the access for the
+/// handlers, which check those.
+fn admit(access: Access, is_read: bool, path: &str) -> Result<Access, Denial> {
+    if access.directory().is_none() {
+        return Ok(access);
+    }
+    let segments = tepui_framework_machine::api::request::path_segments(path);
+    let segments = Vec::from_iter(segments.iter().map(|it| &**it));
+    let need = match (&segments[..], is_read) {
+        (["tepui", "v1", "demand"], true) if access.is(Component::Autoscaler) => {
+            return Ok(Access::default());
+        }
+        // These concern the process, or all teams at once.
+        (["metrics" | "logging" | "config", ..], true) => Need::Cluster(Level::Viewer),
+        (["logging", ..] | ["v2", "leader", ..], false) => Need::Cluster(Level::Operator),
+        (_, true) => Need::Anywhere(Level::Viewer),
+        (_, false) => Need::Anywhere(Level::Deployer),
+    };
+    access.require(need, "this request").map(|()| access)
 }
 
 fn bad_gateway(reason: &str) -> HttpRejection {

@@ -100,9 +100,13 @@ impl Authenticator for WebUi {
         result.map_err(|rejection| Box::new(unauthorized(rejection.reason)))
     }
 
-    /// Returns no ACLs: every authenticated user may do everything, as in Marathon and Chronos.
+    /// Returns no ACLs: all of these routes are public.
     fn rules(&self) -> Arc<Authorizer> {
         Arc::default()
+    }
+
+    fn accounts(&self) -> &Reloadable<BasicAuthenticator> {
+        &self.authority
     }
 }
 
@@ -119,10 +123,6 @@ impl WebUiService for WebUi {
             is_unauthenticated: !self.is_loopback && !self.authority.current().is_enabled(),
             is_tls: self.is_tls,
         }
-    }
-
-    fn authority(&self) -> Arc<BasicAuthenticator> {
-        self.authority.current()
     }
 
     fn cookies(&self) -> &SessionCookies {

@@ -146,6 +146,7 @@ async fn start_program<P: SchedulerProgram>(program: P) -> Result<RunningSchedul
         },
     )?;
     let stop = ShutdownSignal::new();
+    let scheduler_api = scheduler_api.following_teams(cluster.clone(), stop.clone());
     let hostname = node.rsplit_once(':').map_or(&*node, |it| it.0);
     let listener = listener
         .with_host_name(hostname)

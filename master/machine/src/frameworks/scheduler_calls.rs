@@ -95,8 +95,11 @@ impl Machine {
             .map_err(|message| (ResponseStatus::BadRequest, message))?;
         let info = self.framework_infos.get(framework_id);
         let principal = info.and_then(|it| it.principal.as_ref());
-        self.authorize(principal, &self.call_authz_requests(call))
-            .map_err(|forbidden| (ResponseStatus::Forbidden, forbidden.to_string()))?;
+        self.authorize(
+            principal,
+            &self.call_authz_requests(call, info.map(|it| &**it)),
+        )
+        .map_err(|forbidden| (ResponseStatus::Forbidden, forbidden.to_string()))?;
         Ok(session)
     }
 

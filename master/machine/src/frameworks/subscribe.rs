@@ -95,6 +95,8 @@ impl Machine {
         if let (None, Some(principal)) = (&info.principal, &input.principal) {
             info = info.with_principal(principal);
         }
+        let stored = info.id.as_ref().and_then(|it| self.framework_infos.get(it));
+        let info = self.assign_framework_to_team(info, stored.map(|it| &**it))?;
         let suppressed = subscribe.suppressed_roles;
         self.validate_framework(&info, &suppressed, subscribe.offer_constraints.as_deref())?;
         self.authorize(info.principal.as_ref(), &framework_authz_requests(&info))
@@ -466,6 +468,7 @@ impl Machine {
         if let (None, Some(principal)) = (&info.principal, &known.principal) {
             info = info.with_principal(principal);
         }
+        let info = self.assign_framework_to_team(info, Some(&known))?;
         let suppressed = update.suppressed_roles;
         self.validate_framework(&info, &suppressed, update.offer_constraints.as_deref())?;
         known

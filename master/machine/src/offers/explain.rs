@@ -75,6 +75,11 @@ impl Machine {
         explanation
             .clients
             .retain(|it| viewer.can_view_framework(&it.framework));
+        if self.config.authorizer.teams().is_some() {
+            // A shared scheduler is in the roles of all teams.
+            (explanation.clients)
+                .retain(|it| viewer.is_authorized(Action::ViewRoles, it.role.as_str()));
+        }
         Ok(to_wire(&explanation, self.now, &viewer))
     }
 }

@@ -35,6 +35,8 @@ const MAX_UNACKNOWLEDGED_BYTES: usize = 256 << 20;
 impl Machine {
     /// Handles LAUNCH. Tasks are independent: an invalid one does not affect the others.
     pub(crate) fn launch_tasks(&mut self, accept: &mut AcceptContext, operation: &OfferOperation) {
+        let as_team = self.launch_as_team(&accept.role, operation);
+        let operation = as_team.as_ref().unwrap_or(operation);
         let OperationKind::Launch { tasks } = &operation.kind else {
             return;
         };
@@ -68,6 +70,8 @@ impl Machine {
 
     /// Handles LAUNCH_GROUP, which launches either all tasks or none.
     pub(crate) fn launch_group(&mut self, accept: &mut AcceptContext, operation: &OfferOperation) {
+        let as_team = self.launch_as_team(&accept.role, operation);
+        let operation = as_team.as_ref().unwrap_or(operation);
         let OperationKind::LaunchGroup { executor, tasks } = &operation.kind else {
             return;
         };
@@ -220,7 +224,7 @@ impl Machine {
         executor: Option<&ExecutorInfo>,
     ) -> Result<(), String> {
         let framework_id = &accept.framework_id;
-        let permitted = self.check_task_permissions(framework_id, task, executor);
+        let permitted = self.check_task_permissions(framework_id, &accept.role, task, executor);
         permitted.map_err(|reason| {
             let action = format!("LAUNCH of task '{}'", task.task_id);
             self.record_denial(framework_id, &action, reason)

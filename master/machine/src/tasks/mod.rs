@@ -3,7 +3,6 @@
 pub(crate) mod kill;
 pub(crate) mod launch;
 pub(crate) mod lifecycle;
-pub(crate) mod privileged;
 pub(crate) mod reconcile;
 pub(crate) mod secrets;
 pub(crate) mod service_instances;

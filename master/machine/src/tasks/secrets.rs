@@ -88,7 +88,8 @@ impl Machine {
             // As in Marathon, leading slashes are not part of a name.
             let name = reference.name.trim_start_matches('/');
             // Authorize before the lookup, so that a denial does not reveal whether a secret exists.
-            if let Err(why) = self.authorize_secret(principal.as_ref(), name) {
+            if let Err(why) = self.authorize_secret(principal.as_ref(), accept.role.as_str(), name)
+            {
                 let action = format!("LAUNCH of task '{}'", task.task_id);
                 let message = self.record_denial(&accept.framework_id, &action, explain(&why));
                 return Err(LaunchRejection::Unauthorized(message));
@@ -106,7 +107,22 @@ impl Machine {
         Ok(())
     }
 
-    fn authorize_secret(&self, principal: Option<&Principal>, name: &str) -> Result<(), String> {
+    fn authorize_secret(
+        &self,
+        principal: Option<&Principal>,
+        role: &str,
+        name: &str,
+    ) -> Result<(), String> {
+        if let Some(directory) = self.config.authorizer.teams() {
+            // The launch is authorized, and only operators and schedulers use roles outside teams.
+            return match directory.team_of_role(role) {
+                Some(team) if directory.team_of_path(name) != Some(team) => Err(format!(
+                    "team '{team}' may use only the secrets '{team}/…', not '{}'",
+                    truncate_str(name, MAX_NAME)
+                )),
+                _ => Ok(()),
+            };
+        }
         let owner = self.config.secret_store.principal.as_ref();
         self.config
             .authorizer

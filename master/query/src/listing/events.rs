@@ -62,8 +62,16 @@ impl ListRow for Arc<HistoryEvent> {
         if let Some(user) = &self.framework_user {
             let task_user = self.task_user.as_ref().unwrap_or(user);
             let concerns_tasks = !self.task.is_empty() || self.task_user.is_some();
+            // What a scheduler reports has no role, but its subject's name starts with the team's.
+            let job_team = self.job.split_once('.').map_or("", |it| it.0);
+            let mut roles = [&*self.role, &*self.service, job_team].into_iter();
+            let role = roles.find(|it| !it.is_empty()).unwrap_or_default();
+            // It names the task that is preempted, which may be another team's.
+            let names_others = &*self.event == "preemption_started" && approver.has_teams();
             return approver.can_view_framework(user)
-                && (!concerns_tasks || approver.can_view_task(task_user));
+                && (self.role.is_empty() || approver.can_view_framework_in(&self.role))
+                && (!names_others || approver.can_view_all_workloads())
+                && (!concerns_tasks || approver.can_view_task(task_user, role));
         }
         match &*self.event {
             "quota_changed" => {

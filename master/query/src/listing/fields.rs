@@ -203,7 +203,7 @@ impl ListRow for TaskRow {
         approver.restricted_principal().is_none() || {
             let framework = tables.framework_of(self);
             framework.is_some_and(|it| approver.can_view_framework(&it.user))
-                && approver.can_view_task(tables.user_of(self))
+                && approver.can_view_task(tables.user_of(self), self.record.role())
         }
     }
 
@@ -566,6 +566,7 @@ impl ListRow for Arc<Offer> {
         let framework = || tables.framework(self.framework_id.as_str());
         approver.restricted_principal().is_none()
             || framework().is_some_and(|it| approver.can_view_framework(&it.user))
+                && approver.can_view_framework_in(self.role.as_str())
     }
 }
 

@@ -252,7 +252,7 @@ impl ServiceUsageSeries {
         let visible = matching.filter(|(it, _)| {
             framework.is_none_or(|id| id == it.framework)
                 && approver.can_view_framework(&it.framework_user)
-                && approver.can_view_task(&it.user)
+                && approver.can_view_task(&it.user, &it.service)
         });
         let lists = visible.map(|(_, it)| {
             if is_recent {

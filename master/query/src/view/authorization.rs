@@ -74,8 +74,11 @@ impl Approver {
     pub(crate) fn is_write_denied(&self, action: Action, object: Option<&str>) -> bool {
         self.write_access.as_ref().is_some_and(|it| {
             let principal = it.principal.as_ref().map(Option::as_ref);
-            principal
-                .is_none_or(|principal| !it.authorizer.is_authorized(principal, action, object))
+            principal.is_none_or(|principal| match it.authorizer.teams() {
+                // `object` does not tell the team, but the client sees little outside its own.
+                Some(_) => !it.authorizer.is_authorized_for_any(principal, action),
+                None => !it.authorizer.is_authorized(principal, action, object),
+            })
         })
     }
 
@@ -125,9 +128,28 @@ impl Approver {
         self.is_allowed_for(Action::ViewFrameworks, effective_user(user))
     }
 
-    /// Returns whether the client may view tasks that run as `user`.
-    pub fn can_view_task(&self, user: &str) -> bool {
-        self.is_allowed_for(Action::ViewTasks, effective_user(user))
+    /// Returns whether the client may view tasks that run as `user` in `role`. Only teams depend on
+    /// the role, and the ID of a service can stand in for it.
+    pub fn can_view_task(&self, user: &str, role: &str) -> bool {
+        self.is_allowed_for_workload(Action::ViewTasks, user, role)
+    }
+
+    fn is_allowed_for_workload(&self, action: Action, user: &str, role: &str) -> bool {
+        self.read_access.as_ref().is_none_or(|it| {
+            let owner = (it.authorizer).owner(effective_user(user), role.trim_start_matches('/'));
+            self.is_allowed_for(action, &owner)
+        })
+    }
+
+    /// Returns whether the client may view what a visible framework has in `role`. A shared
+    /// scheduler is in the roles of all teams.
+    pub fn can_view_framework_in(&self, role: &str) -> bool {
+        !self.has_teams() || self.can_view_role(role)
+    }
+
+    /// Returns whether teams are on.
+    pub fn has_teams(&self) -> bool {
+        (self.read_access.as_ref()).is_some_and(|it| it.authorizer.teams().is_some())
     }
 
     /// Returns whether the client may view all frameworks and tasks, whatever their users.
@@ -308,7 +330,7 @@ impl AuthorizedView {
             framework_user.as_ref().is_none_or(|framework| {
                 let own_user = user_of_task(record.info_payload());
                 self.approver
-                    .can_view_task(own_user.as_ref().unwrap_or(framework))
+                    .can_view_task(own_user.as_ref().unwrap_or(framework), record.role())
             })
         }
     }

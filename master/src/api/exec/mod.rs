@@ -22,8 +22,10 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use session::Client;
 use std::{io, sync::Arc};
-use tepui_service::http::{
-    api_error::ApiError, body::HttpRejection, respond, routing::RoutedRequest,
+use tepui_service::{
+    auth::Realm,
+    http::{api_error::ApiError, body::HttpRejection, respond, routing::RoutedRequest},
+    security::teams::Revocation,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, WriteHalf};
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
@@ -47,12 +49,20 @@ pub(crate) async fn handle(
         principal_for_agent: principal_for_agent(&app, &request.client, &parts.headers),
         is_browser: parts.headers.contains_key(header::ORIGIN),
     };
+    let (accounts, principal) = (
+        &app.settings.authenticator,
+        request.client.principal.clone(),
+    );
+    let revocation = Revocation::new(accounts, principal, Realm::ReadWrite);
     match (app.locate_leader(&parts.headers).await, handshake) {
         (LeaderLocation::Local, Some((upgrade, response))) => {
             let permit = app.agent_relay.session_permit()?;
             tokio::spawn(async move {
                 if let Ok(connection) = upgrade.await {
-                    socket::serve(&app, &client, TokioIo::new(connection)).await;
+                    tokio::select! {
+                        () = socket::serve(&app, &client, TokioIo::new(connection)) => {}
+                        () = revocation.revoked() => {}
+                    }
                 }
                 drop(permit);
             });
@@ -63,7 +73,10 @@ pub(crate) async fn handle(
             let (connection, outgoing, writer) = open_tunnel();
             tokio::spawn(copy_body(request.body, writer));
             tokio::spawn(async move {
-                socket::serve(&app, &client, connection).await;
+                tokio::select! {
+                    () = socket::serve(&app, &client, connection) => {}
+                    () = revocation.revoked() => {}
+                }
                 drop(permit);
             });
             Ok(Response::new(outgoing))

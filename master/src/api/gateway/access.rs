@@ -32,6 +32,17 @@ impl Policy {
 
     pub(super) fn caller(&self, identity: &ClientIdentity, service: &Service<'_>) -> Caller {
         let principal = identity.principal.as_ref();
+        if let Some(directory) = self.authorizer.teams() {
+            // These two matter only to a scheduler of an earlier release, which knows no teams.
+            let is_operator =
+                (self.authorizer).is_authorized(principal, Action::ManageMasters, None);
+            return Caller {
+                identity: identity.clone(),
+                is_operator,
+                may_register: is_operator,
+                directory_version: Some(directory.version),
+            };
+        }
         let may_register = self.check_registration(principal, service).is_ok();
         Caller {
             identity: identity.clone(),
@@ -41,6 +52,33 @@ impl Policy {
                 OperatorSet::Named(names) => names.contains(it.as_str()),
             }),
             may_register,
+            directory_version: None,
+        }
+    }
+
+    /// Checks a request to a framework's web server. It learns no identity, so only the master can
+    /// restrict its callers.
+    pub(super) fn check_web_request(
+        &self,
+        caller: &Caller,
+        service: &Service<'_>,
+        is_write: bool,
+    ) -> Result<(), Refusal> {
+        if self.authorizer.teams().is_some() {
+            let action = if is_write {
+                Action::RunTasks
+            } else {
+                Action::AccessSandboxes
+            };
+            let (principal, user) = (caller.identity.principal.as_ref(), service.user());
+            let decision =
+                self.authorizer
+                    .authorize(principal, action, Some(effective_user(&user)));
+            return decision.map_err(|it| Refusal::Denied(it.to_string()));
+        }
+        match is_write && !caller.may_register {
+            true => Err(self.refusal(&caller.identity, service, false)),
+            false => Ok(()),
         }
     }
 

@@ -183,6 +183,15 @@ fn parse_uri(text: String) -> Result<Uri, Refusal> {
     Uri::try_from(text).map_err(|error| Refusal::Unknown(format!("invalid URL: {error}")))
 }
 
+/// Returns the name and the principal of each built-in scheduler.
+pub(super) fn built_in_schedulers(
+    state: &tepui_state::ClusterState,
+) -> impl Iterator<Item = (&str, &str)> {
+    let services = state.frameworks().map(|it| Service::new(it.1));
+    let built_in = services.filter(|it| it.kind() != Kind::Other);
+    built_in.map(|it| (it.name, it.record.principal.as_str()))
+}
+
 /// Handles `/tepui/v1/gateway`: lists the names that the caller may view.
 pub(super) async fn handle_list(
     app: Arc<AppContext>,
@@ -341,10 +350,7 @@ async fn serve(
     let (upstream, base) = match kind {
         Kind::Other => {
             let base = web_server::base_url(app, &service)?;
-            // The framework learns no identity, so only the master can restrict its writes.
-            if request.is_write() && !caller.may_register {
-                return Err(policy.refusal(identity, &service, false));
-            }
+            policy.check_web_request(&caller, &service, request.is_write())?;
             (web_server::send(app, &base, request).await?, base)
         }
         _ => {

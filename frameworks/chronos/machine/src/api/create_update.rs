@@ -3,7 +3,7 @@
 use super::{
     error::ChronosApiError,
     request::{ApiRequest, HandlerResult},
-    response,
+    response, teams,
 };
 use crate::{
     command::{ChronosCommand, DefineOptions, WriteMode},
@@ -61,6 +61,8 @@ pub(super) fn parse_job(
     request: &ApiRequest<'_>,
     body: &Value,
 ) -> Result<ParsedJob, JobValidationError> {
+    let completed = teams::with_defaults(request.access, body);
+    let body = completed.as_ref().unwrap_or(body);
     let name = job::job_name(body).unwrap_or_default();
     let context = JobParseContext {
         endpoint: infer_endpoint(body),

@@ -20,12 +20,14 @@ mod routes;
 mod runs;
 mod stats;
 mod tasks;
+mod teams;
 pub mod types;
 mod ui_handlers;
 pub mod ui_stream;
 mod versions;
 
 pub use response::ChronosResponse;
+pub use teams::visible_view;
 
 use crate::{ChronosSettings, command::ChronosCommand, command::ChronosReply, state::ChronosView};
 use bytes::Bytes;
@@ -69,7 +71,8 @@ impl From<ChronosResponse> for ChronosApiAction {
 }
 
 /// Routes a request and runs its handler. For HEAD requests, the sender of the response must drop
-/// the body.
+/// the body. While teams are on, the request has the client's `Access` as an extension, and the
+/// snapshot has only what is [visible](visible_view) with it.
 pub fn handle(snapshot: &ChronosSnapshot, http: &http::Request<Bytes>) -> ChronosApiAction {
     let path = http.uri().path();
     let decoded = path_segments(path);
@@ -94,12 +97,19 @@ pub fn handle(snapshot: &ChronosSnapshot, http: &http::Request<Bytes>) -> Chrono
     }
     let api_request = ApiRequest {
         snapshot,
+        access: &http.extensions().get().cloned().unwrap_or_default(),
         is_v2,
         http,
         path_params,
         query: QueryParams::of(http.uri()),
     };
-    let result = select_handler(route, is_v2, http).and_then(|handler| handler(&api_request));
+    let result = select_handler(route, is_v2, http).and_then(|handler| {
+        let mut action = handler(&api_request)?;
+        if let ChronosApiAction::Submit(command, _) = &mut action {
+            teams::authorize(&api_request, command)?;
+        }
+        Ok(action)
+    });
     result.unwrap_or_else(|error| ChronosApiAction::Respond(error.into_response(is_v2)))
 }
 

@@ -24,7 +24,8 @@ pub(super) fn list(request: &ApiRequest<'_>) -> HandlerResult {
     let roles = order
         .roles
         .iter()
-        .filter(|(role, _)| only.is_none_or(|it| it == *role));
+        .filter(|(role, _)| only.is_none_or(|it| it == *role))
+        .filter(|(role, _)| super::teams::can_view_role(request.access, role));
     let (mut places, mut total) = (Vec::new(), 0);
     for (role, queue) in roles {
         total += queue.entries.len();

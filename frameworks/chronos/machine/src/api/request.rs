@@ -21,6 +21,7 @@ use tepui_framework_machine::{
 /// An HTTP request with its parsed parameters and the state to serve it from.
 pub(super) struct ApiRequest<'a> {
     pub(super) snapshot: &'a ChronosSnapshot,
+    pub(super) access: &'a tepui_auth::teams::Access,
     /// The request uses the Chronos 2.4 prefix, `/scheduler`.
     pub(super) is_v2: bool,
     pub(super) http: &'a http::Request<Bytes>,

@@ -5,7 +5,7 @@ use super::{
     create_update,
     error::ChronosApiError,
     request::{ApiRequest, HandlerResult},
-    response,
+    response, teams,
     types::{FieldErrorsJson, NextRunsJson, PreviewJson},
     ui_stream::run_status,
     versions,
@@ -232,6 +232,10 @@ pub(super) fn preview(request: &ApiRequest<'_>) -> HandlerResult {
     let mut preview = PreviewJson::default();
     match create_update::parse_job(request, &body) {
         Ok(ParsedJob { mut job, warnings }) => {
+            if is_apply(request) {
+                teams::require_deployer(request.access, &job.name)?;
+                teams::check_job(request.access, &job)?;
+            }
             preview.notices = Some(to_field_errors(&warnings));
             let old = request.view().state.jobs.get(job.name.as_str());
             if let Some(old) = old.filter(|_| is_apply(request)) {

@@ -85,6 +85,21 @@ pub(crate) fn requirements(
     (demand, constraints.collect())
 }
 
+/// Returns the parts of a job's tasks that a team's settings restrict, so that they can be checked
+/// before it is stored.
+pub(crate) fn sample_task(job: &Job) -> TaskInfo {
+    let container = job.container.clone();
+    let container = container.map(|it| container::build_container_info(it, &[]));
+    TaskInfo {
+        command: Some(CommandInfo {
+            user: Some(job.run_as_user.clone()).filter(|it| !it.is_empty()),
+            ..CommandInfo::default()
+        }),
+        container: container::with_files(container, &job.files),
+        ..TaskInfo::default()
+    }
+}
+
 /// Builds the task for a LAUNCH operation.
 pub(crate) fn build_task_info(launch: RunLaunch<'_>) -> TaskInfo {
     let job = launch.job;

@@ -140,7 +140,8 @@ impl From<ApiResponse> for ApiAction {
 }
 
 /// Routes a request and returns the action to take. For HEAD, the caller must drop the response
-/// body.
+/// body. While teams are on, the request has the client's `Access` as an extension, and the snapshot
+/// has only what is [visible](crate::teams::visible_view) with it.
 pub fn handle(
     server: &ServerInfo,
     snapshot: &ApiSnapshot,

@@ -146,6 +146,7 @@ impl RequestContext<'_> {
                 address: self.client.address.clone(),
                 uri: self.request.uri().path().to_owned(),
                 principal: self.client.principal.clone(),
+                access: self.request.extensions().get().cloned().unwrap_or_default(),
             },
         }
     }

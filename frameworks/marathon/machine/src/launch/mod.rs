@@ -6,9 +6,11 @@ mod ports;
 mod probes;
 #[cfg(test)]
 mod probes_tests;
+mod sample;
 mod task_group;
 
 pub(crate) use probes::{READINESS_PROBE_NAME, health_check_index};
+pub(crate) use sample::sample_tasks;
 pub(crate) use task_group::{GroupIdentity, build_task_group, host_ports_by_container};
 
 use crate::{

@@ -12,6 +12,7 @@ use crate::{
     command::{RequestedChange, SecretValue},
     event::{MarathonEvent, PodChange},
     state::{self, RootGroupChanges},
+    teams,
     update::{self, RejectedUpdate, RootGroupUpdate},
 };
 use std::{
@@ -51,6 +52,10 @@ impl DeployOptions<'_> {
 
 impl MarathonScheduler {
     pub(super) fn handle_command(&mut self, command: &MarathonCommand) -> CommandReply {
+        let access = &command.origin.access;
+        if let Err(rejection) = teams::authorize_command(access, &self.state, &command.change) {
+            return CommandReply::Rejected(rejection);
+        }
         let options = DeployOptions::of(command);
         match &command.change {
             RequestedChange::Kill {
@@ -124,6 +129,11 @@ impl MarathonScheduler {
                 return CommandReply::Rejected(rejection);
             }
         };
+        let access = &command.origin.access;
+        let decision = teams::authorize_changes(access, &self.state, &self.settings, &next.changes);
+        if let Err(rejection) = decision {
+            return CommandReply::Rejected(rejection);
+        }
         if matches!(command.change, RequestedChange::PatchGroup(..)) && !options.dry_run {
             return self.patch_groups(next);
         }

@@ -64,9 +64,15 @@ fn build_roles(
     valid: impl IntoIterator<Item = String>,
     current: Option<String>,
 ) -> RoleSettings {
-    let lenient = txn.settings.lenient_roles;
-    let default = if lenient { &txn.settings.role } else { default };
-    let mut valid: BTreeSet<String> = valid.into_iter().chain(current.clone()).collect();
+    let team = crate::teams::team_of(&txn.access, id.as_str()).map(|it| it.0);
+    let lenient = txn.settings.lenient_roles && team.is_none();
+    let default = if lenient {
+        &txn.settings.role
+    } else {
+        team.unwrap_or(default)
+    };
+    let valid = valid.into_iter().filter(|_| team.is_none());
+    let mut valid: BTreeSet<String> = valid.chain(current.clone()).collect();
     valid.insert(default.to_owned());
     RoleSettings {
         default: default.to_owned(),

@@ -83,6 +83,7 @@ pub fn compute_update(
 ) -> Result<RootGroupUpdate, RejectedUpdate> {
     let mut txn = TreeTransaction::new(state, settings, version, command.force);
     txn.options = command.options;
+    txn.access = command.origin.access.clone();
     let reject = |rejection, group| RejectedUpdate { rejection, group };
     if let RequestedChange::PatchGroup(path, body) = &command.change {
         return groups::patch(txn, path, body).map_err(|it| reject(it, None));

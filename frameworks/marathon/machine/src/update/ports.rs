@@ -21,6 +21,11 @@ impl ServicePorts {
         ports
     }
 
+    /// Returns whether any app has this port.
+    pub(crate) fn contains(&self, port: u32) -> bool {
+        self.ref_counts.contains_key(&port)
+    }
+
     /// Marks an app's non-zero service ports as used.
     pub(super) fn reserve(&mut self, app: &App) {
         for port in app.service_ports().filter(|it| *it != 0) {

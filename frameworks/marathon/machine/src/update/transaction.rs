@@ -11,6 +11,7 @@ use std::{
     collections::{BTreeSet, HashSet},
     sync::Arc,
 };
+use tepui_auth::teams::{Access, unix_user};
 
 /// An uncommitted change to the tree of groups and apps.
 pub(super) struct TreeTransaction<'a> {
@@ -20,6 +21,8 @@ pub(super) struct TreeTransaction<'a> {
     /// Whether the request has `force=true`.
     pub force: bool,
     pub options: ChangeOptions,
+    /// The client's access, which tells the teams.
+    pub access: Access,
     pub tree: RootGroup,
     /// Apps that may have changed, in the order of service port assignment. For duplicates, the
     /// last position counts.
@@ -45,6 +48,7 @@ impl<'a> TreeTransaction<'a> {
             version,
             force,
             options: ChangeOptions::default(),
+            access: Access::default(),
             tree: RootGroup {
                 groups: state.groups.clone(),
                 apps: state.apps.clone(),
@@ -145,7 +149,14 @@ impl<'a> TreeTransaction<'a> {
             .filter(|it| it.is_pod())
     }
 
-    pub fn put_app(&mut self, app: App) {
+    pub fn put_app(&mut self, mut app: App) {
+        // It is stored, so that the service does not become root's if teams are turned off.
+        if let Some((team, _)) = crate::teams::team_of(&self.access, app.id.as_str())
+            && app.role == team
+            && app.user.is_none()
+        {
+            app.user = Some(unix_user(team));
+        }
         if self.tree.groups.contains_key(&app.id) && self.has_no_apps(&app.id) {
             // An app replaces an empty group with the same path.
             self.remove_group(&app.id);

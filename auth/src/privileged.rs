@@ -143,8 +143,8 @@ fn find_process_capability(info: &LinuxInfo) -> Option<String> {
     Some(format!("the capability {name}"))
 }
 
-/// Like [`find_privileged_setting`], for a task together with its executor.
-pub(crate) fn find_privileged_task_setting(
+/// Describes the first such setting of a task or its executor, if there is one.
+pub fn find_privileged_task_setting(
     task: &wire::TaskInfo,
     executor: Option<&wire::ExecutorInfo>,
 ) -> Option<String> {

@@ -1,0 +1,456 @@
+//! The changes that clients make to the directory: who may make each, and what it does.
+
+use super::{
+    Component, Denial, Directory, Grants,
+    Level::{self, Operator},
+    Need, Token, secrets, unix_id,
+};
+use serde::Deserialize;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Every change rewrites the whole directory, and agents and schedulers hold copies.
+const MAX_STORED_BYTES: usize = 4 << 20;
+/// The team's Unix user then has at most 32 characters, the limit of `useradd`.
+const MAX_TEAM_CHARS: usize = 21;
+const MAX_NAME_BYTES: usize = 253;
+const MIN_PASSWORD_CHARS: usize = 12;
+const MAX_PASSWORD_BYTES: usize = 1024;
+const MAX_TOKEN_SECONDS: u64 = 3650 * 86_400;
+/// Keeps one user from filling the directory.
+const MAX_TOKENS_PER_OWNER: usize = 200;
+
+/// A change to the directory, as the API takes it.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub enum Change {
+    /// Turns teams on.
+    Enable {
+        /// Grants to add in the same step, by principal.
+        #[serde(default)]
+        grants: BTreeMap<String, Grants>,
+        /// Goes ahead although running workloads are affected.
+        #[serde(default)]
+        force: bool,
+    },
+    /// Turns teams off, and keeps the directory.
+    Disable {},
+    /// Creates a team.
+    CreateTeam(TeamChange),
+    /// Changes what a team may use.
+    UpdateTeam(TeamChange),
+    /// Removes a team with its grants and tokens.
+    RemoveTeam {
+        /// The team.
+        name: String,
+    },
+    /// Sets a user's password, and creates the user if necessary.
+    SetPassword {
+        /// The user.
+        name: String,
+        /// The password, until [`Change::seal`] replaces it with its hash.
+        password: String,
+    },
+    /// Removes a user with its grants and tokens.
+    RemoveUser {
+        /// The user.
+        name: String,
+    },
+    /// Sets a principal's level in a team, or else for the cluster.
+    SetLevel {
+        /// The principal.
+        name: String,
+        /// The team.
+        team: Option<String>,
+        /// `None` revokes the level.
+        level: Option<Level>,
+    },
+    /// Lets a principal act as a component, or no longer.
+    SetComponent {
+        /// The principal.
+        name: String,
+        /// The component.
+        component: Component,
+        /// Whether it is granted or revoked.
+        granted: bool,
+    },
+    /// Creates a token.
+    CreateToken {
+        /// `TEAM/NAME` or `USER/NAME`.
+        name: String,
+        /// What it may do.
+        scope: Grants,
+        /// How long it works.
+        seconds: u64,
+        /// Set by [`Change::seal`].
+        #[serde(skip)]
+        hash: String,
+    },
+    /// Removes a token.
+    RevokeToken {
+        /// The token's name.
+        name: String,
+    },
+}
+
+/// The settings of a [`Team`](super::Team). Those that are `None` keep their values.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct TeamChange {
+    /// The team.
+    pub name: String,
+    hosts: Option<BTreeSet<String>>,
+    users: Option<BTreeSet<String>>,
+    networks: Option<BTreeSet<String>>,
+    volumes: Option<BTreeSet<String>>,
+    root: Option<bool>,
+    /// Goes ahead although running workloads are affected.
+    pub force: bool,
+}
+
+/// Why a change is refused.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ChangeError {
+    /// The caller may not make it.
+    #[error(transparent)]
+    Denied(#[from] Denial),
+    /// A field is invalid, or names something that does not exist.
+    #[error("{0}")]
+    Invalid(String),
+}
+
+fn check(condition: bool, message: impl FnOnce() -> String) -> Result<(), ChangeError> {
+    match condition {
+        true => Ok(()),
+        false => Err(ChangeError::Invalid(message())),
+    }
+}
+
+/// Checks that a name is made of ASCII letters, digits and `others`.
+fn check_word(field: &str, name: &str, others: &str) -> Result<(), ChangeError> {
+    let is_allowed = |it: char| it.is_ascii_alphanumeric() || others.contains(it);
+    let is_valid = (1..=MAX_NAME_BYTES).contains(&name.len()) && name.chars().all(is_allowed);
+    check(is_valid, || {
+        format!("{field}: expected 1 to {MAX_NAME_BYTES} letters, digits and any of {others:?}")
+    })
+}
+
+impl Change {
+    /// Replaces a password with its hash, or draws a token and returns its text. This must precede
+    /// [`Directory::apply`], and can take 0.2 s.
+    ///
+    /// # Errors
+    /// The password is too short or too long.
+    pub fn seal(&mut self, random: &[u8; 32]) -> Result<Option<String>, ChangeError> {
+        match self {
+            Change::SetPassword { password, .. } => {
+                let is_valid = password.chars().count() >= MIN_PASSWORD_CHARS
+                    && password.len() <= MAX_PASSWORD_BYTES;
+                check(is_valid, || {
+                    format!(
+                        "password: expected at least {MIN_PASSWORD_CHARS} characters, and at most \
+                         {MAX_PASSWORD_BYTES} bytes"
+                    )
+                })?;
+                *password = secrets::hash_password(password, random);
+                Ok(None)
+            }
+            Change::CreateToken { name, hash, .. } => {
+                let text = secrets::new_token(name, random);
+                *hash = secrets::digest(&[&text]);
+                Ok(Some(text))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// Describes the change for the audit log and for denials, without any secret.
+    pub fn describe(&self) -> String {
+        match self {
+            Change::Enable { .. } => "turning teams on".to_owned(),
+            Change::Disable {} => "turning teams off".to_owned(),
+            Change::CreateTeam(it) => format!("creating team '{}'", it.name),
+            Change::UpdateTeam(it) => format!("changing team '{}'", it.name),
+            Change::RemoveTeam { name } => format!("removing team '{name}'"),
+            Change::SetPassword { name, .. } => format!("setting the password of '{name}'"),
+            Change::RemoveUser { name } => format!("removing user '{name}'"),
+            Change::SetLevel { name, team, level } => {
+                let level = level.map_or_else(|| "none".to_owned(), |it| it.to_string());
+                let place = team.as_deref().unwrap_or("the cluster");
+                format!("setting the level of '{name}' in {place} to {level}")
+            }
+            Change::SetComponent {
+                name,
+                component,
+                granted,
+            } => match granted {
+                true => format!("granting {component} to '{name}'"),
+                false => format!("revoking {component} from '{name}'"),
+            },
+            Change::CreateToken { name, scope, .. } => format!("creating token '{name}' ({scope})"),
+            Change::RevokeToken { name } => format!("revoking token '{name}'"),
+        }
+    }
+}
+
+impl Directory {
+    /// Checks that `caller` may make a change while teams are on.
+    ///
+    /// # Errors
+    /// Names the missing level.
+    pub fn authorize(&self, caller: Option<&str>, change: &Change) -> Result<(), Denial> {
+        // A token cannot pass for its user, or it could outlast its own expiry and scope.
+        let is_self = |name: &str| caller == Some(name) && !self.tokens.contains_key(name);
+        let need = match change {
+            // An account of a credentials file must not outlast its line there.
+            Change::SetPassword { name, .. }
+                if is_self(name) && self.secret_hash(name).is_some() =>
+            {
+                Need::Anywhere(Level::Viewer)
+            }
+            // A new account of such a name would block a token of another team.
+            Change::SetLevel { name, .. }
+                if name.contains('/') && !self.users.contains_key(name) =>
+            {
+                Need::Cluster(Operator)
+            }
+            Change::SetLevel { team, .. } => Need::on(team.as_deref(), Operator),
+            Change::CreateToken { name, .. } | Change::RevokeToken { name } => {
+                match name.rsplit_once('/').map_or("", |it| it.0) {
+                    owner if self.teams.contains_key(owner) => Need::Team(owner, Operator),
+                    owner if is_self(owner) => Need::Anywhere(Level::Viewer),
+                    _ => Need::Cluster(Operator),
+                }
+            }
+            _ => Need::Cluster(Operator),
+        };
+        match self.grants(caller).permit(need, &[]) {
+            true => Ok(()),
+            false => Err(Denial::new(caller, change.describe(), need)),
+        }
+    }
+
+    /// Returns the directory after a [sealed](Change::seal) change that `caller` makes at `now`.
+    /// `random` must be secret, and differ from the bytes that sealed it.
+    ///
+    /// # Errors
+    /// Names the field that is invalid.
+    pub fn apply(
+        &self,
+        caller: &str,
+        change: Change,
+        now: u64,
+        random: &[u8; 32],
+    ) -> Result<Directory, ChangeError> {
+        let mut next = self.clone();
+        next.version += 1;
+        if next.session_key.is_empty() {
+            next.session_key = secrets::encode(random);
+        }
+        next.tokens.retain(|_, it| it.expires > now);
+        next.change(caller, change, now)?;
+        // An account with tokens stays, so that no team takes its name and with it their scopes.
+        let owners = next.tokens.keys().filter_map(|it| it.rsplit_once('/'));
+        let owners: BTreeSet<&str> = owners.map(|it| it.0).collect();
+        next.users.retain(|name, it| {
+            it.password.is_some() || !it.grants.is_empty() || owners.contains(&**name)
+        });
+        let has_operator = !next.operators.is_empty()
+            || (next.users.values()).any(|it| it.grants.cluster == Some(Operator));
+        check(!next.enforced || has_operator, || {
+            "the cluster would have no operator: make another user one first".to_owned()
+        })?;
+        check(next.to_stored().len() <= MAX_STORED_BYTES, || {
+            format!("teams, users and tokens would exceed {MAX_STORED_BYTES} bytes: remove some")
+        })?;
+        Ok(next)
+    }
+
+    fn change(&mut self, caller: &str, change: Change, now: u64) -> Result<(), ChangeError> {
+        match change {
+            Change::Enable { grants, .. } => {
+                for (name, grants) in grants {
+                    grants.teams.keys().try_for_each(|it| self.check_team(it))?;
+                    self.account(name)?.grants.add(&grants);
+                }
+                self.enforced = true;
+            }
+            Change::Disable {} => self.enforced = false,
+            Change::CreateTeam(change) => {
+                self.check_new_team(&change.name)?;
+                self.set_team(change)?;
+            }
+            Change::UpdateTeam(change) => {
+                self.check_team(&change.name)?;
+                self.set_team(change)?;
+            }
+            Change::RemoveTeam { name } => {
+                self.check_team(&name)?;
+                self.teams.remove(&name);
+                self.remove_tokens_of(&name);
+                let scopes = self.tokens.values_mut().map(|it| &mut it.scope);
+                for grants in scopes.chain(self.users.values_mut().map(|it| &mut it.grants)) {
+                    grants.teams.remove(&name);
+                }
+            }
+            Change::SetPassword { name, password } => self.account(name)?.password = Some(password),
+            Change::RemoveUser { name } => {
+                check(self.users.remove(&name).is_some(), || {
+                    format!("name: there is no user '{name}'; see `tepui user list`")
+                })?;
+                self.remove_tokens_of(&name);
+            }
+            Change::SetLevel { name, team, level } => {
+                team.iter().try_for_each(|it| self.check_team(it))?;
+                let grants = &mut self.account(name)?.grants;
+                match (team, level) {
+                    (Some(team), Some(level)) => drop(grants.teams.insert(team, level)),
+                    (Some(team), None) => drop(grants.teams.remove(&team)),
+                    (None, level) => grants.cluster = level,
+                }
+            }
+            Change::SetComponent {
+                name,
+                component,
+                granted,
+            } => {
+                let components = &mut self.account(name)?.grants.components;
+                components.retain(|it| *it != component);
+                components.extend(granted.then_some(component));
+            }
+            Change::CreateToken {
+                name,
+                scope,
+                seconds,
+                hash,
+            } => {
+                check((1..=MAX_TOKEN_SECONDS).contains(&seconds), || {
+                    "seconds: a token expires after one second to ten years".to_owned()
+                })?;
+                self.check_new_token(&name, &scope)?;
+                // A token that made another must not extend its own life that way.
+                let limit = self.tokens.get(caller).map_or(u64::MAX, |it| it.expires);
+                let token = Token {
+                    hash,
+                    scope,
+                    expires: (now + seconds).min(limit),
+                    created_by: caller.to_owned(),
+                };
+                self.tokens.insert(name, token);
+            }
+            Change::RevokeToken { name } => check(self.tokens.remove(&name).is_some(), || {
+                format!("name: there is no token '{name}'; see `tepui token list`")
+            })?,
+        }
+        Ok(())
+    }
+
+    /// Returns a user's account, which is created if necessary.
+    fn account(&mut self, name: String) -> Result<&mut super::Account, ChangeError> {
+        let is_valid = (1..=MAX_NAME_BYTES).contains(&name.len())
+            && !name.contains(|it: char| it == ':' || it.is_control());
+        check(is_valid, || {
+            format!("name: expected 1 to {MAX_NAME_BYTES} bytes without a colon")
+        })?;
+        check(!self.teams.contains_key(&name), || {
+            format!("name: '{name}' is a team; choose another name")
+        })?;
+        check(!self.tokens.contains_key(&name), || {
+            format!("name: '{name}' is a token, whose scope is fixed; create another")
+        })?;
+        Ok(self.users.entry(name).or_default())
+    }
+
+    fn check_team(&self, name: &str) -> Result<(), ChangeError> {
+        check(self.teams.contains_key(name), || {
+            format!("there is no team '{name}'; see `tepui team list`")
+        })
+    }
+
+    fn check_new_team(&self, name: &str) -> Result<(), ChangeError> {
+        let is_allowed = |it: char| it.is_ascii_lowercase() || it.is_ascii_digit() || it == '-';
+        let is_valid = name.len() <= MAX_TEAM_CHARS
+            && name.starts_with(|it: char| it.is_ascii_lowercase())
+            && !name.ends_with('-')
+            && name.chars().all(is_allowed);
+        check(is_valid, || {
+            format!(
+                "name: expected up to {MAX_TEAM_CHARS} lowercase letters, digits and inner hyphens, \
+                 starting with a letter"
+            )
+        })?;
+        check(!self.teams.contains_key(name), || {
+            format!("name: team '{name}' exists; change it with `tepui team update`")
+        })?;
+        let is_user = self.users.contains_key(name) || self.operators.contains(name);
+        check(!is_user, || {
+            format!("name: '{name}' is a user; choose another name")
+        })?;
+        let id = unix_id(name);
+        check(self.teams.keys().all(|it| unix_id(it) != id), || {
+            format!("name: '{name}' would get another team's Unix user ID; choose another name")
+        })
+    }
+
+    fn set_team(&mut self, change: TeamChange) -> Result<(), ChangeError> {
+        let lowercase = |it: BTreeSet<String>| it.iter().map(|it| it.to_lowercase()).collect();
+        let hosts: Option<BTreeSet<String>> = change.hosts.map(lowercase);
+        for host in hosts.iter().flatten() {
+            check_word("hosts", host.strip_prefix("*.").unwrap_or(host), ".-_")?;
+        }
+        for user in change.users.iter().flatten() {
+            check_word("users", user, ".-_@")?;
+            check(!crate::users::is_root(user), || {
+                "users: allow root with the setting `root`".to_owned()
+            })?;
+        }
+        for (field, names) in [("networks", &change.networks), ("volumes", &change.volumes)] {
+            let mut names = names.iter().flatten();
+            names.try_for_each(|it| check_word(field, it, ".-_/:#=+@"))?;
+        }
+        let team = self.teams.entry(change.name).or_default();
+        for (held, given) in [
+            (&mut team.hosts, hosts),
+            (&mut team.users, change.users),
+            (&mut team.networks, change.networks),
+            (&mut team.volumes, change.volumes),
+        ] {
+            if let Some(given) = given {
+                *held = given;
+            }
+        }
+        team.root = change.root.unwrap_or(team.root);
+        Ok(())
+    }
+
+    fn check_new_token(&mut self, name: &str, scope: &Grants) -> Result<(), ChangeError> {
+        let (owner, own_name) = name.rsplit_once('/').unwrap_or(("", name));
+        check_word("name", own_name, ".-_")?;
+        let is_taken = self.tokens.contains_key(name)
+            || self.users.contains_key(name)
+            || self.operators.contains(name);
+        check(!is_taken, || {
+            format!("name: '{name}' exists; revoke it first, or choose another name")
+        })?;
+        let owned = self.tokens.range(format!("{owner}/")..format!("{owner}0"));
+        check(owned.count() < MAX_TOKENS_PER_OWNER, || {
+            format!("name: '{owner}' has {MAX_TOKENS_PER_OWNER} tokens; revoke one first")
+        })?;
+        check(!scope.is_empty(), || "scope: it grants nothing".to_owned())?;
+        scope.teams.keys().try_for_each(|it| self.check_team(it))?;
+        if self.teams.contains_key(owner) {
+            return check(Grants::of(Some(owner), Operator).cover(scope), || {
+                format!("scope: a token of team '{owner}' can only have a level in that team")
+            });
+        }
+        let held = self.grants(Some(owner)).into_owned();
+        check(held.cover(scope), || {
+            format!("scope: '{owner}' is no team, and as a user has only {held}")
+        })?;
+        self.account(owner.to_owned()).map(drop)
+    }
+
+    fn remove_tokens_of(&mut self, owner: &str) {
+        let is_owned = |name: &str| name.rsplit_once('/').is_some_and(|it| it.0 == owner);
+        self.tokens.retain(|name, _| !is_owned(name));
+    }
+}

@@ -1,0 +1,220 @@
+//! What the tasks of a team may use.
+
+use super::team_of_unix_user;
+use crate::privileged::find_privileged_task_setting;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use tepui_model::{
+    truncate::{MAX_NAME, truncate_str},
+    wire::{CommandInfo, ContainerInfo, ExecutorInfo, TaskInfo, volume::Source},
+};
+
+/// The default network of bridged containers, which all teams share like the host's.
+const SHARED_BRIDGE: &str = "mesos-bridge";
+/// The balancer's labels, after `HAPROXY_` and a port's index, that affect only their own service.
+/// The others open ports, read the balancer's files or become its configuration.
+const SAFE_BALANCER_LABELS: [&str; 21] = [
+    "AUTH",
+    "BACKEND_HEALTHCHECK_PORT_INDEX",
+    "BACKEND_HTTP2",
+    "BACKEND_NETWORK_ALLOWED_ACL",
+    "BACKEND_WEIGHT",
+    "BALANCE",
+    "DEPLOYMENT_ALT_PORT",
+    "DEPLOYMENT_COLOUR",
+    "DEPLOYMENT_NEW_INSTANCES",
+    "DEPLOYMENT_STARTED_AT",
+    "DEPLOYMENT_TARGET_INSTANCES",
+    "ENABLED",
+    "GROUP",
+    "HTTP_BACKEND_PROXYPASS_PATH",
+    "HTTP_BACKEND_REDIR",
+    "HTTP_BACKEND_REVPROXY_PATH",
+    "MODE",
+    "PATH",
+    "REDIRECT_TO_HTTPS",
+    "STICKY",
+    "USE_HSTS",
+];
+
+/// What an operator has allowed a team beyond what carries its name. Its quota, weight and priority
+/// are those of its role.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Team {
+    /// The host names that it may route. `*.example.org` stands for all names below that one.
+    pub hosts: BTreeSet<String>,
+    /// Other Unix users that its tasks may run as.
+    pub users: BTreeSet<String>,
+    /// Other container networks that they may join.
+    pub networks: BTreeSet<String>,
+    /// Other external volumes that they may mount.
+    pub volumes: BTreeSet<String>,
+    /// Whether they may do what amounts to root on a host or a balancer.
+    pub root: bool,
+}
+
+impl Team {
+    /// Returns whether the tasks of the team `name` may run as `user`.
+    pub fn allows_user(&self, name: &str, user: &str) -> bool {
+        self.root || team_of_unix_user(user) == Some(name) || self.users.contains(user)
+    }
+
+    /// Checks a task of the team `name`. A command without a user gets the team's, and passes.
+    /// `executor` is that of the task's group.
+    ///
+    /// # Errors
+    /// Names what the team may not use, and the command that allows it.
+    pub fn check_task(
+        &self,
+        name: &str,
+        task: &TaskInfo,
+        executor: Option<&ExecutorInfo>,
+    ) -> Result<(), String> {
+        let executor = task.executor.as_ref().or(executor);
+        let labels = task.labels.iter();
+        let ports = task.discovery.iter().flat_map(|it| &it.ports);
+        let port_labels = ports.flat_map(|it| &it.ports).flat_map(|it| &it.labels);
+        let executor_labels = executor.and_then(|it| it.labels.as_ref());
+        let labels = labels.chain(port_labels).chain(executor_labels);
+        for label in labels.flat_map(|it| &it.labels) {
+            self.check_label(name, &label.key, label.value())?;
+        }
+        if self.root {
+            return Ok(());
+        }
+        if let Some(setting) = find_privileged_task_setting(task, executor) {
+            return Err(refusal(name, &setting, "--allow_root true"));
+        }
+        let executor_command = executor.and_then(|it| it.command.as_ref());
+        for command in task.command.iter().chain(executor_command) {
+            self.check_command(name, command)?;
+        }
+        let executor_container = executor.and_then(|it| it.container.as_ref());
+        let mut containers = task.container.iter().chain(executor_container);
+        containers.try_for_each(|it| self.check_container(name, it))
+    }
+
+    /// Checks the host names of a route, which are separated by commas or spaces.
+    ///
+    /// # Errors
+    /// Names one that is not the team's.
+    pub fn check_hosts(&self, name: &str, hosts: &str) -> Result<(), String> {
+        let hosts = hosts.split(|it: char| it == ',' || it.is_whitespace());
+        let mut hosts = hosts.filter(|it| !it.is_empty());
+        hosts.try_for_each(|text| {
+            // Balancers ignore a port.
+            let host = text.split(':').next().unwrap_or(text).to_ascii_lowercase();
+            let covers = |it: &String| match it.strip_prefix('*') {
+                Some(suffix) => host.ends_with(suffix),
+                None => *it == host,
+            };
+            match self.hosts.iter().any(covers) {
+                true => Ok(()),
+                false => Err(refusal(name, &quoted("the host name", text), "--hosts")),
+            }
+        })
+    }
+
+    /// Checks a label of a service, a task or a port.
+    ///
+    /// # Errors
+    /// The label could take over the requests of another team.
+    pub fn check_label(&self, name: &str, key: &str, value: &str) -> Result<(), String> {
+        // With `--haproxy_consul`, it becomes a host name.
+        if key == "overrideTaskName" && !self.root {
+            return Err(refusal(
+                name,
+                &quoted("the label", key),
+                "--allow_root true",
+            ));
+        }
+        let Some(label) = key.strip_prefix("HAPROXY_") else {
+            return Ok(());
+        };
+        let label = label.trim_start_matches(|it: char| it.is_ascii_digit());
+        match label.trim_start_matches('_') {
+            "VHOST" => self.check_hosts(name, value),
+            _ if self.root => Ok(()),
+            "DEPLOYMENT_GROUP" if is_named_after(name, value) => Ok(()),
+            "DEPLOYMENT_GROUP" => Err(format!("{key} must start with '{name}.' in team '{name}'")),
+            label if SAFE_BALANCER_LABELS.contains(&label) => Ok(()),
+            _ => Err(refusal(
+                name,
+                &quoted("the label", key),
+                "--allow_root true",
+            )),
+        }
+    }
+
+    fn check_command(&self, name: &str, command: &CommandInfo) -> Result<(), String> {
+        if let Some(user) = &command.user
+            && !self.allows_user(name, user)
+        {
+            let flag = match crate::users::is_root(user) {
+                true => "--allow_root true",
+                false => "--users",
+            };
+            let refusal = refusal(name, &quoted("the user", user), flag);
+            return Err(format!("{refusal}; without a user, it runs as the team's"));
+        }
+        let variables = command.environment.iter().flat_map(|it| &it.variables);
+        let mut volumes = variables.filter(|it| it.name.starts_with("DVDI_VOLUME_NAME"));
+        volumes.try_for_each(|it| self.check_volume(name, it.value()))
+    }
+
+    #[allow(deprecated)] // `volume_driver`: it makes a relative `host_path` the name of a volume.
+    fn check_container(&self, name: &str, container: &ContainerInfo) -> Result<(), String> {
+        for network in container.network_infos.iter().flat_map(|it| &it.name) {
+            let is_own = is_named_after(name, network) || self.networks.contains(network);
+            if !is_own && network != SHARED_BRIDGE {
+                let what = format!(
+                    "{} (its own are '{name}.…')",
+                    quoted("the network", network)
+                );
+                return Err(refusal(name, &what, "--networks"));
+            }
+        }
+        let has_driver = (container.docker.as_ref()).is_some_and(|it| it.volume_driver.is_some());
+        for volume in &container.volumes {
+            let source = volume.source.as_ref();
+            let source_path = source.and_then(|it| Some(&it.host_path.as_ref()?.path));
+            let paths = volume.host_path.iter().chain(source_path);
+            let sources = source.into_iter().flat_map(external_volumes);
+            let mut names = paths.filter(|_| has_driver).chain(sources);
+            names.try_for_each(|it| self.check_volume(name, it))?;
+        }
+        Ok(())
+    }
+
+    fn check_volume(&self, name: &str, volume: &str) -> Result<(), String> {
+        if is_named_after(name, volume) || self.volumes.contains(volume) {
+            return Ok(());
+        }
+        let what = format!("{} (its own are '{name}.…')", quoted("the volume", volume));
+        Err(refusal(name, &what, "--volumes"))
+    }
+}
+
+fn external_volumes(source: &Source) -> impl Iterator<Item = &String> {
+    let csi = source.csi_volume.iter();
+    let csi = csi.flat_map(|it| &it.static_provisioning);
+    let docker = source.docker_volume.iter().map(|it| &it.name);
+    docker.chain(csi.map(|it| &it.volume_id))
+}
+
+/// Returns whether `name` is `TEAM.…`. A plugin may read one with a slash as a path.
+fn is_named_after(team: &str, name: &str) -> bool {
+    name.split_once('.').is_some_and(|it| it.0 == team) && !name.contains('/')
+}
+
+fn quoted(kind: &str, name: &str) -> String {
+    format!("{kind} '{}'", truncate_str(name, MAX_NAME))
+}
+
+fn refusal(team: &str, what: &str, flag: &str) -> String {
+    format!(
+        "team '{team}' may not use {what} unless an operator allows it with `tepui team update \
+         {team} {flag}`"
+    )
+}

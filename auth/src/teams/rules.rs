@@ -1,0 +1,84 @@
+//! What each ACL action needs while teams are on.
+
+use super::{
+    Component::{self, Agent, Autoscaler, Balancer, Dns, Scheduler},
+    Directory,
+    Level::{Deployer, Operator, Viewer},
+    Need, team_of_unix_user,
+};
+use crate::acls::{Action, ObjectKind};
+
+/// Returns what `action` needs on `object`, or on all objects, and the components that may perform
+/// it on all. A workload's object is its [owner](crate::acls::Authorizer::owner).
+pub(crate) fn need_for<'a>(
+    directory: &Directory,
+    action: Action,
+    object: Option<&'a str>,
+) -> (Need<'a>, &'static [Component]) {
+    use Action::*;
+    let team = object.and_then(|it| match action.row().objects {
+        ObjectKind::Roles => directory.team_of_role(it),
+        ObjectKind::Secrets => directory.team_of_path(it),
+        ObjectKind::Users | ObjectKind::Principals => {
+            team_of_unix_user(it).filter(|it| directory.teams.contains_key(*it))
+        }
+        ObjectKind::Paths | ObjectKind::AnyOrNone => None,
+    });
+    let (view, deploy) = (Need::on(team, Viewer), Need::on(team, Deployer));
+    let (member, operate) = (Need::Anywhere(Viewer), Need::Cluster(Operator));
+    let clients = &Component::CLIENTS;
+    match action {
+        // The shared schedulers belong to no team, and a task is visible only with its framework.
+        ViewFrameworks if object.is_some() && team.is_none() => (member, clients),
+        ViewFrameworks | ViewTasks => (view, clients),
+        ViewRoles | GetQuotas | ViewExecutors => (view, &[Scheduler, Autoscaler]),
+        GetMaintenanceSchedules | GetMaintenanceStatuses => (member, &[Scheduler, Autoscaler]),
+        AccessSandboxes => (view, &[Scheduler]),
+        GetEndpoints if object == Some("/logging/toggle") => (operate, &[]),
+        ViewContainers
+        | AttachContainersOutput
+        | WaitNestedContainers
+        | GetEndpoints
+        | ViewFlags
+        | AccessMesosLogs
+        | ViewStandaloneContainers
+        | WaitStandaloneContainers
+        | ViewResourceProviders => (view, &[]),
+        RegisterFrameworks | RunTasks | UseSecrets | ReserveResources | UnreserveResources
+        | CreateVolumes | DestroyVolumes | ResizeVolumes | CreateBlockDisks | DestroyBlockDisks
+        | CreateMountDisks | DestroyMountDisks | DestroyRawDisks => (deploy, &[Scheduler]),
+        TeardownFrameworks
+        | LaunchNestedContainersAsUser
+        | LaunchNestedContainersUnderParentWithUser
+        | LaunchNestedContainerSessionsAsUser
+        | LaunchNestedContainerSessionsUnderParentWithUser
+        | KillNestedContainers
+        | RemoveNestedContainers
+        | AttachContainersInput => (deploy, &[]),
+        // Variables publish routes, balancers and the autoscaler's status.
+        UseVariables => (operate, clients),
+        RegisterAgents => (operate, &[Agent]),
+        DrainAgents | DeactivateAgents | ReactivateAgents | MarkAgentsGone => {
+            (operate, &[Autoscaler])
+        }
+        UpdateWeights
+        | UpdateQuotas
+        | SetLogLevel
+        | UpdateMaintenanceSchedules
+        | StartMaintenances
+        | StopMaintenances
+        | LaunchStandaloneContainers
+        | KillStandaloneContainers
+        | RemoveStandaloneContainers
+        | ModifyResourceProviderConfigs
+        | MarkResourceProvidersGone
+        | PruneImages
+        | BackupState
+        | ManageMasters => (operate, &[]),
+    }
+}
+
+impl Component {
+    /// The components that use the masters' APIs. Agents use only their links.
+    pub const CLIENTS: [Component; 4] = [Scheduler, Balancer, Dns, Autoscaler];
+}

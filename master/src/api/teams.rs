@@ -1,0 +1,249 @@
+//! Handlers of `/tepui/v1/teams`: the directory as its reader may see it, changes to it, and the
+//! copies for schedulers and agents.
+
+use crate::api::{context::AppContext, gateway, post_handlers, state_watchers};
+use axum::response::Response;
+use http::StatusCode;
+use serde_json::{Value, json};
+use std::{sync::Arc, time::Duration};
+use tepui_master_machine::{
+    input::OperatorRequest,
+    teams::{KnownAccounts, SealedChange},
+};
+use tepui_service::{
+    auth::{
+        Principal, Realm,
+        acls::Action,
+        teams::{
+            Change, ChangeError, Component, Directory, Grants, Level, Need, Recipient, unix_id,
+            unix_user,
+        },
+    },
+    http::{
+        api_error::ApiError,
+        body::{self, HttpRejection},
+        common_endpoints::run_blocking,
+        respond::{self, ResponseOptions},
+        routing::{RoutedRequest, query_param},
+    },
+    security::access::{Authenticator as _, authorize, deny},
+};
+
+const MAX_CHANGE_BYTES: usize = 1 << 20;
+/// How long a request for a copy waits for a change. It bounds how long a scheduler keeps asking a
+/// leader that has frozen.
+const COPY_WAIT: Duration = Duration::from_secs(10);
+
+/// Handles `GET /tepui/v1/teams`.
+pub(super) async fn handle_get(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let RoutedRequest { parts, client, .. } = request;
+    respond::check_method(&parts.method, "GET")?;
+    let rules = app.rules();
+    let (directory, name) = (rules.directory(), client.principal.as_ref());
+    let grants = match directory.enforced {
+        true => directory.grants(name.map(Principal::as_str)).into_owned(),
+        false if rules.is_authorized(name, Action::ManageMasters, None) => {
+            Grants::of(None, Level::Operator)
+        }
+        false => Grants::default(),
+    };
+    let json = render(directory, name.map_or("", Principal::as_str), &grants);
+    Ok(ResponseOptions::from_request(&parts).json(json.to_string()))
+}
+
+/// Lists the reader's teams, and the users and tokens that are its own or that it manages.
+fn render(directory: &Directory, reader: &str, grants: &Grants) -> Value {
+    let is_operator = grants.permit(Need::Cluster(Level::Operator), &[]);
+    let manages = |team: &str| grants.permit(Need::Team(team, Level::Operator), &[]);
+    let teams = directory.teams.iter();
+    let teams = teams.filter(|it| grants.permit(Need::Team(it.0, Level::Viewer), &[]));
+    let teams = teams.map(|(name, team)| {
+        let mut row = json!(team);
+        row["name"] = json!(name);
+        row["user"] = json!(unix_user(name));
+        row["uid"] = json!(unix_id(name));
+        row
+    });
+    let operators = directory.operators.iter();
+    let operators = operators.filter(|it| !directory.users.contains_key(*it));
+    let users = directory.users.keys().chain(operators).filter_map(|name| {
+        let mut held = directory.grants(Some(name)).into_owned();
+        if !is_operator && name != reader {
+            held.teams.retain(|team, _| manages(team));
+            (held.cluster, held.components) = Default::default();
+            held.teams.keys().next()?;
+        }
+        let has_password = directory.secret_hash(name).is_some();
+        Some(json!({"name": name, "grants": held, "password": has_password}))
+    });
+    let tokens = directory.tokens.iter().filter(|(name, _)| {
+        let owner = name.rsplit_once('/').map_or("", |it| it.0);
+        let is_managed = directory.teams.contains_key(owner) && manages(owner);
+        is_operator || is_managed || owner == reader || *name == reader
+    });
+    let tokens = tokens.map(|(name, it)| {
+        let grants = directory.grants(Some(name));
+        json!({"name": name, "grants": grants, "expires": it.expires, "created_by": it.created_by})
+    });
+    json!({
+        "enforced": directory.enforced,
+        "teams": Vec::from_iter(teams),
+        "users": Vec::from_iter(users),
+        "tokens": Vec::from_iter(tokens),
+    })
+}
+
+/// Handles `GET /tepui/v1/teams/plan`.
+pub(super) async fn handle_plan(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let RoutedRequest { parts, client, .. } = request;
+    app.redirect_if_follower(&parts).await?;
+    respond::check_method(&parts.method, "GET")?;
+    check_ready(&app).await?;
+    let accounts = app.settings.authenticator.current();
+    let known = KnownAccounts {
+        in_file: (accounts.credentials().principals().map(str::to_owned)).collect(),
+        table_followers: app.endpoints.followers.lock().clone(),
+    };
+    let query = OperatorRequest::PlanTeams(known);
+    let json = app.query_machine(&client, query).await?;
+    Ok(ResponseOptions::from_request(&parts).json(json))
+}
+
+/// Checks that every client has an account, and that no scheduler without teams could lead.
+async fn check_ready(app: &AppContext) -> Result<(), ApiError> {
+    use Realm::*;
+    let refuse = |message: String| Err(ApiError::new(StatusCode::CONFLICT, message));
+    let realms = [ReadOnly, ReadWrite, Frameworks, Agents];
+    if !realms
+        .into_iter()
+        .all(|it| app.settings.auth_config.requires_auth(it))
+    {
+        return refuse(
+            "teams need masters that authenticate all clients: give agents and schedulers accounts, \
+             and start the masters with --credentials and without --authenticate_* flags"
+                .to_owned(),
+        );
+    }
+    let view = app.snapshot().await?;
+    for (name, principal) in gateway::built_in_schedulers(view.state()) {
+        let list = state_watchers::list(app, Some(&principal.into()), &format!("{name}/leader"));
+        let Some(list) = list.filter(|it| it["complete"] == true) else {
+            return refuse("the leading master has just changed: try again in 5 seconds".into());
+        };
+        let mut watchers = list["watchers"].as_array().into_iter().flatten();
+        if let Some(older) = watchers.find(|it| it["label"] == "") {
+            return refuse(format!(
+                "an older process of the scheduler {name:?} could lead: upgrade or stop the one \
+                 that connects from {}",
+                older["address"]
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Handles `POST /tepui/v1/teams/update`. The response has the text of a new token.
+pub(super) async fn handle_update(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let RoutedRequest {
+        parts,
+        body,
+        client,
+        ..
+    } = request;
+    app.redirect_if_follower(&parts).await?;
+    respond::check_method(&parts.method, "POST")?;
+    let mut change = parse_change(&body::read(&parts.headers, body).await?)?;
+    // The state machine decides. This check keeps others from causing the work below.
+    let decision = match app.rules().teams() {
+        Some(it) => it
+            .authorize(client.principal.as_ref().map(Principal::as_str), &change)
+            .map_err(Into::into),
+        None => authorize(&*app, &client, Action::ManageMasters, None),
+    };
+    decision.map_err(|it| deny(&client, change.describe(), &it))?;
+    // What is prepared takes effect later, so its authors must be known too.
+    if matches!(change, Change::Enable { .. }) || client.principal.is_none() {
+        check_ready(&app).await?;
+    }
+    let seal = move || Ok((change.seal(&rand::random())?, change));
+    let sealed: Result<_, ChangeError> = run_blocking(seal).await;
+    let (token, change) = sealed.map_err(|it| ApiError::bad_request(it.to_string()))?;
+    let random = rand::random();
+    let request = OperatorRequest::ChangeTeams(Box::new(SealedChange { change, random }));
+    app.submit_operator_request(&client, request).await?;
+    let json = token.map_or_else(|| json!({}), |it| json!({ "token": it }));
+    Ok(ResponseOptions::from_request(&parts).json(json.to_string()))
+}
+
+fn parse_change(body: &[u8]) -> Result<Change, ApiError> {
+    if body.len() > MAX_CHANGE_BYTES {
+        let message = format!("a change has at most {MAX_CHANGE_BYTES} bytes");
+        return Err(ApiError::bad_request(message));
+    }
+    post_handlers::parse_typed(body)
+}
+
+/// Handles `GET /tepui/v1/teams/copy?version=`, which waits while the directory has that version.
+pub(super) async fn handle_copy(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let RoutedRequest { parts, client, .. } = request;
+    respond::check_method(&parts.method, "GET")?;
+    app.redirect_if_follower(&parts).await?;
+    let held = query_param(parts.uri.query(), "version").and_then(|it| it.parse().ok());
+    let mut rules = app.settings.authorizer.clone();
+    let changed = async {
+        while Some(rules.current().directory().version) == held {
+            rules.changed().await;
+        }
+    };
+    let mut term = app.shared.subscribe_fence();
+    term.mark_unchanged();
+    tokio::select! {
+        _ = tokio::time::timeout(COPY_WAIT, changed) => {}
+        _ = term.changed() => {}
+        () = app.stop.stopped() => {}
+    }
+    let directory = app.rules().directory().clone();
+    let grants = directory.grants(client.principal.as_ref().map(Principal::as_str));
+    if directory.enforced && !grants.permit(Need::Cluster(Level::Operator), &[Component::Scheduler])
+    {
+        let message = "only schedulers get a copy: run `tepui auth grant PRINCIPAL scheduler`\n";
+        return Err(ApiError::new(StatusCode::FORBIDDEN, message).into());
+    }
+    Ok(match Some(directory.version) == held {
+        true => respond::empty(StatusCode::NO_CONTENT),
+        false => {
+            ResponseOptions::from_request(&parts).json(directory.copy_for(Recipient::Scheduler))
+        }
+    })
+}
+
+/// Sends each new version of the directory to the connected agents, until shutdown.
+pub(crate) async fn send_copies_to_agents(app: Arc<AppContext>) {
+    let mut rules = app.settings.authorizer.clone();
+    let mut sent = rules.current().directory().version;
+    loop {
+        let directory = tokio::select! {
+            rules = rules.changed() => rules.directory().clone(),
+            () = app.stop.stopped() => return,
+        };
+        if std::mem::replace(&mut sent, directory.version) != directory.version {
+            let copy = directory.copy_for(Recipient::Agent);
+            for link in app.agent_relay.links() {
+                crate::shell::relay::send_directory(&app.dispatcher, link, copy.clone());
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+}
