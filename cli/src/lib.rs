@@ -123,6 +123,17 @@ enum Command {
     /// Inspect roles and set their weights
     #[command(visible_alias = "roles")]
     Role(commands::role::RoleOptions),
+    /// Manage teams, which share the cluster
+    #[command(visible_alias = "teams")]
+    Team(commands::teams::TeamOptions),
+    /// Manage the users of teams
+    #[command(visible_alias = "users")]
+    User(commands::teams::UserOptions),
+    /// Manage tokens, with which programs authenticate
+    #[command(visible_alias = "tokens")]
+    Token(commands::teams::TokenOptions),
+    /// Turn teams on, grant access, and show your own
+    Auth(commands::teams::AuthOptions),
     /// Manage role quotas
     Quota(commands::quota::QuotaOptions),
     /// Report allocated CPU, memory and GPU hours
@@ -288,6 +299,10 @@ async fn dispatch(context: &Context, command: Command) -> anyhow::Result<ExitCod
         Command::Agent(options) => commands::agent::run(context, options).await,
         Command::Framework(options) => commands::framework::run(context, options).await,
         Command::Role(options) => commands::role::run(context, options).await,
+        Command::Team(options) => commands::teams::run_team(context, options).await,
+        Command::User(options) => commands::teams::run_user(context, options).await,
+        Command::Token(options) => commands::teams::run_token(context, options).await,
+        Command::Auth(options) => commands::teams::run_auth(context, options).await,
         Command::Quota(options) => commands::quota::run(context, options).await,
         Command::Usage(options) => commands::usage::run(context, options).await,
         Command::Preemption(options) => commands::preemption::run(context, options).await,

@@ -27,7 +27,8 @@ pub struct CredentialOptions {
     #[arg(long, global = true, env = "TEPUI_PRINCIPAL", value_name = "NAME")]
     pub principal: Option<String>,
     /// File containing the secret, or both principal and secret in the format of the agent's
-    /// --credential flag (`NAME SECRET` or JSON). Alternatively, set TEPUI_SECRET to the secret
+    /// --credential flag (`NAME SECRET` or JSON). Alternatively, set TEPUI_SECRET to the secret.
+    /// A token is a secret that needs no --principal
     #[arg(
         long = "secret_file",
         alias = "secret-file",
@@ -62,7 +63,14 @@ impl CredentialOptions {
             principal = principal.or(name);
         }
         let is_set = |it: &String| !it.is_empty();
-        match (principal.filter(is_set), secret.filter(is_set)) {
+        // A token contains its principal.
+        let token_name = secret
+            .as_deref()
+            .and_then(tepui_auth::teams::secrets::token_name);
+        match (
+            token_name.or(principal).filter(is_set),
+            secret.filter(is_set),
+        ) {
             (Some(principal), Some(secret)) => Ok(Some(Credentials { principal, secret })),
             (None, None) => Ok(None),
             (Some(_), None) => Err(FailureKind::Usage.error(format!(

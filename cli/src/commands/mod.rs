@@ -34,6 +34,7 @@ pub(crate) mod service;
 pub(crate) mod state;
 pub(crate) mod status;
 pub(crate) mod task;
+pub(crate) mod teams;
 pub(crate) mod top;
 pub(crate) mod ui;
 pub(crate) mod usage;

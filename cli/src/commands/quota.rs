@@ -57,10 +57,10 @@ enum QuotaCommand {
 }
 
 /// A resource name and quantity. `None` removes the limit or guarantee.
-type ResourceAmount = (String, Option<f64>);
+pub(super) type ResourceAmount = (String, Option<f64>);
 
 /// Parses `NAME=AMOUNT`, such as `mem=64G`.
-fn parse_amount(input: &str) -> Result<ResourceAmount, String> {
+pub(super) fn parse_amount(input: &str) -> Result<ResourceAmount, String> {
     let (name, value) = input
         .split_once(['=', ':'])
         .ok_or_else(|| format!("{input:?}: expected NAME=AMOUNT, such as cpus=10"))?;
@@ -100,12 +100,7 @@ pub(crate) async fn run(context: &Context, options: QuotaOptions) -> Result<Exit
                 Impact::Normal,
                 &format!("Update the quota of role {role}?"),
             )?;
-            let api = context.api()?;
-            let mut quota = current_quota(&api, &role).await?;
-            apply_amounts(&mut quota["limits"], limit);
-            apply_amounts(&mut quota["guarantees"], guarantee);
-            let request = json!({ "force": force, "quota_configs": [quota] });
-            api.call("UPDATE_QUOTA", request).await?;
+            let quota = update(&context.api()?, &role, limit, guarantee, force).await?;
             output::print_result(context, &quota, &format!("quota of role {role} updated"))?;
         }
         QuotaCommand::Remove { role } => {
@@ -121,6 +116,22 @@ pub(crate) async fn run(context: &Context, options: QuotaOptions) -> Result<Exit
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Changes the named amounts of a role's quota, and returns the whole quota.
+pub(super) async fn update(
+    api: &Api,
+    role: &str,
+    limits: Vec<ResourceAmount>,
+    guarantees: Vec<ResourceAmount>,
+    force: bool,
+) -> Result<Value> {
+    let mut quota = current_quota(api, role).await?;
+    apply_amounts(&mut quota["limits"], limits);
+    apply_amounts(&mut quota["guarantees"], guarantees);
+    let request = json!({ "force": force, "quota_configs": [quota] });
+    api.call("UPDATE_QUOTA", request).await?;
+    Ok(quota)
 }
 
 /// Returns a role's current quota config as raw JSON, so that an update preserves unknown fields.

@@ -45,7 +45,7 @@ pub(super) async fn fetch(
         let ports = service_ports(&client.fetch_app_by_id(id).await?.json);
         let mut balancers = given_balancers(options);
         while balancers.is_empty() && !ports.is_empty() {
-            let routing = routing::fetch(client, Some(id)).await.remove(id);
+            let routing = routing::fetch(client, &[id]).await.remove(id);
             balancers = routing.unwrap_or_default().balancer_addresses;
             if !balancers.is_empty() || Instant::now() >= deadline {
                 break;

@@ -67,7 +67,12 @@ struct RunProgress {
 }
 
 /// Runs the tasks and returns their exit status.
-pub(crate) async fn run(context: &Context, options: RunOptions) -> Result<ExitCode> {
+pub(crate) async fn run(context: &Context, mut options: RunOptions) -> Result<ExitCode> {
+    if options.role == "*"
+        && let Some(team) = crate::commands::teams::only_team(context).await
+    {
+        options.role = team;
+    }
     let spec = TaskSpec::from_options(&options)?;
     let terminal_check = terminal::check_stdin(options.interactive, options.tty);
     terminal_check.context(FailureKind::Usage.with_message("-t"))?;

@@ -80,7 +80,7 @@ pub(crate) struct RunOptions {
     /// Task ID (default: generated)
     #[arg(long)]
     pub(super) name: Option<String>,
-    /// Role to allocate resources from
+    /// Role to allocate resources from; the deployer of one team gets that team's
     #[arg(long, default_value = "*")]
     pub(super) role: String,
     /// User to run as on the agent
@@ -467,6 +467,8 @@ fn build_command(options: &RunOptions) -> Result<v1::CommandInfo> {
         },
         (None, args) => task::argv(args),
     };
+    // In a team's role, the framework's user does not count.
+    command.user = Some(options.user.clone()).filter(|it| !it.is_empty());
     let mut variables = Vec::new();
     for env_arg in &options.environment {
         let (name, value) = crate::env_vars::parse_env_var(env_arg)?;

@@ -182,7 +182,7 @@ pub(super) async fn list(
     }
     apps.sort_by(|a, b| a.id().cmp(b.id()));
     let queue = client.fetch_launch_queue().await?;
-    let routing = routing::fetch(client, None).await;
+    let routing = routing::fetch(client, &Vec::from_iter(apps.iter().map(|it| it.id()))).await;
     let rows = apps.into_iter().map(|mut app| {
         let mut state = service_state(&app, queue.get(app.id())).to_owned();
         app.json["state"] = state.as_str().into();
@@ -209,7 +209,7 @@ pub(super) async fn show(context: &Context, client: &MarathonClient, app: Servic
     let (id, definition) = (app.id(), &app.definition);
     let state = service_state(&app, client.fetch_launch_queue().await?.get(id));
     let versions = client.fetch_versions(&app).await?;
-    let routing = routing::fetch(client, Some(id)).await.remove(id);
+    let routing = routing::fetch(client, &[id]).await.remove(id);
     let mut autoscaling = WithJson::default();
     if definition.autoscale.is_some() {
         // The field may have been removed in the meantime.

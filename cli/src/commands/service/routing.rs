@@ -24,21 +24,43 @@ pub(crate) struct Routing {
     pub(super) route_errors: Vec<String>,
 }
 
-/// Fetches the routing of the service `id`, or of all services, by service ID. The result is empty
-/// if the scheduler or the masters have no endpoint table, as Marathon and earlier releases do not.
-pub(crate) async fn fetch(client: &MarathonClient, id: Option<&str>) -> BTreeMap<String, Routing> {
+/// Fetches the routing of at least these services, by service ID. The result is empty if the
+/// scheduler or the masters have no endpoint table, as Marathon and earlier releases do not.
+pub(crate) async fn fetch(client: &MarathonClient, ids: &[&str]) -> BTreeMap<String, Routing> {
+    let mut routing = BTreeMap::new();
+    let lookup = async {
+        if ids.len() > 1
+            && let Some(all) = fetch_table(client, None).await
+        {
+            routing = all;
+            return;
+        }
+        // A team's members may not read the whole table.
+        for id in ids {
+            let Some(one) = fetch_table(client, Some(id)).await else {
+                return;
+            };
+            routing.extend(one);
+        }
+    };
+    let _ = tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await;
+    routing
+}
+
+async fn fetch_table(
+    client: &MarathonClient,
+    id: Option<&str>,
+) -> Option<BTreeMap<String, Routing>> {
     let query = Vec::from_iter(id.map(|it| ("service", it)));
     let request = client.request("GET", "/tepui/v1/endpoints", &query, &Value::Null);
-    let Ok(Ok(table)) = tokio::time::timeout(LOOKUP_TIMEOUT, request).await else {
-        return BTreeMap::new();
-    };
+    let table = request.await.ok()?;
     let services = Vec::<Routing>::deserialize(&table["services"]).unwrap_or_default();
     let services = services.into_iter().map(|mut it| {
         it.balancers
             .retain(|name| !it.stale_balancers.contains(name));
         (it.name.clone(), it)
     });
-    services.collect()
+    Some(services.collect())
 }
 
 impl Routing {

@@ -262,12 +262,8 @@ impl Watch<'_> {
 
     /// Prints the balancers and route errors of the services, and adds them to `response`.
     async fn report_routing(&self, response: &mut Value) -> Result<()> {
-        let only = self
-            .services
-            .keys()
-            .next()
-            .filter(|_| self.services.len() == 1);
-        let all = routing::fetch(self.client, only.map(String::as_str)).await;
+        let ids = Vec::from_iter(self.services.keys().map(String::as_str));
+        let all = routing::fetch(self.client, &ids).await;
         for (id, routing) in all.iter().filter(|it| self.services.contains_key(it.0)) {
             routing.print();
             response["routing"][id] = serde_json::to_value(routing)?;

@@ -1,0 +1,94 @@
+//! `tepui team`, `user`, `token` and `auth`: the clients of the masters' directory of teams.
+
+mod auth;
+mod team;
+mod token;
+mod user;
+
+pub(crate) use auth::{AuthOptions, run as run_auth};
+pub(crate) use team::{TeamOptions, run as run_team};
+pub(crate) use token::{TokenOptions, run as run_token};
+pub(crate) use user::{UserOptions, run as run_user};
+
+use crate::Context;
+use anyhow::Result;
+use serde_json::{Value, json};
+use std::time::Duration;
+use tepui_operator_api::Api;
+use tepui_service::auth::teams::{Component, Grants, Level, Need};
+
+/// How long `tepui run` waits to learn its caller's team.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A level or a component, as the command line names it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum GrantName {
+    Viewer,
+    Deployer,
+    Operator,
+    Agent,
+    Scheduler,
+    Balancer,
+    Dns,
+    Autoscaler,
+}
+
+enum Grant {
+    Level(Level),
+    Component(Component),
+}
+
+impl From<GrantName> for Grant {
+    fn from(name: GrantName) -> Grant {
+        match name {
+            GrantName::Viewer => Grant::Level(Level::Viewer),
+            GrantName::Deployer => Grant::Level(Level::Deployer),
+            GrantName::Operator => Grant::Level(Level::Operator),
+            GrantName::Agent => Grant::Component(Component::Agent),
+            GrantName::Scheduler => Grant::Component(Component::Scheduler),
+            GrantName::Balancer => Grant::Component(Component::Balancer),
+            GrantName::Dns => Grant::Component(Component::Dns),
+            GrantName::Autoscaler => Grant::Component(Component::Autoscaler),
+        }
+    }
+}
+
+/// Returns the teams, users and tokens that the caller may see.
+async fn fetch_directory(api: &Api) -> Result<Value> {
+    Ok(api.master("/tepui/v1/teams", &[]).await?)
+}
+
+/// Returns the rows of one list in a response.
+fn rows<'a>(response: &'a Value, key: &str) -> &'a [Value] {
+    response[key].as_array().map_or(&[], Vec::as_slice)
+}
+
+/// Makes one change, and returns the response.
+async fn change(api: &Api, kind: &str, fields: Value) -> Result<Value> {
+    let body = json!({ kind: fields });
+    let response = api.post("/tepui/v1/teams/update", &body).await?;
+    Ok(serde_json::from_str(&response)?)
+}
+
+/// Reads the `grants` of a row. What a later release has added counts as nothing.
+fn grants_of(row: &Value) -> Grants {
+    serde_json::from_value(row["grants"].clone()).unwrap_or_default()
+}
+
+/// Returns the caller's principal, and its grants while teams are on.
+async fn whoami(api: &Api) -> Result<Value> {
+    Ok(api.master("/tepui/v1/whoami", &[]).await?)
+}
+
+/// Returns the caller's team, if it can run tasks in no other role.
+pub(crate) async fn only_team(context: &Context) -> Option<String> {
+    context.credentials.as_ref()?;
+    let api = context.api().ok()?;
+    let caller = tokio::time::timeout(LOOKUP_TIMEOUT, whoami(&api)).await;
+    let grants = grants_of(&caller.ok()?.ok()?);
+    let teams = grants.teams.iter().filter(|it| *it.1 >= Level::Deployer);
+    match Vec::from_iter(teams)[..] {
+        [(team, _)] if !grants.permit(Need::Cluster(Level::Deployer), &[]) => Some(team.clone()),
+        _ => None,
+    }
+}
