@@ -165,17 +165,30 @@ impl Cluster {
     /// # Errors
     /// If the agent does not reregister in time.
     pub fn restart_agent(&mut self, index: usize, flags: &[&str]) -> Result<()> {
-        let old = &mut self.agents[index];
-        old.kill()?;
-        let (work_dir, old_address) = (old.work_dir.clone(), old.address);
+        self.agents[index].kill()?;
+        let address = self.agents[index].address;
         // Otherwise the old process could be mistaken for the new one.
         wait_for("the agent to disconnect", http::DEFAULT_TIMEOUT, || {
-            Ok((!self.is_agent_active(old_address)?).then_some(()))
+            Ok((!self.is_agent_active(address)?).then_some(()))
         })?;
-        let agent = start_agent(&work_dir, self.master.address, old_address.port(), flags)?;
-        let address = agent.address;
-        self.agents[index] = agent;
-        self.wait_for_agent(address)
+        self.respawn_agent(index, flags)?;
+        self.wait_for_agent(self.agents[index].address)
+    }
+
+    /// Like [`Cluster::restart_agent`], but needs no master and does not wait.
+    ///
+    /// # Errors
+    /// If the process cannot be spawned.
+    pub fn respawn_agent(&mut self, index: usize, flags: &[&str]) -> Result<()> {
+        let old = &mut self.agents[index];
+        old.kill()?;
+        *old = start_agent(
+            &old.work_dir,
+            self.master.address,
+            old.address.port(),
+            flags,
+        )?;
+        Ok(())
     }
 
     /// Kills the master if it is running, and restarts it at the same address.

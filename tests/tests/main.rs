@@ -71,6 +71,7 @@ mod startup;
 mod state_divergence;
 mod state_service;
 mod stream_ends;
+mod teams;
 mod third_party_clients;
 mod tls;
 mod torture;
