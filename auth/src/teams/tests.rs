@@ -1,3 +1,5 @@
+//! Tests of the decisions, changes and confinement of teams.
+
 use super::*;
 use crate::{
     BasicAuthenticator, Principal, Realm,
