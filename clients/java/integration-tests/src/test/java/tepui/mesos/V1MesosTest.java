@@ -130,6 +130,7 @@ class V1MesosTest {
             next.framework = it.framework;
             Mesos other = new V0Mesos(next, next.framework, cluster.address());
             it.await("error Framework failed over", 1);
+            next.await("subscribed", 1);
             other.send(next.call(Call.Type.TEARDOWN).build());
             next.await("disconnected", 1);
         }
