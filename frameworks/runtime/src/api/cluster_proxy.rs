@@ -79,10 +79,7 @@ pub async fn proxy_request<S: SendScheduler>(
     let accept = parts.headers.get(header::ACCEPT);
     let accept = accept.and_then(|it| it.to_str().ok()).unwrap_or("*/*");
     let path = format!("/tepui/v1/{path}");
-    // Try the current leading master first: it may not be among those configured at startup.
-    let leader = handle.master();
-    let leader = leader.and_then(|it| Some(format!("{}:{}", it.hostname?, it.port)));
-    let cluster = leader.map_or_else(|| cluster.clone(), |it| cluster.first(it));
+    let cluster = super::gateway::leading_master_first(cluster, handle);
     match cluster.read(&path, &query, accept, REQUEST_TIMEOUT).await {
         Ok(upstream) => relay_response(upstream),
         // Always 502, even if the scheduler's credentials were rejected: the client cannot fix that

@@ -34,14 +34,14 @@ impl<S: SendScheduler> DirectoryFollower<S> {
     /// Runs until `stop` is triggered.
     pub(crate) async fn run(self, stop: ShutdownSignal) {
         let mut subscriptions = self.handle.watch_framework_id();
-        let (mut delay, mut is_complete) = (MIN_RETRY_DELAY, false);
+        let (mut delay, mut is_copy_current) = (MIN_RETRY_DELAY, false);
         loop {
             let follow = async {
-                let held = self.version.borrow().filter(|_| is_complete);
+                let held = self.version.borrow().filter(|_| is_copy_current);
                 match self.fetch(held).await {
-                    Some(()) => (delay, is_complete) = (MIN_RETRY_DELAY, true),
+                    Some(()) => (delay, is_copy_current) = (MIN_RETRY_DELAY, true),
                     None => {
-                        is_complete = false;
+                        is_copy_current = false;
                         tokio::time::sleep(delay).await;
                         delay = (delay * 2).min(MAX_RETRY_DELAY);
                     }
@@ -51,7 +51,7 @@ impl<S: SendScheduler> DirectoryFollower<S> {
                 () = follow => {}
                 // A new subscription can mean a new leading master, with other `--operators`. The
                 // old one may hang.
-                Ok(()) = subscriptions.changed() => is_complete = false,
+                Ok(()) = subscriptions.changed() => is_copy_current = false,
                 () = stop.stopped() => return,
             }
         }

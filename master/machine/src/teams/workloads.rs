@@ -60,8 +60,8 @@ fn task_as(task: &TaskInfo, user: &str) -> Arc<TaskInfo> {
 }
 
 impl Machine {
-    /// Returns a framework's info with the user of its team. Drivers fill in that field with whoever
-    /// started them, so it expresses no choice. `known` is the framework's stored info.
+    /// Returns a framework's info with the user of its team. Drivers default that field to the user
+    /// that runs the scheduler, so it is replaced, not refused. `known` is the framework's stored info.
     ///
     /// # Errors
     /// A team's framework has the roles of two teams, or could pass for a shared scheduler.
