@@ -84,6 +84,8 @@ counters! {
     HoldsStarted => "holds_started",
     /// Holds that ended before their task could start. Tepui-specific:
     HoldsExpired => "holds_expired",
+    /// Flushes in which some names did not fit into their day. Tepui-specific:
+    AccountingOverflows => "accounting_overflows",
 }
 
 /// The values of all counters of a state machine.

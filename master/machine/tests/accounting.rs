@@ -3,6 +3,7 @@
 use crate::support::MasterHarness;
 use std::time::Duration;
 use tepui_master_machine::accounting::{Account, Day, DayLedger, MAX_DAYS, OTHER, read_usage};
+use tepui_master_machine::counters::Counter;
 use tepui_master_machine::input::MasterInput;
 use tepui_model::time::Instant;
 
@@ -159,6 +160,19 @@ fn nothing_is_stored_until_the_cluster_is_upgraded() {
 }
 
 #[test]
+fn full_day_is_counted_as_an_overflow() {
+    let mut master = running();
+    let overflows = |it: &MasterHarness| it.machine().counters().get(Counter::AccountingOverflows);
+    assert!(tick_at(&mut master, DAY));
+    assert_eq!(overflows(&master), 0);
+    let launches = (0..600).map(|it| format!(" | launch ChronosTask:{it:0>220} cpus:1"));
+    let accept = format!("accept c @m1-S0{}", String::from_iter(launches));
+    run_at(&mut master, (DAY + 10) * 1000, &accept);
+    assert!(tick_at(&mut master, 2 * DAY));
+    assert_eq!(overflows(&master), 1);
+}
+
+#[test]
 fn totals_stay_right_when_names_overflow() {
     let charge = |owner: usize, job: usize| {
         let (owner, job) = (format!("owner-{owner}"), format!("job-{job}"));
@@ -172,7 +186,8 @@ fn totals_stay_right_when_names_overflow() {
         )
     };
     let mut ledger = DayLedger::default();
-    ledger.add((0..5000).map(|it| charge(0, it)).collect());
+    assert!(ledger.add((0..100).map(|it| charge(0, it)).collect()));
+    assert!(!ledger.add((100..5000).map(|it| charge(0, it)).collect()));
     assert!(!ledger.0.contains_key(&None));
     assert!(ledger.0.keys().flatten().any(|it| it.job == OTHER));
     ledger.add((0..5000).map(|it| charge(it, 0)).collect());

@@ -73,20 +73,22 @@ impl DayLedger {
     }
 
     /// Adds usage. A row is never evicted, so a named one has all of its account's usage that day.
-    pub fn add(&mut self, mut charges: Vec<(Account, Usage)>) {
+    /// Returns whether all accounts kept their names.
+    pub fn add(&mut self, mut charges: Vec<(Account, Usage)>) -> bool {
         let size =
             |it: &Option<Account>| it.as_ref().map_or(0, Account::encoded_len) + ROW_OVERHEAD;
         let mut bytes: usize = self.0.keys().map(size).sum();
         // If not all fit, the largest keep their names.
         charges.sort_by(|(_, left), (_, right)| right[0].total_cmp(&left[0]));
+        let mut all_named = true;
         for (account, usage) in charges {
             let fits = |key: &_, limit| bytes + size(key) <= limit || self.0.contains_key(key);
             let mut key = Some(account);
             if !fits(&key, MAX_NAMED_BYTES) {
-                key = key.map(without_workload);
-                if !fits(&key, MAX_DAY_BYTES - ROW_OVERHEAD) {
-                    key = None;
-                }
+                let summed = key.clone().map(without_workload);
+                let fits = fits(&summed, MAX_DAY_BYTES - ROW_OVERHEAD);
+                all_named &= fits && summed == key;
+                key = summed.filter(|_| fits);
             }
             let sums = self.0.entry(key).or_insert_with_key(|key| {
                 bytes += size(key);
@@ -94,6 +96,7 @@ impl DayLedger {
             });
             *sums = std::array::from_fn(|index| sums[index] + usage[index]);
         }
+        all_named
     }
 }
 

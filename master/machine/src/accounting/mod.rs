@@ -21,6 +21,7 @@ use tepui_model::time::{Instant, WallTime};
 use tepui_state::master_variables::USAGE_WATERMARK;
 use tepui_state::{ClusterState, MASTER_VARIABLES_VERSION, TaskRecord};
 
+use crate::counters::Counter;
 use crate::machine::{Machine, holds_resources};
 pub use account::Account;
 pub use ledger::{Day, DayLedger, MAX_DAYS, OTHER, Usage};
@@ -206,7 +207,9 @@ impl Machine {
                 self.write_master_variable(&ledger::day_variable(expired), None);
             }
         }
-        ledger.add(charges);
+        if !ledger.add(charges) {
+            self.counters.increment(Counter::AccountingOverflows);
+        }
         let rows = ledger.0.len();
         self.write_master_variable(&ledger::day_variable(day), Some(ledger.encode()));
         rows

@@ -276,6 +276,14 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         ),
     ),
     (
+        "master/accounting_overflows",
+        metric(
+            Counter,
+            "tepui_master_accounting_overflows_total",
+            "Flushes of usage accounting that summed some names as (other), because the day was full.",
+        ),
+    ),
+    (
         "master/tasks_{what:launched|preempted}",
         metric(
             Counter,
