@@ -162,14 +162,15 @@ fn nothing_is_stored_until_the_cluster_is_upgraded() {
 #[test]
 fn full_day_is_counted_as_an_overflow() {
     let mut master = running();
-    let overflows = |it: &MasterHarness| it.machine().counters().get(Counter::AccountingOverflows);
+    let overflows =
+        |it: &mut MasterHarness| it.machine().counters().get(Counter::AccountingOverflows);
     assert!(tick_at(&mut master, DAY));
-    assert_eq!(overflows(&master), 0);
+    assert_eq!(overflows(&mut master), 0);
     let launches = (0..600).map(|it| format!(" | launch ChronosTask:{it:0>220} cpus:1"));
     let accept = format!("accept c @m1-S0{}", String::from_iter(launches));
     run_at(&mut master, (DAY + 10) * 1000, &accept);
     assert!(tick_at(&mut master, 2 * DAY));
-    assert_eq!(overflows(&master), 1);
+    assert_eq!(overflows(&mut master), 1);
 }
 
 #[test]
