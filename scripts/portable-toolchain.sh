@@ -17,7 +17,7 @@ aarch64) platform=linux-aarch64 ;;
 esac
 # The crate carries the sources of RocksDB 7.9.2 and Snappy, and Cargo verifies its checksum.
 sources_crate=0.10.0
-# Change the number when this script would produce something else.
+# Change the number when the compiler or RocksDB would come out differently.
 prefix=${XDG_CACHE_HOME:-$HOME/.cache}/tepui/portable-1
 tools=$prefix/bin/$machine-conda-linux-gnu
 
@@ -38,8 +38,18 @@ install_compiler() {
     # Linker scripts that resolve -lrocksdb and -lgcc_s to static libraries.
     echo 'GROUP(no-destructors.o -l:librocksdb.a -l:libstdc++.a -lm -lpthread -ldl)' >"$prefix/static/librocksdb.so"
     echo 'GROUP(-lgcc_eh -lgcc)' >"$prefix/static/libgcc_s.so"
-    printf '#!/bin/sh\nexec "%s-gcc" -L"%s/static" "$@"\n' "$tools" "$prefix" >"$prefix/bin/portable-cc"
-    chmod +x "$prefix/bin/portable-cc"
+}
+
+# Replaces the file in one step, because another build may be running it.
+write_wrapper() {
+    cat >"$prefix/bin/portable-cc.new" <<END
+#!/bin/sh
+# Each crate has its own copy of generic code, and lld can keep one of those that are identical.
+case " \$* " in *" -fuse-ld=lld "*) set -- "\$@" -Wl,--icf=all ;; esac
+exec "$tools-gcc" -L"$prefix/static" "\$@"
+END
+    chmod +x "$prefix/bin/portable-cc.new"
+    mv "$prefix/bin/portable-cc.new" "$prefix/bin/portable-cc"
 }
 
 # Unpacks the sources into the current directory.
@@ -85,4 +95,5 @@ if [ ! -f "$prefix/static/librocksdb.a" ]; then
         build_rocksdb
     ) >&2
 fi
+write_wrapper
 echo "$prefix"
