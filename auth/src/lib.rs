@@ -216,23 +216,6 @@ impl BasicAuthenticator {
         }
     }
 
-    /// Authenticates a request to `realm` by its `Authorization` header and returns the principal.
-    /// If the realm does not require authentication, ignores the header, as Mesos does, and returns
-    /// `None`.
-    ///
-    /// # Errors
-    /// Fails if the realm requires credentials and they are missing or invalid.
-    pub fn authenticate_for_realm(
-        &self,
-        realm: Realm,
-        authorization: Option<&str>,
-    ) -> Result<Option<Principal>, AuthenticationError> {
-        match self.requires(realm) {
-            true => self.authenticate(authorization).map(Some),
-            false => Ok(None),
-        }
-    }
-
     /// Returns the principal of an `Authorization` header, whether or not any realm requires one.
     ///
     /// # Errors
@@ -310,14 +293,9 @@ mod tests {
             .require(Realm::ReadWrite, true);
         // one:s:1
         let valid = Some("Basic b25lOnM6MQ==");
-        assert_eq!(
-            authenticator.authenticate_for_realm(Realm::ReadOnly, None),
-            Ok(None)
-        );
-        assert_eq!(
-            authenticator.authenticate_for_realm(Realm::ReadWrite, valid),
-            Ok(Some("one".into()))
-        );
+        assert!(!authenticator.requires(Realm::ReadOnly));
+        assert!(authenticator.requires(Realm::ReadWrite));
+        assert_eq!(authenticator.authenticate(valid), Ok("one".into()));
         for invalid in [
             None,
             Some("Basic"),
@@ -325,16 +303,8 @@ mod tests {
             Some("Basic b25lOnM6Mg=="),
             Some("Basic !"),
         ] {
-            assert!(
-                authenticator
-                    .authenticate_for_realm(Realm::ReadWrite, invalid)
-                    .is_err(),
-                "{invalid:?}"
-            );
+            assert!(authenticator.authenticate(invalid).is_err(), "{invalid:?}");
         }
-        assert_eq!(
-            BasicAuthenticator::disabled().authenticate_for_realm(Realm::Frameworks, None),
-            Ok(None)
-        );
+        assert!(!BasicAuthenticator::disabled().requires(Realm::Frameworks));
     }
 }

@@ -1,5 +1,5 @@
-//! Detects privileged container settings: those that give the container's root user root access to
-//! the host. The image decides whether a container runs as root.
+//! Decides what amounts to root on a host, for masters, agents and schedulers: the settings that give
+//! a container's root user root access to it. The image decides whether a container runs as root.
 //!
 //! Every container field is destructured here, so a new field does not compile until it has been
 //! classified. A field counts whenever it is set, even if a type field selects a different one.
@@ -10,7 +10,8 @@ use tepui_model::wire::r_limit_info::r_limit::Type::{RlmtNice, RlmtRtprio};
 use tepui_model::wire::volume::Source;
 use tepui_model::wire::volume::source::DockerVolume;
 use tepui_model::wire::{
-    CapabilityInfo, ContainerInfo, LinuxInfo, NetworkInfo, RLimitInfo, SeccompInfo, Volume,
+    CapabilityInfo, CommandInfo, ContainerInfo, LinuxInfo, NetworkInfo, RLimitInfo, SeccompInfo,
+    Volume,
 };
 use tepui_model::{truncate, wire};
 
@@ -166,8 +167,64 @@ pub fn find_privileged_task_setting(
         .or_else(|| commands.find_map(find_volume_variable))
 }
 
+/// What a launch through the agent API asks for, apart from its user.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NestedRequest {
+    /// A command, and perhaps a terminal.
+    Command,
+    /// Container settings that give it no rights that its parent lacks.
+    Container,
+    /// What only root may ask for. The bar is lower than a task's, because no master has checked the
+    /// launch, and its parent may be confined by the agent's defaults.
+    Root,
+}
+
+/// Classifies a launch through the agent API.
+#[allow(deprecated)] // `capability_info`: agents treat it as `effective_capabilities`.
+pub fn classify_nested(
+    command: Option<&CommandInfo>,
+    container: Option<&ContainerInfo>,
+) -> NestedRequest {
+    // A volume plugin runs as root.
+    let environment = command.and_then(|it| it.environment.as_ref());
+    let mut variables = environment.iter().flat_map(|it| &it.variables);
+    if variables.any(|it| it.name.starts_with("DVDI_VOLUME_")) {
+        return NestedRequest::Root;
+    }
+    let plain = |it: &ContainerInfo| ContainerInfo {
+        r#type: Type::Mesos as i32,
+        tty_info: it.tty_info,
+        ..Default::default()
+    };
+    let Some(container) = container.filter(|it| **it != plain(it)) else {
+        return NestedRequest::Command;
+    };
+    let mut sources = container.volumes.iter().flat_map(|it| &it.source);
+    let overrides_defaults = |it: &LinuxInfo| {
+        let sets = [
+            &it.effective_capabilities,
+            &it.capability_info,
+            &it.bounding_capabilities,
+        ];
+        sets.into_iter()
+            .flatten()
+            .any(|it| !it.capabilities.is_empty())
+            || it.share_pid_namespace()
+            || (it.seccomp.iter()).any(|it| it.unconfined() || it.profile_name.is_some())
+    };
+    // An image chooses its own user.
+    let is_root = container.r#type() == Type::Docker
+        || container.mesos.iter().any(|it| it.image.is_some())
+        || container.linux_info.iter().any(overrides_defaults)
+        || sources.any(|it| it.docker_volume.is_some());
+    match is_root {
+        true => NestedRequest::Root,
+        false => NestedRequest::Container,
+    }
+}
+
 /// Finds a variable that gives a volume plugin a path, which the plugin may mount.
-fn find_volume_variable(command: &wire::CommandInfo) -> Option<String> {
+fn find_volume_variable(command: &CommandInfo) -> Option<String> {
     let mut variables = command.environment.iter().flat_map(|it| &it.variables);
     let found =
         variables.find(|it| it.name.starts_with("DVDI_VOLUME_OPTS") && it.value().contains('/'))?;

@@ -134,6 +134,12 @@ enum Command {
     Token(commands::teams::TokenOptions),
     /// Turn teams on, grant access, and show your own
     Auth(commands::teams::AuthOptions),
+    /// Set up single sign-on with an OpenID Connect provider
+    Sso(commands::teams::SsoOptions),
+    /// Sign in through the cluster's provider, for 12 hours
+    Login(commands::teams::LoginOptions),
+    /// Forget the session of `tepui login`
+    Logout,
     /// Manage role quotas
     Quota(commands::quota::QuotaOptions),
     /// Report allocated CPU, memory and GPU hours
@@ -263,7 +269,7 @@ async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
                 Command::State(options) => options.secret(),
                 _ => None,
             };
-            let context = global.resolve(secret).await?;
+            let context = global.resolve(secret).await?.with_session();
             dispatch(&context, command).await
         }
     }
@@ -303,6 +309,9 @@ async fn dispatch(context: &Context, command: Command) -> anyhow::Result<ExitCod
         Command::User(options) => commands::teams::run_user(context, options).await,
         Command::Token(options) => commands::teams::run_token(context, options).await,
         Command::Auth(options) => commands::teams::run_auth(context, options).await,
+        Command::Sso(options) => commands::teams::run_sso(context, options).await,
+        Command::Login(options) => commands::teams::login(context, options).await,
+        Command::Logout => commands::teams::logout(context),
         Command::Quota(options) => commands::quota::run(context, options).await,
         Command::Usage(options) => commands::usage::run(context, options).await,
         Command::Preemption(options) => commands::preemption::run(context, options).await,

@@ -234,6 +234,7 @@ async fn start_with_settings(mut settings: MasterSettings) -> Result<MasterHandl
         files.attach("/master/log", log);
     }
     let app = Arc::new(AppContext {
+        sso: Default::default(),
         framework_rate_limiter: FrameworkRateLimiter::new(&settings.flags.rate_limits),
         settings,
         input_queue: intake.clone(),
@@ -312,6 +313,7 @@ async fn start_with_settings(mut settings: MasterSettings) -> Result<MasterHandl
     tokio::spawn(set_initial_weights(app.clone()));
     tokio::spawn(watch_acls(app.clone()));
     tokio::spawn(api::teams::send_copies_to_agents(app.clone()));
+    tokio::spawn(api::sso::refresh_keys(app.clone()));
     tokio::spawn(app.settings.reloader.clone().run(stop.clone()));
     if let Some(path) = app.settings.whitelist.clone() {
         tokio::spawn(watch_whitelist(app.clone(), path));

@@ -50,7 +50,8 @@ pub(crate) fn collect(app: &ApiContext, view: &AgentView) -> BTreeMap<String, f6
     let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed) as f64;
     let counters = &app.counters;
     put("slave/registered", f64::from(u8::from(view.registered)));
-    put("tepui/open", f64::from(u8::from(app.settings.is_open)));
+    let has_teams = app.settings.authorizer.current().teams().is_some();
+    put("tepui/open", f64::from(app.settings.is_open && !has_teams));
     let conditions = *app.conditions.borrow();
     put("tepui/disk_pressure", f64::from(conditions.disk_pressure));
     put("tepui/engine_down", f64::from(conditions.engine_down));

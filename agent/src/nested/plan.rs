@@ -17,6 +17,7 @@ use tepui_containerizer::{
     ContainerDescription, ContainerSpec, ContainerizerKind, ResourceAmounts, SessionRequest,
     WindowSize,
 };
+use tepui_service::auth::privileged::{NestedRequest, classify_nested};
 
 /// The fields that the three launch calls share.
 #[derive(Debug)]
@@ -286,34 +287,8 @@ impl NestedContainers {
                 };
             }
         }
-        // An image chooses its own user, and a shared PID namespace exposes other tasks.
-        let linux = spec
-            .container
-            .as_ref()
-            .and_then(|it| it.linux_info.as_ref());
-        // A volume plugin runs as root.
-        let volumes = spec.container.iter().flat_map(|it| &it.volumes);
-        let mut sources = volumes.filter_map(|it| it.source.as_ref());
-        let mut variables = spec.command.environment.iter().flat_map(|it| &it.variables);
-        // These override the agent's defaults, which may confine the parent.
-        #[allow(deprecated)]
-        let overrides_defaults = |it: &wire::LinuxInfo| {
-            let mut sets = it
-                .effective_capabilities
-                .iter()
-                .chain(&it.capability_info)
-                .chain(&it.bounding_capabilities);
-            sets.any(|it| !it.capabilities.is_empty())
-                || it
-                    .seccomp
-                    .iter()
-                    .any(|it| it.unconfined() || it.profile_name.is_some())
-        };
-        let needs_root = has_image
-            || linux.is_some_and(overrides_defaults)
-            || linux.is_some_and(|it| it.share_pid_namespace())
-            || sources.any(|it| it.docker_volume.is_some())
-            || variables.any(|it| it.name.starts_with("DVDI_VOLUME_"));
+        let needs_root =
+            classify_nested(Some(&spec.command), spec.container.as_ref()) == NestedRequest::Root;
         let mut users = vec![Some(spec.user.clone().unwrap_or_default())];
         users.extend(needs_root.then(|| Some("root".to_owned())));
         Ok(LaunchPlan {

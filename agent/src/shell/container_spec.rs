@@ -596,6 +596,16 @@ mod tests {
     }
 
     #[test]
+    fn a_teams_process_never_runs_as_root() {
+        let (mut launch, mut context) = (launch(None), context());
+        launch.task.command.as_mut().unwrap().user = Some("tepui-team-shop".into());
+        context.switch_user = false;
+        let is_refused =
+            build_spec(&launch, &context).is_err_and(|it| it.contains("--switch_user"));
+        assert_eq!(is_refused, tepui_containerizer::users::is_root());
+    }
+
+    #[test]
     fn a_docker_task_has_its_own_environment() {
         let spec = build_spec(
             &launch(Some(wire::container_info::Type::Docker)),

@@ -64,6 +64,15 @@ impl Access {
         }
     }
 
+    /// Returns the teams in which the caller deploys, or `None` if it may in all.
+    pub fn deployed_teams(&self) -> Option<Vec<&str>> {
+        let teams = self.0.as_ref()?.grants.teams.iter();
+        let teams = teams
+            .filter(|it| *it.1 >= Level::Deployer)
+            .map(|it| &**it.0);
+        (!self.has(Need::Cluster(Level::Deployer))).then(|| teams.collect())
+    }
+
     /// Returns the teams that the caller is limited to, or `None` if it may view everything.
     pub fn visible_teams(&self) -> Option<Vec<&str>> {
         let caller = self.0.as_ref()?;

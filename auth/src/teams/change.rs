@@ -3,7 +3,9 @@
 use super::{
     Component, Denial, Directory, Grants,
     Level::{self, Operator},
-    Need, Token, secrets, unix_id,
+    Need, Provider, Token, secrets,
+    sso::{GROUP_PREFIX, GROUP_SEPARATOR, PERSON_PREFIX},
+    unix_id,
 };
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +20,8 @@ const MAX_PASSWORD_BYTES: usize = 1024;
 const MAX_TOKEN_SECONDS: u64 = 3650 * 86_400;
 /// Keeps one user from filling the directory.
 const MAX_TOKENS_PER_OWNER: usize = 200;
+/// Keeps a team's operator from filling it.
+const MAX_MEMBERS_PER_TEAM: usize = 1000;
 
 /// A change to the directory, as the API takes it.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -57,7 +61,7 @@ pub enum Change {
     },
     /// Sets a principal's level in a team, or else for the cluster.
     SetLevel {
-        /// The principal.
+        /// The principal, or `group:NAME` for a group of the provider.
         name: String,
         /// The team.
         team: Option<String>,
@@ -89,6 +93,18 @@ pub enum Change {
     RevokeToken {
         /// The token's name.
         name: String,
+    },
+    /// Sets the provider of single sign-on, and ends all of its sessions. The I/O shell adds its keys.
+    SetProvider(Box<Provider>),
+    /// Turns single sign-on off, and keeps the groups' grants.
+    RemoveProvider {},
+    /// Replaces the provider's keys. No client can send this.
+    #[serde(skip)]
+    SetProviderKeys {
+        /// [`Provider::since`] of the settings with which they were fetched.
+        since: u64,
+        /// The keys.
+        keys: serde_json::Value,
     },
 }
 
@@ -188,6 +204,9 @@ impl Change {
             },
             Change::CreateToken { name, scope, .. } => format!("creating token '{name}' ({scope})"),
             Change::RevokeToken { name } => format!("revoking token '{name}'"),
+            Change::SetProvider(it) => format!("setting the sign-in provider to {it:?}"),
+            Change::RemoveProvider {} => "turning single sign-on off".to_owned(),
+            Change::SetProviderKeys { .. } => "storing the sign-in provider's keys".to_owned(),
         }
     }
 }
@@ -201,6 +220,7 @@ impl Directory {
         // A token cannot pass for its user, or it could outlast its own expiry and scope.
         let is_self = |name: &str| caller == Some(name) && !self.tokens.contains_key(name);
         let need = match change {
+            Change::SetProviderKeys { .. } => return Ok(()),
             // An account of a credentials file must not outlast its line there.
             Change::SetPassword { name, .. }
                 if is_self(name) && self.secret_hash(name).is_some() =>
@@ -209,7 +229,9 @@ impl Directory {
             }
             // A new account of such a name would block a token of another team.
             Change::SetLevel { name, .. }
-                if name.contains('/') && !self.users.contains_key(name) =>
+                if name.contains('/')
+                    && !name.starts_with(GROUP_PREFIX)
+                    && !self.users.contains_key(name) =>
             {
                 Need::Cluster(Operator)
             }
@@ -254,8 +276,13 @@ impl Directory {
         next.users.retain(|name, it| {
             it.password.is_some() || !it.grants.is_empty() || owners.contains(&**name)
         });
-        let has_operator = !next.operators.is_empty()
-            || (next.users.values()).any(|it| it.grants.cluster == Some(Operator));
+        // A group is of no use while the provider is down.
+        let mut users = next
+            .users
+            .iter()
+            .filter(|it| !it.0.starts_with(GROUP_PREFIX));
+        let has_operator =
+            !next.operators.is_empty() || users.any(|it| it.1.grants.cluster == Some(Operator));
         check(!next.enforced || has_operator, || {
             "the cluster would have no operator: make another user one first".to_owned()
         })?;
@@ -301,7 +328,17 @@ impl Directory {
             }
             Change::SetLevel { name, team, level } => {
                 team.iter().try_for_each(|it| self.check_team(it))?;
-                let grants = &mut self.account(name)?.grants;
+                if let Some(team) = team.as_ref().filter(|_| level.is_some()) {
+                    let others = self.users.iter().filter(|it| *it.0 != name);
+                    let members = others.filter(|it| it.1.grants.teams.contains_key(team));
+                    check(members.count() < MAX_MEMBERS_PER_TEAM, || {
+                        format!("team: it has {MAX_MEMBERS_PER_TEAM} members; grant to groups")
+                    })?;
+                }
+                let grants = match name.starts_with(GROUP_PREFIX) {
+                    true => &mut self.group(name)?.grants,
+                    false => &mut self.account(name)?.grants,
+                };
                 match (team, level) {
                     (Some(team), Some(level)) => drop(grants.teams.insert(team, level)),
                     (Some(team), None) => drop(grants.teams.remove(&team)),
@@ -333,6 +370,7 @@ impl Directory {
                     hash,
                     scope,
                     expires: (now + seconds).min(limit),
+                    created: Some(now),
                     created_by: caller.to_owned(),
                 };
                 self.tokens.insert(name, token);
@@ -340,12 +378,26 @@ impl Directory {
             Change::RevokeToken { name } => check(self.tokens.remove(&name).is_some(), || {
                 format!("name: there is no token '{name}'; see `tepui token list`")
             })?,
+            Change::SetProvider(it) => self.set_provider(*it).map_err(ChangeError::Invalid)?,
+            Change::RemoveProvider {} => self.provider = None,
+            Change::SetProviderKeys { since, keys } => {
+                if let Some(it) = self.provider.as_mut().filter(|it| it.since == since) {
+                    it.set_keys(keys).map_err(ChangeError::Invalid)?;
+                }
+            }
         }
         Ok(())
     }
 
     /// Returns a user's account, which is created if necessary.
     fn account(&mut self, name: String) -> Result<&mut super::Account, ChangeError> {
+        let is_external = name.starts_with(PERSON_PREFIX) || name.starts_with(GROUP_PREFIX);
+        check(!is_external, || {
+            format!(
+                "name: the provider's people get levels through `{GROUP_PREFIX}NAME`, and have no \
+                 password, component or token here; a program can use a team's token"
+            )
+        })?;
         let is_valid = (1..=MAX_NAME_BYTES).contains(&name.len())
             && !name.contains(|it: char| it == ':' || it.is_control());
         check(is_valid, || {
@@ -356,6 +408,21 @@ impl Directory {
         })?;
         check(!self.tokens.contains_key(&name), || {
             format!("name: '{name}' is a token, whose scope is fixed; create another")
+        })?;
+        Ok(self.users.entry(name).or_default())
+    }
+
+    /// Returns the account of one of the provider's groups, which is created if necessary.
+    fn group(&mut self, name: String) -> Result<&mut super::Account, ChangeError> {
+        let group = &name[GROUP_PREFIX.len()..];
+        let is_valid = (1..=MAX_NAME_BYTES).contains(&group.len())
+            && group.trim() == group
+            && !group.contains(|it: char| it == GROUP_SEPARATOR || it.is_control());
+        check(is_valid, || {
+            format!(
+                "name: expected a group of 1 to {MAX_NAME_BYTES} bytes, without '{GROUP_SEPARATOR}' \
+                 or outer spaces"
+            )
         })?;
         Ok(self.users.entry(name).or_default())
     }

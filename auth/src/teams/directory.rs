@@ -1,6 +1,6 @@
 //! The stored teams, users and tokens.
 
-use super::{Grants, Level, Team, secrets};
+use super::{Grants, Level, Provider, Team, secrets};
 use serde::{Deserialize, Serialize};
 use std::{
     borrow::Cow,
@@ -18,7 +18,7 @@ pub struct Directory {
     pub enforced: bool,
     /// The teams by name.
     pub teams: BTreeMap<String, Team>,
-    /// The principals that have a password here, or grants.
+    /// The principals that have a password here or grants, and the provider's groups that have grants.
     pub users: BTreeMap<String, Account>,
     /// The tokens by name, which is `OWNER/NAME`. The owner is a team or a user.
     pub tokens: BTreeMap<String, Token>,
@@ -27,6 +27,9 @@ pub struct Directory {
     pub operators: BTreeSet<String>,
     /// Is part of the key of each session cookie, so that the hashes alone cannot sign one.
     pub session_key: String,
+    /// The provider of single sign-on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub provider: Option<Provider>,
 }
 
 /// A principal that is not a token.
@@ -50,6 +53,9 @@ pub struct Token {
     pub scope: Grants,
     /// When it stops working, in seconds since the epoch.
     pub expires: u64,
+    /// When it was created.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub created: Option<u64>,
     /// The principal that created it.
     pub created_by: String,
 }
@@ -115,6 +121,9 @@ impl Directory {
             }
             _ => String::new(),
         };
+        if let Some(provider) = &mut copy.provider {
+            (provider.client_secret, provider.ca) = (None, None);
+        }
         if recipient == Recipient::Agent {
             copy.users.values_mut().for_each(|it| it.password = None);
         }
@@ -126,6 +135,9 @@ impl Directory {
         let Some(name) = principal else {
             return Cow::default();
         };
+        if let Some(grants) = self.grants_of_person(name) {
+            return Cow::Owned(grants);
+        }
         let token = self.tokens.get(name);
         let Some((token, (owner, _))) = token.zip(name.rsplit_once('/')) else {
             return self.grants_of_user(name);

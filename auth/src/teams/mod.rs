@@ -14,6 +14,9 @@ mod directory;
 mod grants;
 mod rules;
 pub mod secrets;
+mod sso;
+#[cfg(test)]
+mod sso_tests;
 #[cfg(test)]
 mod tests;
 
@@ -23,6 +26,7 @@ pub use confinement::Team;
 pub use directory::{Account, Directory, Recipient, Token};
 pub use grants::{Component, Denial, Grants, Level, Need};
 pub(crate) use rules::need_for;
+pub use sso::{GROUP_PREFIX, PERSON_PREFIX, Provider, SESSION_SECONDS};
 
 /// Starts the name of each team's Unix user.
 const USER_PREFIX: &str = "tepui-team-";

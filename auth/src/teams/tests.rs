@@ -10,14 +10,14 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use tepui_model::wire;
 
-const NOW: u64 = 1_000;
+pub(super) const NOW: u64 = 1_000;
 
 /// A directory, and the number of changes made to it, from which its random bytes are drawn.
-struct Fixture(Directory, u8);
+pub(super) struct Fixture(pub(super) Directory, u8);
 
 impl Fixture {
     /// The teams `shop` and `lab`, with `ops` as the cluster's operator.
-    fn new() -> Fixture {
+    pub(super) fn new() -> Fixture {
         let mut it = Fixture(Directory::default(), 0);
         it.0.operators.insert("ops".into());
         for change in [
@@ -35,7 +35,7 @@ impl Fixture {
         it
     }
 
-    fn change(&mut self, caller: &str, change: Value) -> Result<Option<String>, String> {
+    pub(super) fn change(&mut self, caller: &str, change: Value) -> Result<Option<String>, String> {
         let mut change: Change = serde_json::from_value(change).map_err(|it| it.to_string())?;
         self.1 += 1;
         let decision = self.0.authorize(Some(caller), &change);
@@ -47,7 +47,7 @@ impl Fixture {
     }
 
     #[track_caller]
-    fn refuse(&mut self, caller: &str, change: Value, reason: &str) {
+    pub(super) fn refuse(&mut self, caller: &str, change: Value, reason: &str) {
         let error = self.change(caller, change).unwrap_err();
         assert!(error.contains(reason), "{error}");
     }
@@ -60,16 +60,16 @@ impl Fixture {
         BasicAuthenticator::disabled().with_directory(Arc::new(self.0.clone()))
     }
 
-    fn grants(&self, name: &str) -> String {
+    pub(super) fn grants(&self, name: &str) -> String {
         self.0.grants(Some(name)).to_string()
     }
 }
 
-fn level(name: &str, team: Option<&str>, level: &str) -> Value {
+pub(super) fn level(name: &str, team: Option<&str>, level: &str) -> Value {
     json!({"set_level": {"name": name, "team": team, "level": level}})
 }
 
-fn token(name: &str, scope: Value) -> Value {
+pub(super) fn token(name: &str, scope: Value) -> Value {
     json!({"create_token": {"name": name, "scope": scope, "seconds": 60}})
 }
 

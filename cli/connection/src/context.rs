@@ -6,6 +6,7 @@ use crate::{
     contexts::{self, SavedContext},
     credentials::CredentialOptions,
     exit_code::FailureKind,
+    sessions::SessionFile,
     tls,
 };
 use anyhow::{Context as _, Result};
@@ -101,6 +102,10 @@ impl GlobalOptions {
             None => contexts::load()?.select(self.context.as_deref())?,
         };
         let saved = saved.unwrap_or_default();
+        let addresses = self.master.unwrap_or(match saved.masters.is_empty() {
+            true => DEFAULT_MASTER.to_owned(),
+            false => saved.masters.clone(),
+        });
         let credentials = match self.access.account.credentials(secret)? {
             Some(explicit) => Some(explicit),
             None => saved_credentials(&saved).await?,
@@ -109,10 +114,6 @@ impl GlobalOptions {
             Some(explicit) => Some(explicit),
             None => tls::TlsOptions::from_context(&saved).client_config()?,
         };
-        let addresses = self.master.unwrap_or(match saved.masters.is_empty() {
-            true => DEFAULT_MASTER.to_owned(),
-            false => saved.masters,
-        });
         Ok(Context {
             master: resolve_masters(&addresses, tls.as_ref()).await?,
             credentials,
@@ -122,6 +123,7 @@ impl GlobalOptions {
             confirm: saved.confirm,
             services: saved.services,
             jobs: saved.jobs,
+            session: SessionFile::for_masters(&addresses),
         })
     }
 }
@@ -197,6 +199,8 @@ pub struct Context {
     pub services: Option<String>,
     /// The job scheduler's address in the saved context.
     pub jobs: Option<String>,
+    /// Where `tepui login` keeps its session with these masters.
+    pub session: SessionFile,
 }
 
 impl Context {
@@ -206,6 +210,13 @@ impl Context {
             master: masters.join(","),
             ..Context::default()
         }
+    }
+
+    /// Uses the session of `tepui login`, if there are no other credentials.
+    #[must_use]
+    pub fn with_session(mut self) -> Context {
+        self.credentials = self.credentials.or_else(|| self.session.load());
+        self
     }
 
     /// Returns the master addresses (`host:port`).
@@ -267,9 +278,11 @@ impl Context {
     pub fn scheduler_options(&self, framework: v1::FrameworkInfo) -> tepui_scheduler_api::Options {
         let mut options = tepui_scheduler_api::Options::new(self.masters(), framework);
         options.tls.clone_from(&self.tls);
-        match &self.credentials {
-            Some(credentials) => options.credentials(&credentials.principal, &credentials.secret),
-            None => options,
+        if let Some(Credentials { principal, secret }) = &self.credentials {
+            options = options.credentials(principal, secret);
+            // Only the masters know the principal of a provider's token.
+            (options.framework.principal).take_if(|_| tepui_auth::teams::secrets::is_jwt(secret));
         }
+        options
     }
 }

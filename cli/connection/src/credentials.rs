@@ -4,6 +4,7 @@ use crate::exit_code::FailureKind;
 use anyhow::{Context as _, Result};
 use clap::builder::TypedValueParser as _;
 use std::path::{Path, PathBuf};
+use tepui_auth::teams::secrets;
 use tepui_scheduler_api::Credentials;
 use tepui_text_file::JsonFile;
 
@@ -64,11 +65,12 @@ impl CredentialOptions {
         }
         let is_set = |it: &String| !it.is_empty();
         // A token contains its principal.
-        let token_name = secret
-            .as_deref()
-            .and_then(tepui_auth::teams::secrets::token_name);
+        let token_name = secret.as_deref().and_then(secrets::token_name);
+        // That of a provider's token is ignored.
+        let is_jwt = secret.as_deref().is_some_and(secrets::is_jwt);
+        let principal = token_name.or(principal).filter(is_set);
         match (
-            token_name.or(principal).filter(is_set),
+            principal.or(is_jwt.then(|| "token".to_owned())),
             secret.filter(is_set),
         ) {
             (Some(principal), Some(secret)) => Ok(Some(Credentials { principal, secret })),

@@ -6,6 +6,7 @@ pub mod context;
 pub mod contexts;
 pub mod credentials;
 pub mod exit_code;
+pub mod sessions;
 pub mod tls;
 
 pub use context::{ConnectionOptions, Context};

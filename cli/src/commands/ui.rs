@@ -41,18 +41,26 @@ pub(crate) async fn run(context: &Context, options: UiOptions) -> Result<ExitCod
     };
     let url = format!("{scheme}://{master}/ui/{page}");
     output::print_result(context, &json!({ "url": url }), &url)?;
+    if !options.print && !context.json {
+        open_in_browser(&url);
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Opens a URL if the session is interactive and has a graphical display.
+pub(crate) fn open_in_browser(url: &str) {
     let is_set = |name| std::env::var_os(name).is_some_and(|it| !it.is_empty());
     let has_display = is_set("DISPLAY") || is_set("WAYLAND_DISPLAY");
-    if !options.print && !context.json && has_display && io::stdout().is_terminal() {
+    let is_web = url.starts_with("https://") || url.starts_with("http://");
+    if is_web && has_display && io::stdout().is_terminal() {
         let quiet = Stdio::null;
         let mut browser = Command::new("xdg-open");
         browser
-            .arg(&url)
+            .arg(url)
             .stdin(quiet())
             .stdout(quiet())
             .stderr(quiet());
         // If this fails, the user can still open the printed URL.
         let _ = browser.spawn();
     }
-    Ok(ExitCode::SUCCESS)
 }

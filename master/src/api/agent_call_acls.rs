@@ -21,6 +21,7 @@ use tepui_service::{
             Action::{self, *},
             Authorizer,
         },
+        privileged::{NestedRequest, classify_nested},
         users::{effective_user, is_root},
     },
     http::api_error::ApiError,
@@ -80,18 +81,10 @@ impl<'a> Launch<'a> {
     /// Returns whether the launch asks for root, or for anything but a command and a terminal in its
     /// parent, which could amount to the same.
     fn can_be_root(&self) -> bool {
-        let plain = |it: &ContainerInfo| ContainerInfo {
-            r#type: container_info::Type::Mesos as i32,
-            tty_info: it.tty_info,
-            ..Default::default()
-        };
-        let environment = self.command.and_then(|it| it.environment.as_ref());
-        let mut variables = environment.iter().flat_map(|it| &it.variables);
         // Docker accepts `USER:GROUP`.
         self.user().is_some_and(|it| it.split(':').any(is_root))
             || self.id.parent.is_none()
-            || self.container.is_some_and(|it| *it != plain(it))
-            || variables.any(|it| it.name.starts_with("DVDI_VOLUME_"))
+            || classify_nested(self.command, self.container) != NestedRequest::Command
     }
 
     fn permissions(&self, [as_user, under]: [Action; 2]) -> Vec<(Action, AclObject<'a>)> {

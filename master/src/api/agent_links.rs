@@ -57,7 +57,7 @@ use tepui_service::{
         codec::SmallBuffers,
         tepui::agent::v1::{AnswerPart, Answered, Leader, MasterMessage, Usage, agent_message},
     },
-    security::teams::COPY_VERSION_METADATA,
+    security::teams::{COPY_VERSION_METADATA, Revocation},
     volume_reports::REPORT_ADDRESS,
 };
 use tokio::{
@@ -318,6 +318,8 @@ impl AgentLinkService {
         };
         let directory_version = request.metadata().get(COPY_VERSION_METADATA);
         let directory_version = directory_version.and_then(|it| it.to_str().ok()?.parse().ok());
+        let accounts = &app.settings.authenticator;
+        let revocation = Revocation::new(accounts, principal.clone(), Realm::Agents);
         let shared = Arc::<SharedLinkState>::default();
         let reader_guard = ReaderClosedGuard(shared.clone());
         let frames =
@@ -345,7 +347,7 @@ impl AgentLinkService {
         let batches = futures_util::stream::unfold(Box::new(writer), |mut writer| async move {
             Some((writer.next_batch().await?, writer))
         });
-        Ok(grpc_framing::streaming_response(batches))
+        Ok(revocation.guard(grpc_framing::streaming_response(batches)))
     }
 
     async fn handle_answer(

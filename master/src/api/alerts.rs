@@ -1,5 +1,6 @@
 //! Alerts that cannot be derived from the listing tables: disconnected or lagging masters, paused
-//! agent removal, a suspected partition, open ACLs, and flapping agents, which only the event
+//! agent removal, a suspected partition, open ACLs, expiring tokens, a failed sign-in provider,
+//! and flapping agents, which only the event
 //! history reveals.
 
 use super::context::AppContext;
@@ -42,11 +43,34 @@ pub(super) fn collect_alerts(app: &AppContext, approver: &Approver) -> Vec<Alert
             format!("--acls: {warning}"),
         ));
     }
+    if approver.is_allowed(Action::ViewFlags) {
+        alerts.extend(access_alerts(app));
+    }
     alerts.extend(partition_alert(app));
     alerts.extend(super::discovery_alerts::collect(app));
     alerts.extend(paused_removal_alert(app));
     alerts.extend(flapping_agent_alerts(app));
     alerts
+}
+
+fn access_alerts(app: &AppContext) -> impl Iterator<Item = Alert> {
+    let provider = app
+        .sso
+        .problem
+        .lock()
+        .as_ref()
+        .map(|it| format!("sign-ins may fail, although sessions and tokens still work: {it}"));
+    let rules = app.settings.authorizer.current();
+    let mut expiring = super::teams::expiring_tokens(rules.directory());
+    let tokens = expiring.next().map(|first| {
+        let others = match expiring.count() {
+            0 => String::new(),
+            count => format!(" and {count} more"),
+        };
+        format!("replace the tokens that expire within a week: {first}{others}")
+    });
+    let messages = provider.into_iter().chain(tokens);
+    messages.map(|it| master_alert(AlertLevel::Warning, it))
 }
 
 fn master_alert(level: AlertLevel, message: String) -> Alert {

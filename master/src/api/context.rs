@@ -116,6 +116,7 @@ pub(crate) struct AppContext {
     pub(crate) sessions: Arc<SchedulerSessions>,
     /// The session cookies of logged-in browsers.
     pub(crate) cookies: SessionCookies,
+    pub(crate) sso: super::sso::SsoStatus,
     /// The connection on which requests are forwarded to the leader.
     pub(crate) forwarder: LeaderForwarder,
     /// The connections to frameworks, for `/service/NAME/`.

@@ -33,6 +33,7 @@ mod routes;
 mod scheduler_grpc;
 mod scheduler_http;
 mod sharing;
+pub(crate) mod sso;
 pub(crate) mod stale;
 mod state_http;
 mod state_service;
@@ -342,6 +343,8 @@ fn routes() -> RouteTable<AppContext> {
             Restricted(ReadOnly, STATE_VIEW_ACTIONS),
             listing::handle_search,
         ),
+        Route::call("tepui/v1/sso/finish", Public, sso::handle_finish),
+        Route::call("tepui/v1/sso/start", Public, sso::handle_start),
         Route::call(
             "tepui/v1/state",
             Restricted(Frameworks, Global(UseVariables)),

@@ -1,11 +1,15 @@
 //! Handlers of `/tepui/v1/teams`: the directory as its reader may see it, changes to it, and the
 //! copies for schedulers and agents.
 
-use crate::api::{context::AppContext, gateway, post_handlers, state_watchers};
+use crate::api::{context::AppContext, gateway, post_handlers, sso, state_watchers};
 use axum::response::Response;
 use http::StatusCode;
 use serde_json::{Value, json};
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 use tepui_master_machine::{
     input::OperatorRequest,
     teams::{KnownAccounts, SealedChange},
@@ -26,7 +30,8 @@ use tepui_service::{
         respond::{self, ResponseOptions},
         routing::{RoutedRequest, query_param},
     },
-    security::access::{Authenticator as _, authorize, deny},
+    observability::system,
+    security::access::{Authenticator as _, ClientIdentity, authorize, deny},
 };
 
 const MAX_CHANGE_BYTES: usize = 1 << 20;
@@ -88,7 +93,19 @@ fn render(directory: &Directory, reader: &str, grants: &Grants) -> Value {
         let grants = directory.grants(Some(name));
         json!({"name": name, "grants": grants, "expires": it.expires, "created_by": it.created_by})
     });
+    let provider = directory.provider.as_ref().filter(|_| !grants.is_empty());
+    let provider = provider.map(|it| {
+        json!({
+            "issuer": it.issuer,
+            "client_id": it.client_id,
+            "audience": it.audience.as_ref().unwrap_or(&it.client_id),
+            "scopes": it.scopes,
+            "name_claim": it.name_claim,
+            "groups_claim": it.groups_claim,
+        })
+    });
     json!({
+        "provider": provider,
         "enforced": directory.enforced,
         "teams": Vec::from_iter(teams),
         "users": Vec::from_iter(users),
@@ -174,14 +191,62 @@ pub(super) async fn handle_update(
     if matches!(change, Change::Enable { .. }) || client.principal.is_none() {
         check_ready(&app).await?;
     }
+    if let Change::SetProvider(provider) = &mut change {
+        provider.validate().map_err(ApiError::bad_request)?;
+        let connection = sso::Connection::open((**provider).clone()).await;
+        let connection = connection.map_err(|it| ApiError::bad_request(format!("{it:#}")))?;
+        **provider = connection.provider;
+    }
     let seal = move || Ok((change.seal(&rand::random())?, change));
     let sealed: Result<_, ChangeError> = run_blocking(seal).await;
     let (token, change) = sealed.map_err(|it| ApiError::bad_request(it.to_string()))?;
-    let random = rand::random();
-    let request = OperatorRequest::ChangeTeams(Box::new(SealedChange { change, random }));
-    app.submit_operator_request(&client, request).await?;
+    submit(&app, &client, change).await?;
     let json = token.map_or_else(|| json!({}), |it| json!({ "token": it }));
     Ok(ResponseOptions::from_request(&parts).json(json.to_string()))
+}
+
+/// Passes a sealed change to the state machine, and waits for its commit.
+pub(super) async fn submit(
+    app: &AppContext,
+    client: &ClientIdentity,
+    change: Change,
+) -> Result<(), ApiError> {
+    let random = rand::random();
+    let request = OperatorRequest::ChangeTeams(Box::new(SealedChange { change, random }));
+    app.submit_operator_request(client, request).await.map(drop)
+}
+
+/// Returns the tokens that stop working within a week. Those that were made for less than a month are
+/// meant to.
+pub(super) fn expiring_tokens(directory: &Directory) -> impl Iterator<Item = &str> {
+    const DAY: u64 = 86_400;
+    let now = system::now() as u64;
+    let tokens = directory.tokens.iter().filter(move |(_, it)| {
+        (now..now + 7 * DAY).contains(&it.expires)
+            && it.expires >= it.created.unwrap_or(0) + 30 * DAY
+    });
+    tokens.filter(|_| directory.enforced).map(|it| &**it.0)
+}
+
+/// Adds the metrics of teams and single sign-on.
+pub(super) fn export_metrics(app: &AppContext, metrics: &mut BTreeMap<String, f64>) {
+    let (rules, sso) = (app.rules(), &app.sso);
+    let directory = rules.directory();
+    for (name, value) in [
+        ("auth/enforced", u64::from(directory.enforced)),
+        ("auth/teams", directory.teams.len() as u64),
+        ("auth/users", directory.users.len() as u64),
+        ("auth/tokens", directory.tokens.len() as u64),
+        (
+            "auth/tokens_expiring",
+            expiring_tokens(directory).count() as u64,
+        ),
+        ("sso/sign_ins/succeeded", sso.sign_ins.load(Relaxed)),
+        ("sso/sign_ins/failed", sso.failed_sign_ins.load(Relaxed)),
+        ("sso/provider_down", sso.problem.lock().is_some().into()),
+    ] {
+        metrics.insert(format!("tepui/{name}"), value as f64);
+    }
 }
 
 fn parse_change(body: &[u8]) -> Result<Change, ApiError> {

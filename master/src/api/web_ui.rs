@@ -98,7 +98,8 @@ pub(crate) fn check_request_allowed(
     parts: &Parts,
 ) -> Result<(), ApiError> {
     // Operator API reads are POST requests too, so `check_call_allowed` decides by call type.
-    let is_exempt = matches!(path, "api/v1" | "tepui/v1/session");
+    let is_exempt =
+        matches!(path, "api/v1" | "tepui/v1/session") || path.starts_with("tepui/v1/sso/");
     match is_mutating(&parts.method) && !is_exempt {
         true => check_writable(app, &parts.headers),
         false => Ok(()),

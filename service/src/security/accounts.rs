@@ -235,7 +235,7 @@ fn password_header(headers: &HeaderMap) -> Option<&HeaderValue> {
 /// yields `None` even if the request also has a valid certificate or cookie.
 pub fn identify(authority: &BasicAuthenticator, headers: &HeaderMap) -> Option<Principal> {
     let principal = match password_header(headers) {
-        Some(password) => authority.authenticate(password.to_str().ok()).ok(),
+        Some(password) => verify_header(authority, password.to_str().ok()).ok(),
         None => verified_principal(headers),
     };
     check_expiry(authority, principal?).ok()
@@ -309,8 +309,23 @@ pub fn authenticate(
         let reason = "the session token is invalid or has expired; log in again";
         return Err(AuthenticationError { reason });
     }
-    let principal = authority.authenticate_for_realm(realm, header.and_then(|it| it.to_str().ok()));
-    principal?.map(|it| check_expiry(authority, it)).transpose()
+    // As in Mesos, an open realm ignores the header.
+    if !authority.requires(realm) {
+        return Ok(None);
+    }
+    let principal = verify_header(authority, header.and_then(|it| it.to_str().ok()))?;
+    check_expiry(authority, principal).map(Some)
+}
+
+/// Returns the principal of a password or a token, or of a person from single sign-on.
+fn verify_header(
+    authority: &BasicAuthenticator,
+    header: Option<&str>,
+) -> Result<Principal, AuthenticationError> {
+    authority.authenticate(header).or_else(|error| {
+        let person = header.and_then(|it| super::sso::authenticate(authority.directory(), it));
+        person.unwrap_or(Err(error))
+    })
 }
 
 #[cfg(test)]

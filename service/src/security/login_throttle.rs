@@ -65,7 +65,9 @@ impl LoginThrottle {
     pub(crate) fn attempt(&self, peer: SocketAddr, headers: &HeaderMap) -> Option<LoginAttempt> {
         let header = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
         let (principal, secret) = parse_basic_auth(Some(header)).ok()?;
-        Some(self.attempt_with(peer, &principal, &secret))
+        // All people of single sign-on send the same name, and must not lock each other out.
+        let account = super::sso::find_signed(&secret).unwrap_or(&principal);
+        Some(self.attempt_with(peer, account, &secret))
     }
 
     /// Returns the login attempt for a password, wherever the request carries it.

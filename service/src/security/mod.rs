@@ -6,5 +6,6 @@ pub mod acl_file;
 pub mod audit;
 pub mod csrf;
 pub(crate) mod login_throttle;
+pub mod sso;
 pub mod teams;
 pub mod tls;

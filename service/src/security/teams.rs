@@ -14,11 +14,12 @@ use std::{
 use tepui_auth::{
     BasicAuthenticator, Principal, Realm,
     acls::Authorizer,
-    teams::{Component, Directory, Level, Need},
+    teams::{Component, Directory, Level, Need, PERSON_PREFIX},
 };
 
 /// The masters' route from which schedulers get their copy of the directory. On an agent link, a
-/// `Fetch` of this path carries the agent's copy in its only header, and gets no response.
+/// `Fetch` of this path carries the agent's copy in its only header, and gets no response. A message
+/// of its own would add a variant to a public enum.
 pub const COPY_PATH: &str = "/tepui/v1/teams/copy";
 /// The metadata in which an agent that opens a link gives the version of its copy, if it has one.
 pub const COPY_VERSION_METADATA: &str = "tepui-directory";
@@ -65,8 +66,8 @@ impl Revocation {
         let (before, name) = (&self.admitted_by, self.principal.as_ref());
         let name = name.map(Principal::as_str);
         let is_replaced = name.is_some_and(|it| {
-            let secret = before.secret_hash(it).filter(|_| before.enforced);
-            secret.is_some() && (!directory.enforced || secret != directory.secret_hash(it))
+            let proof = proof_of(before, it);
+            proof.is_some() && proof != proof_of(directory, it)
         });
         let grants = directory.grants(name);
         let keeps_access = match self.realm {
@@ -75,6 +76,7 @@ impl Revocation {
             Realm::Frameworks => {
                 grants.permit(Need::Anywhere(Level::Deployer), &Component::CLIENTS)
             }
+            Realm::Agents => grants.permit(Need::Cluster(Level::Operator), &[Component::Agent]),
             _ if before.enforced => grants.cover(&before.grants(name)),
             // The response is not filtered.
             _ => grants.permit(Need::Cluster(Level::Viewer), &Component::CLIENTS),
@@ -107,6 +109,14 @@ impl Revocation {
         }
         let revoked = Some(self.revoked().boxed());
         response.map(|body| Body::new(GuardedBody { body, revoked }))
+    }
+}
+
+/// Returns what a principal's secret is checked against, if the directory has that.
+fn proof_of<'a>(directory: &'a Directory, principal: &str) -> Option<&'a str> {
+    match principal.starts_with(PERSON_PREFIX) {
+        true => directory.sso().map(|it| &*it.session_key),
+        false => (directory.secret_hash(principal)).filter(|_| directory.enforced),
     }
 }
 

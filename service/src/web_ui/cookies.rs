@@ -146,8 +146,8 @@ impl SessionCookies {
         self.verify_value(id, accounts, value, now).await
     }
 
-    /// Returns the principal of a value from [`SessionCookies::issue`], if it is authentic and has
-    /// not expired.
+    /// Returns the principal of a value from [`SessionCookies::issue`] or from single sign-on, if it
+    /// is authentic and has not expired.
     pub(super) async fn verify_value(
         &self,
         id: &str,
@@ -155,6 +155,9 @@ impl SessionCookies {
         value: &str,
         now: u64,
     ) -> Option<Principal> {
+        if let Some(person) = accounts.directory().verify_session(value, now) {
+            return Some(person.into());
+        }
         let (payload, signature) = value.rsplit_once('.')?;
         let (principal, expires_at) = payload.split_once('.')?;
         if expires_at.parse::<u64>().ok()? <= now {

@@ -169,6 +169,7 @@ fn session_info(app: &impl WebUiService, headers: &HeaderMap) -> Value {
     });
     if let Some(grants) = grants {
         info["grants"] = grants;
+        info["sso"] = authority.directory().sso().is_some().into();
     }
     info
 }
@@ -229,11 +230,22 @@ async fn handle_session<A: WebUiService>(
     parts.headers.remove(header::AUTHORIZATION);
     set_verified_principal(&mut parts.headers, &principal);
     let body = session_info(&*app, &parts.headers).to_string();
-    let cookie = cookies::login_cookie(scope, &value, &parts.headers, info.is_tls);
-    Ok(no_store(with_cookie(
-        ResponseOptions::from_request(&parts).json(body),
-        cookie,
-    )))
+    let response = no_store(ResponseOptions::from_request(&parts).json(body));
+    Ok(with_session(&*app, &parts.headers, &value, response)?)
+}
+
+/// Adds the cookie that holds `session` to the response to a request with these headers.
+///
+/// # Errors
+/// 503 while the ID to which sessions are bound is not known.
+pub fn with_session(
+    app: &impl WebUiService,
+    headers: &HeaderMap,
+    session: &str,
+    response: Response,
+) -> Result<Response, ApiError> {
+    let cookie = cookies::login_cookie(session_scope(app)?, session, headers, app.ui_info().is_tls);
+    Ok(with_cookie(response, cookie))
 }
 
 /// Returns the ID to which sessions are bound, or 503 while it is not known.
@@ -274,7 +286,7 @@ fn with_cookie(mut response: Response, cookie: Option<HeaderValue>) -> Response 
 }
 
 /// Marks the response as not cacheable, because it is specific to this client.
-fn no_store(mut response: Response) -> Response {
+pub fn no_store(mut response: Response) -> Response {
     let headers = response.headers_mut();
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response

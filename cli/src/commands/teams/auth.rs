@@ -9,11 +9,11 @@ use crate::{
     output::{self, TableColumn},
 };
 use anyhow::{Result, ensure};
-use clap::Subcommand;
+use clap::{Subcommand, ValueEnum as _};
 use serde_json::{Value, json};
-use std::process::ExitCode;
+use std::{collections::BTreeMap, process::ExitCode};
 use tepui_operator_api::{Api, text};
-use tepui_service::auth::teams::{Denial, Level, Need};
+use tepui_service::auth::teams::{Component, Denial, Grants, Level, Need};
 
 /// Options of `tepui auth`.
 #[derive(Debug, clap::Args)]
@@ -32,6 +32,10 @@ enum AuthCommand {
         /// Go ahead although running work is affected
         #[arg(long)]
         force: bool,
+        /// Also make this account a component, although it does not run yet; repeatable, and
+        /// applied if teams are on already
+        #[arg(long, value_name = "PRINCIPAL=COMPONENT", value_parser = parse_component)]
+        grant: Vec<(String, Component)>,
     },
     /// Turn teams off; credentials files and ACLs decide again, and tokens stop working
     Disable,
@@ -54,7 +58,7 @@ enum AuthCommand {
 
 #[derive(Debug, clap::Args)]
 struct GrantOptions {
-    /// A user, or an account of a credentials file or a certificate
+    /// A user, an account of a credentials file or a certificate, or group:NAME for single sign-on
     #[arg(id = "grantee", value_name = "PRINCIPAL")]
     name: String,
     /// A level or a component
@@ -87,7 +91,11 @@ const PLAN_COLUMNS: [TableColumn; 2] = [
 pub(crate) async fn run(context: &Context, options: AuthOptions) -> Result<ExitCode> {
     let api = context.api()?;
     match options.command {
-        AuthCommand::Enable { dry_run, force } => enable(context, &api, dry_run, force).await?,
+        AuthCommand::Enable {
+            dry_run,
+            force,
+            grant,
+        } => enable(context, &api, grant, dry_run, force).await?,
         AuthCommand::Disable => {
             let question = "Turn teams off? Every account then has what the ACLs give it.";
             confirm::prompt(context, Impact::Irreversible, question)?;
@@ -122,8 +130,50 @@ async fn identify(api: &Api) -> Result<Value> {
     Ok(caller)
 }
 
-async fn enable(context: &Context, api: &Api, dry_run: bool, force: bool) -> Result<()> {
-    let mut plan = api.master("/tepui/v1/teams/plan", &[]).await?;
+fn parse_component(text: &str) -> Result<(String, Component), &'static str> {
+    let parse = |(name, it)| Some((name, GrantName::from_str(it, false).ok()?.into()));
+    match text.rsplit_once('=').and_then(parse) {
+        Some((name, Grant::Component(it))) => Ok((String::from(name), it)),
+        _ => Err("expected PRINCIPAL= and agent, scheduler, balancer, dns or autoscaler"),
+    }
+}
+
+/// Returns the plan with the `components` added. Once teams are on, it proposes nothing else, so that
+/// what has been revoked stays so.
+async fn plan_with(api: &Api, components: Vec<(String, Component)>) -> Result<Value> {
+    let directory = fetch_directory(api).await?;
+    let mut plan = match directory["enforced"] == true {
+        true => json!({"accounts": directory["users"], "grants": {}, "effects": []}),
+        false => api.master("/tepui/v1/teams/plan", &[]).await?,
+    };
+    let accounts = rows(&plan, "accounts").iter();
+    let accounts = accounts.map(|it| (text(it, "name").to_owned(), grants_of(it)));
+    let mut accounts = BTreeMap::from_iter(accounts);
+    let mut added: BTreeMap<String, Grants> = serde_json::from_value(plan["grants"].take())?;
+    for (name, component) in components {
+        if (accounts.entry(name.clone()).or_default().components).insert(component) {
+            added.entry(name).or_default().components.insert(component);
+        }
+    }
+    let accounts = accounts
+        .iter()
+        .map(|(name, it)| json!({"name": name, "grants": it}));
+    (plan["accounts"], plan["grants"]) = (accounts.collect(), json!(added));
+    plan["applied"] = json!(directory["enforced"] != true || !added.is_empty());
+    Ok(plan)
+}
+
+async fn enable(
+    context: &Context,
+    api: &Api,
+    components: Vec<(String, Component)>,
+    dry_run: bool,
+    force: bool,
+) -> Result<()> {
+    let mut plan = plan_with(api, components).await?;
+    if plan["applied"] == false {
+        return output::print_result(context, &plan, "teams are on already");
+    }
     if !context.json {
         output::print_text_table(rows(&plan, "accounts"), &PLAN_COLUMNS)?;
         output::print_line(format_args!(

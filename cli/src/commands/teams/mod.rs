@@ -1,11 +1,15 @@
-//! `tepui team`, `user`, `token` and `auth`: the clients of the masters' directory of teams.
+//! `tepui team`, `user`, `token`, `auth`, `sso` and `login`: the clients of the masters' directory of teams.
 
 mod auth;
+mod login;
+mod sso;
 mod team;
 mod token;
 mod user;
 
 pub(crate) use auth::{AuthOptions, run as run_auth};
+pub(crate) use login::{LoginOptions, login, logout};
+pub(crate) use sso::{SsoOptions, run as run_sso};
 pub(crate) use team::{TeamOptions, run as run_team};
 pub(crate) use token::{TokenOptions, run as run_token};
 pub(crate) use user::{UserOptions, run as run_user};

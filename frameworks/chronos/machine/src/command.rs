@@ -83,6 +83,8 @@ pub struct DefineOptions {
     pub api_version: ChronosApiVersion,
     /// Whether the job may or must exist already.
     pub mode: WriteMode,
+    /// Whether it must fit into its team's share of the storage quota.
+    pub is_within_share: bool,
 }
 
 /// How a submitted definition treats an existing job of the same name.

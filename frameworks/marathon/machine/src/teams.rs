@@ -11,6 +11,7 @@ use crate::{
 use imbl::OrdMap;
 use std::{borrow::Borrow, ops::Bound, sync::Arc};
 use tepui_auth::teams::{Access, Denial, Level, Need, Team};
+use tepui_framework_machine::storage_quota::team_share;
 
 impl From<Denial> for CommandRejection {
     fn from(denial: Denial) -> CommandRejection {
@@ -41,11 +42,6 @@ pub fn can_view(access: &Access, id: &str) -> bool {
 fn require_deployer(access: &Access, id: &str) -> Result<(), Denial> {
     let need = need_on_service(access, id, Level::Deployer);
     access.require(need, format_args!("changing '{id}'"))
-}
-
-fn require_group_deployer(access: &Access, id: &PathId) -> Result<(), Denial> {
-    let need = need_on_group(access, id, Level::Deployer);
-    access.require(need, format_args!("changing the group '{id}'"))
 }
 
 /// Checks a service or group before its change is computed, whose errors could describe it.
@@ -132,7 +128,7 @@ fn require_changes(access: &Access, changes: &RootGroupChanges) -> Result<(), De
     // The first service of a cluster creates the root group.
     let groups = changes.groups.iter();
     let mut groups = groups.filter(|(id, it)| !id.is_root() || it.from.is_some());
-    groups.try_for_each(|(id, _)| require_group_deployer(access, id))
+    groups.try_for_each(|(id, _)| require_named(access, id))
 }
 
 /// Checks everything that a change does to the definitions, whichever route it came by.
@@ -159,7 +155,43 @@ pub(crate) fn authorize_changes(
         };
         checked.map_err(|it| CommandRejection::Forbidden(format!("{}: {it}", app.id)))?;
     }
-    Ok(())
+    let mut teams = access.deployed_teams().into_iter().flatten();
+    teams.try_for_each(|it| check_instances(it, state, settings, changes))
+}
+
+/// Keeps a team within its share of `--max_instances`. Autoscaling counts with its maximum.
+fn check_instances(
+    team: &str,
+    state: &State,
+    settings: &Settings,
+    changes: &RootGroupChanges,
+) -> Result<(), CommandRejection> {
+    let group = format!("/{team}/");
+    let is_own = |it: &&Arc<App>| it.id.as_str().starts_with(&group);
+    let highest = |it: &Arc<App>| {
+        u64::from((it.autoscale.as_ref()).map_or(it.instances, |range| range.max.max(it.instances)))
+    };
+    let new = changes.apps.values().flat_map(|it| &it.to);
+    let old = changes.apps.keys().filter_map(|it| state.apps.get(it));
+    let added: u64 = new.filter(is_own).map(highest).sum();
+    let removed: u64 = old.filter(is_own).map(highest).sum();
+    if added <= removed {
+        return Ok(());
+    }
+    let own: u64 = state.apps.values().filter(is_own).map(highest).sum();
+    let others = state.apps.values().filter(|it| !is_own(it));
+    let others = others.map(|it| u64::from(it.instances)).sum();
+    let (needed, share) = (
+        own + added - removed,
+        team_share(settings.max_instances, others),
+    );
+    match needed <= share {
+        true => Ok(()),
+        false => Err(CommandRejection::Forbidden(format!(
+            "instances: team '{team}' could have {needed}, but may have {share}, half of what the \
+             others leave of --max_instances"
+        ))),
+    }
 }
 
 /// The masters see neither routes nor the names of secrets. They check the rest again at each launch.

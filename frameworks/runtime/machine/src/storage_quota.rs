@@ -7,7 +7,7 @@
 //! check misses before any of it is stored. Both checks include the [`FeatureGate`].
 
 use crate::{FeatureGate, RecordWrite, StoredRecord, feature_gate::FeatureUnavailable, journal};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Bound};
 
 /// The state service's limit on the size of a value.
 const MAX_VALUE_BYTES: usize = 1 << 20;
@@ -74,6 +74,17 @@ pub enum StorageLimitError {
         /// The bytes in use.
         used: u64,
     },
+    /// The writes would exceed a team's share of the quota.
+    #[error(
+        "storage quota exceeded: the team would store {needed} bytes, but may use {share}, half of \
+         what the others leave; delete definitions, or have an operator raise --state_quota"
+    )]
+    ShareExceeded {
+        /// The bytes that the team would use.
+        needed: u64,
+        /// The bytes that it may use.
+        share: u64,
+    },
 }
 
 /// Tracks the size of each of a scheduler's records against its quota.
@@ -84,6 +95,12 @@ pub struct StorageQuota {
     record_sizes: BTreeMap<Box<str>, u64>,
     /// Installed by the [`Journal`](crate::Journal) after recovery.
     pub feature_gate: FeatureGate,
+}
+
+/// Returns how much of a scheduler's `limit` a team may use: half of what the `others` leave, so that
+/// no team can block them.
+pub fn team_share(limit: u64, others: u64) -> u64 {
+    limit.saturating_sub(others) / 2
 }
 
 /// Returns the bytes that a record is charged.
@@ -145,6 +162,31 @@ impl StorageQuota {
     /// Returns the limit that would be exceeded, worded for the client.
     pub fn check_writes(&self, writes: &[RecordWrite]) -> Result<(), StorageLimitError> {
         self.check(writes, CLIENT_LIMIT_PERCENT, 0)
+    }
+
+    /// Checks that a team's writes keep it within its [`team_share`]. The names of its records start
+    /// with the `prefixes`.
+    ///
+    /// # Errors
+    /// The writes need more space, and the team has none left.
+    pub fn check_share(
+        &self,
+        prefixes: &[String],
+        writes: &[RecordWrite],
+    ) -> Result<(), StorageLimitError> {
+        let sizes = prefixes.iter().flat_map(|prefix| {
+            let from = (Bound::Included(prefix.as_str()), Bound::Unbounded);
+            let rest = self.record_sizes.range::<str, _>(from);
+            rest.take_while(move |it| it.0.starts_with(prefix))
+        });
+        let own: u64 = sizes.map(|it| it.1).sum();
+        let (added, freed) = self.added_and_freed(writes);
+        let needed = (own + added).saturating_sub(freed);
+        let share = team_share(self.quota / 100 * CLIENT_LIMIT_PERCENT, self.used - own);
+        match needed > share.max(own) {
+            true => Err(StorageLimitError::ShareExceeded { needed, share }),
+            false => Ok(()),
+        }
     }
 
     /// Like [`StorageQuota::check_writes`], but with the higher limit for removals, which add

@@ -19,6 +19,21 @@ use crate::machine::Machine;
 /// Clients and DNS expect the shared schedulers under these names, even before they register.
 const SCHEDULER_NAMES: [&str; 3] = ["marathon", "chronos", "metronome"];
 
+/// Returns whether DNS could put a framework's tasks among a scheduler's. It keeps the dots of a
+/// name, and drops some other characters.
+fn is_within_name(framework: &str, scheduler: &str) -> bool {
+    let parts = |name: &str| {
+        let kept = name.replace(|it: char| it != '.' && !it.is_ascii_alphanumeric(), "");
+        let parts = kept
+            .split('.')
+            .map(|it| it.trim_start_matches(char::is_numeric));
+        let parts = parts.filter(|it| !it.is_empty());
+        String::from_iter(parts.map(|it| format!(".{}", it.to_ascii_lowercase()))) + "."
+    };
+    let reserved = parts(scheduler);
+    framework == scheduler || (reserved != "." && parts(framework).contains(&reserved))
+}
+
 /// Returns whether a framework says that it is a built-in scheduler.
 pub(super) fn is_built_in(info: &FrameworkInfo) -> bool {
     let mut labels = info.wire.labels.iter().flat_map(|it| &it.labels);
@@ -97,9 +112,9 @@ impl Machine {
             }
             let schedulers = self.framework_infos.values().filter(|it| is_built_in(it));
             let mut names = schedulers.map(|it| &*it.name).chain(SCHEDULER_NAMES);
-            if is_built_in(&info) || names.any(|it| it.eq_ignore_ascii_case(&info.name)) {
+            if is_built_in(&info) || names.any(|it| is_within_name(&info.name, it)) {
                 return Err(format!(
-                    "framework_info: a shared scheduler's name, or the label {GATEWAY_LABEL}, needs \
+                    "framework_info: a shared scheduler's name, also as a part between dots, or the label {GATEWAY_LABEL}, needs \
                      the grant `tepui auth grant PRINCIPAL scheduler`; choose another name"
                 ));
             }

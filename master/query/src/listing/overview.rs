@@ -280,7 +280,8 @@ pub fn render_overview(
     let mut alerts = cluster.alerts;
     add_agent_alerts(tables, &mut alerts);
     add_condition_alerts(tables, &mut alerts);
-    alerts.extend(open_agents_alert(tables));
+    // Teams close every agent's port.
+    alerts.extend(open_agents_alert(tables).filter(|_| !approver.has_teams()));
     add_framework_alerts(tables, approver, &mut alerts);
     add_quota_alerts(tables, approver, &mut alerts);
     let mut alerts: Vec<_> = alerts.into_iter().map(|it| (it, None)).collect();

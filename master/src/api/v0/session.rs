@@ -25,7 +25,11 @@ use tepui_master_machine::{
     },
     output::MessageBody,
 };
-use tepui_service::{http::api_error::ApiError, security::access::ClientIdentity};
+use tepui_service::{
+    auth::Realm,
+    http::api_error::ApiError,
+    security::{access::ClientIdentity, teams::Revocation},
+};
 use tokio::sync::mpsc;
 
 /// Number of schedulers with an ended session that are remembered.
@@ -232,13 +236,20 @@ impl SessionTask<'_> {
         let mut link = callback.connect(&self.api.own_pid()?).await?;
         let mut next = Some(first);
         while let Some(registration) = next.take() {
+            let (accounts, client) = (&self.api.app.settings.authenticator, &registration.client);
+            let revocation = Revocation::new(accounts, client.principal.clone(), Realm::Frameworks);
             match self.subscribe(registration).await {
                 Ok(source) => {
                     let source = self.source.insert(source);
                     // Repetitions that arrived in the meantime need no answer of their own.
                     while registrations.try_recv().is_ok() {}
                     link.send(&source.translator.registered()).await?;
-                    next = forward_events(&mut link, source, &mut registrations).await?;
+                    tokio::select! {
+                        it = forward_events(&mut link, source, &mut registrations) => next = it?,
+                        () = revocation.revoked() => {
+                            link.send(&scheduler::error("Access was revoked")).await?;
+                        }
+                    }
                 }
                 Err(Some(error)) => link.send(&error).await?,
                 Err(None) => {}

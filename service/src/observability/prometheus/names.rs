@@ -625,6 +625,42 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         ),
     ),
     (
+        "tepui/auth/enforced",
+        metric(Gauge, "tepui_master_auth_enforced", "1 if teams are on."),
+    ),
+    (
+        "tepui/auth/{what:teams|users|tokens}",
+        metric(
+            Gauge,
+            "tepui_master_auth_{what}",
+            "Teams, tokens, and the users and groups that have a password or grants.",
+        ),
+    ),
+    (
+        "tepui/auth/tokens_expiring",
+        metric(
+            Gauge,
+            "tepui_master_auth_tokens_expiring",
+            "Tokens of at least 30 days that expire within a week.",
+        ),
+    ),
+    (
+        "tepui/sso/sign_ins/{outcome}",
+        metric(
+            Counter,
+            "tepui_master_sso_sign_ins_total",
+            "Sign-ins through the provider that have succeeded or failed at this master.",
+        ),
+    ),
+    (
+        "tepui/sso/provider_down",
+        metric(
+            Gauge,
+            "tepui_master_sso_provider_down",
+            "1 if this master leads, and cannot refresh the keys of the sign-in provider.",
+        ),
+    ),
+    (
         "tepui/raft/encrypted",
         metric(
             Gauge,

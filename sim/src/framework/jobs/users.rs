@@ -206,6 +206,7 @@ fn define_job(body: Value) -> ChronosCommand {
         None => JobEndpoint::Iso8601,
     };
     let options = DefineOptions {
+        is_within_share: false,
         endpoint,
         api_version: ChronosApiVersion::V3,
         mode: WriteMode::CreateOrReplace,

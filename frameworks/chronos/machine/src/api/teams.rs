@@ -48,7 +48,10 @@ pub(super) fn authorize(
     let operator = Need::Cluster(Level::Operator);
     match command {
         _ if access.directory().is_none() => Ok(()),
-        DefineJob(options, body) => authorize_definition(request, *options, body),
+        DefineJob(options, body) => {
+            options.is_within_share = access.deployed_teams().is_some();
+            authorize_definition(request, *options, body)
+        }
         RestoreVersion(id) => {
             require_deployer(access, &id.job)?;
             (state.versions.get(id)).map_or(Ok(()), |it| check_job(access, it))
@@ -128,11 +131,12 @@ pub(super) fn check_job(access: &Access, job: &Job) -> Result<(), ChronosApiErro
         return Ok(());
     };
     let is_foreign = |it: Option<(&str, &Team)>| it.is_none_or(|it| it.0 != name);
+    let is_operator = access.has(Need::Cluster(Level::Operator));
     let role = job.role.as_deref().unwrap_or_default();
     let mut secrets = job.environment.iter().flat_map(|it| &it.secret);
     let mut parents = job.parents().iter();
     let checked = if is_foreign(access.team(|it| it.team_of_role(role))) {
-        match access.has(Need::Cluster(Level::Operator)) {
+        match is_operator {
             true => Ok(()),
             false => Err(format!("role: expected '{name}', or a role below it")),
         }
@@ -141,9 +145,11 @@ pub(super) fn check_job(access: &Access, job: &Job) -> Result<(), ChronosApiErro
         Err(format!(
             "team '{name}' may use only the secrets '{name}/…', not '{secret}'"
         ))
-    } else if let Some(parent) = parents.find(|it| !can_view(access, it)) {
+    } else if let Some(parent) = parents.find(|it| !is_operator && is_foreign(team_of(access, it)))
+    {
+        // Deleting a job changes its children.
         Err(format!(
-            "parents: expected jobs of your teams, not '{parent}'"
+            "parents: expected jobs of team '{name}', not '{parent}'"
         ))
     } else {
         team.check_task(name, &launch::sample_task(job), None)

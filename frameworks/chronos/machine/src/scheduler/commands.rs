@@ -46,7 +46,7 @@ fn disabled_or_enabled(is_disabled: bool) -> &'static str {
 impl From<StorageLimitError> for ChronosRejection {
     fn from(error: StorageLimitError) -> ChronosRejection {
         match error {
-            StorageLimitError::QuotaExceeded { .. } => {
+            StorageLimitError::QuotaExceeded { .. } | StorageLimitError::ShareExceeded { .. } => {
                 ChronosRejection::QuotaExceeded(error.to_string())
             }
             _ => ChronosRejection::Invalid(error.to_string()),
@@ -158,6 +158,12 @@ impl ChronosScheduler {
             .as_ref()
             .is_none_or(|it| !self.state.has_all_parents(it));
         let allow_missing_parents = is_new && options.api_version == ChronosApiVersion::V3;
+        if let Some((team, _)) = job.name.split_once('.').filter(|_| options.is_within_share) {
+            use records::{JOBS_PREFIX, LINKS_PREFIX, RUNS_PREFIX, VERSIONS_PREFIX};
+            let prefixes = [JOBS_PREFIX, LINKS_PREFIX, RUNS_PREFIX, VERSIONS_PREFIX];
+            let write = records::write_job(&job.name.as_str().into(), Some(&job));
+            (self.quota).check_share(&prefixes.map(|it| format!("{it}{team}.")), &[write])?;
+        }
         self.install_definition(job, old, allow_missing_parents)
     }
 

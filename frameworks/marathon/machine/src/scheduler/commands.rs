@@ -20,7 +20,8 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tepui_framework_machine::{RecordWrite, StoredRecord, Timestamp};
+use tepui_auth::teams::Access;
+use tepui_framework_machine::{RecordWrite, StorageLimitError, StoredRecord, Timestamp};
 
 /// Options that control how a change is deployed.
 #[derive(Clone, Copy, Debug, Default)]
@@ -35,17 +36,20 @@ pub(super) struct DeployOptions<'a> {
     pub rollback_of: Option<(DeploymentId, &'a str)>,
     /// The earlier version that the client asked to restore.
     pub restores: Option<Version>,
+    /// Who asks for the change, unless the scheduler makes it by itself.
+    pub access: Option<&'a Access>,
 }
 
 impl DeployOptions<'_> {
     /// Returns the options that a client's command asks for.
-    pub fn of(command: &MarathonCommand) -> DeployOptions<'static> {
+    pub fn of(command: &MarathonCommand) -> DeployOptions<'_> {
         DeployOptions {
             force: command.force,
             queue: command.queue,
             dry_run: command.dry_run,
             rollback_of: None,
             restores: activity::restored_version(&command.change),
+            access: Some(&command.origin.access),
         }
     }
 }
@@ -74,7 +78,7 @@ impl MarathonScheduler {
                     CommandReply::Rejected(CommandRejection::NotFound(message))
                 }
             },
-            RequestedChange::SetSecret(name, value) => self.set_secret(name, value.clone()),
+            RequestedChange::SetSecret(name, value) => self.set_secret(access, name, value.clone()),
             RequestedChange::ReportDrained { balanced, drained } => {
                 self.handle_drain_status(balanced.as_deref(), drained);
                 CommandReply::Done
@@ -240,7 +244,18 @@ impl MarathonScheduler {
             && changes.groups.values().all(|it| it.to.is_none());
         let admitted = match is_removal {
             true => self.storage_quota.check_removal(&all_writes),
-            false => self.storage_quota.check_writes(&all_writes),
+            false => {
+                // A team that is over its share can still scale down.
+                let growing = changes
+                    .apps
+                    .iter()
+                    .filter(|(_, it)| match (&it.from, &it.to) {
+                        (Some(from), Some(to)) => to.instances >= from.instances,
+                        (_, to) => to.is_some(),
+                    });
+                let ids = growing.map(|it| it.0).chain(changes.groups.keys());
+                self.check_storage(options.access, ids.map(PathId::as_str), &all_writes)
+            }
         };
         if let Err(error) = admitted {
             return CommandReply::Rejected(error.into());
@@ -352,7 +367,33 @@ impl MarathonScheduler {
         Some(self.now.wall.after(Duration::from_secs(seconds.into())))
     }
 
-    fn set_secret(&mut self, name: &str, value: Option<SecretValue>) -> CommandReply {
+    /// Checks that writes fit into the storage quota, and into the share of each team that has one of
+    /// the `paths`. Those who deploy in all teams are not held to shares.
+    fn check_storage<'a>(
+        &self,
+        access: Option<&'a Access>,
+        paths: impl IntoIterator<Item = &'a str>,
+        writes: &[RecordWrite],
+    ) -> Result<(), StorageLimitError> {
+        self.storage_quota.check_writes(writes)?;
+        let Some(access) = access.filter(|it| it.deployed_teams().is_some()) else {
+            return Ok(());
+        };
+        let owners = paths
+            .into_iter()
+            .filter_map(|it| teams::team_of(access, it));
+        let mut owners = BTreeSet::from_iter(owners.map(|it| it.0)).into_iter();
+        owners.try_for_each(|it| {
+            (self.storage_quota).check_share(&records::prefixes_of_team(it), writes)
+        })
+    }
+
+    fn set_secret(
+        &mut self,
+        access: &Access,
+        name: &str,
+        value: Option<SecretValue>,
+    ) -> CommandReply {
         let record_name = records::secret_record_name(name);
         let write = match &value {
             Some(value) => RecordWrite::Put(StoredRecord {
@@ -361,10 +402,7 @@ impl MarathonScheduler {
             }),
             None => RecordWrite::Remove(record_name),
         };
-        if let Err(error) = self
-            .storage_quota
-            .check_writes(std::slice::from_ref(&write))
-        {
+        if let Err(error) = self.check_storage(Some(access), [name], std::slice::from_ref(&write)) {
             return CommandReply::Rejected(error.into());
         }
         match value {

@@ -43,6 +43,18 @@ pub(super) const PROGRESS: &str = "progress/";
 pub(super) const FAILURES: &str = "failures";
 pub(super) const RELEASED: &str = "released/";
 
+/// Returns how the names of a team's larger records start.
+pub(super) fn prefixes_of_team(team: &str) -> [String; 5] {
+    use tepui_marathon_records::keys;
+    [
+        format!("{}/{team}/", keys::APPS),
+        format!("{}/{team}/", keys::DEFINITIONS),
+        format!("{GROUPS}/{team}/"),
+        format!("{}{team}_", keys::INSTANCES),
+        format!("{}{team}/", keys::SECRETS),
+    ]
+}
+
 /// Serializes a value whose serialization cannot fail.
 fn to_json(value: &impl Serialize) -> Bytes {
     // Plain data with string keys always serializes.

@@ -1,0 +1,201 @@
+//! The masters' requests to the OpenID Connect provider.
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use openidconnect::{
+    AuthorizationCode, ClientId, ClientSecret, CsrfToken, EndpointMaybeSet, EndpointNotSet,
+    EndpointSet, HttpRequest, HttpResponse, IssuerUrl, Nonce, OAuth2TokenResponse as _,
+    PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, RequestTokenError, Scope, TokenResponse as _,
+    core::{CoreAuthenticationFlow, CoreClient, CoreProviderMetadata},
+    url::{Host, Url},
+};
+use serde_json::{Map, Value, json};
+use std::{io, time::Duration};
+use tepui_service::{
+    auth::teams::{Provider, secrets},
+    security::sso::verify_token,
+};
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
+
+type Client = CoreClient<
+    EndpointSet,
+    EndpointNotSet,
+    EndpointNotSet,
+    EndpointNotSet,
+    EndpointMaybeSet,
+    EndpointMaybeSet,
+>;
+
+/// Why a sign-in failed.
+pub(super) enum SignInError {
+    /// The provider, or the check of its token, said no.
+    Refused(String),
+    /// The provider did not respond as it should.
+    Provider(anyhow::Error),
+}
+
+impl From<anyhow::Error> for SignInError {
+    fn from(error: anyhow::Error) -> SignInError {
+        SignInError::Provider(error)
+    }
+}
+
+/// A provider that has just described itself.
+pub(in crate::api) struct Connection {
+    /// The settings, with the current keys.
+    pub(in crate::api) provider: Provider,
+    metadata: CoreProviderMetadata,
+    http: reqwest::Client,
+}
+
+impl Connection {
+    /// Fetches the provider's endpoints and keys.
+    pub(in crate::api) async fn open(mut provider: Provider) -> Result<Connection> {
+        let issuer = IssuerUrl::new(provider.issuer.clone()).context("issuer: expected a URL")?;
+        let http = http_client(&provider)?;
+        let client = |request| send(http.clone(), request);
+        let metadata = CoreProviderMetadata::discover_async(issuer, &client).await;
+        let metadata = metadata.with_context(|| format!("cannot reach {}", provider.issuer))?;
+        // Another order is no change.
+        let mut keys = Vec::from_iter(metadata.jwks().keys().iter().map(|it| json!(it)));
+        keys.sort_by_cached_key(Value::to_string);
+        ensure!(!keys.is_empty(), "{} has no public key", provider.issuer);
+        provider.keys = json!({ "keys": keys });
+        Ok(Connection {
+            provider,
+            metadata,
+            http,
+        })
+    }
+
+    fn client(&self, redirect: RedirectUrl) -> Client {
+        let id = ClientId::new(self.provider.client_id.clone());
+        let secret = self.provider.client_secret.clone().map(ClientSecret::new);
+        CoreClient::from_provider_metadata(self.metadata.clone(), id, secret)
+            .set_redirect_uri(redirect)
+    }
+
+    /// Returns the address of the provider's sign-in page, and what the client must keep until the
+    /// provider redirects to it.
+    pub(super) fn start(&self, redirect: RedirectUrl) -> Result<Value> {
+        let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
+        let (client, nonce) = (self.client(redirect), nonce_of(verifier.secret()));
+        let flow = CoreAuthenticationFlow::AuthorizationCode;
+        let scopes = self.provider.scopes.iter().filter(|it| *it != "openid");
+        let (url, state, _) = client
+            .authorize_url(flow, CsrfToken::new_random, || Nonce::new(nonce))
+            .add_scopes(scopes.cloned().map(Scope::new))
+            .set_pkce_challenge(challenge)
+            .url();
+        require_tls(&url)?;
+        Ok(json!({"url": url.as_str(), "state": state.secret(), "verifier": verifier.secret()}))
+    }
+
+    /// Redeems a code, and returns the claims of the person who has signed in.
+    pub(super) async fn finish(
+        &self,
+        redirect: RedirectUrl,
+        code: String,
+        verifier: String,
+    ) -> Result<Map<String, Value>, SignInError> {
+        let (client, nonce) = (self.client(redirect), nonce_of(&verifier));
+        let request = client.exchange_code(AuthorizationCode::new(code));
+        let request = request.context("the provider has no token endpoint")?;
+        let http = |request| send(self.http.clone(), request);
+        let response = request
+            .set_pkce_verifier(PkceCodeVerifier::new(verifier))
+            .request_async(&http);
+        let tokens = response.await.map_err(|error| match error {
+            RequestTokenError::ServerResponse(it) => {
+                SignInError::Refused(format!("the provider refused the sign-in: {it}"))
+            }
+            error => anyhow!(error).context("cannot redeem the code").into(),
+        })?;
+        let id_token = tokens.id_token().context("the provider sent no ID token")?;
+        let (provider, id_token) = (&self.provider, id_token.to_string());
+        let claims = verify_token(provider, &id_token, &provider.client_id, Some(&nonce));
+        let claims = claims.map_err(|it| SignInError::Refused(it.to_owned()))?;
+        // Providers may leave everything but `sub` out of the ID token.
+        let is_complete =
+            provider.groups(&claims).is_some() && claims.contains_key(&provider.name_claim);
+        let Some(url) = self.metadata.userinfo_endpoint().filter(|_| !is_complete) else {
+            return Ok(claims);
+        };
+        let info = self.user_info(url, tokens.access_token().secret()).await;
+        let mut info = info.context("cannot read the provider's user information")?;
+        if info.get("sub") != claims.get("sub") {
+            return Err(anyhow!("the provider's user information is another person's").into());
+        }
+        info.extend(claims);
+        Ok(info)
+    }
+
+    async fn user_info(&self, url: &str, access_token: &str) -> Result<Map<String, Value>> {
+        let request = http::Request::get(url)
+            .header(
+                http::header::AUTHORIZATION,
+                format!("Bearer {access_token}"),
+            )
+            .header(http::header::ACCEPT, "application/json");
+        let response = send(self.http.clone(), request.body(Vec::new())?).await?;
+        ensure!(response.status().is_success(), "{}", response.status());
+        Ok(serde_json::from_slice(response.body())?)
+    }
+}
+
+/// Ties the ID token to the holder of the verifier, even if the provider ignores PKCE.
+fn nonce_of(verifier: &str) -> String {
+    secrets::digest(&[verifier, "nonce"])
+}
+
+fn http_client(provider: &Provider) -> Result<reqwest::Client> {
+    tepui_tls::install_crypto();
+    let mut builder = reqwest::Client::builder()
+        .timeout(TIMEOUT)
+        .redirect(reqwest::redirect::Policy::none());
+    if let Some(pem) = &provider.ca {
+        let all = reqwest::Certificate::from_pem_bundle(pem.as_bytes()).ok();
+        let all = all.filter(|it| !it.is_empty());
+        builder = builder.tls_certs_only(all.context("ca: expected certificates in PEM")?);
+    } else if provider.issuer.starts_with("http:") {
+        // The system need not have any CA certificates.
+        builder = builder.tls_certs_only([]);
+    }
+    Ok(builder.build()?)
+}
+
+fn require_tls(url: &Url) -> Result<()> {
+    let is_loopback = match url.host() {
+        Some(Host::Ipv4(it)) => it.is_loopback(),
+        Some(Host::Ipv6(it)) => it.is_loopback(),
+        Some(Host::Domain(it)) => it == "localhost",
+        None => false,
+    };
+    let is_safe = url.scheme() == "https" || (url.scheme() == "http" && is_loopback);
+    ensure!(is_safe, "{url}: expected https, or http on loopback");
+    Ok(())
+}
+
+async fn send(http: reqwest::Client, request: HttpRequest) -> io::Result<HttpResponse> {
+    let exchange = async {
+        let request = reqwest::Request::try_from(request)?;
+        require_tls(request.url())?;
+        let mut received = http.execute(request).await?;
+        let mut response = HttpResponse::default();
+        *response.status_mut() = received.status();
+        *response.headers_mut() = received.headers().clone();
+        while let Some(chunk) = received.chunk().await? {
+            response.body_mut().extend(chunk);
+            let is_bounded = response.body().len() <= MAX_RESPONSE_BYTES;
+            ensure!(
+                is_bounded,
+                "its response exceeds {MAX_RESPONSE_BYTES} bytes"
+            );
+        }
+        Ok(response)
+    };
+    exchange
+        .await
+        .map_err(|it| io::Error::other(format!("{it:#}")))
+}
