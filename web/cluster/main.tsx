@@ -6,6 +6,7 @@ import type { Jumps } from '../kit/jump';
 import { page } from '../kit/load';
 import type { Tab } from '../kit/shell';
 import { State } from '../kit/small';
+import { finishSignIn } from '../kit/sso';
 import { translated } from './legacy';
 import { followMasters, masters } from './masters';
 import Overview from './pages/overview';
@@ -39,7 +40,16 @@ const TABS: Tab[] = [
     ],
   },
   { title: 'Frameworks', path: 'frameworks', key: 'f', icon: 'frameworks' },
-  { title: 'Roles', path: 'roles', key: 'r', icon: 'roles', subtabs: [{ title: 'Accounting', path: 'accounting', key: 'h' }] },
+  {
+    title: 'Roles',
+    path: 'roles',
+    key: 'r',
+    icon: 'roles',
+    subtabs: [
+      { title: 'Teams', path: 'teams', key: 'w' },
+      { title: 'Accounting', path: 'accounting', key: 'h' },
+    ],
+  },
   { title: 'Events', path: 'events', key: 'e', icon: 'events' },
   { title: 'Masters', path: 'masters', key: 's', icon: 'masters' },
 ];
@@ -75,6 +85,7 @@ const PAGES: Record<string, unknown> = {
   frameworks: page(() => import('./pages/frameworks')),
   'frameworks/:id': page(() => import('./pages/framework')),
   roles: page(() => import('./pages/roles')),
+  teams: page(() => import('./pages/teams')),
   accounting: page(() => import('./pages/accounting')),
   explain: page(() => import('./pages/explain')),
   events: page(() => import('./pages/events')),
@@ -96,5 +107,8 @@ function Leader() {
 
 const old = translated(location.hash);
 if (old) history.replaceState(null, '', old);
-followMasters();
-start({ name: 'Tepui', tabs: TABS, first: Overview, pages: PAGES, status: <Leader />, jumps, help: HELP });
+void finishSignIn().then((isLeaving) => {
+  if (isLeaving) return;
+  followMasters();
+  start({ name: 'Tepui', tabs: TABS, first: Overview, pages: PAGES, status: <Leader />, jumps, help: HELP });
+});

@@ -32,7 +32,7 @@ function merged(before: Amounts | undefined, written: Record<string, string>): A
   return amounts;
 }
 
-async function change(role: string, written: { guarantees: Record<string, string>; limits: Record<string, string> }) {
+export async function changeQuota(role: string, written: { guarantees: Record<string, string>; limits: Record<string, string> }) {
   // As it is now, not as it was when the form was opened.
   const { configs = [] } = await ask<{ configs?: Config[] }>(call('quota'));
   const before = configs.find((it) => it.role === role);
@@ -106,7 +106,7 @@ export function edit(role: Role): Question {
     },
     act: async () => {
       if (Object.keys({ ...guarantees.value, ...limits.value }).length > 0) {
-        await change(role.name, { guarantees: guarantees.value, limits: limits.value });
+        await changeQuota(role.name, { guarantees: guarantees.value, limits: limits.value });
       }
       if (Number(weight.value) !== role.weight) {
         await order(call('api/v1'), { type: 'UPDATE_WEIGHTS', update_weights: { weight_infos: [{ role: role.name, weight: Number(weight.value) }] } });

@@ -3,12 +3,14 @@
 import { useState } from 'preact/hooks';
 import { wantsLogin } from './connection';
 import { Modal } from './dialog';
-import { logIn } from './who';
+import { isConsole } from './mount';
+import { signInProblem, startSignIn } from './sso';
+import { logIn, who } from './who';
 
 export function Login({ onDone }: { onDone(): void }) {
   const [name, setName] = useState('');
   const [secret, setSecret] = useState('');
-  const [problem, setProblem] = useState('');
+  const [problem, setProblem] = useState(signInProblem.peek());
   const [isBusy, setBusy] = useState(false);
   const send = async (event: Event) => {
     event.preventDefault();
@@ -22,8 +24,16 @@ export function Login({ onDone }: { onDone(): void }) {
       setBusy(false);
     }
   };
+  const leave = () => startSignIn().catch((reason: Error) => setProblem(reason.message));
   return (
     <Modal title="Log in" onClose={() => (wantsLogin.value = false)}>
+      {isConsole && who.value.sso && (
+        <p>
+          <button type="button" class="main" onClick={() => void leave()}>
+            Use single sign-on
+          </button>
+        </p>
+      )}
       <form onSubmit={send}>
         <label class="field">
           <span>Username</span>

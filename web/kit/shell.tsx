@@ -75,7 +75,7 @@ function Settings() {
   const { principal, accounts } = who.value;
   return (
     <details class="menu">
-      <summary>{principal ?? 'Settings'}</summary>
+      <summary title={principal ?? undefined}>{principal?.replace(/^sso:([^|]*).*/, '$1') ?? 'Settings'}</summary>
       <div>
         <label>
           Theme

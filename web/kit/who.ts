@@ -5,6 +5,14 @@ import { call } from './address';
 import { ask, Refused, send } from './api';
 import { isPast, server, wantsLogin } from './connection';
 
+export type Level = 'viewer' | 'deployer' | 'operator';
+
+export interface Grants {
+  cluster?: Level;
+  teams?: Record<string, Level>;
+  components?: string[];
+}
+
 export interface Who {
   principal?: string | null;
   login?: boolean;
@@ -14,6 +22,10 @@ export interface Who {
   /** Whoever reaches this server can run commands as root. */
   open?: boolean;
   cluster?: string;
+  /** Present while teams are on. */
+  grants?: Grants;
+  /** Whether there is a provider of single sign-on. */
+  sso?: boolean;
   /** By the names of access rules; what is not there is left to the server. */
   permitted?: Record<string, boolean>;
 }

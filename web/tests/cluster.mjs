@@ -1,7 +1,7 @@
 //! A cluster of the built binaries on loopback, with real tasks, and a browser that looks at it.
 
 import { spawn } from 'node:child_process';
-import { mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { chmodSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -9,7 +9,7 @@ import { fileURLToPath } from 'node:url';
 import { chromium } from 'playwright-core';
 
 const target = process.env.CARGO_TARGET_DIR ?? fileURLToPath(new URL('../../target', import.meta.url));
-const binaries = join(target, process.env.PROFILE ?? 'debug');
+export const binaries = join(target, process.env.PROFILE ?? 'debug');
 /** Milliseconds that something may take before it counts as broken. */
 export const PATIENCE = 30_000;
 
@@ -44,8 +44,9 @@ export class Cluster {
   processes = new Map();
   headers = {};
 
-  /** `account` is `name:secret`, which masters then ask operators for; `services` and `jobs`, how many processes keep some. */
-  static async start({ masters = 1, agents = 1, services = 0, jobs = 0, account = '', name = 'blue', agentFlags = () => AGENT_FLAGS } = {}) {
+  /** `account` is `name:secret`, which masters then ask operators for; `services` and `jobs`, how many processes keep some.
+   * With `isClosed`, agents and frameworks need the account too, as teams require. */
+  static async start({ masters = 1, agents = 1, services = 0, jobs = 0, account = '', isClosed = false, name = 'blue', agentFlags = () => AGENT_FLAGS } = {}) {
     const cluster = new Cluster();
     cluster.account = account;
     const flags = [];
@@ -53,7 +54,10 @@ export class Cluster {
       const [principal, secret] = account.split(':');
       const file = join(cluster.folder, 'credentials');
       writeFileSync(file, JSON.stringify({ credentials: [{ principal, secret }] }), { mode: 0o600 });
-      flags.push(`--credentials=${file}`, '--authenticate_http_readonly', '--authenticate_http_readwrite');
+      flags.push(`--credentials=${file}`, ...(isClosed ? [`--operators=${principal}`] : ['--authenticate_http_readonly', '--authenticate_http_readwrite']));
+      writeFileSync(join(cluster.folder, 'credential'), JSON.stringify({ principal, secret }), { mode: 0o600 });
+      // The users of teams must reach their sandboxes.
+      if (isClosed) chmodSync(cluster.folder, 0o755);
       cluster.headers = { Authorization: `Basic ${btoa(account)}` };
     }
     const ports = await Promise.all(Array.from({ length: masters * 2 + agents }, freePort));
@@ -64,10 +68,12 @@ export class Cluster {
       const own = [`--raft_port=${rafts[at]}`, `--cluster=${name}`, ...peers, ...flags];
       cluster.run('tepui-master', address, own);
     });
-    ports.slice(masters * 2).forEach((port, at) => {
+    cluster.agents = ports.slice(masters * 2).map((port) => `127.0.0.1:${port}`);
+    cluster.agents.forEach((address, at) => {
       // However full the disk is, what has ended can be looked at.
       const own = ['--gc_disk_headroom=0', '--containerizers=process', ...agentFlags(at)];
-      cluster.run('tepui-agent', `127.0.0.1:${port}`, [`--master=${cluster.masters.join()}`, ...own]);
+      if (isClosed) own.push(`--credential=${join(cluster.folder, 'credential')}`);
+      cluster.run('tepui-agent', address, [`--master=${cluster.masters.join()}`, ...own]);
     });
     await until('the start of the cluster', async () => ((await cluster.ask('tepui/v1/overview')).agents.active ?? 0) === agents);
     cluster.services = (await Promise.all(Array.from({ length: services }, freePort))).map((port) => `127.0.0.1:${port}`);

@@ -38,6 +38,7 @@ export async function allPages(cluster, service, job) {
     frameworks: 'frameworks',
     framework: `frameworks/${task.framework}`,
     roles: 'roles',
+    ...tabs('teams', 'teams', ['members', 'tokens']),
     accounting: 'accounting',
     events: 'events',
     masters: 'masters',

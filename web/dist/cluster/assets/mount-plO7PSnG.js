@@ -1,1 +1,0 @@
-import{_ as e,h as t}from"./api-BDm0dIr7.js";var n=`console`in document.documentElement.dataset,r={services:`marathon`,jobs:`chronos`};function i(i){let a=e=>n?[i,...e]:[...e];return{path:a,to:(t,n)=>e(a(t),n),call:(e,a)=>t(n?`service/${encodeURIComponent(r[i])}/${e}`:e,a)}}export{i as n,r,n as t};
