@@ -31,6 +31,10 @@
       changed_when: false
       run_once: true # noqa: run-once[task]
 
+    - name: Turn teams on, if the inventory asks for them
+      ansible.builtin.import_tasks: tasks/teams.yml
+      when: tepui_teams | bool
+
 - name: Run the agents
   hosts: mesos_slaves
   become: true

@@ -32,3 +32,27 @@ include:
   - tepui.package
 
 {{ daemon('master', flags, files, ports) }}
+
+{%- if tepui.teams %}
+  {%- set operator = tepui.operators | sort | first %}
+  {%- set client = 'tepui --master=%s --secret_file=/etc/tepui/operator.json' % masters_at(tepui.master.get('port', 5050))
+    ~ (' --tls_ca_file=/etc/tepui/master/tls_ca_file' if tepui.tls else '') %}
+
+/etc/tepui/operator.json:
+  file.managed:
+    - contents: {{ {'principal': operator, 'secret': tepui.operators[operator]} | json | json }}
+    - mode: '0600'
+    - show_changes: false
+    - require:
+      - service: tepui-master
+
+{#- Masters that are set up before a majority runs find no leader, and leave this to the later ones. #}
+tepui-teams:
+  cmd.run:
+    - name: {{ (client ~ ' --yes auth enable --grant=agent=agent --grant=marathon=scheduler --grant=chronos=scheduler') | json }}
+    - onlyif: {{ ('for i in $(seq 10); do %s auth enable --dry_run >/dev/null; [ $? = 4 ] || exit 0; sleep 2; done; exit 1' % client) | json }}
+    - unless: {{ (client ~ ' auth can-i operate') | json }}
+    - retry: {attempts: 3, interval: 5}
+    - require:
+      - file: /etc/tepui/operator.json
+{%- endif %}

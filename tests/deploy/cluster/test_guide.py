@@ -117,6 +117,8 @@ def install():
     guide("alias tepui='XDG_CONFIG_HOME=~/cluster/.tepui-secrets tepui'")
     assert guide("tepui master list").count("connected") == 3
     assert guide("tepui agent list").count("active") == 2
+    grants = {it["name"]: it["grants"] for it in tepui("user list")}
+    assert (grants["lb"], grants["autoscaler"]) == ({"components": ["balancer"]}, {"components": ["autoscaler"]})
     curl = "curl -sS -L --cacert .tepui-secrets/ca.pem -o /dev/null -w '%{http_code}' https://10.0.0.100"
     assert rig.shell(f"{curl}:5050/ui/") == "200"
     for path in ["5050/state", "8443/v2/apps", "4443/v1/scheduler/jobs"]:
@@ -233,6 +235,8 @@ def spark():
         rig.shell(
             f"{pack} deps/bin deps/jars deps/examples lib | ssh {host} 'mkdir /opt/spark && tar -x -C /opt/spark'"
         )
+    guide("tepui team create data --cpus 8")
+    guide("tepui auth grant spark deployer --team data")
     edit_inventory("[all:vars]", f"{SPARK_INVENTORY}\n[all:vars]")
     assert changes(guide("ansible-playbook -i inventory.ini tepui.cluster.spark")) > 0
     assert changes(guide("ansible-playbook -i inventory.ini tepui.cluster.spark")) == 0

@@ -120,6 +120,7 @@ class Formula(unittest.TestCase):
             else:
                 pillar["secrets"] = dict.fromkeys(["agent", "marathon", "chronos"], PASSWORD)
                 pillar["peer_tls"] = certificates(host.address, f"{authorities}/peers")
+                pillar["teams"] = True
                 plan[host] = "tepui.master,tepui.marathon,tepui.chronos", pillar
         agent.write("/root/ca.pem", pillar["tls"]["ca"])
         first = masters[0]
@@ -136,6 +137,7 @@ class Formula(unittest.TestCase):
         addresses = ",".join(f"https://{it.address}:5050" for it in masters)
         tepui = f"timeout 120 tepui --master={addresses} --tls_ca_file=/root/ca.pem --principal=admin --secret_file=/root/password"
         self.assertEqual(agent.sh(f"{tepui} run -- echo hello"), "hello")
+        self.assertEqual(agent.sh(f"{tepui} auth whoami"), "admin (cluster: operator)")
         self.assertEqual(agent.sh(f"{tepui} master list").count(" connected "), 3)
         wait_for("both schedulers", lambda: {"marathon", "chronos"} <= set(agent.sh(f"{tepui} frameworks").split()))
         for host, path in [

@@ -61,6 +61,8 @@ tepui_spark_secret: "{{ lookup('password', tepui_generated % 'spark') if tepui_s
 tepui_gossip_secret: "{{ lookup('password', tepui_generated % 'gossip') if tepui_secrets_dir else '' }}"
 # Further accounts on the masters, for other frameworks: {NAME: SECRET}.
 tepui_accounts: {}
+# Whether the playbook `cluster` turns teams on. It never turns them off.
+tepui_teams: false
 
 # Every host. PEM text. The key is used on the controller only, and is not written to disk if it is given here.
 tepui_ca_certificate: "{{ lookup('file', tepui_secrets_path ~ '/ca.pem') if tepui_secrets_dir else '' }}"

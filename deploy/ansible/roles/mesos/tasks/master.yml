@@ -53,8 +53,8 @@
       work_dir: "{{ mesos_master_work_dir }}"
       offer_timeout: "{{ mesos_master_offer_timeout }}"
       credentials: "{{ component_dir }}/accounts.json"
-      # The autoscaler drains agents and marks them gone.
-      operators: "{{ (mesos_operators | sort + (['autoscaler'] if tepui_autoscaler_secret else [])) | join(',') }}"
+      # The autoscaler drains agents and marks them gone. With teams, its grant allows that.
+      operators: "{{ (mesos_operators | sort + (['autoscaler'] if tepui_autoscaler_secret and not tepui_teams | bool else [])) | join(',') }}"
       gateway_services: "{{ gateway_pins.items() | map('join', '=') | join(',') }}"
     # Clients prefer the default names, so those are pinned in any case.
     gateway_pins: >-
