@@ -21,12 +21,23 @@ pub(crate) struct LocalMasters {
     addresses: Vec<SocketAddr>,
     raft_addresses: Vec<SocketAddr>,
     dir: PathBuf,
+    flags: Vec<String>,
 }
 
 impl LocalMasters {
     /// Starts `count` masters with their files under `dir` and waits until they listen.
     pub(crate) async fn start(dir: &Path, count: usize) -> Result<LocalMasters> {
+        LocalMasters::start_with(dir, count, Vec::new()).await
+    }
+
+    /// Like [`Self::start`], with further flags.
+    pub(crate) async fn start_with(
+        dir: &Path,
+        count: usize,
+        flags: Vec<String>,
+    ) -> Result<LocalMasters> {
         let mut masters = LocalMasters {
+            flags,
             processes: Vec::new(),
             addresses: Vec::new(),
             raft_addresses: Vec::new(),
@@ -48,6 +59,7 @@ impl LocalMasters {
         let work_dir = self.dir.join(format!("master-{index}"));
         // Workloads may store a lot of data in the state service.
         let mut flags = vec!["--state_quota=8GB".to_owned()];
+        flags.extend(self.flags.iter().cloned());
         if self.raft_addresses.len() > 1 {
             let peers: Vec<String> = self
                 .raft_addresses

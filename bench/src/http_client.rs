@@ -31,6 +31,7 @@ pub(crate) async fn send_request(
 pub(crate) fn json_request(address: SocketAddr, method: &str, path: &str, body: &str) -> Vec<u8> {
     let headers = [
         ("Connection", "close"),
+        ("Authorization", crate::teams::AUTHORIZATION),
         ("Accept", "application/json"),
         ("Content-Type", "application/json"),
         ("Content-Length", &body.len().to_string()),

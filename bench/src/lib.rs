@@ -22,6 +22,7 @@ mod replay;
 mod scheduling;
 mod suite;
 mod system_calls;
+mod teams;
 mod trace;
 
 use clap::{Parser, Subcommand};

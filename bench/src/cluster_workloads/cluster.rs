@@ -13,6 +13,7 @@ use crate::{
     },
     http_client,
     noop_agent::{AgentProfile, ConnectionPool, NoopAgent, NoopAgentCounters, TaskServers},
+    teams,
 };
 use anyhow::{Result, bail};
 use std::{
@@ -22,7 +23,7 @@ use std::{
 };
 use tempfile::TempDir;
 use tepui_cli_connection::Context;
-use tepui_scheduler_api::v1;
+use tepui_scheduler_api::{Credentials, v1};
 use tokio::task::JoinSet;
 
 /// Timeout for all agents to register.
@@ -78,6 +79,8 @@ pub(super) fn estimate_memory(values: &ParameterValues, tasks: u64) -> u64 {
 pub(super) struct BenchCluster {
     /// Addresses, TLS settings and credentials for the masters.
     pub(super) context: Context,
+    /// The token of the team whose work the load is, if teams are on.
+    pub(super) team_token: Option<Credentials>,
     /// The masters that the no-op agents register with. Empty with `-p master=`.
     pub(super) addresses: Vec<SocketAddr>,
     // Declared before the masters, so that the agents are dropped first and do not see them exit.
@@ -114,6 +117,7 @@ impl BenchCluster {
             return Ok(BenchCluster {
                 context: measure.access.clone().connect(&external_masters).await?,
                 addresses: Vec::new(),
+                team_token: None,
                 agents: JoinSet::new(),
                 local_masters: None,
                 counters: Arc::default(),
@@ -141,8 +145,11 @@ impl BenchCluster {
         servers: Option<Arc<TaskServers>>,
     ) -> Result<BenchCluster> {
         let count = measure.number("masters") as usize;
+        let has_teams = measure.values.to_json().get(teams::TEAMS.name) == Some(&1.into());
+        let flags = has_teams.then(|| teams::master_flags(temp_dir.path()));
+        let flags = flags.transpose()?.unwrap_or_default();
         let local_masters = match running_masters {
-            [] => Some(LocalMasters::start(temp_dir.path(), count).await?),
+            [] => Some(LocalMasters::start_with(temp_dir.path(), count, flags).await?),
             _ => None,
         };
         let addresses = local_masters
@@ -151,11 +158,15 @@ impl BenchCluster {
         let mut cluster = BenchCluster {
             context: local_context(addresses),
             addresses: addresses.to_vec(),
+            team_token: None,
             agents: JoinSet::new(),
             local_masters,
             counters: Arc::default(),
             _temp_dir: temp_dir,
         };
+        if has_teams {
+            cluster.team_token = Some(teams::enable(&mut cluster.context).await?);
+        }
         cluster.start_agents(measure, kind, servers).await?;
         Ok(cluster)
     }

@@ -14,6 +14,7 @@ use crate::{
         workload::{ALL_SIZES, GoalStatistic, NO_LIMIT, PerformanceGoal, Workload},
     },
     noop_agent::{AgentProfile, TaskLifetime},
+    teams::{TEAM, TEAMS},
 };
 use anyhow::{Result, bail};
 use std::{
@@ -69,6 +70,7 @@ pub(super) static WORKLOAD: Workload = Workload {
         connections(1),
         MASTERS,
         MASTER,
+        TEAMS,
     ],
     size: Some("agents"),
     sizes: &[],
@@ -150,6 +152,10 @@ pub(super) async fn measure_launches(
         Arc::new(LaunchRateLimit::default()),
         Arc::new(LoadCounters::default()),
     );
+    let (mut masters, mut role) = (cluster.context.clone(), "*");
+    if let Some(token) = &cluster.team_token {
+        (masters.credentials, role) = (Some(token.clone()), TEAM);
+    }
     let mut frameworks = JoinSet::new();
     for index in 0..measure.number("frameworks") {
         let limits = LoadLimits {
@@ -158,13 +164,13 @@ pub(super) async fn measure_launches(
         };
         let name = format!("load-{index}");
         let transport = measure.values.text("transport");
-        let (masters, connections) = (&cluster.context, measure.number("connections") as usize);
+        let connections = measure.number("connections") as usize;
         let mut client = FrameworkClient::subscribe_with_connections(
-            masters,
+            &masters,
             transport,
             connections,
             &name,
-            "*",
+            role,
         )
         .await?;
         client.allow_reconnect = settings.allow_reconnect;

@@ -18,8 +18,22 @@ pub(super) struct MarathonBenchClient {
 
 impl MarathonBenchClient {
     pub(super) fn for_process(process: &ServerProcess) -> Result<MarathonBenchClient> {
+        MarathonBenchClient::with_token(process, None)
+    }
+
+    pub(super) fn with_token(
+        process: &ServerProcess,
+        token: Option<&str>,
+    ) -> Result<MarathonBenchClient> {
         tepui_tls::install_crypto();
+        let bearer = token.map(|it| format!("Bearer {it}").parse()).transpose()?;
         let http = reqwest::Client::builder()
+            .default_headers(
+                bearer
+                    .map(|it| (header::AUTHORIZATION, it))
+                    .into_iter()
+                    .collect(),
+            )
             .tcp_nodelay(true)
             .tls_certs_only([])
             .build()?;

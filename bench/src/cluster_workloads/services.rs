@@ -18,6 +18,7 @@ use crate::{
         workload::{ALL_SIZES, GoalStatistic, NO_LIMIT, PerformanceGoal, Workload},
     },
     noop_agent::{AgentProfile, TaskLifetime},
+    teams::{TEAM, TEAMS},
 };
 use anyhow::{Result, ensure};
 use reqwest::Method;
@@ -51,6 +52,7 @@ pub(super) static WORKLOAD: Workload = Workload {
         TRANSPORT,
         MASTERS,
         MASTER,
+        TEAMS,
     ],
     size: Some("apps"),
     sizes: &[],
@@ -133,7 +135,10 @@ async fn measure_marathon(measure: &mut Measurement) -> Result<v1::TaskInfo> {
     .await?;
     let temp_dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
     let leader = start_marathon(temp_dir.path(), &cluster.context, &[]).await?;
-    let marathon = MarathonBenchClient::for_process(&leader)?;
+    let token = cluster.team_token.as_ref().map(|it| &*it.secret);
+    let root = token.map_or_else(String::new, |_| format!("/{TEAM}"));
+    let (active, idle) = (format!("{root}/g"), format!("{root}/idle"));
+    let marathon = MarathonBenchClient::with_token(&leader, token)?;
     marathon.wait_for_leader().await?;
     let follower = start_marathon(temp_dir.path(), &cluster.context, &[]).await?;
 
@@ -141,7 +146,7 @@ async fn measure_marathon(measure: &mut Measurement) -> Result<v1::TaskInfo> {
     let events = marathon.subscribe_events().await?;
     let start = Instant::now();
     let (created, event_count) = tokio::join!(
-        create_apps(&marathon, "g", apps, instances),
+        create_apps(&marathon, &active, apps, instances),
         events.wait_for_running(apps * instances),
     );
     created?;
@@ -161,7 +166,7 @@ async fn measure_marathon(measure: &mut Measurement) -> Result<v1::TaskInfo> {
             .request(Method::GET, "/v2/apps?embed=apps.tasks", &Value::Null)
             .await?;
         measure.record_duration(LIST_LATENCY, start.elapsed());
-        let app = format!("/v2/apps/g{}/a{index}", index % GROUPS);
+        let app = format!("/v2/apps{active}{}/a{index}", index % GROUPS);
         let start = Instant::now();
         let scale_up = json!({"instances": instances + 1});
         marathon.request(Method::PUT, &app, &scale_up).await?;
@@ -170,7 +175,7 @@ async fn measure_marathon(measure: &mut Measurement) -> Result<v1::TaskInfo> {
     marathon.wait_for_deployments().await?;
 
     let before = cpu::private_memory(leader.id())?;
-    create_apps(&marathon, "idle", apps, 0).await?;
+    create_apps(&marathon, &idle, apps, 0).await?;
     marathon.wait_for_deployments().await?;
     let after = cpu::private_memory(leader.id())?;
     let bytes_per_app = after.saturating_sub(before) as f64 / apps as f64;
@@ -180,12 +185,12 @@ async fn measure_marathon(measure: &mut Measurement) -> Result<v1::TaskInfo> {
     let bytes_per_instance = bytes_per_instance.max(0.0) / instances as f64;
     measure.record_sample(INSTANCE_MEMORY, MetricUnit::Bytes, bytes_per_instance);
 
-    let new_leader = MarathonBenchClient::for_process(&follower)?;
+    let new_leader = MarathonBenchClient::with_token(&follower, token)?;
     let start = Instant::now();
     drop(leader);
     let scale_down = json!({"instances": instances});
     while new_leader
-        .request(Method::PUT, "/v2/apps/g0/a0", &scale_down)
+        .request(Method::PUT, &format!("/v2/apps{active}0/a0"), &scale_down)
         .await
         .is_err()
     {
@@ -206,12 +211,12 @@ async fn measure_marathon(measure: &mut Measurement) -> Result<v1::TaskInfo> {
 /// Creates `apps` apps in [`GROUPS`] groups.
 async fn create_apps(
     marathon: &MarathonBenchClient,
-    name: &str,
+    prefix: &str,
     apps: u64,
     instances: u64,
 ) -> Result<()> {
     for group in 0..GROUPS {
-        let id = format!("/{name}{group}");
+        let id = format!("{prefix}{group}");
         let app = |index| {
             json!({"id": format!("{id}/a{index}"), "cmd": "sleep 1000000", "cpus": 0.01, "mem": 1,
                     "instances": instances})

@@ -86,13 +86,16 @@ impl ConnectionPool {
         agent: usize,
         outgoing: ReceiverStream<AgentMessage>,
     ) -> Result<BoxStream<'static, Result<MasterMessage, String>>> {
+        let mut request = tonic::Request::new(outgoing);
+        (request.metadata_mut()).insert("authorization", crate::teams::AUTHORIZATION.parse()?);
         let Some(channel) = self.channels[master].get(agent / self.agents_per_connection) else {
             let master = self.masters[master].to_string();
-            let link = UpgradedLink::open(&master, None, Default::default()).await?;
+            let (metadata, _, outgoing) = request.into_parts();
+            let link = UpgradedLink::open(&master, None, metadata.into_headers()).await?;
             return Ok(link.exchange_messages(outgoing, MAX_BODY));
         };
         let incoming = AgentLinkClient::new(channel.clone())
-            .attach(outgoing)
+            .attach(request)
             .await?;
         Ok(Box::pin(
             incoming
