@@ -17,4 +17,6 @@ old=$(scripts/build-release.sh "$@")
 [ -n "${TEPUI_BIN:-}" ] || scripts/build-dev.sh
 new=${TEPUI_BIN:-${CARGO_TARGET_DIR:-target}/debug}
 python3 tests/releases/feature_gate.py "$new" "$old"
+# Earlier releases have no scheduler, or no ACLs.
+[ $# -gt 0 ] || python3 tests/releases/access.py "$old" "$new"
 exec python3 tests/releases/rolling_upgrade.py "$old" "$new"

@@ -1,7 +1,9 @@
 //! Two teams on one cluster with real processes: what each can do, see and break.
 
+mod components;
+mod grpc;
 mod routes;
-mod site;
+pub(crate) mod site;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};

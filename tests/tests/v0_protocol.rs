@@ -310,6 +310,73 @@ fn accounts_require_cram_md5_and_acls_apply() -> Result<()> {
     })
 }
 
+#[test]
+fn with_teams_only_a_deployer_registers_and_only_while_it_is_one() -> Result<()> {
+    use crate::teams::site::{Client, private_file};
+    let (dir, others) = (
+        tempfile::tempdir()?,
+        ["agent", "balancer", "dns", "autoscaler"],
+    );
+    let names = ["ops", "deployer", "viewer", "neighbor", "plain"]
+        .iter()
+        .chain(&others);
+    let accounts = String::from_iter(names.map(|it| format!("{it} secret-of-{it}\n")));
+    let credentials = private_file(dir.path(), "credentials", &accounts)?;
+    let cluster = Cluster::start(&[ENABLE, &credentials, "--operators=ops"])?;
+    let ops = Client::account(cluster.master.address, "ops");
+    let grants = String::from_iter(others.map(|it| format!(" --grant {it}={it}")));
+    wait_for("teams", DEFAULT_TIMEOUT, || {
+        ops.run(&format!("auth enable{grants}")).map(Some)
+    })?;
+    for line in [
+        "team create shop",
+        "team create lab",
+        "auth grant deployer deployer --team shop",
+        "auth grant viewer viewer --team shop",
+        "auth grant neighbor deployer --team lab",
+    ] {
+        ops.run(line)?;
+    }
+    let mut register = subscribe(None, false);
+    #[allow(deprecated)]
+    register
+        .subscribe
+        .iter_mut()
+        .for_each(|it| it.framework_info.role = Some("shop".into()));
+    let actor = |name: &str| {
+        let mut actor = Actor::scheduler(&cluster)?;
+        if !name.is_empty() {
+            actor.authenticate(name, &format!("secret-of-{name}"))?;
+        }
+        actor.send(&register).map(|()| actor)
+    };
+    let mut deployer = actor("deployer")?;
+    let id = deployer
+        .expect::<v0::FrameworkRegisteredMessage>()?
+        .framework_id;
+    for name in ["", "viewer", "neighbor", "plain"].iter().chain(&others) {
+        let mut other = actor(name)?;
+        other.expect_error(if name.is_empty() {
+            "requires authentication"
+        } else {
+            "in team 'shop'"
+        })?;
+        // Every other call needs the sender's own subscription.
+        for kind in (2..32).filter_map(|it| v1::scheduler::call::Type::try_from(it).ok()) {
+            other.post(&v0_call(
+                json!({"type": kind.as_str_name(), "framework_id": {"value": id.value}}),
+            )?)?;
+        }
+    }
+    let framework = ops.get("/frameworks")?.json()?["frameworks"][0].take();
+    ensure!(
+        framework["active"] == true && framework["user"] == "tepui-team-shop",
+        "{framework}"
+    );
+    ops.run("auth revoke deployer deployer --team shop")?;
+    deployer.expect_error("revoked")
+}
+
 /// Launches the task `t` on an executor whose part the test plays. Its container reveals the agent's
 /// private PID in the file `slave_pid`, and exits when that is deleted.
 fn launch_executor(

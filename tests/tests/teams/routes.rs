@@ -15,7 +15,7 @@ use tepui_proto::mesos::v1::{agent, master};
 const MARKER: &str = "zebra";
 
 /// The routes that need no account. Any other must refuse anonymous callers.
-const PUBLIC: [&str; 10] = [
+const PUBLIC: [&str; 12] = [
     "",
     "api/v1/executor",
     "api/v1/resource_provider",
@@ -23,6 +23,8 @@ const PUBLIC: [&str; 10] = [
     "redirect",
     "system/stats.json",
     "tepui/v1/session",
+    "tepui/v1/sso/finish",
+    "tepui/v1/sso/start",
     "tepui/v1/whoami",
     "ui",
     "version",
@@ -59,15 +61,15 @@ fn paths(files: &[&str], pattern: &str) -> Result<BTreeSet<String>> {
     Ok(paths)
 }
 
-struct Callers {
-    anonymous: Client,
+pub struct Callers {
+    pub anonymous: Client,
     /// An account without grants, and an agent's.
-    outsiders: [Client; 2],
-    viewer: Client,
+    pub outsiders: [Client; 2],
+    pub viewer: Client,
     /// The deployer of another team.
-    neighbor: Client,
+    pub neighbor: Client,
     /// A balancer, a DNS server and the autoscaler.
-    components: [Client; 3],
+    pub components: [Client; 3],
 }
 
 /// Returns a response's status and body, or the first part of a stream.
@@ -274,6 +276,7 @@ fn no_route_or_call_lets_others_see_or_change_a_teams_work() -> Result<()> {
         }
     }
     ensure!(faults.is_empty(), "{}", faults.join("\n"));
+    super::grpc::check_all(&callers, MARKER)?;
     let after = state_of_shop()?;
     ensure!(before == after, "{before}\nbecame\n{after}");
     Ok(())

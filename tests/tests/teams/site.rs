@@ -173,6 +173,10 @@ pub struct Site {
 
 impl Site {
     pub fn start() -> Result<Site> {
+        Site::start_with(&[])
+    }
+
+    pub fn start_with(scheduler_flags: &[&str]) -> Result<Site> {
         let files = tempfile::tempdir()?;
         let file = |flag, content: &str| private_file(files.path(), flag, content);
         let accounts = ACCOUNTS.map(|it| format!("{it} secret-of-{it}\n")).concat();
@@ -192,7 +196,12 @@ impl Site {
                 "mesos_authentication_secret_file",
                 &format!("secret-of-{name}"),
             )?;
-            let flags = [&["--http_address=127.0.0.1", &principal, &secret], more].concat();
+            let flags = [
+                &["--http_address=127.0.0.1", &principal, &secret],
+                more,
+                scheduler_flags,
+            ]
+            .concat();
             let (program, port) = (format!("tepui-{name}"), free_port()?);
             SchedulerProcess::spawn(&program, cluster.dir(), &master.to_string(), port, &flags)
         };
@@ -238,6 +247,10 @@ impl Site {
 
     pub fn agent(&self) -> SocketAddr {
         self.cluster.agents[0].address
+    }
+
+    pub fn agent_dir(&self) -> std::path::PathBuf {
+        self.cluster.dir().join("agent-0")
     }
 
     /// Kills the master, and restarts the agent in its work directory.
