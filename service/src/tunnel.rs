@@ -12,7 +12,7 @@ use hyper::{body::Incoming, client::conn::http2::SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
-use std::{convert::Infallible, pin::pin, time::Duration};
+use std::{convert::Infallible, error::Error as _, pin::pin, time::Duration};
 use tepui_tls::stream::Io;
 use tokio::time::timeout;
 
@@ -126,6 +126,13 @@ pub async fn connect(
     Ok((sender, Box::pin(run)))
 }
 
+/// Returns whether a request failed because the scheduler was closing the tunnel, and no handler saw it.
+pub fn was_turned_away(error: &hyper::Error) -> bool {
+    let cause = error.source().and_then(|it| it.downcast_ref::<h2::Error>());
+    // Only the streams that a GOAWAY excludes get it as their error.
+    cause.is_some_and(|it| it.is_go_away() && it.is_remote())
+}
+
 /// Runs the scheduler's end, until the master closes the tunnel or `close` completes.
 pub async fn serve(
     io: Box<dyn Io>,
@@ -161,6 +168,28 @@ pub async fn serve(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    #[tokio::test]
+    async fn a_request_is_turned_away_only_if_the_last_stream_precedes_it() {
+        for (last_stream, expected) in [(0, true), (1, false)] {
+            let (near, mut far) = tokio::io::duplex(4096);
+            let (mut sender, connection) = connect(Box::new(near)).await.unwrap();
+            tokio::spawn(connection);
+            let request = http::Request::post("http://scheduler/").body(Body::from("end"));
+            let response = sender.send_request(request.unwrap());
+            let mut received = Vec::new();
+            while !received.windows(3).any(|it| it == b"end") {
+                far.read_buf(&mut received).await.unwrap();
+            }
+            let settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+            let go_away = [0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, last_stream, 0, 0, 0, 0];
+            far.write_all(&settings).await.unwrap();
+            far.write_all(&go_away).await.unwrap();
+            far.shutdown().await.unwrap();
+            assert_eq!(was_turned_away(&response.await.unwrap_err()), expected);
+        }
+    }
 
     #[test]
     fn caller_round_trips_and_defaults_to_no_permission() {

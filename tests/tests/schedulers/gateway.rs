@@ -228,7 +228,7 @@ fn followers_forward_with_the_callers_identity_across_failovers() -> Result<()> 
     let log = fs::read_to_string(dir.join("tepui-marathon.log"))?;
     ensure!(log.contains(r#"who="alice" from="127.0.0.1:"#), "{log}");
 
-    // A single read outlasts each failover.
+    // A single request outlasts each failover.
     wait_for("the standby", DEFAULT_TIMEOUT, || {
         Ok(http::send(standby.address, "GET", "/ping", &[], b"").ok())
     })?;
@@ -237,13 +237,7 @@ fn followers_forward_with_the_callers_identity_across_failovers() -> Result<()> 
     while let Ok(Some(_)) = events.next_chunk() {}
     masters.kill(leader)?;
     expect(alice.get(APPS)?, 200, "forwarded", "/first")?;
-    // The scheduler reopens its tunnel once it has subscribed again, which can fail a write.
-    let mut created = alice.create_app("/second")?;
-    if created.status == 502 {
-        expect(created, 502, "failed", "no response from the scheduler")?;
-        created = alice.create_app("/second")?;
-    }
-    expect(created, 201, "forwarded", "/second")?;
+    expect(alice.create_app("/second")?, 201, "forwarded", "/second")?;
 
     drop(standby);
     let services = alice.wait_for_services(1).with_context(logs)?;

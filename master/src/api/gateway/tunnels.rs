@@ -134,7 +134,7 @@ pub(in crate::api) async fn handle_open(
 }
 
 /// Sends a request through a scheduler's tunnel. If the tunnel fails, a read is repeated on the
-/// next one, and a write only if none of it was sent.
+/// next one, and a write only if the scheduler certainly did not handle it.
 pub(super) async fn send(
     app: &AppContext,
     service: &Service<'_>,
@@ -160,6 +160,7 @@ pub(super) async fn send(
         let mut sender = tunnel.sender.clone();
         match sender.try_send_request(outgoing).await {
             Ok(response) => return Ok((response, permit)),
+            Err(error) if tunnel::was_turned_away(error.error()) => failed = Some(tunnel),
             Err(error) if request.is_write() && error.message().is_none() => {
                 let cause = tepui_errors::chain(&error.into_error());
                 return Err(Refusal::failed("the scheduler", &cause));
