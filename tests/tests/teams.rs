@@ -330,11 +330,8 @@ fn users_sign_in_at_every_master_and_after_a_failover() -> Result<()> {
     let password = ops.run("user create dana")?;
     ops.run("auth grant dana deployer --team shop")?;
     let dana = Client::new(ops.address, "dana", password.trim());
-    // A follower applies a change just after the leader.
-    dana.wait_for_status("/tepui/v1/teams", 200)?;
     let laptop = dana.run("token create laptop --level viewer")?;
     let laptop = Client::new(ops.address, "", laptop.trim());
-    laptop.wait_for_status("/tepui/v1/teams", 200)?;
     ensure!(laptop.run("auth whoami")?.trim() == "dana/laptop (shop: viewer)");
 
     let login = dana.send("POST", "/tepui/v1/session", &Value::Null)?;

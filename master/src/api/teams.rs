@@ -1,7 +1,10 @@
 //! Handlers of `/tepui/v1/teams`: the directory as its reader may see it, changes to it, and the
 //! copies for schedulers and agents.
 
-use crate::api::{context::AppContext, gateway, post_handlers, sso, state_watchers};
+use crate::{
+    api::{context::AppContext, gateway, post_handlers, sso, state_watchers},
+    shell::peers::membership,
+};
 use axum::response::Response;
 use http::StatusCode;
 use serde_json::{Value, json};
@@ -213,7 +216,12 @@ pub(super) async fn submit(
 ) -> Result<(), ApiError> {
     let random = rand::random();
     let request = OperatorRequest::ChangeTeams(Box::new(SealedChange { change, random }));
-    app.submit_operator_request(client, request).await.map(drop)
+    app.submit_operator_request(client, request).await?;
+    // Every master checks credentials itself, and the client's next request may go to any.
+    if let Some(member) = app.peers.local_member.get() {
+        membership::wait_for_followers(&member.handle).await;
+    }
+    Ok(())
 }
 
 /// Returns the tokens that stop working within a week. Those that were made for less than a month are

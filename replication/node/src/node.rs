@@ -192,6 +192,8 @@ pub struct PeerProgress {
     pub id: NodeId,
     /// Highest index known to be durable on the peer.
     pub matched: u64,
+    /// Highest index that the peer knows to be committed.
+    pub committed: u64,
     /// Whether the peer responded within roughly the last election timeout.
     pub is_active: bool,
     /// Whether the peer is waiting for a snapshot.
@@ -1034,6 +1036,7 @@ impl<D: LogReader> RaftNode<D> {
         let peer = |(id, progress): (&NodeId, &raft::Progress)| PeerProgress {
             id: *id,
             matched: progress.matched,
+            committed: progress.committed_index,
             is_active: progress.recent_active || *id == self.config.id,
             needs_snapshot: progress.state == raft::ProgressState::Snapshot,
         };

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 use tepui_replication::{
-    MemberChange, NodeId, ProposedMemberChange, RaftHandle, RaftRole, ReplicaStatus,
+    MemberChange, NodeId, PeerProgress, ProposedMemberChange, RaftHandle, RaftRole, ReplicaStatus,
 };
 use tepui_service::proto::tepui::raft::v1::{Admission, Member};
 use tokio::sync::oneshot;
@@ -74,6 +74,22 @@ pub(crate) async fn replica_status(handle: &RaftHandle) -> Option<ReplicaStatus>
     // Sending fails only if the caller no longer needs the status.
     handle.status(move |it| drop(sender.send(it))).ok()?;
     status.await.ok()
+}
+
+/// Waits until the followers that respond know of all that this leader has applied, or for a second.
+pub(crate) async fn wait_for_followers(handle: &RaftHandle) {
+    let caught_up = async {
+        let mut status = replica_status(handle).await?;
+        let index = status.applied;
+        let is_live = |it: &&PeerProgress| it.is_active || it.matched >= index;
+        while (status.peers.iter().filter(is_live)).any(|it| it.committed < index) {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+            status = replica_status(handle).await?;
+        }
+        Some(())
+    };
+    // A follower that takes longer catches up later.
+    let _ = tokio::time::timeout(Duration::from_secs(1), caught_up).await;
 }
 
 type MembershipUpdate = (Vec<MemberChange>, BTreeMap<NodeId, bytes::Bytes>);
