@@ -4,7 +4,7 @@ import { signal, type Signal } from '@preact/signals';
 import { call } from '../kit/address';
 import { order } from '../kit/api';
 import type { Question } from '../kit/dialog';
-import type { Grants, Level } from '../kit/who';
+import { logIn, who, type Grants, type Level } from '../kit/who';
 import { changeQuota } from './quota';
 
 export interface Team {
@@ -44,8 +44,10 @@ const LEVELS: Level[] = ['viewer', 'deployer', 'operator'];
 /** In place of a team. No team's name has a space. */
 export const CLUSTER = 'the cluster';
 
-async function change(kind: string, fields: object): Promise<{ token?: string }> {
+/** `then` runs before the page reads the directory again. */
+async function change(kind: string, fields: object, then?: () => Promise<void>): Promise<{ token?: string }> {
   const response = await order(call('tepui/v1/teams/update'), { [kind]: fields });
+  await then?.();
   changes.value += 1;
   return (await response.json()) as { token?: string };
 }
@@ -142,8 +144,11 @@ export function setPassword(all: User[], existing?: string): Question {
     act: async () => {
       if (!existing && all.some((it) => it.name === name.value && it.password)) throw new Error(`The user ${name.value} exists.`);
       const password = Array.from(crypto.getRandomValues(new Uint8Array(16)), (it) => it.toString(16).padStart(2, '0')).join('');
-      await change('set_password', { name: name.value, password });
-      newSecret.value = { title: `Password of ${name.value}`, text: password };
+      await change('set_password', { name: name.value, password }, async () => {
+        newSecret.value = { title: `Password of ${name.value}`, text: password };
+        // The caller's own session has just ended.
+        if (name.value === who.value.principal) await logIn(name.value, password);
+      });
     },
     done: 'Stored the password.',
   };
@@ -183,8 +188,8 @@ export function revokeLevel(name: string, place: string, level: Level): Question
   };
 }
 
-/** `owners` are the teams that the caller manages and the caller itself, each with the teams that its token can be for. */
-export function createToken(owners: Map<string, string[]>): Question {
+/** `owners` are the teams that the caller manages and the caller itself, each with the most that its token can have. */
+export function createToken(owners: Map<string, Grants>): Question {
   const names = [...owners.keys()];
   const [owner, name, level, days] = [signal(names[0] ?? ''), signal(''), signal('deployer'), signal('90')];
   const fullName = () => `${owner.value}/${name.value}`;
@@ -202,8 +207,9 @@ export function createToken(owners: Map<string, string[]>): Question {
     ),
     command: () => `tepui token create ${word(fullName())} --level ${level.value} --expires ${days.value}d`,
     act: async () => {
-      const places = owners.get(owner.value) ?? [];
-      const scope = places.includes(CLUSTER) ? { cluster: level.value } : { teams: Object.fromEntries(places.map((it) => [it, level.value])) };
+      const { cluster, teams = {} } = owners.get(owner.value) ?? {};
+      const limit = (held: Level) => LEVELS.find((it) => it === held || it === level.value);
+      const scope = { cluster: cluster && limit(cluster), teams: Object.fromEntries(Object.entries(teams).map(([team, held]) => [team, limit(held)])) };
       const { token = '' } = await change('create_token', { name: fullName(), scope, seconds: Math.round(Number(days.value) * 86_400) });
       newSecret.value = { title: `Token ${fullName()}`, text: token };
     },

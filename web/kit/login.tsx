@@ -1,6 +1,6 @@
 //! The account that a cluster asks for. Its secret goes to the server once, and is kept nowhere.
 
-import { useState } from 'preact/hooks';
+import { useEffect, useState } from 'preact/hooks';
 import { wantsLogin } from './connection';
 import { Modal } from './dialog';
 import { isConsole } from './mount';
@@ -11,6 +11,7 @@ export function Login({ onDone }: { onDone(): void }) {
   const [name, setName] = useState('');
   const [secret, setSecret] = useState('');
   const [problem, setProblem] = useState(signInProblem.peek());
+  useEffect(() => void (signInProblem.value = ''), []);
   const [isBusy, setBusy] = useState(false);
   const send = async (event: Event) => {
     event.preventDefault();

@@ -3,13 +3,13 @@
 use super::{
     APPS, JOBS, app, job,
     site::{Site, expect},
-    wait_for_logs,
+    using_secret, wait_for_logs,
 };
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use std::{fs, os::unix::fs::MetadataExt as _};
 use tepui_tests::{
-    cluster::{free_port, require_program, wait_for},
+    cluster::{free_port, prepare_docker, require_program, wait_for},
     discovery::ProcessTree,
     http::{self, DEFAULT_TIMEOUT},
     scheduler::{TestScheduler, command_task},
@@ -86,7 +86,7 @@ fn revoked_agents_and_frameworks_lose_their_hold() -> Result<()> {
 
 #[test]
 fn no_team_uses_up_a_schedulers_limits() -> Result<()> {
-    let site = Site::start_with(&["--state_quota=2MB"])?;
+    let site = Site::start_with("process", &["--state_quota=2MB"])?;
     let (shop, lab) = site.enable_teams()?;
     for greedy in [
         json!({"instances": 50_001}),
@@ -162,5 +162,39 @@ fn a_teams_volumes_and_events_are_closed_to_others() -> Result<()> {
         seen += &String::from_utf8_lossy(&events.next_chunk()?.context("the stream ended")?);
     }
     ensure!(!seen.contains("zebra"), "{seen}");
+    Ok(())
+}
+
+#[test]
+fn a_teams_container_has_its_secret_and_volume_to_itself() -> Result<()> {
+    prepare_docker()?;
+    let site = Site::start_with("docker,process", &[])?;
+    let (shop, lab) = site.enable_teams()?;
+    shop.run("secret set shop/key shop-secret")?;
+    let volume = json!({"containerPath": "data", "mode": "RW", "persistent": {"size": 10}});
+    let mut db = app("/shop/db", using_secret("shop/key"));
+    db["cmd"] =
+        json!("cd $MESOS_SANDBOX; echo $KEY >data/f && cp data/f f && cat f; exec sleep 600");
+    db["container"] =
+        json!({"type": "DOCKER", "docker": {"image": "tepui-test:1"}, "volumes": [volume]});
+    expect(shop.send("POST", APPS, &db)?, 201, "")?;
+    wait_for_logs(&shop, "/shop/db", "shop-secret")?;
+    ensure!(shop.run("exec /shop/db -- env")?.contains("shop-secret"));
+    lab.refused("exec /shop/db -- env", "")?;
+    lab.refused("logs /shop/db", "")?;
+
+    let volumes = fs::read_dir(site.agent_dir().join("volumes/roles/shop"))?.next();
+    let volume = volumes.context("no volume")??.path();
+    let state = site.token("ops/agents")?.at(site.agent());
+    state.wait_for_status("/state", 200)?;
+    let state = state.get("/state")?.json()?;
+    let sandbox = state["frameworks"][0]["executors"][0]["directory"].as_str();
+    for dir in [volume, sandbox.context("no sandbox")?.into()] {
+        ensure!(dir.join("f").exists(), "{}", dir.display());
+        let read = format!("run -- cat {}/f", dir.display());
+        lab.refused(&read, "Permission denied")?;
+    }
+    // The engine would keep the container.
+    shop.run("--yes service delete /shop/db --wait")?;
     Ok(())
 }

@@ -173,10 +173,10 @@ pub struct Site {
 
 impl Site {
     pub fn start() -> Result<Site> {
-        Site::start_with(&[])
+        Site::start_with("process", &[])
     }
 
-    pub fn start_with(scheduler_flags: &[&str]) -> Result<Site> {
+    pub fn start_with(containerizers: &str, scheduler_flags: &[&str]) -> Result<Site> {
         let files = tempfile::tempdir()?;
         let file = |flag, content: &str| private_file(files.path(), flag, content);
         let accounts = ACCOUNTS.map(|it| format!("{it} secret-of-{it}\n")).concat();
@@ -185,7 +185,7 @@ impl Site {
         fs::set_permissions(cluster.dir(), fs::Permissions::from_mode(0o755))?;
         let agent_flags = vec![
             file("credential", "agent secret-of-agent")?,
-            "--containerizers=process".to_owned(),
+            format!("--containerizers={containerizers}"),
             resources_with_free_ports("cpus:8;mem:2048;disk:1000")?,
         ];
         cluster.start_agent(&Vec::from_iter(agent_flags.iter().map(String::as_str)))?;

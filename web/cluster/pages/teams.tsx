@@ -160,9 +160,9 @@ function Members({ directory }: { directory: Directory }) {
 }
 
 function Tokens({ directory }: { directory: Directory }) {
-  const owners = new Map(managedTeams(directory).map((it) => [it, [it]]));
+  const owners = new Map<string, Grants>(managedTeams(directory).map((it) => [it, { teams: { [it]: 'operator' } }]));
   const self = directory.users.find((it) => it.name === who.value.principal);
-  if (self) owners.set(self.name, levels(self.grants).map(([place]) => place));
+  if (self) owners.set(self.name, self.grants);
   const rows = directory.tokens.map((it) => ({ ...it, key: it.name }));
   const describe = (grants: Grants) => [...levels(grants).map(([place, level]) => `${level} in ${place}`), ...(grants.components ?? [])].join(', ');
   return (

@@ -13,7 +13,7 @@ use clap::Subcommand;
 use serde_json::json;
 use std::{process::ExitCode, time::Duration};
 use tepui_operator_api::{Api, text};
-use tepui_service::auth::teams::Grants;
+use tepui_service::auth::teams::{Grants, PERSON_PREFIX};
 
 /// Options of `tepui token`.
 #[derive(Debug, clap::Args)]
@@ -107,6 +107,11 @@ async fn create(context: &Context, api: &Api, options: CreateOptions) -> Result<
         fetch_directory(api).await?,
     );
     let owner = name.rsplit_once('/').map_or("", |it| it.0);
+    let message = "name: the provider's people have no personal tokens; use a team's token";
+    ensure!(
+        !owner.starts_with(PERSON_PREFIX),
+        FailureKind::Usage.error(message)
+    );
     let find = |list| rows(&directory, list).iter().find(|it| it["name"] == owner);
     let team = options.team.as_deref().or(find("teams").map(|_| owner));
     let scope = match (options.level.into(), team) {

@@ -1,1 +1,0 @@
-import{I as e}from"./index-DYjxXe8u.js";import{Events as t}from"./events-5fohLyyY.js";import{t as n}from"./preact-DvbPBA2G.js";function r(){return n(`div`,{class:`page full`,children:[n(e,{title:`Events`}),n(t,{})]})}export{r as default};
