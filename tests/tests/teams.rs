@@ -114,6 +114,10 @@ fn a_team_deploys_as_its_own_user_within_its_quota() -> Result<()> {
             "--hosts",
         ),
         (
+            app("/lab/a", json!({"labels": {"consul": "lab-a,marathon"}})),
+            "the Consul name",
+        ),
+        (
             app(
                 "/lab/a",
                 json!({"container": {"docker": {"image": "i", "privileged": true}}}),
@@ -177,6 +181,11 @@ fn a_team_deploys_as_its_own_user_within_its_quota() -> Result<()> {
     lab.refused("quota set lab --limit cpus=100", "operator of the cluster")?;
     lab.refused("exec /shop/web -- id", "")?;
     lab.refused("job run shop.report", "")?;
+
+    let frameworks = lab.get("/tepui/v1/list/frameworks")?.text();
+    ensure!(frameworks.contains("marathon") && !frameworks.contains("shop"));
+    shop.run("probe marathon --name shop/probe")?;
+    shop.run("probe chronos --name shop.probe")?;
 
     let log = site.marathon.output();
     ensure!(log.contains(r#"who="shop/ci""#), "{log}");
@@ -256,6 +265,13 @@ fn enabling_shows_who_loses_access_and_protects_running_work() -> Result<()> {
     drop(legacy);
 
     site.ops.run("auth enable --force")?;
+    // An older scheduler that was down must not lead later.
+    for name in ["marathon", "chronos"] {
+        wait_for("the raised format", DEFAULT_TIMEOUT, || {
+            let format = site.account(name).run(&format!("state get {name}/format"));
+            Ok((format?.trim() == "2").then_some(()))
+        })?;
+    }
     bob.refused("ps", "viewer in a team")?;
     site.ops.run("auth grant bob viewer --cluster")?;
     bob.run("ps")?;

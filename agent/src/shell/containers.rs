@@ -208,7 +208,7 @@ impl ContainerManager {
             .authorize(&launch)
             .map_err(|it| (it, LaunchFailureCause::Unauthorized))?;
         let mut spec = container_spec::build_spec(&launch, &self.context).map_err(failed)?;
-        let mut owner = None;
+        let (mut owner, mut team_gid) = (None, None);
         if let Some(name) = &spec.user {
             let name = name.clone();
             let (lookup, name) = match users::cached(&name) {
@@ -220,6 +220,10 @@ impl ContainerManager {
                     lookup.map_err(|it| failed(it.to_string()))?
                 }
             };
+            if spec.kind == containerizer::ContainerizerKind::Docker && users::is_root() {
+                let user = lookup.as_ref().ok().and_then(Option::as_ref);
+                team_gid = team_of_unix_user(&name).and(user.map(|it| it.gid));
+            }
             owner = volume_owner(spec.kind, &name, lookup)
                 .map_err(|it| (it, LaunchFailureCause::UnknownUser))?;
         }
@@ -233,7 +237,7 @@ impl ContainerManager {
         if !spec.volumes.is_empty() {
             // Disk operations can be slow or hang.
             let prepare = self
-                .prepare_volumes(&launch, &spec, owner)
+                .prepare_volumes(&launch, &spec, owner, team_gid)
                 .map_err(failed)?;
             let result = tokio::task::spawn_blocking(prepare).await;
             spec.volume_gids = result
@@ -267,12 +271,13 @@ impl ContainerManager {
     }
 
     /// Returns the blocking work that gives a task access to its volumes. Its result is the groups
-    /// that the task needs for them.
+    /// that the task needs for them. `team_gid` is set if it is a team's Docker task.
     fn prepare_volumes(
         &self,
         launch: &LaunchRequest,
         spec: &ContainerSpec,
         owner: Option<users::User>,
+        team_gid: Option<u32>,
     ) -> Result<impl FnOnce() -> Result<Vec<u32>, String> + use<>, String> {
         let resources = Resources::from_wire(&launch.resources).map_err(|it| it.to_string())?;
         let exclusive =
@@ -285,6 +290,11 @@ impl ContainerManager {
             let mut gids = BTreeSet::new();
             for (dir, target, read_only) in &dirs {
                 volumes.wait_until_usable(dir)?;
+                if let Some(gid) = team_gid {
+                    super::volumes::close_role_dir(dir, gid).map_err(|it| {
+                        format!("volume at {target}: cannot close it to other teams: {it}")
+                    })?;
+                }
                 let is_shared = !exclusive.iter().any(|it| it.0 == *dir);
                 let Some(volume_gids) = volume_gids.as_ref().filter(|_| is_shared) else {
                     // A reader in a group must not take the volume from the task that writes it.

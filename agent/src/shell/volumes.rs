@@ -33,6 +33,9 @@ const TRASH_DIR: &str = ".destroyed";
 /// data was gone.
 const GONE_DIR: &str = ".gone";
 
+/// The mode of a role's directory that only one team may enter.
+const CLOSED_ROLE_MODE: u32 = 0o710;
+
 /// Creates and destroys persistent volumes.
 #[derive(Debug)]
 pub(crate) struct VolumeManager {
@@ -216,8 +219,22 @@ fn delete_in_background(path: PathBuf) {
 fn create_parents(path: &Path) -> io::Result<()> {
     path.parent().map_or(Ok(()), create_shared_dir)?;
     // The three parents are `volumes/roles/ROLE`.
-    let mut parents = path.ancestors().skip(1).take(3);
+    let is_closed = |it: &Path| {
+        fs::metadata(it).is_ok_and(|it| it.permissions().mode() & 0o777 == CLOSED_ROLE_MODE)
+    };
+    let parents = path.ancestors().skip(1).take(3);
+    let mut parents = parents.filter(|it| !is_closed(it));
     parents.try_for_each(|it| fs::set_permissions(it, fs::Permissions::from_mode(0o711)))
+}
+
+/// Lets only a team's group reach the volumes of a role. A Docker task's volume cannot itself be
+/// closed, because its image may use any user.
+pub(super) fn close_role_dir(volume: &Path, gid: u32) -> io::Result<()> {
+    let is_role_dir = |it: &&Path| it.parent().is_some_and(|it| it.ends_with("volumes/roles"));
+    volume.parent().filter(is_role_dir).map_or(Ok(()), |dir| {
+        std::os::unix::fs::chown(dir, None, Some(gid))?;
+        fs::set_permissions(dir, fs::Permissions::from_mode(CLOSED_ROLE_MODE))
+    })
 }
 
 /// Returns whether `tepui-marathon` made a volume.

@@ -129,6 +129,16 @@ impl Team {
                 "--allow_root true",
             ));
         }
+        let is_own = |it: &str| {
+            let rest = it.trim().trim_start_matches('/').strip_prefix(name);
+            matches!(it.trim(), "" | "true")
+                || rest.is_some_and(|it| it.starts_with(['-', '.', '/']))
+        };
+        if key == "consul" && !self.root && !value.split(',').all(is_own) {
+            let what = quoted("the Consul name", value);
+            let what = format!("{what} (its own are '{name}-…')");
+            return Err(refusal(name, &what, "--allow_root true"));
+        }
         let Some(label) = key.strip_prefix("HAPROXY_") else {
             return Ok(());
         };

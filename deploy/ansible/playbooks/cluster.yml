@@ -31,9 +31,10 @@
       changed_when: false
       run_once: true # noqa: run-once[task]
 
+    # An upgrade does this last.
     - name: Turn teams on, if the inventory asks for them
       ansible.builtin.import_tasks: tasks/teams.yml
-      when: tepui_teams | bool
+      when: tepui_teams | bool and 'upgrade_leader' not in groups
 
 - name: Run the agents
   hosts: mesos_slaves

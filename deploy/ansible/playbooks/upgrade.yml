@@ -89,3 +89,7 @@
       ansible.builtin.command: "{{ tepui_cli }} master upgrade --yes"
       when: upgrade_cluster_version | default(ansible_limit is not defined) | bool
       changed_when: true
+
+    - name: Turn teams on, if the inventory asks for them
+      ansible.builtin.import_tasks: tasks/teams.yml
+      when: tepui_teams | bool and upgrade_cluster_version | default(ansible_limit is not defined) | bool

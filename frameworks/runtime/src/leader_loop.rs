@@ -286,7 +286,10 @@ impl<S: SendScheduler> LeaderLoop<S> {
             }
             LoopEvent::Candidates(list) => {
                 observe_candidates(&mut self.journal, list);
-                return Ok(None);
+                if !self.journal.feature_gate().must_raise() || self.journal.is_full() {
+                    return Ok(None);
+                }
+                SchedulerInput::Tick
             }
             LoopEvent::Tick => SchedulerInput::Tick,
             LoopEvent::ActivityDue => return Ok(None),

@@ -76,5 +76,10 @@ pub(super) fn list(app: &AppContext, principal: Option<&Principal>, prefix: &str
     let is_first_leader = app.leadership.borrow().term == 1;
     let elected_at = app.shared.status().elected_at?;
     let complete = is_first_leader || elected_at.elapsed() >= RECONNECT_GRACE_PERIOD;
-    Some(json!({"complete": complete, "cluster_version": cluster_version, "watchers": watchers}))
+    Some(json!({
+        "complete": complete,
+        "cluster_version": cluster_version,
+        "teams": app.settings.authorizer.current().teams().is_some(),
+        "watchers": watchers,
+    }))
 }

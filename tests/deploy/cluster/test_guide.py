@@ -237,6 +237,7 @@ def spark():
         )
     guide("tepui team create data --cpus 8")
     guide("tepui auth grant spark deployer --team data")
+    guide("ansible -i inventory.ini mesos_slaves --become -m user -a name=tepui-team-data")
     edit_inventory("[all:vars]", f"{SPARK_INVENTORY}\n[all:vars]")
     assert changes(guide("ansible-playbook -i inventory.ini tepui.cluster.spark")) > 0
     assert changes(guide("ansible-playbook -i inventory.ini tepui.cluster.spark")) == 0

@@ -119,6 +119,12 @@ fn no_team_uses_up_a_schedulers_limits() -> Result<()> {
         ensure!(shop.send("POST", path, &definition("shop", 0))?.status < 300);
     }
     lab.run("--yes service delete /lab/a0")?;
+    // Scaling down is no excuse for a larger definition.
+    let small = app("/lab/small", json!({"cpus": 5}));
+    expect(lab.send("POST", APPS, &small)?, 201, "")?;
+    let larger = json!({"instances": 0, "env": {"A": padding.repeat(2), "B": padding.repeat(2)}});
+    let path = format!("{APPS}/lab/small?force=true");
+    expect(lab.send("PUT", &path, &larger)?, 507, "half of what")?;
 
     // Deleting a job would change its children in another team.
     site.ops.run("auth grant bob deployer --cluster")?;
@@ -197,4 +203,26 @@ fn a_teams_container_has_its_secret_and_volume_to_itself() -> Result<()> {
     // The engine would keep the container.
     shop.run("--yes service delete /shop/db --wait")?;
     Ok(())
+}
+
+#[test]
+fn only_an_operator_restores_a_service_that_is_older_than_its_team() -> Result<()> {
+    let site = Site::start()?;
+    let older = app("/shop/old", json!({"instances": 0}));
+    expect(site.ops.send("POST", APPS, &older)?, 201, "")?;
+    let (shop, _) = site.enable_teams()?;
+    // It exceeds the quota, so its deployment waits.
+    let moved = json!({"role": "shop", "instances": 1, "cpus": 2});
+    let moved = shop.send("PUT", &format!("{APPS}/shop/old?force=true"), &moved)?;
+    let moved = moved.json()?;
+    let id = moved["deploymentId"].as_str();
+    let id = id.with_context(|| moved.to_string())?;
+    let cancel = format!("/service/marathon/v2/deployments/{id}");
+    let nothing = serde_json::Value::Null;
+    expect(
+        shop.send("DELETE", &cancel, &nothing)?,
+        403,
+        "before its team",
+    )?;
+    expect(site.ops.send("DELETE", &cancel, &nothing)?, 200, "")
 }

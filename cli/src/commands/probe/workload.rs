@@ -142,12 +142,15 @@ pub(super) fn run_progress(run: &RunJson) -> Progress {
     }
 }
 
-/// Accepts the names that are valid for both an app and a job, and need no escaping in a URL.
+/// Accepts the names that are valid for both an app and a job, and need no escaping in a URL. A
+/// team's name can precede them.
 pub(super) fn parse_name(name: &str) -> Result<String, &'static str> {
     let is_allowed = |it: char| matches!(it, 'a'..='z' | '0'..='9' | '-');
-    match !name.is_empty() && name.trim_matches('-') == name && name.chars().all(is_allowed) {
+    let is_word =
+        |it: &str| !it.is_empty() && it.trim_matches('-') == it && it.chars().all(is_allowed);
+    match name.splitn(2, ['/', '.']).all(is_word) {
         true => Ok(name.to_owned()),
-        false => Err("use lowercase letters, digits and inner hyphens"),
+        false => Err("use lowercase letters, digits and inner hyphens, after any TEAM/ or TEAM."),
     }
 }
 

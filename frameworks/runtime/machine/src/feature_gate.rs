@@ -15,6 +15,9 @@ use std::collections::BTreeSet;
 /// marker but rejects records of an unknown kind.
 const VERSION_RECORD: &str = "~format";
 
+/// The format of the first release that keeps teams apart.
+const TEAMS_VERSION: u32 = 2;
+
 /// Something stored that older releases would drop, ignore or misread.
 #[derive(Clone, Copy, Debug)]
 pub struct Feature {
@@ -52,6 +55,9 @@ pub struct Candidates {
     pub complete: bool,
     /// The masters' cluster version.
     pub cluster_version: u64,
+    /// Whether teams are on.
+    #[serde(default)]
+    pub teams: bool,
     /// The clients.
     pub watchers: Vec<Candidate>,
 }
@@ -139,6 +145,13 @@ impl FeatureGate {
         self.candidates = Some(candidates);
     }
 
+    /// Returns whether the next step raises the format, because teams are on. An older process
+    /// would admit its own accounts to all of them.
+    pub fn must_raise(&self) -> bool {
+        matches!(&self.candidates, Some(Ok(it)) if it.teams)
+            && (self.pending.iter()).any(|it| it.format_version == TEAMS_VERSION)
+    }
+
     /// Checks that `feature` may be used. A step that no client caused cannot be refused, so it
     /// must call this before it uses a feature.
     ///
@@ -208,7 +221,7 @@ impl FeatureGate {
     pub(crate) fn raise_for(&mut self, writes: &mut Vec<RecordWrite>) {
         let used = self.pending_used_by(writes);
         let needed = used.map(|feature| feature.format_version).max();
-        if let Some(version) = needed {
+        if let Some(version) = needed.max(self.must_raise().then_some(TEAMS_VERSION)) {
             self.raise(version);
             writes.push(RecordWrite::Put(StoredRecord {
                 name: VERSION_RECORD.to_owned(),
@@ -269,6 +282,7 @@ mod tests {
         Candidates {
             complete,
             cluster_version,
+            teams: false,
             watchers: watchers.collect(),
         }
     }

@@ -64,6 +64,15 @@ impl ListKind {
         match self {
             ListKind::Agents => build_page::<AgentRow>(tables, approver, query),
             ListKind::Tasks => build_page::<TaskRow>(tables, approver, query),
+            // The shared schedulers have the roles of all teams.
+            ListKind::Frameworks if approver.has_teams() && !approver.can_view_all_roles() => {
+                let mut rows = tables.frameworks().to_vec();
+                for row in &mut rows {
+                    let roles = &mut Arc::make_mut(&mut row.info).roles;
+                    roles.retain(|it| approver.can_view_framework_in(it.as_str()));
+                }
+                build_page_of(rows.iter(), tables, approver, query)
+            }
             ListKind::Frameworks => build_page::<FrameworkRow>(tables, approver, query),
             ListKind::Roles => build_page::<RoleRow>(tables, approver, query),
             ListKind::Offers => build_page::<Arc<Offer>>(tables, approver, query),
@@ -284,10 +293,19 @@ pub(crate) fn build_page<R: ListRow>(
     approver: &Approver,
     query: &PageQuery,
 ) -> Result<ListPage, InvalidQuery> {
+    build_page_of(R::all(tables), tables, approver, query)
+}
+
+fn build_page_of<'a, R: ListRow>(
+    rows: impl Iterator<Item = &'a R>,
+    tables: &'a ListingTables,
+    approver: &Approver,
+    query: &PageQuery,
+) -> Result<ListPage, InvalidQuery> {
     let filter = RowFilter::<R>::parse(&query.filter, tables.timestamp)?;
     let (columns, includes_forbidden) = parse_columns::<R>(&query.columns)?;
     let mut total = 0;
-    let visible = R::all(tables).filter(|it| it.is_visible(tables, approver));
+    let visible = rows.filter(|it| it.is_visible(tables, approver));
     let counted = visible.inspect(|_| total += 1);
     let matching = counted.filter(|it| filter.matches(tables, it));
     if !query.group.is_empty() {

@@ -183,7 +183,7 @@ impl AgentRow {
 }
 
 /// A framework's record, with the values parsed from its `FrameworkInfo`.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct ParsedFrameworkInfo {
     pub(crate) record: Arc<log::Framework>,
     pub(crate) name: Box<str>,
@@ -216,7 +216,7 @@ impl ParsedFrameworkInfo {
 }
 
 /// A framework with its resource totals and task counts.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct FrameworkRow {
     pub(crate) info: Arc<ParsedFrameworkInfo>,
     pub(crate) link: FrameworkConnection,

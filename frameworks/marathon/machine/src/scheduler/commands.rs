@@ -250,7 +250,10 @@ impl MarathonScheduler {
                     .apps
                     .iter()
                     .filter(|(_, it)| match (&it.from, &it.to) {
-                        (Some(from), Some(to)) => to.instances >= from.instances,
+                        (Some(from), Some(to)) => {
+                            to.instances >= from.instances
+                                || to.version_info.configured_at != from.version_info.configured_at
+                        }
                         (_, to) => to.is_some(),
                     });
                 let ids = growing.map(|it| it.0).chain(changes.groups.keys());
