@@ -224,17 +224,22 @@ impl BasicAuthenticator {
         &self,
         authorization: Option<&str>,
     ) -> Result<Principal, AuthenticationError> {
+        const UNKNOWN_TOKEN: &str = "the token is unknown, expired or revoked";
         let bearer = authorization.and_then(|it| it.split_once(' '));
         let bearer =
             bearer.filter(|it| self.directory.enforced && it.0.eq_ignore_ascii_case("bearer"));
         if let Some((_, token)) = bearer {
             return self.verify_token(token.trim()).ok_or(AuthenticationError {
-                reason: "unknown or revoked token",
+                reason: UNKNOWN_TOKEN,
             });
         }
         let (principal, secret) = parse_basic_auth(authorization)?;
-        self.verify(&principal, &secret).ok_or(AuthenticationError {
-            reason: "unknown principal or wrong secret",
+        self.verify(&principal, &secret).ok_or_else(|| {
+            let reason = match teams::secrets::token_name(&secret) {
+                Some(_) if self.directory.enforced => UNKNOWN_TOKEN,
+                _ => "unknown principal or wrong secret",
+            };
+            AuthenticationError { reason }
         })
     }
 }

@@ -276,6 +276,10 @@ fn enabling_shows_who_loses_access_and_protects_running_work() -> Result<()> {
     site.ops.run("auth grant bob viewer --cluster")?;
     bob.run("ps")?;
     bob.refused("auth can-i deploy", "operator of the cluster")?;
+    site.ops.run("team create shop")?;
+    bob.refused("run --role shop -- true", "deployer in team 'shop'")?;
+    site.ops.run("auth grant bob deployer --cluster")?;
+    bob.refused("run -- true", "--role")?;
     site.ops.run("auth disable")?;
     bob.run("run -- true")?;
     Ok(())
@@ -315,6 +319,7 @@ fn revoking_a_token_ends_its_streams_and_shells_on_every_port() -> Result<()> {
     let status = wait_for("the shell's end", DEFAULT_TIMEOUT, || Ok(shell.try_wait()?))?;
     ensure!(!status.success());
     shop.wait_for_status("/state", 401)?;
+    shop.refused("ps", "expired or revoked")?;
     at_scheduler.wait_for_status("/v2/apps", 401)?;
     at_agent.wait_for_status("/state", 401)?;
 

@@ -41,7 +41,7 @@ async function fails(env, words, reason) {
 }
 
 /** Returns the status and the body of a request with a bearer token. */
-async function get(token, path = 'roles', address = master) {
+async function get(token, path = 'mesos/roles', address = master) {
   const response = await fetch(`http://${address}/${path}`, { headers: { Authorization: `Bearer ${token}` } });
   return `${response.status} ${await response.text()}`;
 }
@@ -224,8 +224,8 @@ test('tepui login takes the address from a browser on another host', async () =>
   await page.route(/\/interaction\/.*name=/, async (route) => {
     let next = route.request().url();
     while (next.startsWith(provider.issuer)) next = new URL((await page.request.get(next, { maxRedirects: 0 })).headers().location, next).href;
+    await route.fulfill({ body: 'not found' });
     address = next;
-    await route.abort();
   });
   await signInAs(page, 'lars');
   login.child.stdin.write(`${await until('the redirect', () => address)}\n`);
@@ -262,7 +262,7 @@ test('keys rotate, and an outage of the provider stops only new sign-ins', async
   assert.match(await get(old), /^401 .*key is unknown/);
 
   await provider.stop();
-  await until('the alert', async () => JSON.stringify((await cluster.ask('tepui/v1/overview')).alerts).includes('sign-ins may fail'));
+  await until('the alert', async () => JSON.stringify((await cluster.ask('tepui/v1/overview')).attention).includes('sign-ins may fail'));
   assert.match(await get(token), /^200/);
   await page.reload();
   await page.getByRole('row', { name: /^shop/ }).waitFor();
@@ -270,7 +270,7 @@ test('keys rotate, and an outage of the provider stops only new sign-ins', async
   await fails(OPS, setProvider, /cannot reach/);
 
   await provider.listen();
-  await until('the end of the alert', async () => !JSON.stringify((await cluster.ask('tepui/v1/overview')).alerts).includes('sign-ins may fail'));
+  await until('the end of the alert', async () => !JSON.stringify((await cluster.ask('tepui/v1/overview')).attention).includes('sign-ins may fail'));
   await succeeds(OPS, 'sso', 'remove');
   await eventually(token, /^401/);
 });

@@ -14,7 +14,7 @@ use std::{
 use tepui_auth::{
     BasicAuthenticator, Principal, Realm,
     acls::Authorizer,
-    teams::{Component, Directory, Level, Need, PERSON_PREFIX},
+    teams::{Component, Directory, Grants, Level, Need, PERSON_PREFIX},
 };
 
 /// The masters' route from which schedulers get their copy of the directory. On an agent link, a
@@ -74,7 +74,10 @@ impl Revocation {
             _ if !directory.enforced => true,
             // A framework's tasks may end with its stream, and each of its calls is authorized.
             Realm::Frameworks => {
-                grants.permit(Need::Anywhere(Level::Deployer), &Component::CLIENTS)
+                let may_launch =
+                    |it: &Grants| it.permit(Need::Anywhere(Level::Deployer), &Component::CLIENTS);
+                // The stream of a caller that never could carries its refusal.
+                may_launch(&grants) || (before.enforced && !may_launch(&before.grants(name)))
             }
             Realm::Agents => grants.permit(Need::Cluster(Level::Operator), &[Component::Agent]),
             _ if before.enforced => grants.cover(&before.grants(name)),

@@ -42,7 +42,7 @@ fn a_balancer_keeps_routing_with_only_its_own_grant() -> Result<()> {
     })?;
     lb.refused("run -- true", "operator of the cluster")?;
     lb.refused("quota set shop --limit cpus=9", "operator of the cluster")?;
-    lb.refused("exec /shop/web -- id", "deployer in team 'shop'")
+    lb.refused("exec /shop/web -- id", "not found")
 }
 
 #[test]
@@ -98,6 +98,8 @@ fn no_team_uses_up_a_schedulers_limits() -> Result<()> {
             "may have 50000",
         )?;
     }
+    let small = app("/lab/small", json!({"cpus": 5}));
+    expect(lab.send("POST", APPS, &small)?, 201, "")?;
     let (padding, define) = ("x".repeat(50_000), format!("{JOBS}/iso8601"));
     let large_app = |team, index| {
         app(
@@ -120,8 +122,6 @@ fn no_team_uses_up_a_schedulers_limits() -> Result<()> {
     }
     lab.run("--yes service delete /lab/a0")?;
     // Scaling down is no excuse for a larger definition.
-    let small = app("/lab/small", json!({"cpus": 5}));
-    expect(lab.send("POST", APPS, &small)?, 201, "")?;
     let larger = json!({"instances": 0, "env": {"A": padding.repeat(2), "B": padding.repeat(2)}});
     let path = format!("{APPS}/lab/small?force=true");
     expect(lab.send("PUT", &path, &larger)?, 507, "half of what")?;
@@ -225,4 +225,19 @@ fn only_an_operator_restores_a_service_that_is_older_than_its_team() -> Result<(
         "before its team",
     )?;
     expect(site.ops.send("DELETE", &cancel, &nothing)?, 200, "")
+}
+
+#[test]
+fn a_pods_executor_counts_against_the_quota_in_every_list() -> Result<()> {
+    let site = Site::start()?;
+    let (shop, _) = site.enable_teams()?;
+    let container = json!({"name": "a", "resources": {"cpus": 0.4, "mem": 32}, "exec": {"command": {"shell": "sleep 600"}}});
+    let pod = json!({"id": "/shop/pod", "containers": [container]});
+    let created = shop.send("POST", "/service/marathon/v2/pods", &pod)?;
+    expect(created, 201, "")?;
+    wait_for("the consumed quota", DEFAULT_TIMEOUT, || {
+        let roles = shop.get("/tepui/v1/list/roles")?.json()?;
+        ensure!(roles["rows"][0]["cpus_consumed"] == 0.5, "{roles}");
+        Ok((shop.json("team show shop")?["used"]["cpus"] == 0.5).then_some(()))
+    })
 }

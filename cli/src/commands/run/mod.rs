@@ -69,7 +69,7 @@ struct RunProgress {
 /// Runs the tasks and returns their exit status.
 pub(crate) async fn run(context: &Context, mut options: RunOptions) -> Result<ExitCode> {
     if options.role == "*"
-        && let Some(team) = crate::commands::teams::only_team(context).await
+        && let Some(team) = crate::commands::teams::default_role(context).await?
     {
         options.role = team;
     }

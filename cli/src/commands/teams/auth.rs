@@ -50,7 +50,7 @@ enum AuthCommand {
         /// What you want to do
         #[arg(value_enum)]
         activity: Activity,
-        /// The team to do it in (default: in the whole cluster)
+        /// The team to do it in (default: everywhere, also outside the teams)
         #[arg(long, value_name = "TEAM")]
         team: Option<String>,
     },
@@ -97,7 +97,8 @@ pub(crate) async fn run(context: &Context, options: AuthOptions) -> Result<ExitC
             grant,
         } => enable(context, &api, grant, dry_run, force).await?,
         AuthCommand::Disable => {
-            let question = "Turn teams off? Every account then has what the ACLs give it.";
+            let question = "Turn teams off? Every account then has what the ACLs give it. By default, \
+                 jobs cannot use secrets.";
             confirm::prompt(context, Impact::Irreversible, question)?;
             change(&api, "disable", json!({})).await?;
             output::print_result(context, &json!({"enforced": false}), "teams are off")?;
@@ -238,6 +239,9 @@ async fn set_grant(
         .iter()
         .find(|it| it["name"] == *name);
     let grants = user.map(grants_of).unwrap_or_default();
+    if options.cluster && !granted && grants.cluster == Some(Level::Operator) {
+        eprintln!("tepui: {name} stays an operator while the masters' --operators names it");
+    }
     let result = json!({"name": name, "grants": grants});
     output::print_result(context, &result, &format!("{name} now has {grants}"))
 }

@@ -14,7 +14,7 @@ pub(crate) use team::{TeamOptions, run as run_team};
 pub(crate) use token::{TokenOptions, run as run_token};
 pub(crate) use user::{UserOptions, run as run_user};
 
-use crate::Context;
+use crate::{Context, exit_code::FailureKind};
 use anyhow::Result;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -84,15 +84,25 @@ async fn whoami(api: &Api) -> Result<Value> {
     Ok(api.master("/tepui/v1/whoami", &[]).await?)
 }
 
-/// Returns the caller's team, if it can run tasks in no other role.
-pub(crate) async fn only_team(context: &Context) -> Option<String> {
-    context.credentials.as_ref()?;
-    let api = context.api().ok()?;
-    let caller = tokio::time::timeout(LOOKUP_TIMEOUT, whoami(&api)).await;
-    let grants = grants_of(&caller.ok()?.ok()?);
+/// Returns the role of a run that names none: the caller's team, unless it may use the role `*`.
+pub(crate) async fn default_role(context: &Context) -> Result<Option<String>> {
+    let lookup = async {
+        context.credentials.as_ref()?;
+        let api = context.api().ok()?;
+        let caller = tokio::time::timeout(LOOKUP_TIMEOUT, whoami(&api)).await;
+        Some(grants_of(&caller.ok()?.ok()?))
+    };
+    let grants = lookup.await.unwrap_or_default();
+    let is_unlimited = grants.permit(Need::Cluster(Level::Operator), &[Component::Scheduler]);
     let teams = grants.teams.iter().filter(|it| *it.1 >= Level::Deployer);
-    match Vec::from_iter(teams)[..] {
-        [(team, _)] if !grants.permit(Need::Cluster(Level::Deployer), &[]) => Some(team.clone()),
-        _ => None,
-    }
+    let teams = Vec::from_iter(teams.map(|it| it.0.as_str()));
+    let choices = match teams[..] {
+        _ if is_unlimited => return Ok(None),
+        _ if grants.cluster == Some(Level::Deployer) => "see `tepui team list`".to_owned(),
+        // The masters explain what is missing.
+        [] => return Ok(None),
+        [team] => return Ok(Some(team.to_owned())),
+        _ => teams.join(" or "),
+    };
+    Err(FailureKind::Usage.error(format!("say with --role which team runs it: {choices}")))
 }

@@ -225,7 +225,7 @@ async fn set(context: &Context, api: &Api, kind: &str, settings: TeamSettings) -
     });
     change(api, kind, fields).await?;
     set_role(api, &settings).await.with_context(|| {
-        format!("team {name} is stored, but not the settings of its role; give them to `tepui team update`")
+        format!("team {name} is stored, but not the settings of its role (a limit below what is in use needs --force)")
     })?;
     show(context, api, name).await
 }

@@ -108,6 +108,9 @@ impl AllocationTotals {
         AllocationTotals {
             items: 1,
             used: ColumnAmounts::from_resources(&executor.resources, |it| it.revocable.is_none()),
+            reserved_used: ColumnAmounts::from_resources(&executor.resources, |it| {
+                it.revocable.is_none() && !it.reservations.is_empty()
+            }),
             ..AllocationTotals::default()
         }
     }

@@ -95,9 +95,10 @@ impl ListingIndex {
             for (executor, is_added) in [(it.before, false), (it.after, true)] {
                 if let Some(it) = executor {
                     let ids = (it.agent_id.as_str(), it.framework_id.as_str());
+                    let mut allocations = it.resources.iter().flat_map(|it| &it.allocation_info);
                     self.update_allocation(
                         ids,
-                        None,
+                        allocations.next().map(|it| it.role()),
                         &AllocationTotals::from_executor(it),
                         is_added,
                     );
