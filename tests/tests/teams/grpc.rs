@@ -123,12 +123,14 @@ pub async fn check_all(callers: &Callers, marker: &str) -> Result<()> {
         if audience != Audience::Agents {
             refused.push((agent, "an agent"));
         } else {
-            refused.extend(callers.components.iter().map(|it| (it, "a component")));
+            let components = callers.components.iter().chain([&callers.scheduler]);
+            refused.extend(components.map(|it| (it, "a component")));
         }
         if audience != Audience::Members {
             refused.extend([
                 (&callers.viewer, "a viewer"),
-                (&callers.neighbor, "a deployer"),
+                (&callers.deployer, "a deployer"),
+                (&callers.neighbor, "another team's deployer"),
             ]);
         }
         // A call's first field is its type.
@@ -155,10 +157,13 @@ pub async fn check_all(callers: &Callers, marker: &str) -> Result<()> {
                     !text.contains(marker),
                     "{path} {message:?} shows another team {text}"
                 );
-                has_seen_marker |= call(&callers.viewer, &path, message)
-                    .await?
-                    .1
-                    .contains(marker);
+                let (code, text) = call(&callers.viewer, &path, message).await?;
+                has_seen_marker |= text.contains(marker);
+                let (deployers, _) = call(&callers.deployer, &path, message).await?;
+                ensure!(
+                    code != Code::Ok || deployers == Code::Ok,
+                    "{path} {message:?} gives a deployer {deployers}"
+                );
             }
             for caller in callers
                 .components

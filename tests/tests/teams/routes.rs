@@ -49,6 +49,9 @@ const CLUSTER_ONLY: [&str; 15] = [
     "tepui/v1/teams/plan",
 ];
 
+/// Those of them that a scheduler's account needs.
+const FOR_SCHEDULERS: [&str; 2] = ["tepui/v1/state", "tepui/v1/teams/copy"];
+
 /// Returns the first group of each match of `pattern` in the files.
 fn paths(files: &[&str], pattern: &str) -> Result<BTreeSet<String>> {
     let (pattern, mut paths) = (Regex::new(pattern)?, BTreeSet::new());
@@ -66,6 +69,8 @@ pub struct Callers {
     /// An account without grants, and an agent's.
     pub outsiders: [Client; 2],
     pub viewer: Client,
+    pub deployer: Client,
+    pub scheduler: Client,
     /// The deployer of another team.
     pub neighbor: Client,
     /// A balancer, a DNS server and the autoscaler.
@@ -122,11 +127,23 @@ impl Callers {
             is_echo || !text.contains(MARKER),
             "{what} shows another team {text}"
         );
-        if CLUSTER_ONLY.iter().any(|it| route.starts_with(it)) {
-            ensure!(
-                matches!(status, 403 | 405),
-                "{what} gives a deployer {status} {text}"
-            );
+        let is_among = |routes: &[&str]| routes.iter().any(|it| route.starts_with(it));
+        if is_among(&CLUSTER_ONLY) {
+            let scheduler = Some(&self.scheduler).filter(|_| !is_among(&FOR_SCHEDULERS));
+            for caller in [&self.neighbor, &self.deployer]
+                .into_iter()
+                .chain(scheduler)
+            {
+                let (status, text) = send(caller)?;
+                // Only the masters know a scheduler's account.
+                ensure!(
+                    matches!(status, 401 | 403 | 405),
+                    "{what} gives a deployer or a scheduler {status} {text}"
+                );
+            }
+        } else if send(&self.viewer)?.0 == 200 {
+            let (status, text) = send(&self.deployer)?;
+            ensure!(status == 200, "{what} gives its deployer {status} {text}");
         }
         for caller in self.components.iter().chain([&self.viewer]) {
             let (_, text) = send(caller)?;
@@ -154,6 +171,8 @@ fn no_route_or_call_lets_others_see_or_change_a_teams_work() -> Result<()> {
         anonymous: site.anonymous(),
         outsiders: ["bob", "agent"].map(|it| site.account(it)),
         viewer: site.token("shop/viewer --level viewer")?,
+        deployer: shop.clone(),
+        scheduler: site.account("chronos"),
         neighbor,
         components: ["lb", "dns", "autoscaler"].map(|it| site.account(it)),
     };
@@ -263,6 +282,7 @@ fn no_route_or_call_lets_others_see_or_change_a_teams_work() -> Result<()> {
         .flat_map(|it| prefixes.map(|prefix| format!("{prefix}/{it}")));
     let services = services.into_iter().map(|it| (site.marathon.address, it));
     let parameter = Regex::new(r"\{\w+\}")?;
+    let mut changes = Vec::new();
     for (address, route) in services.chain(jobs.map(|it| (site.chronos.address, it))) {
         let path = route
             .replace("{id}", "shop/zebra")
@@ -273,11 +293,21 @@ fn no_route_or_call_lets_others_see_or_change_a_teams_work() -> Result<()> {
         );
         for method in methods {
             check(&site.ops.at(address), &route, method, &path, &Value::Null);
+            if method != "GET" && path.contains(MARKER) {
+                changes.push((address, method, path.clone()));
+            }
         }
     }
     ensure!(faults.is_empty(), "{}", faults.join("\n"));
     super::grpc::check_all(&callers, MARKER)?;
     let after = state_of_shop()?;
     ensure!(before == after, "{before}\nbecame\n{after}");
+    for (address, method, path) in changes {
+        let (status, text) = fetch(&shop.at(address), method, &path, &Value::Null)?;
+        ensure!(
+            !matches!(status, 401 | 403),
+            "{method} {path} gives its deployer {status} {text}"
+        );
+    }
     Ok(())
 }
