@@ -293,7 +293,8 @@ fn no_route_or_call_lets_others_see_or_change_a_teams_work() -> Result<()> {
         );
         for method in methods {
             check(&site.ops.at(address), &route, method, &path, &Value::Null);
-            if method != "GET" && path.contains(MARKER) {
+            // Calendars belong to the cluster.
+            if method != "GET" && path.contains(MARKER) && !path.contains("/calendars/") {
                 changes.push((address, method, path.clone()));
             }
         }
