@@ -218,10 +218,11 @@ fn delete_in_background(path: PathBuf) {
 /// know the volume's name can reach it.
 fn create_parents(path: &Path) -> io::Result<()> {
     path.parent().map_or(Ok(()), create_shared_dir)?;
-    // The three parents are `volumes/roles/ROLE`.
+    // A directory that `close_role_dir` has closed must stay so.
     let is_closed = |it: &Path| {
         fs::metadata(it).is_ok_and(|it| it.permissions().mode() & 0o777 == CLOSED_ROLE_MODE)
     };
+    // The three parents are `volumes/roles/ROLE`.
     let parents = path.ancestors().skip(1).take(3);
     let mut parents = parents.filter(|it| !is_closed(it));
     parents.try_for_each(|it| fs::set_permissions(it, fs::Permissions::from_mode(0o711)))

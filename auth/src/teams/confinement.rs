@@ -129,6 +129,7 @@ impl Team {
                 "--allow_root true",
             ));
         }
+        // The label `consul` lists names in Consul. An empty one, or "true", means the service's own.
         let is_own = |it: &str| {
             let rest = it.trim().trim_start_matches('/').strip_prefix(name);
             matches!(it.trim(), "" | "true")

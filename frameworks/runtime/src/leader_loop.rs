@@ -289,6 +289,7 @@ impl<S: SendScheduler> LeaderLoop<S> {
                 if !self.journal.feature_gate().must_raise() || self.journal.is_full() {
                     return Ok(None);
                 }
+                // Only a step stores the raised format.
                 SchedulerInput::Tick
             }
             LoopEvent::Tick => SchedulerInput::Tick,

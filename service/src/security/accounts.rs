@@ -260,7 +260,8 @@ pub(crate) fn check_expiry(
 pub async fn check_stored_password(authority: Arc<BasicAuthenticator>, headers: &HeaderMap) {
     let header = authority.teams().and(password_header(headers));
     let parse = |it: &HeaderValue| tepui_auth::parse_basic_auth(it.to_str().ok()).ok();
-    // The login throttle does not limit attempts with the secrets of single sign-on.
+    // The login throttle does not limit secrets that look like those of single sign-on, so they must
+    // not cause this slow check.
     let is_password = |it: &(String, String)| super::sso::find_signed(&it.1).is_none();
     if let Some((name, password)) = header.and_then(parse).filter(is_password) {
         check_password(authority, name, password).await;

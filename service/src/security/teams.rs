@@ -76,7 +76,7 @@ impl Revocation {
             Realm::Frameworks => {
                 let may_launch =
                     |it: &Grants| it.permit(Need::Anywhere(Level::Deployer), &Component::CLIENTS);
-                // The stream of a caller that never could carries its refusal.
+                // A caller that never could launch keeps its stream, to read the master's refusal.
                 may_launch(&grants) || (before.enforced && !may_launch(&before.grants(name)))
             }
             Realm::Agents => grants.permit(Need::Cluster(Level::Operator), &[Component::Agent]),
