@@ -226,7 +226,6 @@ async fn complete_ids(
         _ => return Ok(Vec::new()),
     };
     let context = parse_global_options(words).resolve(None).await?;
-    let context = context.with_session();
     let live_filter = match command {
         // Read-only commands also accept terminated objects.
         "logs" | "show" | "status" => "",

@@ -269,7 +269,7 @@ async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
                 Command::State(options) => options.secret(),
                 _ => None,
             };
-            let context = global.resolve(secret).await?.with_session();
+            let context = global.resolve(secret).await?;
             dispatch(&context, command).await
         }
     }

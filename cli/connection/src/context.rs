@@ -44,7 +44,7 @@ impl ConnectionOptions {
             access: self,
             ..GlobalOptions::default()
         };
-        global.resolve(None).await
+        global.resolve_without_session(None).await
     }
 }
 
@@ -88,8 +88,16 @@ impl GlobalOptions {
 
     /// Resolves the options into a context. Flags take precedence over environment variables, and
     /// those over a saved context. A saved context's credentials are sent only to its own masters.
-    /// `secret` is the value of a command's `--secret` flag.
-    pub async fn resolve(mut self, secret: Option<String>) -> Result<Context> {
+    /// Without other credentials, it uses the session of `tepui login`. `secret` is the value of a
+    /// command's `--secret` flag.
+    pub async fn resolve(self, secret: Option<String>) -> Result<Context> {
+        let mut context = self.resolve_without_session(secret).await?;
+        context.credentials = context.credentials.or_else(|| context.session.load());
+        Ok(context)
+    }
+
+    /// Like [`GlobalOptions::resolve`], for a daemon, which would outlive a person's session.
+    pub async fn resolve_without_session(mut self, secret: Option<String>) -> Result<Context> {
         self.context = self.context.filter(|it| !it.is_empty());
         let explicit = std::env::var(MASTER_ENV).ok();
         // `TEPUI_MASTER` is ignored if it is empty or if a context is selected by name.
@@ -210,13 +218,6 @@ impl Context {
             master: masters.join(","),
             ..Context::default()
         }
-    }
-
-    /// Uses the session of `tepui login`, if there are no other credentials.
-    #[must_use]
-    pub fn with_session(mut self) -> Context {
-        self.credentials = self.credentials.or_else(|| self.session.load());
-        self
     }
 
     /// Returns the master addresses (`host:port`).

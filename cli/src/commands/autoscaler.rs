@@ -70,7 +70,7 @@ pub(crate) async fn run(
 ) -> Result<ExitCode> {
     let own = &options.own;
     let (None, Some(path)) = (&own.command, &own.config) else {
-        return show_status(&global.resolve(None).await?.with_session()).await;
+        return show_status(&global.resolve(None).await?).await;
     };
     let config =
         Config::read(path).context(FailureKind::Usage.with_message("invalid configuration"))?;
@@ -79,7 +79,7 @@ pub(crate) async fn run(
         return Ok(ExitCode::SUCCESS);
     }
     if own.dry_run {
-        return show_plan(&global.resolve(None).await?.with_session(), &config).await;
+        return show_plan(&global.resolve(None).await?, &config).await;
     }
     daemon::run(global, options, async |own, masters, shutdown| {
         let listener = tepui_autoscaler::listen(own.ip, own.port).await?;

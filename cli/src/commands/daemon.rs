@@ -137,7 +137,7 @@ fn set_up<T: clap::Args>(options: &DaemonOptions<T>) -> Result<Shutdown> {
 /// Resolves the global options. Waits for as long as a `zk://` URL has no leader.
 async fn find_masters(global: GlobalOptions) -> Result<Context> {
     loop {
-        match global.clone().resolve(None).await {
+        match global.clone().resolve_without_session(None).await {
             // Only a lookup that timed out is retried, not a malformed URL.
             Err(error) if error.is::<tokio::time::error::Elapsed>() => {
                 tracing::warn!(

@@ -224,9 +224,9 @@ async fn set(context: &Context, api: &Api, kind: &str, settings: TeamSettings) -
         "force": settings.force,
     });
     change(api, kind, fields).await?;
-    set_role(api, &settings).await.with_context(|| {
-        format!("team {name} is stored, but not the settings of its role (a limit below what is in use needs --force)")
-    })?;
+    set_role(api, &settings)
+        .await
+        .with_context(|| format!("team {name} is stored, but not the settings of its role"))?;
     show(context, api, name).await
 }
 
@@ -240,7 +240,8 @@ async fn set_role(api: &Api, settings: &TeamSettings) -> Result<()> {
     ];
     let limits = Vec::from_iter(limits.into_iter().flatten().cloned());
     if !limits.is_empty() {
-        quota::update(api, name, limits, Vec::new(), settings.force).await?;
+        let updated = quota::update(api, name, limits, Vec::new(), settings.force).await;
+        updated.context("cannot set its limits (one below what is in use needs --force)")?;
     }
     if let Some(weight) = settings.weight {
         let request = json!({"weight_infos": [{"role": name, "weight": weight}]});

@@ -96,8 +96,9 @@ pub(crate) fn authorize_command(
             if let Some(deployment) = state.deployments.get(id) {
                 require_changes(access, &deployment.changes)?;
                 let mut restored = deployment.changes.apps.values().flat_map(|it| &it.from);
-                let team = |app: &App| team_of(access, app.id.as_str()).map(|it| app.role == it.0);
-                if restored.any(|it| team(it) == Some(false)) {
+                let has_other_role =
+                    |app: &App| team_of(access, app.id.as_str()).is_some_and(|it| app.role != it.0);
+                if restored.any(|it| has_other_role(it)) {
                     let need = Need::Cluster(Level::Operator);
                     access.require(need, "restoring a service's role from before its team")?;
                 }

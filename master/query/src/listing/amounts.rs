@@ -91,25 +91,23 @@ impl AllocationTotals {
         if task.completed || !holds_resources(task) {
             return AllocationTotals::default();
         }
-        let is_non_revocable = |it: &wire::Resource| it.revocable.is_none();
-        let resources = task.resources();
         AllocationTotals {
-            items: 1,
             tasks: 1,
-            used: ColumnAmounts::from_resources(&resources, is_non_revocable),
-            reserved_used: ColumnAmounts::from_resources(&resources, |it| {
-                is_non_revocable(it) && !it.reservations.is_empty()
-            }),
-            ..AllocationTotals::default()
+            ..AllocationTotals::from_used(&task.resources())
         }
     }
 
     pub(super) fn from_executor(executor: &log::Executor) -> AllocationTotals {
+        AllocationTotals::from_used(&executor.resources)
+    }
+
+    fn from_used(resources: &[wire::Resource]) -> AllocationTotals {
+        let is_non_revocable = |it: &wire::Resource| it.revocable.is_none();
         AllocationTotals {
             items: 1,
-            used: ColumnAmounts::from_resources(&executor.resources, |it| it.revocable.is_none()),
-            reserved_used: ColumnAmounts::from_resources(&executor.resources, |it| {
-                it.revocable.is_none() && !it.reservations.is_empty()
+            used: ColumnAmounts::from_resources(resources, is_non_revocable),
+            reserved_used: ColumnAmounts::from_resources(resources, |it| {
+                is_non_revocable(it) && !it.reservations.is_empty()
             }),
             ..AllocationTotals::default()
         }

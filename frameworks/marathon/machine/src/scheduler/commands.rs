@@ -246,7 +246,7 @@ impl MarathonScheduler {
             true => self.storage_quota.check_removal(&all_writes),
             false => {
                 // A team that is over its share can still scale down.
-                let growing = changes
+                let charged = changes
                     .apps
                     .iter()
                     .filter(|(_, it)| match (&it.from, &it.to) {
@@ -256,7 +256,7 @@ impl MarathonScheduler {
                         }
                         (_, to) => to.is_some(),
                     });
-                let ids = growing.map(|it| it.0).chain(changes.groups.keys());
+                let ids = charged.map(|it| it.0).chain(changes.groups.keys());
                 self.check_storage(options.access, ids.map(PathId::as_str), &all_writes)
             }
         };
