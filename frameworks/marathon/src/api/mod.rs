@@ -304,13 +304,12 @@ impl ApiState {
         };
         let state = self.clone();
         let access: Access = parts.extensions.get().cloned().unwrap_or_default();
-        let reader = access.clone();
         let (address, principal) = (client.address.clone(), client.principal.clone());
         // Run on the blocking pool: the state can be large, and a response may serialize all of it.
         let handled = run_blocking(move || {
             let request = http::Request::from_parts(parts, bytes);
             let snapshot = ApiSnapshot {
-                view: visible_view(&reader, state.view()),
+                view: state.view(),
                 leader: state.leader(),
                 now: now(),
             };

@@ -174,15 +174,20 @@ impl StorageQuota {
         prefixes: &[String],
         writes: &[RecordWrite],
     ) -> Result<(), StorageLimitError> {
+        let limit = self.quota / 100 * CLIENT_LIMIT_PERCENT;
+        let (added, freed) = self.added_and_freed(writes);
+        // It would fit even if all records were the team's, so they need no counting.
+        if self.used + added <= team_share(limit, 0) {
+            return Ok(());
+        }
         let sizes = prefixes.iter().flat_map(|prefix| {
             let from = (Bound::Included(prefix.as_str()), Bound::Unbounded);
             let rest = self.record_sizes.range::<str, _>(from);
             rest.take_while(move |it| it.0.starts_with(prefix))
         });
         let own: u64 = sizes.map(|it| it.1).sum();
-        let (added, freed) = self.added_and_freed(writes);
         let needed = (own + added).saturating_sub(freed);
-        let share = team_share(self.quota / 100 * CLIENT_LIMIT_PERCENT, self.used - own);
+        let share = team_share(limit, self.used - own);
         match needed > share.max(own) {
             true => Err(StorageLimitError::ShareExceeded { needed, share }),
             false => Ok(()),

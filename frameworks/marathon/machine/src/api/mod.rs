@@ -39,13 +39,13 @@ mod versions;
 
 pub use response::ApiResponse;
 
-use crate::{CommandReply, MarathonCommand, state::SchedulerView};
+use crate::{CommandReply, MarathonCommand, state::SchedulerView, teams::visible_view};
 use bytes::Bytes;
 use error::ErrorResponse;
 use http::{Method, StatusCode, header};
 use request::RequestContext;
 use serde_json::Value;
-use std::{collections::BTreeMap, time::Duration};
+use std::{cell::LazyCell, collections::BTreeMap, time::Duration};
 use tepui_framework_machine::{
     Timestamp,
     api::request::{QueryParams, matches_media_type, path_segments},
@@ -140,8 +140,8 @@ impl From<ApiResponse> for ApiAction {
 }
 
 /// Routes a request and returns the action to take. For HEAD, the caller must drop the response
-/// body. While teams are on, the request has the client's `Access` as an extension, and the snapshot
-/// has only what is [visible](crate::teams::visible_view) with it.
+/// body. While teams are on, the request has the client's `Access` as an extension, and handlers
+/// get only what is [visible](visible_view) with it.
 pub fn handle(
     server: &ServerInfo,
     snapshot: &ApiSnapshot,
@@ -163,8 +163,13 @@ pub fn handle(
         );
         return response::with_header(response, header::CONTENT_TYPE, "application/json").into();
     }
+    // Filtering takes time for each of a team's services, and most changes do not read the view.
+    let view = LazyCell::new(|| {
+        let access = request.extensions().get().cloned().unwrap_or_default();
+        visible_view(&access, snapshot.view.clone())
+    });
     let ctx = RequestContext {
-        view: &snapshot.view,
+        view: &view,
         server,
         leader: snapshot.leader.as_deref(),
         now: snapshot.now,

@@ -14,7 +14,7 @@ use crate::{
 use bytes::Bytes;
 use http::{StatusCode, header};
 use serde::de::DeserializeOwned;
-use std::sync::Arc;
+use std::{ops::Deref, sync::Arc};
 use tepui_framework_machine::{
     Timestamp,
     api::request::{QueryParams, accepted_media_types, encoding_hint, matches_media_type},
@@ -22,7 +22,8 @@ use tepui_framework_machine::{
 
 /// A handler's input: the request, its path and query parameters, and the current state.
 pub(super) struct RequestContext<'a> {
-    pub(super) view: &'a SchedulerView,
+    /// What the client may see, computed on first use.
+    pub(super) view: &'a dyn Deref<Target = SchedulerView>,
     pub(super) server: &'a ServerInfo,
     /// The leader's `host:port`.
     pub(super) leader: Option<&'a str>,
