@@ -209,6 +209,7 @@ fn the_masters_confine_a_teams_own_framework() -> Result<()> {
         ("root", "user", json!("root"), "TASK_ERROR"),
         ("neighbor", "user", json!("tepui-team-shop"), "TASK_ERROR"),
         ("thief", "environment", variables, "TASK_ERROR"),
+        ("nameless", "user", json!(""), "TASK_FINISHED"),
         ("plain", "shell", json!(true), "TASK_FINISHED"),
     ] {
         let offer = framework.wait_for_offer(|_| true)?;

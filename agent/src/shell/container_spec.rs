@@ -284,23 +284,16 @@ pub(crate) fn build_spec(
             .warnings
             .log_once(rule, &launch.framework_id, &task.task_id.value);
     }
+    let user = command.user.as_ref().unwrap_or(&launch.framework.user);
     if !context.switch_user
-        && kind != ContainerizerKind::Docker
-        && team_of_unix_user(command.user()).is_some()
+        && kind == ContainerizerKind::Process
+        && team_of_unix_user(user).is_some()
         && tepui_containerizer::users::is_root()
     {
         return Err("a team's task would run as root: start this agent with --switch_user".into());
     }
-    let user = match context.switch_user && !is_group(launch) {
-        true => Some(
-            command
-                .user
-                .clone()
-                .unwrap_or_else(|| launch.framework.user.clone()),
-        )
-        .filter(|it| !it.is_empty()),
-        false => None,
-    };
+    let switches_user = context.switch_user && !is_group(launch) && !user.is_empty();
+    let user = switches_user.then(|| user.clone());
     let kill_grace = task
         .kill_policy
         .as_ref()
@@ -597,12 +590,17 @@ mod tests {
 
     #[test]
     fn a_teams_process_never_runs_as_root() {
-        let (mut launch, mut context) = (launch(None), context());
-        launch.task.command.as_mut().unwrap().user = Some("tepui-team-shop".into());
+        let (mut by_command, mut by_framework) = (launch(None), launch(None));
+        by_command.task.command.as_mut().unwrap().user = Some("tepui-team-shop".into());
+        by_framework.task.command.as_mut().unwrap().user = None;
+        by_framework.framework.user = "tepui-team-shop".into();
+        let mut context = context();
         context.switch_user = false;
-        let is_refused =
-            build_spec(&launch, &context).is_err_and(|it| it.contains("--switch_user"));
-        assert_eq!(is_refused, tepui_containerizer::users::is_root());
+        for launch in [by_command, by_framework] {
+            let is_refused =
+                build_spec(&launch, &context).is_err_and(|it| it.contains("--switch_user"));
+            assert_eq!(is_refused, tepui_containerizer::users::is_root());
+        }
     }
 
     #[test]

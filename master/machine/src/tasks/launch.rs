@@ -35,7 +35,7 @@ const MAX_UNACKNOWLEDGED_BYTES: usize = 256 << 20;
 impl Machine {
     /// Handles LAUNCH. Tasks are independent: an invalid one does not affect the others.
     pub(crate) fn launch_tasks(&mut self, accept: &mut AcceptContext, operation: &OfferOperation) {
-        let as_team = self.launch_as_team(&accept.role, operation);
+        let as_team = self.launch_as_team(accept, operation);
         let operation = as_team.as_ref().unwrap_or(operation);
         let OperationKind::Launch { tasks } = &operation.kind else {
             return;
@@ -70,7 +70,7 @@ impl Machine {
 
     /// Handles LAUNCH_GROUP, which launches either all tasks or none.
     pub(crate) fn launch_group(&mut self, accept: &mut AcceptContext, operation: &OfferOperation) {
-        let as_team = self.launch_as_team(&accept.role, operation);
+        let as_team = self.launch_as_team(accept, operation);
         let operation = as_team.as_ref().unwrap_or(operation);
         let OperationKind::LaunchGroup { executor, tasks } = &operation.kind else {
             return;

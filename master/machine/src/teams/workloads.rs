@@ -15,6 +15,7 @@ use tepui_model::task::TaskInfo;
 use tepui_model::wire::CommandInfo;
 
 use crate::machine::Machine;
+use crate::offers::accept::AcceptContext;
 
 /// Clients and DNS expect the shared schedulers under these names, even before they register.
 const SCHEDULER_NAMES: [&str; 3] = ["marathon", "chronos", "metronome"];
@@ -126,27 +127,42 @@ impl Machine {
         Ok(framework_as(info, &user))
     }
 
-    /// Returns a launch in a team's role with the team's user in each command that names none.
-    /// Returns `None` for any other operation or role.
+    /// Returns a launch in a team's role with the team's user in each command that would otherwise
+    /// get another by default. Returns `None` for any other operation or role.
     pub(crate) fn launch_as_team(
         &self,
-        role: &Role,
+        accept: &AcceptContext,
         operation: &OfferOperation,
     ) -> Option<OfferOperation> {
-        let team = self
-            .config
-            .authorizer
-            .teams()?
-            .team_of_role(role.as_str())?;
-        let user = teams::unix_user(team);
-        let tasks_as =
-            |tasks: &[Arc<TaskInfo>]| tasks.iter().map(|it| task_as(it, &user)).collect();
+        let directory = self.config.authorizer.teams()?;
+        let user = teams::unix_user(directory.team_of_role(accept.role.as_str())?);
+        let framework = self.framework_infos.get(&accept.framework_id);
+        let is_default = framework.is_some_and(|it| it.user == user);
+        // An empty user means the agent's own, not the framework's.
+        let needs_user = |command: &Option<CommandInfo>| {
+            (command.iter()).any(|it| it.user.as_ref().map_or(!is_default, String::is_empty))
+        };
+        let tasks_as = |tasks: &[Arc<TaskInfo>]| {
+            let tasks = tasks.iter().map(|task| {
+                let executor = task.wire.executor.as_ref();
+                match needs_user(&task.wire.command)
+                    || executor.is_some_and(|it| needs_user(&it.command))
+                {
+                    true => task_as(task, &user),
+                    false => Arc::clone(task),
+                }
+            });
+            tasks.collect()
+        };
         let kind = match &operation.kind {
             OperationKind::Launch { tasks } => OperationKind::Launch {
                 tasks: tasks_as(tasks),
             },
             OperationKind::LaunchGroup { executor, tasks } => OperationKind::LaunchGroup {
-                executor: executor_as(executor, &user).into(),
+                executor: match needs_user(&executor.wire.command) {
+                    true => executor_as(executor, &user).into(),
+                    false => Arc::clone(executor),
+                },
                 tasks: tasks_as(tasks),
             },
             _ => return None,
