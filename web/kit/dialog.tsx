@@ -48,10 +48,11 @@ export function Modal({ title, onClose, children }: { title: string; onClose(): 
     element.showModal();
     return () => element.close();
   }, []);
-  // A removed dialog reports its closing a frame later, when the next one may be open.
+  // A dialog reports its closing a frame later, when the key that opens the next one may have been pressed.
+  // `cancel` reports Escape at once.
   const closed = () => dialog.current?.isConnected && onClose();
   return (
-    <dialog ref={dialog} aria-label={title} onClose={closed} onClick={(event) => event.target === dialog.current && onClose()}>
+    <dialog ref={dialog} aria-label={title} onCancel={onClose} onClose={closed} onClick={(event) => event.target === dialog.current && onClose()}>
       <div class="inside">
         <h2>{title}</h2>
         {children}

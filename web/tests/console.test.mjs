@@ -171,6 +171,16 @@ test('one search finds services first, and jobs, routes, tasks and agents', asyn
   assert.deepEqual(await kinds('shop/web'), ['service', 'route', 'task']);
   assert.deepEqual(await kinds('report'), ['job', 'task']);
   assert.ok((await kinds('127.0.0.1')).includes('agent'));
+  await search('report');
+  const isOpenAgain = await page.getByRole('dialog', { name: 'Search' }).evaluate(async (dialog) => {
+    // As Escape and Ctrl-K do within one frame.
+    dialog.requestClose();
+    await Promise.resolve();
+    document.dispatchEvent(new KeyboardEvent('keydown', { key: 'k', ctrlKey: true }));
+    await new Promise((resolve) => requestAnimationFrame(() => requestAnimationFrame(resolve)));
+    return document.querySelector('dialog[open]') !== null;
+  });
+  assert.ok(isOpenAgain);
   await search('shop/web');
   await page.keyboard.press('Enter');
   await page.waitForURL(`${origin}/ui/services/apps/shop/web`);
