@@ -36,8 +36,11 @@
       ansible.builtin.import_tasks: tasks/teams.yml
       when: tepui_teams | bool and 'upgrade_leader' not in groups
 
+# One agent tries a change first, and a failure stops it from reaching the rest.
 - name: Run the agents
   hosts: mesos_slaves
+  serial: "{{ agents_at_once | default([1, '25%']) }}"
+  any_errors_fatal: true
   become: true
   gather_facts: false
   roles:
