@@ -216,6 +216,14 @@ impl StoredLog {
     }
 }
 
+/// Returns the readable records in `work_dir`, without its lock.
+pub(crate) fn peek(work_dir: &Path) -> Vec<Record> {
+    let read = |name| std::fs::read(work_dir.join("meta").join(name)).unwrap_or_default();
+    // In this order, a running agent cannot have written more to the mirror.
+    let (mirror, log) = (read(MIRROR_FILE), read(LOG_FILE));
+    checkpoint_frames::recover(&log, &mirror).map_or_else(|_| Vec::new(), |it| it.records)
+}
+
 /// Returns whether the work directory has a `volumes/roles/<role>/<ID>`.
 fn has_volumes(work_dir: &Path) -> bool {
     let entries = |dir: PathBuf| std::fs::read_dir(dir).into_iter().flatten().flatten();

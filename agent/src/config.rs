@@ -1,10 +1,10 @@
 //! Agent settings, derived from the flags and validated once at startup.
 
 use crate::{
-    first_start,
-    flag_values::ReconfigurationPolicy,
+    checkpoint, first_start,
     flags::AgentFlags,
     isolation_flags,
+    overrides::Overrides,
     own_cgroup::{OwnCgroup, ResourceLimits, TaskPlacement},
     resources,
     shell::detector::MasterDetector,
@@ -17,12 +17,13 @@ use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
     os::unix::ffi::OsStrExt,
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 use tepui_agent_machine::{
     AgentOptions, DeparturePolicy,
     input::AgentTimeouts,
-    model::{Resources, link, time::WallTime, wire},
+    model::{Resources, attribute::Attributes, link, time::WallTime, wire},
 };
 use tepui_containerizer::{
     self as containerizer,
@@ -50,6 +51,7 @@ use tepui_service::{
     startup_errors::StartupErrors,
     text_file::{self, JsonFile},
 };
+use tokio::sync::Notify;
 
 /// The agent's capabilities, as names of `mesos.v1.AgentInfo.Capability.Type`.
 pub(crate) const CAPABILITIES: &[&str] = &[
@@ -94,6 +96,12 @@ pub(crate) struct AgentSettings {
     pub(crate) authorizer: Reloadable<Authorizer>,
     /// Total resources at startup.
     pub(crate) resources: Resources,
+    /// Attributes at startup.
+    pub(crate) attributes: Attributes,
+    /// What `tepui agent set` has changed in those two.
+    pub(crate) overrides: Overrides,
+    /// Asks the process to restart the agent, if it can.
+    pub(crate) restart: Option<Arc<Notify>>,
     /// Whether process tasks stay in the agent's own cgroup.
     inherits_cgroup: bool,
     /// Defaults and limits for the isolation of tasks.
@@ -192,6 +200,30 @@ impl AgentSettings {
         parsed: ParsedFlags<AgentFlags>,
         errors: &mut StartupErrors,
     ) -> AgentSettings {
+        AgentSettings::build(parsed, None, errors)
+    }
+
+    /// Returns the settings of the same flags with other overrides, or else with the saved ones.
+    ///
+    /// # Errors
+    /// They are invalid together.
+    pub(crate) fn with_overrides(&self, overrides: Option<Overrides>) -> Result<AgentSettings> {
+        let parsed = ParsedFlags {
+            flags: self.flags.clone(),
+            startup: self.startup_info.clone(),
+            errors: Vec::new(),
+        };
+        let mut errors = StartupErrors::default();
+        let settings = AgentSettings::build(parsed, overrides, &mut errors);
+        errors.finish()?;
+        Ok(settings)
+    }
+
+    fn build(
+        parsed: ParsedFlags<AgentFlags>,
+        overrides: Option<Overrides>,
+        errors: &mut StartupErrors,
+    ) -> AgentSettings {
         let ParsedFlags {
             flags,
             startup: mut startup_info,
@@ -217,6 +249,17 @@ impl AgentSettings {
             disk.unwrap_or(Path::new("/")),
             ResourceLimits::default(),
         );
+        // `--check` may run as a user who cannot read the work directory.
+        let is_readable =
+            work_dir.is_absolute() && std::fs::read_dir(work_dir.join("meta")).is_ok();
+        let overrides = match overrides {
+            None if is_readable => Overrides::load(&work_dir, &flags),
+            given => Ok(given.unwrap_or_default()),
+        };
+        let overrides = errors.unwrap_or(overrides, Overrides::default());
+        let resources =
+            resources.and_then(|it| overrides.apply_to_resources(it, &flags.default_role));
+        let attributes = overrides.apply_to_attributes(&flags.attributes.0);
         for (flag, value) in [named!(flags.idle_timeout), named!(flags.lifetime)] {
             if value.is_some_and(|it| it < Duration::from_secs(1)) {
                 errors.check(Err(anyhow!(
@@ -233,6 +276,7 @@ impl AgentSettings {
             && !resources::listed_names(&flags.resources.0)
                 .iter()
                 .any(|it| it == "gpus")
+            && !overrides.has_resource("gpus")
             && flags.nvidia_gpu_devices.is_none()
             && !isolators.contains("gpu/nvidia");
         let port_watch = resources.as_ref().map_or(Ok(None), |it| {
@@ -306,6 +350,9 @@ impl AgentSettings {
             authorizer: errors.unwrap_or(authorizer, Reloadable::fixed(Authorizer::default())),
             reload,
             resources: errors.unwrap_or(resources, Resources::default()),
+            attributes: errors.unwrap_or(attributes, Attributes::default()),
+            overrides,
+            restart: None,
             inherits_cgroup,
             isolation,
             has_detected_gpus,
@@ -347,9 +394,27 @@ impl AgentSettings {
                  overrides them"
             );
             let (text, role) = (Some(flags.resources.0.as_str()), &flags.default_role);
-            self.resources = resources::total_resources(text, role, &self.work_dir, limits)?;
+            let total = resources::total_resources(text, role, &self.work_dir, limits)?;
+            self.resources = self.overrides.apply_to_resources(total, role)?;
         }
         Ok(())
+    }
+
+    /// Checks the resources and attributes against the checkpoints, even of a running agent.
+    ///
+    /// # Errors
+    /// Names what may not change.
+    pub(crate) fn check_reconfiguration(&mut self) -> Result<()> {
+        let records = checkpoint::peek(&self.work_dir);
+        if !first_start::has_id(&records) {
+            return Ok(());
+        }
+        self.apply_cgroup_limits(&records)?;
+        let options = self.machine_options(&AgentIdentity {
+            address: self.listen,
+            hostname: String::new(),
+        });
+        tepui_agent_machine::check_reconfiguration(&records, options).map_err(anyhow::Error::msg)
     }
 
     /// Returns when the agent leaves on its own. A new lifetime starts `now`.
@@ -439,7 +504,7 @@ impl AgentSettings {
             hostname: identity.hostname.clone(),
             port: Some(identity.address.port().into()),
             resources: self.resources.to_wire(),
-            attributes: self.flags.attributes.0.to_wire(),
+            attributes: self.attributes.to_wire(),
             domain: self.flags.domain.clone(),
             ..Default::default()
         };
@@ -464,9 +529,11 @@ impl AgentSettings {
                 executor_shutdown: self.flags.executor_shutdown_grace_period,
                 ..AgentTimeouts::default()
             },
-            detected_resources: resources::detected_resource_names(Some(&self.flags.resources.0)),
-            reconfiguration_additive: self.flags.reconfiguration_policy
-                == ReconfigurationPolicy::Additive,
+            detected_resources: resources::detected_resource_names(Some(&self.flags.resources.0))
+                .into_iter()
+                .filter(|it| !self.overrides.has_resource(it))
+                .collect(),
+            reconfiguration_policy: self.flags.reconfiguration_policy.0,
         }
     }
 

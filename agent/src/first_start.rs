@@ -1,5 +1,6 @@
 //! What an agent determines at its first start and keeps across restarts: the limits of its cgroup
-//! and its lifetime. Each is a small JSON file next to the checkpoint log.
+//! and its lifetime, and later whether it was marked gone. Each is a small JSON file next to the
+//! checkpoint log.
 
 use crate::own_cgroup::ResourceLimits;
 use anyhow::{Context as _, Result};
@@ -17,6 +18,49 @@ use tepui_agent_machine::{
 
 const LIMITS_FILE: &str = "meta/limits.json";
 const LIFETIME_FILE: &str = "meta/lifetime.json";
+const GONE_FILE: &str = "meta/gone.json";
+
+/// The error of an agent that does not start because it was marked gone.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "this agent was marked gone; to add its host as a new agent, remove {0} and start it again"
+)]
+pub(crate) struct MarkedGone(String);
+
+/// Records the reason for the agent's exit if it says that an operator marked it gone.
+pub(crate) fn remember_if_gone(work_dir: &Path, reason: &str) {
+    // The masters' message has no field for this.
+    if reason.contains("was marked gone")
+        && let Err(error) = save(&work_dir.join(GONE_FILE), &json!({ "reason": reason }))
+    {
+        tracing::warn!(
+            error = format!("{error:#}"),
+            "the agent may rejoin at its next start"
+        );
+    }
+}
+
+/// Lets an agent that was marked gone start only if it `may_rejoin`.
+///
+/// # Errors
+/// [`MarkedGone`], or the file cannot be removed.
+pub(crate) fn check_not_gone(work_dir: &Path, may_rejoin: bool) -> Result<()> {
+    let file = work_dir.join(GONE_FILE);
+    match (file.exists(), may_rejoin) {
+        (false, _) => Ok(()),
+        (true, true) => Ok(fs::remove_file(&file)?),
+        (true, false) => Err(MarkedGone(file.display().to_string()).into()),
+    }
+}
+
+/// Returns whether the checkpoints are those of a registered agent.
+pub(crate) fn has_id(records: &[link::Record]) -> bool {
+    let has_id = records.iter().rev().find_map(|it| match &it.kind {
+        Some(link::record::Kind::Identity(it)) => Some(!it.agent_id.is_empty()),
+        _ => None,
+    });
+    has_id == Some(true)
+}
 
 /// Returns the limits for resource detection. A new agent detects and saves them. An agent with an
 /// ID uses the saved ones, so that its resources stay the same; one of an older release has none.
@@ -29,11 +73,7 @@ pub(crate) fn resource_limits(
     detect: impl FnOnce() -> ResourceLimits,
 ) -> Result<ResourceLimits> {
     let file = work_dir.join(LIMITS_FILE);
-    let has_id = records.iter().rev().find_map(|it| match &it.kind {
-        Some(link::record::Kind::Identity(it)) => Some(!it.agent_id.is_empty()),
-        _ => None,
-    });
-    if has_id == Some(true) {
+    if has_id(records) {
         let saved = load(&file)?.unwrap_or_default();
         return Ok(ResourceLimits {
             cpus: saved["cpus"].as_f64(),
@@ -88,7 +128,7 @@ pub(crate) fn remove_lifetime(work_dir: &Path) {
     }
 }
 
-fn invalid_message(file: &Path) -> String {
+pub(crate) fn invalid_message(file: &Path) -> String {
     let file = file.display();
     format!("{file} is invalid: restore it, or remove it to start without its contents")
 }

@@ -3,6 +3,7 @@
 use anyhow::{Context, Result, bail};
 use serde_json::Value as Json;
 use std::{ops::RangeInclusive, str::FromStr};
+use tepui_agent_machine::model::agent::ReconfigurationPolicy;
 use tepui_service::{
     flags::{FlagValue, FlagValueError, ValueKind, value::split_list},
     text_file::JsonFile,
@@ -140,21 +141,17 @@ impl FlagValue for RecoverMode {
     }
 }
 
-/// How resources and attributes may change between restarts.
+/// How resources and attributes may change between restarts; `None` for in any way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ReconfigurationPolicy {
-    /// They must be identical.
-    Equal,
-    /// They may only be added to.
-    Additive,
-}
+pub(crate) struct PolicyFlag(pub(crate) Option<ReconfigurationPolicy>);
 
-impl FlagValue for ReconfigurationPolicy {
-    fn parse(text: &str) -> Result<ReconfigurationPolicy, FlagValueError> {
+impl FlagValue for PolicyFlag {
+    fn parse(text: &str) -> Result<PolicyFlag, FlagValueError> {
         match text {
-            "equal" => Ok(ReconfigurationPolicy::Equal),
-            "additive" => Ok(ReconfigurationPolicy::Additive),
-            _ => Err(format!("{text:?} is neither equal nor additive").into()),
+            "any" => Ok(PolicyFlag(None)),
+            "equal" => Ok(PolicyFlag(Some(ReconfigurationPolicy::Equal))),
+            "additive" => Ok(PolicyFlag(Some(ReconfigurationPolicy::Additive))),
+            _ => Err(format!("{text:?} is none of any, equal and additive").into()),
         }
     }
 }

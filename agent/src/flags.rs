@@ -4,8 +4,8 @@ use crate::{
     container_dns::ContainerDns,
     entries::{AttributesFlag, ResourcesFlag},
     flag_values::{
-        ContainerizerSelection, EnvironmentVariables, MasterList, NumberRanges,
-        ReconfigurationPolicy, RecoverMode,
+        ContainerizerSelection, EnvironmentVariables, MasterList, NumberRanges, PolicyFlag,
+        RecoverMode,
     },
     image_gc_config::ImageGcFlag,
     isolation_flags::{CapabilitiesFlag, DefaultContainer, GpuDevices},
@@ -183,12 +183,16 @@ flags! {
         pub oversubscribed_resources_interval: Duration = "15secs",
         /// Port to listen on.
         pub port: u16 = "5051",
-        /// Changes to resources and attributes allowed across restarts: equal (none) or additive.
-        pub reconfiguration_policy: ReconfigurationPolicy = "equal",
+        /// Changes to resources and attributes that are allowed: any (but no reduction below what
+        /// is in use), additive, or equal (none).
+        pub reconfiguration_policy: PolicyFlag = "any",
         /// How to handle the tasks of the previous run: reconnect, or cleanup (kill them and exit).
         pub recover: RecoverMode = "reconnect",
         /// Maximum initial backoff between registration attempts. It doubles up to one minute.
         pub registration_backoff_factor: Duration = "1secs",
+        /// Register as a new agent at the next start after being marked gone. Otherwise that start
+        /// fails with status 78. The systemd unit turns this off.
+        pub rejoin_after_gone: bool = "true",
         /// Revocable resources to offer through oversubscription: fixed:RESOURCES, such as
         /// fixed:cpus:4;mem:1024, or usage, for allocated but unused cpus. Disabled by default.
         pub resource_estimator: Option<ResourceEstimator>,

@@ -27,6 +27,7 @@ pub mod fuzzing;
 mod image_gc_config;
 mod isolation_flags;
 mod nested;
+mod overrides;
 mod own_cgroup;
 mod render;
 mod resources;
@@ -75,14 +76,17 @@ use tepui_service::{
     },
     named,
     observability::logging,
-    security::tls,
+    security::{
+        certificates::{self, CertificateFile},
+        tls,
+    },
     signals::TerminationSignals,
     startup,
     startup_errors::StartupErrors,
 };
 use tokio::{
     signal::unix::{SignalKind, signal},
-    sync::{mpsc, watch},
+    sync::{Notify, mpsc, watch},
     task::{AbortHandle, JoinHandle},
 };
 
@@ -96,6 +100,13 @@ const DEPARTURE_GRACE_PERIOD: Duration = Duration::from_secs(10);
 const EPHEMERAL_EXIT_TIMEOUT: Duration = Duration::from_secs(25);
 /// How long to wait at shutdown for queued messages to be sent to the masters.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Lets the response to `tepui agent set` reach the link before the agent restarts.
+const RESTART_DELAY: Duration = Duration::from_millis(200);
+/// The exit status after which the systemd unit does not restart the agent.
+const GONE_EXIT_STATUS: u8 = 78;
+/// Marks the nodes of the autoscaler, which marks one gone and may start it again later.
+const AUTOSCALER_ATTRIBUTE: &str = "autoscaler_node";
 
 /// Configuration directory with one file per flag.
 const FLAGS_DIR: &str = "/etc/tepui-agent";
@@ -151,9 +162,9 @@ async fn run_with(arguments: Vec<String>) -> ExitCode {
         }
     };
     let mut errors = StartupErrors::default();
-    let settings = AgentSettings::from_flags(parsed, &mut errors);
+    let mut settings = AgentSettings::from_flags(parsed, &mut errors);
     if settings.startup_info.common.check {
-        check_startup(&settings, &mut errors);
+        check_startup(&mut settings, &mut errors);
         return startup::print_check_report(FLAG_TABLE.binary, &settings.startup_info, &errors);
     }
     let outcome = match errors.finish() {
@@ -163,12 +174,19 @@ async fn run_with(arguments: Vec<String>) -> ExitCode {
     outcome.unwrap_or_else(|error| {
         // The reader of stderr may have closed it.
         let _ = writeln!(std::io::stderr(), "tepui-agent: {error:#}");
-        ExitCode::FAILURE
+        match error.is::<first_start::MarkedGone>() {
+            true => ExitCode::from(GONE_EXIT_STATUS),
+            false => ExitCode::FAILURE,
+        }
     })
 }
 
 /// Implements `--check`: records every error that would prevent startup, without changing anything.
-fn check_startup(settings: &AgentSettings, errors: &mut StartupErrors) {
+fn check_startup(settings: &mut AgentSettings, errors: &mut StartupErrors) {
+    if errors.messages().is_empty() {
+        errors.check(settings.check_reconfiguration());
+    }
+    certificates::check_expiry(&CertificateFile::of(&settings.startup_info.common), errors);
     startup::check_dir("work_dir", settings.flags.work_dir.as_deref(), errors);
     startup::check_dir(
         "log_dir",
@@ -179,7 +197,7 @@ fn check_startup(settings: &AgentSettings, errors: &mut StartupErrors) {
     errors.check(settings.check_task_prerequisites());
 }
 
-async fn serve(settings: AgentSettings) -> Result<ExitCode> {
+async fn serve(mut settings: AgentSettings) -> Result<ExitCode> {
     startup::init_logging(FLAG_TABLE.binary, &settings.startup_info)?;
     let mut signals = TerminationSignals::install()?;
     let mut leave = signal(SignalKind::user_defined1())?;
@@ -187,7 +205,10 @@ async fn serve(settings: AgentSettings) -> Result<ExitCode> {
     let is_ephemeral = settings.flags.ephemeral;
     let accounts = settings.auth_config.clone();
     let scheme = tls::scheme(settings.tls.as_ref());
-    let Some(agent) = start_with_settings(settings).await? else {
+    let restart = Arc::new(Notify::new());
+    // With another port, it would be another agent.
+    settings.restart = (settings.listen.port() != 0).then(|| restart.clone());
+    let Some(mut agent) = start_with_settings(settings.clone()).await? else {
         startup::print_line("cleaned up the tasks of the previous run");
         return Ok(ExitCode::SUCCESS);
     };
@@ -206,6 +227,14 @@ async fn serve(settings: AgentSettings) -> Result<ExitCode> {
         let should_leave = tokio::select! {
             () = signals.recv() => is_ephemeral,
             _ = leave.recv() => true,
+            () = restart.notified(), if !leaving => {
+                tracing::info!("restarting with other attributes or resources");
+                tokio::time::sleep(RESTART_DELAY).await;
+                agent.flush_master_links().await;
+                agent.shutdown().await;
+                agent = start_again(&mut settings).await?;
+                continue;
+            }
             reason = agent.exited() => {
                 startup::print_line(&format!("tepui-agent is exiting: {reason}"));
                 let is_planned = leaving || agent.has_left();
@@ -227,6 +256,25 @@ async fn serve(settings: AgentSettings) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Starts the agent with its saved overrides. If a task or a reservation has taken what they remove
+/// since they were checked, it returns to those of `running`.
+async fn start_again(running: &mut AgentSettings) -> Result<AgentHandle> {
+    let mut next = running.with_overrides(None)?;
+    if let Err(error) = next.check_reconfiguration() {
+        tracing::error!(
+            error = format!("{error:#}"),
+            "keeping the previous attributes and resources"
+        );
+        next = running.with_overrides(Some(running.overrides.clone()))?;
+    }
+    next.restart = running.restart.take();
+    next.reload.reload_on_sighup()?;
+    running.clone_from(&next);
+    start_with_settings(next)
+        .await?
+        .context("the agent did not start")
+}
+
 /// Ends the process even if the disk or the Docker engine hangs.
 fn exit_after_timeout() {
     std::thread::sleep(EPHEMERAL_EXIT_TIMEOUT);
@@ -243,6 +291,11 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
     let clock = AgentClock::start();
     let started_at = clock.wall();
     let stored_log = StoredLog::read(&settings.work_dir)?;
+    let is_autoscaled = settings.attributes.get(AUTOSCALER_ATTRIBUTE).is_some();
+    first_start::check_not_gone(
+        &settings.work_dir,
+        settings.flags.rejoin_after_gone || is_autoscaled,
+    )?;
     let listener = Listener::bind(settings.listen)
         .await
         .context("cannot listen on --ip and --port")?;
@@ -275,6 +328,8 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
     let (machine, initial_output) =
         Machine::recover(records, options, clock.now(), clock.wall(), rand::random())
             .map_err(anyhow::Error::msg)?;
+    // Those that a changed flag has ended must not return with its old value.
+    settings.overrides.save(&settings.work_dir)?;
     let machine = machine.with_departure_policy(settings.departure_policy(started_at)?);
     for flag in machine.misread_flags() {
         tracing::warn!(

@@ -23,6 +23,7 @@ pub mod acls;
 mod credentials;
 #[doc(hidden)]
 pub mod fuzzing;
+pub mod hosts;
 pub mod privileged;
 pub mod teams;
 pub mod users;

@@ -16,7 +16,8 @@
 //!
 //! - Commands use only the public HTTP and gRPC APIs. Only `server`, `local` and `autoscaler` start
 //!   masters or agents, and `local` also talks to them over their sockets. `master restore` and
-//!   `master recover` operate on the work directory of a stopped master.
+//!   `master recover` operate on the work directory of a stopped master. `init`, `join` and `host
+//!   renew` write this host's configuration and control its systemd units.
 //! - The exit status is 0 on success and 1 on failure, with the reason on stderr. `exit_code`
 //!   defines the more specific statuses. `run` exits with the status of its task.
 //! - Stdout carries only results, so that `--json` output can be piped. JSON fields may be added
@@ -69,6 +70,12 @@ struct Cli {
 enum Command {
     /// Start a local cluster in this process, for development and evaluation
     Local(commands::local::LocalOptions),
+    /// Start a secure cluster on this host, with its systemd units
+    Init(commands::host::InitOptions),
+    /// Add this host to a cluster that `tepui init` has started
+    Join(commands::host::JoinOptions),
+    /// Check the cluster, and print the remedy for each problem
+    Doctor(commands::doctor::DoctorOptions),
     /// Show cluster status and alerts, or the status of a named object
     Status(commands::status::StatusOptions),
     /// Run a task, stream its output and exit with its status
@@ -116,7 +123,10 @@ enum Command {
     /// Inspect and kill tasks
     #[command(visible_alias = "tasks")]
     Task(commands::task::TaskOptions),
-    /// Inspect, drain, deactivate and reactivate agents
+    /// Manage the hosts that have joined, their tokens and the cluster's CA
+    #[command(visible_alias = "hosts")]
+    Host(commands::host::HostOptions),
+    /// Inspect, change, drain, deactivate and reactivate agents
     Agent(commands::agent::AgentCommandOptions),
     /// Inspect and tear down frameworks
     Framework(commands::framework::FrameworkOptions),
@@ -212,8 +222,11 @@ pub fn main() -> ExitCode {
         }
     };
     let mut builder = tokio::runtime::Builder::new_multi_thread();
-    if let Command::Dns(_) | Command::Consul(_) | Command::Lb(_) | Command::Autoscaler(_) =
-        cli.command
+    if let Command::Dns(_)
+    | Command::Consul(_)
+    | Command::Lb(_)
+    | Command::Autoscaler(_)
+    | Command::Host(_) = cli.command
     {
         tepui_service::observability::system::disable_transparent_huge_pages();
         builder.worker_threads(daemon::WORKER_THREADS);
@@ -245,6 +258,9 @@ async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
     // the environment names.
     match command {
         Command::Local(options) => commands::local::run(&global.without_cluster()?, options).await,
+        Command::Init(options) => commands::host::init(&global.without_cluster()?, options).await,
+        Command::Join(options) => commands::host::join(&global.without_cluster()?, options).await,
+        Command::Host(options) if options.is_daemon() => commands::host::renew().await,
         Command::Apply(options) if options.is_offline() => {
             commands::apply::run(&global.without_cluster()?, options).await
         }
@@ -278,6 +294,8 @@ async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
 async fn dispatch(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Status(options) => commands::status::run(context, options).await,
+        Command::Doctor(options) => commands::doctor::run(context, options).await,
+        Command::Host(options) => commands::host::run(context, options).await,
         Command::Run(options) => commands::run::run(context, options).await,
         Command::Ps(options) => commands::task::ps(context, options).await,
         Command::Logs(options) => commands::logs::run(context, options).await,
@@ -320,6 +338,8 @@ async fn dispatch(context: &Context, command: Command) -> anyhow::Result<ExitCod
         Command::State(options) => commands::state::run(context, options).await,
         Command::Discovery(options) => commands::discovery::run(context, options).await,
         Command::Local(_)
+        | Command::Init(_)
+        | Command::Join(_)
         | Command::Server(_)
         | Command::Dns(_)
         | Command::Consul(_)

@@ -356,3 +356,58 @@ tests:
             exp_annotations:
               summary: 'More than 95% of CPU or memory is allocated'
               description: 'New tasks may have to wait for resources. Run `tepui explain` for details.'
+  - name: a certificate of a expires within 14 days
+    interval: 1m
+    input_series:
+      - { series: 'tepui_certificate_expiry_timestamp_seconds{instance="a"}', values: '0x2 99999999x2 1000000x20' }
+      - { series: 'tepui_certificate_managed{instance="a"}', values: '0x30' }
+    alert_rule_test:
+      - { eval_time: 4m, alertname: TepuiCertificateExpires, exp_alerts: [] }
+      - eval_time: 20m
+        alertname: TepuiCertificateExpires
+        exp_alerts:
+          - exp_labels: { severity: 'warning', instance: 'a' }
+            exp_annotations:
+              summary: 'A certificate of a expires within 14 days'
+              description: 'Replace the file that its --tls_* or --peer_tls_* flags name.'
+  - name: hosts do not renew their certificates
+    interval: 1m
+    input_series:
+      - { series: 'tepui_master_hosts{instance="a",state="silent"}', values: '0x2 1x20' }
+    alert_rule_test:
+      - { eval_time: 4m, alertname: TepuiHostsDoNotRenew, exp_alerts: [] }
+      - eval_time: 20m
+        alertname: TepuiHostsDoNotRenew
+        exp_alerts:
+          - exp_labels: { severity: 'warning' }
+            exp_annotations:
+              summary: 'Hosts do not renew their certificates'
+              description: 'Run `tepui host list` to see which, and start their unit tepui-host or remove them.'
+  - name: the backups of a fail
+    interval: 1m
+    input_series:
+      - { series: 'tepui_master_backup_failed{instance="a"}', values: '0x30' }
+      - { series: 'tepui_master_backup_interval_seconds{instance="a"}', values: '120x30' }
+      - { series: 'tepui_master_backup_timestamp_seconds{instance="a"}', values: '0+60x5 300x20' }
+    alert_rule_test:
+      - { eval_time: 8m, alertname: TepuiBackupFails, exp_alerts: [] }
+      - eval_time: 20m
+        alertname: TepuiBackupFails
+        exp_alerts:
+          - exp_labels: { severity: 'warning', instance: 'a' }
+            exp_annotations:
+              summary: 'The backups of a fail'
+              description: 'Its log has the reason. Check --backup_dir and --backup_command.'
+  - name: master a has less than 512 mib of free disk space
+    interval: 1m
+    input_series:
+      - { series: 'tepui_master_disk_free_bytes{instance="a"}', values: '9999999999x5 1000x20' }
+    alert_rule_test:
+      - { eval_time: 4m, alertname: TepuiMasterDiskLow, exp_alerts: [] }
+      - eval_time: 20m
+        alertname: TepuiMasterDiskLow
+        exp_alerts:
+          - exp_labels: { severity: 'warning', instance: 'a' }
+            exp_annotations:
+              summary: 'Master a has less than 512 MiB of free disk space'
+              description: 'A master stops when its disk is full.'

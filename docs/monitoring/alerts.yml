@@ -32,6 +32,37 @@ groups:
         annotations:
           summary: The p99 Raft commit latency is {{ $value | humanizeDuration }}
           description: Every state change waits for a commit. Check the disks of the masters and the network between them.
+      - alert: TepuiCertificateExpires
+        expr: >-
+          tepui_certificate_expiry_timestamp_seconds > 0 and tepui_certificate_managed == 0
+          and tepui_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        labels: { severity: warning }
+        annotations:
+          summary: A certificate of {{ $labels.instance }} expires within 14 days
+          description: Replace the file that its --tls_* or --peer_tls_* flags name.
+      - alert: TepuiHostsDoNotRenew
+        expr: sum(tepui_master_hosts{state=~"silent|failing"}) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Hosts do not renew their certificates
+          description: Run `tepui host list` to see which, and start their unit tepui-host or remove them.
+      - alert: TepuiBackupFails
+        expr: >-
+          tepui_master_backup_failed == 1 or
+          (tepui_master_backup_interval_seconds > 0 and time() - tepui_master_backup_timestamp_seconds > 2 * tepui_master_backup_interval_seconds)
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The backups of {{ $labels.instance }} fail
+          description: Its log has the reason. Check --backup_dir and --backup_command.
+      - alert: TepuiMasterDiskLow
+        expr: tepui_master_disk_free_bytes < 512 * 1024 * 1024
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Master {{ $labels.instance }} has less than 512 MiB of free disk space
+          description: A master stops when its disk is full.
       - alert: TepuiMasterNotEncrypted
         expr: tepui_master_state_encrypted == 0 and on (job) tepui_master_state_encrypted == 1
         for: 1h

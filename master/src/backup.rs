@@ -4,8 +4,10 @@
 //! The header of an encrypted backup continues with the key's ID and a random backup ID. Each frame
 //! is encrypted with that ID and its number as the context, so none can be moved or left out.
 
+use crate::shell::peers::{PeerContext, snapshot_transfer};
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
+use futures_util::{Stream, StreamExt as _};
 use prost::{Message as _, encoding::encode_varint};
 use ring::digest::{Context, SHA256};
 use std::{
@@ -15,6 +17,7 @@ use std::{
 };
 use tepui_replication::{EncryptionKey, KeyId, Keyring, SnapshotOrigin};
 use tepui_service::proto::tepui::raft::v1::{RowsFrame, rows_frame::Kind};
+use tepui_state::ClusterState;
 
 const PLAIN_MAGIC: [u8; 8] = *b"TEPUIBK2";
 const ENCRYPTED_MAGIC: [u8; 8] = *b"TEPUIBK3";
@@ -42,8 +45,27 @@ impl FrameCipher {
     }
 }
 
+/// Returns the bytes of a backup of this master's state, as they are read. After an error, the backup
+/// is truncated and has no checksum.
+pub(crate) fn stream(
+    peers: &PeerContext,
+) -> Result<impl Stream<Item = std::io::Result<Vec<u8>>> + use<>, String> {
+    let member = peers
+        .local_member
+        .get()
+        .ok_or("this master has no store yet")?;
+    let chunks = snapshot_transfer::read_snapshot_chunks(&member.handle, 0)?;
+    let no_guard = None::<snapshot_transfer::TransferOutcomeGuard<fn(bool)>>;
+    let mut writer = BackupWriter::new(peers.keys.current.clone());
+    let frames = snapshot_transfer::encode_frames(chunks, no_guard, false);
+    Ok(frames.map(move |frame| {
+        let frame = frame.map_err(|status| std::io::Error::other(status.message().to_owned()))?;
+        Ok(writer.encode(&frame))
+    }))
+}
+
 /// Encodes the frames of a snapshot as a backup.
-pub(crate) struct BackupWriter {
+struct BackupWriter {
     /// Empty once it is written.
     header: Vec<u8>,
     cipher: Option<FrameCipher>,
@@ -51,7 +73,7 @@ pub(crate) struct BackupWriter {
 }
 
 impl BackupWriter {
-    pub(crate) fn new(key: Option<EncryptionKey>) -> BackupWriter {
+    fn new(key: Option<EncryptionKey>) -> BackupWriter {
         let cipher = key.map(|key| FrameCipher {
             key,
             backup_id: rand::random(),
@@ -70,7 +92,7 @@ impl BackupWriter {
 
     /// Returns the next bytes of the file. The header precedes the first frame, and the checksum
     /// follows the last.
-    pub(crate) fn encode(&mut self, frame: &RowsFrame) -> Vec<u8> {
+    fn encode(&mut self, frame: &RowsFrame) -> Vec<u8> {
         let mut body = frame.encode_to_vec();
         if let Some(cipher) = &mut self.cipher {
             let context = cipher.next_context();
@@ -172,6 +194,21 @@ impl BackupReader {
         frame
             .kind
             .context("the backup is corrupted: empty or unknown frame")
+    }
+
+    /// Reads the whole backup, as a master would after a restore.
+    pub(crate) fn load_state(mut self) -> Result<ClusterState> {
+        self.read_origin()?;
+        let mut records = Vec::new();
+        loop {
+            match self.next_frame()? {
+                Kind::Rows(it) => records.extend(it.rows.into_iter().map(|it| (it.key, it.value))),
+                Kind::End(_) => break,
+                Kind::Origin(_) => bail!("the backup is corrupted: duplicate header"),
+            }
+        }
+        ClusterState::load(records)
+            .context("the backup was created by a newer release or is corrupted")
     }
 
     pub(crate) fn read_origin(&mut self) -> Result<SnapshotOrigin> {

@@ -26,6 +26,7 @@ use tepui_service::{
     security::{
         accounts::AuthConfig,
         acl_file,
+        certificates::CertificateFile,
         tls::{self, ListenerTls},
     },
     startup_errors::StartupErrors,
@@ -323,6 +324,14 @@ impl MasterSettings {
                 "--max_executors_per_agent=0: no agent would be offered; omit the flag for no limit",
             );
         }
+        if flags.backup_command.is_some() && flags.backup_dir.is_none() {
+            errors.add("--backup_command requires --backup_dir");
+        }
+        if (flags.replace_dead_master_after).is_some_and(|it| it < Duration::from_secs(10)) {
+            errors.add(
+                "--replace_dead_master_after: must be at least 10secs; omit the flag to disable it",
+            );
+        }
         let work_dir = flags.work_dir.clone().ok_or("--work_dir is required");
         let work_dir = errors.unwrap_or(work_dir, PathBuf::new());
         let reloader = Reloader::default();
@@ -394,6 +403,16 @@ impl MasterSettings {
             flags,
             startup,
         }
+    }
+
+    /// Returns the files of both ports' certificates.
+    pub(crate) fn certificate_files(&self) -> Vec<CertificateFile<'_>> {
+        let mut files = CertificateFile::of(&self.startup.common);
+        let own = self.flags.peer_tls_cert_file.iter();
+        files.extend(own.map(|it| CertificateFile::Own("peer_tls_cert_file", it)));
+        let trusted = self.flags.peer_tls_ca_file.iter();
+        files.extend(trusted.map(|it| CertificateFile::Trusted("peer_tls_ca_file", it)));
+        files
     }
 
     /// Returns the directory of the replicated state.

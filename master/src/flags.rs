@@ -51,6 +51,15 @@ flags! {
         pub authenticate_http_readwrite | authenticate_http: Option<bool>,
         /// Time within which a v0 scheduler must complete an authentication attempt.
         pub authentication_v0_timeout: Duration = "15secs" from "1ms",
+        /// Shell command that runs after each scheduled backup, whose path is in $TEPUI_BACKUP, to
+        /// copy it elsewhere. If it fails, so does the backup.
+        pub backup_command: Option<String>,
+        /// Directory of this master alone, for its scheduled backups. Without it, there are none.
+        pub backup_dir: Option<PathBuf>,
+        /// Time between scheduled backups.
+        pub backup_interval: Duration = "1hrs" from "1secs" to "52weeks",
+        /// Number of scheduled backups that are kept.
+        pub backup_keep: u64 = "48" from "1",
         /// Human-readable name of the cluster.
         pub cluster: Option<String>,
         /// File with the shared key that masters use to authenticate each other. Must be the same
@@ -163,6 +172,9 @@ flags! {
         /// of them is marked unreachable. The master raises an alert; unlike Mesos, it does not
         /// exit.
         pub recovery_agent_removal_limit | recovery_slave_removal_limit: Percentage = "100%",
+        /// Remove a master that has been unreachable for this long, once another has joined meanwhile
+        /// and made the number of voters even. By default, only `tepui master remove` does.
+        pub replace_dead_master_after: Option<Duration>,
         /// Reject agents that have no fault domain.
         pub require_agent_domain: bool = "false",
         /// Comma-separated list of the only roles that frameworks may use.

@@ -26,6 +26,7 @@ pub mod offline;
 mod preflight;
 mod removal_limit_flags;
 mod render;
+mod scheduled_backups;
 mod shell;
 
 use crate::{
@@ -235,6 +236,8 @@ async fn start_with_settings(mut settings: MasterSettings) -> Result<MasterHandl
     }
     let app = Arc::new(AppContext {
         sso: Default::default(),
+        host_reports: Default::default(),
+        backups: Default::default(),
         framework_rate_limiter: FrameworkRateLimiter::new(&settings.flags.rate_limits),
         settings,
         input_queue: intake.clone(),
@@ -314,6 +317,10 @@ async fn start_with_settings(mut settings: MasterSettings) -> Result<MasterHandl
     tokio::spawn(watch_acls(app.clone()));
     tokio::spawn(api::teams::send_copies_to_agents(app.clone()));
     tokio::spawn(api::sso::refresh_keys(app.clone()));
+    tokio::spawn(api::hosts::finish_rotations(app.clone()));
+    if let Some(dir) = app.settings.flags.backup_dir.clone() {
+        tokio::spawn(scheduled_backups::run(app.clone(), dir));
+    }
     tokio::spawn(app.settings.reloader.clone().run(stop.clone()));
     if let Some(path) = app.settings.whitelist.clone() {
         tokio::spawn(watch_whitelist(app.clone(), path));
@@ -574,7 +581,8 @@ async fn start_replication(app: &Arc<AppContext>, running: &Mutex<MasterThreads>
     drop(running);
     let runtime = app.peers.runtime.handle();
     runtime.spawn(links::run(app.peers.clone()));
-    runtime.spawn(membership::run(app.peers.clone()));
+    let dead_after = app.settings.flags.replace_dead_master_after;
+    runtime.spawn(membership::run(app.peers.clone(), dead_after));
     Ok(())
 }
 

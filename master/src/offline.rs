@@ -10,11 +10,15 @@ use std::{
     path::Path,
     time::{SystemTime, UNIX_EPOCH},
 };
+use tepui_master_machine::teams::stored_directory;
 use tepui_replication::{
     FetchedSnapshot, Keyring, RaftMembership, RaftStore, ReplicaOptions, SnapshotOrigin,
     SnapshotWriter, StoreIdentity,
 };
-use tepui_service::proto::tepui::raft::v1::rows_frame::Kind;
+use tepui_service::{
+    auth::{hosts::Hosts, teams::Directory},
+    proto::tepui::raft::v1::rows_frame::Kind,
+};
 use tepui_state::ClusterState;
 
 /// The cluster that results from [`restore`] or [`recover`].
@@ -108,6 +112,17 @@ pub fn restore(
         node_id: identity.node_id,
         record_count,
     })
+}
+
+/// Verifies a backup, and returns its cluster's ID and hosts.
+///
+/// # Errors
+/// The backup is invalid, or `key_file` lacks its key.
+pub fn read_hosts(backup: &Path, key_file: Option<&Path>) -> Result<(String, Hosts)> {
+    let state = BackupReader::open(backup, &encryption::read_keys(key_file)?)?.load_state()?;
+    let stored = stored_directory(&state).map(|it| &it.value[..]);
+    let hosts = Directory::from_stored(stored, Default::default()).hosts;
+    Ok((state.cluster().cluster_id.clone(), Hosts::clone(&hosts)))
 }
 
 fn stage_snapshot(

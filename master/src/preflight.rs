@@ -8,7 +8,7 @@ use crate::{
 };
 use std::net::{SocketAddr, TcpListener};
 use tepui_replication::RaftStore;
-use tepui_service::{startup, startup_errors::StartupErrors};
+use tepui_service::{security::certificates, startup, startup_errors::StartupErrors};
 
 /// Records in `errors` every problem that would prevent a master with these settings from starting.
 pub(crate) async fn run_checks(settings: &MasterSettings, errors: &mut StartupErrors) {
@@ -18,6 +18,8 @@ pub(crate) async fn run_checks(settings: &MasterSettings, errors: &mut StartupEr
         settings.startup.common.log_dir.as_deref(),
         errors,
     );
+    startup::check_dir("backup_dir", settings.flags.backup_dir.as_deref(), errors);
+    certificates::check_expiry(&settings.certificate_files(), errors);
     startup::check_port("port", settings.listen, errors);
     let raft_listen = settings.raft_listen;
     if !settings.allow_raft_port_fallback {

@@ -9,7 +9,7 @@ use serde_json::Value;
 use std::{
     fmt,
     sync::{
-        Arc,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
@@ -31,13 +31,23 @@ const STALE_HEADER: &str = "tepui-stale";
 /// Response header of the gateway. It is `forwarded` if the response is the scheduler's.
 const GATEWAY_HEADER: &str = "tepui-gateway";
 
-/// A client for the cluster's HTTP endpoints. It follows a follower's redirect to the leader.
+/// Response header: the `host:port` of every master, separated by commas.
+const MASTERS_HEADER: &str = "tepui-masters";
+const MAX_LEARNED_MASTERS: usize = 16;
+
+type MastersListener = Arc<dyn Fn(&[String]) + Send + Sync + std::panic::RefUnwindSafe>;
+
+/// A client for the cluster's HTTP endpoints. It follows a follower's redirect to the leader, and
+/// when no configured master responds, it tries those that the cluster named last.
 #[derive(Clone)]
 pub struct Api {
     http: reqwest::Client,
     read_timeout: Duration,
     scheme: &'static str,
     masters: Vec<String>,
+    /// The masters that the last response named. Clones share them.
+    learned: Arc<Mutex<Vec<String>>>,
+    listener: Option<MastersListener>,
     /// Index of the master that responded last. It is tried first, so that not every request has to
     /// wait for an unreachable master.
     preferred_index: Arc<AtomicUsize>,
@@ -77,6 +87,8 @@ impl Api {
             read_timeout: DEFAULT_READ_TIMEOUT,
             scheme: "http",
             masters: masters.into_iter().map(Into::into).collect(),
+            learned: Arc::default(),
+            listener: None,
             preferred_index: Arc::default(),
             credentials: None,
             path_prefix: String::new(),
@@ -101,6 +113,40 @@ impl Api {
         api.masters.insert(0, master);
         api.preferred_index = Arc::default();
         api
+    }
+
+    /// Calls `listener` with the cluster's masters when it first learns them, and when they change.
+    pub fn on_masters(
+        mut self,
+        listener: impl Fn(&[String]) + Send + Sync + std::panic::RefUnwindSafe + 'static,
+    ) -> Self {
+        self.listener = Some(Arc::new(listener));
+        self
+    }
+
+    /// Returns the configured masters, followed by those that were learned.
+    fn candidates(&self) -> Vec<String> {
+        let learned = self.learned.lock().unwrap_or_else(PoisonError::into_inner);
+        let others = learned.iter().filter(|it| !self.masters.contains(it));
+        self.masters.iter().chain(others).cloned().collect()
+    }
+
+    fn learn_masters(&self, response: &Response) {
+        // A scheduler behind the gateway must not choose where the credentials go.
+        let header = response.headers().get(MASTERS_HEADER);
+        let header = header.filter(|_| self.path_prefix.is_empty());
+        let Some(Ok(header)) = header.map(|it| it.to_str()) else {
+            return;
+        };
+        let named = header
+            .split(',')
+            .filter(|it| self.url(it, "/", &[]).is_ok());
+        let named = Vec::from_iter(named.take(MAX_LEARNED_MASTERS).map(str::to_owned));
+        let mut learned = self.learned.lock().unwrap_or_else(PoisonError::into_inner);
+        if *learned != named && !named.is_empty() {
+            *learned = named;
+            self.listener.iter().for_each(|it| it(&learned));
+        }
     }
 
     /// Returns a client for the scheduler with the framework name `name`, through the masters'
@@ -178,6 +224,7 @@ impl Api {
         for master in &self.masters {
             let single_master = Api {
                 masters: vec![master.clone()],
+                learned: Arc::default(),
                 preferred_index: Arc::default(),
                 ..self.clone()
             };
@@ -204,11 +251,9 @@ impl Api {
         // another.
         let mut unavailable_reason = None;
         let mut stale_response = None;
-        let first = self
-            .preferred_index
-            .load(Relaxed)
-            .min(self.masters.len().saturating_sub(1));
-        let masters = self.masters.iter().enumerate();
+        let candidates = self.candidates();
+        let first = (self.preferred_index.load(Relaxed)).min(candidates.len().saturating_sub(1));
+        let masters = candidates.iter().enumerate();
         for (index, master) in masters.clone().skip(first).chain(masters.take(first)) {
             let build_request = |host: &str| {
                 Ok::<_, Error>(request(host)?.header(WAIT_HEADER, ELECTION_WAIT_SECONDS))
@@ -231,6 +276,7 @@ impl Api {
                 }
                 Ok(response) if response.status() != StatusCode::SERVICE_UNAVAILABLE => {
                     self.preferred_index.store(index, Relaxed);
+                    self.learn_masters(&response);
                     return self
                         .check_authenticated(response, format!("master {host}"))
                         .await;
@@ -268,7 +314,7 @@ impl Api {
         Err(match unavailable_reason {
             Some(unavailable_reason) => Error::NoLeader(unavailable_reason),
             None => Error::Unreachable {
-                masters: self.masters.join(", "),
+                masters: candidates.join(", "),
                 source: connection_error,
             },
         })
@@ -592,6 +638,17 @@ mod tests {
         let request = request.join().unwrap().to_ascii_lowercase();
         assert!(request.contains("authorization: basic "), "{request}");
         assert!(!format!("{api:?}").contains("secret"));
+    }
+
+    #[tokio::test]
+    async fn a_client_outlasts_the_masters_that_it_was_given() {
+        let (new, _) = serve_once("HTTP/1.1 200 OK\r\n\r\n{\"tasks\":[{}]}".into());
+        let naming = format!("HTTP/1.1 200 OK\r\ntepui-masters: {new}\r\n\r\n{{\"tasks\":[]}}");
+        let (old, server) = serve_once(naming);
+        let api = Api::new([old]).unwrap();
+        assert!(api.clone().tasks().await.unwrap().is_empty());
+        server.join().unwrap();
+        assert_eq!(api.tasks().await.unwrap().len(), 1);
     }
 
     #[tokio::test]

@@ -32,6 +32,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("tepui-proto", &[]),
     ("tepui-model", &["tepui-proto"]),
     ("tepui-auth", &["tepui-model"]),
+    ("tepui-certificates", &["tepui-auth"]),
     ("tepui-allocator", &["tepui-model"]),
     ("tepui-state", &["tepui-model"]),
     ("tepui-marathon-records", &["tepui-model"]),
@@ -106,6 +107,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-master",
         &[
+            "tepui-certificates",
             "tepui-endpoints",
             "tepui-safe-fs",
             "tepui-errors",
@@ -265,6 +267,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-cli",
         &[
+            "tepui-certificates",
             "tepui-cli-connection",
             "tepui-marathon-records",
             "tepui-autoscaler",

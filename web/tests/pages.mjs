@@ -41,7 +41,7 @@ export async function allPages(cluster, service, job) {
     ...tabs('teams', 'teams', ['members', 'tokens']),
     accounting: 'accounting',
     events: 'events',
-    masters: 'masters',
+    ...tabs('masters', 'masters', ['hosts']),
   };
 }
 

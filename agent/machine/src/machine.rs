@@ -5,14 +5,14 @@ use crate::{
     executors::ExecutorKey,
     input::{AgentInput, AgentTimeouts, LinkId, SubscriptionId},
     output::{AgentOutput, AgentView, ContainerCommand, ProcessCommand, SubscriptionCommand},
+    reconfiguration,
     state::{AgentState, TaskKey},
     status_update_manager::StatusUpdateManager,
 };
-use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use tepui_model::{
     Resources, Uuid,
-    agent::{AgentInfo, ReconfigurationPolicy},
+    agent::ReconfigurationPolicy,
     hash, link,
     link::record::Kind,
     time::{Instant, WallTime},
@@ -38,12 +38,9 @@ pub struct AgentOptions {
     pub timeouts: AgentTimeouts,
     /// Names of the auto-detected resources, whose amounts can vary slightly between starts.
     pub detected_resources: Vec<String>,
-    /// `--reconfiguration_policy=additive`: resources and attributes may be added.
-    pub reconfiguration_additive: bool,
+    /// `--reconfiguration_policy`. `None` allows any change that leaves what is in use.
+    pub reconfiguration_policy: Option<ReconfigurationPolicy>,
 }
-
-/// Relative difference up to which an auto-detected amount counts as unchanged.
-const DETECTED_RESOURCE_TOLERANCE: f64 = 0.05;
 
 /// The agent's state machine; see the crate documentation.
 #[derive(Debug)]
@@ -108,14 +105,13 @@ impl Machine {
         for record in &records {
             state.apply(record);
         }
-        keep_registered_amounts(&state, &mut options);
+        reconfiguration::keep_registered_amounts(&state, &mut options);
         let rebooted = !state.boot_id.is_empty() && state.boot_id != options.boot_id;
         let configured = options.info.clone();
-        let registered = wire::AgentInfo::decode(state.identity.info_payload.clone());
-        let mut registered = registered.unwrap_or_default();
+        let mut registered = reconfiguration::registered_info(&state);
         let mut misread_flags = crate::misread::reconcile(&mut registered, &mut options.info);
         if !state.identity.agent_id.is_empty()
-            && let Err(error) = validate_reconfiguration(&registered, &options)
+            && let Err(error) = reconfiguration::validate(&state, &registered, &options)
         {
             // Nothing is running after a reboot, so the host may start as a new agent, unless that
             // would lose persistent volumes.
@@ -355,42 +351,4 @@ impl Machine {
         let bits = u128::from(self.next_random()) << 64 | u128::from(self.next_random());
         Uuid::from_random_bits(bits).to_bytes()
     }
-}
-
-/// Replaces each auto-detected amount with the registered one if they are within the tolerance.
-/// Kernel and file system overhead varies slightly between starts.
-fn keep_registered_amounts(state: &AgentState, options: &mut AgentOptions) {
-    let registered = wire::AgentInfo::decode(state.identity.info_payload.clone());
-    let registered = registered.unwrap_or_default().resources;
-    for resource in &mut options.info.resources {
-        let previous = registered.iter().find(|it| it.name == resource.name);
-        let previous = previous.and_then(|it| it.scalar);
-        if let (Some(previous), Some(current)) = (previous, resource.scalar)
-            && options.detected_resources.contains(&resource.name)
-            && (previous.value - current.value).abs()
-                <= previous.value * DETECTED_RESOURCE_TOLERANCE
-        {
-            resource.scalar = Some(previous);
-        }
-    }
-}
-
-/// Checks the configured `AgentInfo` against the registered one, under the reconfiguration policy.
-fn validate_reconfiguration(
-    registered: &wire::AgentInfo,
-    options: &AgentOptions,
-) -> Result<(), String> {
-    let old = AgentInfo::from_payload(registered.encode_to_vec().into());
-    let new = AgentInfo::from_payload(options.info.encode_to_vec().into());
-    let policy = match options.reconfiguration_additive {
-        true => ReconfigurationPolicy::Additive,
-        false => ReconfigurationPolicy::Equal,
-    };
-    old.check_reconfiguration(&new, policy).map_err(|error| {
-        format!(
-            "{error}; restore the previous configuration, pass --reconfiguration_policy=additive \
-             to allow additions, or remove the work directory to start as a new agent (its tasks \
-             are lost)"
-        )
-    })
 }

@@ -87,7 +87,7 @@ mod tests {
             pid: 1,
             timeouts: Default::default(),
             detected_resources: Vec::new(),
-            reconfiguration_additive: false,
+            reconfiguration_policy: Some(tepui_model::agent::ReconfigurationPolicy::Equal),
         };
         let records = vec![link::Record { kind }];
         Machine::recover(records, options, Instant(0), WallTime(0.0), 1).map(|it| it.0)

@@ -39,7 +39,7 @@ impl TestAgent {
             pid: 1,
             timeouts: AgentTimeouts::default(),
             detected_resources: Vec::new(),
-            reconfiguration_additive: false,
+            reconfiguration_policy: None,
         };
         let (machine, recovery_output) =
             Machine::recover(Vec::new(), options, Instant(0), WallTime(0.0), 1).expect("new");

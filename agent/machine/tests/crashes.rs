@@ -103,7 +103,7 @@ fn options() -> AgentOptions {
         pid: 1,
         timeouts: AgentTimeouts::default(),
         detected_resources: Vec::new(),
-        reconfiguration_additive: false,
+        reconfiguration_policy: None,
     }
 }
 

@@ -52,7 +52,7 @@ fn options(boot_id: &str, resources: &str) -> AgentOptions {
         pid: 1,
         timeouts: AgentTimeouts::default(),
         detected_resources: Vec::new(),
-        reconfiguration_additive: false,
+        reconfiguration_policy: None,
     }
 }
 

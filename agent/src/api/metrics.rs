@@ -15,7 +15,10 @@ use tepui_agent_machine::{
     model::{Resources, wire::TaskState},
     output::AgentView,
 };
-use tepui_service::observability::{metrics::Timer, system};
+use tepui_service::{
+    observability::{health, metrics::Timer, system},
+    security::certificates::CertificateFile,
+};
 
 /// Terminal task states that have their own counter, with the metric name.
 const TERMINAL_STATE_METRICS: &[(TaskState, &str)] = &[
@@ -39,6 +42,8 @@ const ALWAYS_ZERO: [&str; 5] = [
 pub(crate) fn collect(app: &ApiContext, view: &AgentView) -> BTreeMap<String, f64> {
     let mut metrics = BTreeMap::new();
     system::export_metrics(&mut metrics);
+    let certificates = CertificateFile::of(&app.settings.startup_info.common);
+    health::export_metrics(&certificates, &mut metrics);
     let mut pulls = Timer::new();
     for duration in app.containerizer.image_pull_times() {
         pulls.record(duration);

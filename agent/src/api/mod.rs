@@ -14,6 +14,7 @@ mod operator;
 mod output;
 mod output_interleaved;
 mod process_io;
+mod reconfigure;
 mod search;
 mod v0;
 mod volumes;
@@ -109,7 +110,12 @@ fn routes() -> RouteTable<ApiContext> {
             Restricted(ReadOnly, PerObject(&[ViewFrameworks, ViewTasks])),
             get_handlers::handle_usage_samples,
         ),
-        // The handler refuses every request that does not come from a master.
+        // These handlers refuse every request that does not come from a master.
+        Route::call(
+            tepui_service::links::RECONFIGURE_ROUTE,
+            Public,
+            reconfigure::handle,
+        ),
         Route::call(
             tepui_service::volume_reports::PURGE_ROUTE,
             Public,

@@ -7,8 +7,12 @@ use super::{
     sso::{GROUP_PREFIX, GROUP_SEPARATOR, PERSON_PREFIX},
     unix_id,
 };
+use crate::hosts::HostChange;
 use serde::Deserialize;
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// Every change rewrites the whole directory, and agents and schedulers hold copies.
 const MAX_STORED_BYTES: usize = 4 << 20;
@@ -106,6 +110,9 @@ pub enum Change {
         /// The keys.
         keys: serde_json::Value,
     },
+    /// Changes the hosts. Clients send these to routes of their own.
+    #[serde(skip)]
+    Hosts(Box<HostChange>),
 }
 
 /// The settings of a [`Team`](super::Team). Those that are `None` keep their values.
@@ -207,6 +214,7 @@ impl Change {
             Change::SetProvider(it) => format!("setting the sign-in provider to {it:?}"),
             Change::RemoveProvider {} => "turning single sign-on off".to_owned(),
             Change::SetProviderKeys { .. } => "storing the sign-in provider's keys".to_owned(),
+            Change::Hosts(it) => it.describe(),
         }
     }
 }
@@ -221,6 +229,15 @@ impl Directory {
         let is_self = |name: &str| caller == Some(name) && !self.tokens.contains_key(name);
         let need = match change {
             Change::SetProviderKeys { .. } => return Ok(()),
+            // A joining host has a token, and the leader ends a rotation by itself.
+            Change::Hosts(it)
+                if matches!(
+                    **it,
+                    HostChange::Join { .. } | HostChange::FinishRotation { .. }
+                ) =>
+            {
+                return Ok(());
+            }
             // An account of a credentials file must not outlast its line there.
             Change::SetPassword { name, .. }
                 if is_self(name) && self.secret_hash(name).is_some() =>
@@ -264,9 +281,16 @@ impl Directory {
         random: &[u8; 32],
     ) -> Result<Directory, ChangeError> {
         let mut next = self.clone();
-        next.version += 1;
-        if next.session_key.is_empty() {
+        // Whoever had the old CA from a master's disk also has the key of the sessions.
+        let is_rotation =
+            matches!(&change, Change::Hosts(it) if matches!(**it, HostChange::StartRotation(_)));
+        // Otherwise each joining host would send a copy to every agent.
+        if is_rotation || !matches!(change, Change::Hosts(_)) {
+            next.version += 1;
+        }
+        if is_rotation || next.session_key.is_empty() {
             next.session_key = secrets::encode(random);
+            next.derive_session_key();
         }
         next.tokens.retain(|_, it| it.expires > now);
         next.change(caller, change, now)?;
@@ -287,7 +311,9 @@ impl Directory {
             "the cluster would have no operator: make another user one first".to_owned()
         })?;
         check(next.to_stored().len() <= MAX_STORED_BYTES, || {
-            format!("teams, users and tokens would exceed {MAX_STORED_BYTES} bytes: remove some")
+            format!(
+                "teams, users, tokens and hosts would exceed {MAX_STORED_BYTES} bytes: remove some"
+            )
         })?;
         Ok(next)
     }
@@ -301,7 +327,21 @@ impl Directory {
                 }
                 self.enforced = true;
             }
-            Change::Disable {} => self.enforced = false,
+            Change::Disable {} => {
+                check(self.hosts.is_unused(), || {
+                    "teams stay on in a cluster that `tepui init` has started, because they limit \
+                     what its hosts may do"
+                        .to_owned()
+                })?;
+                self.enforced = false;
+            }
+            Change::Hosts(change) => {
+                check(self.enforced, || {
+                    "hosts need teams: run `tepui auth enable`".to_owned()
+                })?;
+                let changed = Arc::make_mut(&mut self.hosts).change(caller, *change, now);
+                changed.map_err(ChangeError::Invalid)?;
+            }
             Change::CreateTeam(change) => {
                 self.check_new_team(&change.name)?;
                 self.set_team(change)?;

@@ -1,18 +1,20 @@
 //! The stored teams, users and tokens.
 
 use super::{Grants, Level, Provider, Team, secrets};
+use crate::hosts::Hosts;
 use serde::{Deserialize, Serialize};
 use std::{
     borrow::Cow,
     collections::{BTreeMap, BTreeSet},
     fmt,
+    sync::Arc,
 };
 
 /// The teams, users and tokens of a cluster. Its JSON is a stored format.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Directory {
-    /// Counts the changes.
+    /// Counts the changes that copies have.
     pub version: u64,
     /// Whether teams are on. Until then, nothing else here has any effect.
     pub enforced: bool,
@@ -30,6 +32,9 @@ pub struct Directory {
     /// The provider of single sign-on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub provider: Option<Provider>,
+    /// The hosts that have joined, and the CAs. Only masters have them.
+    #[serde(skip_serializing_if = "Hosts::is_unused")]
+    pub hosts: Arc<Hosts>,
 }
 
 /// A principal that is not a token.
@@ -115,6 +120,7 @@ impl Directory {
                 ..Directory::default()
             },
         };
+        copy.hosts = Arc::default();
         copy.session_key = match recipient {
             Recipient::Scheduler if self.enforced => {
                 secrets::digest(&[&self.session_key, "schedulers"])
@@ -137,6 +143,12 @@ impl Directory {
         };
         if let Some(grants) = self.grants_of_person(name) {
             return Cow::Owned(grants);
+        }
+        if let Some(component) = self.hosts.component_of(name) {
+            return Cow::Owned(Grants {
+                components: [component].into(),
+                ..Grants::default()
+            });
         }
         let token = self.tokens.get(name);
         let Some((token, (owner, _))) = token.zip(name.rsplit_once('/')) else {

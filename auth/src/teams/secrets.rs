@@ -14,7 +14,7 @@ const PASSWORD_SCHEME: &str = "pbkdf2-sha256";
 /// OWASP's recommendation for this function. Each hash names its own number.
 const ROUNDS: NonZeroU32 = NonZeroU32::new(600_000).unwrap();
 
-pub(super) fn sha256(parts: &[&str]) -> [u8; 32] {
+pub(crate) fn sha256(parts: &[&str]) -> [u8; 32] {
     let mut context = Context::new(&SHA256);
     for part in parts {
         context.update(part.as_bytes());
@@ -31,7 +31,7 @@ pub fn digest(parts: &[&str]) -> String {
 }
 
 /// Returns random bytes as text.
-pub(super) fn encode(random: &[u8; 32]) -> String {
+pub fn encode(random: &[u8; 32]) -> String {
     BASE64.encode(random)
 }
 

@@ -193,9 +193,17 @@ impl Directory {
         let keys = provider.keys.take();
         provider.set_keys(keys)?;
         provider.since = self.version;
-        provider.session_key = secrets::session_public_key(&self.session_seed(&provider));
         self.provider = Some(provider);
+        self.derive_session_key();
         Ok(())
+    }
+
+    /// Sets the provider's public key of the sessions.
+    pub(super) fn derive_session_key(&mut self) {
+        if let Some(mut provider) = self.provider.take() {
+            provider.session_key = secrets::session_public_key(&self.session_seed(&provider));
+            self.provider = Some(provider);
+        }
     }
 
     fn session_seed(&self, provider: &Provider) -> [u8; 32] {

@@ -11,7 +11,7 @@ const DEFAULT_MASTER_PORT: u16 = 5050;
 ///
 /// The value is a comma-separated list. Each entry is `host`, `host:port`, `master@host:port` (the
 /// form in Mesos logs and `/state`) or a URL, of which only the host and port are used.
-pub(crate) fn parse_masters(input: &str) -> Result<Vec<String>> {
+pub fn parse_masters(input: &str) -> Result<Vec<String>> {
     let parts = input.split(',').map(str::trim).filter(|it| !it.is_empty());
     let masters = parts.map(parse_master).collect::<Result<Vec<String>>>()?;
     if masters.is_empty() {

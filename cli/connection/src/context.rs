@@ -6,6 +6,7 @@ use crate::{
     contexts::{self, SavedContext},
     credentials::CredentialOptions,
     exit_code::FailureKind,
+    known_masters::KnownMasters,
     sessions::SessionFile,
     tls,
 };
@@ -122,8 +123,13 @@ impl GlobalOptions {
             Some(explicit) => Some(explicit),
             None => tls::TlsOptions::from_context(&saved).client_config()?,
         };
+        let known_masters = match &saved.ca_file {
+            Some(ca_file) => KnownMasters::of_context(&addresses, ca_file),
+            None => KnownMasters::default(),
+        };
         Ok(Context {
-            master: resolve_masters(&addresses, tls.as_ref()).await?,
+            master: known_masters.after(resolve_masters(&addresses, tls.as_ref()).await?),
+            known_masters,
             credentials,
             tls,
             json: self.json,
@@ -209,6 +215,8 @@ pub struct Context {
     pub jobs: Option<String>,
     /// Where `tepui login` keeps its session with these masters.
     pub session: SessionFile,
+    /// Where the masters that the cluster names are kept.
+    pub known_masters: KnownMasters,
 }
 
 impl Context {
@@ -234,7 +242,8 @@ impl Context {
     /// # Errors
     /// A certificate file is unusable.
     pub fn api(&self) -> Result<Api> {
-        self.api_for(self.masters())
+        let known = self.known_masters.clone();
+        Ok((self.api_for(self.masters())?).on_masters(move |it| known.save(it)))
     }
 
     /// Returns an HTTP client for other servers (`host:port`), with the same credentials and TLS

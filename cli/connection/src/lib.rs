@@ -6,7 +6,9 @@ pub mod context;
 pub mod contexts;
 pub mod credentials;
 pub mod exit_code;
+pub mod known_masters;
 pub mod sessions;
 pub mod tls;
 
+pub use address::parse_masters;
 pub use context::{ConnectionOptions, Context};

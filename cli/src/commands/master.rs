@@ -156,7 +156,9 @@ pub(crate) async fn run(context: &Context, options: MasterCommandOptions) -> Res
                 Impact::Irreversible,
                 &format!("Remove master {member}?"),
             )?;
-            remove(context, &member, force).await?;
+            let response = remove_member(context, &member, force).await?;
+            let message = format!("master {} removed", response["removed"]);
+            output::print_result(context, &response, &message)?;
         }
         MasterCommand::Transfer { to } => {
             confirm::prompt(
@@ -320,7 +322,8 @@ fn member_identifiers(member: &Value) -> [String; 3] {
     ]
 }
 
-async fn remove(context: &Context, member: &str, force: bool) -> Result<()> {
+/// Removes a master, after transferring leadership if it leads. Returns the response.
+pub(super) async fn remove_member(context: &Context, member: &str, force: bool) -> Result<Value> {
     let members = api::list(get_members(context).await?, "masters")?;
     if members.iter().filter(|it| it["votes"] == true).count() == 1 && !force {
         let only_voter = members.iter().find(|it| it["votes"] == true);
@@ -352,8 +355,7 @@ async fn remove(context: &Context, member: &str, force: bool) -> Result<()> {
             response => break response?,
         }
     };
-    let message = format!("master {} removed", response["removed"]);
-    output::print_result(context, &response, &message)
+    Ok(response)
 }
 
 fn is_not_found(error: &anyhow::Error) -> bool {

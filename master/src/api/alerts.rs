@@ -1,7 +1,6 @@
 //! Alerts that cannot be derived from the listing tables: disconnected or lagging masters, paused
 //! agent removal, a suspected partition, open ACLs, expiring tokens, a failed sign-in provider,
-//! and flapping agents, which only the event
-//! history reveals.
+//! certificates, backups, hosts, and flapping agents, which only the event history reveals.
 
 use super::context::AppContext;
 use crate::shell::peers::{PeerContext, member_metadata};
@@ -12,7 +11,7 @@ use tepui_master_query::{
 };
 use tepui_service::{
     auth::acls::{Action, EnforcedBy},
-    observability::system,
+    observability::{health, metrics::Metrics, system},
 };
 
 /// Agent disconnections within this many seconds count toward an alert.
@@ -45,12 +44,34 @@ pub(super) fn collect_alerts(app: &AppContext, approver: &Approver) -> Vec<Alert
     }
     if approver.is_allowed(Action::ViewFlags) {
         alerts.extend(access_alerts(app));
+        alerts.extend(health_alerts(app));
     }
     alerts.extend(partition_alert(app));
     alerts.extend(super::discovery_alerts::collect(app));
     alerts.extend(paused_removal_alert(app));
     alerts.extend(flapping_agent_alerts(app));
     alerts
+}
+
+/// Adds the metrics that the rules of [`health`] read.
+pub(super) fn export_health(app: &AppContext, metrics: &mut Metrics) {
+    health::export_metrics(&app.settings.certificate_files(), metrics);
+    health::export_free_space(&app.settings.work_dir, metrics);
+    app.backups.export_metrics(&app.settings.flags, metrics);
+}
+
+fn health_alerts(app: &AppContext) -> impl Iterator<Item = Alert> {
+    let mut metrics = Metrics::new();
+    export_health(app, &mut metrics);
+    let own = health::findings(
+        &format!("master {}", app.settings.client_address()),
+        &metrics,
+    );
+    let findings = own.into_iter().chain(super::host_reports::findings(app));
+    findings.map(|it| match it.is_error {
+        true => master_alert(AlertLevel::Error, it.text()),
+        false => master_alert(AlertLevel::Warning, it.text()),
+    })
 }
 
 fn access_alerts(app: &AppContext) -> impl Iterator<Item = Alert> {

@@ -77,7 +77,8 @@ use tokio::sync::watch;
 pub(crate) const WAIT_HEADER: &str = "tepui-wait";
 /// Request header: the `host:port` of a leader that the client could not reach.
 pub(crate) const DEAD_LEADER_HEADER: &str = "tepui-not";
-/// Header of the response to a subscription: the `host:port` of every master, separated by commas.
+/// Header of the response to a subscription, or to a request with [`WAIT_HEADER`]: the `host:port`
+/// of every master, separated by commas.
 pub(crate) const MASTERS_HEADER: &str = "tepui-masters";
 /// Upper limit for `tepui-wait`, so that waiting clients do not pile up on a partitioned master.
 const MAX_LEADER_WAIT: Duration = Duration::from_secs(30);
@@ -117,6 +118,8 @@ pub(crate) struct AppContext {
     /// The session cookies of logged-in browsers.
     pub(crate) cookies: SessionCookies,
     pub(crate) sso: super::sso::SsoStatus,
+    pub(crate) host_reports: super::host_reports::HostReports,
+    pub(crate) backups: crate::scheduled_backups::BackupStatus,
     /// The connection on which requests are forwarded to the leader.
     pub(crate) forwarder: LeaderForwarder,
     /// The connections to frameworks, for `/service/NAME/`.

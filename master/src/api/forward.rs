@@ -60,8 +60,9 @@ const HOP_BY_HOP_HEADERS: [HeaderName; 9] = [
 
 /// Endpoints that are redirected instead of forwarded. Their clients are programs, which follow
 /// redirects and then talk to the leader directly.
-const REDIRECTED_PATHS: [&str; 4] = [
+const REDIRECTED_PATHS: [&str; 5] = [
     "tepui/v1/backup",
+    "tepui/v1/hosts",
     "tepui/v1/kill",
     "tepui/v1/masters",
     "tepui/v1/panic",

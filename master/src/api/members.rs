@@ -4,14 +4,11 @@
 use crate::{
     KEY_ID_HEADER,
     api::context::AppContext,
-    backup::BackupWriter,
+    backup,
     config::supported_cluster_version,
-    shell::peers::{
-        PeerContext, links::MAX_FRAME_BYTES, member_metadata, membership, snapshot_transfer,
-    },
+    shell::peers::{PeerContext, links::MAX_FRAME_BYTES, member_metadata, membership},
 };
 use axum::{body::Body, response::Response};
-use futures_util::StreamExt;
 use http::{StatusCode, header};
 use serde_json::{Value, json};
 use std::{
@@ -488,23 +485,8 @@ pub(crate) async fn handle_backup(
 ) -> Result<Response, HttpRejection> {
     app.redirect_if_follower(&request.parts).await?;
     respond::check_method(&request.parts.method, "GET")?;
-    let Some(membership) = app.peers.local_member.get() else {
-        return Err(unavailable("this master has no store yet").into());
-    };
+    let frames = backup::stream(&app.peers).map_err(unavailable)?;
     record(&request.client, "BACKUP", Ok(()));
-    let parts =
-        snapshot_transfer::read_snapshot_chunks(&membership.handle, 0).map_err(unavailable)?;
-    let mut writer = BackupWriter::new(app.peers.keys.current.clone());
-    let frames = snapshot_transfer::encode_frames(
-        parts,
-        None::<snapshot_transfer::TransferOutcomeGuard<fn(bool)>>,
-        false,
-    )
-    .map(move |frame| {
-        // An error aborts the response, so the client gets a truncated backup without a checksum.
-        let frame = frame.map_err(|status| std::io::Error::other(status.message().to_owned()))?;
-        Ok::<_, std::io::Error>(writer.encode(&frame))
-    });
     let mut response = Response::new(Body::from_stream(frames));
     if let Some(Ok(id)) = app.peers.keys.current_id().map(|it| it.to_string().parse()) {
         response.headers_mut().insert(KEY_ID_HEADER, id);

@@ -23,12 +23,15 @@ pub(crate) mod forward;
 pub(crate) mod gateway;
 mod get_handlers;
 pub(crate) mod grpc;
+mod host_reports;
+pub(crate) mod hosts;
 mod listing;
 pub(crate) mod members;
 mod metrics;
 mod operator;
 mod operator_stream;
 mod post_handlers;
+mod reconfigure;
 mod routes;
 mod scheduler_grpc;
 mod scheduler_http;
@@ -274,6 +277,19 @@ fn routes() -> RouteTable<AppContext> {
             listing::handle_history,
         ),
         Route::call(
+            "tepui/v1/hosts",
+            Restricted(ReadOnly, Global(ViewFlags)),
+            hosts::handle_list,
+        ),
+        // A host authenticates with its token or its secret, which are in the body.
+        Route::call("tepui/v1/hosts/join", Public, hosts::handle_join),
+        Route::call("tepui/v1/hosts/renew", Public, hosts::handle_renew),
+        Route::call(
+            "tepui/v1/hosts/update",
+            MANAGE_MASTERS_ACCESS,
+            hosts::handle_update,
+        ),
+        Route::call(
             "tepui/v1/list",
             Restricted(ReadOnly, STATE_VIEW_ACTIONS),
             listing::handle_list,
@@ -327,6 +343,11 @@ fn routes() -> RouteTable<AppContext> {
             "tepui/v1/preemption/update",
             MANAGE_MASTERS_ACCESS,
             sharing::handle_update_preemption,
+        ),
+        Route::call(
+            "tepui/v1/reconfigure",
+            MANAGE_MASTERS_ACCESS,
+            reconfigure::handle,
         ),
         Route::call(
             "tepui/v1/routes",
@@ -474,7 +495,24 @@ async fn handle_http_request(
         Ok(admitted)
     });
     match admitted {
-        Ok(admitted) => forward::handle_or_forward(app, admitted).await,
+        Ok(admitted) => {
+            // Only clients that can fail over send this header.
+            let can_fail_over = admitted
+                .request
+                .parts
+                .headers
+                .contains_key(context::WAIT_HEADER);
+            let mut response = forward::handle_or_forward(app.clone(), admitted).await;
+            if can_fail_over
+                && response.status().is_success()
+                && let Some(masters) = app.masters_header()
+            {
+                response
+                    .headers_mut()
+                    .insert(context::MASTERS_HEADER, masters);
+            }
+            response
+        }
         Err(mut rejection) => {
             if is_for_service {
                 gateway::mark_denied(&mut rejection);

@@ -31,7 +31,7 @@ use tepui_service::{
 
 /// Limits on an agent's response to a purge. It deletes the data afterwards.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(30);
-const MAX_RESPONSE_BYTES: usize = 4 << 10;
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
 /// Handles `GET /tepui/v1/volumes?service=&framework=` and `DELETE /tepui/v1/volumes?agent=&id=`.
 pub(crate) async fn handle(
@@ -132,10 +132,27 @@ async fn request_purge(
     agent: &AgentId,
     key: &str,
 ) -> Result<(), ApiError> {
+    let path = format!("{PURGE_ROUTE}?key={}", percent_encode(key));
+    let (status, reason) = post_to_agent(app, client, agent, &path).await?;
+    let status = match status {
+        200 => return Ok(()),
+        404 => StatusCode::NOT_FOUND,
+        _ => StatusCode::BAD_GATEWAY,
+    };
+    Err(ApiError::new(status, format!("agent {agent}: {reason}")))
+}
+
+/// Sends a POST request without a body over an agent's link, and returns the status and the text.
+pub(super) async fn post_to_agent(
+    app: &AppContext,
+    client: &ClientIdentity,
+    agent: &AgentId,
+    path: &str,
+) -> Result<(u32, String), ApiError> {
     let _permit = app.agent_relay.session_permit()?;
     let principal = client.principal.as_ref();
     let fetch = Fetch {
-        path: format!("{POST_PREFIX}/{PURGE_ROUTE}?key={}", percent_encode(key)),
+        path: format!("{POST_PREFIX}/{path}"),
         principal: principal.map_or(String::new(), ToString::to_string),
         ..Fetch::default()
     };
@@ -143,12 +160,6 @@ async fn request_purge(
     let response = relay.post(&app.dispatcher, agent, fetch, Body::empty());
     let (head, body) = response.await?;
     let body = axum::body::to_bytes(body, MAX_RESPONSE_BYTES).await;
-    let status = match head.status {
-        200 => return Ok(()),
-        404 => StatusCode::NOT_FOUND,
-        _ => StatusCode::BAD_GATEWAY,
-    };
-    let body = body.unwrap_or_default();
-    let reason = String::from_utf8_lossy(&body);
-    Err(ApiError::new(status, format!("agent {agent}: {reason}")))
+    let text = String::from_utf8_lossy(&body.unwrap_or_default()).into_owned();
+    Ok((head.status, text))
 }

@@ -84,8 +84,11 @@ pub(crate) async fn handle_request(
     // Clients must not be able to set this header.
     request.headers_mut().remove(accounts::VERIFIED_PRINCIPAL);
     if let Some(principal) = &connection.principal {
-        let headers = request.headers_mut();
-        headers.insert(accounts::VERIFIED_PRINCIPAL, principal.clone());
+        // For each request, because the host may be removed while its connection is open.
+        let (authority, name) = (connection.slot.authority(), principal.to_str());
+        let shared = (authority.directory().hosts).shared_principal(name.unwrap_or_default());
+        let principal = shared.map_or_else(|| principal.clone(), HeaderValue::from_static);
+        (request.headers_mut()).insert(accounts::VERIFIED_PRINCIPAL, principal);
     }
     connection.slot.start_request(request.headers());
     let is_grpc = respond::is_grpc(request.headers());

@@ -56,6 +56,8 @@ use tokio_rustls::rustls;
 pub const ATTACH_PATH: &str = "/tepui.agent.v1.AgentLink/Attach";
 /// Prefix of `Fetch.path` in a POST request.
 pub const POST_PREFIX: &str = "POST ";
+/// The route, at masters and over an agent's link, that changes its attributes and resources.
+pub const RECONFIGURE_ROUTE: &str = "tepui/v1/reconfigure";
 
 /// Metadata key of the token that matches an `Exchange` call to its request.
 pub const TOKEN_METADATA: &str = "tepui-token";

@@ -4,6 +4,7 @@ pub mod access;
 pub mod accounts;
 pub mod acl_file;
 pub mod audit;
+pub mod certificates;
 pub mod csrf;
 pub(crate) mod login_throttle;
 pub mod sso;

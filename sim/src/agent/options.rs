@@ -63,6 +63,6 @@ pub(super) fn agent_options(shape: &ClusterSpec, agent: &SimAgent) -> AgentOptio
             executor_shutdown: duration(2 * SECOND),
         },
         detected_resources: Vec::new(),
-        reconfiguration_additive: false,
+        reconfiguration_policy: None,
     }
 }

@@ -15,13 +15,15 @@ use tepui_proto::mesos::v1::{agent, master};
 const MARKER: &str = "zebra";
 
 /// The routes that need no account. Any other must refuse anonymous callers.
-const PUBLIC: [&str; 12] = [
+const PUBLIC: [&str; 14] = [
     "",
     "api/v1/executor",
     "api/v1/resource_provider",
     "health",
     "redirect",
     "system/stats.json",
+    "tepui/v1/hosts/join",
+    "tepui/v1/hosts/renew",
     "tepui/v1/session",
     "tepui/v1/sso/finish",
     "tepui/v1/sso/start",
@@ -31,7 +33,7 @@ const PUBLIC: [&str; 12] = [
 ];
 
 /// The routes, by their start, that no level in a team opens.
-const CLUSTER_ONLY: [&str; 15] = [
+const CLUSTER_ONLY: [&str; 17] = [
     "config",
     "containerizer/debug",
     "containers",
@@ -41,9 +43,11 @@ const CLUSTER_ONLY: [&str; 15] = [
     "metrics",
     "monitor/statistics",
     "tepui/v1/backup",
+    "tepui/v1/hosts",
     "tepui/v1/masters/",
     "tepui/v1/panic",
     "tepui/v1/preemption/update",
+    "tepui/v1/reconfigure",
     "tepui/v1/state",
     "tepui/v1/teams/copy",
     "tepui/v1/teams/plan",

@@ -74,6 +74,18 @@ pub(super) async fn run(context: &Context, api: &Api, options: DrainOptions) -> 
     print_state(context, &agent, &state)
 }
 
+/// Marks an agent gone, after moving its tasks if it is connected.
+pub(crate) async fn retire(api: &Api, agent: &Value, deadline: Option<Duration>) -> Result<()> {
+    let is_lost = matches!(text(agent, "state"), "unreachable" | "disconnected");
+    if is_lost || format_field(agent, "conditions").contains("silent") {
+        return super::send_agent_call(api, "MARK_AGENT_GONE", agent).await;
+    }
+    let seconds = deadline.map(|it| it.as_secs_f64());
+    let request = json!({"agent_id": agent["id"], "deadline_seconds": seconds, "mark_gone": true});
+    api.post("/tepui/v1/drain", &request).await?;
+    wait_until_drained(api, agent, None).await.map(drop)
+}
+
 /// Describes what the drain will do. A prediction that fails never prevents the drain.
 async fn predict(context: &Context, api: &Api, id: &str, options: &DrainOptions) -> DrainNotice {
     let mut plan = DrainPlan::fetch(api, id).await.unwrap_or_else(|error| {

@@ -2,6 +2,9 @@
 
 mod drain;
 mod drain_plan;
+mod set;
+
+pub(super) use drain::retire;
 
 use crate::{
     Context,
@@ -36,6 +39,8 @@ enum AgentCommand {
     /// Show the details of an agent and its tasks
     #[command(visible_aliases = ["inspect", "status"])]
     Show(AgentArg),
+    /// Change the attributes or resources of an agent; its tasks keep running
+    Set(set::SetOptions),
     /// Stop all tasks on an agent and schedule no new ones, so that its host can be shut down
     Drain(drain::DrainOptions),
     /// Stop scheduling new tasks on an agent; running tasks continue
@@ -84,6 +89,7 @@ pub(crate) async fn run(context: &Context, options: AgentCommandOptions) -> Resu
             let agent = ids::resolve(&api, &AGENTS, &args.agent).await?;
             show(context, &api, agent).await?;
         }
+        AgentCommand::Set(options) => set::run(context, &api, options).await?,
         AgentCommand::Drain(options) => drain::run(context, &api, options).await?,
         AgentCommand::Deactivate(args) => {
             let agent = ids::resolve(&api, &AGENTS, &args.agent).await?;

@@ -141,6 +141,8 @@ fn relay_response(upstream: tepui_operator_api::Response) -> Response {
     for (name, value) in relayed {
         response.headers_mut().insert(name.clone(), value.clone());
     }
+    // This port's clients would take the masters for other processes of this scheduler.
+    response.headers_mut().remove("tepui-masters");
     response
 }
 

@@ -22,7 +22,10 @@ use tepui_service::{
     flags::{FlagTable, ParsedFlags, StartupInfo},
     http::listener::{Listener, ShutdownSignal},
     observability::system,
-    security::tls,
+    security::{
+        certificates::{self, CertificateFile},
+        tls,
+    },
     signals, startup,
     startup_errors::StartupErrors,
 };
@@ -204,6 +207,8 @@ pub async fn run<P: SchedulerProgram>(arguments: impl Iterator<Item = String>) -
     let program = P::from_flags(parsed, &mut errors);
     if program.startup_info().common.check {
         startup::check_port("http_port", program.process_config().listen, &mut errors);
+        let files = CertificateFile::of(&program.startup_info().common);
+        certificates::check_expiry(&files, &mut errors);
         return startup::print_check_report(P::FLAG_TABLE.binary, program.startup_info(), &errors);
     }
     let result = match errors.finish() {

@@ -309,9 +309,10 @@ impl Machine {
         if total.contains(&used) {
             return Ok(());
         }
-        Err(RegistrationRejection::shutdown(format!(
+        // Shutting down would kill those tasks.
+        Err(RegistrationRejection::retry(format!(
             "the agent's total resources ({total}) do not cover what its tasks use ({used}); \
-             restart it to register as a new agent"
+             restart it with its previous resources"
         )))
     }
 
@@ -440,7 +441,7 @@ fn total_after_reregistration(
     }
     let removed = old_resources.difference(new_resources);
     if !total.try_sub(&removed) {
-        return Err(RegistrationRejection::shutdown(format!(
+        return Err(RegistrationRejection::retry(format!(
             "cannot remove {removed} from the agent: some are reserved or persistent volumes \
              (total: {total})"
         )));

@@ -285,6 +285,17 @@ impl Machine {
         self.apply_writes(&owner, revision, vec![write], bytes::Bytes::new());
     }
 
+    /// Deletes all variables of an owner that no client can act as any more.
+    pub(crate) fn remove_variables_of(&mut self, owner: &str) {
+        let names = self.state.variables(owner, "", None);
+        let names = names.map(|it| Arc::from(it.name.as_str()));
+        let writes = Vec::from_iter(names.map(|name| VariableWrite::Expunge { name }));
+        if !writes.is_empty() {
+            let revision = self.state.state_revision(owner) + 1;
+            self.apply_writes(&Owner::from(owner), revision, writes, bytes::Bytes::new());
+        }
+    }
+
     /// Logs the writes of one revision and notifies watches. The operations are atomic, because a
     /// step is never split across log entries.
     fn apply_writes(

@@ -1,6 +1,6 @@
 //! Membership management on the leader: admits learners, promotes them to voters once they have
-//! caught up, keeps each member's metadata in sync with what it advertises, and applies changes
-//! requested by operators.
+//! caught up, removes the dead voters that they replace, keeps each member's metadata in sync with
+//! what it advertises, and applies changes requested by operators.
 
 use super::{PeerContext, encode_member_metadata, member_metadata};
 use std::{
@@ -9,7 +9,8 @@ use std::{
     time::{Duration, Instant},
 };
 use tepui_replication::{
-    MemberChange, NodeId, PeerProgress, ProposedMemberChange, RaftHandle, RaftRole, ReplicaStatus,
+    MemberChange, NodeId, PeerProgress, ProposedMemberChange, RaftHandle, RaftMembership, RaftRole,
+    ReplicaStatus,
 };
 use tepui_service::proto::tepui::raft::v1::{Admission, Member};
 use tokio::sync::oneshot;
@@ -24,11 +25,13 @@ const SNAPSHOT_NOTICE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout of a membership change.
 const MEMBERSHIP_CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Runs the membership loop until shutdown.
-pub(crate) async fn run(peers: Arc<PeerContext>) {
+/// Runs the membership loop until shutdown. `dead_after` is `--replace_dead_master_after`.
+pub(crate) async fn run(peers: Arc<PeerContext>, dead_after: Option<Duration>) {
     let Some(local_member) = peers.local_member.get() else {
         return;
     };
+    let own_id = local_member.identity.node_id;
+    let mut absences = Absences::default();
     loop {
         tokio::select! {
             () = tokio::time::sleep(POLL_INTERVAL) => {}
@@ -38,6 +41,7 @@ pub(crate) async fn run(peers: Arc<PeerContext>) {
             peers.report_snapshot_status(peer, false).await;
         }
         if local_member.handle.leader_term().is_none() {
+            absences = Absences::default();
             continue;
         }
         let Some(status) = replica_status(&local_member.handle).await else {
@@ -47,14 +51,58 @@ pub(crate) async fn run(peers: Arc<PeerContext>) {
         let lag = status.peers.iter();
         let lag = lag.map(|it| (it.id, last_index.saturating_sub(it.matched)));
         peers.replication_lag.send_replace(lag.collect());
+        // The link of a host without power stays open for a while, but Raft hears nothing on it.
+        let is_present = |id| {
+            let is_active = status.peers.iter().any(|it| it.id == id && it.is_active);
+            id == own_id || is_active
+        };
+        let replaced = dead_after
+            .and_then(|it| absences.replaced(&status.members, is_present, it, Instant::now()));
+        let removal = replaced.map(|it| (vec![MemberChange::Remove(it)], BTreeMap::new()));
         if let Some((changes, metadata)) =
-            next_automatic_change(&peers, local_member.identity.node_id, &status)
+            next_automatic_change(&peers, own_id, &status).or(removal)
         {
             tracing::info!(?changes, "changing the cluster membership");
             if let Err(error) = change_membership(&peers, changes, metadata).await {
                 tracing::warn!(error, "cannot change the cluster membership");
             }
         }
+    }
+}
+
+/// Which voters this leader misses, and which it has seen join.
+#[derive(Debug, Default)]
+struct Absences {
+    since: BTreeMap<NodeId, Instant>,
+    newest: Option<NodeId>,
+    /// When a voter last joined.
+    joined_at: Option<Instant>,
+}
+
+impl Absences {
+    /// Returns a voter that has been absent for `limit`, if another has joined during that absence and
+    /// made the number of voters even. Removing it then costs no tolerance of failures.
+    fn replaced(
+        &mut self,
+        members: &RaftMembership,
+        is_present: impl Fn(NodeId) -> bool,
+        limit: Duration,
+        now: Instant,
+    ) -> Option<NodeId> {
+        let voters = &members.voters;
+        self.since
+            .retain(|id, _| voters.contains(id) && !is_present(*id));
+        for id in voters.iter().filter(|it| !is_present(**it)) {
+            self.since.entry(*id).or_insert(now);
+        }
+        let newest = voters.iter().copied().max()?;
+        if self.newest.replace(newest).is_some_and(|it| it < newest) {
+            self.joined_at = Some(now);
+        }
+        let (dead, since) = self.since.iter().min_by_key(|it| it.1)?;
+        let has_replacement = voters.len().is_multiple_of(2) && *since <= self.joined_at?;
+        let is_stable = members.voters_outgoing.is_empty() && is_present(newest);
+        (has_replacement && is_stable && now - *since >= limit).then_some(*dead)
     }
 }
 
@@ -344,7 +392,6 @@ pub(crate) async fn admit_learner(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tepui_replication::RaftMembership;
 
     fn status(role: RaftRole, applied: u64, members: RaftMembership) -> ReplicaStatus {
         ReplicaStatus {
@@ -357,6 +404,29 @@ mod tests {
             peers: Vec::new(),
             is_transferring_leadership: false,
         }
+    }
+
+    #[test]
+    fn a_dead_voter_is_removed_only_for_a_replacement() {
+        let (start, limit) = (Instant::now(), Duration::from_secs(30));
+        // Each step has the number of voters, and the absent one. They are ten seconds apart.
+        let replaced = |steps: &[(NodeId, NodeId)]| {
+            let mut absences = Absences::default();
+            let outcomes = (0..).zip(steps).map(|(index, (count, dead))| {
+                let members = RaftMembership::from_voters(1..=*count);
+                absences.replaced(&members, |it| it != *dead, limit, start + limit / 3 * index)
+            });
+            outcomes.collect::<Vec<_>>().pop().flatten()
+        };
+        assert_eq!(replaced(&[(3, 2), (4, 2), (4, 2), (4, 2)]), Some(2));
+        assert_eq!(replaced(&[(3, 2), (4, 2), (4, 2)]), None);
+        assert_eq!(replaced(&[(3, 2); 5]), None);
+        assert_eq!(replaced(&[(4, 2); 5]), None);
+        assert_eq!(
+            replaced(&[(3, 0), (4, 0), (4, 2), (4, 2), (4, 2), (4, 2)]),
+            None
+        );
+        assert_eq!(replaced(&[(3, 0), (4, 4), (4, 4), (4, 4), (4, 4)]), None);
     }
 
     #[test]

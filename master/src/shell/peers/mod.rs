@@ -248,6 +248,17 @@ impl PeerContext {
         self.resolve_member(leader).map(|it| it.raft_address)
     }
 
+    /// Returns the members' Raft addresses, the leader's first.
+    pub(crate) fn raft_addresses(&self) -> Vec<String> {
+        let (leader, members) = (*self.leader.borrow(), self.members.borrow());
+        let mut ids = Vec::from_iter(members.ids());
+        ids.sort_by_key(|it| Some(*it) != leader);
+        let members = ids
+            .into_iter()
+            .filter_map(|it| member_metadata(&members, it));
+        members.map(|it| it.raft_address).collect()
+    }
+
     /// Returns the header that identifies both ends of a link or snapshot request to member `to`.
     pub(crate) fn link_header(&self, local_member: &LocalMember, to: NodeId) -> Ends {
         Ends {

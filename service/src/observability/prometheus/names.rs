@@ -880,6 +880,67 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
     ),
     ("slave/recovery_errors", None),
     ("resource_provider_manager/{what}", None),
+    // Certificates, backups and hosts.
+    (
+        "tepui/certificate/expiry_secs",
+        metric(
+            Gauge,
+            "tepui_certificate_expiry_timestamp_seconds",
+            "When the first of this server's certificates or CA files expires; 0 without TLS.",
+        ),
+    ),
+    (
+        "tepui/certificate/managed",
+        metric(
+            Gauge,
+            "tepui_certificate_managed",
+            "1 if the cluster renews that certificate by itself.",
+        ),
+    ),
+    (
+        "tepui/backup/interval_secs",
+        metric(
+            Gauge,
+            "tepui_master_backup_interval_seconds",
+            "Time between this master's scheduled backups; 0 if it takes none.",
+        ),
+    ),
+    (
+        "tepui/backup/time_secs",
+        metric(
+            Gauge,
+            "tepui_master_backup_timestamp_seconds",
+            "When this master took its newest scheduled backup; 0 if it has none.",
+        ),
+    ),
+    (
+        "tepui/backup/failed",
+        metric(
+            Gauge,
+            "tepui_master_backup_failed",
+            "1 if this master's last scheduled backup or its command failed.",
+        ),
+    ),
+    (
+        "tepui/disk/free_bytes",
+        metric(
+            Gauge,
+            "tepui_master_disk_free_bytes",
+            "Free space at this master's work directory.",
+        ),
+    ),
+    (
+        "tepui/hosts/{state}",
+        metric(
+            Gauge,
+            "tepui_master_hosts",
+            "Hosts that have joined, by the state of their certificates.",
+        ),
+    ),
+    (
+        "tepui/time_secs",
+        metric(Gauge, "tepui_machine_time_seconds", "The host's clock."),
+    ),
     // Host.
     (
         "system/cpus_total",

@@ -1,0 +1,115 @@
+//! Whether an agent may keep its ID when it starts with other resources or attributes.
+
+use crate::{machine::AgentOptions, state::AgentState};
+use prost::Message as _;
+use std::collections::BTreeSet;
+use tepui_model::{
+    Resources,
+    agent::{AgentInfo, ReconfigurationPolicy},
+    link, wire,
+};
+
+/// Relative difference up to which an auto-detected amount counts as unchanged.
+const DETECTED_RESOURCE_TOLERANCE: f64 = 0.05;
+
+pub(crate) fn registered_info(state: &AgentState) -> wire::AgentInfo {
+    wire::AgentInfo::decode(state.identity.info_payload.clone()).unwrap_or_default()
+}
+
+/// Replaces each auto-detected amount with the registered one if they are within the tolerance.
+/// Kernel and file system overhead varies slightly between starts.
+pub(crate) fn keep_registered_amounts(state: &AgentState, options: &mut AgentOptions) {
+    let registered = registered_info(state).resources;
+    for resource in &mut options.info.resources {
+        let previous = registered.iter().find(|it| it.name == resource.name);
+        let previous = previous.and_then(|it| it.scalar);
+        if let (Some(previous), Some(current)) = (previous, resource.scalar)
+            && options.detected_resources.contains(&resource.name)
+            && (previous.value - current.value).abs()
+                <= previous.value * DETECTED_RESOURCE_TOLERANCE
+        {
+            resource.scalar = Some(previous);
+        }
+    }
+}
+
+/// Checks the resources and attributes of `options` against an agent's checkpoint records.
+///
+/// # Errors
+/// Names what may not change, and the remedy.
+pub fn check_reconfiguration(
+    records: &[link::Record],
+    mut options: AgentOptions,
+) -> Result<(), String> {
+    let mut state = AgentState::default();
+    records.iter().for_each(|it| state.apply(it));
+    if state.identity.agent_id.is_empty() {
+        return Ok(());
+    }
+    keep_registered_amounts(&state, &mut options);
+    let mut registered = registered_info(&state);
+    // These are known only once the agent listens.
+    (options.info.hostname, options.info.port) = (registered.hostname.clone(), registered.port);
+    crate::misread::reconcile(&mut registered, &mut options.info);
+    validate(&state, &registered, &options)
+}
+
+/// Checks the configured `AgentInfo` against the registered one.
+pub(crate) fn validate(
+    state: &AgentState,
+    registered: &wire::AgentInfo,
+    options: &AgentOptions,
+) -> Result<(), String> {
+    let parse = |it: &wire::AgentInfo| AgentInfo::from_payload(it.encode_to_vec().into());
+    let (old, new) = (parse(registered), parse(&options.info));
+    let identity = parse(&wire::AgentInfo {
+        resources: registered.resources.clone(),
+        attributes: registered.attributes.clone(),
+        ..options.info.clone()
+    });
+    if let Err(error) = old.check_reconfiguration(&identity, ReconfigurationPolicy::Additive) {
+        return Err(format!(
+            "{} changed from \"{}\" to \"{}\"; restore the previous configuration, or remove the \
+             work directory to start as a new agent (its tasks are lost)",
+            error.field, error.from, error.to
+        ));
+    }
+    match options.reconfiguration_policy {
+        None => check_reduction(state, &old.resources, &new.resources),
+        Some(policy) => old.check_reconfiguration(&new, policy).map_err(|error| {
+            format!(
+                "{error}; restore the previous configuration, or omit --reconfiguration_policy to \
+                 change the agent in place"
+            )
+        }),
+    }
+}
+
+/// Checks that the agent keeps what is reserved or in use, as the master will.
+fn check_reduction(state: &AgentState, old: &Resources, new: &Resources) -> Result<(), String> {
+    let removed = old.difference(new);
+    if removed.is_empty() {
+        return Ok(());
+    }
+    let parse = |it: &[wire::Resource]| Resources::from_wire(it).unwrap_or_default();
+    let total = state.total.as_deref().map_or_else(|| old.clone(), parse);
+    // The master counts a task until it has heard of its end.
+    let tasks = state.tasks.values().map(|it| &it.launched.resources);
+    let executors = state.custom_executors().map(|it| &it.1.resources);
+    let mut used = Resources::default();
+    for resources in tasks.chain(executors) {
+        used.add(&parse(resources).unallocate());
+    }
+    let free = total.difference(&used.non_shared().non_revocable());
+    let missing = removed.difference(&free);
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let names: BTreeSet<&str> = missing.iter().map(|it| &*it.name).collect();
+    Err(format!(
+        "resources: cannot reduce {} that far, because tasks, reservations or volumes still need \
+         {missing} of what would be removed; keep the previous amount until they are moved, for \
+         example by `tepui agent drain --migrate`",
+        Vec::from_iter(names).join(" and ")
+    ))
+}

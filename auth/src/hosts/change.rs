@@ -1,0 +1,286 @@
+//! The changes to a cluster's hosts, join tokens and CAs.
+
+use super::{Authority, Host, HostComponent, Hosts, JoinToken, component_names};
+use std::{collections::BTreeSet, net::IpAddr, ops::RangeInclusive};
+
+/// Every change rewrites all of them.
+const MAX_HOSTS: usize = 10_000;
+const MAX_TOKENS: usize = 200;
+const MAX_REMOVED: usize = 1000;
+const MAX_NAMES: usize = 16;
+const MAX_NAME_BYTES: usize = 253;
+const TOKEN_SECONDS: RangeInclusive<u64> = 1..=3650 * 86_400;
+
+/// A change that the masters' I/O shell has prepared.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum HostChange {
+    /// Adds the first host, or the one that has restored a backup. The later CAs are kept.
+    Init {
+        /// The host's ID.
+        id: String,
+        /// The host.
+        host: Host,
+        /// The CAs with which it has started.
+        authority: Authority,
+    },
+    /// Adds a host, or components to a member.
+    Join {
+        /// The ID of its token.
+        token: String,
+        /// The host's ID.
+        id: String,
+        /// The host.
+        host: Host,
+    },
+    /// Ends a host's identity.
+    Remove {
+        /// The host's ID.
+        id: String,
+    },
+    /// Adds a join token.
+    CreateToken {
+        /// Its ID.
+        id: String,
+        /// What it allows.
+        components: BTreeSet<HostComponent>,
+        /// How long it works.
+        seconds: u64,
+    },
+    /// Removes a join token.
+    RevokeToken {
+        /// Its ID.
+        id: String,
+    },
+    /// Signs with the next CAs from now on.
+    StartRotation(Authority),
+    /// Stops trusting the CAs before this generation.
+    FinishRotation {
+        /// The current generation.
+        generation: u64,
+    },
+}
+
+impl HostChange {
+    /// Describes the change for the audit log, without any secret.
+    pub fn describe(&self) -> String {
+        match self {
+            HostChange::Init { host, .. } | HostChange::Join { host, .. } => {
+                let components = component_names(&host.components, ", ");
+                format!("adding host {:?} ({components})", host.name)
+            }
+            HostChange::Remove { id } => format!("removing host {id:?}"),
+            HostChange::CreateToken { components, .. } => {
+                let components = component_names(components, ", ");
+                format!("creating a join token ({components})")
+            }
+            HostChange::RevokeToken { id } => format!("revoking join token {id:?}"),
+            HostChange::StartRotation(_) => "replacing the cluster's CA".to_owned(),
+            HostChange::FinishRotation { .. } => "retiring the cluster's previous CA".to_owned(),
+        }
+    }
+}
+
+fn check(condition: bool, message: impl FnOnce() -> String) -> Result<(), String> {
+    condition.then_some(()).ok_or_else(message)
+}
+
+impl Host {
+    /// Checks the fields by themselves.
+    ///
+    /// # Errors
+    /// Names the field that is invalid.
+    pub fn validate(&self) -> Result<(), String> {
+        let is_name = |name: &str| {
+            let is_allowed = |it: char| it.is_ascii_alphanumeric() || "-_".contains(it);
+            let mut labels = name.split('.');
+            name.len() <= MAX_NAME_BYTES
+                && labels.all(|it| !it.is_empty() && it.chars().all(is_allowed))
+        };
+        check(is_name(&self.name), || {
+            format!(
+                "name: expected a host name of at most {MAX_NAME_BYTES} letters, digits, '-', '_' and '.'"
+            )
+        })?;
+        let mut names = self.names.iter();
+        let are_names = names.all(|it| is_name(it) || it.parse::<IpAddr>().is_ok());
+        check(are_names && self.names.len() <= MAX_NAMES, || {
+            format!("names: expected at most {MAX_NAMES} DNS names or IP addresses")
+        })?;
+        check(self.names.is_empty() || self.is_master(), || {
+            "names: only a master's certificate has further names".to_owned()
+        })?;
+        check(!self.components.is_empty(), || {
+            "components: expected master, agent or balancer".to_owned()
+        })
+    }
+
+    fn has_address(&self, address: IpAddr) -> bool {
+        self.address == address || self.names.iter().any(|it| it.parse() == Ok(address))
+    }
+}
+
+impl Authority {
+    /// The shortest life of a certificate leaves time for a few attempts to renew it.
+    const CERTIFICATE_SECONDS: RangeInclusive<u64> = 60..=365 * 86_400;
+
+    /// Checks a value of `certificate_seconds`.
+    ///
+    /// # Errors
+    /// States the range.
+    pub fn check_certificate_seconds(seconds: u64) -> Result<(), String> {
+        check(Self::CERTIFICATE_SECONDS.contains(&seconds), || {
+            "certificate_lifetime: expected one minute to 365 days".to_owned()
+        })
+    }
+}
+
+impl Hosts {
+    /// Returns the record that a host has after it joins with a token.
+    ///
+    /// # Errors
+    /// The token does not allow it, or the host conflicts with a member.
+    pub fn admit(&self, token: &str, id: &str, mut host: Host, now: u64) -> Result<Host, String> {
+        let token = self.tokens.get(token).filter(|it| it.expires > now);
+        let token = token.ok_or(
+            "token: it is unknown, expired or revoked; create another with `tepui host token create`",
+        )?;
+        check(token.components.is_superset(&host.components), || {
+            let allowed = component_names(&token.components, ", ");
+            format!("components: the token allows only {allowed}")
+        })?;
+        host.validate()?;
+        let is_trusted =
+            token.components.contains(&HostComponent::Master) || self.members.contains_key(id);
+        check(
+            is_trusted || !self.former_masters.contains(&host.address),
+            || {
+                "address: a master had it, and clients may still trust it as one; join with a token for \
+             masters, and choose the components with --components"
+                .to_owned()
+            },
+        )?;
+        if let Some(member) = self.members.get(id) {
+            host.components.extend(&member.components);
+            host.names.extend(member.names.iter().cloned());
+        }
+        self.check_member(id, &host)?;
+        Ok(host)
+    }
+
+    fn check_member(&self, id: &str, host: &Host) -> Result<(), String> {
+        host.validate()?;
+        let member = self.members.get(id);
+        check(!self.removed.iter().any(|it| it == id), || {
+            "this host was removed from the cluster".to_owned()
+        })?;
+        check(member.is_some() || self.members.len() < MAX_HOSTS, || {
+            format!("the cluster has {MAX_HOSTS} hosts: remove some")
+        })?;
+        if let Some(member) = member.filter(|it| it.address != host.address) {
+            return Err(format!(
+                "address: this host has joined as {}; to change that, remove it first",
+                member.address
+            ));
+        }
+        for (_, other) in self.members.iter().filter(|it| it.0 != id) {
+            // A host that is no master must not be able to pose as one.
+            let field = match other.name == host.name {
+                true => "name",
+                false if other.has_address(host.address) || host.has_address(other.address) => {
+                    "address"
+                }
+                false => continue,
+            };
+            let name = &other.name;
+            return Err(format!(
+                "{field}: it belongs to the host {name}; if this host replaces it, run `tepui host \
+                 remove {name}` first"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Makes a change.
+    ///
+    /// # Errors
+    /// Names the field that is invalid. The hosts must then be discarded.
+    pub(crate) fn change(
+        &mut self,
+        caller: &str,
+        change: HostChange,
+        now: u64,
+    ) -> Result<(), String> {
+        self.tokens.retain(|_, it| it.expires > now);
+        let generation = self.authority.as_ref().map_or(0, |it| it.generation);
+        match change {
+            HostChange::Init {
+                id,
+                host,
+                authority,
+            } => {
+                Authority::check_certificate_seconds(authority.certificate_seconds)?;
+                // A host that was installed again takes the place of its earlier self.
+                self.members.retain(|_, it| it.address != host.address);
+                self.check_member(&id, &host)?;
+                self.members.insert(id, host);
+                if authority.generation > generation {
+                    self.authority = Some(authority);
+                }
+            }
+            _ if generation == 0 => return Err(super::protocol::NOT_INITIALIZED.to_owned()),
+            HostChange::Join { token, id, host } => {
+                let host = self.admit(&token, &id, host, now)?;
+                self.members.insert(id, host);
+            }
+            HostChange::Remove { id } => {
+                let host = self.members.remove(&id);
+                let host = host.ok_or("id: there is no such host; see `tepui host list`")?;
+                if host.is_master() {
+                    self.former_masters.insert(0, host.address);
+                    self.former_masters.truncate(MAX_REMOVED);
+                }
+                self.removed.insert(0, id);
+                self.removed.truncate(MAX_REMOVED);
+            }
+            HostChange::CreateToken {
+                id,
+                components,
+                seconds,
+            } => {
+                check(!components.is_empty(), || {
+                    "components: expected master, agent or balancer".to_owned()
+                })?;
+                check(TOKEN_SECONDS.contains(&seconds), || {
+                    "seconds: a token expires after one second to ten years".to_owned()
+                })?;
+                check(self.tokens.len() < MAX_TOKENS, || {
+                    format!("there are {MAX_TOKENS} join tokens: revoke one first")
+                })?;
+                let token = JoinToken {
+                    components,
+                    expires: now + seconds,
+                    created_by: caller.to_owned(),
+                };
+                self.tokens.insert(id, token);
+            }
+            HostChange::RevokeToken { id } => check(self.tokens.remove(&id).is_some(), || {
+                "id: there is no such join token; see `tepui host token list`".to_owned()
+            })?,
+            HostChange::StartRotation(next) => {
+                Authority::check_certificate_seconds(next.certificate_seconds)?;
+                let is_rotating = self.authority.iter().any(Authority::is_rotating);
+                check(!is_rotating && next.generation == generation + 1, || {
+                    "another rotation is in progress".to_owned()
+                })?;
+                self.authority = Some(next);
+            }
+            HostChange::FinishRotation { generation } => {
+                let current = self.authority.as_mut();
+                if let Some(it) = current.filter(|it| it.generation == generation) {
+                    (it.cluster.previous_root, it.peers.previous_root) = (None, None);
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,177 @@
+use super::{protocol::*, *};
+use crate::teams::{Change, Directory, Recipient};
+use HostComponent::{Agent, Balancer, Master};
+
+const NOW: u64 = 1000;
+
+fn authority(generation: u64) -> Authority {
+    let ca = Ca {
+        name: "CA".into(),
+        key: "private-key".into(),
+        root: "root".into(),
+        chain: Vec::new(),
+        previous_root: (generation > 1).then(|| "old".into()),
+    };
+    Authority {
+        generation,
+        certificate_seconds: 90,
+        peers: ca.clone(),
+        cluster: ca,
+    }
+}
+
+fn host(number: u8, components: &[HostComponent]) -> Host {
+    Host {
+        name: format!("h{number}"),
+        address: [10, 0, 0, number].into(),
+        names: BTreeSet::new(),
+        components: components.iter().copied().collect(),
+    }
+}
+
+fn apply(directory: &Directory, change: HostChange) -> Result<Directory, String> {
+    let next = directory.apply("operator", Change::Hosts(change.into()), NOW, &[0; 32]);
+    next.map_err(|it| it.to_string())
+}
+
+fn join(directory: &Directory, id: &str, host: Host) -> Result<Directory, String> {
+    let (token, id) = ("t".into(), id.into());
+    apply(directory, HostChange::Join { token, id, host })
+}
+
+/// Returns a cluster with the master `m`, which also has the address 10.0.0.100, and a token.
+fn cluster() -> Directory {
+    let mut directory = Directory::locked();
+    directory.operators.insert("operator".into());
+    let mut master = host(1, &[Master]);
+    master.names.insert("10.0.0.100".into());
+    let init = HostChange::Init {
+        id: "m".into(),
+        host: master,
+        authority: authority(1),
+    };
+    let token = HostChange::CreateToken {
+        id: "t".into(),
+        components: [Agent, Balancer].into(),
+        seconds: 60,
+    };
+    apply(&apply(&directory, init).unwrap(), token).unwrap()
+}
+
+#[test]
+fn a_certificate_has_grants_only_for_a_members_components() {
+    let joined = join(&cluster(), "a", host(2, &[Agent])).unwrap();
+    let grants = |it: &Directory, name| it.grants(Some(name)).to_string();
+    assert_eq!(grants(&joined, "host:a:agent"), "agent");
+    for name in ["host:a:lb", "host:a:dns", "host:m:master", "host:b:agent"] {
+        assert_eq!(grants(&joined, name), "nothing", "{name}");
+    }
+    let shared = |name| joined.hosts.shared_principal(name);
+    assert_eq!(shared("host:m:marathon"), Some("marathon"));
+    assert_eq!(shared("host:a:operator"), None);
+
+    let removed = apply(&joined, HostChange::Remove { id: "a".into() }).unwrap();
+    assert_eq!(grants(&removed, "host:a:agent"), "nothing");
+    let error = join(&removed, "a", host(2, &[Agent])).unwrap_err();
+    assert!(error.contains("was removed"), "{error}");
+}
+
+#[test]
+fn an_agents_token_gives_nothing_of_a_master() {
+    let directory = cluster();
+    let with_names = Host {
+        names: ["master.example".into()].into(),
+        ..host(2, &[Agent])
+    };
+    let at_masters_address = Host {
+        name: "other".into(),
+        ..host(1, &[Agent])
+    };
+    for (host, expected) in [
+        (host(2, &[Master]), "components: the token allows only"),
+        (with_names, "names: only a master's"),
+        (at_masters_address, "address: it belongs to the host h1"),
+        (host(100, &[Agent]), "address: it belongs to the host h1"),
+    ] {
+        let error = join(&directory, "a", host).unwrap_err();
+        assert!(error.starts_with(expected), "{error}");
+    }
+    let removed = apply(&directory, HostChange::Remove { id: "m".into() }).unwrap();
+    let error = join(&removed, "a", host(1, &[Agent])).unwrap_err();
+    assert!(error.starts_with("address: a master had it"), "{error}");
+    let late = directory.hosts.admit("t", "a", host(2, &[Agent]), NOW + 60);
+    assert!(late.unwrap_err().contains("expired"));
+}
+
+#[test]
+fn joining_again_adds_components_and_keeps_the_address() {
+    let joined = join(&cluster(), "a", host(2, &[Agent])).unwrap();
+    let joined = join(&joined, "a", host(2, &[Balancer])).unwrap();
+    assert_eq!(joined.hosts.members["a"], host(2, &[Agent, Balancer]));
+    let error = join(&joined, "a", host(3, &[Agent])).unwrap_err();
+    assert!(error.contains("has joined as 10.0.0.2"), "{error}");
+}
+
+#[test]
+fn copies_have_no_hosts_and_do_not_change_with_them() {
+    let directory = cluster();
+    let joined = join(&directory, "a", host(2, &[Agent])).unwrap();
+    for recipient in [Recipient::Agent, Recipient::Scheduler] {
+        let copy = joined.copy_for(recipient);
+        assert!(!copy.contains("private-key"), "{copy}");
+        assert_eq!(copy, directory.copy_for(recipient));
+    }
+    let off = joined.apply("operator", Change::Disable {}, NOW, &[0; 32]);
+    assert!(off.unwrap_err().to_string().contains("tepui init"));
+}
+
+#[test]
+fn one_rotation_runs_at_a_time_and_makes_certificates_due() {
+    let rotate = |it: &Directory, next| apply(it, HostChange::StartRotation(authority(next)));
+    let finish = |it: &Directory, generation| apply(it, HostChange::FinishRotation { generation });
+    let before = Directory {
+        session_key: "old".into(),
+        ..cluster()
+    };
+    let rotating = rotate(&before, 2).unwrap();
+    assert!(rotating.session_key != before.session_key && rotating.version > before.version);
+    assert!(rotate(&finish(&rotating, 1).unwrap(), 3).is_err());
+    assert!(rotate(&finish(&rotating, 2).unwrap(), 3).is_ok());
+
+    let is_due = |generation, now| {
+        authority(2).is_due(
+            Issuance {
+                generation,
+                at: 100,
+            },
+            now,
+        )
+    };
+    assert!(!is_due(2, 100) && !is_due(2, 129));
+    assert!(is_due(2, 130) && is_due(2, 99) && is_due(1, 100));
+}
+
+#[test]
+fn a_tokens_text_names_its_components_and_ca() {
+    let claims = TokenClaims {
+        components: [Master, Balancer].into(),
+        pin: "0a".into(),
+    };
+    assert_eq!(TokenClaims::parse(&claims.seal(&[0xff; 32])), Some(claims));
+    for text in ["", "tepui-join.agent.0a", "tepui-join.root.0a.s"] {
+        assert_eq!(TokenClaims::parse(text), None);
+    }
+}
+
+#[test]
+fn stored_hosts_stay_readable() {
+    let ca = r#"{"name":"CA","key":"private-key","root":"root","chain":[],"previous_root":null}"#;
+    let stored = format!(
+        r#"{{"hosts":{{"authority":{{"generation":1,"certificate_seconds":90,"cluster":{ca},"peers":{ca}}},
+        "members":{{"m":{{"name":"h1","address":"10.0.0.1","names":["10.0.0.100"],"components":["master"]}}}},
+        "tokens":{{"t":{{"components":["agent","balancer"],"expires":1060,"created_by":"operator"}}}},
+        "removed":[],"former_masters":[]}}}}"#
+    );
+    let read = Directory::from_stored(Some(stored.as_bytes()), BTreeSet::new());
+    assert_eq!(read.hosts, cluster().hosts);
+}

@@ -1,0 +1,289 @@
+//! Finds the problems in a survey: the masters' alerts, their rules applied to every server, and what
+//! only a comparison of servers shows.
+
+use super::survey::{Survey, rows};
+use crate::commands::status;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use tepui_operator_api::text;
+use tepui_service::observability::health::{self, Finding};
+
+/// The checks, in the order of the report.
+pub(super) const NAMES: [&str; 12] = [
+    "quorum",
+    "versions",
+    "clocks",
+    "certificates",
+    "backups",
+    "disks",
+    "open agents",
+    "agents",
+    "names",
+    "balancers",
+    "workloads",
+    "other alerts",
+];
+
+pub(super) fn find_all(survey: &Survey) -> Vec<Finding> {
+    let mut found = Vec::new();
+    found.extend(quorum(survey));
+    found.extend(versions(survey));
+    found.extend(servers(survey));
+    found.extend(rows(&survey.hosts, "findings").iter().map(|it| Finding {
+        check: check_named(text(it, "check")),
+        is_error: it["error"] == true,
+        problem: text(it, "problem").to_owned(),
+        remedy: text(it, "remedy").to_owned(),
+    }));
+    found.extend(backups(survey));
+    found.extend(names(survey));
+    found.extend(balancers(survey));
+    let known: BTreeSet<String> = found.iter().map(Finding::text).collect();
+    let alerts = survey
+        .alerts
+        .iter()
+        .filter(|it| !known.contains(text(it, "text")));
+    found.extend(alerts.map(from_alert));
+    found
+}
+
+fn check_named(name: &str) -> &'static str {
+    NAMES
+        .into_iter()
+        .find(|it| *it == name)
+        .unwrap_or("other alerts")
+}
+
+fn from_alert(alert: &Value) -> Finding {
+    let (about, filter, message) = (
+        text(alert, "about"),
+        text(alert, "where"),
+        text(alert, "text"),
+    );
+    let (check, default_remedy) = match about {
+        "agents" if filter.starts_with("open=") => ("open agents", ""),
+        "agents" if filter.contains("disk") => ("disks", "free disk space on the agent"),
+        "agents" if filter.contains("engine") => ("agents", "start Docker on the agent"),
+        "agents" | "events" if filter.contains("agent") || about == "agents" => (
+            "agents",
+            "check the host and `systemctl status tepui-agent`, or run `tepui agent gone` if it will not return",
+        ),
+        "masters" if message.starts_with("load balancer") => {
+            ("balancers", "see `journalctl -u tepui-lb` on its host")
+        }
+        "masters" if message.contains("endpoint") => ("balancers", ""),
+        "masters" if message.starts_with("master ") && !message.contains("; ") => (
+            "quorum",
+            "check its host and `systemctl status tepui-master`, or replace it if it will not return",
+        ),
+        "masters" => ("other alerts", ""),
+        _ => ("workloads", ""),
+    };
+    let (problem, remedy) = match message.split_once("; ") {
+        Some((problem, remedy)) if matches!(about, "masters" | "agents") => {
+            (problem, remedy.to_owned())
+        }
+        _ if default_remedy.is_empty() => {
+            let commands = status::alerts(&json!({ "attention": [alert] }));
+            (message, format!("see `{}`", commands[0].2))
+        }
+        _ => (message, default_remedy.to_owned()),
+    };
+    Finding {
+        check,
+        is_error: alert["level"] == "error",
+        problem: problem.to_owned(),
+        remedy,
+    }
+}
+
+fn quorum(survey: &Survey) -> Option<Finding> {
+    let voters = Vec::from_iter(
+        rows(&survey.members, "masters")
+            .iter()
+            .filter(|it| it["votes"] == true),
+    );
+    if !survey.has_leader() {
+        let missing = voters.iter().filter(|it| it["connected"] != true);
+        let missing = Vec::from_iter(missing.map(|it| text(it, "address"))).join(", ");
+        let problem = format!("the cluster has no leader; unreachable masters: {missing}");
+        let remedy = "start a majority of the masters; if they are lost for good, run `tepui master recover` on a survivor";
+        return Some(Finding::error("quorum", problem, remedy));
+    }
+    let problem = match voters.len() {
+        1 => "the only master's failure would stop the cluster".to_owned(),
+        count if count % 2 == 0 => format!(
+            "{count} masters survive no more failures than {}",
+            count - 1
+        ),
+        _ => return None,
+    };
+    Some(Finding::warning(
+        "quorum",
+        problem,
+        "run three or five masters",
+    ))
+}
+
+fn versions(survey: &Survey) -> Option<Finding> {
+    let masters = rows(&survey.members, "masters")
+        .iter()
+        .map(|it| text(it, "version"));
+    let agents = survey.overview["versions"]
+        .as_object()
+        .into_iter()
+        .flatten();
+    let all: BTreeSet<&str> = masters.chain(agents.map(|it| &**it.0)).collect();
+    let all = Vec::from_iter(all.into_iter().filter(|it| !it.is_empty()));
+    (all.len() > 1).then(|| {
+        let problem = format!("masters and agents run different releases: {}", all.join(", "));
+        let remedy = "finish the upgrade; `tepui master list` and `tepui agent list --columns host,version` show each one's";
+        Finding::warning("versions", problem, remedy)
+    })
+}
+
+fn servers(survey: &Survey) -> Vec<Finding> {
+    let leader = rows(&survey.members, "masters")
+        .iter()
+        .find(|it| it["role"] == "leader");
+    let leader = survey
+        .servers
+        .iter()
+        .find(|it| leader.is_some_and(|row| row["address"] == it.address));
+    let mut found = Vec::new();
+    for server in &survey.servers {
+        let subject = server.subject();
+        match &server.metrics {
+            Ok(metrics) => found.extend(health::findings(&subject, metrics)),
+            Err(error) => found.push(Finding::warning(
+                if server.id.is_some() { "agents" } else { "quorum" },
+                format!("cannot read the metrics of {subject}, so it was not checked: {error}"),
+                "check that it runs, that its certificate is valid, and that you may view the cluster",
+            )),
+        }
+        if let Some((own, leaders)) = server.clock.zip(leader.and_then(|it| it.clock)) {
+            // Only what the time of the requests cannot explain.
+            let ahead = (own.0 - leaders.1).max(0.0) + (own.1 - leaders.0).min(0.0);
+            found.extend(Finding::clock(&subject, ahead));
+        }
+    }
+    found
+}
+
+fn backups(survey: &Survey) -> Option<Finding> {
+    let metrics = survey
+        .servers
+        .iter()
+        .filter_map(|it| it.metrics.as_ref().ok());
+    let intervals = Vec::from_iter(metrics.filter_map(|it| it.get(health::BACKUP_INTERVAL)));
+    (!intervals.is_empty() && intervals.iter().all(|it| **it == 0.0)).then(|| {
+        let problem = "no master takes scheduled backups".to_owned();
+        Finding::warning("backups", problem, "start the masters with --backup_dir")
+    })
+}
+
+fn names(survey: &Survey) -> impl Iterator<Item = Finding> {
+    let unresolved = survey.unresolved.iter().map(|name| {
+        let problem = format!("the host name {name} does not resolve here");
+        Finding::warning(
+            "names",
+            problem,
+            "add it to DNS, or give its server another --hostname",
+        )
+    });
+    unresolved.chain(survey.silent_dns.iter().map(|address| {
+        let problem = format!("the DNS server at {address} does not respond on port 53");
+        Finding::warning(
+            "names",
+            problem,
+            "see `journalctl -u tepui-dns` there, and check firewalls",
+        )
+    }))
+}
+
+fn balancers(survey: &Survey) -> Vec<Finding> {
+    let balancers = rows(&survey.routes, "balancers");
+    let failing = balancers
+        .iter()
+        .filter(|it| it["errors"].as_u64() > Some(0));
+    let mut found = Vec::from_iter(failing.map(|it| {
+        let problem = format!(
+            "load balancer {} refuses the routes of {} services",
+            text(it, "name"),
+            it["errors"]
+        );
+        Finding::error(
+            "balancers",
+            problem,
+            "the console's Routes page and `tepui service endpoints` give the reasons",
+        )
+    }));
+    let routed = rows(&survey.routes, "routes").iter();
+    let routed = routed
+        .filter(|it| !rows(it, "balancers").is_empty())
+        .count();
+    if balancers.is_empty() && routed > 0 {
+        let problem = format!("{routed} services have routes, but no load balancer runs");
+        found.push(Finding::error(
+            "balancers",
+            problem,
+            "start `tepui lb`, or the unit tepui-lb",
+        ));
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::survey::Server, *};
+
+    fn master(address: &str, clock: (f64, f64), metrics: &[(&str, f64)]) -> Server {
+        Server {
+            kind: "master",
+            address: address.into(),
+            id: None,
+            metrics: Ok(metrics.iter().map(|it| (it.0.to_owned(), it.1)).collect()),
+            clock: Some(clock),
+        }
+    }
+
+    #[test]
+    fn each_problem_is_found_once_and_has_a_remedy() {
+        let member = |address, role, version| json!({"address": address, "role": role, "version": version, "votes": true});
+        let members = [member("a", "leader", "1"), member("b", "voter", "2")];
+        let leader = master("a", (0.0, 1.0), &[(health::BACKUP_FAILED, 1.0)]);
+        let alert = health::findings("master a", leader.metrics.as_ref().unwrap())[0].text();
+        let survey = Survey {
+            members: json!({"leader": 1, "masters": members}),
+            servers: vec![
+                leader,
+                master("b", (-41.0, -40.0), &[]),
+                master("slow", (0.0, 30.0), &[]),
+            ],
+            alerts: vec![
+                json!({"about": "masters", "text": alert}),
+                json!({"about": "agents", "where": "open=true", "text": "h is open; close it"}),
+                json!({"about": "agents", "where": "conditions=disk_pressure", "text": "h is full"}),
+                json!({"about": "services", "service": "/web", "text": "/web fails"}),
+            ],
+            routes: json!({"routes": [{"balancers": ["external"]}]}),
+            unresolved: vec!["h".into()],
+            ..Survey::default()
+        };
+        let found = find_all(&survey);
+        assert!(
+            found
+                .iter()
+                .all(|it| NAMES.contains(&it.check) && !it.remedy.is_empty())
+        );
+        let checks = Vec::from_iter(found.iter().map(|it| it.check)).join(",");
+        assert_eq!(
+            checks,
+            "quorum,versions,backups,clocks,names,balancers,open agents,disks,workloads"
+        );
+        assert_eq!(
+            found[3].problem,
+            "the clock of master b is 40 s behind the leader's"
+        );
+    }
+}

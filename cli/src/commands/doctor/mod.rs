@@ -1,0 +1,69 @@
+//! `tepui doctor`: reports the cluster's problems with their remedies.
+//!
+//! `survey` asks the cluster, `checks` finds the problems in the responses without I/O, and `bundle`
+//! writes the archive.
+
+mod bundle;
+mod checks;
+mod survey;
+
+use crate::{Context, output};
+use anyhow::Result;
+use serde_json::{Value, json};
+use std::{path::PathBuf, process::ExitCode};
+use tepui_service::observability::health::Finding;
+
+/// Options of `tepui doctor`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct DoctorOptions {
+    /// Also write the findings, state, settings and logs into this new .tar.gz file, without secrets
+    #[arg(long, value_name = "FILE")]
+    bundle: Option<PathBuf>,
+}
+
+fn level(finding: &Finding) -> &'static str {
+    if finding.is_error { "error" } else { "warning" }
+}
+
+/// Runs `tepui doctor`, which fails if it finds an error.
+pub(crate) async fn run(context: &Context, options: DoctorOptions) -> Result<ExitCode> {
+    let survey = survey::take(context).await?;
+    let findings = checks::find_all(&survey);
+    let rows = findings.iter().map(|it| {
+        json!({"check": it.check, "level": level(it), "problem": it.problem, "remedy": it.remedy})
+    });
+    let report = json!({"findings": Value::from_iter(rows)});
+    match context.json {
+        true => output::print_result(context, &report, "")?,
+        false => print(&findings, survey.has_leader())?,
+    }
+    if let Some(path) = options.bundle {
+        bundle::write(context, &survey, &report, &path).await?;
+        eprintln!(
+            "tepui: wrote {}; it names hosts, users and workloads",
+            path.display()
+        );
+    }
+    Ok(match findings.iter().any(|it| it.is_error) {
+        true => ExitCode::FAILURE,
+        false => ExitCode::SUCCESS,
+    })
+}
+
+fn print(findings: &[Finding], has_leader: bool) -> Result<()> {
+    for check in checks::NAMES {
+        let own = Vec::from_iter(findings.iter().filter(|it| it.check == check));
+        if own.is_empty() {
+            // Most checks need the leader's view.
+            let state = if has_leader { "ok" } else { "unknown" };
+            output::print_line(format_args!("{state:<8} {check}"))?;
+        }
+        for finding in own {
+            let [problem, remedy] =
+                [&finding.problem, &finding.remedy].map(|it| output::sanitize(it));
+            output::print_line(format_args!("{:<8} {check}: {problem}", level(finding)))?;
+            output::print_line(format_args!("         {remedy}"))?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,269 @@
+//! The steps that `tepui init` and `tepui join` share. Each can be repeated.
+
+use super::{
+    files::{self, Readers},
+    identity::{self, Identity},
+    units::{self, ExtraFlag, Unit},
+};
+use crate::{contexts, exit_code::FailureKind};
+use anyhow::{Context as _, Result, bail, ensure};
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, TcpListener},
+    time::Duration,
+};
+use tepui_service::{
+    auth::hosts::{Host, HostComponent, Role},
+    http::port_owner,
+    observability::system,
+};
+use tokio::time::Instant;
+
+/// The name of root's context on a master's host.
+const CONTEXT_NAME: &str = "tepui-host";
+/// Covers the transfer of a large state to a new master.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// The options that describe this host.
+#[derive(Debug, clap::Args)]
+pub(super) struct SetupOptions {
+    /// What this host runs: master (with both schedulers and DNS), agent and balancer (default: all
+    /// of them, or all that the token allows)
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',', value_parser = super::parse_component)]
+    components: Vec<HostComponent>,
+    /// IP address at which other hosts reach this one (default: that of the route to the cluster)
+    #[arg(long, value_name = "IP")]
+    address: Option<IpAddr>,
+    /// Name of this host in `tepui host list` (default: its host name)
+    #[arg(long, value_name = "NAME")]
+    name: Option<String>,
+    /// Further DNS names and addresses for the master's certificate, such as a virtual IP
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    names: Vec<String>,
+    /// Set a server's flag, such as agent.attributes=rack:r1 or lb.vip=10.0.0.100/24; may be repeated
+    #[arg(long = "flag", value_name = "SERVER.FLAG=VALUE", value_parser = ExtraFlag::parse)]
+    flags: Vec<ExtraFlag>,
+}
+
+impl SetupOptions {
+    /// Returns the components that were asked for.
+    pub(super) fn components_or(
+        &self,
+        default: BTreeSet<HostComponent>,
+    ) -> BTreeSet<HostComponent> {
+        match self.components.is_empty() {
+            true => default,
+            false => self.components.iter().copied().collect(),
+        }
+    }
+
+    /// Checks the host, and returns its identity with `components` added. Nothing is saved yet.
+    /// `toward` are addresses whose route has the host's own.
+    pub(super) fn check_host(
+        &self,
+        components: &BTreeSet<HostComponent>,
+        toward: &[String],
+    ) -> Result<Identity> {
+        ensure!(
+            rustix::process::geteuid().is_root(),
+            "run this command as root"
+        );
+        // The servers' users must be able to pass through the new directories.
+        rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
+        units::check_installed()?;
+        let saved = Identity::read()?;
+        // Only a host that has certificates has started anything.
+        let member = saved
+            .as_ref()
+            .filter(|it| it.held.generation > 0)
+            .map(|it| &it.host);
+        let address = self.address.or(member.map(|it| it.address));
+        let address = address.or_else(|| system::detect_own_ip(toward));
+        let address = address.or_else(only_own_address);
+        let address = address.context("cannot tell this host's address: pass --address")?;
+        if let Some(member) = member.filter(|it| it.address != address) {
+            bail!(
+                "--address: this host has joined as {}; remove it first",
+                member.address
+            );
+        }
+        ensure!(
+            system::is_local(address),
+            "--address: this host does not have {address}"
+        );
+        let name = self.name.clone().or(member.map(|it| it.name.clone()));
+        let mut host = Host {
+            name: name.unwrap_or_else(tepui_discovery::host_name),
+            address,
+            names: self.names.iter().cloned().collect(),
+            components: components.clone(),
+        };
+        if let Some(member) = member {
+            host.names.extend(member.names.iter().cloned());
+            host.components.extend(&member.components);
+        }
+        host.validate()
+            .map_err(|it| FailureKind::Usage.error(format!("--{it}")))?;
+
+        let (all, running) = (units::of(&host), member.map(units::of).unwrap_or_default());
+        if let Some(flag) = self.flags.iter().find(|it| !all.contains(&it.unit)) {
+            let message = format!("--flag: this host does not run {}", flag.unit.name);
+            return Err(FailureKind::Usage.error(message));
+        }
+        let new = all.into_iter().filter(|it| !running.contains(it));
+        let problems = Vec::from_iter(new.flat_map(|it| self.problems(it, address)));
+        ensure!(
+            problems.is_empty(),
+            "this host is not ready, and nothing was changed:\n  {}",
+            problems.join("\n  ")
+        );
+        let mut identity = saved.unwrap_or_else(|| Identity::new(host.clone()));
+        identity.host = host;
+        Ok(identity)
+    }
+
+    /// Returns what keeps a new unit from starting, or would mix it with another installation.
+    fn problems(&self, unit: Unit, address: IpAddr) -> Vec<String> {
+        if units::is_active(unit.name) {
+            return vec![format!(
+                "{0} runs already: stop it with `systemctl stop {0}`",
+                unit.name
+            )];
+        }
+        let paths = [unit.config_path(), unit.environment_file()].into_iter();
+        let paths: BTreeSet<_> = paths.chain(unit.state_dir().map(str::to_owned)).collect();
+        let paths = paths.into_iter().filter(|it| files::exists(it));
+        let mut problems = Vec::from_iter(
+            paths.map(|it| format!("{it} is of another installation: move it away")),
+        );
+        let is_moved = self
+            .flags
+            .iter()
+            .any(|it| it.unit == unit && it.moves_ports());
+        for port in unit.ports.iter().filter(|_| !is_moved) {
+            let address = (address, *port).into();
+            if let Err(error) = TcpListener::bind::<std::net::SocketAddr>(address) {
+                let reason = port_owner::describe_bind_error(address, &error);
+                problems.push(format!("{}: {reason}", unit.name));
+            }
+        }
+        let has_haproxy =
+            || files::exists("/usr/sbin/haproxy") || files::run("haproxy", &["-v"]).is_ok();
+        if unit.role == Role::Lb && !has_haproxy() {
+            problems.push("the balancer needs the package haproxy: install it, or leave the balancer out with --components".to_owned());
+        }
+        problems
+    }
+
+    /// Writes the configuration of the host's units, and marks those whose files have changed.
+    pub(super) fn configure(&self, host: &Host) -> Result<()> {
+        if host.is_master() && !files::exists(files::BACKUPS) {
+            files::create_dir("/var/lib/tepui".as_ref())?;
+            let user = units::MASTER.name;
+            files::run(
+                "install",
+                &["-d", "-m", "700", "-o", user, "-g", user, files::BACKUPS],
+            )?;
+        }
+        for unit in units::of(host) {
+            if unit.configure(host, &self.flags)? {
+                mark_outdated(&[unit])?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the address of a host that has no default route, if it has only one.
+fn only_own_address() -> Option<IpAddr> {
+    let listed = files::run("hostname", &["-I"]).ok()?;
+    let [address] = Vec::from_iter(listed.split_whitespace())[..] else {
+        return None;
+    };
+    address.parse().ok()
+}
+
+fn restart_marker(unit: &Unit) -> String {
+    format!("/run/{}.outdated", unit.name)
+}
+
+/// Makes [`start`] restart these units, also in a later attempt.
+pub(super) fn mark_outdated(units: &[Unit]) -> Result<()> {
+    let mark = |it| files::write(&restart_marker(it), "", Readers::Root).map(drop);
+    units.iter().try_for_each(mark)
+}
+
+/// Starts units now and at each boot.
+pub(super) fn start(wanted: &[Unit]) -> Result<()> {
+    let names = |units: &[Unit]| Vec::from_iter(units.iter().map(|it| it.name));
+    let outdated = wanted
+        .iter()
+        .filter(|it| files::exists(&restart_marker(it)));
+    let outdated = Vec::from_iter(outdated.copied());
+    units::systemctl("enable", &names(wanted))?;
+    units::systemctl("restart", &names(&outdated))?;
+    outdated
+        .iter()
+        .try_for_each(|it| std::fs::remove_file(restart_marker(it)))?;
+    units::systemctl("start", &names(wanted))
+}
+
+/// Starts the renewal of certificates, and gives root on a master's host its context.
+pub(super) fn finish(host: &Host) -> Result<()> {
+    units::systemctl("enable", &[units::RENEWAL_UNIT])?;
+    units::systemctl("restart", &[units::RENEWAL_UNIT])?;
+    if !host.is_master() {
+        return Ok(());
+    }
+    let file = |extension| Some(files::identity_file(Role::Operator.name(), extension).into());
+    let context = contexts::SavedContext {
+        masters: format!("file://{}", files::MASTERS),
+        ca_file: Some(files::CA.into()),
+        cert_file: file("pem"),
+        key_file: file("key"),
+        ..Default::default()
+    };
+    contexts::save(CONTEXT_NAME, &context)?;
+    if contexts::load()?.current.as_deref() != Some(CONTEXT_NAME) {
+        eprintln!("tepui: to operate this cluster, run `tepui context use {CONTEXT_NAME}`");
+    }
+    Ok(())
+}
+
+/// Marks all units if they know none of `masters`, since they read that file only at startup.
+pub(super) fn mark_if_masters_are_new(host: &Host, masters: &[String]) -> Result<()> {
+    match identity::read_masters()?
+        .iter()
+        .any(|it| masters.contains(it))
+    {
+        true => Ok(()),
+        false => mark_outdated(&units::of(host)),
+    }
+}
+
+/// Repeats `attempt` until it returns a value. `unit` is the one whose log tells why it does not.
+pub(super) async fn wait_for<T>(
+    what: &str,
+    unit: &str,
+    mut attempt: impl AsyncFnMut() -> Result<Option<T>>,
+) -> Result<T> {
+    let (started, mut has_reported) = (Instant::now(), false);
+    loop {
+        let reason = match attempt().await {
+            Ok(Some(value)) => return Ok(value),
+            Ok(None) => String::new(),
+            Err(error) => format!(" ({error:#})"),
+        };
+        let state = format!("waiting for {what}{reason}; see `journalctl -u {unit}`");
+        if started.elapsed() > WAIT_TIMEOUT {
+            let message = format!("timed out {state}, and run this command again");
+            return Err(FailureKind::TimedOut.error(message));
+        }
+        if started.elapsed() > Duration::from_secs(15)
+            && !std::mem::replace(&mut has_reported, true)
+        {
+            eprintln!("tepui: still {state}");
+        }
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+}

@@ -1,0 +1,188 @@
+//! What the hosts have last told this leader, and the problems that follow from it.
+
+use super::{context::AppContext, hosts};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, net::SocketAddr};
+use tepui_service::{
+    auth::hosts::{Host, Hosts, protocol::Report},
+    observability::{health::Finding, metrics::Metrics, system},
+};
+
+/// Bounds the time until hosts know of a new master, a rotation or their removal.
+const MIN_POLL_SECONDS: u64 = 5;
+const MAX_POLLS_PER_SECOND: u64 = 200;
+/// A host is silent after missing this many polls.
+const SILENT_POLLS: u64 = 12;
+/// A server has loaded new files after this long.
+const RELOAD_SECS: f64 = 15.0;
+const MAX_PROBLEM_CHARS: usize = 200;
+/// The most hosts that are named for one kind of problem.
+const MAX_NAMED: usize = 3;
+
+/// The last report of each host, and when it arrived.
+#[derive(Debug, Default)]
+pub(crate) struct HostReports(Mutex<BTreeMap<String, (Report, f64)>>);
+
+impl HostReports {
+    pub(super) fn record(&self, id: &str, mut report: Report, now: f64) {
+        let shorten = |it: String| it.chars().take(MAX_PROBLEM_CHARS).collect();
+        report.problem = report.problem.map(shorten);
+        self.0.lock().insert(id.to_owned(), (report, now));
+    }
+}
+
+/// How a host is doing with its certificates.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) enum HostState {
+    /// It has not reported to this leader yet.
+    Unknown,
+    Silent,
+    Failing(String),
+    /// It may still use certificates of the previous CA.
+    Renewing,
+    Current,
+}
+
+impl HostState {
+    pub(super) fn name(&self) -> &'static str {
+        match self {
+            HostState::Unknown => "unknown",
+            HostState::Silent => "silent",
+            HostState::Failing(_) => "failing",
+            HostState::Renewing => "renewing",
+            HostState::Current => "current",
+        }
+    }
+
+    fn of(hosts: &Hosts, last: Option<&(Report, f64)>, elected: f64, now: f64) -> HostState {
+        let last = last.filter(|it| it.1 >= elected);
+        let silence = now - last.map_or(elected, |it| it.1);
+        if silence > (SILENT_POLLS * poll_seconds(hosts)) as f64 {
+            return HostState::Silent;
+        }
+        let (Some((report, _)), Some(authority)) = (last, &hosts.authority) else {
+            return HostState::Unknown;
+        };
+        let is_loaded = report.held.generation == authority.generation
+            && now - report.held.at as f64 >= RELOAD_SECS;
+        match &report.problem {
+            Some(problem) => HostState::Failing(problem.clone()),
+            None if authority.is_rotating() && !is_loaded => HostState::Renewing,
+            None => HostState::Current,
+        }
+    }
+}
+
+pub(super) fn poll_seconds(hosts: &Hosts) -> u64 {
+    MIN_POLL_SECONDS.max(hosts.members.len() as u64 / MAX_POLLS_PER_SECOND)
+}
+
+/// Returns the state of each member, in the order of their IDs.
+pub(super) fn states(app: &AppContext, hosts: &Hosts) -> Vec<HostState> {
+    let (elected, now) = (app.shared.status().elected_time, system::now());
+    let mut reports = app.host_reports.0.lock();
+    reports.retain(|id, _| hosts.members.contains_key(id));
+    let state = |id| HostState::of(hosts, reports.get(id), elected, now);
+    hosts.members.keys().map(state).collect()
+}
+
+pub(super) fn all_have_renewed(app: &AppContext, hosts: &Hosts) -> bool {
+    let states = states(app, hosts);
+    states.iter().all(|it| *it == HostState::Current)
+}
+
+/// Returns the hosts' problems. Only the leader knows any.
+pub(super) fn findings(app: &AppContext) -> Vec<Finding> {
+    let hosts = hosts::current(app);
+    if hosts.is_unused() || !app.is_serving_as_leader() {
+        return Vec::new();
+    }
+    let masters = app.leadership.borrow().masters.clone();
+    let is_member = |host: &Host| {
+        let mut addresses = masters
+            .iter()
+            .filter_map(|it| it.parse::<SocketAddr>().ok());
+        addresses.any(|it| it.ip() == host.address)
+    };
+    let (mut silent, mut failing, mut clocks, mut left) = (vec![], vec![], vec![], vec![]);
+    for ((id, host), state) in hosts.members.iter().zip(states(app, &hosts)) {
+        let name = &host.name;
+        match state {
+            HostState::Silent => silent.push(name.as_str()),
+            HostState::Failing(reason) => failing.push(Finding::error(
+                "certificates",
+                format!("host {name} cannot store its certificates: {reason}"),
+                "correct that on the host, which then tries again",
+            )),
+            HostState::Current if host.is_master() && !is_member(host) => {
+                left.push(Finding::warning(
+                    "quorum",
+                    format!("the master of host {name} is not a member"),
+                    "run `tepui join` on it again, or remove it with `tepui host remove`",
+                ));
+            }
+            _ => {}
+        }
+        if let Some((report, at)) = app.host_reports.0.lock().get(id) {
+            clocks.extend(Finding::clock(&format!("host {name}"), report.time - at));
+        }
+    }
+    silent.sort_unstable();
+    let silent = (!silent.is_empty()).then(|| {
+        let mut names = silent[..silent.len().min(MAX_NAMED)].join(", ");
+        if silent.len() > MAX_NAMED {
+            names += &format!(" and {} more", silent.len() - MAX_NAMED);
+        }
+        Finding::warning(
+            "certificates",
+            format!("certificates are not renewed on silent hosts: {names}"),
+            "start the host and its unit tepui-host, or remove it with `tepui host remove`",
+        )
+    });
+    let others = [failing, clocks, left].into_iter();
+    let others = others.flat_map(|it| it.into_iter().take(MAX_NAMED));
+    silent.into_iter().chain(others).collect()
+}
+
+/// Adds the numbers of hosts, which only the leader reports.
+pub(super) fn export_metrics(app: &AppContext, metrics: &mut Metrics) {
+    let states = match app.is_serving_as_leader() {
+        true => states(app, &hosts::current(app)),
+        false => Vec::new(),
+    };
+    for name in ["unknown", "silent", "failing", "renewing", "current"] {
+        let count = states.iter().filter(|it| it.name() == name).count();
+        metrics.insert(format!("tepui/hosts/{name}"), count as f64);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tepui_service::auth::hosts::protocol::Issuance;
+
+    #[test]
+    fn a_rotation_waits_until_a_host_has_loaded_new_certificates() {
+        let first = tepui_certificates::new_authority(None, 120, 0).unwrap();
+        let hosts = Hosts {
+            authority: tepui_certificates::new_authority(Some(&first), 120, 0).ok(),
+            ..Hosts::default()
+        };
+        let state = |generation, reported: f64, now| {
+            let report = Report {
+                held: Issuance {
+                    generation,
+                    at: 1000,
+                },
+                ..Report::default()
+            };
+            HostState::of(&hosts, Some(&(report, reported)), 1000.0, now).name()
+        };
+        assert_eq!(state(1, 1020.0, 1020.0), "renewing");
+        assert_eq!(state(2, 1005.0, 1005.0), "renewing");
+        assert_eq!(state(2, 1005.0, 1020.0), "current");
+        assert_eq!(state(2, 1005.0, 1070.0), "silent");
+        // A report to an earlier term of this master says nothing about today.
+        assert_eq!(state(2, 900.0, 1020.0), "unknown");
+    }
+}
