@@ -96,7 +96,7 @@ test-python: setup ## Test the Python client, and the gRPC API with stock client
 ##@ Slow suites
 .PHONY: release-check test-upgrade test-discovery test-dcos test-v0 test-clients test-elasticity test-shop test-analytics test-arrays test-mpi test-chaos torture sim exact fuzz
 
-SUITES ?= test-packages test-images test-deploy test-ansible test-salt test-templates test-zabbix test-cgroup2 \
+SUITES ?= test-packages test-images test-init test-deploy test-ansible test-salt test-templates test-zabbix test-cgroup2 \
 	test-upgrade test-discovery test-dcos test-v0 test-clients test-elasticity test-shop test-analytics test-arrays test-mpi test-chaos sim exact fuzz
 
 release-check: ## Run all slow suites (or SUITES) against one make dist; run it again to resume; requires root
@@ -171,7 +171,7 @@ fuzz: ## Fuzz every parser of untrusted input for SECONDS_EACH (60) seconds each
 	@scripts/fuzz.sh
 
 ##@ Slow suites that install the packages
-.PHONY: test-packages test-images test-deploy test-ansible test-salt test-templates test-zabbix test-cgroup2
+.PHONY: test-packages test-images test-init test-deploy test-ansible test-salt test-templates test-zabbix test-cgroup2
 
 test-packages: ## Check the archive, the deb and the rpm, and their units on a test host; requires root and make dist
 	@scripts/docker.sh
@@ -179,6 +179,11 @@ test-packages: ## Check the archive, the deb and the rpm, and their units on a t
 
 test-images: ## Test the container images and the Compose cluster; requires root and make dist
 	@tests/deploy/images/run.sh
+
+# STAGES="certificates rotation attribute replacement restore expiry gone" selects what runs after the installation (default: all).
+test-init: ## Start a cluster with `tepui init` and `join` on bare test hosts, and look after it; requires root and make dist
+	@scripts/docker.sh
+	@tests/deploy/init.sh $(STAGES)
 
 # STAGES="failover upgrade hosts spark" selects what runs after the installation (default: all).
 test-deploy: ## Follow docs/operate/deploy.md on bare test hosts: install, fail over, upgrade; requires root and make dist
