@@ -7,9 +7,9 @@ use std::{fs, path::PathBuf, process::Command};
 use tepui_auth::hosts::{Host, HostComponent, Role, id_of};
 use tepui_certificates::{issue, issue_first_operator, new_authority, new_key, public_key};
 use tepui_operator_api::Api;
-use tepui_test_support::process::Process;
+use tepui_test_support::{ports::free_loopback_ip, process::Process};
 use tepui_tests::{
-    cluster::{binary, free_loopback_ip, free_port, wait_for},
+    cluster::{binary, free_port, wait_for},
     http::DEFAULT_TIMEOUT,
 };
 

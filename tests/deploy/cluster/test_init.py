@@ -148,6 +148,7 @@ def install():
     # A context like one on an operator's own machine, which knows one master and the first CA.
     on("edge", "cp /etc/tepui/ca.pem /root/ca.pem")
     on("edge", f"tepui context add mine --master {addresses['m1']} --tls_ca_file /root/ca.pem --principal operator --secret_command 'echo {password}'")
+    on("edge", "tepui agent list")
 
 
 def certificates():
@@ -197,7 +198,7 @@ def replacement():
     on("m1", "cp /etc/tepui/host/operator.* /root")
     with no_request_fails():
         for old, new in zip(list(masters), ["n1", "n2", "n3"], strict=True):
-            on(new, f"{join_command('master')}")
+            on(new, join_command("master"))
             masters[:] = [it for it in masters if it != old] + [new]
             tepui(f"host remove {container(old)}")
             assert have_voters(masters)
@@ -206,6 +207,7 @@ def replacement():
             wait_until("the removed host forgets the cluster", lambda old=old: on(old, "test ! -e /etc/tepui/host && echo yes"))
             assert attempt(old, "pgrep tepui").returncode == 1
             on("edge", "tepui agent list")
+            wait_until("the scheduler is back", lambda: tepui("service list"))
         tepui("service restart web --wait")
     wait_until("the doctor finds nothing", is_healthy)
 
