@@ -292,10 +292,10 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
     let started_at = clock.wall();
     let stored_log = StoredLog::read(&settings.work_dir)?;
     let is_autoscaled = settings.attributes.get(AUTOSCALER_ATTRIBUTE).is_some();
-    first_start::check_not_gone(
-        &settings.work_dir,
-        settings.flags.rejoin_after_gone || is_autoscaled,
-    )?;
+    if settings.flags.recover != RecoverMode::Cleanup {
+        let may_rejoin = settings.flags.rejoin_after_gone || is_autoscaled;
+        first_start::check_not_gone(&settings.work_dir, may_rejoin)?;
+    }
     let listener = Listener::bind(settings.listen)
         .await
         .context("cannot listen on --ip and --port")?;

@@ -1,6 +1,8 @@
 //! Agent registration: master links, registration with backoff, ping timeouts and shutdown.
 
-use crate::{input::LinkId, machine::Machine, output::ProcessCommand};
+use crate::{
+    input::LinkId, machine::Machine, output::ProcessCommand, reconfiguration::changed_total,
+};
 use core::time::Duration;
 use prost::Message;
 use tepui_model::{
@@ -189,7 +191,8 @@ impl Machine {
             version: self.options.version.clone(),
             capabilities: self.options.capabilities.clone(),
             boot_id: self.options.boot_id.clone(),
-            total: self.total_resources(),
+            total: changed_total(agent_state, &self.options)
+                .unwrap_or_else(|| self.total_resources()),
             commands_done: agent_state.commands_done,
             fence: (!agent_state.fence.cluster_id.is_empty()).then(|| agent_state.fence.clone()),
             tasks: tasks

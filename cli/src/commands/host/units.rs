@@ -286,7 +286,6 @@ fn stop_tasks() -> Result<()> {
         "server",
         "agent",
         "--recover=cleanup",
-        "--rejoin_after_gone",
         &work_dir,
     ];
     files::run("systemd-run", &cleanup).map(drop)
