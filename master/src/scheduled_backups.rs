@@ -11,6 +11,7 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use futures_util::StreamExt as _;
 use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
 use std::{
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     pin::pin,
     process::Stdio,
@@ -136,7 +137,15 @@ async fn save(app: &AppContext, dir: &Path, path: &Path) -> Result<()> {
         let options = options.write(true).create(true).truncate(true).mode(0o600);
         let mut file = options.open(&partial).await?;
         let mut chunks = pin!(backup::stream(&app.peers).map_err(|it| anyhow!(it))?);
+        let work_dir = &app.settings.work_dir;
+        let shares_disk = file.metadata().await?.dev() == fs::metadata(work_dir).await?.dev();
         while let Some(chunk) = chunks.next().await {
+            // All masters would fill their disks at about the same time, and stop.
+            ensure!(
+                !shares_disk
+                    || health::free_bytes(work_dir).is_none_or(|it| it >= health::MIN_FREE_BYTES),
+                "the rest of its disk is kept for --work_dir; delete old backups, and lower --backup_keep"
+            );
             file.write_all(&chunk?).await?;
         }
         file.flush().await?;

@@ -1,7 +1,7 @@
 //! Looking after a running cluster: changed agents, scheduled backups, expiring certificates and
 //! `tepui doctor`.
 
-use crate::teams::site::Client;
+use crate::teams::site::{Client, Site, expect};
 use anyhow::{Context as _, Result, ensure};
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 use serde_json::{Value, json};
@@ -162,6 +162,8 @@ fn an_agent_that_was_marked_gone_rejoins_only_if_it_may() -> Result<()> {
         id.as_str().context("no ID")?
     ))?;
     cluster.agents[0].wait_for_exit(DEFAULT_TIMEOUT)?;
+    cluster.respawn_agent(0, &[PROCESSES, "--recover=cleanup"])?;
+    ensure!(cluster.agents[0].wait_for_exit(DEFAULT_TIMEOUT)?.success());
     cluster.respawn_agent(0, &[PROCESSES, "--rejoin_after_gone=false"])?;
     let status = cluster.agents[0].wait_for_exit(DEFAULT_TIMEOUT)?;
     ensure!(status.code() == Some(78), "{}", cluster.agents[0].output());
@@ -311,4 +313,26 @@ fn the_doctor_gives_remedies_and_its_bundle_has_no_secrets() -> Result<()> {
         let text = String::from_utf8(output.stdout)?;
         Ok(text.contains("systemctl status tepui-agent").then_some(()))
     })
+}
+
+#[test]
+fn a_bundle_has_no_values_of_labels() -> Result<()> {
+    let (site, files) = (Site::start()?, tempfile::tempdir()?);
+    let app = json!({"id": "/web", "cmd": "sleep 600", "cpus": 0.1, "mem": 32, "labels": {"API_KEY": "top-secret"}});
+    expect(
+        site.ops.send("POST", "/service/marathon/v2/apps", &app)?,
+        201,
+        "",
+    )?;
+    wait_for("the task", DEFAULT_TIMEOUT, || {
+        Ok((site.ops.json("task list")?[0]["state"] == "running").then_some(()))
+    })?;
+    let bundle = files.path().join("bundle.tar.gz");
+    site.ops
+        .command(&format!("doctor {}", flag("bundle", &bundle)))
+        .output()?;
+    let content = Command::new("tar").arg("-xzOf").arg(&bundle).output()?;
+    let content = String::from_utf8_lossy(&content.stdout);
+    ensure!(content.contains("API_KEY") && !content.contains("top-secret"));
+    Ok(())
 }

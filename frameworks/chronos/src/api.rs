@@ -35,12 +35,14 @@ use tepui_framework_runtime::{
 use tepui_operator_api::Api;
 use tepui_service::{
     auth::teams::Access,
+    flags::CommonFlags,
     http::{
         body,
         common_endpoints::run_blocking,
         listener::ShutdownSignal,
         respond::{self, ResponseOptions},
     },
+    observability::health,
     observability::system,
     security::access::ClientIdentity,
     web_ui::EmbeddedAssets,
@@ -60,6 +62,7 @@ struct ChronosApiState {
     cluster: Api,
     has_mail: bool,
     http_metrics: HttpMetrics,
+    common_flags: CommonFlags,
     shutdown: ShutdownSignal,
 }
 
@@ -80,6 +83,7 @@ pub(crate) fn router(config: ChronosConfig, context: ServerContext<ChronosSchedu
         cluster: context.cluster,
         has_mail: config.notifier.has_mail(),
         http_metrics: HttpMetrics::default(),
+        common_flags: config.startup_info().common.clone(),
         shutdown: context.stop,
     });
     let (background, scheduler) = (state.clone(), state.handle().clone());
@@ -268,7 +272,9 @@ impl ChronosApiState {
                 true => options.json(metrics::json(http_metrics, &view).to_string()),
                 false => options.body(
                     CONTENT_TYPE,
-                    metrics::prometheus_text(http_metrics, &view).into(),
+                    (metrics::prometheus_text(http_metrics, &view)
+                        + &health::prometheus_text(&self.common_flags))
+                        .into(),
                 ),
             }
         });

@@ -56,7 +56,8 @@ pub(super) fn collect_alerts(app: &AppContext, approver: &Approver) -> Vec<Alert
 /// Adds the metrics that the rules of [`health`] read.
 pub(super) fn export_health(app: &AppContext, metrics: &mut Metrics) {
     health::export_metrics(&app.settings.certificate_files(), metrics);
-    health::export_free_space(&app.settings.work_dir, metrics);
+    let free = health::free_bytes(&app.settings.work_dir);
+    metrics.extend(free.map(|it| (health::DISK_FREE.to_owned(), it)));
     app.backups.export_metrics(&app.settings.flags, metrics);
 }
 

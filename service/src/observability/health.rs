@@ -1,8 +1,8 @@
 //! The rules that find a server's problems in its metrics. The leader applies them to itself for
 //! its alerts, and `tepui doctor` to every master and agent.
 
-use super::{metrics::Metrics, system};
-use crate::security::certificates::CertificateFile;
+use super::{metrics::Metrics, prometheus::encoder, system};
+use crate::{flags::CommonFlags, security::certificates::CertificateFile};
 use std::path::Path;
 
 /// The server's clock.
@@ -25,7 +25,9 @@ pub const MAX_CLOCK_SKEW_SECS: f64 = 10.0;
 const DAY: f64 = 86_400.0;
 /// Less than the 30 days before expiry at which ACME clients renew.
 const CERTIFICATE_NOTICE_SECS: f64 = 14.0 * DAY;
-const MIN_FREE_BYTES: f64 = 512.0 * 1024.0 * 1024.0;
+const BACKUP_GRACE_SECS: f64 = 300.0;
+/// The free disk space below which a master is in danger.
+pub const MIN_FREE_BYTES: f64 = 512.0 * 1024.0 * 1024.0;
 
 /// A problem, and what to do about it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -92,12 +94,27 @@ pub fn export_metrics(files: &[CertificateFile<'_>], metrics: &mut Metrics) {
     }
 }
 
-/// Adds the free space of the file system that holds `dir`.
-pub fn export_free_space(dir: &Path, metrics: &mut Metrics) {
-    if let Ok(stats) = rustix::fs::statvfs(dir) {
-        let bytes = stats.f_bavail.saturating_mul(stats.f_frsize);
-        metrics.insert(DISK_FREE.to_owned(), bytes as f64);
+/// Returns the metrics of a scheduler's certificates, as Prometheus text.
+pub fn prometheus_text(flags: &CommonFlags) -> String {
+    let (mut metrics, mut text) = (Metrics::new(), String::new());
+    export_metrics(&CertificateFile::of(flags), &mut metrics);
+    for (key, name) in [
+        (
+            CERTIFICATE_EXPIRY,
+            "tepui_certificate_expiry_timestamp_seconds",
+        ),
+        (CERTIFICATE_MANAGED, "tepui_certificate_managed"),
+    ] {
+        encoder::write_header(&mut text, name, encoder::MetricType::Gauge, None);
+        encoder::write_sample(&mut text, name, &[], metrics[key]);
     }
+    text
+}
+
+/// Returns the free space of the file system that holds `dir`.
+pub fn free_bytes(dir: &Path) -> Option<f64> {
+    let stats = rustix::fs::statvfs(dir).ok()?;
+    Some(stats.f_bavail.saturating_mul(stats.f_frsize) as f64)
 }
 
 /// Returns the problems in the metrics of `subject`, such as `master 10.0.0.1:5050`.
@@ -123,10 +140,17 @@ pub fn findings(subject: &str, metrics: &Metrics) -> Vec<Finding> {
         found.push(Finding::warning("certificates", problem, remedy));
     }
 
+    let remedy = "its log has the reason; check --backup_dir and --backup_command";
+    let (newest, max_age) = (
+        value(BACKUP_TIME),
+        2.0 * value(BACKUP_INTERVAL) + BACKUP_GRACE_SECS,
+    );
     if value(BACKUP_FAILED) > 0.0 {
         let problem = format!("the last backup of {subject} failed");
-        let remedy = "its log has the reason; check --backup_dir and --backup_command";
         found.push(Finding::error("backups", problem, remedy));
+    } else if newest > 0.0 && value(TIME) - newest > max_age {
+        let problem = format!("the next backup of {subject} is overdue");
+        found.push(Finding::warning("backups", problem, remedy));
     }
 
     if metrics
@@ -162,6 +186,13 @@ mod tests {
         assert!(at(0.0, 0.0).is_empty() && at(115.0, 0.0).is_empty() && at(100.1, 1.0).is_empty());
         assert_eq!(at(102.5, 0.0), ["a certificate of m expires within 3 days"]);
         assert_eq!(at(99.0, 1.0), ["a certificate of m has expired"]);
+    }
+
+    #[test]
+    fn a_backup_that_hangs_is_overdue() {
+        let taken = |day: f64| problems(&[(BACKUP_INTERVAL, DAY), (BACKUP_TIME, day * DAY)]);
+        assert!(taken(98.0).is_empty());
+        assert_eq!(taken(97.0), ["the next backup of m is overdue"]);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! `tepui doctor --bundle`: an archive for whoever helps with a problem.
 //!
 //! It takes only what holds no secrets: lists and events rather than definitions, and flags as `/flags`
-//! shows them, without the commands, which may contain passwords.
+//! shows them, without the commands and the labels' values, which may contain passwords.
 
 use super::survey::Survey;
 use crate::{
@@ -76,7 +76,8 @@ pub(super) async fn write(
                 .to_query(list, false, true)
                 .fetch_all(&api)
                 .await;
-            bundle.add_json(&format!("{}s", list.singular), rows.map(Value::from))?;
+            let rows = rows.map(|it| it.into_iter().map(without_label_values).collect());
+            bundle.add_json(&format!("{}s", list.singular), rows)?;
         }
         bundle.add_json(
             "events",
@@ -153,4 +154,12 @@ fn without_commands(mut response: Value) -> Value {
         *value = "***".into();
     }
     response
+}
+
+fn without_label_values(mut row: Value) -> Value {
+    let labels = row.get_mut("labels").and_then(Value::as_object_mut);
+    for (_, value) in labels.into_iter().flatten() {
+        *value = "***".into();
+    }
+    row
 }

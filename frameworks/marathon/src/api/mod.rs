@@ -48,9 +48,11 @@ use tepui_marathon_machine::{
 use tepui_operator_api::Api;
 use tepui_service::{
     auth::teams::Access,
+    flags::CommonFlags,
     http::{
         body, common_endpoints::run_blocking, listener::ShutdownSignal, respond::ResponseOptions,
     },
+    observability::health,
     observability::{logging, system},
     security::{access, tls},
     web_ui::EmbeddedAssets,
@@ -95,6 +97,7 @@ struct ApiState {
     /// `--metrics_prometheus`
     has_prometheus: bool,
     metrics: MarathonMetrics,
+    common_flags: CommonFlags,
     event_streams: EventStreams,
     /// The queued apps that fit on no agent, as of the last check.
     unplaceable: watch::Sender<Arc<UnplaceableApps>>,
@@ -121,6 +124,7 @@ pub(crate) fn router(config: &MarathonConfig, context: ServerContext<MarathonSch
         metrics_prefix: format!("{}.", flags.metrics_name_prefix),
         has_prometheus: flags.metrics_prometheus,
         metrics: MarathonMetrics::default(),
+        common_flags: config.startup_info().common.clone(),
         event_streams: EventStreams::new(),
         unplaceable: watch::Sender::default(),
         shutdown: context.stop,
@@ -411,10 +415,9 @@ impl ApiState {
             ShellAction::Prometheus => {
                 let view = self.view();
                 let metrics = self.metrics.snapshot(&view, self.event_streams.count());
-                options.body(
-                    CONTENT_TYPE,
-                    metrics.to_prometheus(&self.metrics_prefix).into(),
-                )
+                let text = metrics.to_prometheus(&self.metrics_prefix)
+                    + &health::prometheus_text(&self.common_flags);
+                options.body(CONTENT_TYPE, text.into())
             }
             ShellAction::Abdicate {
                 response: api_response,
