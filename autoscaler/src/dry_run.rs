@@ -48,7 +48,7 @@ pub async fn dry_run(config: &Config, cluster: Cluster) -> Result<Plan> {
                 let text = match &action {
                     Action::List { .. } => {
                         if let Some(call) = ProviderCall::new(config, &action) {
-                            inputs.push_back(call.run("", &Metrics::default()).await);
+                            inputs.push_back(call.run(&cluster.api, "", &Metrics::default()).await);
                         }
                         continue;
                     }

@@ -100,7 +100,7 @@ impl Leader<'_> {
             if let Some(input) = input {
                 for action in self.step(input).await? {
                     match ProviderCall::new(config, &action) {
-                        Some(call) => provider_calls.push(call.run(&masters, metrics)),
+                        Some(call) => provider_calls.push(call.run(api, &masters, metrics)),
                         None => agent_actions.push(action),
                     }
                 }

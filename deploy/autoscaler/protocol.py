@@ -18,7 +18,7 @@ Request = dict[str, Any]
 USER_DATA_START = """\
 #!/bin/sh
 set -e
-mkdir -p /etc/tepui-agent /etc/systemd/system/tepui-agent.service.d
+mkdir -p /etc/systemd/system/tepui-agent.service.d
 printf '[Service]\\nRestart=on-failure\\n' >/etc/systemd/system/tepui-agent.service.d/autoscaler.conf"""
 
 
@@ -64,10 +64,14 @@ def agent_flags(request: Request) -> dict[str, str]:
 
 
 def user_data(request: Request) -> str:
-    """Returns a script for cloud-init that writes the agent's flag files, and runs the script in the file `setup`."""
-    lines = [USER_DATA_START]
-    for name, value in agent_flags(request).items():
+    """Returns a script for cloud-init that configures the agent, and runs the script in the file `setup`."""
+    flags, setup = agent_flags(request), parameter(request, "setup", "")
+    if "join_token" in request:
+        join = ["tepui", "join", flags.pop("master"), *(f"--flag=agent.{name}={value}" for name, value in flags.items())]
+        command = f"TEPUI_JOIN_TOKEN={shlex.quote(request['join_token'])} {shlex.join(join)}\n"
+        return "\n".join([USER_DATA_START, Path(setup).read_text() if setup else "", command])
+    lines = [USER_DATA_START, "mkdir -p /etc/tepui-agent"]
+    for name, value in flags.items():
         lines.append(f"printf '%s\\n' {shlex.quote(value)} >/etc/tepui-agent/{shlex.quote(name)}")
-    setup = parameter(request, "setup", "")
     lines.append(Path(setup).read_text() if setup else "systemctl daemon-reload\nsystemctl enable --now tepui-agent\n")
     return "\n".join(lines)

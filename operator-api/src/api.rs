@@ -38,7 +38,7 @@ const MAX_LEARNED_MASTERS: usize = 16;
 type MastersListener = Arc<dyn Fn(&[String]) + Send + Sync + std::panic::RefUnwindSafe>;
 
 /// A client for the cluster's HTTP endpoints. It follows a follower's redirect to the leader, and
-/// when no configured master responds, it tries those that the cluster named last.
+/// when no configured master responds, it tries those that a cluster of `tepui init` named last.
 #[derive(Clone)]
 pub struct Api {
     http: reqwest::Client,

@@ -15,6 +15,7 @@ use tepui_tests::{
 
 const TEAMS: &str = "/tepui/v1/teams/update";
 const UPDATE: &str = "/tepui/v1/hosts/update";
+const NODES: &str = "/tepui/v1/hosts/nodes";
 const JOIN: &str = "/tepui/v1/hosts/join";
 const RENEW: &str = "/tepui/v1/hosts/renew";
 const BACKUP: &str = "/tepui/v1/backup";
@@ -170,5 +171,17 @@ fn a_host_gets_only_its_own_certificates_and_only_while_it_is_a_member() -> Resu
         "needs the level",
     )?;
     refused(site.send(None, RENEW, renewal(held)), "was removed")?;
-    refused(join(&token, "balancer", "127.0.0.1"), "was removed")
+    refused(join(&token, "balancer", "127.0.0.1"), "was removed")?;
+
+    let invitation = site.send(
+        root,
+        NODES,
+        json!({"invite": {"name": "p-1", "seconds": 600}}),
+    )?;
+    let host = json!({"name": "localhost", "address": "127.0.0.1", "components": ["agent"]});
+    let renewal = json!({"secret": "node", "keys": {"agent": public}, "report": {}});
+    let request = json!({"token": invitation["token"], "host": host, "renewal": renewal});
+    ensure!(site.send(None, JOIN, request)?["host"]["name"] == "p-1");
+    site.send(root, NODES, json!({"remove": {"name": "p-1"}}))?;
+    refused(site.send(None, RENEW, renewal), "was removed")
 }

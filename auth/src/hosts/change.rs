@@ -46,6 +46,20 @@ pub enum HostChange {
         /// How long it works.
         seconds: u64,
     },
+    /// Adds the join token of one of the autoscaler's nodes.
+    InviteNode {
+        /// The token's ID.
+        id: String,
+        /// The node's name.
+        name: String,
+        /// How long the token works.
+        seconds: u64,
+    },
+    /// Ends the token and the identity of one of the autoscaler's nodes, if it has them.
+    RemoveNode {
+        /// The node's name.
+        name: String,
+    },
     /// Removes a join token.
     RevokeToken {
         /// Its ID.
@@ -61,6 +75,16 @@ pub enum HostChange {
 }
 
 impl HostChange {
+    /// Returns the number of the CAs that it brings, or 0.
+    pub(crate) fn generation(&self) -> u64 {
+        match self {
+            HostChange::Init { authority, .. } | HostChange::StartRotation(authority) => {
+                authority.generation
+            }
+            _ => 0,
+        }
+    }
+
     /// Describes the change for the audit log, without any secret.
     pub fn describe(&self) -> String {
         match self {
@@ -73,6 +97,10 @@ impl HostChange {
                 let components = component_names(components, ", ");
                 format!("creating a join token ({components})")
             }
+            HostChange::InviteNode { name, .. } => {
+                format!("creating a join token for node {name:?}")
+            }
+            HostChange::RemoveNode { name } => format!("removing node {name:?}"),
             HostChange::RevokeToken { id } => format!("revoking join token {id:?}"),
             HostChange::StartRotation(_) => "replacing the cluster's CA".to_owned(),
             HostChange::FinishRotation { .. } => "retiring the cluster's previous CA".to_owned(),
@@ -84,25 +112,26 @@ fn check(condition: bool, message: impl FnOnce() -> String) -> Result<(), String
     condition.then_some(()).ok_or_else(message)
 }
 
+fn check_name(name: &str) -> Result<(), String> {
+    let is_allowed = |it: char| it.is_ascii_alphanumeric() || "-_".contains(it);
+    let is_label = |it: &str| !it.is_empty() && it.chars().all(is_allowed);
+    let is_name = name.len() <= MAX_NAME_BYTES && name.split('.').all(is_label);
+    check(is_name, || {
+        format!(
+            "name: expected a host name of at most {MAX_NAME_BYTES} letters, digits, '-', '_' and '.'"
+        )
+    })
+}
+
 impl Host {
     /// Checks the fields by themselves.
     ///
     /// # Errors
     /// Names the field that is invalid.
     pub fn validate(&self) -> Result<(), String> {
-        let is_name = |name: &str| {
-            let is_allowed = |it: char| it.is_ascii_alphanumeric() || "-_".contains(it);
-            let mut labels = name.split('.');
-            name.len() <= MAX_NAME_BYTES
-                && labels.all(|it| !it.is_empty() && it.chars().all(is_allowed))
-        };
-        check(is_name(&self.name), || {
-            format!(
-                "name: expected a host name of at most {MAX_NAME_BYTES} letters, digits, '-', '_' and '.'"
-            )
-        })?;
+        check_name(&self.name)?;
         let mut names = self.names.iter();
-        let are_names = names.all(|it| is_name(it) || it.parse::<IpAddr>().is_ok());
+        let are_names = names.all(|it| check_name(it).is_ok() || it.parse::<IpAddr>().is_ok());
         check(are_names && self.names.len() <= MAX_NAMES, || {
             format!("names: expected at most {MAX_NAMES} DNS names or IP addresses")
         })?;
@@ -149,6 +178,14 @@ impl Hosts {
             format!("components: the token allows only {allowed}")
         })?;
         host.validate()?;
+        if let Some(node) = &token.node {
+            let is_own = |it: &Host| it.name == *node && self.nodes.contains(id);
+            check(self.members.get(id).is_none_or(is_own), || {
+                "token: it is for a new node, and this host has joined already; remove it first"
+                    .to_owned()
+            })?;
+            host.name.clone_from(node);
+        }
         let is_trusted =
             token.components.contains(&HostComponent::Master) || self.members.contains_key(id);
         check(
@@ -163,11 +200,85 @@ impl Hosts {
             host.components.extend(&member.components);
             host.names.extend(member.names.iter().cloned());
         }
-        self.check_member(id, &host)?;
+        self.check_member(id, &host, self.replaced(token, id, &host).as_deref())?;
         Ok(host)
     }
 
-    fn check_member(&self, id: &str, host: &Host) -> Result<(), String> {
+    fn find_node(&self, name: &str) -> Option<String> {
+        let mut members = self.members.iter();
+        let found = members.find(|(id, host)| host.name == name && self.nodes.contains(*id));
+        found.map(|it| it.0.clone())
+    }
+
+    /// Returns the ID of the member whose place a new host takes, because it has its address: a
+    /// master's host that was installed again, or a node that the cloud has lost.
+    fn replaced(&self, token: &JoinToken, id: &str, host: &Host) -> Option<String> {
+        let mut others = self.members.iter().filter(|it| it.0 != id);
+        let (old_id, old) = others.find(|it| it.1.address == host.address)?;
+        let may_replace = match &token.node {
+            Some(name) => self.nodes.contains(old_id) && old.name != *name,
+            None => old.is_master() && host.is_master(),
+        };
+        may_replace.then(|| old_id.clone())
+    }
+
+    /// Makes every master join again. A backup from before a rotation has the hosts and tokens that
+    /// the rotation was meant to lock out.
+    fn distrust_masters(&mut self) {
+        for host in self.members.values_mut() {
+            if host.components.remove(&HostComponent::Master) {
+                host.names.clear();
+                self.former_masters.insert(0, host.address);
+            }
+        }
+        self.members.retain(|_, it| !it.components.is_empty());
+        self.tokens.clear();
+    }
+
+    /// Returns the number of the current CAs, or 0.
+    pub(crate) fn generation(&self) -> u64 {
+        self.authority.as_ref().map_or(0, |it| it.generation)
+    }
+
+    fn remove(&mut self, id: String) -> Result<(), String> {
+        let host = self.members.remove(&id);
+        let host = host.ok_or("id: there is no such host; see `tepui host list`")?;
+        if host.is_master() {
+            self.former_masters.insert(0, host.address);
+            self.former_masters.truncate(MAX_REMOVED);
+        }
+        self.revoke_node_token(&host.name);
+        self.nodes.remove(&id);
+        self.removed.insert(0, id);
+        self.removed.truncate(MAX_REMOVED);
+        Ok(())
+    }
+
+    fn revoke_node_token(&mut self, name: &str) {
+        self.tokens.retain(|_, it| it.node.as_deref() != Some(name));
+    }
+
+    fn add_token(&mut self, id: String, token: JoinToken, now: u64) -> Result<(), String> {
+        check(!token.components.is_empty(), || {
+            "components: expected master, agent or balancer".to_owned()
+        })?;
+        check(TOKEN_SECONDS.contains(&(token.expires - now)), || {
+            "seconds: a token expires after one second to ten years".to_owned()
+        })?;
+        let is_for_node = token.node.is_some();
+        let limit = if is_for_node { MAX_HOSTS } else { MAX_TOKENS };
+        let alike = self
+            .tokens
+            .values()
+            .filter(|it| it.node.is_some() == is_for_node);
+        check(alike.count() < limit, || {
+            format!("there are {limit} join tokens: revoke one first")
+        })?;
+        self.tokens.insert(id, token);
+        Ok(())
+    }
+
+    fn check_member(&self, id: &str, host: &Host, replaced: Option<&str>) -> Result<(), String> {
         host.validate()?;
         let member = self.members.get(id);
         check(!self.removed.iter().any(|it| it == id), || {
@@ -182,7 +293,8 @@ impl Hosts {
                 member.address
             ));
         }
-        for (_, other) in self.members.iter().filter(|it| it.0 != id) {
+        let stays = |it: &str| it != id && Some(it) != replaced;
+        for (_, other) in self.members.iter().filter(|it| stays(it.0)) {
             // A host that is no master must not be able to pose as one.
             let field = match other.name == host.name {
                 true => "name",
@@ -211,7 +323,13 @@ impl Hosts {
         now: u64,
     ) -> Result<(), String> {
         self.tokens.retain(|_, it| it.expires > now);
-        let generation = self.authority.as_ref().map_or(0, |it| it.generation);
+        let generation = self.generation();
+        let new_token = |components, seconds, node| JoinToken {
+            components,
+            expires: now.saturating_add(seconds),
+            created_by: caller.to_owned(),
+            node,
+        };
         match change {
             HostChange::Init {
                 id,
@@ -220,49 +338,47 @@ impl Hosts {
             } => {
                 Authority::check_certificate_seconds(authority.certificate_seconds)?;
                 // A host that was installed again takes the place of its earlier self.
-                self.members.retain(|_, it| it.address != host.address);
-                self.check_member(&id, &host)?;
-                self.members.insert(id, host);
+                let is_earlier = |it: &Host| {
+                    it.address == host.address || (it.is_master() && it.name == host.name)
+                };
+                self.members.retain(|_, it| !is_earlier(it));
                 if authority.generation > generation {
+                    self.distrust_masters();
                     self.authority = Some(authority);
                 }
+                self.check_member(&id, &host, None)?;
+                self.nodes.remove(&id);
+                self.members.insert(id, host);
             }
             _ if generation == 0 => return Err(super::protocol::NOT_INITIALIZED.to_owned()),
             HostChange::Join { token, id, host } => {
                 let host = self.admit(&token, &id, host, now)?;
+                let token = &self.tokens[&token];
+                if token.node.is_some() {
+                    self.nodes.insert(id.clone());
+                } else if host.components != [HostComponent::Agent].into() {
+                    self.nodes.remove(&id);
+                }
+                if let Some(replaced) = self.replaced(token, &id, &host) {
+                    self.remove(replaced)?;
+                }
                 self.members.insert(id, host);
             }
-            HostChange::Remove { id } => {
-                let host = self.members.remove(&id);
-                let host = host.ok_or("id: there is no such host; see `tepui host list`")?;
-                if host.is_master() {
-                    self.former_masters.insert(0, host.address);
-                    self.former_masters.truncate(MAX_REMOVED);
-                }
-                self.removed.insert(0, id);
-                self.removed.truncate(MAX_REMOVED);
-            }
+            HostChange::Remove { id } => self.remove(id)?,
             HostChange::CreateToken {
                 id,
                 components,
                 seconds,
-            } => {
-                check(!components.is_empty(), || {
-                    "components: expected master, agent or balancer".to_owned()
-                })?;
-                check(TOKEN_SECONDS.contains(&seconds), || {
-                    "seconds: a token expires after one second to ten years".to_owned()
-                })?;
-                check(self.tokens.len() < MAX_TOKENS, || {
-                    format!("there are {MAX_TOKENS} join tokens: revoke one first")
-                })?;
-                let token = JoinToken {
-                    components,
-                    expires: now + seconds,
-                    created_by: caller.to_owned(),
-                };
-                self.tokens.insert(id, token);
+            } => self.add_token(id, new_token(components, seconds, None), now)?,
+            HostChange::InviteNode { id, name, seconds } => {
+                check_name(&name)?;
+                let token = new_token([HostComponent::Agent].into(), seconds, Some(name));
+                self.add_token(id, token, now)?;
             }
+            HostChange::RemoveNode { name } => match self.find_node(&name) {
+                Some(id) => self.remove(id)?,
+                None => self.revoke_node_token(&name),
+            },
             HostChange::RevokeToken { id } => check(self.tokens.remove(&id).is_some(), || {
                 "id: there is no such join token; see `tepui host token list`".to_owned()
             })?,

@@ -146,6 +146,9 @@ pub struct JoinToken {
     pub expires: u64,
     /// The principal that created it.
     pub created_by: String,
+    /// The autoscaler's node that it is for. It then admits one host, which gets this name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
 }
 
 /// One CA. Keys and certificates are in PEM format.
@@ -215,6 +218,8 @@ pub struct Hosts {
     pub authority: Option<Authority>,
     /// The members by [ID](id_of).
     pub members: BTreeMap<String, Host>,
+    /// The IDs of the members that are the autoscaler's nodes. They run only an agent.
+    pub nodes: BTreeSet<String>,
     /// The join tokens by [ID](id_of).
     pub tokens: BTreeMap<String, JoinToken>,
     /// The IDs of the latest removed hosts. Such a host stops itself. One that is merely unknown, as

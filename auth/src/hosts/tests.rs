@@ -112,6 +112,122 @@ fn joining_again_adds_components_and_keeps_the_address() {
     assert!(error.contains("has joined as 10.0.0.2"), "{error}");
 }
 
+/// Returns [`cluster`] with a token for everything, and the second master `b`.
+fn two_masters() -> Directory {
+    let token = HostChange::CreateToken {
+        id: "t".into(),
+        components: HostComponent::ALL.into(),
+        seconds: 60,
+    };
+    join(
+        &apply(&cluster(), token).unwrap(),
+        "b",
+        host(2, &[Master, Agent]),
+    )
+    .unwrap()
+}
+
+#[test]
+fn a_restore_gives_newer_cas_to_none_of_the_backups_masters() {
+    let backup = Directory {
+        session_key: "old".into(),
+        ..two_masters()
+    };
+    let init = |generation| {
+        let (id, host, authority) = ("m".into(), host(1, &[Master]), authority(generation));
+        apply(
+            &backup,
+            HostChange::Init {
+                id,
+                host,
+                authority,
+            },
+        )
+        .unwrap()
+    };
+    assert!(init(1).hosts.members["b"].is_master());
+    let restored = init(2);
+    assert_eq!(restored.hosts.members["b"], host(2, &[Agent]));
+    assert!(restored.hosts.tokens.is_empty() && restored.session_key != "old");
+}
+
+#[test]
+fn masters_that_were_installed_again_take_their_old_places() {
+    let moved = Host {
+        name: "h1".into(),
+        ..host(9, &[Master])
+    };
+    let init = HostChange::Init {
+        id: "n".into(),
+        host: moved,
+        authority: authority(1),
+    };
+    let restored = apply(&two_masters(), init).unwrap();
+    let joined = join(&restored, "c", host(2, &[Master])).unwrap();
+    assert!(joined.hosts.members.keys().eq(["c", "n"]));
+}
+
+/// Replaces the token with one for a node.
+fn invite(name: &str) -> HostChange {
+    HostChange::InviteNode {
+        id: "t".into(),
+        name: name.into(),
+        seconds: 60,
+    }
+}
+
+#[test]
+fn a_nodes_token_admits_one_agent_until_the_node_is_removed() {
+    let remove = |it: &Directory| apply(it, HostChange::RemoveNode { name: "p-1".into() }).unwrap();
+    let invited = apply(&cluster(), invite("p-1")).unwrap();
+    assert!(join(&invited, "a", host(2, &[Balancer])).is_err());
+    assert!(join(&remove(&invited), "a", host(2, &[Agent])).is_err());
+
+    let joined = join(&invited, "a", host(2, &[Agent])).unwrap();
+    assert_eq!(joined.hosts.members["a"].name, "p-1");
+    assert_eq!(
+        join(&joined, "a", host(2, &[Agent])).unwrap().hosts,
+        joined.hosts
+    );
+    // A task that reads the token from its server's user data gains nothing.
+    for number in [2, 3] {
+        let error = join(&joined, "b", host(number, &[Agent])).unwrap_err();
+        assert!(error.starts_with("name: it belongs to"), "{error}");
+    }
+    let removed = remove(&remove(&joined));
+    assert!(removed.grants(Some("host:a:agent")).is_empty());
+    assert!(removed.hosts.tokens.is_empty() && removed.hosts.nodes.is_empty());
+}
+
+#[test]
+fn a_node_replaces_only_another_node_at_its_address() {
+    let directory = join(&cluster(), "fixed", host(3, &[Agent])).unwrap();
+    let directory = apply(&directory, invite("p-1")).unwrap();
+    let directory = join(&directory, "a", host(2, &[Agent])).unwrap();
+    let directory = apply(&directory, invite("p-2")).unwrap();
+    for id in ["b", "fixed"] {
+        assert!(join(&directory, id, host(3, &[Agent])).is_err(), "{id}");
+    }
+    let directory = join(&directory, "b", host(2, &[Agent])).unwrap();
+    assert!(directory.hosts.members.keys().eq(["b", "fixed", "m"]));
+}
+
+#[test]
+fn the_autoscaler_changes_only_its_nodes() {
+    let mut directory = join(&cluster(), "a", host(2, &[Agent])).unwrap();
+    let user = directory.users.entry("scaler".into()).or_default();
+    user.grants.components.insert(Component::Autoscaler);
+    let may = |caller, change: HostChange| {
+        directory
+            .authorize(Some(caller), &Change::Hosts(change.into()))
+            .is_ok()
+    };
+    assert!(may("scaler", invite("p-1")) && !may("host:a:agent", invite("p-1")));
+    assert!(!may("scaler", HostChange::Remove { id: "a".into() }));
+    let after = apply(&directory, HostChange::RemoveNode { name: "h2".into() });
+    assert_eq!(after.unwrap().hosts, directory.hosts);
+}
+
 #[test]
 fn copies_have_no_hosts_and_do_not_change_with_them() {
     let directory = cluster();

@@ -227,17 +227,18 @@ impl Directory {
     pub fn authorize(&self, caller: Option<&str>, change: &Change) -> Result<(), Denial> {
         // A token cannot pass for its user, or it could outlast its own expiry and scope.
         let is_self = |name: &str| caller == Some(name) && !self.tokens.contains_key(name);
+        let mut components: &[Component] = &[];
         let need = match change {
             Change::SetProviderKeys { .. } => return Ok(()),
-            // A joining host has a token, and the leader ends a rotation by itself.
-            Change::Hosts(it)
-                if matches!(
-                    **it,
-                    HostChange::Join { .. } | HostChange::FinishRotation { .. }
-                ) =>
-            {
-                return Ok(());
-            }
+            Change::Hosts(it) => match **it {
+                // A joining host has a token, and the leader ends a rotation by itself.
+                HostChange::Join { .. } | HostChange::FinishRotation { .. } => return Ok(()),
+                HostChange::InviteNode { .. } | HostChange::RemoveNode { .. } => {
+                    components = &[Component::Autoscaler];
+                    Need::Cluster(Operator)
+                }
+                _ => Need::Cluster(Operator),
+            },
             // An account of a credentials file must not outlast its line there.
             Change::SetPassword { name, .. }
                 if is_self(name) && self.secret_hash(name).is_some() =>
@@ -262,7 +263,7 @@ impl Directory {
             }
             _ => Need::Cluster(Operator),
         };
-        match self.grants(caller).permit(need, &[]) {
+        match self.grants(caller).permit(need, components) {
             true => Ok(()),
             false => Err(Denial::new(caller, change.describe(), need)),
         }
@@ -281,9 +282,9 @@ impl Directory {
         random: &[u8; 32],
     ) -> Result<Directory, ChangeError> {
         let mut next = self.clone();
-        // Whoever had the old CA from a master's disk also has the key of the sessions.
+        // A disk that has the old CA also has the key of the sessions.
         let is_rotation =
-            matches!(&change, Change::Hosts(it) if matches!(**it, HostChange::StartRotation(_)));
+            matches!(&change, Change::Hosts(it) if it.generation() > self.hosts.generation());
         // Otherwise each joining host would send a copy to every agent.
         if is_rotation || !matches!(change, Change::Hosts(_)) {
             next.version += 1;

@@ -274,7 +274,7 @@ fn build_pool(table: PoolTable, ports: &mut DefaultPorts) -> Result<(Pool, Provi
         attributes: table.attributes.trim_end_matches([';', ' ']).to_owned(),
         domain,
     };
-    let provider = table.provider.build(template, pool.resources.sum(), slots);
+    let provider = table.provider.build(template, &pool, slots);
     Ok((pool, provider.context("provider")?))
 }
 

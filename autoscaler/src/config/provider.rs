@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use std::{path::PathBuf, time::Duration};
-use tepui_autoscaler_machine::Amounts;
+use tepui_autoscaler_machine::Pool;
 use tepui_model::Resources;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
@@ -44,6 +44,7 @@ pub(super) struct ProviderTable {
     delete: Option<Vec<String>>,
     list: Option<Vec<String>>,
     parameters: Option<Map<String, Value>>,
+    join: Option<bool>,
     timeout: Option<DurationText>,
     work_dir: Option<PathBuf>,
     agent_flags: Option<Vec<String>>,
@@ -68,7 +69,7 @@ impl ProviderTable {
     pub(super) fn build(
         mut self,
         template: NodeTemplate,
-        shape: Amounts,
+        pool: &Pool,
         ports: Option<PortSlots>,
     ) -> Result<Provider> {
         self.reject_foreign_fields()?;
@@ -87,6 +88,8 @@ impl ProviderTable {
                 list: words("list", self.list)?,
                 timeout,
                 parameters: self.parameters.unwrap_or_default(),
+                token_lifetime: (self.join == Some(true))
+                    .then(|| timeout.saturating_add(pool.join_timeout)),
             }),
             ProviderType::Local => Provider::Local(LocalProvider {
                 agent: self.agent_launcher(template)?,
@@ -107,7 +110,7 @@ impl ProviderTable {
                 ensure!(time.as_secs() >= 60, "time: expected at least a minute");
                 Provider::Slurm(SlurmProvider {
                     agent,
-                    shape,
+                    shape: pool.resources.sum(),
                     ports: ports.map(Into::into),
                     time,
                     sbatch_flags,
@@ -119,11 +122,12 @@ impl ProviderTable {
 
     fn reject_foreign_fields(&self) -> Result<()> {
         use ProviderType::{Command, Local, Slurm};
-        let fields: [(_, _, &[ProviderType]); 12] = [
+        let fields: [(_, _, &[ProviderType]); 13] = [
             ("create", self.create.is_some(), &[Command]),
             ("delete", self.delete.is_some(), &[Command]),
             ("list", self.list.is_some(), &[Command]),
             ("parameters", self.parameters.is_some(), &[Command]),
+            ("join", self.join.is_some(), &[Command]),
             ("timeout", self.timeout.is_some(), &[Command, Slurm]),
             ("work_dir", self.work_dir.is_some(), &[Local, Slurm]),
             ("agent_flags", self.agent_flags.is_some(), &[Local, Slurm]),

@@ -14,10 +14,17 @@ pub(crate) struct CommandProvider {
     pub(crate) list: Vec<String>,
     pub(crate) timeout: Duration,
     pub(crate) parameters: Map<String, Value>,
+    /// Is set if nodes join by token.
+    pub(crate) token_lifetime: Option<Duration>,
 }
 
 impl CommandProvider {
-    pub(super) async fn create(&self, node: &str, masters: &str) -> Result<()> {
+    pub(super) async fn create(
+        &self,
+        node: &str,
+        masters: &str,
+        token: Option<&str>,
+    ) -> Result<()> {
         let mut request = json!({
             "action": "create",
             "node": node,
@@ -29,7 +36,16 @@ impl CommandProvider {
             request["region"] = json!(region);
             request["zone"] = json!(zone);
         }
-        self.run(&self.create, request).await.map(drop)
+        let Some(token) = token else {
+            return self.run(&self.create, request).await.map(drop);
+        };
+        request["join_token"] = json!(token);
+        // The error has the command's output, and goes into the status and the events.
+        let hide = |error| anyhow!(format!("{error:#}").replace(token, "(join token)"));
+        self.run(&self.create, request)
+            .await
+            .map(drop)
+            .map_err(hide)
     }
 
     pub(super) async fn delete(&self, node: &str) -> Result<()> {
@@ -87,6 +103,7 @@ mod tests {
             list: words,
             timeout: Duration::from_secs(60),
             parameters: Map::from_iter([("size".to_owned(), json!(2))]),
+            token_lifetime: None,
         }
     }
 
@@ -111,7 +128,7 @@ mod tests {
     async fn create_gets_the_node_as_json() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let provider = provider(r#"cat >"$0"; echo ignored"#, file.path());
-        provider.create("p-1", "a:1,b:2").await.unwrap();
+        provider.create("p-1", "a:1,b:2", None).await.unwrap();
         let request: Value = serde_json::from_reader(file).unwrap();
         let expected = json!({
             "action": "create", "pool": "p", "parameters": {"size": 2}, "node": "p-1",
@@ -119,6 +136,20 @@ mod tests {
             "attributes": "rack:$(a);autoscaler_pool:p;autoscaler_node:p-1",
         });
         assert_eq!(request, expected);
+    }
+
+    #[tokio::test]
+    async fn the_join_token_reaches_the_command_but_not_its_error() {
+        let provider = provider("cat >&2; false", Path::new("sh"));
+        let error = provider
+            .create("p-1", "a:1", Some("secret"))
+            .await
+            .unwrap_err()
+            .to_string();
+        assert!(
+            error.contains("(join token)") && !error.contains("secret"),
+            "{error}"
+        );
     }
 
     #[tokio::test]
@@ -168,7 +199,7 @@ mod tests {
         // The process holds the output open, and ends when the file is removed.
         let script = r#"while [ -e "$0" ]; do sleep 0.1; done & echo $! >"$0""#;
         let provider = provider(script, file.path());
-        provider.create("p-1", "a:1").await.unwrap();
+        provider.create("p-1", "a:1", None).await.unwrap();
         assert_eq!(is_running(file.path()), Some(true));
     }
 }

@@ -3,6 +3,7 @@
 mod agent;
 mod command;
 mod local;
+mod membership;
 mod process;
 mod slurm;
 
@@ -14,6 +15,7 @@ pub(crate) use slurm::SlurmProvider;
 use crate::{Config, metrics::Metrics};
 use anyhow::Result;
 use tepui_autoscaler_machine::{Action, Input, NODE_ATTRIBUTE, POOL_ATTRIBUTE};
+use tepui_operator_api::Api;
 
 /// The provider of one pool.
 #[derive(Debug)]
@@ -43,17 +45,30 @@ impl NodeTemplate {
 }
 
 impl Provider {
-    async fn create(&self, node: &str, masters: &str) -> Result<()> {
+    async fn create(&self, api: &Api, node: &str, masters: &str) -> Result<()> {
         match self {
-            Provider::Command(it) => it.create(node, masters).await,
+            Provider::Command(it) => match it.token_lifetime {
+                Some(lifetime) => {
+                    let invitation = membership::invite(api, node, lifetime).await?;
+                    let masters = invitation.masters.join(",");
+                    it.create(node, &masters, Some(&invitation.token)).await
+                }
+                None => it.create(node, masters, None).await,
+            },
             Provider::Local(it) => it.create(node, masters).await,
             Provider::Slurm(it) => it.create(node, masters).await,
         }
     }
 
-    async fn delete(&self, node: &str) -> Result<()> {
+    async fn delete(&self, api: &Api, node: &str) -> Result<()> {
         match self {
-            Provider::Command(it) => it.delete(node).await,
+            Provider::Command(it) => {
+                // First, because a call is repeated only while the provider lists the node.
+                if it.token_lifetime.is_some() {
+                    membership::remove(api, node).await?;
+                }
+                it.delete(node).await
+            }
             Provider::Local(it) => it.delete(node).await,
             Provider::Slurm(it) => it.delete(node).await,
         }
@@ -102,7 +117,7 @@ impl<'a> ProviderCall<'a> {
 
     /// Makes the call, and returns its outcome for the state machine. Dropping the future kills
     /// the command that it runs.
-    pub(crate) async fn run(self, masters: &str, metrics: &Metrics) -> Input {
+    pub(crate) async fn run(self, api: &Api, masters: &str, metrics: &Metrics) -> Input {
         let (provider, pool) = (self.provider, self.pool);
         match self.request {
             Request::List => {
@@ -110,12 +125,12 @@ impl<'a> ProviderCall<'a> {
                 Input::Listed { pool, result }
             }
             Request::Create(node) => {
-                let result = provider.create(&node, masters).await;
+                let result = provider.create(api, &node, masters).await;
                 let result = record(metrics, &pool, "create", result);
                 Input::Created { node, result }
             }
             Request::Delete(node) => {
-                let result = record(metrics, &pool, "delete", provider.delete(&node).await);
+                let result = record(metrics, &pool, "delete", provider.delete(api, &node).await);
                 Input::Deleted { node, result }
             }
         }

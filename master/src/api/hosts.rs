@@ -6,7 +6,7 @@ use axum::response::Response;
 use http::StatusCode;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 use tepui_master_machine::model::log::AgentState;
 use tepui_service::{
     auth::{
@@ -56,6 +56,14 @@ enum Update {
         certificate_seconds: Option<u64>,
     },
     FinishRotation {},
+}
+
+/// The autoscaler's change.
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+enum NodeUpdate {
+    Invite { name: String, seconds: u64 },
+    Remove { name: String },
 }
 
 pub(super) fn current(app: &AppContext) -> Arc<Hosts> {
@@ -167,14 +175,12 @@ pub(super) async fn handle_update(
             components,
             seconds,
         } => {
-            let pin = tepui_certificates::pin(authority_of(&hosts)?).map_err(invalid)?;
-            let claims = TokenClaims { components, pin };
-            let text = claims.seal(&rand::random());
+            let text = new_token(&hosts, components.clone())?;
             let id = id_of(&text);
             response = json!({"id": id, "token": text});
             HostChange::CreateToken {
                 id,
-                components: claims.components,
+                components,
                 seconds,
             }
         }
@@ -191,6 +197,33 @@ pub(super) async fn handle_update(
         Update::FinishRotation {} => HostChange::FinishRotation {
             generation: authority_of(&hosts)?.generation,
         },
+    };
+    submit(&app, &client, change).await?;
+    Ok(options.json(response.to_string()))
+}
+
+fn new_token(hosts: &Hosts, components: BTreeSet<HostComponent>) -> Result<String, ApiError> {
+    let pin = tepui_certificates::pin(authority_of(hosts)?).map_err(invalid)?;
+    Ok(TokenClaims { components, pin }.seal(&rand::random()))
+}
+
+/// Handles `POST /tepui/v1/hosts/nodes`. The response to an invitation has what `tepui join` needs.
+pub(super) async fn handle_nodes(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let (client, update, options) = read(&app, request).await?;
+    let hosts = current(&app);
+    let (change, response) = match update {
+        NodeUpdate::Invite { name, seconds } => {
+            let token = new_token(&hosts, [HostComponent::Agent].into())?;
+            let (id, masters) = (id_of(&token), app.leadership.borrow().masters.clone());
+            let response = json!({"token": token, "masters": masters});
+            (HostChange::InviteNode { id, name, seconds }, response)
+        }
+        // An error would keep the autoscaler from deleting the node.
+        NodeUpdate::Remove { .. } if hosts.is_unused() => return Ok(options.json("{}".to_owned())),
+        NodeUpdate::Remove { name } => (HostChange::RemoveNode { name }, json!({})),
     };
     submit(&app, &client, change).await?;
     Ok(options.json(response.to_string()))
@@ -282,6 +315,19 @@ async fn join(
     if let Some(source) = source.filter(|it| *it != host.address) {
         return Err(forbidden(format!(
             "address: the request comes from {source}; hosts must reach the masters without NAT"
+        )));
+    }
+    let is_here = |it: &String| {
+        it.parse()
+            .is_ok_and(|it: SocketAddr| it.ip() == host.address)
+    };
+    if !hosts.members.contains_key(&id)
+        && host.is_master()
+        && app.peers.raft_addresses().iter().any(is_here)
+    {
+        return Err(forbidden(format!(
+            "address: a master has it; if this host replaces it, run `tepui host remove {}` first",
+            host.address
         )));
     }
     if hosts.members.get(&id) != Some(&host) {

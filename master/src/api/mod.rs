@@ -285,6 +285,11 @@ fn routes() -> RouteTable<AppContext> {
         Route::call("tepui/v1/hosts/join", Public, hosts::handle_join),
         Route::call("tepui/v1/hosts/renew", Public, hosts::handle_renew),
         Route::call(
+            "tepui/v1/hosts/nodes",
+            Restricted(ReadWrite, Global(MarkAgentsGone)),
+            hosts::handle_nodes,
+        ),
+        Route::call(
             "tepui/v1/hosts/update",
             MANAGE_MASTERS_ACCESS,
             hosts::handle_update,
@@ -503,7 +508,9 @@ async fn handle_http_request(
                 .headers
                 .contains_key(context::WAIT_HEADER);
             let mut response = forward::handle_or_forward(app.clone(), admitted).await;
+            // Only with its own CA does a cluster know that clients can verify these addresses.
             if can_fail_over
+                && !hosts::current(&app).is_unused()
                 && response.status().is_success()
                 && let Some(masters) = app.masters_header()
             {

@@ -19,6 +19,28 @@ SERVICE = re.search(r"```yaml\n(# web.yaml.*?)```", (CHECKOUT / "README.md").rea
 STEADY_SERVICE = SERVICE.replace(" from $MESOS_TASK_ID", "")
 PAGE, PORT = b"Hello\n", 10001
 CERTIFICATE_SECONDS = 120
+# A node is a file with its user data, which the test runs on a spare host.
+PROVIDER = """
+from pathlib import Path
+from protocol import serve, user_data
+NODES = Path("/var/lib/tepui/autoscaler")
+serve(
+    lambda request: (NODES / request["node"]).write_text(user_data(request)),
+    lambda request: (NODES / request["node"]).unlink(missing_ok=True),
+    lambda _: [it.name for it in NODES.iterdir()],
+)
+"""
+POOL = """
+[[pools]]
+name = "big"
+resources = "cpus:64;mem:1024"
+max = 1
+idle_timeout = "20s"
+[pools.provider]
+type = "command"
+join = true
+""" + "".join(f'{it} = ["python3", "/usr/share/tepui/autoscaler/spare.py"]\n' for it in ["create", "delete", "list"])
+UNITS = "$(cd /etc/systemd/system/multi-user.target.wants && ls -d tepui-*)"
 addresses, masters, commands = {}, [], {}
 
 
@@ -129,6 +151,9 @@ def install():
     assert [on("m3", console), on("m3", f"{console} -u operator:{password}")] == ["401", "200"]
     for port in [5051, 8080, 4400]:
         assert on("m3", f"curl -s -o /dev/null -w '%{{http_code}}' --cacert /etc/tepui/ca.pem https://{addresses['m2']}:{port}/metrics") == "401"
+    for port in [8080, 4400]:
+        metrics = on("m3", f"curl -sSL --cacert /etc/tepui/ca.pem -u operator:{password} https://{addresses['m1']}:{port}/metrics/prometheus")
+        assert float(re.search(r"^tepui_certificate_expiry_timestamp_seconds (.*)", metrics, re.MULTILINE)[1]) > time.time()
     assert on("m2", "tepui run -- echo hello") == "hello"
 
     refused("edge", f"{commands['agent']} --components master", "the token allows only agent")
@@ -193,6 +218,37 @@ def attribute():
         assert (instances(), agent_of("edge")["id"]) == (before, agent)
 
 
+def autoscaler():
+    def user_data():
+        return on("m1", "cat /var/lib/tepui/autoscaler/big-*")
+
+    def nodes():
+        return [it["name"] for it in listed("host list") if it["name"].startswith("big-")]
+
+    boot("spare")
+    manual = (CHECKOUT / "docs/operate/autoscaler.md").read_text().split("## Nodes that join by token")[1].split("\n## ")[0]
+    on("m1", "cat >/usr/share/tepui/autoscaler/spare.py", PROVIDER)
+    on("m1", "install -D -m 644 /dev/stdin /etc/tepui/autoscaler/autoscaler.toml", POOL)
+    for command in re.findall(r"^\$ (.*)", manual, re.MULTILINE):
+        on("m1", command)
+    # The second node has the address of the first.
+    for _ in range(2):
+        with ThreadPoolExecutor() as pool:
+            task = pool.submit(tepui, "run --cpus 64 -- hostname")
+            wait_until("a node is requested", user_data)
+            script = user_data()
+            on("spare", script)
+            assert len(nodes()) == 1
+            assert task.result() == container("spare")
+        wait_until("the idle node loses its identity", lambda: not nodes() and on("spare", "test ! -e /etc/tepui/host && echo yes"))
+        refused("spare", script, "token: it is unknown, expired or revoked")
+        wait_until("its agent is gone", lambda: all(it["host"] != addresses["spare"] for it in listed("agent list")))
+    wait_until("the doctor finds nothing", is_healthy)
+    on("m1", "systemctl disable --now tepui-autoscaler")
+    run("docker", "kill", container("spare"))
+    del addresses["spare"]
+
+
 def replacement():
     boot("n1", "n2", "n3")
     on("m1", "cp /etc/tepui/host/operator.* /root")
@@ -223,12 +279,22 @@ def replacement():
     wait_until("the doctor finds nothing", is_healthy)
 
 
-def restore():
+def take_backup():
     first = masters[0]
     on(first, "echo 2secs >/etc/tepui-master/backup_interval; systemctl restart tepui-master; sleep 10")
     on(first, "rm /etc/tepui-master/backup_interval; cp $(ls /var/lib/tepui/backups/*.backup | tail -n 1) /root/backup")
     wait_until("the scheduler is back", lambda: tepui("service list"))
-    tepui("team create later --cpus 1")
+
+
+def restore():
+    restore_after("team create later --cpus 1")
+    restore_after("host rotate-ca")
+
+
+def restore_after(change):
+    first = masters[0]
+    take_backup()
+    tepui(change)
     refused(first, "tepui init --restore /root/backup", "would go on as a second cluster")
     with no_request_fails():
         before = instances()
@@ -244,18 +310,40 @@ def restore():
     wait_until("the doctor finds nothing", is_healthy)
 
 
+def reinstall():
+    """All masters lose their disks, and are installed again at their addresses."""
+    take_backup()
+    on(masters[0], "cp /etc/tepui/encryption.keys /root/keys")
+    each(lambda host: on(host, f"systemctl disable --now {UNITS}; rm -rf /etc/tepui* /etc/default/tepui-* /var/lib/tepui/*"), masters)
+    printed = tepui("init --restore /root/backup --encryption_key_file /root/keys")
+    for host in masters[1:]:
+        on(host, re.search(r"# master\n +(tepui join .*)", printed)[1])
+    assert have_voters(masters)
+    tepui("service restart web --wait")
+    wait_until("the doctor finds nothing", is_healthy)
+
+
+def alone():
+    """A single host keeps its last free space from backups, and can start over."""
+    boot("solo")
+    on("solo", "mkdir -p /var/lib/tepui; mount -t tmpfs -o size=500m,mode=755 tmpfs /var/lib/tepui; tepui init")
+    wait_until("the backup fails", lambda: "kept for --work_dir" in on("solo", "journalctl -u tepui-master"))
+    refused("solo", "tepui doctor", "the last backup of master")
+    on("solo", f"tepui host remove {container('solo')}")
+    assert "shown only once" in on("solo", "tepui init")
+
+
 def expiry():
     """Every host is down until all certificates have expired, and the agent also misses a rotation."""
-    units = "$(cd /etc/systemd/system/multi-user.target.wants && ls -d tepui-*)"
     agent = agent_of("edge")["id"]
-    on("edge", f"systemctl stop {units}")
+    on("edge", f"systemctl stop {UNITS}")
     refused(masters[0], "tepui host rotate-ca --timeout 25s", f"still waits for {container('edge')}")
     tepui("host rotate-ca --finish")
     time.sleep(10)
     running = [it for it in addresses if attempt(it, "test -e /etc/tepui/host").returncode == 0]
-    each(lambda host: on(host, f"systemctl stop {units}"), running)
+    each(lambda host: on(host, f"systemctl stop {UNITS}"), running)
     time.sleep(CERTIFICATE_SECONDS + 5)
-    each(lambda host: on(host, f"systemctl start {units}"), running)
+    each(lambda host: on(host, f"systemctl start {UNITS}"), running)
     wait_until("the agent is back", lambda: (agent_of("edge")["id"], agent_of("edge")["state"]) == (agent, "active"))
     wait_until("the doctor finds nothing", is_healthy)
     wait_until("the service answers", lambda: on("edge", f"curl -sS 127.0.0.1:{PORT}") == "Hello")
@@ -269,7 +357,7 @@ def gone():
 
 
 def main():
-    stages = {it.__name__: it for it in [certificates, rotation, attribute, replacement, restore, expiry, gone]}
+    stages = {it.__name__: it for it in [certificates, rotation, attribute, autoscaler, replacement, restore, reinstall, expiry, gone, alone]}
     unknown = set(sys.argv[1:]) - set(stages)
     assert not unknown, f"unknown stages {unknown}; expected {list(stages)}"
     try:

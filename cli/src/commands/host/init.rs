@@ -22,7 +22,7 @@ use std::{
     process::ExitCode,
     time::Duration,
 };
-use tepui_operator_api::{Api, list};
+use tepui_operator_api::{Api, list, text};
 use tepui_service::auth::hosts::{Authority, HostComponent, Role};
 
 /// An unassigned documentation address, which selects the default route. Nothing is sent to it.
@@ -229,9 +229,15 @@ async fn wait_until_ready(api: &Api, identity: &Identity) -> Result<()> {
     }
     if identity.host.components.contains(&HostComponent::Agent) {
         let is_registered = async || {
-            Ok(super::remove::agents_at(api, identity.host.address)
-                .await?
-                .pop())
+            let agents = super::remove::agents_at(api, identity.host.address).await?;
+            // A backup can list an earlier agent at this address.
+            let is_away = |it| {
+                matches!(
+                    text(it, "state"),
+                    "recovering" | "disconnected" | "unreachable"
+                )
+            };
+            Ok(agents.iter().any(|it| !is_away(it)).then_some(()))
         };
         wait_for("the agent", "tepui-agent", is_registered).await?;
     }
@@ -246,10 +252,7 @@ async fn print_summary(context: &Context, api: &Api, master: &str) -> Result<()>
         ("balancer", &[HostComponent::Balancer]),
     ] {
         let created = token::create(api, components, token::DEFAULT_LIFETIME, master).await?;
-        lines += &format!(
-            "\n  # {name}\n  {}",
-            tepui_operator_api::text(&created, "command")
-        );
+        lines += &format!("\n  # {name}\n  {}", text(&created, "command"));
         commands[name] = created["command"].clone();
     }
     // Last, so that no failure hides it.

@@ -1,6 +1,6 @@
 //! `tepui host remove`: takes a host's agent and master out of the cluster, and then its identity.
 
-use super::{change, fetch, rows};
+use super::{change, fetch, identity::Identity, rows, units};
 use crate::{
     Context,
     commands::{agent, master},
@@ -49,8 +49,10 @@ pub(super) async fn agents_at(api: &Api, address: IpAddr) -> Result<Vec<Value>> 
 
 pub(super) async fn run(context: &Context, api: &Api, options: RemoveOptions) -> Result<()> {
     let (hosts, wanted) = (fetch(api).await?, &options.host);
-    let mut hosts = rows(&hosts, "hosts").iter();
-    let row = hosts.find(|it| it["name"] == **wanted || it["address"] == **wanted);
+    let hosts = rows(&hosts, "hosts");
+    let row = hosts
+        .iter()
+        .find(|it| it["name"] == **wanted || it["address"] == **wanted);
     let missing = || {
         FailureKind::NotFound.error(format!(
             "there is no host {wanted:?}; see `tepui host list`"
@@ -58,11 +60,28 @@ pub(super) async fn run(context: &Context, api: &Api, options: RemoveOptions) ->
     };
     let row = row.ok_or_else(missing)?;
     let host: Host = serde_json::from_value(row.clone())?;
+    if hosts.len() == 1
+        && Identity::read()
+            .ok()
+            .flatten()
+            .is_some_and(|it| row["id"] == it.id())
+    {
+        let question = "Remove the only host? This ends the cluster and its tasks.";
+        confirm::prompt(context, Impact::Irreversible, question)?;
+        units::systemctl("stop", &[units::RENEWAL_UNIT])?;
+        units::retire(&host)?;
+        return output::print_result(
+            context,
+            row,
+            "ended the cluster; `tepui init` starts another",
+        );
+    }
     let members = list(api.members().await?, "masters")?;
     let member = members.iter().find(|it| is_at(it, host.address));
     ensure!(
         member.is_none() || members.len() > 1,
-        "{} runs the only master: add another with `tepui join` first",
+        "{} runs the only master: add another with `tepui join` first; or, to end the cluster, remove \
+         all other hosts and run this command as root on it",
         host.name
     );
     let question = format!(

@@ -83,7 +83,7 @@ impl SetupOptions {
         let address = address.context("cannot tell this host's address: pass --address")?;
         if let Some(member) = member.filter(|it| it.address != address) {
             bail!(
-                "--address: this host has joined as {}; remove it first",
+                "--address: this host has joined as {0}; run `tepui host remove {0}` first",
                 member.address
             );
         }

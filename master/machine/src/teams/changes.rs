@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use tepui_auth::acls::Authorizer;
-use tepui_auth::hosts::{HostChange, Role};
+use tepui_auth::hosts::Role;
 use tepui_auth::teams::{Change, Directory};
 use tepui_model::id::Principal;
 use tepui_state::{MASTER_VARIABLES_VERSION, master_variables};
@@ -92,15 +92,14 @@ impl Machine {
             return Err(OperatorRejection::new(Conflict, message));
         }
         self.write_master_variable(master_variables::TEAMS, Some(next.to_stored()));
-        self.use_directory(next);
-        // Its balancer can no longer withdraw its registration, for which deployments would wait.
-        if let Change::Hosts(change) = &change
-            && let HostChange::Remove { id } = &**change
-        {
+        // A removed host's balancer cannot withdraw its registration, for which deployments would wait.
+        let hosts = directory.hosts.members.keys();
+        for id in hosts.filter(|it| !next.hosts.members.contains_key(*it)) {
             for role in [Role::Lb, Role::Dns] {
                 self.remove_variables_of(&role.common_name(id));
             }
         }
+        self.use_directory(next);
         Ok(())
     }
 }
