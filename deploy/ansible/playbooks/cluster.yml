@@ -3,6 +3,8 @@
   hosts: mesos_masters:mesos_slaves:load_balancers
   become: true
   gather_facts: false
+  vars:
+    tepui_playbook_joins: true
   roles:
     - role: tepui.cluster.common
     - role: tepui.cluster.consul
@@ -21,6 +23,20 @@
       when: tepui_address in tepui_chronos_servers
     - role: tepui.cluster.dns
   tasks:
+    - name: Join the cluster
+      ansible.builtin.include_role:
+        name: tepui.cluster.common
+        tasks_from: join
+      when: tepui_join | bool
+      vars:
+        join_component: master
+
+    - name: Give the operator a context on the controller
+      ansible.builtin.include_role:
+        name: tepui.cluster.mesos
+        tasks_from: joined_context
+      when: tepui_join | bool
+
     - name: Wait for the schedulers
       ansible.builtin.command: "{{ tepui_cli }} {{ item }} list"
       loop: [service, job]
@@ -39,7 +55,8 @@
 # One agent tries a change first, and a failure stops it from reaching the rest.
 - name: Run the agents
   hosts: mesos_slaves
-  serial: "{{ agents_at_once | default([1, '25%']) }}"
+  # A play's keywords see no variable of the inventory, except through a host.
+  serial: "{{ hostvars[groups.mesos_slaves[0]].agents_at_once | default([1, '25%']) }}"
   any_errors_fatal: true
   become: true
   gather_facts: false
@@ -47,6 +64,14 @@
     - role: tepui.cluster.mesos
       mesos_install_mode: slave
   tasks:
+    - name: Join the cluster
+      ansible.builtin.include_role:
+        name: tepui.cluster.common
+        tasks_from: join
+      when: tepui_join | bool
+      vars:
+        join_component: agent
+
     - name: Wait until the agent has registered
       ansible.builtin.import_tasks: tasks/agent_registered.yml
 
@@ -59,6 +84,14 @@
     - role: tepui.cluster.keepalived
       when: keepalived_virtual_ip is defined
   tasks:
+    - name: Join the cluster
+      ansible.builtin.include_role:
+        name: tepui.cluster.common
+        tasks_from: join
+      when: tepui_join | bool
+      vars:
+        join_component: balancer
+
     - name: Wait until the balancer routes
       ansible.builtin.uri:
         url: "{{ load_balancer_health_url }}"

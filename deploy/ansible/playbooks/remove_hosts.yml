@@ -62,6 +62,11 @@
         name: tepui.cluster.common
         tasks_from: addresses
 
+    - name: Check the host's membership
+      ansible.builtin.import_role:
+        name: tepui.cluster.common
+        tasks_from: membership
+
     - name: List the masters
       ansible.builtin.import_tasks: tasks/members.yml
 
@@ -95,13 +100,25 @@
       ansible.builtin.command: >-
         {{ tepui_cli }} agent drain --migrate --deadline {{ remove_drain_deadline | default('10m') | quote }} --yes {{ item }}
       loop: "{{ leaving_agents | selectattr('state', 'in', ['active', 'deactivated', 'draining']) | map(attribute='id') | list }}"
+      when: not tepui_join | bool
       changed_when: true
 
     # Those that are down go first. The leader refuses a removal that would leave no quorum.
     - name: Remove the masters from the Raft membership
       ansible.builtin.command: "{{ tepui_cli }} master remove --yes {{ item }}"
       loop: "{{ leaving_masters | map(attribute='raft_address') | list }}"
+      when: not tepui_join | bool
       changed_when: true
+
+    # Status 3 means that the host is no member, as after an earlier run.
+    - name: Remove the hosts that have joined, first those that are down
+      ansible.builtin.command: >-
+        {{ join_cli }} host remove --deadline {{ remove_drain_deadline | default('10m') | quote }} {{ tepui_addresses[item] }}
+      loop: "{{ groups.hosts_leaving | difference(groups.hosts_up) + groups.hosts_leaving | intersect(groups.hosts_up) }}"
+      when: tepui_join | bool
+      register: host_removal
+      changed_when: host_removal.rc == 0
+      failed_when: host_removal.rc not in [0, 3]
 
     - name: Record that the hosts may stop
       ansible.builtin.group_by:
@@ -120,6 +137,13 @@
         that: "'hosts_coordinator' in groups"
         fail_msg: None of the remaining masters is up. Start one, and run this playbook again.
         quiet: true
+
+    - name: Wait until the host has given up its identity
+      ansible.builtin.wait_for:
+        path: /etc/tepui/host/host.json
+        state: absent
+        msg: The host has not learned of its removal. Start its unit tepui-host, and run this playbook again.
+      when: contact is reachable and tepui_join | default(false) | bool
 
     - name: Stop the services, and delete the secrets
       ansible.builtin.script: files/retire-host.sh
@@ -140,6 +164,7 @@
     - name: Mark the agents gone
       ansible.builtin.command: "{{ tepui_cli }} agent gone --yes {{ item }}"
       loop: "{{ leaving_agents | map(attribute='id') | list }}"
+      when: not tepui_join | bool
       changed_when: true
 
     - name: Say what remains to do

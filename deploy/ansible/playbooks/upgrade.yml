@@ -13,6 +13,11 @@
         name: tepui.cluster.common
         tasks_from: addresses
 
+    - name: Check the host's membership
+      ansible.builtin.import_role:
+        name: tepui.cluster.common
+        tasks_from: membership
+
     - name: Require every master to be healthy
       ansible.builtin.import_tasks: tasks/members.yml
       vars:
@@ -59,7 +64,7 @@
 
 - name: Upgrade the agents
   hosts: mesos_slaves
-  serial: "{{ upgrade_agents_at_once | default(1) }}"
+  serial: "{{ hostvars[groups.mesos_slaves[0]].upgrade_agents_at_once | default(1) }}"
   become: true
   gather_facts: false
   any_errors_fatal: true

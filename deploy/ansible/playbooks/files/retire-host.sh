@@ -24,6 +24,6 @@ set_aside tepui-master replica
 set_aside tepui-agent meta
 rm -rf /root/.config/tepui/operator.secret /var/lib/tepui-ansible
 for name in master agent marathon chronos dns consul consul-agent lb autoscaler spark; do
-    rm -rf "/etc/tepui/${name:?}"
+    rm -rf "/etc/tepui/${name:?}" "/etc/systemd/system/tepui-$name.service.d/join.conf"
 done
 rm -f /etc/tepui/ca.pem

@@ -4,7 +4,8 @@
   ansible.builtin.command:
     argv: "{{ [tepui_cli, '--json', '--yes', 'auth', 'enable'] + ['--grant='] | product(components) | map('join') | list }}"
   vars:
-    components: [agent=agent, marathon=scheduler, chronos=scheduler, dns=dns, consul=dns, lb=balancer, autoscaler=autoscaler]
+    accounts: [agent=agent, marathon=scheduler, chronos=scheduler, dns=dns, consul=dns, lb=balancer]
+    components: "{{ ([] if tepui_join | bool else accounts) + ['autoscaler=autoscaler'] }}"
   register: teams_result
   until: teams_result is success or 'try again' not in teams_result.stderr
   retries: 10

@@ -11,6 +11,8 @@ tepui_package_checksum: ""
 tepui_image_registry: ""
 tepui_image_archive: ""
 tepui_image_tag: 0.2.0
+# Whether hosts get their identities from `tepui init` and `tepui join`. Set it for all hosts, before the first run.
+tepui_join: false
 
 # The IPv4 address at which other hosts reach this one.
 tepui_address: "{{ mesos_ip | default(tepui_addresses[inventory_hostname]) }}"
@@ -25,7 +27,7 @@ tepui_raft_port: 5052
 tepui_dns_port: 8053
 tepui_dns_domain: mesos
 consul_domain: consul
-service_discovery: consul
+service_discovery: "{{ 'dns' if tepui_join | bool else 'consul' }}"
 
 marathon_enable_ssl: true
 marathon_http_port: "{{ marathon_port | default(8080) }}"
@@ -49,12 +51,12 @@ tepui_secrets_dir: "{{ inventory_dir ~ '/.tepui-secrets' if inventory_dir | defa
 tepui_operator_name: operator
 tepui_operator_secret: "{{ lookup('password', tepui_generated % 'operator') if tepui_secrets_dir else '' }}"
 # Masters, and the hosts of each component.
-tepui_agent_secret: "{{ lookup('password', tepui_generated % 'agent') if tepui_secrets_dir else '' }}"
-tepui_marathon_secret: "{{ lookup('password', tepui_generated % 'marathon') if tepui_secrets_dir else '' }}"
-tepui_chronos_secret: "{{ lookup('password', tepui_generated % 'chronos') if tepui_secrets_dir else '' }}"
-tepui_dns_secret: "{{ lookup('password', tepui_generated % 'dns') if tepui_secrets_dir else '' }}"
-tepui_consul_secret: "{{ lookup('password', tepui_generated % 'consul') if tepui_secrets_dir else '' }}"
-tepui_lb_secret: "{{ lookup('password', tepui_generated % 'lb') if tepui_secrets_dir else '' }}"
+tepui_agent_secret: "{{ lookup('password', tepui_generated % 'agent') if tepui_makes_identities | bool else '' }}"
+tepui_marathon_secret: "{{ lookup('password', tepui_generated % 'marathon') if tepui_makes_identities | bool else '' }}"
+tepui_chronos_secret: "{{ lookup('password', tepui_generated % 'chronos') if tepui_makes_identities | bool else '' }}"
+tepui_dns_secret: "{{ lookup('password', tepui_generated % 'dns') if tepui_makes_identities | bool else '' }}"
+tepui_consul_secret: "{{ lookup('password', tepui_generated % 'consul') if tepui_makes_identities | bool else '' }}"
+tepui_lb_secret: "{{ lookup('password', tepui_generated % 'lb') if tepui_makes_identities | bool else '' }}"
 tepui_autoscaler_secret: "{{ lookup('password', tepui_generated % 'autoscaler') if tepui_secrets_dir else '' }}"
 tepui_spark_secret: "{{ lookup('password', tepui_generated % 'spark') if tepui_secrets_dir else '' }}"
 # Every host with Consul. Any text; the gossip key is derived from it.
@@ -62,14 +64,14 @@ tepui_gossip_secret: "{{ lookup('password', tepui_generated % 'gossip') if tepui
 # Further accounts on the masters, for other frameworks: {NAME: SECRET}.
 tepui_accounts: {}
 # Whether the playbook `cluster` turns teams on. It never turns them off.
-tepui_teams: false
+tepui_teams: "{{ tepui_join }}"
 
 # Every host. PEM text. The key is used on the controller only, and is not written to disk if it is given here.
-tepui_ca_certificate: "{{ lookup('file', tepui_secrets_path ~ '/ca.pem') if tepui_secrets_dir else '' }}"
-tepui_ca_key: "{{ lookup('file', tepui_secrets_path ~ '/ca.key') if tepui_secrets_dir else '' }}"
+tepui_ca_certificate: "{{ lookup('file', tepui_secrets_path ~ '/ca.pem') if tepui_makes_identities | bool else '' }}"
+tepui_ca_key: "{{ lookup('file', tepui_secrets_path ~ '/ca.key') if tepui_makes_identities | bool else '' }}"
 # Masters: a second CA for the Raft port, or else a shared key, which authenticates but does not encrypt.
-tepui_raft_ca_certificate: "{{ lookup('file', tepui_secrets_path ~ '/raft-ca.pem') if tepui_secrets_dir else '' }}"
-tepui_raft_ca_key: "{{ lookup('file', tepui_secrets_path ~ '/raft-ca.key') if tepui_secrets_dir else '' }}"
+tepui_raft_ca_certificate: "{{ lookup('file', tepui_secrets_path ~ '/raft-ca.pem') if tepui_makes_identities | bool else '' }}"
+tepui_raft_ca_key: "{{ lookup('file', tepui_secrets_path ~ '/raft-ca.key') if tepui_makes_identities | bool else '' }}"
 tepui_cluster_key: ""
 # Further host names and addresses for this host's certificates.
 tepui_certificate_names: []

@@ -1,15 +1,17 @@
 #!/bin/sh
-# Creates the cluster's two certificate authorities in a directory, unless they exist, and prints their names.
+# Creates the directory of secrets and the named certificate authorities in it, unless they exist, and prints their names.
+#   create-ca.sh DIRECTORY [ca raft-ca]
 # Raft has its own, because any certificate that the Raft port trusts can rewrite the cluster's state.
 set -eu
 umask 077
 mkdir -p "$1"
 cd "$1"
-for name in ca raft-ca; do
-    [ ! -e $name.pem ] || continue
-    [ -e .gitignore ] || echo '*' >.gitignore
-    openssl ecparam -name prime256v1 -genkey -noout -out $name.key
-    openssl req -new -x509 -sha256 -days 7300 -key $name.key -out $name.pem -config /dev/stdin <<END
+shift
+[ -e .gitignore ] || [ -e raft-ca.pem ] || echo '*' >.gitignore
+for name; do
+    [ ! -e "$name.pem" ] || continue
+    openssl ecparam -name prime256v1 -genkey -noout -out "$name.key"
+    openssl req -new -x509 -sha256 -days 7300 -key "$name.key" -out "$name.pem" -config /dev/stdin <<END
 [req]
 prompt = no
 distinguished_name = subject
@@ -21,5 +23,5 @@ basicConstraints = critical, CA:true
 keyUsage = critical, keyCertSign, cRLSign
 subjectKeyIdentifier = hash
 END
-    echo $name
+    echo "$name"
 done

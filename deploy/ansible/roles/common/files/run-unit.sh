@@ -9,6 +9,13 @@ stamp=/var/lib/tepui-ansible/$unit
 export HOME=/root PATH="/usr/local/bin:$PATH"
 unset XDG_CONFIG_HOME
 
+# `tepui join` writes such a unit's ordinary configuration and its CA, and starts it for the first time.
+joins() { [ -e "/etc/systemd/system/$unit.service.d/join.conf" ]; }
+write_stamp() {
+    mkdir -p "${stamp%/*}"
+    (umask 077 && echo "$wanted" >"$stamp")
+}
+
 fingerprint() {
     for dir in /etc /usr/lib /lib; do
         cat "$dir/systemd/system/$unit.service" "$dir/systemd/system/$unit.service.d"/*.conf 2>/dev/null || :
@@ -17,9 +24,9 @@ fingerprint() {
     /*) stat -L -c '%s %Y %Z' "$program" ;;
     *) docker image inspect --format '{{.Id}}' "$program" ;;
     esac
+    if joins; then set -- "$config"; else set -- "/etc/default/$unit" ${config:+"$config" /etc/tepui/ca.pem}; fi
     # Tepui's servers reload their accounts and certificates by themselves.
-    find "/etc/default/$unit" ${config:+"$config" /etc/tepui/ca.pem} -type f \
-        ! -name accounts.json ! -path '/etc/tepui/*/*.pem' -exec sha256sum {} + 2>/dev/null | sort
+    find "$@" -type f ! -name accounts.json ! -path '/etc/tepui/*/*.pem' -exec sha256sum {} + 2>/dev/null | sort
     [ "$unit" != consul ] || cat "$config"/*.pem
 }
 
@@ -98,6 +105,9 @@ if systemctl is-active --quiet "$unit"; then
             exit 1
         }
     fi
+elif joins && ! systemctl is-enabled --quiet "$unit"; then
+    write_stamp
+    exit
 fi
 
 systemctl enable --quiet --no-reload "$unit"
@@ -106,6 +116,5 @@ systemctl restart "$unit" || fail "$unit does not start:"
 within 90 is_up || fail "$unit does not come up:"
 ! $was_ready || within 90 is_ready || fail "$unit was ready before its restart, but $url now responds with $(status):"
 ! $in_quorum || within 300 has_caught_up || fail "This host has not caught up with the other $raft:"
-mkdir -p "${stamp%/*}"
-(umask 077 && echo "$wanted" >"$stamp")
+write_stamp
 echo started

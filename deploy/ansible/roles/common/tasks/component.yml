@@ -7,7 +7,9 @@
       {{ 'Set tepui_secrets_dir, or give ' ~ missing ~ '.' if missing else 'Choose another password than changeit for ' ~ weak ~ '.' }}
     quiet: true
   vars:
-    missing: "{{ component_required | dict2items | rejectattr('value') | map(attribute='key') | join(', ') }}"
+    missing: >-
+      {{ component_required | dict2items | rejectattr('value') | map(attribute='key')
+         | select('in', ['tepui_operator_secret', 'mesos_slave_accounts'] if component_joins | bool else component_required) | join(', ') }}
     weak: "{{ component_accounts | default({}) | dict2items | selectattr('value', 'eq', 'changeit') | map(attribute='key') | join(', ') }}"
 
 - name: Provide the image of {{ component_unit }}
@@ -44,7 +46,7 @@
     dest: "{{ component_dir }}/{{ item }}"
     group: "{{ component_owner }}"
     mode: "0640"
-  loop: "{{ files | list }}"
+  loop: "{{ files | reject('in', ['credential.json', 'framework.secret', 'raft-ca.crt'] if component_joins | bool else []) | list }}"
   no_log: true
   vars:
     files: "{{ component_files | combine({'accounts.json': accounts | to_json} if component_accounts is defined else {}) }}"
@@ -55,7 +57,7 @@
 
 - name: Provide the certificate of {{ component_unit }}
   ansible.builtin.include_tasks: certificate.yml
-  when: component_is_server | bool
+  when: component_is_server | bool and not component_joins | bool
   vars:
     certificate_prefix: "{{ component_dir }}/tls"
     certificate_group: "{{ component_owner }}"
@@ -63,7 +65,7 @@
 
 - name: Provide the certificate for the Raft port
   ansible.builtin.include_tasks: certificate.yml
-  when: "'raft-ca.crt' in component_files"
+  when: "'raft-ca.crt' in component_files and not component_joins | bool"
   vars:
     certificate_prefix: "{{ component_dir }}/raft"
     certificate_group: "{{ component_owner }}"
@@ -75,19 +77,36 @@
 - name: Write the flags of {{ component_unit }}
   ansible.builtin.template:
     src: environment.j2
-    dest: /etc/default/{{ component_unit }}
+    dest: "{{ component_dir ~ '/environment' if component_joins | bool else '/etc/default/' ~ component_unit }}"
     mode: "0600"
     validate: "{{ check if component_is_server | bool and not tepui_in_container | bool else omit }}"
   diff: false
   vars:
     # A server ignores unknown variables, so their names are first checked as flags.
-    # The running server's own ports are the only errors that may remain.
+    # The running server's own ports are the only errors that may remain. Before it has joined, its flags are incomplete.
     check: >-
       sh -c 'names=$(sed -n "s/^TEPUI_\([A-Z0-9_]*\)=.*/--\1=/p" "$0" | tr A-Z a-z);
       /usr/bin/{{ component_unit }} --check $names 2>&1 | grep "unknown flag" >&2 && exit 1;
+      {{ '[ -d /etc/' ~ component_unit ~ ' ] || exit 0;' if component_joins | bool else '' }}
       set -a; . "$0"; set +a; report=$(/usr/bin/{{ component_unit }} --check 2>&1) && exit;
       echo "$report" >&2; echo "$report" | awk "/configuration error/ { listed = 1; next }
       listed && !/in use .* by {{ component_unit }} / { others = 1 } END { exit !listed || others }"' %s
+
+# `tepui join` owns the unit's ordinary configuration, and refuses a host that already has any.
+- name: Put those flags above the ones of tepui join
+  when: component_joins | bool
+  block:
+    - name: Create the directory for the drop-ins of {{ component_unit }}
+      ansible.builtin.file:
+        path: /etc/systemd/system/{{ component_unit }}.service.d
+        state: directory
+        mode: "0755"
+
+    - name: Write the drop-in of {{ component_unit }}
+      ansible.builtin.copy:
+        content: "# Managed by Ansible.\n[Service]\nEnvironmentFile=-{{ component_dir }}/environment\n"
+        dest: /etc/systemd/system/{{ component_unit }}.service.d/join.conf
+        mode: "0644"
 
 - name: Write the container's unit {{ component_unit }}
   ansible.builtin.template:

@@ -23,9 +23,16 @@
       mesos_password, marathon_password or chronos_password is still changeit. Choose a password, or remove the variable.
       {% endif %}
 
+- name: Check the host's membership
+  ansible.builtin.import_tasks: membership.yml
+
+- name: Check the settings for tepui_join
+  ansible.builtin.include_tasks: check_join.yml
+  when: tepui_join | bool
+
 - name: Create the certificate authorities on the controller
   ansible.builtin.command:
-    argv: [sh, "{{ role_path }}/files/create-ca.sh", "{{ tepui_secrets_path }}"]
+    argv: "{{ ['sh', role_path ~ '/files/create-ca.sh', tepui_secrets_path] + ([] if tepui_join | bool else ['ca', 'raft-ca']) }}"
   register: tepui_authorities
   changed_when: tepui_authorities.stdout | length > 0
   when: tepui_secrets_dir | length > 0
@@ -62,9 +69,9 @@
   when: problem is truthy
   vars:
     problem: >-
-      {% if not tepui_ca_certificate %}
+      {% if not tepui_ca_certificate and not tepui_join | bool %}
       Set tepui_secrets_dir, or give tepui_ca_certificate, tepui_ca_key and this host's secrets.
-      {% elif tepui_host.ca not in ['', tepui_ca_text | hash('sha256')] and not tepui_replace_ca | bool %}
+      {% elif tepui_host.ca not in ['', tepui_ca_text | hash('sha256')] and not tepui_replace_ca | bool and not tepui_join | bool %}
       This host trusts another CA. Point tepui_secrets_dir at the cluster's directory, or set tepui_replace_ca.
       {% elif tepui_host.method not in ['', tepui_install_method] %}
       This host was installed with tepui_install_method={{ tepui_host.method }}. To change the method, replace the host.
@@ -83,6 +90,7 @@
     content: "{{ tepui_ca_text }}"
     dest: "{{ tepui_ca_file }}"
     mode: "0644"
+  when: not tepui_join | bool
 
 - name: Install Tepui
   ansible.builtin.include_tasks:

@@ -13,7 +13,7 @@
     component_url: https://{{ tepui_address }}:{{ scheduler.port }}/ping
     component_flags: "{{ shared_flags | combine(component_tls_flags, scheduler_flags) }}"
     shared_flags:
-      master: "{{ tepui_master_list }}"
+      master: "{{ tepui_master_flag }}"
       hostname: "{{ scheduler.hostname }}"
       http_address: 0.0.0.0
       http_port: "{{ scheduler.port }}"

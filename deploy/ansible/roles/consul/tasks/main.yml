@@ -5,7 +5,9 @@
   when: problem is truthy
   vars:
     problem: >-
-      {% if consul_mode not in ['server', 'agent'] %}
+      {% if tepui_join | bool %}
+      With tepui_join, Consul gets no certificates. Leave this role out.
+      {% elif consul_mode not in ['server', 'agent'] %}
       consul_mode must be server or agent.
       {% elif not tepui_gossip_secret %}
       Set tepui_secrets_dir, or give tepui_gossip_secret.

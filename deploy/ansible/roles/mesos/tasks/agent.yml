@@ -45,7 +45,7 @@
       {{ agent_flags | combine(mesos_shared_flags, mesos_log_flags, component_tls_flags,
          resolver_flags if tepui_manage_resolver | bool and tepui_host.bridge and not docker_dns | default('') else {}, mesos_slave_flags) }}
     agent_flags:
-      master: "{{ tepui_master_list }}"
+      master: "{{ tepui_master_flag }}"
       port: "{{ mesos_slave_port }}"
       work_dir: "{{ mesos_slave_work_dir }}"
       containerizers: "{{ mesos_containerizers }}"

@@ -16,7 +16,7 @@
   no_log: true
   vars:
     files:
-      ca.pem: "{{ tepui_ca_text }}"
+      ca.pem: "{{ context_ca if context_ca is defined else tepui_ca_text }}"
       operator.secret: "{{ tepui_operator_secret }}\n"
       config.toml: |
         # Managed by Ansible.

@@ -1,11 +1,12 @@
 ---
 - name: Give root a context on the master
   ansible.builtin.import_tasks: context.yml
+  when: not tepui_join | bool
   vars:
     context_dir: /root/.config/tepui
 
 - name: Give the operator a context on the controller
-  when: tepui_secrets_dir | length > 0
+  when: tepui_makes_identities | bool
   delegate_to: localhost
   run_once: true
   vars:
