@@ -155,6 +155,8 @@ fn a_host_gets_only_its_own_certificates_and_only_while_it_is_a_member() -> Resu
     refused(site.send(balancer, BACKUP, Value::Null), "needs the level")?;
 
     ensure!(site.send(None, RENEW, renewal(held))?["issued"].is_null());
+    let newer = renewal(&json!({"generation": 2, "at": now}));
+    refused(site.send(None, RENEW, newer), "has a newer CA")?;
     site.send(root, UPDATE, json!({"start_rotation": {}}))?;
     let renewed = site.send(None, RENEW, renewal(held))?;
     // The master still has only the first CA.

@@ -281,6 +281,11 @@ pub(super) async fn handle_renew(
     let id = identify(&hosts, &renewal)?;
     let host = hosts.members.get(&id);
     let host = host.ok_or_else(|| forbidden("this host is unknown: run `tepui join` on it"))?;
+    // A restored master has the backup's CAs until `tepui init` gives it the newer ones.
+    if renewal.report.held.generation > authority_of(&hosts)?.generation {
+        let message = "this host has a newer CA than the cluster: run `tepui join` on it";
+        return Err(forbidden(message).into());
+    }
     let files = files_for(&app, &hosts, (&id, host), renewal)?;
     Ok(options.json(json!(files).to_string()))
 }
