@@ -110,6 +110,8 @@ elif joins && ! systemctl is-enabled --quiet "$unit"; then
     exit
 fi
 
+# After a failure, systemd may still start it with this configuration, so going back to the old one needs a restart too.
+rm -f "$stamp"
 systemctl enable --quiet --no-reload "$unit"
 systemctl daemon-reload
 systemctl restart "$unit" || fail "$unit does not start:"
