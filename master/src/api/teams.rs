@@ -29,7 +29,6 @@ use tepui_service::{
     http::{
         api_error::ApiError,
         body::{self, HttpRejection},
-        common_endpoints::run_blocking,
         respond::{self, ResponseOptions},
         routing::{RoutedRequest, query_param},
     },
@@ -200,12 +199,27 @@ pub(super) async fn handle_update(
         let connection = connection.map_err(|it| ApiError::bad_request(format!("{it:#}")))?;
         **provider = connection.provider;
     }
-    let seal = move || Ok((change.seal(&rand::random())?, change));
-    let sealed: Result<_, ChangeError> = run_blocking(seal).await;
+    let sealed = seal(change).await;
     let (token, change) = sealed.map_err(|it| ApiError::bad_request(it.to_string()))?;
     submit(&app, &client, change).await?;
     let json = token.map_or_else(|| json!({}), |it| json!({ "token": it }));
     Ok(ResponseOptions::from_request(&parts).json(json.to_string()))
+}
+
+/// Hashes a change's secrets, and returns it with the text of a new token. Passwords take turns at
+/// normal priority: on a busy host, the background pool would outlast the client's timeout.
+async fn seal(mut change: Change) -> Result<(Option<String>, Change), ChangeError> {
+    static HASHING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    let turn = match change {
+        Change::SetPassword { .. } => Some(HASHING.lock().await),
+        _ => None,
+    };
+    let sealing = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        Ok((change.seal(&rand::random())?, change))
+    });
+    let outcome = sealing.await;
+    outcome.unwrap_or_else(|it| std::panic::resume_unwind(it.into_panic()))
 }
 
 /// Passes a sealed change to the state machine, and waits for its commit.
