@@ -1,6 +1,7 @@
 # An agent, with Docker if the pillar names its package.
 {%- from 'tepui/map.jinja' import tepui, address, refuse, check_secret, masters_at with context %}
 {%- from 'tepui/daemon.jinja' import daemon, credentials with context %}
+{%- from 'tepui/join.jinja' import join with context %}
 
 {%- set flags = {'ip': address, 'master': masters_at(tepui.master.get('port', 5050)), 'work_dir': '/var/lib/tepui/agent'} %}
 {%- set files = {} %}
@@ -27,6 +28,9 @@
 
 include:
   - tepui.package
+{%- if tepui.join and address in tepui.masters %}
+  - tepui.master
+{%- endif %}
 
 {%- if tepui.docker_package %}
 
@@ -42,4 +46,4 @@ tepui-docker:
       - service: tepui-agent
 {%- endif %}
 
-{{ daemon('agent', flags, files, ports) }}
+{{ join('agent', {'agent': ports}) if tepui.join else daemon('agent', flags, files, ports) }}

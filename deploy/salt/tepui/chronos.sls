@@ -1,7 +1,4 @@
 # The job scheduler.
 {%- from 'tepui/daemon.jinja' import scheduler with context %}
 
-include:
-  - tepui.package
-
 {{ scheduler('chronos', 4400) }}

@@ -1,6 +1,7 @@
 # A master.
 {%- from 'tepui/map.jinja' import tepui, address, refuse, check_secret, masters_at with context %}
 {%- from 'tepui/daemon.jinja' import daemon, credentials with context %}
+{%- from 'tepui/join.jinja' import join with context %}
 
 {%- if address not in tepui.masters %}
   {%- do refuse('tepui:masters', 'add the address of this master, ' ~ address) %}
@@ -18,7 +19,7 @@
 {%- for part, pem in tepui.peer_tls.items() %}{% do files.update({'peer_tls_' ~ part ~ '_file': pem}) %}{% endfor %}
 {%- if tepui.cluster_key and tepui.peer_tls %}
   {%- do refuse('tepui:cluster_key', 'set either this or peer_tls') %}
-{%- elif not tepui.peer_tls and (tepui.cluster_key is not none or tepui.masters | length > 1) %}
+{%- elif not tepui.join and not tepui.peer_tls and (tepui.cluster_key is not none or tepui.masters | length > 1) %}
   {%- do check_secret('tepui:cluster_key', tepui.cluster_key) %}
   {%- do files.update({'cluster_key_file': tepui.cluster_key}) %}
 {%- endif %}
@@ -31,9 +32,18 @@
 include:
   - tepui.package
 
+{%- if tepui.join %}
+{{ join('master', {
+  'master': [(5050, 'tcp'), (5052, 'tcp')],
+  'marathon': [(tepui.marathon.get('http_port', 8080), 'tcp')],
+  'chronos': [(tepui.chronos.get('http_port', 4400), 'tcp')],
+  'dns': [(53, 'tcp'), (53, 'udp'), (8123, 'tcp')],
+}) }}
+{%- else %}
 {{ daemon('master', flags, files, ports) }}
+{%- endif %}
 
-{%- if tepui.teams %}
+{%- if tepui.teams and not tepui.join %}
   {%- set operator = tepui.operators | sort | first %}
   {%- set client = 'tepui --master=%s --secret_file=/etc/tepui/operator.json' % masters_at(tepui.master.get('port', 5050))
     ~ (' --tls_ca_file=/etc/tepui/master/tls_ca_file' if tepui.tls else '') %}

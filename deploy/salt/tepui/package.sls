@@ -9,3 +9,12 @@ tepui:
 {%- else %}
     - version: {{ tepui.version | json }}
 {%- endif %}
+
+{%- if tepui.join %}
+
+tepui-host:
+  service.running:
+    - onlyif: systemctl is-enabled --quiet tepui-host
+    - watch:
+      - pkg: tepui
+{%- endif %}

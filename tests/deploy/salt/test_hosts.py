@@ -71,6 +71,7 @@ class Host:
         salt_call = "PYTHONPATH=/opt/salt python3 -c 'from salt.scripts import salt_call; salt_call()'"
         output = self.sh(f"{salt_call} --local --out=json state.apply {states} 2>>/root/salt.log", check=False)
         assert "$HOME" not in output + self.sh("cat /root/salt.log"), "Salt printed a password"
+        assert "tepui-join." not in output + self.sh("cat /root/salt.log"), "Salt printed a join token"
         results = json.loads(output)["local"]
         return {it["__id__"]: it for it in results.values()} if isinstance(results, dict) else str(results)
 
@@ -107,6 +108,44 @@ class Formula(unittest.TestCase):
         self.assertEqual(node.sh(pid), before)
         self.assertEqual(node.apply("tepui", {}), {"/etc/tepui-master", "tepui-master"})
         self.assertNotIn("first", node.sh("curl -sf http://127.0.0.1:5050/flags"))
+
+    def test_init_and_join(self):
+        first, second, agent = (Host(name) for name in ["m1", "m2", "agent"])
+        name = """a "b" 'c' $d `e` \\f"""
+        pillar = {"join": True, "masters": [first.address, second.address]}
+        pillar |= {"master": {"cluster": name}, "agent": {"attributes": "rack:r1"}}
+
+        def with_token(component):
+            return pillar | {"join_token": first.sh(f"tepui host token create {component} --expires 1h").split()[-1]}
+
+        self.assertLess({"tepui-master-join", "tepui-agent-join"}, first.apply("tepui", pillar))
+        swapped = pillar | {"masters": [second.address, first.address]}
+        self.assertIn("no second cluster", str(second.salt("tepui.master", swapped)))
+        self.assertIn("pillar tepui:join_token:", str(agent.salt("tepui.agent", pillar)))
+        second.apply("tepui.master", with_token("master"))
+        agent.apply("tepui.agent", with_token("agent"))
+        for host, states in [(first, "tepui"), (second, "tepui.master"), (agent, "tepui.agent")]:
+            self.assertEqual(host.apply(states, pillar), set())
+        self.assertEqual(second.sh("tepui master list").count(" connected "), 2)
+        self.assertEqual(second.sh("timeout 120 tepui run -- echo hello"), "hello")
+
+        def state():
+            identity = "--cacert /etc/tepui/ca.pem --cert /etc/tepui/host/operator.pem --key /etc/tepui/host/operator.key"
+            return json.loads(first.sh(f"curl -fsSL {identity} https://{first.address}:5050/state"))
+
+        def racks():
+            return sorted(it["attributes"]["rack"] for it in state()["slaves"])
+
+        self.assertEqual((state()["cluster"], racks()), (name, ["r1", "r1"]))
+        pid = "systemctl show -p MainPID tepui-agent"
+        before = agent.sh(pid)
+        self.assertIn("pillar tepui:join: set it to true", agent.salt("tepui.agent", {}))
+        for flag in ["no_such_flag", "gc_delay"]:
+            check = agent.salt("tepui.agent", pillar | {"agent": {flag: "soon"}})["tepui-agent-check"]
+            self.assertIn(flag, str(check["changes"]))
+        self.assertEqual(agent.sh(pid), before)
+        agent.apply("tepui.agent", pillar | {"agent": {"attributes": "rack:r2"}})
+        wait_for("the new attribute", lambda: racks() == ["r1", "r2"])
 
     def test_cluster_with_tls_and_firewalld(self):
         *masters, agent = hosts = [Host(name) for name in ["m1", "m2", "m3", "agent"]]

@@ -20,6 +20,7 @@ CLUSTER = EXAMPLE | {
     "secrets": dict.fromkeys(ROLES[1:], PASSWORD),
     "cluster_key": "key",
 }
+JOINING = {"join": True, "masters": EXAMPLE["masters"]}
 
 
 def fail(message):
@@ -39,15 +40,16 @@ jinja.filters.update(
 )
 
 
-def render(name, pillar, address="10.0.0.1"):
+def render(name, pillar, address="10.0.0.1", paths=()):
     text = jinja.get_template(f"tepui/{name}.sls").render(
         pillar={"tepui": pillar},
         grains={"ipv4": ["127.0.0.1", address]},
-        salt={"network.get_route": lambda _: {"source": address}},
+        salt={"network.get_route": lambda _: {"source": address}}
+        | dict.fromkeys(["file.file_exists", "file.directory_exists"], lambda path: path in paths),
     )
     states = yaml.safe_load(text)
     for included in states.pop("include", []):
-        states |= render(included.removeprefix("tepui."), pillar, address)
+        states |= render(included.removeprefix("tepui."), pillar, address, paths)
     return states
 
 
@@ -57,7 +59,7 @@ def contents(states, path):
 
 class States(unittest.TestCase):
     def test_every_requisite_names_a_state(self):
-        for pillar in [{}, CLUSTER]:
+        for pillar in [{}, CLUSTER, JOINING]:
             states = render("init", pillar)
             declared = [
                 (function.split(".")[0], name, args)
@@ -103,6 +105,25 @@ class States(unittest.TestCase):
     def test_an_agent_needs_no_secret_of_another_daemon(self):
         states = render("agent", CLUSTER | {"cluster_key": None, "secrets": {"agent": "a"}}, "10.0.0.4")
         self.assertEqual(contents(states, "/etc/tepui-agent/ip"), "10.0.0.4")
+
+    def test_join_refuses_what_cannot_work(self):
+        for key, change, paths in [
+            ("join", {"join": "yes"}, []),
+            ("join", {"join": False}, ["/etc/tepui/host/host.json"]),
+            ("join", {"join": False, "join_token": "t"}, []),
+            ("join", {}, ["/etc/tepui-agent"]),
+            ("join_token", {"join_token": ""}, []),
+            ("operators", {"operators": {"admin": "a"}}, []),
+            ("cluster_key", {"cluster_key": "k"}, []),
+            ("teams", {"teams": False}, []),
+            ("masters", {"masters": ["127.0.0.1"]}, []),
+            ("master:port", {"master": {"port": 1}}, []),
+            ("agent:work_dir", {"agent": {"work_dir": "/srv"}}, []),
+        ]:
+            with self.subTest(change), self.assertRaisesRegex(jinja2.TemplateError, f"^pillar tepui:{key}: "):
+                render("init", JOINING | change, paths=paths)
+        with self.assertRaisesRegex(jinja2.TemplateError, "the schedulers run on the masters"):
+            render("marathon", JOINING, "10.0.0.4")
 
     def test_errors_name_the_key(self):
         for key, change in [
