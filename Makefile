@@ -190,9 +190,10 @@ test-deploy: ## Follow docs/operate/deploy.md on bare test hosts: install, fail 
 	@scripts/docker.sh
 	@tests/deploy/run.sh $(STAGES)
 
-test-ansible: ## Test the Ansible roles with an INDIGO-style playbook and in containers; requires root and make dist
+test-ansible: ## Test the Ansible roles with an INDIGO-style playbook, in containers, with tepui_join and from the last release; requires root and make dist
 	@scripts/docker.sh
 	@tests/deploy/ansible/run.sh
+	@tests/deploy/playbooks.sh
 
 test-salt: ## Test the Salt formula on one node and a cluster; requires root and make dist
 	@scripts/docker.sh

@@ -25,11 +25,7 @@ for stage; do
     esac
 done
 
-if [ -z "${CONSUL:-}" ] && ! CONSUL=$(command -v consul); then
-    CONSUL=$PWD/target/consul/bin/consul
-    [ -x "$CONSUL" ] || micromamba create -qy -p "$PWD/target/consul" -c conda-forge consul ||
-        stop "Consul is missing; add it to PATH, set CONSUL to its path, or install micromamba"
-fi
+CONSUL=$(tests/deploy/consul.sh)
 command -v busybox >/dev/null 2>&1 || scripts/packages.sh busybox-static
 scripts/test-image.sh
 tests/deploy/hosts.sh image

@@ -4,10 +4,7 @@
 set -eu
 cd "$(dirname "$0")/../../.."
 [ -f target/dist/SHA256SUMS ] || { echo "test-ansible: target/dist has no packages; run: make dist" >&2; exit 1; }
-if [ -z "${CONSUL:-}" ] && ! CONSUL=$(command -v consul); then
-    CONSUL=$PWD/target/consul/bin/consul
-    [ -x "$CONSUL" ] || micromamba create -qy -p "$PWD/target/consul" -c conda-forge consul
-fi
+CONSUL=$(tests/deploy/consul.sh)
 export CONSUL
 [ $# -gt 0 ] || tests/deploy/ansible/resolver.sh
 scripts/test-image.sh
