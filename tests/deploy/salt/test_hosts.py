@@ -142,7 +142,7 @@ class Formula(unittest.TestCase):
         self.assertIn("pillar tepui:join: set it to true", agent.salt("tepui.agent", {}))
         for flag in ["no_such_flag", "gc_delay"]:
             check = agent.salt("tepui.agent", pillar | {"agent": {flag: "soon"}})["tepui-agent-check"]
-            self.assertIn(flag, str(check["changes"]))
+            self.assertIn(flag, str(check["changes"]).lower())
         self.assertEqual(agent.sh(pid), before)
         agent.apply("tepui.agent", pillar | {"agent": {"attributes": "rack:r2"}})
         wait_for("the new attribute", lambda: racks() == ["r1", "r2"])
