@@ -433,6 +433,7 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
     ("agent/src/resources.rs", "kernel interfaces"),
     ("agent/src/own_cgroup.rs", "kernel interfaces"),
     ("agent/src/first_start.rs", "a record in the work directory"),
+    ("agent/src/overrides.rs", "a record in the work directory"),
     ("agent/src/shell/containers.rs", "the root of a volume"),
     (
         "agent/src/shell/executors.rs",

@@ -1,3 +1,5 @@
+//! Tests the certificates and the pinning of their CA.
+
 use super::*;
 use rustls::{
     ClientConfig, ClientConnection, Connection, RootCertStore, ServerConfig, ServerConnection,

@@ -1,3 +1,5 @@
+//! Tests the changes to hosts, join tokens and CAs.
+
 use super::{protocol::*, *};
 use crate::teams::{Change, Directory, Recipient};
 use HostComponent::{Agent, Balancer, Master};
