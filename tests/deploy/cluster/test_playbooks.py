@@ -126,6 +126,7 @@ def check_joined_hosts():
     assert "hello/web" in rig.shell("XDG_CONFIG_HOME=~/.tepui-secrets target/dist/tepui-*/bin/tepui service list")
     rig.shell(f"ssh {A} cat /etc/tepui/encryption.keys | cmp - ~/.tepui-secrets/encryption.keys")
     rig.on(C, "grep 1400 /etc/docker/daemon.json && getent hosts web.hello.marathon.mesos")
+    assert re.search("^ok +names$", rig.on(B, "tepui doctor"), re.MULTILINE)
     assert "tepui-join." not in (rig.home / "log").read_text() + rig.on(C, "journalctl")
     for arguments in ["cluster", "upgrade", f"remove_hosts -e remove_hosts={C}"]:
         refused("Set tepui_join=true", arguments, tepui_join=False)
@@ -177,6 +178,11 @@ def remove_a_host():
 def install_previous_release():
     previous = Path(os.environ["PREVIOUS"])
     boot(A, B, C, D)
+    # That release is built against this machine's RocksDB.
+    linked = rig.shell(f"ldd {shlex.quote(str(previous))}/target/dist/tepui-*/bin/tepui")
+    for host in [A, B, C, D]:
+        for library in re.findall(r"lib(?:rocksdb|snappy|gflags)\S* => (\S+)", linked):
+            rig.shell(f"ssh {host} 'cat >{library}' <{library}")
     use_collection(previous)
     inventory([A, B, C], [A, D], [C, D], consul_binary=os.environ["CONSUL"], tepui_package=package(previous))
     play("cluster")

@@ -24,7 +24,8 @@ tepui_masters: >-
      | map('regex_replace', '^127[.]0[.]0[.]1$', tepui_address) | list }}
 mesos_master_port: 5050
 tepui_raft_port: 5052
-tepui_dns_port: 8053
+# `tepui doctor` expects the DNS servers of hosts that have joined on port 53.
+tepui_dns_port: "{{ 53 if tepui_join | bool else 8053 }}"
 tepui_dns_domain: mesos
 consul_domain: consul
 service_discovery: "{{ 'dns' if tepui_join | bool else 'consul' }}"
