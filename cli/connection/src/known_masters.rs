@@ -13,7 +13,7 @@ use tepui_auth::teams::secrets;
 pub struct KnownMasters(Option<PathBuf>);
 
 impl KnownMasters {
-    /// Needs TLS: without it, whoever inherits an old master's address would get the credentials.
+    /// Needs TLS: without it, the next host at an old master's address would get the credentials.
     pub(crate) fn of_context(masters: &str, ca_file: &Path) -> KnownMasters {
         let dir = contexts::config_path().map(|it| it.with_file_name("masters"));
         let name = secrets::digest(&[masters, &ca_file.to_string_lossy()]);

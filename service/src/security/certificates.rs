@@ -33,7 +33,7 @@ impl<'a> CertificateFile<'a> {
         all.filter(|_| flags.tls != Some(false)).collect()
     }
 
-    /// Returns `None` for an invalid file, which whoever loads it reports.
+    /// Returns `None` for an invalid file, which is reported when it is loaded.
     pub fn expiry(self) -> Option<Expiry> {
         let (CertificateFile::Own(_, path) | CertificateFile::Trusted(_, path)) = self;
         let certificates = tepui_tls::certificates(path).ok()?;
@@ -45,7 +45,7 @@ impl<'a> CertificateFile<'a> {
                 is_managed: name.starts_with(CERTIFICATE_PREFIX),
             })
         });
-        // A chain or a bundle may hold expired certificates that nobody needs.
+        // A chain or a bundle may hold expired certificates that are not used.
         match self {
             CertificateFile::Own(..) => expiries.next(),
             CertificateFile::Trusted(..) => expiries.max_by_key(|it| it.at),

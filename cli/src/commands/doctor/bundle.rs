@@ -1,4 +1,4 @@
-//! `tepui doctor --bundle`: an archive for whoever helps with a problem.
+//! `tepui doctor --bundle`: an archive for a support request.
 //!
 //! It takes only what holds no secrets: lists and events rather than definitions, and flags as `/flags`
 //! shows them, without the commands and the labels' values, which may contain passwords.

@@ -220,7 +220,7 @@ impl Unit {
             _ => Readers::Unit(self.name),
         };
         if self != MASTER {
-            // An account that nobody knows closes the port until the server has the teams' users.
+            // An unused account closes the port until the server has the teams' users.
             let account = || Ok(format!("unused {}\n", files::random_secret()));
             files::read_or_create(&self.accounts_file(), readers, account)?;
         }
