@@ -106,7 +106,7 @@ impl Machine {
             state.apply(record);
         }
         reconfiguration::keep_registered_amounts(&state, &mut options);
-        let rebooted = !state.boot_id.is_empty() && state.boot_id != options.boot_id;
+        let rebooted = reconfiguration::has_rebooted(&state, &options);
         let configured = options.info.clone();
         let mut registered = reconfiguration::registered_info(&state);
         let mut misread_flags = crate::misread::reconcile(&mut registered, &mut options.info);

@@ -16,6 +16,10 @@ pub(crate) fn registered_info(state: &AgentState) -> wire::AgentInfo {
     wire::AgentInfo::decode(state.identity.info_payload.clone()).unwrap_or_default()
 }
 
+pub(crate) fn has_rebooted(state: &AgentState, options: &AgentOptions) -> bool {
+    !state.boot_id.is_empty() && state.boot_id != options.boot_id
+}
+
 /// Returns the checkpointed total with the changes since the last registration, if there are any. A
 /// master that has forgotten the agent cannot apply them itself.
 pub(crate) fn changed_total(
@@ -91,7 +95,7 @@ pub(crate) fn validate(
         ));
     }
     match options.reconfiguration_policy {
-        None => check_reduction(state, &old.resources, &new.resources),
+        None => check_reduction(state, options, &old.resources, &new.resources),
         Some(policy) => old.check_reconfiguration(&new, policy).map_err(|error| {
             format!(
                 "{error}; restore the previous configuration, or omit --reconfiguration_policy to \
@@ -102,18 +106,26 @@ pub(crate) fn validate(
 }
 
 /// Checks that the agent keeps what is reserved or in use, as the master will.
-fn check_reduction(state: &AgentState, old: &Resources, new: &Resources) -> Result<(), String> {
+fn check_reduction(
+    state: &AgentState,
+    options: &AgentOptions,
+    old: &Resources,
+    new: &Resources,
+) -> Result<(), String> {
     let removed = old.difference(new);
     if removed.is_empty() {
         return Ok(());
     }
     let parse = |it: &[wire::Resource]| Resources::from_wire(it).unwrap_or_default();
     let total = state.total.as_deref().map_or_else(|| old.clone(), parse);
-    // The master counts a task until it has heard of its end.
-    let tasks = state.tasks.values().map(|it| &it.launched.resources);
+    let tasks = state.tasks.values().filter(|it| !it.is_terminal());
+    let tasks = tasks.map(|it| &it.launched.resources);
     let executors = state.custom_executors().map(|it| &it.1.resources);
     let mut used = Resources::default();
-    for resources in tasks.chain(executors) {
+    for resources in tasks
+        .chain(executors)
+        .filter(|_| !has_rebooted(state, options))
+    {
         used.add(&parse(resources).unallocate());
     }
     let free = total.difference(&used.non_shared().non_revocable());

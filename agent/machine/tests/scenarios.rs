@@ -767,8 +767,14 @@ fn format_output(output: &AgentOutput) -> String {
                     })
                     .collect();
                 let id = &it.agent_id;
+                let total =
+                    tepui_agent_machine::model::Resources::from_wire(&it.total).expect("resources");
+                let total = match total.iter().any(|it| !it.is_unreserved()) {
+                    true => format!(" total {total}"),
+                    false => String::new(),
+                };
                 format!(
-                    "register {id:?} done {} tasks [{}]",
+                    "register {id:?} done {} tasks [{}]{total}",
                     it.commands_done,
                     tasks.join(" ")
                 )

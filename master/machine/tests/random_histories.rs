@@ -228,7 +228,7 @@ impl RandomHistory {
         }
     }
 
-    /// Returns the resources of attached agents that are neither used nor offered.
+    /// Returns the resources of attached agents that are not used, offered or claimed.
     fn unoffered_resources(&self) -> Vec<String> {
         let mut unoffered = Vec::new();
         for (_, agent_id) in &self.harness.volatile.agents {
@@ -266,6 +266,16 @@ impl RandomHistory {
                 .filter(|offer| offer.agent_id == *agent_id)
             {
                 free.saturating_sub(&offer.resources);
+            }
+            let claims = self
+                .harness
+                .machine
+                .iter()
+                .flat_map(|it| it.claim_reports());
+            let claims = claims.filter(|it| it.agent_id == agent_id.as_str());
+            for (name, amount) in claims.flat_map(|it| it.resources) {
+                let claimed = Resources::parse(&format!("{name}:{amount}"), "*");
+                free.saturating_sub(&claimed.expect("valid"));
             }
             let is_at_least =
                 |amount: Option<Scalar>, minimum: Scalar| amount.is_some_and(|it| it >= minimum);

@@ -30,6 +30,7 @@ use crate::counters::Counter;
 use crate::machine::Machine;
 use crate::offers::offer_operations::check_range_and_item_limit;
 use crate::output::{Destination, ResponseStatus};
+use crate::tasks::statuses::is_terminal;
 
 impl Machine {
     pub(crate) fn admit_agent(
@@ -181,16 +182,17 @@ impl Machine {
             false => None,
         };
         let is_agent_ahead = diverged.is_some();
+        let mut has_shrunk = false;
         let total = match known.as_ref().filter(|_| !is_agent_ahead) {
             None => registration.total.clone(),
             Some(record) => {
                 let total = total_after_reregistration(record, &registration)?;
                 // Tasks fit the total that they were launched on, even if their records do not: an
                 // unreachable task may have ended, and its resources may have gone to another.
-                let has_shrunk =
+                has_shrunk =
                     Resources::from_wire(&record.total()).is_ok_and(|it| !total.contains(&it));
                 if has_shrunk {
-                    self.check_usage_fits_total(&agent_id, &total)?;
+                    self.check_usage_fits_total(&agent_id, &registration.register, &total)?;
                 }
                 total
             }
@@ -233,10 +235,10 @@ impl Machine {
         self.supersede_stale_totals(&agent_id, &total);
         self.counters.increment(Counter::SlaveReregistrations);
         self.is_readmitting = true;
-        if should_adopt {
+        if should_adopt || has_shrunk {
             // Before the allocator gets the total, which may lack what these used.
             self.reconcile_agent_executors(&agent_id, &registration);
-            self.release_tasks_ended_since_backup(&agent_id, &registration);
+            self.release_ended_tasks(&agent_id, &registration);
         }
         self.bind_agent_link(&agent_id, &registration, total, true);
         self.reconcile_agent_executors(&agent_id, &registration);
@@ -303,17 +305,35 @@ impl Machine {
         Ok(())
     }
 
-    /// Checks that running and unreachable tasks fit into `total`. Revocable resources are
-    /// excluded: the oversubscription estimate is not known yet and may be below the amount in use.
+    /// Checks that what the agent still runs, or is about to, fits into `total`. Revocable resources
+    /// are excluded: the oversubscription estimate is not known yet and may be below the amount in use.
     fn check_usage_fits_total(
         &self,
         agent_id: &AgentId,
+        register: &link::Register,
         total: &Resources,
     ) -> Result<(), RegistrationRejection> {
-        let mut used = self.used_resources(agent_id);
-        for (_, _, task) in self.state.tasks_of_agent(agent_id) {
-            if task.unreachable {
+        let confirmed = match self.was_command_issued(agent_id, register.commands_done) {
+            true => register.commands_done,
+            false => 0,
+        };
+        let mut tasks = self.unconfirmed_launches(agent_id, confirmed);
+        let running = register.tasks.iter().filter(|it| !is_terminal(it.state));
+        tasks.extend(
+            running.map(|it| (it.framework_id.as_str().into(), it.task_id.as_str().into())),
+        );
+        let mut containers = self.unconfirmed_executors(agent_id, confirmed);
+        containers.extend(register.executors.iter().map(|it| it.container_id.clone()));
+        let mut used = Resources::default();
+        for (framework_id, task_id, task) in self.state.tasks_of_agent(agent_id) {
+            if tasks.contains(&(framework_id.clone(), task_id.clone())) {
                 used.add(&task.allocated_resources().unallocate());
+            }
+        }
+        for (_, _, executor) in self.state.executors_of_agent(agent_id) {
+            if containers.contains(&executor.container_id) {
+                let resources = Resources::from_wire(&executor.resources).unwrap_or_default();
+                used.add(&resources.unallocate());
             }
         }
         let used = used.non_shared().non_revocable();

@@ -19,9 +19,9 @@ use crate::machine::Machine;
 use crate::tasks::statuses::{self, MasterStatus, is_terminal};
 
 impl Machine {
-    /// Releases the resources of logged tasks that have ended on the agent since the backup. The
-    /// tasks that it runs now may be using those resources.
-    pub(crate) fn release_tasks_ended_since_backup(
+    /// Releases the resources of logged tasks that have ended on the agent. It may have lost those
+    /// resources, or tasks that are newer than a restored backup may be using them.
+    pub(crate) fn release_ended_tasks(
         &mut self,
         agent_id: &AgentId,
         registration: &ValidatedRegistration,

@@ -127,7 +127,7 @@ impl Machine {
     }
 
     /// Returns whether a command with this sequence number was ever issued to the agent.
-    fn was_command_issued(&self, agent_id: &AgentId, sequence: u64) -> bool {
+    pub(crate) fn was_command_issued(&self, agent_id: &AgentId, sequence: u64) -> bool {
         let record = self.state.agent(agent_id);
         record.is_some_and(|it| sequence <= it.last_command)
     }
