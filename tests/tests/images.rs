@@ -51,7 +51,7 @@ fn check_compose_survives_master_failure(root: &Path) -> Result<()> {
         }
         Ok(None)
     };
-    let first = cluster::wait_for("three agents in containers", http::DEFAULT_TIMEOUT, || {
+    cluster::wait_for("three agents in containers", http::DEFAULT_TIMEOUT, || {
         leader(&masters)
     })
     .with_context(|| compose.logs())?;
@@ -69,17 +69,18 @@ fn check_compose_survives_master_failure(root: &Path) -> Result<()> {
     // Keep a task running across the failover. Its framework is configured with every master.
     let runtime = tokio::runtime::Runtime::new()?;
     let mut task = runtime.block_on(LongTask::start(&masters))?;
+    // On a busy host, the leader can change at any time.
+    let first = cluster::wait_for("the leader", http::DEFAULT_TIMEOUT, || leader(&masters))?;
     compose.run(&["kill", &format!("master-{}", first + 1)])?;
-    runtime
-        .block_on(task.finish())
-        .with_context(|| compose.logs())?;
     let others: Vec<SocketAddr> = masters
         .iter()
         .enumerate()
         .filter_map(|(index, it)| (index != first).then_some(*it))
         .collect();
     cluster::wait_for("a new leader", http::DEFAULT_TIMEOUT, || leader(&others))?;
-    Ok(())
+    runtime
+        .block_on(task.finish())
+        .with_context(|| compose.logs())
 }
 
 /// A framework with one container task, which runs until a file appears in a mounted directory.
@@ -126,16 +127,13 @@ impl LongTask {
         }
     }
 
-    /// Waits for resubscription with the new leader, then tells the task to exit and waits for it
-    /// to finish.
+    /// Tells the task to exit, and waits until the framework hears that it has finished.
     async fn finish(&mut self) -> Result<()> {
+        std::fs::write(self.stop_dir.path().join("now"), "")?;
         loop {
             let event =
                 tokio::time::timeout(http::DEFAULT_TIMEOUT, self.session.events.next()).await?;
             match event.context("the session ended")?? {
-                Event::Subscribed { again: true, .. } => {
-                    std::fs::write(self.stop_dir.path().join("now"), "")?;
-                }
                 Event::Update(status) if task::is_terminal(status.state()) => {
                     let finished = status.state() == v1::TaskState::TaskFinished;
                     ensure!(finished, "{status:?}");
