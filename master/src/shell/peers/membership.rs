@@ -41,7 +41,14 @@ pub(crate) async fn run(peers: Arc<PeerContext>, dead_after: Option<Duration>) {
             peers.report_snapshot_status(peer, false).await;
         }
         if local_member.handle.leader_term().is_none() {
-            absences = Absences::default();
+            // A follower keeps track too, in case it is elected during the wait.
+            if dead_after.is_some()
+                && let Some(status) = replica_status(&local_member.handle).await
+            {
+                let links = peers.inbound_links.lock();
+                let is_linked = |id| id == own_id || links.contains_key(&id);
+                absences.observe(&status.members, is_linked, Instant::now());
+            }
             continue;
         }
         let Some(status) = replica_status(&local_member.handle).await else {
@@ -70,7 +77,7 @@ pub(crate) async fn run(peers: Arc<PeerContext>, dead_after: Option<Duration>) {
     }
 }
 
-/// Which voters this leader misses, and which it has seen join.
+/// Which voters this master misses, and which it has seen join.
 #[derive(Debug, Default)]
 struct Absences {
     since: BTreeMap<NodeId, Instant>,
@@ -80,6 +87,25 @@ struct Absences {
 }
 
 impl Absences {
+    fn observe(
+        &mut self,
+        members: &RaftMembership,
+        is_present: impl Fn(NodeId) -> bool,
+        now: Instant,
+    ) {
+        let voters = &members.voters;
+        self.since
+            .retain(|id, _| voters.contains(id) && !is_present(*id));
+        for id in voters.iter().filter(|it| !is_present(**it)) {
+            self.since.entry(*id).or_insert(now);
+        }
+        let newest = voters.iter().copied().max();
+        if self.newest.is_some() && self.newest < newest {
+            self.joined_at = Some(now);
+        }
+        self.newest = newest;
+    }
+
     /// Returns a voter that has been absent for `limit`, if another has joined during that absence and
     /// made the number of voters even. Removing it then costs no tolerance of failures.
     fn replaced(
@@ -89,16 +115,8 @@ impl Absences {
         limit: Duration,
         now: Instant,
     ) -> Option<NodeId> {
-        let voters = &members.voters;
-        self.since
-            .retain(|id, _| voters.contains(id) && !is_present(*id));
-        for id in voters.iter().filter(|it| !is_present(**it)) {
-            self.since.entry(*id).or_insert(now);
-        }
-        let newest = voters.iter().copied().max()?;
-        if self.newest.replace(newest).is_some_and(|it| it < newest) {
-            self.joined_at = Some(now);
-        }
+        self.observe(members, &is_present, now);
+        let (voters, newest) = (&members.voters, self.newest?);
         let (dead, since) = self.since.iter().min_by_key(|it| it.1)?;
         let has_replacement = voters.len().is_multiple_of(2) && *since <= self.joined_at?;
         let is_stable = members.voters_outgoing.is_empty() && is_present(newest);
