@@ -186,6 +186,9 @@ fn check_startup(settings: &mut AgentSettings, errors: &mut StartupErrors) {
     if errors.messages().is_empty() {
         errors.check(settings.check_reconfiguration());
     }
+    if settings.flags.recover != RecoverMode::Cleanup && !may_rejoin(settings) {
+        errors.check(first_start::check_not_gone(&settings.work_dir, false));
+    }
     certificates::check_expiry(&CertificateFile::of(&settings.startup_info.common), errors);
     startup::check_dir("work_dir", settings.flags.work_dir.as_deref(), errors);
     startup::check_dir(
@@ -195,6 +198,11 @@ fn check_startup(settings: &mut AgentSettings, errors: &mut StartupErrors) {
     );
     startup::check_port("port", settings.listen, errors);
     errors.check(settings.check_task_prerequisites());
+}
+
+/// Returns whether an agent that was marked gone may start as a new one.
+fn may_rejoin(settings: &AgentSettings) -> bool {
+    settings.flags.rejoin_after_gone || settings.attributes.get(AUTOSCALER_ATTRIBUTE).is_some()
 }
 
 async fn serve(mut settings: AgentSettings) -> Result<ExitCode> {
@@ -291,10 +299,8 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
     let clock = AgentClock::start();
     let started_at = clock.wall();
     let stored_log = StoredLog::read(&settings.work_dir)?;
-    let is_autoscaled = settings.attributes.get(AUTOSCALER_ATTRIBUTE).is_some();
     if settings.flags.recover != RecoverMode::Cleanup {
-        let may_rejoin = settings.flags.rejoin_after_gone || is_autoscaled;
-        first_start::check_not_gone(&settings.work_dir, may_rejoin)?;
+        first_start::check_not_gone(&settings.work_dir, may_rejoin(&settings))?;
     }
     let listener = Listener::bind(settings.listen)
         .await

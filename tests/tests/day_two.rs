@@ -164,6 +164,17 @@ fn an_agent_that_was_marked_gone_rejoins_only_if_it_may() -> Result<()> {
     cluster.agents[0].wait_for_exit(DEFAULT_TIMEOUT)?;
     cluster.respawn_agent(0, &[PROCESSES, "--recover=cleanup"])?;
     ensure!(cluster.agents[0].wait_for_exit(DEFAULT_TIMEOUT)?.success());
+    let work_dir = flag("work_dir", &cluster.agents[0].work_dir);
+    let check = [
+        "--check",
+        "--master=127.0.0.1:1",
+        "--port=0",
+        "--rejoin_after_gone=false",
+        &work_dir,
+        PROCESSES,
+    ];
+    let (is_valid, text) = run("tepui-agent", &check)?;
+    ensure!(!is_valid && text.contains("was marked gone"), "{text}");
     cluster.respawn_agent(0, &[PROCESSES, "--rejoin_after_gone=false"])?;
     let status = cluster.agents[0].wait_for_exit(DEFAULT_TIMEOUT)?;
     ensure!(status.code() == Some(78), "{}", cluster.agents[0].output());

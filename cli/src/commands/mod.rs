@@ -42,3 +42,10 @@ pub(crate) mod ui;
 pub(crate) mod usage;
 pub(crate) mod volume;
 pub(crate) mod wait;
+
+use serde_json::Value;
+
+/// Returns the rows of one list in a response.
+fn rows<'a>(response: &'a Value, key: &str) -> &'a [Value] {
+    response[key].as_array().map_or(&[], Vec::as_slice)
+}

@@ -134,6 +134,7 @@ def install():
     masters.extend(["m1", "m2", "m3"])
     on("m1", "mkdir /etc/tepui-agent")
     refused("m1", "tepui init", "/etc/tepui-agent is of another installation")
+    refused("m1", "tepui init --flag agent.atributes=rack:r1", "did you mean --attributes?")
     on("m1", "rmdir /etc/tepui-agent; test ! -e /etc/tepui")
 
     began = time.monotonic()
@@ -213,6 +214,7 @@ def attribute():
         before, agent = instances(), agent_of("edge")["id"]
         tepui(f"agent set {agent} --attribute rack=r2")
         assert agent_of("edge")["attributes"] == {"rack": "r2"}
+        refused("edge", "tepui-agent --check --port=0 --reconfiguration_policy=equal --attributes=rack:r3", "attributes changed")
         on("edge", "echo rack:r3 >/etc/tepui-agent/attributes; systemctl restart tepui-agent")
         wait_until("the flag applies", lambda: agent_of("edge")["attributes"] == {"rack": "r3"})
         assert (instances(), agent_of("edge")["id"]) == (before, agent)
@@ -273,6 +275,9 @@ def replacement():
         wait_until("the cluster has a leader", voters)
         on("m1", join_command("master"))
         masters.append("m1")
+        # The next leader goes on with the wait.
+        successor = next(it for it in listed("master list")["masters"] if it["address"].split(":")[0] in map(addresses.get, masters[:2]) and it["role"] != "leader")
+        tepui(f"master transfer --to {successor['id']}")
         wait_until("the dead master is removed", lambda: have_voters(masters))
         wait_until("the doctor names its host", lambda: container(dead) in attempt(masters[0], "tepui doctor").stdout)
         tepui(f"host remove {container(dead)}")

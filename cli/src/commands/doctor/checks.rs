@@ -1,7 +1,8 @@
 //! Finds the problems in a survey: the masters' alerts, their rules applied to every server, and what
 //! only a comparison of servers shows.
 
-use super::survey::{Survey, rows};
+use super::survey::Survey;
+use crate::commands::rows;
 use crate::commands::status;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;

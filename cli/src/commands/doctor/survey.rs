@@ -1,5 +1,6 @@
 //! Asks the masters, agents and DNS servers for what `tepui doctor` examines.
 
+use crate::commands::rows;
 use crate::{
     Context,
     commands::scheduler_alerts,
@@ -92,10 +93,6 @@ impl Survey {
     pub(super) fn has_leader(&self) -> bool {
         !self.members["leader"].is_null()
     }
-}
-
-pub(super) fn rows<'a>(response: &'a Value, key: &str) -> &'a [Value] {
-    response[key].as_array().map_or(&[], Vec::as_slice)
 }
 
 /// # Errors

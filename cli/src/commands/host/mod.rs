@@ -18,6 +18,7 @@ pub(crate) use init::{InitOptions, run as init};
 pub(crate) use join::{JoinOptions, run as join};
 pub(crate) use renewal::run as renew;
 
+use crate::commands::rows;
 use crate::{
     Context,
     confirm::{self, Impact},
@@ -95,10 +96,6 @@ fn format_components(row: &Value) -> String {
 
 fn parse_component(name: &str) -> Result<HostComponent, &'static str> {
     HostComponent::parse(name).ok_or("expected master, agent or balancer")
-}
-
-fn rows<'a>(response: &'a Value, key: &str) -> &'a [Value] {
-    response[key].as_array().map_or(&[], Vec::as_slice)
 }
 
 /// Returns the hosts, join tokens and CA of a cluster that has them.

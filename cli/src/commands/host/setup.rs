@@ -110,6 +110,9 @@ impl SetupOptions {
             let message = format!("--flag: this host does not run {}", flag.unit.name);
             return Err(FailureKind::Usage.error(message));
         }
+        if let Some(message) = self.flags.iter().find_map(ExtraFlag::name_error) {
+            return Err(FailureKind::Usage.error(message));
+        }
         let new = all.into_iter().filter(|it| !running.contains(it));
         let problems = Vec::from_iter(new.flat_map(|it| self.problems(it, address)));
         ensure!(

@@ -92,6 +92,20 @@ impl ExtraFlag {
         Ok(ExtraFlag { unit, name, value })
     }
 
+    /// Returns its server's error if that has no such flag. The file of a misspelled flag would
+    /// outlast the corrected command.
+    pub(super) fn name_error(&self) -> Option<String> {
+        let (server, flag) = (self.unit.role.name(), format!("--{}", self.name));
+        let program = std::env::args().next();
+        let program = program.filter(|_| self.unit.has_flag_files())?;
+        let check = ["server", server, &format!("{flag}="), "--check"];
+        let errors = files::run(&program, &check).err()?.to_string();
+        let unknown = format!("unknown flag {flag}");
+        let mut lines = errors.lines().map(str::trim);
+        let line = lines.find(|it| it.starts_with(&unknown))?;
+        Some(format!("--flag: {server}: {line}"))
+    }
+
     /// Returns whether it may change where its server listens.
     pub(super) fn moves_ports(&self) -> bool {
         ["port", "bind", "listen"]
@@ -156,6 +170,7 @@ impl Unit {
                 ("ip", any),
                 ("advertise_ip", address),
                 ("hostname", address),
+                ("work_dir", files::MASTER_WORK_DIR),
                 ("tls_client_certs", "optional"),
                 ("authenticate_agents", "true"),
                 ("authenticate_http_frameworks", "true"),
@@ -180,6 +195,7 @@ impl Unit {
                 ("ip", any),
                 ("advertise_ip", address),
                 ("hostname", address),
+                ("work_dir", files::AGENT_WORK_DIR),
                 ("http_credentials", accounts),
             ],
             // A resolver of the host may have port 53 on loopback.

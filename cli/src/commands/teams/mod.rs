@@ -14,6 +14,7 @@ pub(crate) use team::{TeamOptions, run as run_team};
 pub(crate) use token::{TokenOptions, run as run_token};
 pub(crate) use user::{UserOptions, run as run_user};
 
+use crate::commands::rows;
 use crate::{Context, exit_code::FailureKind};
 use anyhow::Result;
 use serde_json::{Value, json};
@@ -60,11 +61,6 @@ impl From<GrantName> for Grant {
 /// Returns the teams, users and tokens that the caller may see.
 async fn fetch_directory(api: &Api) -> Result<Value> {
     Ok(api.master("/tepui/v1/teams", &[]).await?)
-}
-
-/// Returns the rows of one list in a response.
-fn rows<'a>(response: &'a Value, key: &str) -> &'a [Value] {
-    response[key].as_array().map_or(&[], Vec::as_slice)
 }
 
 /// Makes one change, and returns the response.
