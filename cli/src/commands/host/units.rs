@@ -2,6 +2,7 @@
 
 use super::files::{self, Readers, identity_file};
 use anyhow::{Context as _, Result, ensure};
+use std::process::Command;
 use tepui_service::auth::hosts::{Host, Role};
 
 /// The unit that renews the certificates.
@@ -99,7 +100,8 @@ impl ExtraFlag {
         let program = std::env::args().next();
         let program = program.filter(|_| self.unit.has_flag_files())?;
         let check = ["server", server, &format!("{flag}="), "--check"];
-        let errors = files::run(&program, &check).err()?.to_string();
+        let output = Command::new(program).args(check).output().ok()?;
+        let errors = String::from_utf8_lossy(&output.stdout);
         let unknown = format!("unknown flag {flag}");
         let mut lines = errors.lines().map(str::trim);
         let line = lines.find(|it| it.starts_with(&unknown))?;
