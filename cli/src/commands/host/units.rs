@@ -93,8 +93,8 @@ impl ExtraFlag {
         Ok(ExtraFlag { unit, name, value })
     }
 
-    /// Returns its server's error if that has no such flag. The file of a misspelled flag would
-    /// outlast the corrected command.
+    /// Returns an error message if the server does not know this flag. Once written, a misspelled
+    /// flag's file would keep the server from starting, even after the command is corrected.
     pub(super) fn name_error(&self) -> Option<String> {
         let (server, flag) = (self.unit.role.name(), format!("--{}", self.name));
         let program = std::env::args().next();
