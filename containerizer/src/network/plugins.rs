@@ -24,6 +24,9 @@ use tokio::time::{Instant, sleep, timeout};
 const MAX_OUTPUT_BYTES: u64 = 1 << 20;
 /// Maximum number of characters of a plugin's error in a status message.
 const MAX_MESSAGE_CHARS: usize = 1000;
+/// Maximum number of attempts to add an interface. `portmap` can lose the race for each of its
+/// three shared chains.
+const ADD_ATTEMPTS: u32 = 4;
 /// Interval between attempts to lock a plugin's input. A waiting thread could not be canceled.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -48,8 +51,29 @@ impl PluginRunner<'_> {
         Ok(())
     }
 
-    /// Runs ADD for each plugin, and returns the last result.
+    /// Adds the interface, and returns the last plugin's result. A failed attempt is undone and
+    /// repeated: the plugins of containers that start together race to create shared firewall
+    /// chains, and the losers fail.
     pub async fn add(&self, attachment: &Attachment) -> Result<Value, String> {
+        let deadline = Instant::now() + self.config.plugin_timeout;
+        for _ in 1..ADD_ATTEMPTS {
+            let error = match self.add_once(attachment).await {
+                Ok(result) => return Ok(result),
+                Err(error) => error,
+            };
+            if Instant::now() >= deadline || self.delete(attachment).await.is_err() {
+                return Err(error);
+            }
+            tracing::warn!(
+                container = self.container_id,
+                error,
+                "failed to join a network; retrying"
+            );
+        }
+        self.add_once(attachment).await
+    }
+
+    async fn add_once(&self, attachment: &Attachment) -> Result<Value, String> {
         let mut result = None;
         for plugin in &attachment.plugins {
             let output = self.run("ADD", attachment, plugin, result.as_ref()).await?;

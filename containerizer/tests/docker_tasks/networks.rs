@@ -259,6 +259,20 @@ fn checks_run_inside_the_network() {
 }
 
 #[test]
+fn plugins_that_fail_once_are_run_again() {
+    run_isolated(async || {
+        let mut env = start().await;
+        let mut spec = spec_on(&env, Process, "retried", &["flaky"], "sleep 600");
+        map_port(&mut spec, 31000);
+        sh("touch /run/fail-ADD");
+        assert_eq!(env.launch(&spec).await.ip_addresses.len(), 1);
+        sh("test ! -e /run/fail-ADD && touch /run/fail-DEL");
+        stop(&mut env, &spec).await;
+        assert_released(&env);
+    });
+}
+
+#[test]
 fn networks_are_released_after_failures_crashes_and_a_reboot() {
     run_isolated(async || {
         let mut env = start().await;
