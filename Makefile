@@ -94,10 +94,10 @@ test-python: setup ## Test the Python client, and the gRPC API with stock client
 	@clients/python/test.sh
 
 ##@ Slow suites
-.PHONY: release-check test-upgrade test-discovery test-dcos test-v0 test-clients test-elasticity test-shop test-analytics test-arrays test-mpi test-chaos torture sim exact fuzz
+.PHONY: release-check test-upgrade test-discovery test-provisioner test-dcos test-v0 test-clients test-elasticity test-shop test-analytics test-arrays test-mpi test-chaos torture sim exact fuzz
 
 SUITES ?= test-packages test-images test-init test-deploy test-ansible test-salt test-templates test-zabbix test-cgroup2 \
-	test-upgrade test-discovery test-dcos test-v0 test-clients test-elasticity test-shop test-analytics test-arrays test-mpi test-chaos sim exact fuzz
+	test-upgrade test-discovery test-provisioner test-dcos test-v0 test-clients test-elasticity test-shop test-analytics test-arrays test-mpi test-chaos sim exact fuzz
 
 release-check: ## Run all slow suites (or SUITES) against one make dist; run it again to resume; requires root
 	@PROFILE=$(PROFILE) scripts/release-check.sh $(SUITES)
@@ -111,6 +111,11 @@ test-discovery: ## Test DNS, Consul, HAProxy and the virtual IP against the real
 	@scripts/setup.sh discovery
 	@scripts/docker.sh
 	@scripts/test-discovery.sh
+
+test-provisioner: ## Test images without the Docker engine against a real registry, and through agent crashes; requires root
+	@scripts/setup.sh test
+	@scripts/docker.sh
+	@scripts/test-provisioner.sh
 
 test-dcos: ## Test the DC/OS CLI from PyPI against three masters, with and without accounts
 	@scripts/setup.sh run

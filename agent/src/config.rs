@@ -3,7 +3,7 @@
 use crate::{
     checkpoint, first_start,
     flags::AgentFlags,
-    isolation_flags,
+    image_flags, isolation_flags,
     overrides::Overrides,
     own_cgroup::{OwnCgroup, ResourceLimits, TaskPlacement},
     resources,
@@ -309,6 +309,7 @@ impl AgentSettings {
                 .iter()
                 .flat_map(|acls| acls.warnings(EnforcedBy::Agent)),
         );
+        warnings.extend(image_flags::warnings(&flags));
         warnings.extend(flags.image_gc_config.iter().filter_map(|it| it.warning()));
         let is_open =
             !flags.ip.to_canonical().is_loopback() && !auth_config.requires_auth(Realm::ReadWrite);
@@ -600,21 +601,26 @@ impl AgentSettings {
         config.network.dns = dns.clone();
         config.isolation = self.isolation.clone();
         config.port_watch = self.port_watch.clone();
+        let login_config_path = std::env::home_dir().map(|it| it.join(".docker/config.json"));
+        if flags.image_runtime == image_flags::ImageRuntime::Native {
+            config.images = Some(containerizer::images::ImageConfig {
+                registry_config: read_docker_config(flags.docker_config.as_ref())?,
+                login_config_path: login_config_path.clone(),
+                ..image_flags::image_config(flags, &self.work_dir, &config.owner)?
+            });
+        }
         config.docker = match selection.docker {
             true => Some(containerizer::DockerConfig {
                 socket: flags.docker_socket.clone(),
                 sandbox_directory: flags.sandbox_directory.clone(),
                 registry_config: read_docker_config(flags.docker_config.as_ref())?,
-                login_config_path: std::env::home_dir().map(|it| it.join(".docker/config.json")),
+                login_config_path,
                 enable_cfs,
                 kill_orphans: flags.docker_kill_orphans,
                 gpu_devices: isolation_flags::gpu_indexes(flags),
                 dns: dns.clone(),
                 pulled_images_file: Some(self.work_dir.join("pulled-images.json")),
-                excluded_images: (flags.image_gc_config.iter())
-                    .filter_map(|it| it.config())
-                    .flat_map(|it| it.excluded_images.clone())
-                    .collect(),
+                excluded_images: image_flags::excluded_images(flags),
                 ..Default::default()
             }),
             false => None,

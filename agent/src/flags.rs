@@ -7,6 +7,7 @@ use crate::{
         ContainerizerSelection, EnvironmentVariables, MasterList, NumberRanges, PolicyFlag,
         RecoverMode,
     },
+    image_flags::ImageRuntime,
     image_gc_config::ImageGcFlag,
     isolation_flags::{CapabilitiesFlag, DefaultContainer, GpuDevices},
     shell::estimator::ResourceEstimator,
@@ -95,10 +96,19 @@ flags! {
         pub docker_config: Option<SecretJson>,
         /// Remove orphaned Docker containers at startup.
         pub docker_kill_orphans: bool = "true",
+        /// With --image_runtime=native: the URL of the registry for images that name none (by default
+        /// Docker Hub), or a directory of archives from `docker save`.
+        pub docker_registry: Option<String>,
+        /// With --image_runtime=native: comma-separated URLs of registries to try before
+        /// --docker_registry.
+        pub docker_registry_mirrors: Option<Vec<String>>,
         /// How long to keep a Docker container after its task terminates.
         pub docker_remove_delay: Duration = "0ns",
         /// Path of the Docker engine's socket.
         pub docker_socket: PathBuf = "/var/run/docker.sock",
+        /// With --image_runtime=native: the directory under which images are stored. Defaults to
+        /// --work_dir.
+        pub docker_store_dir: Option<String>,
         /// Make the task's user the owner of an external volume's top directory, in containers of
         /// type MESOS.
         pub docker_volume_chown: bool = "false",
@@ -157,6 +167,9 @@ flags! {
         /// When to remove unused images that the agent pulled, as a JSON ImageGcConfig. Without it,
         /// they are removed only when the disk is nearly full.
         pub image_gc_config: Option<ImageGcFlag>,
+        /// What runs containers of type MESOS that have an image: `docker`, the Docker engine, or
+        /// `native`, the agent itself, which needs root and overlayfs.
+        pub image_runtime: ImageRuntime = "docker",
         /// IP address to listen on; 0.0.0.0 for all interfaces.
         pub ip: IpAddr = "127.0.0.1",
         /// Shell command that prints the IP address to listen on. Runs once at startup, and cannot
@@ -240,7 +253,7 @@ const NET_CLS_REASON: &str = "obsolete: cgroup v2 has no net_cls controller; mat
      path, or give it an address on a CNI network";
 const PROVIDERS_REASON: &str =
     "CSI and resource providers are not supported; Docker volume plugins are";
-const IMAGES_REASON: &str = "images are managed by the Docker engine; use the docker containerizer";
+const IMAGES_REASON: &str = "Docker and OCI images are run as --image_runtime selects";
 const EXECUTORS_REASON: &str = "the agent runs command tasks directly, without a command executor";
 const TOKENS_REASON: &str =
     "executors must authenticate with a token whenever --http_credentials is set";
@@ -296,12 +309,10 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
         "docker_mesos_image",
         "no agent image is needed for tasks to survive an agent restart",
     ),
-    UnsupportedFlag::ignored("docker_registry", IMAGES_REASON),
     UnsupportedFlag::ignored(
         "docker_stop_timeout",
         "the task's kill policy sets the grace period",
     ),
-    UnsupportedFlag::ignored("docker_store_dir", IMAGES_REASON),
     UnsupportedFlag::ignored("docker_volume_checkpoint_dir", IMAGES_REASON),
     UnsupportedFlag::ignored("domain_socket_location", EXECUTORS_REASON),
     UnsupportedFlag::ignored("egress_burst", PORT_MAPPING_REASON),

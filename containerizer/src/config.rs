@@ -3,6 +3,7 @@
 use crate::{
     cgroups::devices::DeviceRule,
     dns::{DefaultDns, DnsSettings},
+    images::ImageConfig,
     isolation::IsolationConfig,
     network::NetworkConfig,
 };
@@ -163,6 +164,8 @@ pub struct ContainerizerConfig {
     pub docker: Option<DockerConfig>,
     /// Process configuration; `None` disables process tasks.
     pub process: Option<ProcessConfig>,
+    /// `None` if process tasks cannot have images.
+    pub images: Option<ImageConfig>,
     /// Mount point of the cgroup hierarchy in which both kinds of task share a parent: `tepui.slice`
     /// if systemd manages it with cgroup v2, and otherwise [`ProcessConfig::cgroups_root`]. If
     /// `None`, process tasks run in a subdirectory of that root and the engine places Docker tasks.
@@ -205,6 +208,7 @@ impl ContainerizerConfig {
             legacy_owner: None,
             docker: Some(DockerConfig::default()),
             process: Some(ProcessConfig::default()),
+            images: None,
             slice_hierarchy: None,
             logs: LogLimits::default(),
             hostname: None,

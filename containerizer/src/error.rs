@@ -21,6 +21,9 @@ pub enum ContainerizerError {
     /// The required containerizer is not available on this agent.
     #[error("the {0:?} containerizer is not available on this agent: {1}")]
     Unavailable(ContainerizerKind, String),
+    /// The host cannot run images without the Docker engine.
+    #[error("--image_runtime=native: {0}")]
+    NoProvisioner(String),
     /// The call needs a running container.
     #[error("container {0} is not running")]
     NotRunning(String),

@@ -16,6 +16,7 @@
 //! containerizer/          container map, per-container driver task, recovery, usage
 //! process/                shim spec and state files, pidfds, launch, reattach
 //! docker/                 engine API calls, option mapping, events, output, images
+//! images/                 pulls and stores the images of process tasks
 //! volume_plugins/         external volumes, through Docker volume plugins
 //! network/                CNI networks and pinned network namespaces
 //! cgroups/                cgroups v1 and v2
@@ -74,6 +75,7 @@ pub mod fetcher;
 #[doc(hidden)]
 pub mod fuzzing;
 mod gpus;
+pub mod images;
 mod isolation;
 pub mod messages;
 mod mpi;

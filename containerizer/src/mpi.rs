@@ -39,11 +39,13 @@ pub(crate) async fn prepare<'a>(
     };
     let mut spec = spec.into_owned();
     let is_process = spec.kind == ContainerizerKind::Process;
+    let has_image = crate::images::image_of(&spec).is_some();
     let volumes = &mut spec.container.get_or_insert_default().volumes;
     KEY.clone_into(&mut volumes[key].container_path);
     let on_host = spec.sandbox.display().to_string();
-    let sandbox = match &config.docker {
-        Some(docker) if !is_process => &docker.sandbox_directory,
+    let sandbox = match (&config.docker, &config.images) {
+        (_, Some(images)) if has_image => &images.sandbox_directory,
+        (Some(docker), _) if !is_process => &docker.sandbox_directory,
         _ if is_linked => &on_host,
         _ => {
             create_shared_dir(Path::new(SANDBOX_ALIAS)).map_err(|it| {

@@ -1,6 +1,7 @@
 //! User lookup in the system's user and group databases (NSS), with a short-lived cache.
 
 use parking_lot::{Mutex, MutexGuard};
+use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
     ffi::{CStr, CString},
@@ -10,7 +11,7 @@ use std::{
 use tepui_auth::teams;
 
 /// A user that a task runs as.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
     /// User ID.
     pub uid: u32,

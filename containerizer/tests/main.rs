@@ -7,6 +7,7 @@ mod docker;
 mod docker_tasks;
 mod fetch;
 mod file_systems;
+mod images;
 mod isolation;
 mod probes;
 mod process;

@@ -182,7 +182,13 @@ async fn execute_call(
         Type::PruneImages => {
             let excluded = call.prune_images.unwrap_or_default().excluded_images;
             let excluded = crate::image_gc_config::docker_names(excluded);
-            let pruned = app.containerizer.prune_images(&excluded, async || false);
+            let pruned = async {
+                let (containerizer, is_enough) = (&app.containerizer, async || false);
+                containerizer
+                    .prune_image_store(&excluded, is_enough)
+                    .await?;
+                containerizer.prune_images(&excluded, is_enough).await
+            };
             pruned.await.map_err(|error| {
                 let message = format!("cannot prune images: {error}\n");
                 ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message)

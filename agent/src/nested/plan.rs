@@ -266,7 +266,8 @@ impl NestedContainers {
             group: None,
         };
         let mut spec = container_spec::build_spec(&request, &self.context)?;
-        let has_image = spec.kind == ContainerizerKind::Docker;
+        let has_image = spec.kind == ContainerizerKind::Docker
+            || tepui_containerizer::images::image_of(&spec).is_some();
         if !has_image && spec.command.value.is_none() {
             return Err("expecting 'command.value' or an image to be present".to_owned());
         }

@@ -45,24 +45,26 @@ impl ConditionMonitor {
     }
 
     async fn watch_disks(&self) {
-        let mut pressure = [false; 2];
+        let mut pressure = [false; 3];
         loop {
             let dirs = [
                 Some(self.work_dir.clone()),
                 self.containerizer.engine_data_root(),
+                self.containerizer.image_store_dir(),
             ];
             let measure = move || dirs.map(|it| disk_space(&it?));
             let spaces = tokio::task::spawn_blocking(measure).await;
             for (pressure, space) in pressure.iter_mut().zip(spaces.unwrap_or_default()) {
                 *pressure = space.is_some_and(|it| it.is_under_pressure(*pressure));
             }
-            let [work_dir, docker_root] = pressure;
+            let [work_dir, docker_root, image_store] = pressure;
             let checkpoints = self.checkpoints_failing.load(Ordering::Relaxed);
-            let is_set = work_dir || docker_root || checkpoints;
+            let is_set = work_dir || docker_root || image_store || checkpoints;
             match (self.set(|it| &mut it.disk_pressure, is_set), is_set) {
                 (true, true) => tracing::warn!(
                     work_dir,
                     docker_root,
+                    image_store,
                     checkpoints,
                     "disk pressure: a file system is nearly full; free space on it"
                 ),

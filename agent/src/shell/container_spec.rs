@@ -2,6 +2,7 @@
 
 use crate::{
     config::AgentSettings,
+    image_flags::ImageRuntime,
     isolation_flags::gpu_environment,
     shell::{
         executors::ExecutorRegistry, group_members, ignored_fields, task_field_support,
@@ -56,6 +57,8 @@ pub(crate) struct ContainerLaunchContext {
     pub(super) volume_gids: Option<Arc<VolumeGids>>,
     /// `--executor_shutdown_grace_period`.
     pub(crate) kill_grace: Duration,
+    /// `--image_runtime`.
+    pub(crate) image_runtime: ImageRuntime,
     /// `--switch_user`.
     pub(crate) switch_user: bool,
     /// Value of `MESOS_RECOVERY_TIMEOUT`: how long an executor should wait for the agent to return.
@@ -98,6 +101,7 @@ impl ContainerLaunchContext {
             gpu_environment: gpu_environment(flags),
             volume_gids: gid_ranges.map(|it| Arc::new(VolumeGids::new(&settings.work_dir, it.0))),
             kill_grace: flags.executor_shutdown_grace_period,
+            image_runtime: flags.image_runtime,
             switch_user: flags.switch_user,
             // The Mesos default. The agent does not enforce it, because tasks are unaffected by
             // agent downtime.
@@ -190,9 +194,10 @@ pub(crate) fn output_reader(task: &wire::TaskInfo) -> Option<&str> {
     (!name.is_empty() && name.len() <= 64 && name.chars().all(is_allowed)).then_some(name)
 }
 
-/// Returns Docker if the task's container is of type DOCKER or has an image, and Process otherwise.
-fn containerizer_kind(task: &wire::TaskInfo) -> ContainerizerKind {
-    match is_docker_type(task) || task_field_support::mesos_container_image(task).is_some() {
+/// Returns whether the task runs in the Docker engine or as a process.
+fn containerizer_kind(task: &wire::TaskInfo, runtime: ImageRuntime) -> ContainerizerKind {
+    let has_image = task_field_support::mesos_container_image(task).is_some();
+    match is_docker_type(task) || (has_image && runtime == ImageRuntime::Docker) {
         true => ContainerizerKind::Docker,
         false => ContainerizerKind::Process,
     }
@@ -276,7 +281,7 @@ pub(crate) fn build_spec(
         .ok_or("the task has neither a command nor an executor")?;
     let kind = match is_group(launch) {
         true => ContainerizerKind::Group,
-        false => containerizer_kind(task),
+        false => containerizer_kind(task, context.image_runtime),
     };
     task_field_support::validate_task_fields(task, kind)?;
     for rule in ignored {
@@ -294,6 +299,7 @@ pub(crate) fn build_spec(
     }
     let switches_user = context.switch_user && !is_group(launch) && !user.is_empty();
     let user = switches_user.then(|| user.clone());
+    let has_image = task_field_support::mesos_container_image(task).is_some();
     let kill_grace = task
         .kill_policy
         .as_ref()
@@ -324,7 +330,9 @@ pub(crate) fn build_spec(
         kill_grace: kill_grace
             .and_then(duration_from_wire)
             .unwrap_or(match kind {
-                ContainerizerKind::Process if !launch.is_executor => COMMAND_KILL_GRACE,
+                ContainerizerKind::Process if !launch.is_executor && !has_image => {
+                    COMMAND_KILL_GRACE
+                }
                 _ if parent.is_some() => COMMAND_KILL_GRACE,
                 _ => context.kill_grace,
             }),
@@ -338,7 +346,8 @@ pub(crate) fn build_spec(
         labels: probe_address_labels(task),
         last_output: last_output_bytes(task),
         parent,
-        has_image_members: launch.group == Some(GroupRole::Executor { has_images: true }),
+        has_image_members: context.image_runtime == ImageRuntime::Docker
+            && launch.group == Some(GroupRole::Executor { has_images: true }),
         open_stdin: label_value(task, STDIN) == Some("true"),
         volume_gids: Vec::new(),
     })
@@ -461,7 +470,7 @@ fn build_environment(
         add("MESOS_EXECUTOR_AUTHENTICATION_TOKEN", token);
     }
     // The Docker engine exposes only the GPUs that a container is assigned.
-    if containerizer_kind(&launch.task) == ContainerizerKind::Process {
+    if containerizer_kind(&launch.task, context.image_runtime) == ContainerizerKind::Process {
         for (name, value) in &context.gpu_environment {
             add(name, value.clone());
         }
@@ -511,6 +520,7 @@ mod tests {
 
     fn context() -> ContainerLaunchContext {
         ContainerLaunchContext {
+            image_runtime: ImageRuntime::Docker,
             work_dir: "/w".into(),
             address: "127.0.0.1:5051".parse().unwrap(),
             environment: vec![("FROM_FLAG".into(), "1".into())],

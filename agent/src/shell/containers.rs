@@ -226,6 +226,8 @@ impl ContainerManager {
             }
             owner = volume_owner(spec.kind, &name, lookup)
                 .map_err(|it| (it, LaunchFailureCause::UnknownUser))?;
+            // Root must not take a volume away from the accounts of an image.
+            owner.take_if(|it| it.uid == 0 && containerizer::images::image_of(&spec).is_some());
         }
         if let Some(group_id) = spec.parent.clone() {
             let spec = spec.clone();

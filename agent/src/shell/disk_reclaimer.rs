@@ -103,6 +103,7 @@ impl DiskReclaimer {
         let docker_root = self.containerizer.engine_data_root();
         docker_root
             .into_iter()
+            .chain(self.containerizer.image_store_dir())
             .chain([self.work_dir.clone()])
             .collect()
     }
@@ -144,23 +145,28 @@ impl DiskReclaimer {
         }
     }
 
-    /// Removes unused images until `is_enough` holds for Docker's data root.
+    /// Removes unused images until `is_enough` holds for the directory that stores them.
     async fn remove_images_until(&self, is_enough: impl Fn(&Path) -> bool + Copy + Send + 'static) {
-        let Some(root) = self.containerizer.engine_data_root() else {
-            return;
-        };
-        if self.conditions.borrow().engine_down {
-            return;
-        }
-        let is_enough = move || {
-            let root = root.clone();
-            async move {
-                spawn_blocking(move || is_enough(&root))
-                    .await
-                    .unwrap_or(true)
+        let holds_for = |dir: PathBuf| {
+            move || {
+                let dir = dir.clone();
+                async move {
+                    spawn_blocking(move || is_enough(&dir))
+                        .await
+                        .unwrap_or(true)
+                }
             }
         };
-        if let Err(error) = self.containerizer.prune_images(&[], is_enough).await {
+        let containerizer = &self.containerizer;
+        if let Some(dir) = containerizer.image_store_dir()
+            && let Err(error) = containerizer.prune_image_store(&[], holds_for(dir)).await
+        {
+            tracing::debug!(%error, "cannot remove unused images");
+        }
+        let is_engine_up = !self.conditions.borrow().engine_down;
+        if let Some(root) = containerizer.engine_data_root().filter(|_| is_engine_up)
+            && let Err(error) = containerizer.prune_images(&[], holds_for(root)).await
+        {
             tracing::debug!(%error, "cannot remove unused images");
         }
     }

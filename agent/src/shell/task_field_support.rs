@@ -246,7 +246,7 @@ const FIELD_TABLE: &[FieldEntry] = &[
     ("container.mesos.image", Supported, OTHER_CONTAINER_TYPE),
     (
         "container.mesos.image.type",
-        OnlyValue("DOCKER", "images are run by the Docker engine"),
+        OnlyValue("DOCKER", "use a Docker or OCI image"),
         OTHER_CONTAINER_TYPE,
     ),
     (
@@ -475,7 +475,7 @@ pub(crate) fn validate_task_fields(
     let (mut path, mut display_path) = (String::new(), String::new());
     validate_value(&to_value(&task), kind, &mut path, &mut display_path)?;
     match mesos_container_image(&task) {
-        // The image of a MESOS container follows the process column, although it runs in Docker.
+        // The image of a MESOS container follows the process column, even if it runs in Docker.
         Some(it) => {
             let path = "container.mesos.image";
             validate_value(
@@ -489,7 +489,7 @@ pub(crate) fn validate_task_fields(
     }
 }
 
-/// Returns the image of a container of type MESOS. Such a container runs in the Docker engine.
+/// Returns the image of a container of type MESOS.
 pub(crate) fn mesos_container_image(task: &wire::TaskInfo) -> Option<&wire::Image> {
     let container = task.container.as_ref()?;
     let mesos = container.r#type() == wire::container_info::Type::Mesos;

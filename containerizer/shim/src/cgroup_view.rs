@@ -15,12 +15,13 @@ use std::{
 
 const OPEN_TREE_CLONE: libc::c_int = 1;
 const MOVE_MOUNT_F_EMPTY_PATH: libc::c_int = 4;
+const MOVE_MOUNT_T_SYMLINKS: libc::c_int = 0x10;
 
 /// Replaces each mount point with a view of a cgroup's directory. Requires a mount namespace.
 /// Changes nothing before Linux 5.2.
 pub fn mount(views: &[(&CStr, &CStr)]) -> io::Result<()> {
     for (dir, mount_point) in views {
-        let Ok(tree) = clone_tree(dir) else {
+        let Ok(tree) = clone_tree(dir, false) else {
             return Ok(());
         };
         let is_v2 = path(dir).join("cgroup.controllers").exists();
@@ -66,12 +67,20 @@ fn link_files(tree: &OwnedFd, dir: &CStr, mount_point: &CStr) -> io::Result<()> 
     sys::add_mount_flags(mount_point, libc::MS_RDONLY)
 }
 
-fn path(text: &CStr) -> &Path {
+/// Converts a path of the spec.
+pub fn path(text: &CStr) -> &Path {
     Path::new(OsStr::from_bytes(text.to_bytes()))
 }
 
-fn clone_tree(dir: &CStr) -> io::Result<OwnedFd> {
-    let flags = OPEN_TREE_CLONE | libc::O_CLOEXEC;
+/// Returns a detached copy of the mount at a path.
+pub fn clone_tree(dir: &CStr, with_submounts: bool) -> io::Result<OwnedFd> {
+    let flags = OPEN_TREE_CLONE
+        | libc::O_CLOEXEC
+        | if with_submounts {
+            libc::AT_RECURSIVE
+        } else {
+            0
+        };
     // SAFETY: the path is NUL-terminated, and the new descriptor has no other owner.
     unsafe {
         let fd = libc::syscall(libc::SYS_open_tree, libc::AT_FDCWD, dir.as_ptr(), flags);
@@ -79,7 +88,8 @@ fn clone_tree(dir: &CStr) -> io::Result<OwnedFd> {
     }
 }
 
-fn attach(tree: &OwnedFd, target: &CStr) -> io::Result<()> {
+/// Mounts the result of [`clone_tree`], which then refers to the new mount.
+pub fn attach(tree: &OwnedFd, target: &CStr) -> io::Result<()> {
     // SAFETY: the paths are NUL-terminated, and the descriptor is open.
     let moved = unsafe {
         libc::syscall(
@@ -88,7 +98,7 @@ fn attach(tree: &OwnedFd, target: &CStr) -> io::Result<()> {
             c"".as_ptr(),
             libc::AT_FDCWD,
             target.as_ptr(),
-            MOVE_MOUNT_F_EMPTY_PATH,
+            MOVE_MOUNT_F_EMPTY_PATH | MOVE_MOUNT_T_SYMLINKS,
         )
     };
     sys::check_errno(moved as libc::c_int).map(drop)

@@ -4,7 +4,7 @@
 use crate::{
     cgroup_view, network,
     protocol::{BindMount, ShimSpec},
-    restrictions, sys,
+    restrictions, root_fs, sys,
 };
 use libc::{c_char, pid_t};
 use std::{
@@ -23,7 +23,7 @@ unsafe extern "C" {
 }
 
 /// Directory in which each open file descriptor of this process is named by its number.
-const PROC_SELF_FD: &CStr = c"/proc/self/fd";
+pub const PROC_SELF_FD: &CStr = c"/proc/self/fd";
 
 /// The file descriptors that become the task's stdin, stdout and stderr.
 pub struct StdioFds {
@@ -200,7 +200,9 @@ fn setup_and_exec(
         let entered = namespace.and_then(|it| sys::setns(&it, libc::CLONE_NEWIPC));
         entered.map_err(failed_step("cannot join the IPC namespace"))?;
     }
-    if spec.mount_namespace {
+    if let Some(dir) = spec.rootfs {
+        root_fs::enter(spec, dir)?;
+    } else if spec.mount_namespace {
         setup_mounts(spec)?;
     }
     for (target, source) in [stdio.stdin, stdio.stdout, stdio.stderr]
@@ -222,6 +224,9 @@ fn setup_and_exec(
         (Some(working_dir), _) => working_dir.enter()?,
         (None, Some(path)) => sys::trampoline(path).map_err(|error| chdir_error(path, error))?,
         (None, None) => {}
+    }
+    if let Some(dir) = spec.image_cwd {
+        root_fs::prepare_command(dir).map_err(|error| chdir_error(dir, error))?;
     }
     // Set after all steps that open files, because the task's open-file limit may be low.
     for limit in &spec.rlimits {
@@ -258,7 +263,9 @@ fn setup_and_exec(
         .binds
         .iter()
         .any(|it| !is_in_task_writable_dir(it.to, spec));
-    let could_escalate = !runs_as_root(spec) && (mounts_over_host_path || !spec.mount_namespace);
+    let could_escalate = !runs_as_root(spec)
+        && spec.image_cwd.is_none()
+        && (mounts_over_host_path || !spec.mount_namespace);
     if spec.no_new_privs || could_escalate {
         set_no_new_privs().map_err(failed_step("cannot set no_new_privs"))?;
     }
@@ -295,6 +302,7 @@ pub fn bypasses_shell(spec: &ShimSpec<'_>) -> bool {
     !spec.direct_argv.is_empty()
         && spec.pid_namespace
         && spec.join_pid.is_none()
+        && spec.rootfs.is_none()
         && spec.tty.is_none()
         && spec.env.iter().all(|it| is_preserved_by_shell(it))
 }

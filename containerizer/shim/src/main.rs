@@ -47,6 +47,7 @@ mod readers;
 mod relay;
 mod requests;
 mod restrictions;
+mod root_fs;
 mod session;
 mod stdio;
 mod supervise;

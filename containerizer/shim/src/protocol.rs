@@ -15,6 +15,11 @@
 //! | `word` | repeated: an argument vector that is executed instead of the shell where possible |
 //! | `env` | repeated: `NAME=value` |
 //! | `cwd` | working directory |
+//! | `image_cwd` | the command runs in an image, and this replaces `cwd` |
+//! | `rootfs` | a directory with the `upper` and `work` of an overlay that becomes the root; without `shm`, the task gets its own IPC namespace |
+//! | `shm_bytes` | the size of that namespace's `/dev/shm`; 64 MiB by default |
+//! | `layer` | repeated: a lower directory of the overlay, topmost first |
+//! | `stop_signal` | a kill request sends this number to the main process, and SIGTERM to the others after its exit |
 //! | `log_dir` | directory of the files `stdout` and `stderr` (the sandbox) |
 //! | `log_bytes`, `log_rotated` | size at which a file is rotated; number of rotated files to keep |
 //! | `user` | `uid:gid`; defaults to the shim's user |
@@ -129,6 +134,11 @@ pub struct ShimSpec<'a> {
     pub args: Vec<&'a CStr>,
     pub env: Vec<&'a CStr>,
     pub cwd: Option<&'a CStr>,
+    pub image_cwd: Option<&'a CStr>,
+    pub rootfs: Option<&'a CStr>,
+    pub shm_bytes: Option<u64>,
+    pub layers: Vec<&'a CStr>,
+    pub stop_signal: Option<i32>,
     pub log_dir: Option<&'a CStr>,
     pub log_bytes: u64,
     pub log_rotated: u32,
@@ -195,6 +205,11 @@ pub fn parse(bytes: &[u8]) -> Result<ShimSpec<'_>, String> {
             b"arg" => spec.args.push(value),
             b"env" => spec.env.push(value),
             b"cwd" => spec.cwd = Some(value),
+            b"image_cwd" => spec.image_cwd = Some(value),
+            b"rootfs" => spec.rootfs = Some(value),
+            b"shm_bytes" => spec.shm_bytes = Some(parse_value(key, value)?),
+            b"layer" => spec.layers.push(value),
+            b"stop_signal" => spec.stop_signal = Some(parse_value(key, value)?),
             b"log_dir" => spec.log_dir = Some(value),
             b"log_bytes" => spec.log_bytes = parse_value(key, value)?,
             b"log_rotated" => spec.log_rotated = parse_value(key, value)?,

@@ -105,6 +105,7 @@ fn launch_and_supervise(
         },
         output: task.output,
         grace_ms: spec.grace_ms,
+        stop_signal: spec.stop_signal,
         sigkill_deadline: None,
         completion_deadline: spec
             .completion_ms
@@ -304,6 +305,8 @@ struct TaskSupervisor<'a> {
     requests: RequestServer<'a>,
     output: TaskOutput,
     grace_ms: u64,
+    /// The signal with which an image expects its main process to be stopped.
+    stop_signal: Option<c_int>,
     /// When SIGKILL is sent; set once the task is being killed.
     sigkill_deadline: Option<u64>,
     completion_deadline: Option<u64>,
@@ -353,7 +356,10 @@ impl TaskSupervisor<'_> {
             let has_children = loop {
                 match sys::reap() {
                     ReapResult::Exited(pid, status) if pid == self.task_pid => {
-                        exit_status = Some(status)
+                        exit_status = Some(status);
+                        if self.stop_signal.take().is_some() && self.kill_requested {
+                            self.tree.terminate();
+                        }
                     }
                     ReapResult::Exited(..) => {}
                     ReapResult::Running => break true,
@@ -415,8 +421,10 @@ impl TaskSupervisor<'_> {
         if !self.kill_requested && !self.completion_expired {
             self.kill_requested = true;
             // Without a grace period, SIGTERM would only race with SIGKILL.
-            if grace_ms > 0 {
-                self.tree.terminate();
+            match self.stop_signal {
+                _ if grace_ms == 0 => {}
+                Some(signal) => sys::kill(self.task_pid, signal),
+                None => self.tree.terminate(),
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use super::{ContainerPhase, Containerizer};
 use crate::{error::ContainerizerError, event::Limitation, sandbox};
-use std::time::Duration;
+use std::{path::PathBuf, time::Duration};
 
 /// The size of a container's sandbox.
 #[derive(Clone, Debug)]
@@ -23,8 +23,8 @@ impl Containerizer {
         self.inner.fetcher.clear_cache();
     }
 
-    /// Removes the images that this agent pulled and that no container uses, least recently used
-    /// first, until `is_enough`. The images named in `excluded` stay. Cancel safe.
+    /// Removes the engine's images that this agent pulled and that no container uses, least recently
+    /// used first, until `is_enough`. The images named in `excluded` stay. Cancel safe.
     ///
     /// # Errors
     /// Fails if the engine does not answer.
@@ -42,10 +42,32 @@ impl Containerizer {
         }
     }
 
+    /// Like [`prune_images`](Containerizer::prune_images), for the images of process tasks.
+    ///
+    /// # Errors
+    /// Fails if their files cannot be deleted.
+    pub async fn prune_image_store<F: Future<Output = bool>>(
+        &self,
+        excluded: &[String],
+        is_enough: impl Fn() -> F,
+    ) -> Result<(), ContainerizerError> {
+        if let (Some(provisioner), Some(dir)) = (&self.inner.provisioner, self.image_store_dir()) {
+            let pruned = provisioner.prune(excluded, is_enough).await;
+            pruned.map_err(ContainerizerError::file("prune", &dir))?;
+        }
+        Ok(())
+    }
+
+    /// Returns where the images of process tasks are stored, if they can have any.
+    pub fn image_store_dir(&self) -> Option<PathBuf> {
+        Some(self.inner.config.images.as_ref()?.store_dir.clone())
+    }
+
     /// Returns how many images have been removed.
     pub fn removed_images(&self) -> u64 {
         let docker = self.inner.docker.as_ref();
-        docker.map_or(0, |it| it.images.removed())
+        let native = self.inner.provisioner.as_ref();
+        docker.map_or(0, |it| it.images.removed()) + native.map_or(0, |it| it.removed())
     }
 
     /// Measures the sandboxes of the containers that are stopping, or that run and have a disk

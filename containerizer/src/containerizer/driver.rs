@@ -10,7 +10,9 @@ use crate::{
     event::{
         ContainerEvent, Exit, FailureClass, Limitation, StartedContainer, Termination, TotalUsage,
     },
-    fetcher, mpi, output_interleaved, privileged_rlimits,
+    fetcher,
+    images::{RootFs, image_of},
+    mpi, output_interleaved, privileged_rlimits,
     process::{self, LaunchError, Shim, ShimExit},
     runtime::now_ms,
     sandbox,
@@ -54,7 +56,7 @@ impl ContainerizerInner {
     /// the launch fails.
     pub(super) async fn run_container(self: Arc<Self>, handle: Arc<ContainerHandle>) {
         let id = handle.spec.container_id.clone();
-        match self.launch(&handle).await {
+        match Box::pin(self.launch(&handle)).await {
             Ok(running) => {
                 let started = match &running {
                     RunningContainer::Docker(attached) => attached.started.clone(),
@@ -115,8 +117,6 @@ impl ContainerizerInner {
     async fn launch(&self, handle: &Arc<ContainerHandle>) -> Result<RunningContainer, LaunchError> {
         let spec = &handle.spec;
         let mut kill = handle.kill.subscribe();
-        let killed_error =
-            || LaunchError::new(FailureClass::Killed, "Killed before the task was launched");
         if spec.kind == ContainerizerKind::Group {
             nesting::create_group_sandbox(handle)?;
             Box::pin(self.isolation(spec)?.prepare_group()).await?;
@@ -127,8 +127,11 @@ impl ContainerizerInner {
         // Fetching and pulling can be slow and are cancel safe, so a kill aborts them.
         let user = tokio::select! {
             fetched = self.prepare_sandbox(spec) => fetched?,
-            _ = kill.wait_for(Option::is_some) => return Err(killed_error()),
+            _ = kill.wait_for(Option::is_some) => return Err(LaunchError::killed()),
         };
+        let root_fs = Box::pin(self.provision(handle, user.as_ref())).await?;
+        let image = root_fs.as_ref().map(|it| &it.context);
+        let (host_user, user) = (user.clone(), image.map(|it| it.user.clone()).or(user));
         let mut move_files = pin!(self.move_fetched_files_into_volumes(spec));
         let is_killed = tokio::select! {
             move_files = &mut move_files => move_files.map(|()| false)?,
@@ -137,7 +140,7 @@ impl ContainerizerInner {
         if is_killed {
             // Wait for the move to finish: it writes into volumes that other tasks may get next.
             let _ = tokio::time::timeout(VOLUME_MOVE_TIMEOUT, move_files).await;
-            return Err(killed_error());
+            return Err(LaunchError::killed());
         }
         // A kill does not abort this: the plugins would allocate the address anyway.
         let network = Box::pin(self.join_network(handle)).await?;
@@ -145,8 +148,8 @@ impl ContainerizerInner {
         let in_network = network.map(|_| networks::without_network_settings(spec));
         let spec = in_network.as_ref().unwrap_or(spec);
         let spec = tokio::select! {
-            prepared = self.prepare_secrets_and_image(spec, user.as_ref()) => prepared?,
-            _ = kill.wait_for(Option::is_some) => return Err(killed_error()),
+            prepared = self.prepare_secrets_and_image(spec, user.as_ref(), root_fs.as_ref()) => prepared?,
+            _ = kill.wait_for(Option::is_some) => return Err(LaunchError::killed()),
         };
         let volume_owner = user
             .as_ref()
@@ -154,7 +157,7 @@ impl ContainerizerInner {
         // A kill does not abort this: the plugin would mount the volume anyway.
         let spec = self.volume_plugins.mount(spec, volume_owner).await?;
         if kill.borrow().is_some() {
-            return Err(killed_error());
+            return Err(LaunchError::killed());
         }
         let spec = &*spec;
         match (spec.kind, &self.docker, &self.process) {
@@ -178,13 +181,13 @@ impl ContainerizerInner {
                 if matches!(result, Err(StartError::ImageNotFound)) {
                     tokio::select! {
                         pulled = engine.pull(spec, user.as_ref()) => pulled?,
-                        _ = kill.wait_for(Option::is_some) => return Err(killed_error()),
+                        _ = kill.wait_for(Option::is_some) => return Err(LaunchError::killed()),
                     }
                     result = start().await;
                 }
                 match result {
                     Ok(attached) => Ok(RunningContainer::Docker(attached)),
-                    Err(StartError::Failed(_)) if is_killed() => Err(killed_error()),
+                    Err(StartError::Failed(_)) if is_killed() => Err(LaunchError::killed()),
                     Err(StartError::Failed(failure)) => Err(failure),
                     Err(StartError::ImageNotFound) => Err(LaunchError::new(
                         FailureClass::Image,
@@ -195,7 +198,13 @@ impl ContainerizerInner {
             }
             (ContainerizerKind::Process, _, Some(launcher)) => {
                 let spec = &*self.assign_gpus(handle, spec)?;
-                let isolation = self.isolation(spec)?.prepare_process(user.as_ref()).await?;
+                let request = self.isolation(spec)?;
+                let isolation = match root_fs {
+                    Some(root_fs) => {
+                        Box::pin(request.prepare_image(root_fs, host_user.as_ref())).await?
+                    }
+                    None => request.prepare_process(user.as_ref()).await?,
+                };
                 let shim = launcher
                     .start(
                         spec,
@@ -251,17 +260,21 @@ impl ContainerizerInner {
         &self,
         spec: &'a ContainerSpec,
         user: Option<&User>,
+        root_fs: Option<&RootFs>,
     ) -> Result<Cow<'a, ContainerSpec>, LaunchError> {
         let environment = || match (spec.kind, &self.config.docker) {
             (ContainerizerKind::Docker, Some(config)) => {
                 docker::build_environment(spec, config).map_err(LaunchError::invalid)
             }
-            _ => process::task_environment(spec),
+            _ => process::task_environment(spec, root_fs.map(|it| &it.context)),
         };
         let owner = user.filter(|_| has_mesos_semantics(spec));
         let is_linked = spec.kind == ContainerizerKind::Process
             && self.process.as_ref().is_some_and(|it| it.links_volumes());
-        let spec = config_files::render(spec, environment).await?;
+        let mut spec = config_files::render(spec, environment).await?;
+        if let Some(root_fs) = root_fs {
+            spec.to_mut().command.clone_from(&root_fs.command);
+        }
         let spec = Box::pin(uploads::write(spec)).await?;
         let spec = Box::pin(mpi::prepare(spec, &self.config, is_linked)).await?;
         let spec = self.secrets.materialize(spec, owner, is_linked)?;
@@ -571,6 +584,9 @@ impl ContainerizerInner {
                     .map_err(ContainerizerError::Cgroup)?;
             }
             _ => {}
+        }
+        if let (Some(provisioner), Some(_)) = (&self.provisioner, image_of(&handle.spec)) {
+            provisioner.release(id).await;
         }
         self.refresh_memory_protection();
         self.volume_plugins.release(id).await;

@@ -8,6 +8,7 @@ mod description;
 mod disk_space;
 mod driver;
 mod handle;
+mod images;
 mod isolation;
 mod nesting;
 mod networks;
@@ -29,6 +30,7 @@ use crate::{
     event::{ContainerEvent, Exit},
     fetcher::Fetcher,
     gpus::GpuAllocator,
+    images::{Provisioner, image_of},
     isolation::IpcNamespaces,
     network::Networks,
     process::{self, ProcessLauncher},
@@ -74,6 +76,7 @@ pub(crate) struct ContainerizerInner {
     containers: Mutex<BTreeMap<String, Arc<ContainerHandle>>>,
     docker: Option<DockerBackend>,
     process: Option<ProcessLauncher>,
+    provisioner: Option<Provisioner>,
     /// `None` without cgroup v2.
     memory_protection: Option<MemoryProtection>,
     unavailable: BTreeMap<&'static str, String>,
@@ -98,7 +101,7 @@ impl Containerizer {
     /// [`unavailable_reason`](Containerizer::unavailable_reason).
     ///
     /// # Errors
-    /// Fails if the runtime directory cannot be created.
+    /// Fails if the runtime directory cannot be created, or the host cannot run the provisioner.
     pub async fn new(
         config: ContainerizerConfig,
         events: mpsc::Sender<ContainerEvent>,
@@ -165,6 +168,12 @@ impl Containerizer {
             }
             Some(process_config) => {
                 let (owner, legacy_owner) = (&config.owner, config.legacy_owner.as_deref());
+                // Tasks outlive a change of the flag.
+                let has_images = config.images.is_some()
+                    || runtime_dirs
+                        .read_specs()?
+                        .iter()
+                        .any(|it| image_of(it).is_some());
                 match ProcessLauncher::new(
                     process_config,
                     owner,
@@ -172,6 +181,7 @@ impl Containerizer {
                     shared_parent.as_ref(),
                     &runtime_dirs,
                     config.logs,
+                    has_images,
                 )
                 .await
                 {
@@ -181,6 +191,13 @@ impl Containerizer {
                     }
                 }
             }
+        }
+        let provisioner = config.images.as_ref().map(Provisioner::open).transpose();
+        let provisioner = provisioner.map_err(ContainerizerError::NoProvisioner)?;
+        if provisioner.is_some() && !process.as_ref().is_some_and(|it| it.has_namespaces()) {
+            let reason = unavailable.remove("process");
+            let reason = reason.unwrap_or("the agent cannot create PID namespaces".into());
+            return Err(ContainerizerError::NoProvisioner(reason));
         }
         let networks = Networks::open(&config.network, docker.as_ref().map(PauseContainers::new))
             .map_err(ContainerizerError::file("read", &config.network.state_dir))?;
@@ -207,6 +224,7 @@ impl Containerizer {
                 containers: Mutex::default(),
                 docker,
                 process,
+                provisioner,
                 memory_protection,
                 unavailable,
                 host_addresses: OnceCell::new(),
@@ -369,10 +387,11 @@ impl Containerizer {
         self.inner.failed_removals.load(Ordering::Relaxed)
     }
 
-    /// Returns the durations of the last 1000 successful image pulls, oldest first.
+    /// Returns the durations of the last 1000 successful image pulls of each runtime.
     pub fn image_pull_times(&self) -> Vec<Duration> {
-        let docker = self.inner.docker.as_ref();
-        docker.map(|it| it.pull_times.samples()).unwrap_or_default()
+        let docker = self.inner.docker.iter().map(|it| &it.pull_times);
+        let native = self.inner.provisioner.iter().map(|it| &it.pull_times);
+        docker.chain(native).flat_map(|it| it.samples()).collect()
     }
 
     /// Runs a command inside a running container, as its user and in its namespaces, and waits for

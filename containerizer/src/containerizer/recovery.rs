@@ -90,6 +90,9 @@ impl Containerizer {
         };
         inner.secrets.retain(is_running);
         inner.ipc_namespaces.retain(is_running).await;
+        if let Some(provisioner) = &inner.provisioner {
+            provisioner.retain(is_running).await;
+        }
         // A container that ends meanwhile releases its network and volumes itself.
         let volumes = inner.volume_plugins.retain(is_running);
         let _ = timeout_at(

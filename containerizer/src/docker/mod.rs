@@ -20,6 +20,7 @@ mod pause;
 mod pause_image;
 mod placement;
 mod pull;
+mod pull_credentials;
 mod pull_times;
 mod relay;
 mod removal;
@@ -34,9 +35,13 @@ mod volumes;
 pub(crate) use engine::EngineError;
 pub(crate) use launch::StartError;
 pub(crate) use pause::{PAUSE_SUFFIX, PauseContainers};
+pub(crate) use pull::{DOCKER_HUB, parse_reference};
+pub(crate) use pull_credentials::PullCredentials;
+pub(crate) use pull_times::PullTimes;
 pub(crate) use relay::kill as kill_relay;
 pub(crate) use supervise::{AttachedContainer, RecoveredDockerContainer, StopRequest};
 pub(crate) use unified::{MESOS_BRIDGE_NETWORK, is_unified, to_docker_spec};
+pub(crate) use volume_owner::give_volume;
 
 use crate::{
     cgroups::{self, shared_parent::SharedParent},

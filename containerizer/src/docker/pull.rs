@@ -1,24 +1,21 @@
 //! Pulls images from registries.
 
 use super::{
-    DockerBackend, credentials,
+    DockerBackend, PullCredentials,
     engine::{self, EngineClient},
     parameters::PullPolicy,
-    task_files::read_sandbox_docker_config,
 };
 use crate::{event::FailureClass, process::LaunchError, spec::ContainerSpec, users::User};
 use bollard::auth::DockerCredentials;
 use serde_json::Value;
 use std::{
-    io,
-    path::Path,
     pin::pin,
     time::{Duration, Instant},
 };
 use tepui_model::wire;
 
 /// Default registry for references that name none.
-pub(super) const DOCKER_HUB: &str = "docker.io";
+pub(crate) const DOCKER_HUB: &str = "docker.io";
 
 /// Number of idle timeouts that a pull may go without progress while the engine responds to pings.
 const MAX_IDLE_PERIODS: u32 = 10;
@@ -45,38 +42,10 @@ impl DockerBackend {
         }
         let platform = request.platform.unwrap_or_default();
         let registry = parse_reference(image).registry;
-        let task = credentials::TaskIdentity {
-            user: user.cloned(),
-        };
-        let inline_config = inline_docker_config(spec.container.as_ref()).map_err(pull_error)?;
-        let agent_source = match (&self.config.registry_config, &self.config.login_config_path) {
-            (Some(content), _) => ("--docker_config", Ok(Some(content.clone())), None),
-            (None, path) => (
-                "docker login on the agent",
-                read_login(path.as_deref()),
-                None,
-            ),
-        };
-        let sandbox_config = read_sandbox_docker_config(&spec.sandbox);
-        let (mut sources, mut read_errors) = (Vec::new(), Vec::new());
-        for (name, content, task) in [
-            ("image.docker.config", Ok(inline_config), Some(task.clone())),
-            ("the sandbox", sandbox_config, Some(task)),
-            agent_source,
-        ] {
-            match content {
-                Ok(None) => {}
-                Ok(Some(content)) => sources.push(credentials::CredentialSource {
-                    name,
-                    content,
-                    task,
-                }),
-                Err(error) => read_errors.push(format!("{name}: {error}")),
-            }
-        }
-        let timeout = self.config.call_timeout;
-        let (credentials, errors) =
-            credentials::find_credentials(&sources, registry, timeout).await;
+        let (content, login) = (&self.config.registry_config, &self.config.login_config_path);
+        let sources = PullCredentials::read(spec, user, content.as_deref(), login.as_deref());
+        let sources = sources.map_err(pull_error)?;
+        let (credentials, advice) = sources.find(registry, self.config.call_timeout).await;
         let started_at = Instant::now();
         let idle_timeout = self.config.pull_idle_timeout;
         let pull = || {
@@ -104,26 +73,13 @@ impl DockerBackend {
         }
         result
             .inspect(|()| self.pull_times.record(started_at.elapsed()))
-            .map_err(|mut cause| {
-                for error in read_errors.iter().chain(&errors) {
-                    cause.push_str(&format!("; cannot use credentials from {error}"));
-                }
-                pull_error(cause)
-            })
-    }
-}
-
-/// Reads the file that `docker login` writes, if it exists.
-fn read_login(path: Option<&Path>) -> io::Result<Option<String>> {
-    match path.map(tepui_text_file::read).transpose() {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        result => result,
+            .map_err(|cause| pull_error(cause + &advice))
     }
 }
 
 /// An image reference, split into registry, name and tag.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct ImageReference<'a> {
+pub(crate) struct ImageReference<'a> {
     pub registry: &'a str,
     /// The reference without its tag or digest, as sent to the engine.
     pub name: &'a str,
@@ -131,7 +87,7 @@ pub(super) struct ImageReference<'a> {
     pub tag: &'a str,
 }
 
-pub(super) fn parse_reference(image: &str) -> ImageReference<'_> {
+pub(crate) fn parse_reference(image: &str) -> ImageReference<'_> {
     let (name, tag) = match image.split_once('@') {
         // The engine accepts a digest in the tag parameter.
         Some((name, digest)) => (

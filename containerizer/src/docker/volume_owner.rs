@@ -1,7 +1,12 @@
 //! Gives a task's new persistent volumes to the user that its container runs as.
 
 use super::{DockerBackend, is_unified};
-use crate::{blocking_io::run_blocking_with_timeout, spec::ContainerSpec, users::User};
+use crate::{
+    blocking_io::run_blocking_with_timeout,
+    images::accounts::{Accounts, MAX_ACCOUNT_FILE_BYTES},
+    spec::ContainerSpec,
+    users::User,
+};
 use bollard::query_parameters::DownloadFromContainerOptions;
 use futures_util::StreamExt as _;
 use rustix::fs::{Mode, OFlags, openat};
@@ -12,9 +17,6 @@ use std::{
     os::unix::fs::{MetadataExt as _, fchown},
     path::{Path, PathBuf},
 };
-
-/// How much of an image's `/etc/passwd` or `/etc/group` is read.
-const MAX_ACCOUNT_FILE_BYTES: usize = 1 << 20;
 
 /// A volume with more directories than this is not new.
 const MAX_EMPTY_DIRECTORIES: usize = 256;
@@ -46,17 +48,14 @@ impl DockerBackend {
         let passwd = self.read_account_file(&name, "/etc/passwd").await;
         let groups = self.read_account_file(&name, "/etc/group").await;
         // The engine refuses to start a container with an unknown user.
-        let Some((uid, gid)) = resolve(&user, &passwd, &groups).filter(|it| it.0 != 0) else {
+        let user = Accounts { passwd, groups }.resolve(&user);
+        let Some(user) = user.filter(|it| it.uid != 0) else {
             return Ok(());
         };
         let host_uid = host_user.map(|it| it.uid).filter(|it| *it != 0);
         let change = move || {
             for volume in dirs {
-                let to_change = match has_own_data(&volume, host_uid, uid) {
-                    true => vec![PathBuf::from(".")],
-                    false => empty_tree(&volume).unwrap_or_default(),
-                };
-                let changed = chown_all(&volume, &to_change, uid, gid);
+                let changed = give_volume(&volume, host_uid, &user);
                 changed.map_err(|error| format!("{}: {error}", volume.display()))?;
             }
             Ok(())
@@ -87,6 +86,15 @@ impl DockerBackend {
         }
         String::from_utf8_lossy(&content).into_owned()
     }
+}
+
+/// Gives a volume to an image's user if it is new, or was that user's before `host_uid` got it.
+pub(crate) fn give_volume(volume: &Path, host_uid: Option<u32>, user: &User) -> io::Result<()> {
+    let to_change = match has_own_data(volume, host_uid, user.uid) {
+        true => vec![PathBuf::from(".")],
+        false => empty_tree(volume).unwrap_or_default(),
+    };
+    chown_all(volume, &to_change, user.uid, user.gid)
 }
 
 /// Returns the relative directories of a new volume, parents first. It has no files, but the agent
@@ -124,48 +132,4 @@ fn has_own_data(dir: &Path, host_uid: Option<u32>, uid: u32) -> bool {
     let mut entries = fs::read_dir(dir).into_iter().flatten().flatten();
     fs::metadata(dir).is_ok_and(|it| Some(it.uid()) == host_uid)
         && entries.any(|it| it.metadata().is_ok_and(|it| it.uid() == uid))
-}
-
-/// Resolves `USER` or `USER:GROUP`, each a name or a number, as the engine does.
-fn resolve(text: &str, passwd: &str, groups: &str) -> Option<(u32, u32)> {
-    let (user, group) = text.split_once(':').unwrap_or((text, ""));
-    let find = |file: &str, key: &str| {
-        let mut entries = file.lines().map(|it| Vec::from_iter(it.split(':')));
-        let entry = entries.find(|it| it[0] == key || it.get(2) == Some(&key))?;
-        let number = |index: usize| entry.get(index)?.parse::<u32>().ok();
-        Some((number(2)?, number(3)))
-    };
-    let (uid, own_gid) = find(passwd, user).or_else(|| Some((user.parse().ok()?, None)))?;
-    let gid = match group {
-        "" => own_gid.unwrap_or(0),
-        _ => group
-            .parse()
-            .ok()
-            .or_else(|| Some(find(groups, group)?.0))?,
-    };
-    Some((uid, gid))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn users_are_resolved_with_the_files_of_the_image() {
-        let (passwd, groups) = (
-            "root:x:0:0::/:/bin/sh\n\ndb:x:70:71::/:/bin/sh",
-            "staff:x:50:db",
-        );
-        for (user, expected) in [
-            ("db", Some((70, 71))),
-            ("70", Some((70, 71))),
-            ("db:staff", Some((70, 50))),
-            ("1001", Some((1001, 0))),
-            ("1001:1002", Some((1001, 1002))),
-            ("nobody", None),
-            ("db:nogroup", None),
-        ] {
-            assert_eq!(resolve(user, passwd, groups), expected, "{user}");
-        }
-    }
 }

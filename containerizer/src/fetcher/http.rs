@@ -26,9 +26,13 @@ static CLIENT: LazyLock<Result<reqwest::Client, String>> = LazyLock::new(|| {
     client.map_err(|error| tepui_errors::chain(&error))
 });
 
+pub(crate) fn client() -> Result<&'static reqwest::Client, String> {
+    CLIENT.as_ref().map_err(String::clone)
+}
+
 /// Formats a request error, with a hint if the certificate's issuer is unknown. After a redirect
 /// the URL is the target's, which often has a token of its own.
-fn error_message(error: reqwest::Error) -> String {
+pub(crate) fn error_message(error: reqwest::Error) -> String {
     let url = error.url().map(|it| redact_uri(it.as_str()));
     let message = tepui_errors::chain(&error.without_url());
     let message = match url {
@@ -45,7 +49,7 @@ fn error_message(error: reqwest::Error) -> String {
 
 /// Sends the request, and returns a successful response with its body unread.
 pub(super) async fn get(url: url::Url) -> Result<reqwest::Response, String> {
-    let client = CLIENT.as_ref().map_err(String::clone)?;
+    let client = client()?;
     let response = client.get(url).send().await.map_err(error_message)?;
     match response.status() {
         status if status.is_success() => Ok(response),

@@ -10,7 +10,7 @@ mod cache;
 mod cache_index;
 mod ftp;
 mod hadoop;
-mod http;
+pub(crate) mod http;
 mod local;
 mod naming;
 mod program;

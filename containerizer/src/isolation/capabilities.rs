@@ -169,11 +169,18 @@ pub(super) fn resolve_for_image<'a>(
     if resolve(config, None, ancestors.iter().copied())? == Capabilities::default() {
         return Ok(None);
     }
-    let sets = resolve(config, own, ancestors.into_iter())?;
+    image_set(resolve(config, own, ancestors.into_iter())?, own).map(Some)
+}
+
+/// Returns the single set of a container with an image, given its resolved `sets`.
+pub(super) fn image_set(
+    sets: Capabilities,
+    own: Option<&LinuxInfo>,
+) -> Result<CapabilitySet, String> {
     let requested = sets.effective.or(Capabilities::requested(own)?.bounding);
     // A limit must not add to what the container would have without it.
-    let limited = || Some(sets.bounding?.intersection(DOCKER_DEFAULT));
-    Ok(requested.or_else(limited))
+    let limit = sets.bounding.unwrap_or(CapabilitySet::ALL);
+    Ok(requested.unwrap_or(limit.intersection(DOCKER_DEFAULT)))
 }
 
 /// Checks that the operator lets users other than root have these capabilities. Otherwise any

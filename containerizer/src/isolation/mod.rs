@@ -6,6 +6,7 @@
 
 mod bpf;
 mod capabilities;
+mod default_profile;
 mod ipc;
 mod seccomp;
 
@@ -13,6 +14,7 @@ pub use capabilities::CapabilitySet;
 pub(crate) use ipc::IpcNamespaces;
 
 use crate::{
+    images::{ImageContext, RootFs},
     process::{LaunchError, SpecWriter},
     runtime::{ContainerDir, read_json, write_json},
     spec::{ContainerSpec, ContainerizerKind},
@@ -86,6 +88,8 @@ pub(crate) struct Restrictions {
     seccomp: Option<String>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     no_new_privs: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<ImageContext>,
 }
 
 impl Restrictions {
@@ -131,6 +135,10 @@ pub(crate) struct ProcessIsolation {
     pub shm: Option<PathBuf>,
     /// Whether the launch must fail without a PID namespace.
     pub requires_pid_namespace: bool,
+    /// `None` for the host's file system.
+    pub root_fs: Option<RootFs>,
+    /// The size of the `/dev/shm` that an image gets without `shm`.
+    pub shm_bytes: Option<u64>,
 }
 
 /// A container that is being launched.
@@ -197,10 +205,57 @@ impl<'a> IsolationRequest<'a> {
                 ambient,
                 seccomp,
                 no_new_privs: self.config.no_new_privs,
+                image: None,
             },
             ipc_namespace: owner.map(|it| self.namespaces.pin(&it.container_id)),
             shm: shm_owner.map(|it| self.namespaces.shm(&it.container_id)),
             requires_pid_namespace: self.config.disallow_agent_pid_namespace,
+            root_fs: None,
+            shm_bytes: None,
+        })
+    }
+
+    /// Prepares the isolation of a process in an image. `host_user` is the task's user on the host.
+    pub async fn prepare_image(
+        &self,
+        root_fs: RootFs,
+        host_user: Option<&User>,
+    ) -> Result<ProcessIsolation, LaunchError> {
+        let ((sets, profile), own) = (self.resolve()?, linux_info(self.spec));
+        let set = capabilities::image_set(sets, own).map_err(field_error)?;
+        let seccomp = match profile {
+            Some(path) => Some(seccomp::compile(&path, set)),
+            None if own.is_some_and(seccomp::is_unconfined) => None,
+            None => Some(default_profile::compile(set)),
+        };
+        // Without a mode, the shim creates a namespace and a `/dev/shm`.
+        let has_mode = own.is_some_and(|it| it.ipc_mode() != IpcMode::Unknown)
+            || self.ancestors.iter().any(is_private);
+        let megabytes = own.and_then(|it| it.shm_size).filter(|it| *it > 0);
+        let owner = match has_mode {
+            true => self.prepare_ipc().await?,
+            false => None,
+        };
+        let shm = has_mode.then(|| match owner.filter(|it| is_private(it)) {
+            Some(owner) => self.namespaces.shm(&owner.container_id),
+            None => PathBuf::from("/dev/shm"),
+        });
+        Ok(ProcessIsolation {
+            restrictions: Restrictions {
+                bounding: Some(set),
+                ambient: None,
+                seccomp: seccomp.transpose().map_err(LaunchError::invalid)?,
+                // Otherwise a setuid program of the image would make any user root.
+                no_new_privs: self.config.no_new_privs || host_user.is_some_and(|it| it.uid != 0),
+                image: Some(root_fs.context.clone()),
+            },
+            ipc_namespace: owner.map(|it| self.namespaces.pin(&it.container_id)),
+            shm,
+            requires_pid_namespace: self.config.disallow_agent_pid_namespace,
+            root_fs: Some(root_fs),
+            shm_bytes: megabytes
+                .map(|it| u64::from(it) << 20)
+                .or(self.config.default_shm_size),
         })
     }
 

@@ -18,6 +18,10 @@ pub(super) fn profile_name(info: &LinuxInfo) -> Option<&str> {
     info.seccomp.as_ref()?.profile_name.as_deref()
 }
 
+pub(super) fn is_unconfined(info: &LinuxInfo) -> bool {
+    info.seccomp.iter().any(|it| it.unconfined())
+}
+
 /// Returns the path of a container's profile: its own, an ancestor's or the agent's. An error starts
 /// with the name of the field.
 pub(super) fn resolve<'a>(
@@ -25,7 +29,7 @@ pub(super) fn resolve<'a>(
     own: Option<&LinuxInfo>,
     mut ancestors: impl Iterator<Item = &'a LinuxInfo>,
 ) -> Result<Option<PathBuf>, String> {
-    let is_unconfined = own.is_some_and(|it| it.seccomp.iter().any(|it| it.unconfined()));
+    let is_unconfined = own.is_some_and(is_unconfined);
     let name = match (own.and_then(profile_name), ancestors.find_map(profile_name)) {
         (Some(_), _) if is_unconfined => {
             return Err("seccomp: set either profile_name or unconfined".to_owned());
@@ -167,7 +171,7 @@ fn parse_version(text: &str) -> Result<(u32, u32), String> {
 }
 
 /// Returns `None` for a call that this architecture does not have. Profiles list those of all.
-fn syscall_number(name: &str) -> Option<u32> {
+pub(super) fn syscall_number(name: &str) -> Option<u32> {
     // The crate has the other name on AArch64.
     let alias = (name == "newfstatat").then_some("fstatat");
     let mut names = std::iter::once(name).chain(alias);

@@ -3,6 +3,7 @@
 use super::{LaunchError, default_path, protocol::SpecWriter};
 use crate::{
     environment::{self, Environment},
+    images::ImageContext,
     spec::ContainerSpec,
 };
 use std::sync::LazyLock;
@@ -68,22 +69,30 @@ pub(super) fn put_command(
 /// Returns the variables that every process of a task gets, together with `from_agent`.
 pub(super) fn base_environment(
     spec: &ContainerSpec,
+    image: Option<&ImageContext>,
     from_agent: &[(String, String)],
 ) -> Environment {
     let sandbox = spec.sandbox.to_string_lossy().into_owned();
     let mut variables = Environment::default();
     variables.extend([default_path()]);
+    variables.extend(image.iter().flat_map(|it| it.variables.iter().cloned()));
     variables.extend(from_agent.iter().cloned());
     variables.extend([
         ("MESOS_DIRECTORY".to_owned(), sandbox.clone()),
-        ("MESOS_SANDBOX".to_owned(), sandbox),
+        (
+            "MESOS_SANDBOX".to_owned(),
+            image.map_or(sandbox, |it| it.sandbox.clone()),
+        ),
     ]);
     variables
 }
 
 /// Returns the variables of a task's main process.
-pub(crate) fn task_environment(spec: &ContainerSpec) -> Result<Environment, LaunchError> {
-    let mut variables = base_environment(spec, &spec.environment);
+pub(crate) fn task_environment(
+    spec: &ContainerSpec,
+    image: Option<&ImageContext>,
+) -> Result<Environment, LaunchError> {
+    let mut variables = base_environment(spec, image, &spec.environment);
     variables.extend(environment::command_variables(&spec.command)?);
     Ok(variables)
 }
@@ -92,9 +101,10 @@ pub(crate) fn task_environment(spec: &ContainerSpec) -> Result<Environment, Laun
 pub(super) fn put_environment(
     out: &mut SpecWriter,
     spec: &ContainerSpec,
+    image: Option<&ImageContext>,
     command: &wire::CommandInfo,
 ) -> Result<(), LaunchError> {
-    let mut variables = task_environment(spec)?;
+    let mut variables = task_environment(spec, image)?;
     // A check's command can add its own variables.
     if !std::ptr::eq(command, &spec.command) {
         variables.extend(environment::command_variables(command)?);
@@ -103,6 +113,18 @@ pub(super) fn put_environment(
         out.put("env", line);
     }
     Ok(())
+}
+
+/// Writes the directory in which every command of a task starts.
+pub(super) fn put_working_dir(
+    out: &mut SpecWriter,
+    spec: &ContainerSpec,
+    image: Option<&ImageContext>,
+) {
+    match image {
+        Some(image) => out.put("image_cwd", &image.working_dir),
+        None => out.put("cwd", &spec.sandbox),
+    };
 }
 
 /// Writes `container.rlimit_info`.

@@ -18,14 +18,17 @@ impl ProcessLauncher {
     ) -> Result<Exit, String> {
         let user = resolve_user(spec, self.config.switch_user).await;
         let user = user.map_err(|it| it.message)?;
+        let restrictions = Restrictions::read(dir)?;
+        let image = restrictions.image.as_ref();
+        let user = image.map(|it| it.user.clone()).or(user);
         let mut out = SpecWriter::new();
         command::put_command(&mut out, command).map_err(|it| it.message)?;
-        command::put_environment(&mut out, spec, command).map_err(|it| it.message)?;
-        out.put("cwd", &spec.sandbox);
-        Restrictions::read(dir)?.put(&mut out, true);
+        command::put_environment(&mut out, spec, image, command).map_err(|it| it.message)?;
+        command::put_working_dir(&mut out, spec, image);
+        restrictions.put(&mut out, true);
         let group = self.find_cgroup(&spec.container_id);
         self.put_user_and_cgroups(&mut out, user.as_ref(), group.as_ref());
-        if self.mount_namespace || self.pid_namespace {
+        if image.is_some() || self.mount_namespace || self.pid_namespace {
             let state =
                 protocol::ShimState::read(&dir.file("state")).map_err(|it| it.to_string())?;
             let task = state.ok_or("the task has not started yet")?.task;

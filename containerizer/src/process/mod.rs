@@ -12,6 +12,7 @@ pub(crate) mod oom;
 pub(crate) mod orphans;
 mod packets;
 pub(crate) mod protocol;
+mod read_only_shim;
 mod resolv_conf;
 mod session;
 mod shim;
@@ -62,6 +63,10 @@ impl LaunchError {
         LaunchError::new(FailureClass::Invalid, message)
     }
 
+    pub fn killed() -> LaunchError {
+        LaunchError::new(FailureClass::Killed, "Killed before the task was launched")
+    }
+
     pub fn runtime(message: impl Into<String>) -> LaunchError {
         LaunchError::new(FailureClass::Runtime, message)
     }
@@ -87,6 +92,8 @@ pub(crate) struct ProcessLauncher {
     /// The file that tasks see as `/etc/resolv.conf`, if not the host's.
     resolv_conf: Option<PathBuf>,
     logs: LogLimits,
+    /// If set, `config.shim` is its path.
+    _read_only_shim: Option<read_only_shim::ReadOnlyShim>,
 }
 
 impl ProcessLauncher {
@@ -177,6 +184,13 @@ impl ProcessLauncher {
                 "this agent runs with --disallow_sharing_agent_pid_namespace: {cause}"
             )));
         }
+        // `/proc` would lead to the file systems of other processes.
+        if isolation.root_fs.is_some() && !self.uses_pid_namespace(spec) {
+            return Err(LaunchError::invalid(
+                "container.linux_info.share_pid_namespace: a container with an image needs a PID \
+                 namespace of its own; remove the field",
+            ));
+        }
         // Sessions and checks also enter a task's namespaces only if it has this one.
         if isolation.ipc_namespace.is_some() && !self.mount_namespace {
             return Err(LaunchError::runtime(
@@ -185,6 +199,11 @@ impl ProcessLauncher {
             ));
         }
         Ok(())
+    }
+
+    /// Returns whether tasks can have mount and PID namespaces.
+    pub fn has_namespaces(&self) -> bool {
+        self.mount_namespace && self.pid_namespace
     }
 
     fn uses_pid_namespace(&self, spec: &ContainerSpec) -> bool {
@@ -248,8 +267,13 @@ impl ProcessLauncher {
     ) -> Result<Vec<u8>, LaunchError> {
         let mut out = SpecWriter::new();
         command::put_command(&mut out, &spec.command)?;
-        command::put_environment(&mut out, spec, &spec.command)?;
-        out.put("cwd", &spec.sandbox).put("log_dir", &spec.sandbox);
+        let image = isolation.restrictions.image.as_ref();
+        command::put_environment(&mut out, spec, image, &spec.command)?;
+        command::put_working_dir(&mut out, spec, image);
+        if let Some(root_fs) = &isolation.root_fs {
+            root_fs.put(&mut out);
+        }
+        out.put("log_dir", &spec.sandbox);
         out.put("log_bytes", self.logs.bytes.to_string());
         out.put("log_rotated", self.logs.rotated.to_string());
         self.put_user_and_cgroups(&mut out, user, group);
@@ -263,7 +287,7 @@ impl ProcessLauncher {
             out.put("pid_namespace", "1");
             // A task that asks for the host's `/sys`, such as a monitor, keeps the host's cgroups.
             if let (Some(group), Some(hierarchy)) = (group, &self.config.cgroups_hierarchy)
-                && !volumes::mounts_sys(spec)
+                && (image.is_some() || !volumes::mounts_sys(spec))
             {
                 for (dir, mount_point) in group.mounted_dirs(hierarchy) {
                     out.put("cgroup_view", dir).put("to", mount_point);
@@ -292,6 +316,9 @@ impl ProcessLauncher {
         if let Some(dir) = &isolation.shm {
             out.put("shm", dir);
         }
+        if let Some(bytes) = isolation.shm_bytes {
+            out.put("shm_bytes", bytes.to_string());
+        }
         if spec.open_stdin {
             out.put("open_stdin", "1");
         }
@@ -312,7 +339,7 @@ impl ProcessLauncher {
                 out.put("harmless", dir);
             }
         }
-        let mut out = volumes::put_volumes(out, spec, self.mount_namespace).await?;
+        let mut out = volumes::put_volumes(out, spec, self.mount_namespace, image).await?;
         command::put_rlimits(&mut out, spec)?;
         out.put("grace_ms", spec.kill_grace.as_millis().to_string());
         if let Some(time) = spec.max_completion_time {

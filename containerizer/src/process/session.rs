@@ -14,6 +14,7 @@ use crate::{
     containerizer::ContainerHandle,
     environment::{self, Environment},
     event::Exit,
+    images::{ImageContext, accounts::Accounts},
     isolation::Restrictions,
     session::{CHUNK_BYTES, CommandInput, InputQueues, SessionOutput, SessionRequest, WindowSize},
     users::{self, User},
@@ -109,17 +110,17 @@ impl ProcessLauncher {
         let process = task.state()?.task;
         let task_user = resolve_user(spec, self.config.switch_user).await;
         let task_user = task_user.map_err(|it| it.message)?;
+        let restrictions = Restrictions::read(&container.container_dir)?;
+        let image = restrictions.image.as_ref();
         let user = match request.command.user.as_deref() {
             Some(name) if !name.is_empty() && self.config.switch_user && users::is_root() => {
-                let user = users::find_async(name).await;
-                let user = user.map_err(|it| format!("failed to look up user '{name}': {it}"))?;
-                Some(user.ok_or_else(|| format!("user '{name}' does not exist on this agent"))?)
+                Some(find_user(name, image).await?)
             }
-            _ => task_user.clone(),
+            _ => image.map(|it| &it.user).or(task_user.as_ref()).cloned(),
         };
         let mut out = SpecWriter::new();
         command::put_command(&mut out, &request.command).map_err(|it| it.message)?;
-        let mut variables = command::base_environment(spec, &[]);
+        let mut variables = command::base_environment(spec, image, &[]);
         // Variables such as `PATH` and `LD_PRELOAD` would let the task run its code as that user.
         let uid = |it: &Option<User>| it.as_ref().map_or(0, |it| it.uid);
         if uid(&task_user) != 0 && uid(&task_user) != uid(&user) {
@@ -139,12 +140,13 @@ impl ProcessLauncher {
         for line in variables.into_lines() {
             out.put("env", line);
         }
-        out.put("cwd", &spec.sandbox).put("open_stdin", "1");
-        Restrictions::read(&container.container_dir)?.put(&mut out, uid(&task_user) == uid(&user));
+        command::put_working_dir(&mut out, spec, image);
+        out.put("open_stdin", "1");
+        restrictions.put(&mut out, uid(&task_user) == uid(&user));
         command::put_rlimits(&mut out, spec).map_err(|it| it.message)?;
         let group = self.find_cgroup(&spec.container_id);
         self.put_user_and_cgroups(&mut out, user.as_ref(), group.as_ref());
-        if self.mount_namespace || self.pid_namespace {
+        if image.is_some() || self.mount_namespace || self.pid_namespace {
             out.put("started", process.start_time.to_string());
             out.put("join", process.pid.to_string());
         }
@@ -178,6 +180,24 @@ impl ProcessLauncher {
             SessionCommand { socket, stdin },
             [Some(stdout), stderr],
         ))
+    }
+}
+
+/// Looks up the user that a session asks for. The task's own user may be unknown to its image.
+async fn find_user(name: &str, image: Option<&ImageContext>) -> Result<User, String> {
+    match image {
+        Some(image) if image.user.name == name => Ok(image.user.clone()),
+        Some(image) => {
+            let layers = image.layers.clone();
+            let accounts = run_blocking_with_timeout(move || Accounts::read(&layers)).await?;
+            let user = accounts.resolve(name);
+            user.ok_or_else(|| format!("user '{name}' does not exist in the task's image"))
+        }
+        None => {
+            let user = users::find_async(name).await;
+            let user = user.map_err(|it| format!("failed to look up user '{name}': {it}"))?;
+            user.ok_or_else(|| format!("user '{name}' does not exist on this agent"))
+        }
     }
 }
 

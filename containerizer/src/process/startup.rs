@@ -2,7 +2,7 @@
 
 use super::{
     ProcessLauncher, SpecWriter, exec::exec_via_shim, fork_client::ForkClient, protocol,
-    put_cgroup, remove_cgroup, resolv_conf,
+    put_cgroup, read_only_shim::ReadOnlyShim, remove_cgroup, resolv_conf,
 };
 use crate::{
     cgroups::{self, CgroupLimits, CgroupTree, devices::DeviceFilter, shared_parent::SharedParent},
@@ -24,6 +24,7 @@ impl ProcessLauncher {
         shared_parent: Option<&SharedParent>,
         runtime_dirs: &RuntimeDirs,
         logs: LogLimits,
+        has_images: bool,
     ) -> Result<ProcessLauncher, String> {
         if protocol::start_time(std::process::id() as i32).is_none() {
             return Err("/proc is not mounted: run `mount -t proc proc /proc`".into());
@@ -65,9 +66,19 @@ impl ProcessLauncher {
             Some(dns) => resolv_conf::prepare(dns, runtime_dirs.disk(), is_supported("mount"))?,
             None => None,
         };
+        let read_only_shim = has_images
+            .then(|| ReadOnlyShim::mount(&config.shim))
+            .transpose()?;
+        let shim = read_only_shim
+            .as_ref()
+            .map_or(&config.shim, |it| &it.path)
+            .clone();
         let launcher = ProcessLauncher {
-            config: config.clone(),
-            fork_client: ForkClient::new(&config.shim, runtime_dirs),
+            fork_client: ForkClient::new(&shim, runtime_dirs),
+            config: ProcessConfig {
+                shim,
+                ..config.clone()
+            },
             tree,
             legacy_trees,
             legacy_root,
@@ -77,6 +88,7 @@ impl ProcessLauncher {
             mount_namespace: is_supported("mount"),
             resolv_conf,
             logs,
+            _read_only_shim: read_only_shim,
         };
         launcher.log_isolation(device_filter_error);
         Ok(launcher)

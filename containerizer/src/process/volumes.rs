@@ -4,6 +4,7 @@
 use super::{LaunchError, protocol::SpecWriter};
 use crate::{
     blocking_io::{MAX_MOUNTS, run_blocking_with_timeout},
+    images::{ImageContext, image_of},
     mpi::SANDBOX_ALIAS,
     sandbox_paths::{self, ResolvedPath, SandboxView},
     spec::ContainerSpec,
@@ -70,14 +71,17 @@ pub(super) async fn put_volumes(
     mut out: SpecWriter,
     spec: &ContainerSpec,
     mount_namespace: bool,
+    image: Option<&ImageContext>,
 ) -> Result<SpecWriter, LaunchError> {
+    let in_image = image.map(|it| PathBuf::from(&it.sandbox));
     let container = spec.container.as_ref();
     if spec.volumes.is_empty() && container.is_none_or(|it| it.volumes.is_empty()) {
-        put_volumes_blocking(&mut out, spec, mount_namespace)?;
+        put_volumes_blocking(&mut out, spec, mount_namespace, in_image)?;
         return Ok(out);
     }
     let spec = spec.clone();
-    let put = move || put_volumes_blocking(&mut out, &spec, mount_namespace).map(|()| out);
+    let put =
+        move || put_volumes_blocking(&mut out, &spec, mount_namespace, in_image).map(|()| out);
     run_blocking_with_timeout(put)
         .await
         .unwrap_or_else(|error| Err(LaunchError::runtime(error)))
@@ -87,6 +91,7 @@ fn put_volumes_blocking(
     out: &mut SpecWriter,
     spec: &ContainerSpec,
     mount_namespace: bool,
+    sandbox_in_image: Option<PathBuf>,
 ) -> Result<(), LaunchError> {
     let mut binds = Vec::new();
     collect_binds(&mut binds, spec, mount_namespace)?;
@@ -96,6 +101,20 @@ fn put_volumes_blocking(
              {MAX_MOUNTS}",
             binds.len()
         )));
+    }
+    if let Some(sandbox) = sandbox_in_image {
+        for bind in &mut binds {
+            if let Ok(relative) = bind.to.strip_prefix(&spec.sandbox) {
+                bind.to = sandbox.join(relative);
+            }
+        }
+        let bind = BindMount {
+            from: spec.sandbox.clone(),
+            to: sandbox,
+            is_dir: true,
+            read_only: false,
+        };
+        binds.insert(0, bind);
     }
     // Mount outer volumes first; otherwise they would hide the nested ones. The sandbox's alias
     // comes last, so that it includes them.
@@ -115,6 +134,8 @@ fn put_volumes_blocking(
         };
         if let Some(mount_point) = binds[..index].iter().rev().find_map(path_in_outer)
             && !ensure_mount_point(spec, &mount_point, bind.is_dir)?
+            // In an image, the shim creates it.
+            && image_of(spec).is_none()
         {
             let (to, mount_point) = (bind.to.display(), mount_point.display());
             return Err(LaunchError::invalid(format!(
@@ -214,7 +235,7 @@ fn add_volume(
                 false => target.ensure_file(),
             };
             created.map_err(|error| volume_error(&to, &error))?;
-        } else if !to.exists() {
+        } else if image_of(spec).is_none() && !to.exists() {
             return Err(LaunchError::invalid(format!(
                 "volume at {container_path}: an absolute container_path must already exist on \
                  the agent's host"

@@ -71,7 +71,8 @@ pub(super) fn collect(
         return Ok(Vec::new());
     }
     let is_process = spec.kind == ContainerizerKind::Process;
-    let mut requests = from_variables(&spec.command, is_process)?;
+    let sees_host = is_process && crate::images::image_of(spec).is_none();
+    let mut requests = from_variables(&spec.command, sees_host)?;
     let volumes = container.map(|it| &it.volumes);
     for (index, volume) in volumes.into_iter().flatten().enumerate() {
         let Some(source) = volume

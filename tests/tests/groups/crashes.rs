@@ -1,6 +1,9 @@
 //! Kills the agent at random points while groups with networks and volumes launch and end.
 
-use super::support::{RclonePlugin, launch_group, member, mounts_below, with_image};
+use super::{
+    native_images,
+    support::{RclonePlugin, launch_group, member, mounts_below, with_image},
+};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use std::{
@@ -26,6 +29,17 @@ const RESOURCES: &str = "--resources=cpus:1.2;mem:4096;disk:4096";
 
 #[test]
 fn agent_crashes_leak_no_process_namespace_address_or_mount() -> Result<()> {
+    crash_during_launches(false)
+}
+
+#[test]
+#[ignore = "run by `make test-provisioner`"]
+fn agent_crashes_during_pulls_of_native_images_leak_nothing() -> Result<()> {
+    crash_during_launches(true)
+}
+
+/// With `is_native`, the agent pulls another image for each group.
+fn crash_during_launches(is_native: bool) -> Result<()> {
     prepare_docker()?;
     RclonePlugin::install()?;
     cni::run_isolated(|networks| {
@@ -33,12 +47,19 @@ fn agent_crashes_leak_no_process_namespace_address_or_mount() -> Result<()> {
         let plugin = RclonePlugin::start()?;
         let mut cluster = Cluster::start(&[])?;
         let [config_dir, plugins_dir] = networks.agent_flags();
-        let flags = [
+        let archives = tempfile::tempdir()?;
+        let registry = format!("--docker_registry={}", archives.path().display());
+        let mut flags = vec![
             RESOURCES,
             "--docker_remove_delay=0secs",
             &config_dir,
             &plugins_dir,
         ];
+        if is_native {
+            native_images::write_archives(archives.path(), GROUPS)?;
+            flags.extend(native_images::FLAGS);
+            flags.push(&registry);
+        }
         cluster.add_agent(&flags)?;
         let work_dir = cluster.agents[0].work_dir.clone();
         let mut scheduler = TestScheduler::subscribe_default(cluster.master.address, "groups")?;
@@ -56,7 +77,7 @@ fn agent_crashes_leak_no_process_namespace_address_or_mount() -> Result<()> {
                 }
                 anyhow::Ok(crashes)
             });
-            let statuses = run_groups(&mut scheduler, &plugin, trigger);
+            let statuses = run_groups(&mut scheduler, &plugin, is_native, trigger);
             (statuses, killer.join().expect("the killer does not panic"))
         });
         let (statuses, crashes) = (statuses?, crashes?);
@@ -88,6 +109,7 @@ fn agent_crashes_leak_no_process_namespace_address_or_mount() -> Result<()> {
 fn run_groups(
     scheduler: &mut TestScheduler,
     plugin: &RclonePlugin,
+    is_native: bool,
     crash: mpsc::SyncSender<()>,
 ) -> Result<BTreeMap<String, Value>> {
     let mut waiting: BTreeSet<usize> = (0..GROUPS).collect();
@@ -102,7 +124,7 @@ fn run_groups(
                 .all(|it| scheduler::scalar_amount(offer, it.0) >= it.1);
             match fits.then(|| waiting.pop_first()).flatten() {
                 Some(number) => {
-                    launch(scheduler, offer, number, plugin)?;
+                    launch(scheduler, offer, number, plugin, is_native)?;
                     if number % 3 == 0 {
                         let _ = crash.try_send(());
                     }
@@ -140,6 +162,7 @@ fn launch(
     offer: &Value,
     number: usize,
     plugin: &RclonePlugin,
+    is_native: bool,
 ) -> Result<()> {
     let serve = "echo up > shared/index.html; exec busybox httpd -f -p 80 -h shared";
     let mut sidecar = member(&format!("sidecar-{number}"), offer, serve);
@@ -150,6 +173,9 @@ fn launch(
     let fetch = "until busybox wget -qO page http://127.0.0.1/; do sleep 0.05; done";
     let command = format!("{fetch}; cp page data/ && exit 7");
     let mut main = member(&format!("main-{number}"), offer, &command);
+    if is_native {
+        [main, sidecar] = [main, sidecar].map(|it| native_images::with_archive(it, number));
+    }
     let name = format!("volume-{number}");
     let options = json!({ "parameter": [{ "key": "remote", "value": plugin.store(&name)? }] });
     let volume = json!({ "driver": "rclone", "name": name, "driver_options": options });
@@ -178,6 +204,7 @@ fn find_leaks(
 ) -> Result<Vec<String>> {
     let mut leaks = networks.in_use(work_dir)?;
     leaks.extend(plugin.mounts()?);
+    leaks.extend(native_images::stored(work_dir));
     let docker = Command::new("docker")
         .args(["ps", "--all", "--no-trunc"])
         .output()?;

@@ -2,5 +2,6 @@
 
 mod crashes;
 mod lifecycle;
+mod native_images;
 mod support;
 mod volumes;

@@ -1,0 +1,81 @@
+//! The flags of the image provisioner.
+
+use crate::flags::AgentFlags;
+use anyhow::{Result, anyhow, ensure};
+use std::path::Path;
+use tepui_containerizer::images::ImageConfig;
+use tepui_service::flags::{FlagValue, FlagValueError};
+
+/// What runs containers of type `MESOS` that have an image.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ImageRuntime {
+    /// The Docker engine.
+    Docker,
+    /// The process containerizer.
+    Native,
+}
+
+impl FlagValue for ImageRuntime {
+    fn parse(text: &str) -> Result<ImageRuntime, FlagValueError> {
+        match text {
+            "docker" => Ok(ImageRuntime::Docker),
+            "native" => Ok(ImageRuntime::Native),
+            _ => Err(format!("{text:?} is neither docker nor native").into()),
+        }
+    }
+}
+
+/// Returns a warning for each flag that has no effect with the Docker engine.
+pub(crate) fn warnings(flags: &AgentFlags) -> impl Iterator<Item = String> {
+    let given = [
+        ("docker_registry", flags.docker_registry.is_some()),
+        (
+            "docker_registry_mirrors",
+            flags.docker_registry_mirrors.is_some(),
+        ),
+        ("docker_store_dir", flags.docker_store_dir.is_some()),
+    ];
+    let is_unused = flags.image_runtime == ImageRuntime::Docker;
+    let unused = given.into_iter().filter(move |it| it.1 && is_unused);
+    unused.map(|(name, _)| format!("--{name} is ignored without --image_runtime=native"))
+}
+
+/// Returns the images that `--image_gc_config` keeps.
+pub(crate) fn excluded_images(flags: &AgentFlags) -> Vec<String> {
+    let config = flags.image_gc_config.as_ref().and_then(|it| it.config());
+    config
+        .map(|it| it.excluded_images.clone())
+        .unwrap_or_default()
+}
+
+/// Builds the provisioner's configuration, apart from the credentials. `owner` is the agent's
+/// ownership label.
+///
+/// # Errors
+/// Names the invalid flag.
+pub(crate) fn image_config(
+    flags: &AgentFlags,
+    work_dir: &Path,
+    owner: &str,
+) -> Result<ImageConfig> {
+    ensure!(
+        flags.containerizers.process,
+        "--image_runtime=native needs `process` in --containerizers"
+    );
+    let store_dir = match flags.docker_store_dir.as_ref().filter(|it| !it.is_empty()) {
+        // The directory may also have the store of Mesos or of another agent.
+        Some(dir) => Path::new(dir).join(format!("tepui-{owner}")),
+        None => work_dir.join("images"),
+    };
+    let source = flags.docker_registry.as_deref().filter(|it| !it.is_empty());
+    let source = source.map(str::parse).transpose();
+    let mirrors = flags.docker_registry_mirrors.iter().flatten();
+    let mirrors: Result<_, String> = mirrors.map(|it| it.parse()).collect();
+    Ok(ImageConfig {
+        source: source.map_err(|it| anyhow!("--docker_registry: {it}"))?,
+        mirrors: mirrors.map_err(|it| anyhow!("--docker_registry_mirrors: {it}"))?,
+        sandbox_directory: flags.sandbox_directory.clone(),
+        excluded_images: excluded_images(flags),
+        ..ImageConfig::new(std::path::absolute(store_dir)?)
+    })
+}

@@ -1,0 +1,357 @@
+//! Moves a task into the root file system of its image.
+//!
+//! The image controls every path in that file system, so the order of the steps matters. First the
+//! shim copies the mounts that it needs from the host. Then it changes the root, after which no link
+//! can lead to the host, and only then resolves and creates the mount points. `/proc` comes last,
+//! because its links do lead to the host.
+//!
+//! Every file system that the task can write to is `nodev`, so the device nodes that it creates, or
+//! that its image has, cannot be opened.
+
+use crate::{
+    cgroup_view::{attach, clone_tree, path},
+    child::{self, PROC_SELF_FD, file_id},
+    protocol::ShimSpec,
+    sys,
+};
+use libc::{MS_NODEV, MS_NOEXEC, MS_NOSUID, MS_RDONLY, O_DIRECTORY, O_NOFOLLOW, O_PATH, c_ulong};
+use std::{
+    ffi::{CStr, CString},
+    fs, io,
+    os::{
+        fd::{AsRawFd, OwnedFd},
+        unix::fs::symlink,
+    },
+    path::Path,
+};
+
+/// A failed step and its error.
+type Failure = (String, io::Error);
+
+const INERT: c_ulong = MS_NOSUID | MS_NODEV | MS_NOEXEC;
+
+const DEVICES: [&CStr; 6] = [
+    c"/dev/null",
+    c"/dev/zero",
+    c"/dev/full",
+    c"/dev/random",
+    c"/dev/urandom",
+    c"/dev/tty",
+];
+
+const DEVICE_LINKS: [(&str, &str); 5] = [
+    ("/dev/fd", "/proc/self/fd"),
+    ("/dev/stdin", "/proc/self/fd/0"),
+    ("/dev/stdout", "/proc/self/fd/1"),
+    ("/dev/stderr", "/proc/self/fd/2"),
+    ("/dev/ptmx", "pts/ptmx"),
+];
+
+/// Paths that reveal the host's memory, keys or hardware.
+const MASKED: [&CStr; 12] = [
+    c"/proc/acpi",
+    c"/proc/asound",
+    c"/proc/interrupts",
+    c"/proc/kcore",
+    c"/proc/keys",
+    c"/proc/latency_stats",
+    c"/proc/sched_debug",
+    c"/proc/scsi",
+    c"/proc/timer_list",
+    c"/proc/timer_stats",
+    c"/sys/devices/virtual/powercap",
+    c"/sys/firmware",
+];
+
+/// Paths through which root could change the host without any capability.
+const READ_ONLY: [&CStr; 5] = [
+    c"/proc/bus",
+    c"/proc/fs",
+    c"/proc/irq",
+    c"/proc/sys",
+    c"/proc/sysrq-trigger",
+];
+
+/// A copy of one of the host's mounts, and where it goes.
+struct HostMount<'a> {
+    tree: OwnedFd,
+    target: &'a CStr,
+    flags: c_ulong,
+}
+
+/// Gives this process a mount namespace whose root is the overlay of `spec.layers`. `dir` has the
+/// overlay's `upper` and `work`.
+pub fn enter(spec: &ShimSpec<'_>, dir: &CStr) -> Result<(), Failure> {
+    let failed = |step: &'static str| move |error| (format!("cannot {step}"), error);
+    // What the host mounts later would arrive without `nodev`.
+    unshare(libc::CLONE_NEWNS)
+        .and_then(|()| mount(c"", c"/", libc::MS_REC | libc::MS_PRIVATE, c""))
+        .map_err(failed("create a mount namespace"))?;
+    if spec.shm.is_none() {
+        unshare(libc::CLONE_NEWIPC).map_err(failed("create an IPC namespace"))?;
+    }
+    if spec.net_namespace.is_some() {
+        // As in Docker, any user may listen on the low ports of a network of its own. Best effort.
+        let _ = fs::write("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0");
+    }
+    // From here on, the number of a descriptor is also its relative path.
+    sys::trampoline(PROC_SELF_FD).map_err(failed("open /proc"))?;
+    let system = copy_system_mounts(spec).map_err(failed("read the host's /dev or /etc"))?;
+    let cgroups = copy_cgroups(spec).map_err(failed("read the task's cgroups"))?;
+    let volumes = copy_volumes(spec)?;
+    change_root(spec, dir).map_err(failed("mount the image"))?;
+    mount_dev(spec).map_err(failed("mount /dev"))?;
+    mount_sys(&cgroups).map_err(failed("mount /sys"))?;
+    for mount in &system {
+        // Images often link `resolv.conf` to a file that does not exist.
+        if path(mount.target).is_symlink() {
+            fs::remove_file(path(mount.target)).map_err(mount_error(mount.target))?;
+        }
+        mount.attach().map_err(mount_error(mount.target))?;
+    }
+    for mount in &volumes {
+        mount.attach().map_err(mount_error(mount.target))?;
+    }
+    if let Some(dir) = spec.image_cwd {
+        fs::create_dir_all(path(dir)).map_err(failed("create the working directory"))?;
+    }
+    mount_proc(&system[0].tree).map_err(failed("mount /proc"))?;
+    drop((system, cgroups, volumes));
+    close_directories().map_err(failed("close the host's directories"))
+}
+
+/// The last steps for any process in an image, once it has its standard streams.
+pub fn prepare_command(working_dir: &CStr) -> io::Result<()> {
+    // Until the exec, the task's other processes must not read this one's descriptors.
+    // SAFETY: the call takes no pointers.
+    sys::check_errno(unsafe { libc::prctl(libc::PR_SET_DUMPABLE, 0, 0, 0, 0) })?;
+    // Through the host's `/dev/null`, root could change its mode. The task's is a read-only mount.
+    let null = open(c"/dev/null", libc::O_RDWR | O_NOFOLLOW)?;
+    for stream in 0..3 {
+        if sys::fstat(&stream)?.st_rdev == libc::makedev(1, 3) {
+            // SAFETY: both descriptors are open.
+            sys::check_errno(unsafe { libc::dup2(null.as_raw_fd(), stream) })?;
+        }
+    }
+    sys::trampoline(working_dir)?;
+    // A link in `/proc` may have led to a directory of the host, which has no path here.
+    match std::env::current_dir() {
+        Ok(dir) if dir.is_absolute() => Ok(()),
+        _ => Err(io::Error::other("it is outside the image")),
+    }
+}
+
+fn mount_error(target: &CStr) -> impl Fn(io::Error) -> Failure {
+    |error| (format!("cannot mount {}", target.to_string_lossy()), error)
+}
+
+fn open(path: &CStr, flags: libc::c_int) -> io::Result<OwnedFd> {
+    sys::openat(libc::AT_FDCWD, path, flags, 0)
+}
+
+fn fd_path(fd: &OwnedFd) -> io::Result<CString> {
+    Ok(CString::new(fd.as_raw_fd().to_string())?)
+}
+
+fn unshare(kind: libc::c_int) -> io::Result<()> {
+    // SAFETY: the call takes no pointers.
+    sys::check_errno(unsafe { libc::unshare(kind) }).map(drop)
+}
+
+fn mount(kind: &CStr, target: &CStr, flags: c_ulong, options: &CStr) -> io::Result<()> {
+    let (kind, options) = (kind.as_ptr(), options.as_ptr().cast());
+    // SAFETY: the strings are NUL-terminated.
+    sys::check_errno(unsafe { libc::mount(kind, target.as_ptr(), kind, flags, options) }).map(drop)
+}
+
+/// Mounts a file system at a directory, which is created if necessary and must not be a link.
+fn mount_at_dir(kind: &CStr, dir: &CStr, flags: c_ulong, options: &CStr) -> io::Result<()> {
+    fs::create_dir_all(path(dir))?;
+    open(dir, O_PATH | O_DIRECTORY | O_NOFOLLOW)?;
+    mount(kind, dir, flags, options)
+}
+
+impl<'a> HostMount<'a> {
+    fn copy(source: &CStr, target: &'a CStr, flags: c_ulong) -> io::Result<HostMount<'a>> {
+        let tree = clone_tree(source, can_restrict_submounts())?;
+        Ok(HostMount {
+            tree,
+            target,
+            flags,
+        })
+    }
+
+    fn attach(&self) -> io::Result<()> {
+        let target = path(self.target);
+        if sys::fstat(&self.tree)?.st_mode & libc::S_IFMT == libc::S_IFDIR {
+            fs::create_dir_all(target)?;
+        } else if !target.exists() {
+            target.parent().map_or(Ok(()), fs::create_dir_all)?;
+            let flags = libc::O_CREAT | libc::O_NONBLOCK;
+            sys::openat(libc::AT_FDCWD, self.target, flags, 0o644)?;
+        }
+        let mount_point = open(self.target, O_PATH)?;
+        if file_id(&mount_point)? == file_id(&open(c"/", O_PATH)?)? {
+            return Err(io::Error::other("it is the root directory"));
+        }
+        attach(&self.tree, &fd_path(&mount_point)?)?;
+        let mounted = fd_path(&self.tree)?;
+        match can_restrict_submounts() {
+            // `mount_setattr` has the same values for these flags.
+            true => sys::add_mount_flags_recursive(&mounted, self.flags),
+            false => sys::add_mount_flags(&mounted, self.flags),
+        }
+    }
+}
+
+fn can_restrict_submounts() -> bool {
+    sys::add_mount_flags_recursive(c"/", 0).is_ok()
+}
+
+/// Copies the devices, starting with `/dev/null`, and the files that describe the network.
+fn copy_system_mounts<'a>(spec: &ShimSpec<'a>) -> io::Result<Vec<HostMount<'a>>> {
+    let mut mounts = Vec::new();
+    for device in DEVICES {
+        mounts.push(HostMount::copy(device, device, MS_RDONLY)?);
+    }
+    if let Some(dir) = spec.shm {
+        mounts.push(HostMount::copy(dir, c"/dev/shm", INERT)?);
+    }
+    for (file, target) in [
+        (spec.resolv_conf, c"/etc/resolv.conf"),
+        (spec.hosts_file, c"/etc/hosts"),
+        (spec.hostname_file, c"/etc/hostname"),
+    ] {
+        if let Some(file) = file.or(path(target).exists().then_some(target)) {
+            mounts.push(HostMount::copy(file, target, MS_RDONLY | INERT)?);
+        }
+    }
+    Ok(mounts)
+}
+
+/// Returns the task's cgroups, each with the name of its hierarchy, which is empty for v2.
+fn copy_cgroups(spec: &ShimSpec<'_>) -> io::Result<Vec<(String, OwnedFd)>> {
+    let copy = |(dir, mount_point): &(&CStr, &CStr)| {
+        let hierarchy = fs::canonicalize(path(mount_point))?;
+        let is_v1 = !path(dir).join("cgroup.controllers").exists();
+        let name = hierarchy.file_name().filter(|_| is_v1).unwrap_or_default();
+        Ok((name.to_string_lossy().into_owned(), clone_tree(dir, false)?))
+    };
+    spec.cgroup_views.iter().map(copy).collect()
+}
+
+fn copy_volumes<'a>(spec: &ShimSpec<'a>) -> Result<Vec<HostMount<'a>>, Failure> {
+    let volumes = spec.binds.iter().map(|bind| {
+        let flags = MS_NODEV | if bind.read_only { MS_RDONLY } else { 0 };
+        sys::open_mount_path(bind.from, &spec.task_writable_dirs)
+            .and_then(|source| HostMount::copy(&fd_path(&source)?, bind.to, flags))
+            .map_err(mount_error(bind.from))
+    });
+    volumes.collect()
+}
+
+/// Mounts the overlay over `dir`, and makes it the root. The working directory stays.
+fn change_root(spec: &ShimSpec<'_>, dir: &CStr) -> io::Result<()> {
+    // The options have room for one page, and no quoting, so they name descriptors.
+    let layers = spec.layers.iter().map(|it| open(it, O_PATH));
+    let layers = layers.collect::<io::Result<Vec<_>>>()?;
+    let lower = Vec::from_iter(layers.iter().map(|it| it.as_raw_fd().to_string())).join(":");
+    let own = open(dir, O_PATH)?;
+    let own = own.as_raw_fd();
+    let overlay = |extra: &str| {
+        let options = format!("lowerdir={lower},upperdir={own}/upper,workdir={own}/work{extra}");
+        mount(c"overlay", dir, MS_NODEV, &CString::new(options)?)
+    };
+    // Without this option, which needs Linux 5.10, the end of a task syncs the whole disk.
+    overlay(",volatile").or_else(|_| overlay(""))?;
+    let (descriptors, here) = (open(c".", O_PATH)?, c".".as_ptr());
+    sys::trampoline(dir)?;
+    // SAFETY: the paths are NUL-terminated, and the descriptor is open. The task gets this umask
+    // anyway.
+    unsafe {
+        libc::umask(0o022);
+        sys::check_errno(libc::syscall(libc::SYS_pivot_root, here, here) as libc::c_int)?;
+        sys::check_errno(libc::umount2(here, libc::MNT_DETACH))?;
+        sys::check_errno(libc::fchdir(descriptors.as_raw_fd())).map(drop)
+    }
+}
+
+fn mount_dev(spec: &ShimSpec<'_>) -> io::Result<()> {
+    mount_at_dir(
+        c"tmpfs",
+        c"/dev",
+        MS_NOSUID | MS_NODEV,
+        c"mode=755,size=64m",
+    )?;
+    let options = c"newinstance,ptmxmode=666,mode=620,gid=5";
+    mount_at_dir(c"devpts", c"/dev/pts", MS_NOSUID | MS_NOEXEC, options)?;
+    match mount_at_dir(c"mqueue", c"/dev/mqueue", INERT, c"") {
+        // The kernel has no message queues.
+        Err(error) if error.raw_os_error() == Some(libc::ENODEV) => {}
+        other => other?,
+    }
+    if spec.shm.is_none() {
+        let options = format!("mode=1777,size={}", spec.shm_bytes.unwrap_or(64 << 20));
+        mount_at_dir(c"tmpfs", c"/dev/shm", INERT, &CString::new(options)?)?;
+    }
+    DEVICE_LINKS
+        .iter()
+        .try_for_each(|(link, target)| symlink(target, link))
+}
+
+fn mount_sys(cgroups: &[(String, OwnedFd)]) -> io::Result<()> {
+    const ROOT: &CStr = c"/sys/fs/cgroup";
+    mount_at_dir(c"sysfs", c"/sys", MS_RDONLY | INERT, c"")?;
+    if cgroups.is_empty() {
+        return Ok(());
+    }
+    unshare(libc::CLONE_NEWCGROUP)?;
+    if cgroups.iter().all(|(name, _)| !name.is_empty()) {
+        mount(c"tmpfs", ROOT, INERT, c"mode=755")?;
+    }
+    for (name, tree) in cgroups {
+        let target = &CString::new([ROOT.to_bytes(), b"/", name.as_bytes()].concat())?;
+        let (tree, flags) = (tree.try_clone()?, MS_RDONLY | INERT);
+        HostMount {
+            tree,
+            target,
+            flags,
+        }
+        .attach()?;
+        // Controllers that share a hierarchy, as in `cpu,cpuacct`.
+        for alias in name.split(',').map(|it| path(ROOT).join(it)) {
+            if !alias.exists() {
+                symlink(name, alias)?;
+            }
+        }
+    }
+    sys::add_mount_flags(ROOT, MS_RDONLY)
+}
+
+fn mount_proc(null: &OwnedFd) -> io::Result<()> {
+    mount_at_dir(c"proc", c"/proc", INERT, c"")?;
+    for target in READ_ONLY.into_iter().filter(|it| path(it).exists()) {
+        child::bind_mount(target, target)?;
+        sys::add_mount_flags(target, MS_RDONLY)?;
+    }
+    for target in MASKED {
+        match fs::symlink_metadata(path(target)) {
+            Ok(it) if it.is_dir() => mount(c"tmpfs", target, MS_RDONLY | INERT, c"")?,
+            Ok(it) if it.is_file() => child::bind_mount(&fd_path(null)?, target)?,
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// The exec would close them too late: the path of the program could lead through one of them.
+fn close_directories() -> io::Result<()> {
+    let names = fs::read_dir(".")?.map(|it| Ok(it?.file_name()));
+    for name in names.collect::<io::Result<Vec<_>>>()? {
+        if let (true, Ok(fd)) = (Path::new(&name).is_dir(), name.to_string_lossy().parse()) {
+            // SAFETY: this process executes the task or exits, and never returns to their owners.
+            unsafe { libc::close(fd) };
+        }
+    }
+    Ok(())
+}
