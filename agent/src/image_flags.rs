@@ -3,8 +3,14 @@
 use crate::flags::AgentFlags;
 use anyhow::{Result, anyhow, ensure};
 use std::path::Path;
-use tepui_containerizer::images::ImageConfig;
+use tepui_containerizer::{
+    DockerConfig,
+    images::{ImageConfig, check_host},
+};
 use tepui_service::flags::{FlagValue, FlagValueError};
+
+/// The default place of the store in the work directory.
+const STORE_DIR: &str = "images";
 
 /// What runs containers of type `MESOS` that have an image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,6 +29,16 @@ impl FlagValue for ImageRuntime {
             _ => Err(format!("{text:?} is neither docker nor native").into()),
         }
     }
+}
+
+/// Returns whether a new agent with this work directory should get `--image_runtime=native`: Docker
+/// is not installed, and the host can run images without it. Blocks.
+pub fn should_run_images_natively(work_dir: &Path) -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let mut dirs = std::env::split_paths(&path).chain(["/usr/sbin".into()]);
+    let has_docker =
+        DockerConfig::default().socket.exists() || dirs.any(|it| it.join("dockerd").is_file());
+    !has_docker && check_host(&work_dir.join(STORE_DIR)).is_ok()
 }
 
 /// Returns a warning for each flag that has no effect with the Docker engine.
@@ -65,7 +81,7 @@ pub(crate) fn image_config(
     let store_dir = match flags.docker_store_dir.as_ref().filter(|it| !it.is_empty()) {
         // The directory may also have the store of Mesos or of another agent.
         Some(dir) => Path::new(dir).join(format!("tepui-{owner}")),
-        None => work_dir.join("images"),
+        None => work_dir.join(STORE_DIR),
     };
     let source = flags.docker_registry.as_deref().filter(|it| !it.is_empty());
     let source = source.map(str::parse).transpose();

@@ -34,6 +34,8 @@ mod render;
 mod resources;
 mod shell;
 
+pub use image_flags::should_run_images_natively;
+
 use crate::{
     api::context::{ApiContext, SharedComponents},
     checkpoint::StoredLog,

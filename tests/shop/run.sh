@@ -1,5 +1,6 @@
 #!/bin/sh
-# Follows docs/start/shop.md under load, with real PostgreSQL, Redis, nginx and etcd. Requires root.
+# Follows docs/start/shop.md under load, with real PostgreSQL, Redis, nginx and etcd, and then runs the shop without
+# Docker. Requires root.
 # TEPUI_BIN names a directory with binaries that are already built. The logs stay in target/shop/logs.
 # The test has its own Docker engine and its own network, PID and mount namespaces: it sees only loopback, and its
 # processes and images end with it.
@@ -12,6 +13,7 @@ target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
     exit 1
 }
 scripts/setup.sh chaos
+registry=$(scripts/registry.sh)
 tests/shop/install.sh "$target/shop/programs"
 if [ -z "${TEPUI_BIN:-}" ]; then
     echo "==> building the binaries"
@@ -27,7 +29,7 @@ trap 'rm -rf "$work"' EXIT
 trap 'exit 130' INT TERM
 # The shell is PID 1, and reaps orphans. The empty /run hides this machine's Docker engine.
 # shellcheck disable=SC2016 # The inner shell expands the variables.
-env -i PATH="$binaries:$PATH" HOME="$work" TMPDIR="$work" LC_ALL=C.UTF-8 PYTHONPATH=tests \
+env -i PATH="$binaries:$registry:$PATH" HOME="$work" TMPDIR="$work" LC_ALL=C.UTF-8 PYTHONPATH=tests \
     unshare --net --mount --pid --fork --kill-child --mount-proc sh -ec '
         ip link set lo up
         mkdir -p /var/backups

@@ -14,6 +14,7 @@ from shop_clients import HOSTS, Answer, Customer, EtcdClient, ask_etcd, etcd_key
 from tutorial import TIMEOUT, Command, Tutorial
 
 WORK_DIR, PROGRAMS, LOGS = map(Path, sys.argv[1:])
+REGISTRY = "127.0.0.1:5000"
 report = Report(LOGS)
 tutorial = Tutorial(ROOT / "docs/start/shop.md", shutil.copytree(ROOT / "examples/shop", WORK_DIR / "shop"), report)
 
@@ -48,8 +49,8 @@ def docker_engine():
     return daemon("dockerd", f"dockerd --config-file={path}", lambda log: "API listen on" in log)
 
 
-def cluster():
-    [command] = tutorial.take("Start a cluster")
+def cluster(page=tutorial):
+    [command] = page.take("Start a cluster")
     return daemon("cluster", command.line.removeprefix("sudo "), command.prints)
 
 
@@ -129,6 +130,34 @@ def upgrade_etcd(customer):
     check_answers(customer.take(4), "the shop is not disturbed", {4})
 
 
+def registry():
+    storage = {"filesystem": {"rootdirectory": str(WORK_DIR / "registry")}}
+    path = write(WORK_DIR / "registry.yml", json.dumps({"version": "0.1", "storage": storage, "http": {"addr": REGISTRY}}))
+    return daemon("registry", f"docker-registry serve {path}", lambda log: "listening on" in log)
+
+
+def push_images():
+    """Moves the images of the original file to the registry."""
+    text = read(ROOT / "examples/shop/shop.yaml")
+    for image in set(re.findall(r'image: "(.*?)"', text)):
+        shell(f"docker tag {image} {REGISTRY}/{image} && docker push -q {REGISTRY}/{image}")
+    write(tutorial.directory / "shop.yaml", text.replace('image: "', f'image: "{REGISTRY}/'))
+
+
+def run_without_docker():
+    shell("mount --bind /dev/null $(command -v dockerd) && rm -rf /run/docker.sock /var/backups/shop")
+    again = Tutorial(ROOT / "docs/start/shop.md", tutorial.directory, report)
+    again.remaining["Deploy the shop"].remove(Command("./build.sh"))
+    with cluster(again):
+        try:
+            again.follow("Deploy the shop")
+            shell("tepui service restart shop/db --wait && tepui job run shop-backup --wait")
+            dump = shell("cat /var/backups/shop/*.dump | tepui exec -i shop/db -- pg_restore -f -")
+            report.check("teapot" in dump, "without Docker, an order outlives a restart and is backed up")
+        finally:
+            save_diagnostics()
+
+
 with docker_engine():
     shell(f"'{ROOT}/tests/shop/images.sh' '{PROGRAMS}'")
     with cluster():
@@ -142,5 +171,9 @@ with docker_engine():
         finally:
             report.finished.set()
             save_diagnostics()
+    with registry():
+        push_images()
+with registry():
+    run_without_docker()
 print(f"{'FAILED' if report.failed else 'passed'}; the logs are in {LOGS}")
 sys.exit(report.failed)

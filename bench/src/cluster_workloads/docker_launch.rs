@@ -69,7 +69,8 @@ async fn run(measure: &mut Measurement) -> Result<()> {
     let mut launches = 0;
     for index in 0..measure.repeats as usize {
         measure.record_duration(DIRECT, launch_direct(&docker, &image, index).await?);
-        let via_agent = launch_via_agent(&driver, &mut events, &image, index).await?;
+        let via_agent =
+            launch_via_agent(&driver, &mut events, Some(task::docker(&image)), index).await?;
         measure.record_duration(VIA_AGENT, via_agent);
         launches += 1;
         if !measure.finish_step() {
@@ -94,10 +95,10 @@ async fn launch_direct(docker: &Docker, image: &str, index: usize) -> Result<Dur
 }
 
 /// Returns the time from ACCEPT to the TASK_RUNNING update, as observed by the framework.
-async fn launch_via_agent(
+pub(super) async fn launch_via_agent(
     driver: &Driver,
     events: &mut Events,
-    image: &str,
+    container: Option<v1::ContainerInfo>,
     index: usize,
 ) -> Result<Duration> {
     let id = format!("bench-{index}");
@@ -110,14 +111,16 @@ async fn launch_via_agent(
                         driver.decline(offer.id, Some(Duration::ZERO)).await?;
                         continue;
                     }
+                    let is_docker = container.as_ref().is_some_and(|it| it.docker.is_some());
+                    let argv0 = (!is_docker).then(|| "sleep".to_owned());
                     let command = v1::CommandInfo {
                         shell: Some(false),
                         value: Some("sleep".into()),
-                        arguments: vec!["1000".into()],
+                        arguments: argv0.into_iter().chain(["1000".into()]).collect(),
                         ..Default::default()
                     };
                     let mut task = task::task(&id, &offer, 0.1, 32.0, command);
-                    task.container = Some(task::docker(image));
+                    task.container.clone_from(&container);
                     accepted_at = Some(Instant::now());
                     // No filter: the unused resources must be offered again for the next launch.
                     let filters = v1::Filters {

@@ -18,6 +18,7 @@ mod elasticity;
 mod external;
 mod hostile;
 mod http_framework;
+mod images;
 mod jobs;
 pub(crate) mod json_commands;
 mod latency;
@@ -67,4 +68,5 @@ pub(crate) static ALL: &[&Workload] = &[
     &commit::WORKLOAD,
     &snapshot::WORKLOAD,
     &docker_launch::WORKLOAD,
+    &images::WORKLOAD,
 ];

@@ -13,7 +13,7 @@ use std::{fs, io, path::Path};
 ///
 /// # Errors
 /// Returns the reason why they cannot.
-pub(super) fn check(store_dir: &Path) -> Result<(), String> {
+pub fn check_host(store_dir: &Path) -> Result<(), String> {
     if !users::is_root() {
         return Err("the agent must run as root".into());
     }

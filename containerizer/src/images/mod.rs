@@ -16,6 +16,7 @@ mod settings;
 mod single_flight;
 mod store;
 
+pub use host::check_host;
 pub(crate) use host::in_mount_namespace;
 pub use registry::{ImageSource, Registry};
 pub(crate) use root_fs::{ImageContext, RootFs};
@@ -89,7 +90,7 @@ impl Provisioner {
     /// Opens the store. Blocks on disk I/O.
     pub fn open(config: &ImageConfig) -> Result<Provisioner, String> {
         let dir = &config.store_dir;
-        host::check(dir)?;
+        check_host(dir)?;
         let store = ImageStore::open(dir)
             .map_err(|error| format!("cannot open {}: {error}", dir.display()))?;
         Ok(Provisioner {

@@ -14,7 +14,7 @@ use std::{
     path::{Path, PathBuf},
 };
 use tepui_model::wire;
-use tepui_safe_fs::SafeDir;
+use tepui_safe_fs::{SafeDir, create_shared_dir};
 
 /// A bind mount of a directory or file.
 struct BindMount {
@@ -173,6 +173,10 @@ fn collect_binds(
         let mut read_only = volume.mode() == wire::volume::Mode::Ro;
         let mut nested = Vec::new();
         let source = if Path::new(host).is_absolute() {
+            // As in the Docker engine. A host path in an image already amounts to root.
+            if image_of(spec).is_some() && !Path::new(host).exists() {
+                create_shared_dir(host.as_ref()).map_err(|it| volume_error(host.as_ref(), &it))?;
+            }
             VolumeSource::Host(host.into())
         } else {
             // A relative host path refers to the sandbox, and is created there if necessary.

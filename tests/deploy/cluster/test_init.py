@@ -354,6 +354,31 @@ def expiry():
     wait_until("the service answers", lambda: on("edge", f"curl -sS 127.0.0.1:{PORT}") == "Hello")
 
 
+def images():
+    """A host without Docker runs an image, with its check, through a restart of the agent."""
+    boot("bare")
+    on("bare", "systemctl stop docker.socket docker; rm -f /run/docker.sock $(command -v dockerd)")
+    # A test host's root is an overlay, which cannot hold another.
+    on("bare", "mkdir -p /var/lib/tepui /var/lib/docker/own; mount --bind /var/lib/docker/own /var/lib/tepui")
+    run(CHECKOUT / "scripts/test-image.sh")
+    run("sh", "-c", f"docker save tepui-test:1 | docker exec -i {container('bare')} dd of=/srv/tepui-test.tar")
+    on("bare", join_command("agent") + " --flag agent.docker_registry=/srv")
+    service = {
+        "id": "/boxed",
+        "cmd": "echo kept >/mark; exec sleep 3600",
+        "cpus": 0.1,
+        "container": {"type": "MESOS", "docker": {"image": "tepui-test:1"}},
+        "constraints": [["hostname", "IS", addresses["bare"]]],
+        "healthChecks": [{"protocol": "COMMAND", "command": {"value": "test ! -e /srv"}, "intervalSeconds": 2}],
+    }
+    tepui("apply --wait -f -", json.dumps(service))
+    tepui("exec boxed -- mv /mark /moved")
+    on("bare", "systemctl restart tepui-agent")
+    wait_until("a file is copied", lambda: tepui("cp boxed:/moved /tmp/moved >&2; cat /tmp/moved") == "kept")
+    tepui("service delete boxed")
+    tepui(f"host remove {container('bare')}")
+
+
 def gone():
     tepui(f"agent drain {agent_of('edge')['id']} --gone")
     wait_until("the agent's unit gives up", lambda: attempt("edge", "systemctl is-failed tepui-agent").returncode == 0)
@@ -362,7 +387,7 @@ def gone():
 
 
 def main():
-    stages = {it.__name__: it for it in [certificates, rotation, attribute, autoscaler, replacement, restore, reinstall, expiry, gone, alone]}
+    stages = {it.__name__: it for it in [certificates, rotation, attribute, images, autoscaler, replacement, restore, reinstall, expiry, gone, alone]}
     unknown = set(sys.argv[1:]) - set(stages)
     assert not unknown, f"unknown stages {unknown}; expected {list(stages)}"
     try:

@@ -207,6 +207,20 @@ impl Unit {
         flags.iter().map(|it| (it.0, it.1.to_owned())).collect()
     }
 
+    /// Chooses the runtime of a new agent, unless the operator has said how it runs containers.
+    fn image_runtime(self, extra: &[&ExtraFlag]) -> Option<(&'static str, String)> {
+        let is_set = |name: &str| {
+            extra.iter().any(|it| it.name == name)
+                || files::exists(&format!("{}/{name}", self.config_path()))
+        };
+        let is_native = self.role == Role::Agent
+            && !["work_dir", "containerizers", "docker_socket"]
+                .into_iter()
+                .any(is_set)
+            && tepui_agent::should_run_images_natively(files::AGENT_WORK_DIR.as_ref());
+        is_native.then(|| ("image_runtime", "native".to_owned()))
+    }
+
     fn environment(self, host: &Host, extra: &[&ExtraFlag]) -> String {
         let mut text = String::new();
         for (name, value) in self.connection_flags() {
@@ -246,6 +260,7 @@ impl Unit {
         for (name, value) in self
             .connection_flags()
             .into_iter()
+            .chain(self.image_runtime(&extra))
             .chain(self.own_flags(host))
         {
             let file = format!("{path}/{name}");

@@ -317,6 +317,9 @@ async fn start_cluster(options: &LocalOptions, containerizers: &str) -> Result<L
             format!("--resources={resources}"),
             format!("--attributes=local:agent-{index}"),
         ];
+        if options.containerizers.is_none() && tepui_agent::should_run_images_natively(&work_dir) {
+            flags.push("--image_runtime=native".to_owned());
+        }
         flags.extend_from_slice(&common_flags);
         let agent = tepui_agent::start(&flags)
             .await
