@@ -385,6 +385,29 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
         "a directory in the work directory that only the agent can access",
     ),
     ("agent/src/checkpoint.rs", "the checkpoints"),
+    ("agent/src/image_flags.rs", "looks for the Docker engine"),
+    (
+        "containerizer/src/images/accounts.rs",
+        "unpacked layers, which do not change, without following links",
+    ),
+    ("containerizer/src/images/host.rs", "the image store"),
+    (
+        "containerizer/src/images/layer.rs",
+        "a layer, from a thread whose root it is",
+    ),
+    (
+        "containerizer/src/images/root_fs.rs",
+        "a sandbox that is still root's, before its task starts",
+    ),
+    (
+        "containerizer/src/images/saved.rs",
+        "the archives in --docker_registry",
+    ),
+    ("containerizer/src/images/store.rs", "the image store"),
+    (
+        "containerizer/src/process/read_only_shim.rs",
+        "the shim's program",
+    ),
     ("containerizer/src/docker/kernel_log.rs", "/dev/kmsg"),
     (
         "containerizer/src/docker/exec_processes.rs",
@@ -475,7 +498,7 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
         "the runtime directory",
     ),
     (
-        "containerizer/src/docker/pull.rs",
+        "containerizer/src/docker/pull_credentials.rs",
         "the agent's registry login",
     ),
     (
