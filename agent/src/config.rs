@@ -309,6 +309,7 @@ impl AgentSettings {
                 .iter()
                 .flat_map(|acls| acls.warnings(EnforcedBy::Agent)),
         );
+        errors.check(image_flags::validate(&flags));
         warnings.extend(image_flags::warnings(&flags));
         warnings.extend(flags.image_gc_config.iter().filter_map(|it| it.warning()));
         let is_open =
@@ -815,6 +816,16 @@ mod tests {
         assert_eq!(identity.hostname, "127.0.0.1");
         let wildcard = settings.identity("0.0.0.0:5051".parse().unwrap());
         assert_eq!(wildcard.address.ip(), Ipv4Addr::LOCALHOST);
+    }
+
+    #[test]
+    fn registry_is_checked_only_for_the_native_runtime() {
+        for (value, is_valid) in [("file:///tmp", true), ("", true), ("hdfs://a/b", false)] {
+            let registry = format!("--docker_registry={value}");
+            let flags = ["--master=127.0.0.1", &registry, "--image_runtime=native"];
+            assert!(parse_settings(&flags[..2]).is_ok(), "{value}");
+            assert_eq!(parse_settings(&flags).is_ok(), is_valid, "{value}");
+        }
     }
 
     fn create_file(path: &Path, content: &str) {

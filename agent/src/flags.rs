@@ -98,7 +98,7 @@ flags! {
         pub docker_kill_orphans: bool = "true",
         /// With --image_runtime=native: the URL of the registry for images that name none (by default
         /// Docker Hub), or a directory of archives from `docker save`.
-        pub docker_registry: Option<String>,
+        pub docker_registry: Option<PathBuf>,
         /// With --image_runtime=native: comma-separated URLs of registries to try before
         /// --docker_registry.
         pub docker_registry_mirrors: Option<Vec<String>>,
@@ -108,7 +108,7 @@ flags! {
         pub docker_socket: PathBuf = "/var/run/docker.sock",
         /// With --image_runtime=native: the directory under which images are stored. Defaults to
         /// --work_dir.
-        pub docker_store_dir: Option<String>,
+        pub docker_store_dir: Option<PathBuf>,
         /// Make the task's user the owner of an external volume's top directory, in containers of
         /// type MESOS.
         pub docker_volume_chown: bool = "false",

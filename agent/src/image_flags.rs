@@ -2,7 +2,7 @@
 
 use crate::flags::AgentFlags;
 use anyhow::{Result, anyhow, ensure};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use tepui_containerizer::{
     DockerConfig,
     images::{ImageConfig, check_host},
@@ -56,6 +56,17 @@ pub(crate) fn warnings(flags: &AgentFlags) -> impl Iterator<Item = String> {
     unused.map(|(name, _)| format!("--{name} is ignored without --image_runtime=native"))
 }
 
+/// Checks the flags of the native runtime, if it is selected.
+///
+/// # Errors
+/// Names the invalid flag.
+pub(crate) fn validate(flags: &AgentFlags) -> Result<()> {
+    match flags.image_runtime {
+        ImageRuntime::Native => image_config(flags, Path::new("/"), "").map(drop),
+        ImageRuntime::Docker => Ok(()),
+    }
+}
+
 /// Returns the images that `--image_gc_config` keeps.
 pub(crate) fn excluded_images(flags: &AgentFlags) -> Vec<String> {
     let config = flags.image_gc_config.as_ref().and_then(|it| it.config());
@@ -78,13 +89,14 @@ pub(crate) fn image_config(
         flags.containerizers.process,
         "--image_runtime=native needs `process` in --containerizers"
     );
-    let store_dir = match flags.docker_store_dir.as_ref().filter(|it| !it.is_empty()) {
+    let given = |flag: &Option<PathBuf>| flag.clone().filter(|it| !it.as_os_str().is_empty());
+    let store_dir = match given(&flags.docker_store_dir) {
         // The directory may also have the store of Mesos or of another agent.
-        Some(dir) => Path::new(dir).join(format!("tepui-{owner}")),
+        Some(dir) => dir.join(format!("tepui-{owner}")),
         None => work_dir.join(STORE_DIR),
     };
-    let source = flags.docker_registry.as_deref().filter(|it| !it.is_empty());
-    let source = source.map(str::parse).transpose();
+    let source = given(&flags.docker_registry);
+    let source = source.map(|it| it.to_string_lossy().parse()).transpose();
     let mirrors = flags.docker_registry_mirrors.iter().flatten();
     let mirrors: Result<_, String> = mirrors.map(|it| it.parse()).collect();
     Ok(ImageConfig {
