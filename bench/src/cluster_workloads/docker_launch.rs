@@ -150,7 +150,7 @@ pub(super) async fn launch_via_agent(
 }
 
 /// Waits up to 60 s for the agent to remove the containers that this run started.
-async fn wait_for_container_removal(docker: &Docker) -> Result<()> {
+pub(super) async fn wait_for_container_removal(docker: &Docker) -> Result<()> {
     let started = Instant::now();
     loop {
         let running = docker

@@ -1,9 +1,12 @@
 //! `images`: an image that the agent runs itself, beside a process task and the Docker engine.
 
-use super::{cluster::block_on, docker_launch::launch_via_agent};
+use super::{
+    cluster::block_on,
+    docker_launch::{launch_via_agent, wait_for_container_removal},
+};
 use crate::{
     cluster, cpu,
-    docker::DEFAULT_IMAGE,
+    docker::{DEFAULT_IMAGE, DEFAULT_SOCKET, connect},
     harness::{measurement::Measurement, parameters::text, result::MetricUnit, workload::Workload},
 };
 use anyhow::{Result, ensure};
@@ -87,7 +90,8 @@ async fn measure_starts(measure: &mut Measurement) -> Result<()> {
         }
     }
     measure.mark_as_baseline(PROCESS);
-    Ok(rig.session.driver.teardown().await?)
+    rig.session.driver.teardown().await?;
+    wait_for_container_removal(&connect(DEFAULT_SOCKET, DEFAULT_IMAGE).await?).await
 }
 
 async fn measure_pulls(measure: &mut Measurement, image: &str) -> Result<()> {
