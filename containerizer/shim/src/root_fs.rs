@@ -28,6 +28,7 @@ use std::{
 /// A failed step and its error.
 type Failure = (String, io::Error);
 
+/// Flags of a mount without programs or devices.
 const INERT: c_ulong = MS_NOSUID | MS_NODEV | MS_NOEXEC;
 
 const DEVICES: [&CStr; 6] = [
@@ -149,6 +150,7 @@ fn open(path: &CStr, flags: libc::c_int) -> io::Result<OwnedFd> {
     sys::openat(libc::AT_FDCWD, path, flags, 0)
 }
 
+/// Returns a path relative to [`PROC_SELF_FD`], the working directory during [`enter`].
 fn fd_path(fd: &OwnedFd) -> io::Result<CString> {
     Ok(CString::new(fd.as_raw_fd().to_string())?)
 }

@@ -168,7 +168,7 @@ impl Containerizer {
             }
             Some(process_config) => {
                 let (owner, legacy_owner) = (&config.owner, config.legacy_owner.as_deref());
-                // Tasks outlive a change of the flag.
+                // Running tasks keep their images after `--image_runtime=native` is removed.
                 let has_images = config.images.is_some()
                     || runtime_dirs
                         .read_specs()?

@@ -213,6 +213,7 @@ impl Unit {
             extra.iter().any(|it| it.name == name)
                 || files::exists(&format!("{}/{name}", self.config_path()))
         };
+        // Only an agent that was configured before has `work_dir`.
         let is_native = self.role == Role::Agent
             && !["work_dir", "containerizers", "docker_socket"]
                 .into_iter()
