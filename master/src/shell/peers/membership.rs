@@ -22,6 +22,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const MAX_LAG_FOR_PROMOTION: u64 = 1000;
 /// A snapshot notice counts as lost if the peer has not requested the snapshot within this time.
 const SNAPSHOT_NOTICE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a new leader waits to hear from a voter that it missed as a follower.
+const NEW_LEADER_GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// Timeout of a membership change.
 const MEMBERSHIP_CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -41,6 +43,7 @@ pub(crate) async fn run(peers: Arc<PeerContext>, dead_after: Option<Duration>) {
             peers.report_snapshot_status(peer, false).await;
         }
         if local_member.handle.leader_term().is_none() {
+            absences.leads_since = None;
             // A follower keeps track too, in case it is elected during the wait.
             if dead_after.is_some()
                 && let Some(status) = replica_status(&local_member.handle).await
@@ -84,6 +87,7 @@ struct Absences {
     newest: Option<NodeId>,
     /// When a voter last joined.
     joined_at: Option<Instant>,
+    leads_since: Option<Instant>,
 }
 
 impl Absences {
@@ -116,6 +120,9 @@ impl Absences {
         now: Instant,
     ) -> Option<NodeId> {
         self.observe(members, &is_present, now);
+        if now - *self.leads_since.get_or_insert(now) < NEW_LEADER_GRACE_PERIOD {
+            return None;
+        }
         let (voters, newest) = (&members.voters, self.newest?);
         let (dead, since) = self.since.iter().min_by_key(|it| it.1)?;
         let has_replacement = voters.len().is_multiple_of(2) && *since <= self.joined_at?;
@@ -445,6 +452,18 @@ mod tests {
             None
         );
         assert_eq!(replaced(&[(3, 0), (4, 4), (4, 4), (4, 4), (4, 4)]), None);
+    }
+
+    #[test]
+    fn a_new_leader_waits_for_a_voter_that_it_missed_as_a_follower() {
+        let (start, limit) = (Instant::now(), Duration::from_secs(30));
+        let mut absences = Absences::default();
+        let members = RaftMembership::from_voters(1..=4);
+        absences.observe(&RaftMembership::from_voters(1..=3), |it| it != 2, start);
+        absences.observe(&members, |it| it != 2, start);
+        let mut replaced = |now| absences.replaced(&members, |it| it != 2, limit, now);
+        assert_eq!(replaced(start + limit), None);
+        assert_eq!(replaced(start + limit + NEW_LEADER_GRACE_PERIOD), Some(2));
     }
 
     #[test]
