@@ -11,7 +11,7 @@ const FILE: &str = "meta/overrides.json";
 const MAX_ENTRIES: usize = 100;
 
 /// A request to change them.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Change {
     /// Whether to return to the flags first.

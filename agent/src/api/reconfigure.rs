@@ -1,7 +1,10 @@
 //! The handler that changes this agent's attributes and resources for the leading master.
 
 use super::context::ApiContext;
-use crate::overrides::{Change, Overrides};
+use crate::{
+    config::AgentSettings,
+    overrides::{Change, Overrides},
+};
 use anyhow::{Context as _, Result};
 use axum::response::Response;
 use http::StatusCode;
@@ -19,7 +22,8 @@ use tepui_service::{
 };
 
 /// Serves `POST /tepui/v1/reconfigure?change=JSON`, and only over the link to a master, which has
-/// authorized it. The agent then restarts within its process.
+/// authorized it. The agent then restarts within its process. An empty change only returns what
+/// is in effect.
 pub(super) async fn handle(
     app: Arc<ApiContext>,
     request: RoutedRequest,
@@ -46,12 +50,23 @@ fn reconfigure(app: &ApiContext, change: &str) -> Result<String> {
         "this agent cannot restart itself, because it has --port=0 or runs inside another program",
     )?;
     let change: Change = serde_json::from_str(change)?;
+    if change == Change::default() {
+        return Ok(describe(settings));
+    }
     let _guard = ONE_AT_A_TIME.lock();
     let overrides = Overrides::load(&settings.work_dir, &settings.flags)?.changed(change)?;
     let mut next = settings.with_overrides(Some(overrides))?;
     next.check_reconfiguration()?;
     next.overrides.save(&next.work_dir)?;
     restart.notify_one();
-    let (attributes, resources) = (next.attributes.to_string(), next.resources.to_string());
-    Ok(json!({"attributes": attributes, "resources": resources}).to_string())
+    Ok(describe(&next))
+}
+
+fn describe(settings: &AgentSettings) -> String {
+    let description = json!({
+        "attributes": settings.attributes.to_string(),
+        "resources": settings.resources.to_string(),
+        "overrides": settings.overrides,
+    });
+    description.to_string()
 }

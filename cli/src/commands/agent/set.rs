@@ -9,7 +9,7 @@ use crate::{
     lists::columns::AGENTS,
     output,
 };
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use serde_json::{Map, Value, json};
 use std::time::Duration;
 use tepui_operator_api::{Api, text};
@@ -94,9 +94,8 @@ async fn reconfigure(api: &Api, id: &str, change: &Value) -> Result<Value> {
         anyhow::Ok(agents["slaves"][0]["reregistered_time"].as_f64())
     };
     let before = registered_at().await?;
-    let result = api
-        .request("POST", "/tepui/v1/reconfigure", &[("agent", id)], change)
-        .await?;
+    let (path, query) = ("/tepui/v1/reconfigure", [("agent", id)]);
+    let result = api.request("POST", path, &query, change).await?;
     let registered = async {
         while !registered_at().await.is_ok_and(|it| it > before) {
             sleep(Duration::from_millis(100)).await;
@@ -107,5 +106,11 @@ async fn reconfigure(api: &Api, id: &str, change: &Value) -> Result<Value> {
         .map_err(|_| {
             FailureKind::TimedOut.error(format!("{id} has not registered again; see its log"))
         })?;
-    Ok(result)
+    let current = api.request("POST", path, &query, &json!({})).await?;
+    ensure!(
+        current["overrides"] == result["overrides"],
+        "{id} has kept {}, because what you removed came into use meanwhile; see its log",
+        text(&current, "resources")
+    );
+    Ok(json!({"attributes": current["attributes"], "resources": current["resources"]}))
 }
