@@ -20,7 +20,7 @@ scripts:
 overrides:
   deb:
     depends: ["libc6 (>= @GLIBC@)", "systemd | systemd-sysusers | passwd"]
-    suggests: [docker.io, haproxy, keepalived]
+    suggests: [containernetworking-plugins, docker.io, haproxy, iptables, keepalived]
   rpm:
     depends: ["libc.so.6(GLIBC_@GLIBC@)(64bit)", /bin/sh, /usr/sbin/useradd]
 deb:

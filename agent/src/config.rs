@@ -599,6 +599,7 @@ impl AgentSettings {
         if let Some(path) = &flags.network_cni_plugins_dir {
             config.network.plugins_path.clone_from(path);
         }
+        config.network.host_address = identity.address.ip();
         config.network.dns = dns.clone();
         config.isolation = self.isolation.clone();
         config.port_watch = self.port_watch.clone();

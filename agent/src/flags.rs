@@ -187,7 +187,8 @@ flags! {
         /// Directory of CNI network configurations, which is read at each launch. A network that
         /// no file defines is a Docker network.
         pub network_cni_config_dir: Option<PathBuf>,
-        /// Colon-separated directories of CNI plugins. Defaults to /opt/cni/bin:/usr/lib/cni.
+        /// Colon-separated directories of CNI plugins. Defaults to
+        /// /opt/cni/bin:/usr/lib/cni:/usr/libexec/cni.
         pub network_cni_plugins_dir: Option<String>,
         /// Comma-separated indexes of the GPUs that tasks get, as nvidia-smi numbers them. The
         /// agent's gpus resource must equal their number.

@@ -55,6 +55,7 @@ use crate::{
         gc::SandboxCollector,
         machine_thread::{self, AgentExit, MachineInbox, OutputSinks},
         master_links::MasterLinks,
+        network_copy::NetworkCopy,
         usage_history::UsageHistory,
         usage_reporter::UsageReporter,
         volume_reporter::VolumeReporter,
@@ -311,11 +312,13 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
     let (events, container_events) = mpsc::channel(containers::EVENT_QUEUE_CAPACITY);
     let identity = settings.identity(listener.address());
     let containerizer = create_containerizer(&settings, &identity, events).await?;
+    let networks = NetworkCopy::load(&settings.work_dir, containerizer.virtual_networks());
     if settings.flags.recover == RecoverMode::Cleanup {
         containerizer
             .recover(&[])
             .await
             .context("cannot destroy the containers of the previous run")?;
+        containerizer.virtual_networks().leave().await;
         containerizer.detach();
         return Ok(None);
     }
@@ -374,6 +377,7 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
         counters.clone(),
         settings.master_tls.clone(),
         directory,
+        networks.clone(),
     );
     let (exit, exited) = watch::channel(None);
     let volumes = VolumeManager::new(&settings.work_dir, settings.flags.volume_retention);
@@ -423,6 +427,7 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
         .abort_handle(),
         tokio::spawn(collector.clone().run(settings.disk_watch_interval)).abort_handle(),
         tokio::spawn(monitor.run()).abort_handle(),
+        tokio::spawn(networks.run(links.clone(), counters.clone())).abort_handle(),
     ];
     let recovery_start = std::time::Instant::now();
     let shutdown_signal = ShutdownSignal::new();
@@ -632,6 +637,13 @@ impl AgentHandle {
             );
         }
         self.flush_master_links().await;
+        if self.has_left() {
+            self.containers
+                .containerizer
+                .virtual_networks()
+                .leave()
+                .await;
+        }
         self.shutdown().await;
     }
 
@@ -669,6 +681,11 @@ impl AgentHandle {
         let _ = tokio::time::timeout(TASK_SHUTDOWN_TIMEOUT, self.exited()).await;
         self.containers.await_killed(TASK_SHUTDOWN_TIMEOUT).await;
         self.containers.destroy_all(TASK_SHUTDOWN_TIMEOUT).await;
+        self.containers
+            .containerizer
+            .virtual_networks()
+            .leave()
+            .await;
         self.flush_master_links().await;
         self.shutdown().await;
     }

@@ -18,7 +18,7 @@
 //! docker/                 engine API calls, option mapping, events, output, images
 //! images/                 pulls and stores the images of process tasks
 //! volume_plugins/         external volumes, through Docker volume plugins
-//! network/                CNI networks and pinned network namespaces
+//! network/                CNI and virtual networks, and pinned network namespaces
 //! cgroups/                cgroups v1 and v2
 //! isolation/              capabilities, seccomp profiles, IPC namespaces
 //! checks/                 health checks, checks and probes
@@ -109,7 +109,7 @@ pub use event::{
     StartedContainer, Termination, TotalUsage,
 };
 pub use isolation::{CapabilitySet, IsolationConfig};
-pub use network::NetworkConfig;
+pub use network::{NetworkConfig, VirtualNetworks};
 pub use readers::OutputReaders;
 pub use session::{
     Session, SessionInput, SessionOutput, SessionRequest, SessionSender, WindowSize,

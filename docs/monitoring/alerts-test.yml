@@ -187,6 +187,19 @@ tests:
             exp_annotations:
               summary: 'Docker is down on 1 agents'
               description: 'They start only process tasks. Run `tepui agents --where conditions=engine_down` to list them.'
+  - name: agent network down
+    interval: 1m
+    input_series:
+      - { series: 'tepui_agent_networks_down{instance="a"}', values: '0 0 2x5' }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: TepuiAgentNetworkDown, exp_alerts: [] }
+      - eval_time: 4m
+        alertname: TepuiAgentNetworkDown
+        exp_alerts:
+          - exp_labels: { severity: 'warning', instance: 'a' }
+            exp_annotations:
+              summary: 'Agent a cannot join 2 virtual networks'
+              description: 'It starts no tasks on them. Run `tepui network list` for the reason.'
   - name: partition suspected
     interval: 1m
     input_series:

@@ -126,6 +126,13 @@ groups:
         annotations:
           summary: "Docker is down on {{ $value }} agents"
           description: They start only process tasks. Run `tepui agents --where conditions=engine_down` to list them.
+      - alert: TepuiAgentNetworkDown
+        expr: tepui_agent_networks_down > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Agent {{ $labels.instance }} cannot join {{ $value }} virtual networks"
+          description: It starts no tasks on them. Run `tepui network list` for the reason.
       - alert: TepuiPartitionSuspected
         expr: tepui_master_partition_suspected == 1
         for: 1m

@@ -12,6 +12,9 @@ pub const PREEMPTION: &str = "preemption";
 /// The variable with the teams, users and tokens, in JSON.
 pub const TEAMS: &str = "teams";
 
+/// The variable with the virtual networks and their hosts, in JSON.
+pub const NETWORKS: &str = "networks";
+
 /// The prefix of the variables that hold a [`Victim`].
 pub const VICTIMS: &str = "victims/";
 

@@ -1,8 +1,7 @@
 //! CNI networks for a whole test cluster, in namespaces that leave the host unchanged. Needs root.
 
-use crate::{cluster::install_packages, torture::net::run_command};
-use anyhow::{Context, Result, ensure};
-use rustix::thread::UnshareFlags;
+use crate::cluster::install_packages;
+use anyhow::{Result, ensure};
 use serde_json::json;
 use std::{
     fs,
@@ -11,6 +10,7 @@ use std::{
     process::Command,
 };
 use tempfile::TempDir;
+use tepui_test_support::namespaces;
 
 const PLUGINS_DIR: &str = "/usr/lib/cni";
 
@@ -24,18 +24,10 @@ pub fn run_isolated(test: impl FnOnce(&CniNetworks) -> Result<()> + Send) -> Res
     if !Path::new(PLUGINS_DIR).join("bridge").exists() {
         install_packages(&["containernetworking-plugins"])?;
     }
-    let isolated = || {
-        // Its replacement is `unsafe` because of a flag that is not used here.
-        #[allow(deprecated)]
-        rustix::thread::unshare(UnshareFlags::NEWNET | UnshareFlags::NEWNS)
-            .context("network namespaces need root")?;
-        run_command("mount --make-rslave /")?;
-        run_command("ip link set lo up")?;
+    namespaces::run_isolated(|| {
         let dir = tempfile::Builder::new().prefix("tepui-cni-").tempdir()?;
         test(&CniNetworks { dir })
-    };
-    let result = std::thread::scope(|scope| scope.spawn(isolated).join());
-    result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
 }
 
 /// A directory of CNI configurations, with the store of their addresses.

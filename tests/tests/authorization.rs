@@ -395,6 +395,7 @@ fn without_acls_only_operators_may_stop_workloads_of_other_principals() -> Resul
             r#"{"address": "127.0.0.1:1"}"#,
         ),
         ("POST", "/tepui/v1/masters/transfer", ""),
+        ("POST", "/tepui/v1/networks/update", "{}"),
         ("POST", "/tepui/v1/preemption/update", "{}"),
     ] {
         let denied = send_as(master, "batch", method, path, body)?;

@@ -29,6 +29,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     ("tepui-format-test", &[]),
     ("tepui-fields", &[]),
+    ("tepui-network", &[]),
     ("tepui-proto", &[]),
     ("tepui-model", &["tepui-proto"]),
     ("tepui-auth", &["tepui-model"]),
@@ -72,6 +73,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-master-machine",
         &[
+            "tepui-network",
             "tepui-endpoints",
             "tepui-framework-machine",
             "tepui-marathon-records",
@@ -85,6 +87,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-containerizer",
         &[
+            "tepui-network",
             "tepui-auth",
             "tepui-safe-fs",
             "tepui-config-file",
@@ -123,6 +126,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-agent",
         &[
+            "tepui-network",
             "tepui-safe-fs",
             "tepui-errors",
             "tepui-agent-machine",
@@ -317,6 +321,7 @@ const PURE_CRATES: &[(&str, &str)] = &[
     ("tepui-model", "model"),
     ("tepui-auth", "auth"),
     ("tepui-allocator", "allocator"),
+    ("tepui-network", "network"),
     ("tepui-state", "state"),
     ("tepui-replication-node", "replication/node"),
     ("tepui-endpoints", "discovery/table"),
@@ -525,6 +530,11 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
         "the state of networks",
     ),
     ("containerizer/src/network/mod.rs", "the state of networks"),
+    (
+        "containerizer/src/network/overlay/kernel.rs",
+        "the state of networks",
+    ),
+    ("agent/src/shell/network_copy.rs", "the state of networks"),
     (
         "containerizer/src/network/namespace.rs",
         "the state of networks",

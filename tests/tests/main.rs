@@ -79,4 +79,5 @@ mod tls;
 mod torture;
 mod v0_protocol;
 mod version;
+mod virtual_networks;
 mod zookeeper;

@@ -21,6 +21,8 @@ pub(crate) struct AgentCounters {
     pub(crate) launch_errors: AtomicU64,
     /// Containers killed under disk pressure.
     pub(crate) evictions: AtomicU64,
+    /// Virtual networks that this host cannot join.
+    pub(crate) networks_down: AtomicU64,
     /// Destroyed volumes whose data is kept, and the bytes that it takes.
     pub(crate) released_volumes: AtomicU64,
     pub(crate) released_volume_bytes: AtomicU64,

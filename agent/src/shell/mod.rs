@@ -19,6 +19,7 @@ mod group_members;
 pub(crate) mod ignored_fields;
 pub(crate) mod machine_thread;
 pub(crate) mod master_links;
+pub(crate) mod network_copy;
 mod released_volumes;
 pub(crate) mod reverse_proxy;
 pub(crate) mod statistics;

@@ -60,6 +60,14 @@ impl Team {
         self.root || team_of_unix_user(user) == Some(name) || self.users.contains(user)
     }
 
+    /// Returns whether the tasks of the team `name` may join `network`.
+    pub fn allows_network(&self, name: &str, network: &str) -> bool {
+        self.root
+            || is_named_after(name, network)
+            || self.networks.contains(network)
+            || network == SHARED_BRIDGE
+    }
+
     /// Checks a task of the team `name`. A command without a user gets the team's, and passes.
     /// `executor` is that of the task's group.
     ///
@@ -177,8 +185,7 @@ impl Team {
     #[allow(deprecated)] // `volume_driver`: it makes a relative `host_path` the name of a volume.
     fn check_container(&self, name: &str, container: &ContainerInfo) -> Result<(), String> {
         for network in container.network_infos.iter().flat_map(|it| &it.name) {
-            let is_own = is_named_after(name, network) || self.networks.contains(network);
-            if !is_own && network != SHARED_BRIDGE {
+            if !self.allows_network(name, network) {
                 let what = format!(
                     "{} (its own are '{name}.…')",
                     quoted("the network", network)

@@ -23,6 +23,7 @@ pub(crate) mod logs;
 pub(crate) mod maintenance;
 pub(crate) mod master;
 mod mesos_json;
+pub(crate) mod network;
 pub(crate) mod preemption;
 pub(crate) mod probe;
 pub(crate) mod quota;

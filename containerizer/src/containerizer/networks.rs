@@ -1,15 +1,22 @@
 //! Connects containers to their networks: their own, or that of the container they are nested in.
 
-use super::{ContainerHandle, ContainerPhase, ContainerizerInner};
+use super::{ContainerHandle, ContainerPhase, Containerizer, ContainerizerInner};
 use crate::{
     event::StartedContainer,
-    network::{JoinedNetwork, has_own_network},
+    network::{JoinedNetwork, VirtualNetworks, has_own_network},
     process::LaunchError,
     sandbox,
     spec::{ContainerSpec, ContainerizerKind},
 };
 use futures_util::future::join_all;
-use std::borrow::Cow;
+use std::{borrow::Cow, sync::Arc};
+
+impl Containerizer {
+    /// Returns the host's virtual networks, of which it knows none until it is given a table.
+    pub fn virtual_networks(&self) -> Arc<VirtualNetworks> {
+        self.inner.networks.virtual_networks.clone()
+    }
+}
 
 impl ContainerizerInner {
     /// Returns the container whose network `spec` uses: itself or an ancestor. `None` means the
@@ -98,10 +105,10 @@ impl ContainerizerInner {
     /// not notice, because they run inside the namespace. Never returns.
     pub(super) async fn kill_if_disconnected(&self, handle: &ContainerHandle) {
         let spec = &handle.spec;
-        self.networks.wait_for_disconnect(&spec.container_id).await;
-        let message = "Killed because the pause container, which held its Docker network, exited";
+        let reason = self.networks.wait_for_disconnect(&spec.container_id).await;
+        let message = format!("Killed because {reason}");
         tracing::warn!(container = spec.container_id, "{message}");
-        let _ = sandbox::append_to_stderr(&spec.sandbox, message);
+        let _ = sandbox::append_to_stderr(&spec.sandbox, &message);
         handle.kill(spec.kill_grace, None);
         std::future::pending().await
     }
@@ -147,6 +154,10 @@ pub(super) fn without_network_settings(spec: &ContainerSpec) -> ContainerSpec {
     if let Some(container) = &mut spec.container {
         container.network_infos.clear();
         container.hostname = None;
+        if let Some(docker) = &mut container.docker {
+            docker.network = None;
+            docker.port_mappings.clear();
+        }
     }
     // The agent's address cannot be bound there.
     spec.environment.retain(|(name, _)| name != "LIBPROCESS_IP");

@@ -244,23 +244,25 @@ pub(super) fn apply_network(
         return Err("container.docker.port_mappings need the BRIDGE or a USER network".to_owned());
     }
     for mapping in &docker.port_mappings {
-        let is_allocated = u16::try_from(mapping.host_port).is_ok_and(|port| {
-            spec.amounts
-                .ports
-                .iter()
-                .any(|(first, last)| (*first..=*last).contains(&port))
-        });
-        if !is_allocated {
-            return Err(format!(
-                "container.docker.port_mappings: host_port {} is not in the task's resources",
-                mapping.host_port
-            ));
-        }
+        check_host_port(spec, mapping.host_port)?;
         let (host_port, container_port) = (mapping.host_port, mapping.container_port);
         request.publish_port(host_port, container_port, mapping.protocol.as_deref());
     }
     request.host_config().network_mode = Some(mode);
     Ok(())
+}
+
+/// Checks that a port of `docker.port_mappings` is among the task's resources.
+pub(crate) fn check_host_port(spec: &ContainerSpec, port: u32) -> Result<(), String> {
+    let mut ranges = spec.amounts.ports.iter();
+    match u16::try_from(port)
+        .is_ok_and(|port| ranges.any(|(first, last)| (*first..=*last).contains(&port)))
+    {
+        true => Ok(()),
+        false => Err(format!(
+            "container.docker.port_mappings: host_port {port} is not in the task's resources"
+        )),
+    }
 }
 
 /// Applies `--default_container_dns`. As in Mesos, any DNS parameter of the task replaces all of it.

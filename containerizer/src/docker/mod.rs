@@ -34,6 +34,7 @@ mod volumes;
 
 pub(crate) use engine::EngineError;
 pub(crate) use launch::StartError;
+pub(crate) use mapping::check_host_port;
 pub(crate) use pause::{PAUSE_SUFFIX, PauseContainers};
 pub(crate) use pull::{DOCKER_HUB, parse_reference};
 pub(crate) use pull_credentials::PullCredentials;

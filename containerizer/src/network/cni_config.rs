@@ -94,6 +94,14 @@ pub(super) fn describe_skipped(dir: &Path, name: &str) -> Option<String> {
 }
 
 impl CniNetwork {
+    /// Returns a network whose configuration is generated.
+    pub fn generated(config: Value) -> CniNetwork {
+        CniNetwork {
+            file: PathBuf::new(),
+            config,
+        }
+    }
+
     /// Returns the attachment that `info` requests, as the interface `eth<index>`.
     ///
     /// # Errors

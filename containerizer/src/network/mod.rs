@@ -9,12 +9,14 @@ mod cni_config;
 mod cni_result;
 mod etc_files;
 mod namespace;
+mod overlay;
 mod plan;
 mod plugins;
 mod record;
 mod release;
 
 pub(crate) use etc_files::ETC_FILES;
+pub use overlay::VirtualNetworks;
 pub(crate) use plan::{has_own_network, named_networks};
 
 use crate::{
@@ -33,11 +35,13 @@ use std::{
     collections::BTreeMap,
     fs::{self, DirBuilder},
     io,
+    net::{IpAddr, Ipv4Addr},
     os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
+use tepui_network::Lease;
 
 /// Configuration of container networks.
 #[derive(Clone, Debug)]
@@ -52,6 +56,8 @@ pub struct NetworkConfig {
     pub plugin_timeout: Duration,
     /// `--default_container_dns`.
     pub dns: DefaultDns,
+    /// The address at which other hosts reach this one.
+    pub host_address: IpAddr,
 }
 
 impl NetworkConfig {
@@ -60,9 +66,10 @@ impl NetworkConfig {
         NetworkConfig {
             state_dir,
             config_dir: None,
-            plugins_path: "/opt/cni/bin:/usr/lib/cni".into(),
+            plugins_path: "/opt/cni/bin:/usr/lib/cni:/usr/libexec/cni".into(),
             plugin_timeout: Duration::from_secs(60),
             dns: DefaultDns::default(),
+            host_address: Ipv4Addr::LOCALHOST.into(),
         }
     }
 }
@@ -83,6 +90,7 @@ pub(crate) struct JoinedNetwork {
 /// The managed networks of an agent.
 pub(crate) struct Networks {
     config: NetworkConfig,
+    pub virtual_networks: Arc<VirtualNetworks>,
     pause: Option<PauseContainers>,
     /// By the ID of the owning container. The caller that removes an entry releases the network.
     entries: Mutex<BTreeMap<String, NetworkEntry>>,
@@ -92,6 +100,8 @@ pub(crate) struct Networks {
 struct NetworkEntry {
     addresses: Vec<String>,
     pause: PauseRole,
+    /// Of its virtual networks, by name.
+    leases: Vec<(String, Lease)>,
 }
 
 /// The purpose of a network's pause container.
@@ -108,7 +118,12 @@ enum PauseRole {
 
 impl From<&NetworkRecord> for NetworkEntry {
     fn from(record: &NetworkRecord) -> NetworkEntry {
+        let leases = record.attachments.iter().filter_map(|it| {
+            let lease = it.plugins.first()?.get(Lease::KEY)?.clone();
+            Some((it.network.clone(), serde_json::from_value(lease).ok()?))
+        });
         NetworkEntry {
+            leases: leases.collect(),
             addresses: record.addresses.clone(),
             pause: match (record.has_pause, record.attachments.is_empty()) {
                 (false, _) => PauseRole::Absent,
@@ -135,6 +150,7 @@ impl Networks {
         });
         Ok(Arc::new(Networks {
             entries: Mutex::new(entries.collect()),
+            virtual_networks: VirtualNetworks::new(&config).into(),
             config,
             pause,
         }))
@@ -158,7 +174,13 @@ impl Networks {
         is_killed: impl Fn() -> bool,
     ) -> Result<bool, LaunchError> {
         let has_images = spec.kind == ContainerizerKind::Docker || spec.has_image_members;
-        let plan = plan::plan(spec, &self.config).map_err(LaunchError::invalid)?;
+        let names: Vec<&str> = named_networks(spec).map(|it| it.name()).collect();
+        let virtual_configs = self
+            .virtual_networks
+            .cni_configs(&names)
+            .await
+            .map_err(LaunchError::runtime)?;
+        let plan = plan::plan(spec, &self.config, virtual_configs).map_err(LaunchError::invalid)?;
         let (attachments, has_pause) = match plan {
             NetworkPlan::Engine => return Ok(false),
             NetworkPlan::Pause => (Vec::new(), true),
@@ -172,7 +194,6 @@ impl Networks {
         };
         let created = self.set_up(spec, record, &hostname, is_killed).await;
         created.map(|()| true).map_err(|problem| {
-            let names: Vec<&str> = named_networks(spec).map(|it| it.name()).collect();
             let names = names.join("', '");
             LaunchError::runtime(format!("Failed to join the network '{names}': {problem}"))
         })
@@ -191,7 +212,8 @@ impl Networks {
         let not_cni = match is_cni {
             true => "",
             false => {
-                "no file in --network_cni_config_dir defines it, so it means a Docker network: "
+                "it is not in `tepui network list`, and no file in --network_cni_config_dir defines \
+                 it, so it means a Docker network: "
             }
         };
         if record.has_pause && self.pause.is_none() {
@@ -253,12 +275,24 @@ impl Networks {
         Ok(())
     }
 
-    /// Returns the DNS settings of the plugins' results, and then the defaults of their networks.
+    /// Returns the DNS settings of the plugins' results, the defaults of their networks, and then the
+    /// cluster's servers.
     fn dns_candidates(&self, record: &NetworkRecord) -> Vec<DnsSettings> {
         let attachments = record.attachments.iter();
         let results = attachments.clone().flat_map(|it| &it.result);
+        let cluster = attachments
+            .clone()
+            .filter_map(|it| self.virtual_networks.nameservers(&it.network));
+        let cluster = cluster.map(|nameservers| DnsSettings {
+            nameservers,
+            ..DnsSettings::default()
+        });
         let defaults = attachments.filter_map(|it| self.config.dns.for_cni(&it.network).cloned());
-        results.map(cni_result::dns).chain(defaults).collect()
+        results
+            .map(cni_result::dns)
+            .chain(defaults)
+            .chain(cluster)
+            .collect()
     }
 
     /// Starts to manage the network that the Docker engine gave to the running container `id`, so
@@ -328,12 +362,23 @@ impl Networks {
     }
 
     /// Waits until the network of container `id` is disconnected, as by a restart of the Docker
-    /// engine. Never returns for other than Docker networks.
-    pub async fn wait_for_disconnect(&self, id: &str) {
-        let role = self.entries.lock().get(id).map(|it| it.pause);
-        match (&self.pause, role) {
-            // Boxed, because every running container holds this future.
-            (Some(pause), Some(PauseRole::Connection)) => Box::pin(pause.wait_for_exit(id)).await,
+    /// engine, and returns the reason. Never returns for other than Docker and virtual networks.
+    pub async fn wait_for_disconnect(&self, id: &str) -> &'static str {
+        let entry = self
+            .entries
+            .lock()
+            .get(id)
+            .map(|it| (it.pause, it.leases.clone()));
+        // Boxed, because every running container holds this future.
+        match (&self.pause, entry) {
+            (Some(pause), Some((PauseRole::Connection, _))) => {
+                Box::pin(pause.wait_for_exit(id)).await;
+                "the pause container, which held its Docker network, exited"
+            }
+            (_, Some((_, leases))) if !leases.is_empty() => {
+                Box::pin(self.virtual_networks.wait_for_loss(&leases)).await;
+                "its address on a virtual network no longer belongs to this host"
+            }
             _ => std::future::pending().await,
         }
     }

@@ -2,9 +2,11 @@
 
 use super::{
     NetworkConfig,
-    cni_config::{self, Attachment},
+    cni_config::{self, Attachment, CniNetwork},
 };
 use crate::spec::{ContainerSpec, ContainerizerKind};
+use serde_json::Value;
+use std::collections::BTreeMap;
 use tepui_model::wire::{
     self,
     container_info::{Type, docker_info::Network},
@@ -12,6 +14,28 @@ use tepui_model::wire::{
 
 /// Maximum length of a host name in Linux.
 const MAX_HOSTNAME_LEN: usize = 64;
+
+/// Docker parameters that need the engine to own the container's network.
+const ENGINE_NETWORK_PARAMETERS: &[&str] = &[
+    "add-host",
+    "dns",
+    "dns-opt",
+    "dns-option",
+    "dns-search",
+    "expose",
+    "hostname",
+    "ip",
+    "ip6",
+    "link",
+    "mac-address",
+    "net",
+    "net-alias",
+    "network",
+    "network-alias",
+    "publish",
+    "publish-all",
+    "restart",
+];
 
 /// How a container gets the networks that it names.
 #[derive(Debug)]
@@ -44,10 +68,15 @@ pub(crate) fn has_own_network(spec: &ContainerSpec) -> bool {
     named_networks(spec).next().is_some() || docker.is_some_and(|it| it.network() != Network::Host)
 }
 
-/// Plans the network of a container that has its own. Reads the CNI configurations.
-pub(super) fn plan(spec: &ContainerSpec, config: &NetworkConfig) -> Result<NetworkPlan, String> {
-    if docker_typed(spec).is_some() {
-        return Ok(NetworkPlan::Engine);
+/// Plans the network of a container that has its own. Reads the CNI configurations of those that
+/// are not in `virtual_configs`.
+pub(super) fn plan(
+    spec: &ContainerSpec,
+    config: &NetworkConfig,
+    mut virtual_configs: BTreeMap<String, Value>,
+) -> Result<NetworkPlan, String> {
+    if let Some(container) = docker_typed(spec) {
+        return plan_docker(spec, container, virtual_configs.into_values().next());
     }
     let (mut attachments, mut undefined) = (Vec::<Attachment>::new(), Vec::new());
     for info in named_networks(spec) {
@@ -55,9 +84,12 @@ pub(super) fn plan(spec: &ContainerSpec, config: &NetworkConfig) -> Result<Netwo
         if attachments.iter().any(|it| it.network == name) {
             return Err(format!("container.network_infos names '{name}' twice"));
         }
-        let network = config.config_dir.as_ref();
-        let network = network.map(|it| cni_config::find(it, name)).transpose()?;
-        match network.flatten() {
+        let network = match (virtual_configs.remove(name), &config.config_dir) {
+            (Some(generated), _) => Some(CniNetwork::generated(generated)),
+            (None, Some(dir)) => cni_config::find(dir, name)?,
+            (None, None) => None,
+        };
+        match network {
             Some(network) => attachments.push(network.attachment(info, attachments.len())?),
             None => undefined.push(name),
         }
@@ -76,6 +108,48 @@ pub(super) fn plan(spec: &ContainerSpec, config: &NetworkConfig) -> Result<Netwo
              a Docker network cannot be combined with other networks"
         )),
     }
+}
+
+/// Leaves a container of type `DOCKER` to the engine, unless its `USER` network is virtual.
+fn plan_docker(
+    spec: &ContainerSpec,
+    container: &wire::ContainerInfo,
+    virtual_config: Option<Value>,
+) -> Result<NetworkPlan, String> {
+    let docker = container
+        .docker
+        .as_ref()
+        .filter(|it| it.network() == Network::User);
+    let (Some(docker), Some(config), [info]) =
+        (docker, virtual_config, &container.network_infos[..])
+    else {
+        return Ok(NetworkPlan::Engine);
+    };
+    if let Some(parameter) = docker
+        .parameters
+        .iter()
+        .find(|it| ENGINE_NETWORK_PARAMETERS.contains(&it.key.as_str()))
+    {
+        return Err(format!(
+            "container.docker.parameters: '{}' does not work on a virtual network; remove it",
+            parameter.key
+        ));
+    }
+    let mut info = info.clone();
+    for mapping in &docker.port_mappings {
+        crate::docker::check_host_port(spec, mapping.host_port)?;
+        let mapping = wire::network_info::PortMapping {
+            host_port: mapping.host_port,
+            container_port: mapping.container_port,
+            protocol: mapping.protocol.clone(),
+        };
+        if !info.port_mappings.contains(&mapping) {
+            info.port_mappings.push(mapping);
+        }
+    }
+    Ok(NetworkPlan::Cni(vec![
+        CniNetwork::generated(config).attachment(&info, 0)?,
+    ]))
 }
 
 /// Returns `container.hostname`, or else the container's ID.

@@ -45,7 +45,7 @@ impl PluginRunner<'_> {
             let ipam = plugin.get("ipam").and_then(|it| it["type"].as_str());
             let names = [plugin_type(plugin), ipam.unwrap_or_default()];
             for name in names.into_iter().filter(|it| !it.is_empty()) {
-                self.find(name)?;
+                find(self.config, name)?;
             }
         }
         Ok(())
@@ -98,16 +98,6 @@ impl PluginRunner<'_> {
         outcome
     }
 
-    fn find(&self, name: &str) -> Result<PathBuf, String> {
-        let dirs = &self.config.plugins_path;
-        let mut paths = std::env::split_paths(dirs).map(|it| it.join(name));
-        paths.find(|it| it.is_file()).ok_or_else(|| {
-            format!(
-                "the CNI plugin '{name}' is not installed in --network_cni_plugins_dir ({dirs})"
-            )
-        })
-    }
-
     /// Runs one plugin and returns its output.
     async fn run(
         &self,
@@ -124,7 +114,7 @@ impl PluginRunner<'_> {
             let previous = cni_result::as_previous(previous, version(plugin));
             input.insert("prevResult".into(), previous);
         }
-        let mut command = self.command(self.find(name)?, verb, attachment);
+        let mut command = self.command(find(self.config, name)?, verb, attachment);
         let stdin = self.lock_input().await.map_err(io_error)?;
         let [stdout, stderr] = ["stdout", "stderr"].map(|it| self.dir.join(it));
         let spawn = || {
@@ -160,12 +150,10 @@ impl PluginRunner<'_> {
     fn command(&self, program: PathBuf, verb: &str, to: &Attachment) -> tokio::process::Command {
         // After a reboot there is no namespace, but the address must still be released.
         let pin = Some(self.dir.join(namespace::PIN)).filter(|it| namespace::is_pinned(it));
-        let (_, default_path) = crate::process::default_path();
-        let path = std::env::var("PATH").map(|it| format!("{it}:{default_path}"));
         let mut command = tokio::process::Command::new(program);
         command
             .env_clear()
-            .env("PATH", path.unwrap_or(default_path))
+            .env("PATH", search_path())
             .env("CNI_COMMAND", verb)
             .env("CNI_CONTAINERID", self.container_id)
             .env("CNI_NETNS", pin.unwrap_or_default())
@@ -200,6 +188,22 @@ impl PluginRunner<'_> {
             sleep(LOCK_RETRY_INTERVAL).await;
         }
     }
+}
+
+/// Returns the program of a plugin.
+pub(super) fn find(config: &NetworkConfig, name: &str) -> Result<PathBuf, String> {
+    let dirs = &config.plugins_path;
+    let mut paths = std::env::split_paths(dirs).map(|it| it.join(name));
+    paths.find(|it| it.is_file()).ok_or_else(|| {
+        format!("the CNI plugin '{name}' is not installed in --network_cni_plugins_dir ({dirs})")
+    })
+}
+
+/// Returns the agent's `PATH`, followed by the system's directories.
+pub(super) fn search_path() -> String {
+    let (_, default_path) = crate::process::default_path();
+    let path = std::env::var("PATH").map(|it| format!("{it}:{default_path}"));
+    path.unwrap_or(default_path)
 }
 
 fn plugin_type(plugin: &Map<String, Value>) -> &str {

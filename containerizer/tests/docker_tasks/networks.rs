@@ -392,3 +392,73 @@ fn images_and_processes_share_cni_and_docker_networks() {
         assert_released(&env);
     });
 }
+
+#[test]
+fn both_types_of_image_share_a_virtual_network_that_dockers_bridge_cannot_reach() {
+    use wire::container_info::docker_info::{Network, PortMapping};
+    run_isolated(async || {
+        let _engine = PrivateEngine::start().await;
+        let mut env = start().await;
+        let mut table = json!({
+            "last_id": 1,
+            "networks": {"wide": {"id": 1, "subnet": "10.64.0.0/16", "host_prefix": 24}},
+            "hosts": {"127.0.0.1": 3},
+        });
+        env.containerizer
+            .virtual_networks()
+            .set_table(serde_json::from_value(table.clone()).unwrap());
+        let mut server = env.spec(Docker, "server", &format!("{SERVER} 80"));
+        server.amounts.ports = vec![(31000, 31000)];
+        let container = server.container.as_mut().unwrap();
+        container.hostname = Some("web".into());
+        container.network_infos = vec![wire::NetworkInfo {
+            name: Some("wide".into()),
+            ..Default::default()
+        }];
+        let docker = container.docker.as_mut().unwrap();
+        docker.set_network(Network::User);
+        docker.port_mappings = vec![PortMapping {
+            host_port: 31000,
+            container_port: 80,
+            protocol: None,
+        }];
+        server.health_check = Some(wire::HealthCheck {
+            delay_seconds: Some(0.0),
+            interval_seconds: Some(0.05),
+            grace_period_seconds: Some(60.0),
+            tcp: Some(wire::health_check::TcpCheckInfo {
+                port: 80,
+                protocol: None,
+            }),
+            ..Default::default()
+        });
+        assert_eq!(env.launch(&server).await.ip_addresses, ["10.64.3.2"]);
+        let event = env.next_event().await;
+        assert!(
+            matches!(event, ContainerEvent::Health { healthy: true, .. }),
+            "{event:?}"
+        );
+        assert_eq!(fetch_from_host("127.0.0.1:31000"), "web");
+        for (kind, id) in [(Docker, "image"), (Process, "process")] {
+            let peer = spec_on(&env, kind, id, &["wide"], &fetch("10.64.3.2"));
+            assert_eq!(output_of(&mut env, peer).await, "web\n");
+        }
+        let command = format!(
+            "{} && ! busybox timeout 2 busybox wget -qO- 10.64.3.2",
+            fetch("172.17.0.1:31000")
+        );
+        let stranger = spec_on(&env, Docker, "stranger", &["mesos-bridge"], &command);
+        assert_eq!(output_of(&mut env, stranger).await, "web\n");
+
+        let recovered = recover_running(&mut env, &[&server]).await;
+        assert_eq!(recovered[0].ip_addresses, ["10.64.3.2"]);
+        table["hosts"]["127.0.0.1"] = 4.into();
+        env.containerizer
+            .virtual_networks()
+            .set_table(serde_json::from_value(table).unwrap());
+        while !matches!(env.next_event().await, ContainerEvent::Exited { .. }) {}
+        assert!(read(server.sandbox.join("stderr")).contains("no longer belongs to this host"));
+        assert_released(&env);
+        assert_eq!(sh("find /run/tepui-networks -type f -name '10.*'"), "");
+    });
+}

@@ -48,13 +48,16 @@ pub enum HostState {
 
 impl HostState {
     /// Judges the connections to some tasks, each with whether the task is known to listen, and the
-    /// one to the agent. If no task answers at all, the master may have no route to them, and the
-    /// agent's port decides.
+    /// one to the agent. The master may have no route to tasks that do not answer at all, so the
+    /// agent's port decides for them.
     pub fn from_probe(tasks: &[(Connection, bool)], agent: Connection) -> HostState {
         let has = |wanted| tasks.iter().any(|(it, _)| *it == wanted);
         match agent {
             _ if has(Connection::Accepted) => HostState::Serving,
             _ if tasks.contains(&(Connection::Refused, true)) => HostState::Down,
+            Connection::Accepted | Connection::Refused if has(Connection::Silent) => {
+                HostState::Serving
+            }
             _ if has(Connection::Refused) => HostState::Refusing,
             Connection::Silent => HostState::Down,
             Connection::Accepted | Connection::Refused => HostState::Serving,
@@ -213,6 +216,11 @@ mod tests {
             // The agent is restarting, and its task has a port that it does not use.
             (&[(Refused, false)], Refused, HostState::Refusing),
             (&[(Silent, true)], Refused, HostState::Serving),
+            (
+                &[(Refused, false), (Silent, true)],
+                Refused,
+                HostState::Serving,
+            ),
             (&[], Silent, HostState::Down),
         ] {
             assert_eq!(HostState::from_probe(tasks, agent), expected, "{tasks:?}");

@@ -149,10 +149,13 @@ impl Machine {
             }
             OperatorRequest::RaiseClusterVersion { .. }
             | OperatorRequest::UpdatePreemption(_)
+            | OperatorRequest::ChangeNetworks(_)
             | OperatorRequest::ChangeTeams(_)
             | OperatorRequest::PlanTeams(_) => AuthzRequest::without_object(Action::ManageMasters),
             // The response omits what the principal may not view.
-            OperatorRequest::GetPreemption | OperatorRequest::GetClaims => Vec::new(),
+            OperatorRequest::GetPreemption
+            | OperatorRequest::GetClaims
+            | OperatorRequest::GetNetworks { .. } => Vec::new(),
             OperatorRequest::Teardown { framework_id }
             | OperatorRequest::KillTask { framework_id, .. } => {
                 let principal = self.framework_principal(framework_id);

@@ -374,6 +374,13 @@ pub enum OperatorRequest {
     GetPreemption,
     /// GET `/tepui/v1/claims`. The response's message is the JSON. Read-only.
     GetClaims,
+    /// `/tepui/v1/networks/update`.
+    ChangeNetworks(tepui_network::Change),
+    /// GET `/tepui/v1/networks`. The response's message is the JSON. Read-only.
+    GetNetworks {
+        /// Selects one network, with its agents.
+        name: Option<String>,
+    },
     /// `/tepui/v1/teams/update`. Returns 200, or 409 if running work would be affected.
     ChangeTeams(Box<crate::teams::SealedChange>),
     /// GET `/tepui/v1/teams/plan`. The response's message is the JSON. Read-only.

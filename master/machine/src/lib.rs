@@ -15,6 +15,7 @@
 //! - [`flow_control`] decides the order and size of steps.
 //! - [`leader`] surrounds the state machine: group commit, the outbox and panic recovery.
 //! - [`teams`] keeps the teams, users and tokens, and confines the teams' workloads.
+//! - `networks` keeps the virtual networks, and gives each host its subnets.
 //! - [`accounting`] records how long resources were allocated.
 //! - `tick` runs timers, and `invariants` checks that the tables agree.
 //!
@@ -30,6 +31,7 @@
 
 pub use tepui_auth as auth;
 pub use tepui_model as model;
+pub use tepui_network as network;
 
 pub mod accounting;
 mod agents;
@@ -43,6 +45,7 @@ pub mod input;
 mod invariants;
 pub mod leader;
 mod machine;
+mod networks;
 mod offers;
 mod operator_calls;
 pub mod output;

@@ -31,6 +31,7 @@ use crate::id_generator::IdGenerator;
 use crate::input::{ConnectionId, MasterInput, RequestId};
 use crate::leader::cluster_time;
 use crate::leader::recovery_state::IdGeneratorState;
+use crate::networks::NetworkState;
 use crate::offers::allocation::{AllocationSchedule, ResourceParseCache};
 use crate::offers::claims::ClaimTable;
 use crate::offers::demand::DemandTable;
@@ -89,6 +90,7 @@ pub struct Machine {
     pub(crate) room_search: RoomSearch,
     pub(crate) victims: VictimTable,
     pub(crate) accounting: Accounting,
+    pub(crate) networks: NetworkState,
     /// The settings of the flag, with the operator's overrides.
     pub(crate) preemption: PreemptionConfig,
     /// When unreachable and gone agents are next garbage-collected.
@@ -170,6 +172,7 @@ impl Machine {
             room_search: RoomSearch::default(),
             victims: VictimTable::default(),
             accounting: Accounting::new(&state, now, wall),
+            networks: NetworkState::load(&state),
             preemption: PreemptionConfig::default(),
             state,
             ids,
@@ -472,6 +475,7 @@ impl Machine {
     /// Applies an operation to the state and adds it to this step's log output.
     pub(crate) fn log_operation(&mut self, kind: Kind) {
         let limited_agent = self.agent_with_executor_change(&kind);
+        self.networks.observe(&kind);
         let mut operation = log::Operation { kind: Some(kind) };
         if let Err(error) = self
             .state

@@ -55,6 +55,12 @@ impl Machine {
             OperatorRequest::GetClaims => {
                 return self.respond(reply, ResponseStatus::Ok, self.render_claims(principal));
             }
+            OperatorRequest::GetNetworks { name } => {
+                return match self.render_networks(principal, name.as_deref()) {
+                    Ok(json) => self.respond(reply, ResponseStatus::Ok, json),
+                    Err(rejection) => self.respond(reply, rejection.status, rejection.message),
+                };
+            }
             OperatorRequest::PlanTeams(known) => {
                 return self.respond(
                     reply,
@@ -129,10 +135,12 @@ impl Machine {
             OperatorRequest::ChangeTeams(change) => {
                 self.change_directory(input.principal.as_ref(), *change)?
             }
+            OperatorRequest::ChangeNetworks(change) => self.change_networks(&change)?,
             // Already handled by `handle_operator_call`.
             OperatorRequest::Explain { .. }
             | OperatorRequest::GetPreemption
             | OperatorRequest::PlanTeams(_)
+            | OperatorRequest::GetNetworks { .. }
             | OperatorRequest::GetClaims => {}
             OperatorRequest::AgentOperation {
                 agent_id,

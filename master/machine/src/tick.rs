@@ -28,6 +28,7 @@ impl Machine {
         }
         self.run_allocation();
         self.garbage_collect_agents();
+        self.refresh_networks();
         self.flush_usage_if_due();
         self.log_timestamp_if_due();
     }

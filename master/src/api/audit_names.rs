@@ -4,6 +4,7 @@
 use tepui_master_machine::{
     input::{OperatorRequest, SchedulerCall},
     model::{call::Call, operation::OfferOperation, role::Role, wire::MachineId},
+    network::Change,
 };
 
 fn join_names<T: AsRef<str>>(names: impl Iterator<Item = T>) -> String {
@@ -47,6 +48,14 @@ pub(crate) fn describe_operator_request(request: &OperatorRequest) -> String {
         }
         OperatorRequest::GetPreemption => "GET_PREEMPTION".to_owned(),
         OperatorRequest::GetClaims => "GET_CLAIMS".to_owned(),
+        OperatorRequest::GetNetworks { .. } => "GET_NETWORKS".to_owned(),
+        OperatorRequest::ChangeNetworks(Change::Create(it)) => format!(
+            "CREATE_NETWORK {}",
+            join_names([&it.name, &it.subnet].into_iter())
+        ),
+        OperatorRequest::ChangeNetworks(Change::Remove { name }) => {
+            format!("REMOVE_NETWORK {}", join_names([name].into_iter()))
+        }
         OperatorRequest::ChangeTeams(it) => it.change.describe(),
         OperatorRequest::PlanTeams(_) => "PLAN_TEAMS".to_owned(),
         OperatorRequest::AgentOperation {

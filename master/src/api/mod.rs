@@ -28,6 +28,7 @@ pub(crate) mod hosts;
 mod listing;
 pub(crate) mod members;
 mod metrics;
+mod networks;
 mod operator;
 mod operator_stream;
 mod post_handlers;
@@ -328,6 +329,16 @@ fn routes() -> RouteTable<AppContext> {
             "tepui/v1/masters/upgrade",
             MANAGE_MASTERS_ACCESS,
             members::handle_upgrade,
+        ),
+        Route::call(
+            "tepui/v1/networks",
+            Restricted(ReadOnly, Nothing),
+            networks::handle_get,
+        ),
+        Route::call(
+            "tepui/v1/networks/update",
+            MANAGE_MASTERS_ACCESS,
+            networks::handle_update,
         ),
         Route::call(
             "tepui/v1/overview",

@@ -12,7 +12,8 @@ use tepui_service::http::{
     routing::RoutedRequest,
 };
 
-async fn respond_to_query(
+/// Responds to a GET request with the JSON that the state machine returns.
+pub(super) async fn respond_to_query(
     app: &AppContext,
     request: RoutedRequest,
     query: OperatorRequest,

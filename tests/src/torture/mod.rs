@@ -7,11 +7,12 @@
 
 pub mod faults;
 pub mod history;
-pub mod net;
 pub mod nodes;
 pub mod registers;
 pub mod third_party_clients;
 pub mod workload;
+
+pub use tepui_test_support::namespaces as net;
 
 use anyhow::{Context, Result, bail};
 use std::{

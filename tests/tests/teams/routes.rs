@@ -33,7 +33,7 @@ const PUBLIC: [&str; 14] = [
 ];
 
 /// The routes, by their start, that no level in a team opens.
-const CLUSTER_ONLY: [&str; 17] = [
+const CLUSTER_ONLY: [&str; 18] = [
     "config",
     "containerizer/debug",
     "containers",
@@ -45,6 +45,7 @@ const CLUSTER_ONLY: [&str; 17] = [
     "tepui/v1/backup",
     "tepui/v1/hosts",
     "tepui/v1/masters/",
+    "tepui/v1/networks/update",
     "tepui/v1/panic",
     "tepui/v1/preemption/update",
     "tepui/v1/reconfigure",

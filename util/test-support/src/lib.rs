@@ -7,6 +7,8 @@
 
 pub mod binaries;
 pub mod http;
+pub mod namespace_cluster;
+pub mod namespaces;
 pub mod ports;
 pub mod process;
 pub mod server;

@@ -1,17 +1,13 @@
 //! Two `tepui lb` that share a virtual IP, each in a network namespace of its own. A third
 //! namespace holds the switch between them, a master and the client. Needs root.
 
-use crate::{binaries::binary_path, process::Process};
-use anyhow::{Context, Result, anyhow, bail, ensure};
-use rustix::{
-    process::{Pid, Signal, kill_process},
-    thread::{LinkNameSpaceType, move_into_link_name_space},
-};
+use crate::{binaries::binary_path, namespaces::enter, process::Process};
+use anyhow::{Context, Result, bail, ensure};
+use rustix::process::{Pid, Signal, kill_process};
 use std::{
-    fs::{self, File},
+    fs,
     io::{Read, Write},
     net::{Ipv4Addr, TcpStream},
-    os::fd::AsFd,
     process::Command,
     sync::atomic::{AtomicU32, Ordering},
     time::{Duration, Instant},
@@ -176,15 +172,12 @@ impl BalancerPair {
     }
 
     fn wait_for_answer(&self) -> Result<()> {
-        let switch = File::open(format!("/run/netns/{}{SWITCH}", self.prefix))?;
-        let client = || {
-            move_into_link_name_space(switch.as_fd(), Some(LinkNameSpaceType::Network))?;
+        let switch = format!("/run/netns/{}{SWITCH}", self.prefix);
+        enter(switch.as_ref(), || {
             self.wait_until("the virtual IP answers", || {
                 Ok(is_healthy().unwrap_or(false))
             })
-        };
-        let result = std::thread::scope(|scope| scope.spawn(client).join());
-        result.map_err(|_| anyhow!("the client panicked"))?
+        })
     }
 
     /// Polls `condition`.

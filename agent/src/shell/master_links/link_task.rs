@@ -70,6 +70,9 @@ impl LeaderSession {
             if state.conditions != HostConditions::default() {
                 active.send_report(build_report(state.conditions, &state.agent_id));
             }
+            if let Some(report) = &state.network_report {
+                active.send_report(report.clone());
+            }
             state.active.insert(link, active);
             link
         };
@@ -293,6 +296,15 @@ async fn receive_messages(
         let message = match (message.kind, &session) {
             (Some(master_message::Kind::Fetch(fetch)), Some(_)) if fetch.path == COPY_PATH => {
                 (links.directory).replace(fetch.headers.first().map_or("", |it| &it.value));
+                continue;
+            }
+            (Some(master_message::Kind::Fetch(fetch)), Some(_))
+                if fetch.path == tepui_network::UPDATE_PATH =>
+            {
+                let update = fetch.headers.first().map_or("", |it| &it.value);
+                links
+                    .networks
+                    .update(&message.fence.unwrap_or_default(), update);
                 continue;
             }
             (Some(master_message::Kind::Fetch(fetch)), Some(_)) => {

@@ -9,7 +9,8 @@ mod link_task;
 
 use crate::shell::{
     condition_reports::build_report, conditions::HostConditions, counters::AgentCounters,
-    directory_copy::DirectoryCopy, machine_thread::MachineInbox, reverse_proxy::ReverseProxy,
+    directory_copy::DirectoryCopy, machine_thread::MachineInbox, network_copy::NetworkCopy,
+    reverse_proxy::ReverseProxy,
 };
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream::BoxStream};
 use parking_lot::{Mutex, MutexGuard};
@@ -109,6 +110,8 @@ struct LinkTable {
     linked: BTreeMap<String, String>,
     /// The conditions that were reported last, which every new leader is told.
     conditions: HostConditions,
+    /// The same for the virtual networks.
+    network_report: Option<AgentMessage>,
     /// The ID under which the agent last registered.
     agent_id: String,
     stopped: bool,
@@ -141,6 +144,7 @@ pub(crate) struct MasterLinks {
     /// Serves the HTTP requests that masters forward.
     pub(crate) reverse_proxy: ReverseProxy,
     directory: Arc<DirectoryCopy>,
+    networks: Arc<NetworkCopy>,
 }
 
 impl MasterLinks {
@@ -152,6 +156,7 @@ impl MasterLinks {
         counters: Arc<AgentCounters>,
         tls: Option<Tls>,
         directory: Arc<DirectoryCopy>,
+        networks: Arc<NetworkCopy>,
     ) -> Arc<MasterLinks> {
         Arc::new(MasterLinks {
             state: Mutex::default(),
@@ -165,6 +170,7 @@ impl MasterLinks {
             counters,
             reverse_proxy: ReverseProxy::default(),
             directory,
+            networks,
         })
     }
 
@@ -397,6 +403,15 @@ impl MasterLinks {
         for active in state.active.values() {
             active.send_report(build_report(conditions, &state.agent_id));
         }
+    }
+
+    /// Sends a report on the virtual networks to the current leader and to all later ones.
+    pub(crate) fn report_networks(&self, report: AgentMessage) {
+        let mut state = self.lock();
+        for active in state.active.values() {
+            active.send_report(report.clone());
+        }
+        state.network_report = Some(report);
     }
 
     /// Closes a link, and reconnects to its master after `retry_delay`.

@@ -2,15 +2,14 @@
 //! only a comparison of servers shows.
 
 use super::survey::Survey;
-use crate::commands::rows;
-use crate::commands::status;
+use crate::commands::{network, rows, status};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use tepui_operator_api::text;
 use tepui_service::observability::health::{self, Finding};
 
 /// The checks, in the order of the report.
-pub(super) const NAMES: [&str; 12] = [
+pub(super) const NAMES: [&str; 13] = [
     "quorum",
     "versions",
     "clocks",
@@ -21,6 +20,7 @@ pub(super) const NAMES: [&str; 12] = [
     "agents",
     "names",
     "balancers",
+    "networks",
     "workloads",
     "other alerts",
 ];
@@ -39,6 +39,7 @@ pub(super) fn find_all(survey: &Survey) -> Vec<Finding> {
     found.extend(backups(survey));
     found.extend(names(survey));
     found.extend(balancers(survey));
+    found.extend(networks(survey));
     let known: BTreeSet<String> = found.iter().map(Finding::text).collect();
     let alerts = survey
         .alerts
@@ -232,6 +233,22 @@ fn balancers(survey: &Survey) -> Vec<Finding> {
         ));
     }
     found
+}
+
+fn networks(survey: &Survey) -> impl Iterator<Item = Finding> {
+    let networks = rows(&survey.networks, "networks");
+    networks.iter().filter_map(|it| {
+        let (name, reason) = (text(it, "name"), it["problem"].as_str()?);
+        let problem = format!(
+            "the network {name} is ready on {}: {reason}",
+            network::ready_agents(it)
+        );
+        Some(Finding::warning(
+            "networks",
+            problem,
+            "`tepui network show` names the agents",
+        ))
+    })
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Asks the masters, agents and DNS servers for what `tepui doctor` examines.
 
+use crate::commands::network;
 use crate::commands::rows;
 use crate::{
     Context,
@@ -82,6 +83,7 @@ pub(super) struct Survey {
     pub(super) alerts: Vec<Value>,
     pub(super) hosts: Value,
     pub(super) routes: Value,
+    pub(super) networks: Value,
     pub(super) servers: Vec<Server>,
     /// The names of masters and agents that do not resolve on this host.
     pub(super) unresolved: Vec<String>,
@@ -109,13 +111,8 @@ pub(super) async fn take(context: &Context) -> Result<Survey> {
     };
     let mut agents = Vec::new();
     if survey.has_leader() {
-        survey.hosts = match api.master("/tepui/v1/hosts", &[]).await {
-            // An older master.
-            Err(tepui_operator_api::Error::Unanswered { status, .. }) if status == 404 => {
-                Value::Null
-            }
-            hosts => hosts?,
-        };
+        survey.hosts = get_if_known(api, "/tepui/v1/hosts").await?;
+        survey.networks = get_if_known(api, network::PATH).await?;
         survey.overview = get_json(api, "overview", &[]).await?;
         survey.alerts = scheduler_alerts::fetch_all(api, &survey.overview).await;
         survey.routes = get_json(api, "routes", &[]).await?;
@@ -176,6 +173,16 @@ pub(super) async fn take(context: &Context) -> Result<Survey> {
         }
     }
     Ok(survey)
+}
+
+/// Returns null if the master is too old to have the route.
+async fn get_if_known(api: &Api, path: &str) -> Result<Value> {
+    match api.master(path, &[]).await {
+        Err(tepui_operator_api::Error::Unanswered { status, .. }) if status == 404 => {
+            Ok(Value::Null)
+        }
+        response => Ok(response?),
+    }
 }
 
 /// Succeeds on any response, since the server may have another domain.

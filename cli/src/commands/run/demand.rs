@@ -28,6 +28,7 @@ pub(super) struct DemandReporter {
     /// The value of the label. Its `pending` is what was sent last.
     demand: WorkloadDemand,
     needs_engine: bool,
+    networks: Vec<String>,
     priority: i32,
     has_reported: bool,
     /// The count in the last REQUEST. It is exact, or the master would give up room that it has made.
@@ -48,6 +49,7 @@ impl DemandReporter {
             framework,
             demand,
             needs_engine: options.image.is_some(),
+            networks: options.network.iter().cloned().collect(),
             priority: options.priority.unwrap_or(0),
             has_reported: false,
             requested: 0,
@@ -94,6 +96,7 @@ impl DemandReporter {
         let workload = (pending > 0).then(|| WorkloadRequest {
             demand: self.demand.clone(),
             needs_engine: self.needs_engine,
+            networks: self.networks.clone(),
             priority: self.priority.into(),
             ..WorkloadRequest::default()
         });

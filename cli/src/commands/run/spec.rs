@@ -6,6 +6,9 @@ use crate::{exit_code::FailureKind, pending_reason::TaskRequirements, session::t
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 use std::ops::RangeInclusive;
+use tepui_framework_machine::offer_matching::{
+    ENGINE_DOWN_ATTRIBUTE, NETWORKS_DOWN_ATTRIBUTE, lacks_network,
+};
 use tepui_framework_machine::{demand::WorkloadDemand, gang};
 use tepui_operator_api::{Api, list};
 use tepui_scheduler_api::{task, v1};
@@ -74,6 +77,9 @@ pub(crate) struct RunOptions {
     /// name:/data; may be repeated
     #[arg(short = 'v', long = "volume", value_name = "FOLDER:PATH[:ro]", value_parser = parse_volume)]
     pub(super) volumes: Vec<VolumeSpec>,
+    /// Give the task its own address on this network
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["gang", "mpi", "ports"], value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(super) network: Option<String>,
     /// Run only on an agent with this attribute; may be repeated
     #[arg(long = "attribute", value_name = "NAME=VALUE", value_parser = parse_attribute)]
     pub(super) attributes: Vec<(String, String)>,
@@ -218,6 +224,7 @@ pub(super) struct TaskSpec {
     mem: f64,
     gpus: f64,
     ports: Vec<PortSpec>,
+    network: Option<String>,
     attributes: Vec<(String, String)>,
 }
 
@@ -263,6 +270,7 @@ impl TaskSpec {
             mem: options.mem,
             gpus: options.gpus.into(),
             ports,
+            network: options.network.clone(),
             attributes: options.attributes.clone(),
         })
     }
@@ -322,9 +330,15 @@ impl TaskSpec {
         let lacks_engine = offer
             .attributes
             .iter()
-            .any(|it| it.name == tepui_framework_machine::offer_matching::ENGINE_DOWN_ATTRIBUTE);
+            .any(|it| it.name == ENGINE_DOWN_ATTRIBUTE);
+        let networks_down = offer
+            .attributes
+            .iter()
+            .find(|it| it.name == NETWORKS_DOWN_ATTRIBUTE);
+        let networks_down = networks_down.and_then(|it| Some(it.text.as_ref()?.value.as_str()));
         has("cpus", self.cpus)
             && !(needs_engine && lacks_engine)
+            && !lacks_network(networks_down, self.network.as_slice())
             && has("mem", self.mem)
             && has("gpus", self.gpus)
             && self.attributes.iter().all(|(name, value)| {
@@ -486,7 +500,13 @@ fn build_command(options: &RunOptions) -> Result<v1::CommandInfo> {
 fn build_container(options: &RunOptions, files: Vec<v1::Volume>) -> Option<v1::ContainerInfo> {
     let mut container = match &options.image {
         Some(image) => task::docker(image),
-        None if options.volumes.is_empty() && files.is_empty() && !options.tty => return None,
+        None if options.volumes.is_empty()
+            && files.is_empty()
+            && !options.tty
+            && options.network.is_none() =>
+        {
+            return None;
+        }
         None => v1::ContainerInfo {
             r#type: v1::container_info::Type::Mesos as i32,
             ..Default::default()
@@ -498,6 +518,15 @@ fn build_container(options: &RunOptions, files: Vec<v1::Volume>) -> Option<v1::C
         .filter(|_| !options.ports.is_empty())
     {
         docker.network = Some(v1::container_info::docker_info::Network::Bridge as i32);
+    }
+    if options.network.is_some() {
+        container.network_infos = vec![v1::NetworkInfo {
+            name: options.network.clone(),
+            ..Default::default()
+        }];
+        if let Some(docker) = &mut container.docker {
+            docker.set_network(v1::container_info::docker_info::Network::User);
+        }
     }
     let volumes = options.volumes.iter().map(|it| {
         let mode = match it.is_read_only {

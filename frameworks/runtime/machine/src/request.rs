@@ -41,6 +41,9 @@ pub struct WorkloadRequest {
     pub demand: WorkloadDemand,
     /// Whether it runs an image, which takes the agent's container engine.
     pub needs_engine: bool,
+    /// The named networks that it joins.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub networks: Vec<String>,
     /// Whether its launches are paused. It keeps its claims, but gets no new ones.
     pub is_delayed: bool,
     /// Whether it wants the first offer of every new agent.

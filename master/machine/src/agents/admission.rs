@@ -440,6 +440,7 @@ impl Machine {
                 reregistered: is_reregistration,
             }),
         );
+        self.send_networks(agent_id);
         self.send_pending_commands(agent_id);
         self.send_to_agent(agent_id, ToAgent::Ping(link::Ping { connected: true }));
     }

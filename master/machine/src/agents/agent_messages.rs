@@ -55,6 +55,12 @@ impl Machine {
             self.handle_condition_report(connection, principal.as_ref(), message);
             return;
         }
+        if let FromAgent::ExecutorMessage(message) = &kind
+            && message.framework_id == tepui_network::REPORT_ADDRESS
+        {
+            self.handle_network_report(connection, &message.data);
+            return;
+        }
         // Ignore messages before registration, and after the link was replaced or the agent
         // removed.
         let Some(agent_id) = self.agents.find_by_connection(connection).cloned() else {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use tepui_framework_machine::offer_matching::ENGINE_DOWN_ATTRIBUTE;
+use tepui_framework_machine::offer_matching::{ENGINE_DOWN_ATTRIBUTE, NETWORKS_DOWN_ATTRIBUTE};
 use tepui_model::attribute::{Attribute, AttributeValue, Attributes};
 use tepui_model::id::{AgentId, Principal};
 use tepui_model::link;
@@ -194,10 +194,7 @@ impl Machine {
             conditions: new,
         });
         // Offers are either ruled out now, or have outdated attributes.
-        self.rescind_agent_offers(agent_id);
-        if self.allocation_schedule.is_loaded(agent_id) {
-            self.sync_agent_to_allocator(agent_id);
-        }
+        self.renew_offer_attributes(agent_id);
         let was_blocked = old.offer_blocker().is_some();
         if self.agents.is_connected(agent_id) && was_blocked != new.offer_blocker().is_some() {
             self.publish_agent_status(agent_id);
@@ -207,17 +204,30 @@ impl Machine {
     /// Returns the attributes for an agent's offers. A change of them also ends the agent's offer
     /// filters, so frameworks see it at once when its container engine is back.
     pub(crate) fn offer_attributes(&self, agent_id: &AgentId, own: &Attributes) -> Attributes {
-        if !self
+        let is_engine_down = self
             .conditions
             .get(agent_id)
-            .has(AgentCondition::EngineDown)
-        {
+            .has(AgentCondition::EngineDown);
+        let networks = self.networks_down(agent_id);
+        if !is_engine_down && networks.is_none() {
             return own.clone();
         }
-        let marker = Attribute {
-            name: ENGINE_DOWN_ATTRIBUTE.into(),
-            value: AttributeValue::Text("true".into()),
-        };
-        own.iter().cloned().chain([marker]).collect()
+        let markers = [
+            is_engine_down.then_some((ENGINE_DOWN_ATTRIBUTE, "true")),
+            networks.as_deref().map(|it| (NETWORKS_DOWN_ATTRIBUTE, it)),
+        ];
+        let markers = markers.into_iter().flatten().map(|(name, text)| Attribute {
+            name: name.into(),
+            value: AttributeValue::Text(text.into()),
+        });
+        own.iter().cloned().chain(markers).collect()
+    }
+
+    /// Replaces an agent's offers after [`Machine::offer_attributes`] has changed.
+    pub(crate) fn renew_offer_attributes(&mut self, agent_id: &AgentId) {
+        self.rescind_agent_offers(agent_id);
+        if self.allocation_schedule.is_loaded(agent_id) {
+            self.sync_agent_to_allocator(agent_id);
+        }
     }
 }

@@ -56,6 +56,7 @@ impl Machine {
                 reregistered: true,
             }),
         );
+        self.send_networks(&agent_id);
         self.send_pending_commands(&agent_id);
         self.mark_operations_pending(&agent_id);
     }

@@ -38,6 +38,7 @@ impl Machine {
     /// no task, whether or not `checkpoint` is set.
     pub(crate) fn agent_disconnected(&mut self, connection: ConnectionId) {
         self.conditions.forget_link(connection);
+        self.networks.reports.remove(&connection);
         if let Some(agent_id) = self.agents.find_by_connection(connection).cloned() {
             self.detach_agent(&agent_id);
         }

@@ -260,7 +260,8 @@ impl Machine {
 
     /// Resumes offers for an agent that reconnected unchanged.
     pub(crate) fn reactivate_agent_in_allocator(&mut self, agent_id: &AgentId) {
-        if !self.allocation_schedule.loaded_agents.contains(agent_id) {
+        // It may have joined a virtual network meanwhile, which changes its offers' attributes.
+        if !self.allocation_schedule.loaded_agents.contains(agent_id) || !self.networks.is_empty() {
             self.sync_agent_to_allocator(agent_id);
         } else if self.is_offerable(agent_id) {
             self.allocator.activate_agent(agent_id);

@@ -93,6 +93,7 @@ impl Demand {
                     &it.demand.name,
                     &it.demand.constraints,
                     &it.demand.ports,
+                    &it.networks,
                     (it.needs_engine, it.priority, it.demand.is_gang),
                 )
             });

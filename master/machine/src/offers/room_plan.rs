@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tepui_framework_machine::constraint::AgentFields;
-use tepui_framework_machine::offer_matching::ENGINE_DOWN_ATTRIBUTE;
+use tepui_framework_machine::offer_matching::{ENGINE_DOWN_ATTRIBUTE, lacks_network};
 use tepui_model::id::AgentId;
 use tepui_model::resources::{Quantities, Ranges, Resources};
 
@@ -108,6 +108,7 @@ impl Machine {
             && !agent.capabilities.detected_gpus;
         is_in_maintenance
             || workload.needs_engine && attributes.get(ENGINE_DOWN_ATTRIBUTE).is_some()
+            || lacks_network(self.networks_down(agent_id).as_deref(), &workload.networks)
             || is_remote && !demand.progress.constraints.has_fault_domain_constraint()
             || avoids_gpus && agent.total.gpus().is_some_and(|it| !it.is_zero())
     }

@@ -100,6 +100,7 @@ impl Machine {
             }
         }
         self.use_directory(next);
+        self.networks.is_stale = true;
         Ok(())
     }
 }

@@ -702,6 +702,14 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         ),
     ),
     (
+        "tepui/networks_down",
+        metric(
+            Gauge,
+            "tepui_agent_networks_down",
+            "Virtual networks that the agent cannot join.",
+        ),
+    ),
+    (
         "tepui/engine_down",
         metric(
             Gauge,

@@ -62,6 +62,17 @@ pub(crate) fn requirements(
         disk: amount("disk", resources.disk),
         gpus: Scalar::from_units(resources.gpus.into()),
         may_waste_gpus: true,
+        networks: job
+            .container
+            .iter()
+            .flat_map(|it| {
+                it.network_infos
+                    .iter()
+                    .map(|it| &it.name)
+                    .chain(&it.network_name)
+            })
+            .cloned()
+            .collect(),
         needs_engine: job
             .container
             .as_ref()

@@ -26,6 +26,7 @@ pub(super) struct DemandKey {
     amounts: [Scalar; 4],
     ports: Vec<PortRequest>,
     needs_engine: bool,
+    networks: Vec<String>,
     pub gang_size: Option<u32>,
     constraints: Vec<Constraint>,
 }
@@ -118,6 +119,7 @@ impl DemandCache {
             ],
             ports: resources.ports.clone(),
             needs_engine: resources.needs_engine,
+            networks: resources.networks.clone(),
             gang_size: job.gang.map(|it| it.count),
             constraints,
         };

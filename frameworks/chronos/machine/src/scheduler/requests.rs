@@ -69,6 +69,7 @@ impl ChronosScheduler {
                     ..shape_of(job, &self.settings)
                 },
                 needs_engine: group.demand.resources.needs_engine,
+                networks: group.demand.resources.networks.clone(),
                 held: held.take(),
                 priority: priority.into(),
                 ..WorkloadRequest::default()

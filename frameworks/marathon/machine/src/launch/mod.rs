@@ -112,6 +112,11 @@ pub(crate) fn resource_requirements(app: &App, settings: &Settings) -> ResourceR
             .or(default_roles)
             .unwrap_or_else(|| defaults.accepted_roles.clone()),
         may_waste_gpus: settings.unrestricted_gpus,
+        networks: app
+            .networks
+            .iter()
+            .filter_map(|it| it.name.clone())
+            .collect(),
         needs_engine: app.container.as_ref().is_some_and(Container::has_image)
             || app
                 .pod

@@ -54,6 +54,7 @@ impl MarathonScheduler {
         Some(WorkloadRequest {
             demand,
             needs_engine: app_state.requirements.as_ref()?.needs_engine,
+            networks: app_state.requirements.as_ref()?.networks.clone(),
             is_delayed: self.launch_requirements(id).is_none()
                 || !self.has_quota_for_launch(id, None),
             is_daemon: app_state.is_daemon(),

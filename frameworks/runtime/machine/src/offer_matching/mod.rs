@@ -37,6 +37,17 @@ use tepui_model::{
 
 /// The attribute that the master adds to offers while their agent's container engine is down.
 pub const ENGINE_DOWN_ATTRIBUTE: &str = "tepui_engine_down";
+/// The attribute with the virtual networks that an offer's agent is not on, separated by commas.
+pub const NETWORKS_DOWN_ATTRIBUTE: &str = "tepui_networks_down";
+
+/// Returns whether the value of [`NETWORKS_DOWN_ATTRIBUTE`] names one of the `needed` networks.
+pub fn lacks_network(down: Option<&str>, needed: &[String]) -> bool {
+    down.is_some_and(|down| {
+        needed
+            .iter()
+            .any(|name| down.split(',').any(|it| it == name))
+    })
+}
 
 /// The inputs to offer matching other than the offer and the instance.
 #[derive(Clone, Debug, Default)]
@@ -73,6 +84,7 @@ pub struct OfferRemainder {
     is_remote_region: bool,
     is_draining: bool,
     is_engine_down: bool,
+    networks_down: Option<String>,
     has_gpus: bool,
     pools: Vec<ResourcePool>,
     /// The port at which the next search for a free port starts.
@@ -134,6 +146,10 @@ impl OfferRemainder {
             freed_ports: None,
             is_remote_region,
             is_engine_down,
+            networks_down: agent
+                .attributes
+                .remove(NETWORKS_DOWN_ATTRIBUTE)
+                .map(|it| it.to_string()),
             is_draining: is_draining(offer, context),
             has_gpus: !hints.has_detected_gpus && resources.gpus().is_some_and(|it| !it.is_zero()),
             hints,
@@ -227,7 +243,10 @@ impl OfferRemainder {
         {
             return Err(MismatchReason::UnfulfilledConstraint);
         }
-        if self.is_draining || self.is_engine_down && requirements.needs_engine {
+        if self.is_draining
+            || self.is_engine_down && requirements.needs_engine
+            || lacks_network(self.networks_down.as_deref(), &requirements.networks)
+        {
             return Err(MismatchReason::AgentMaintenance);
         }
         plan.match_scalar("cpus", requirements.cpus, MismatchReason::InsufficientCpus)?;
@@ -261,6 +280,7 @@ impl OfferRemainder {
         let mut part = self.clone();
         part.pools.retain(|it| it.owner.as_ref() == Some(owner));
         (part.is_remote_region, part.is_draining, part.is_engine_down) = (false, false, false);
+        part.networks_down = None;
         part
     }
 

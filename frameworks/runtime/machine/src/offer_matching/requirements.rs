@@ -32,6 +32,8 @@ pub struct ResourceRequirements {
     pub may_waste_gpus: bool,
     /// Whether the instance runs an image, which takes the agent's container engine.
     pub needs_engine: bool,
+    /// The named networks that it joins.
+    pub networks: Vec<String>,
     /// The instance's own reservation. An instance without one never uses those of other instances.
     pub reservation: Option<InstanceReservation>,
 }
@@ -117,6 +119,7 @@ impl ResourceRequirements {
             ports: Vec::new(),
             may_waste_gpus: false,
             needs_engine: false,
+            networks: Vec::new(),
             reservation: None,
         }
     }

@@ -1,14 +1,20 @@
-//! The network of a torture run: a bridge, and one network namespace with its own address per node.
+//! A network for tests: a bridge, and one network namespace with its own address per node.
 //!
 //! Everything is created inside private network and mount namespaces, so it is invisible to the
 //! host and disappears when the run ends.
 
 use anyhow::{Context, Result, bail};
+use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space};
 use std::{
+    fs::File,
     net::Ipv4Addr,
+    os::fd::AsFd,
+    path::Path,
     process::{Command, ExitStatus},
 };
 
+/// The address of the bridge.
+pub const HUB: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 1);
 /// Environment variable that is set in the re-executed process.
 const INSIDE_NAMESPACE_ENV: &str = "TEPUI_TORTURE_INSIDE";
 
@@ -30,6 +36,39 @@ pub fn reexec_in_namespaces() -> Result<Option<ExitStatus>> {
         .status()
         .context("failed to run unshare")?;
     Ok(Some(status))
+}
+
+fn on_new_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    let result = std::thread::scope(|scope| scope.spawn(work).join());
+    result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+/// Runs `work` on a thread in new network and mount namespaces, which its threads and processes
+/// inherit.
+///
+/// # Errors
+/// If the namespaces cannot be created, or `work` fails.
+pub fn run_isolated<T: Send>(work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+    on_new_thread(|| {
+        // Its replacement is `unsafe` because of a flag that is not used here.
+        #[allow(deprecated)]
+        rustix::thread::unshare(UnshareFlags::NEWNET | UnshareFlags::NEWNS)
+            .context("network namespaces need root")?;
+        run_command("mount --make-rslave /")?;
+        run_command("ip link set lo up")?;
+        work()
+    })
+}
+
+/// Runs `work` on a thread in the network namespace that is pinned at `path`.
+///
+/// # Errors
+/// If there is none, or `work` fails.
+pub fn enter<T: Send>(path: &Path, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+    on_new_thread(|| {
+        move_into_link_name_space(File::open(path)?.as_fd(), Some(LinkNameSpaceType::Network))?;
+        work()
+    })
 }
 
 /// Runs a command to completion.
@@ -57,8 +96,9 @@ pub fn create_bridge() -> Result<()> {
     std::fs::create_dir_all("/run/netns")?;
     run_command("mount -t tmpfs tmpfs /run/netns")?;
     run_command("ip link set lo up")?;
-    run_command("ip link add hub type bridge")?;
-    run_command("ip addr add 10.77.0.1/24 dev hub")?;
+    // Without an address of its own, a bridge changes it when a port is added.
+    run_command("ip link add hub address 02:00:00:00:00:01 type bridge")?;
+    run_command(&format!("ip addr add {HUB}/24 dev hub"))?;
     run_command("ip link set hub up")
 }
 
@@ -88,7 +128,8 @@ impl NetworkNamespace {
         Ok(netns)
     }
 
-    fn name(self) -> String {
+    /// Returns its name for `ip netns`.
+    pub fn name(self) -> String {
         format!("n{}", self.last_octet)
     }
 

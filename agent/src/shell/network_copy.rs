@@ -1,0 +1,139 @@
+//! The agent's copy of the table of virtual networks. It is kept on disk, so that the host returns to
+//! its networks after a reboot while no master is reachable.
+
+use super::{counters::AgentCounters, master_links::MasterLinks};
+use crate::first_start;
+use parking_lot::Mutex;
+use serde_json::json;
+use std::{
+    path::{Path, PathBuf},
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+use tepui_agent_machine::model::link::{AgentMessage, ExecutorMessage, Fence, agent_message::Kind};
+use tepui_containerizer::VirtualNetworks;
+use tepui_network::{REPORT_ADDRESS, Report, Table};
+use tokio::{sync::Notify, time::sleep};
+
+const FILE: &str = "meta/networks.json";
+/// Interval between repairs, as after a reload of the host's firewall.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Applies and saves the updates that the leading master sends.
+pub(crate) struct NetworkCopy {
+    networks: Arc<VirtualNetworks>,
+    file: PathBuf,
+    /// That of the newest leader that has sent one.
+    leader: Mutex<Fence>,
+    changed: Notify,
+}
+
+impl NetworkCopy {
+    /// Installs the saved copy, if there is one.
+    pub(crate) fn load(work_dir: &Path, networks: Arc<VirtualNetworks>) -> Arc<NetworkCopy> {
+        let file = work_dir.join(FILE);
+        let read = || {
+            anyhow::Ok(
+                first_start::load(&file)?
+                    .map(serde_json::from_value)
+                    .transpose()?,
+            )
+        };
+        match read() {
+            Ok(table) => networks.set_table(table.unwrap_or_default()),
+            Err(error) => {
+                tracing::warn!(%error, "cannot read {FILE}; waiting for the masters' copy")
+            }
+        }
+        Arc::new(NetworkCopy {
+            networks,
+            file,
+            leader: Mutex::default(),
+            changed: Notify::new(),
+        })
+    }
+
+    /// Takes an update. A launch that follows it on the link sees the new table.
+    pub(crate) fn update(&self, fence: &Fence, json: &str) {
+        let mut leader = self.leader.lock();
+        let is_older = (fence.incarnation, fence.term) < (leader.incarnation, leader.term);
+        if is_older && fence.cluster_id == leader.cluster_id {
+            return;
+        }
+        leader.clone_from(fence);
+        match serde_json::from_str(json) {
+            Ok(update) => self
+                .networks
+                .set_table(self.networks.table().updated(update)),
+            Err(error) => {
+                tracing::error!(%error, "cannot read the masters' virtual networks; upgrade this agent")
+            }
+        }
+        self.changed.notify_one();
+    }
+
+    /// Keeps the host on its networks and reports the result, until it is aborted.
+    pub(crate) async fn run(
+        self: Arc<Self>,
+        links: Arc<MasterLinks>,
+        counters: Arc<AgentCounters>,
+    ) {
+        let (mut saved, mut reported) = (self.networks.table(), Report::new());
+        loop {
+            let table = self.networks.table();
+            // First, or a restart would apply an older table and remove a network that is in use.
+            if table != saved && self.save(&table).await {
+                saved = table;
+            }
+            let report = self.networks.reconcile().await;
+            log_changes(&reported, &report);
+            let down = report.values().flatten().count();
+            counters.networks_down.store(down as u64, Relaxed);
+            // Even if it is unchanged, for a master that has recovered from a panic.
+            if !(report.is_empty() && reported.is_empty()) {
+                links.report_networks(build_report(&report));
+            }
+            reported = report;
+            tokio::select! {
+                () = self.changed.notified() => {}
+                () = sleep(REPAIR_INTERVAL), if !reported.is_empty() => {}
+            }
+        }
+    }
+
+    async fn save(&self, table: &Table) -> bool {
+        let (file, json) = (self.file.clone(), json!(table));
+        let saved = tokio::task::spawn_blocking(move || {
+            first_start::save(&file, &json).map_err(|error| {
+                tracing::error!(
+                    error = format!("{error:#}"),
+                    "cannot save the virtual networks"
+                );
+                // No copy is safer than an outdated one.
+                let _ = std::fs::remove_file(&file);
+            })
+        });
+        matches!(saved.await, Ok(Ok(())))
+    }
+}
+
+fn log_changes(before: &Report, after: &Report) {
+    for (network, problem) in after.iter().filter(|it| before.get(it.0) != Some(it.1)) {
+        match problem {
+            Some(problem) => {
+                tracing::warn!(network, problem, "this host cannot join a virtual network")
+            }
+            None => tracing::info!(network, "joined a virtual network"),
+        }
+    }
+}
+
+fn build_report(report: &Report) -> AgentMessage {
+    AgentMessage {
+        kind: Some(Kind::ExecutorMessage(ExecutorMessage {
+            framework_id: REPORT_ADDRESS.to_owned(),
+            executor_id: String::new(),
+            data: json!(report).to_string().into(),
+        })),
+    }
+}

@@ -1,0 +1,110 @@
+//! Creates and removes virtual networks.
+
+use prost::Message as _;
+use tepui_model::wire::{self, TaskState};
+use tepui_network::{Change, host_address};
+use tepui_state::{MASTER_VARIABLES_VERSION, TaskRecord};
+
+use super::host_of;
+use crate::machine::{Machine, holds_resources};
+use crate::operator_calls::OperatorRejection;
+use crate::output::ResponseStatus::{BadRequest, Conflict, NotFound};
+
+impl Machine {
+    pub(crate) fn change_networks(&mut self, change: &Change) -> Result<(), OperatorRejection> {
+        let version = self.state.cluster_version();
+        if version < MASTER_VARIABLES_VERSION {
+            let message = format!(
+                "virtual networks need cluster version {MASTER_VARIABLES_VERSION}, and the cluster \
+                 is at version {version}: upgrade all masters, then run `tepui master upgrade`"
+            );
+            return Err(OperatorRejection::new(BadRequest, message));
+        }
+        let mut table = self.table_with_current_hosts();
+        let conflict = match change {
+            Change::Create(new) => {
+                let members = self.config.authorizer.directory().hosts.members.values();
+                let mut servers = Vec::from_iter(members.filter_map(|it| host_address(it.address)));
+                servers.extend(host_of(&self.config.client_address()));
+                let is_new = !table.networks.contains_key(&new.name);
+                table
+                    .create(new, &servers)
+                    .map_err(|it| OperatorRejection::new(BadRequest, it))?;
+                let is_running =
+                    |it: &TaskRecord| is_new && it.state == TaskState::TaskRunning as i32;
+                self.find_task_on(&new.name, is_running).map(|it| {
+                    format!(
+                        "name: task {} is on a CNI or Docker network of this name; choose another",
+                        it.task_id
+                    )
+                })
+            }
+            Change::Remove { name } => {
+                table.networks.remove(name).ok_or_else(unknown_network)?;
+                let task = self.find_task_on(name, |_| true);
+                task.map(|it| {
+                    format!(
+                        "task {} is still on the network '{name}': stop it first",
+                        it.task_id
+                    )
+                })
+            }
+        };
+        if let Some(message) = conflict {
+            return Err(OperatorRejection::new(Conflict, message));
+        }
+        if table.networks.is_empty() {
+            table.hosts.clear();
+        }
+        if table.networks != self.networks.table.networks {
+            self.publish_networks(table, None);
+            // No agent is on a new network until it says so.
+            let agents = self
+                .state
+                .agents()
+                .map(|it| it.0)
+                .filter(|it| self.agents.is_connected(it));
+            for agent_id in Vec::from_iter(agents.cloned()) {
+                self.renew_offer_attributes(&agent_id);
+            }
+        }
+        Ok(())
+    }
+
+    fn find_task_on(
+        &self,
+        name: &str,
+        filter: impl Fn(&TaskRecord) -> bool,
+    ) -> Option<&TaskRecord> {
+        // Spares most tasks the decoding.
+        let mentions =
+            |payload: &&[u8]| payload.windows(name.len()).any(|it| it == name.as_bytes());
+        let mut tasks = self
+            .state
+            .tasks()
+            .map(|it| &**it.2)
+            .filter(|it| holds_resources(it) && filter(it));
+        tasks.find(|task| {
+            let own = Some(task.info_payload()).filter(mentions);
+            let own = own.and_then(|it| wire::TaskInfo::decode(it).ok()?.container);
+            let executor = (self.state).executor(
+                &task.framework_id,
+                &task.agent_id,
+                &task.executor_id().into(),
+            );
+            let executor = executor
+                .map(|it| &it.executor_info_payload[..])
+                .filter(mentions);
+            let executor = executor.and_then(|it| wire::ExecutorInfo::decode(it).ok()?.container);
+            let mut networks = own.iter().chain(&executor).flat_map(|it| &it.network_infos);
+            networks.any(|it| it.name() == name)
+        })
+    }
+}
+
+pub(super) fn unknown_network() -> OperatorRejection {
+    OperatorRejection::new(
+        NotFound,
+        "name: no such network; `tepui network list` shows them",
+    )
+}

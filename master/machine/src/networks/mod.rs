@@ -1,0 +1,135 @@
+//! Virtual networks: keeps their table in step with the agents and sends it to them. `changes`
+//! creates and removes networks, and `status` says which agents are on them.
+
+mod changes;
+mod status;
+
+use core::net::{Ipv4Addr, SocketAddr};
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::json;
+use tepui_auth::hosts::Role;
+use tepui_model::id::AgentId;
+use tepui_model::link::{self, master_message::Kind as ToAgent};
+use tepui_model::log::{AgentState, operation::Kind};
+use tepui_network::{Report, Table, UPDATE_PATH, Update, host_address};
+use tepui_state::{ClusterState, master_variables};
+
+use crate::input::ConnectionId;
+use crate::machine::Machine;
+
+/// Resolvers ask no more than these.
+const MAX_NAMESERVERS: usize = 3;
+
+/// The parsed table, and what agents have reported in this term.
+#[derive(Debug, Default)]
+pub(crate) struct NetworkState {
+    table: Table,
+    /// The message with the whole table, once an agent has needed it.
+    full_update: Option<ToAgent>,
+    /// Whether the hosts or the DNS servers may have changed.
+    pub(crate) is_stale: bool,
+    /// By link, because a report precedes the registration.
+    pub(crate) reports: BTreeMap<ConnectionId, Report>,
+}
+
+impl NetworkState {
+    pub(crate) fn load(state: &ClusterState) -> NetworkState {
+        let stored = state.variable(master_variables::OWNER, master_variables::NETWORKS);
+        let table = stored.and_then(|it| serde_json::from_slice(&it.value).ok());
+        NetworkState {
+            table: table.unwrap_or_default(),
+            ..NetworkState::default()
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.table.networks.is_empty()
+    }
+
+    pub(crate) fn observe(&mut self, operation: &Kind) {
+        self.is_stale |= matches!(operation, Kind::MarkGone(_) | Kind::RemoveAgent(_));
+    }
+}
+
+fn host_of(address: &str) -> Option<Ipv4Addr> {
+    host_address(address.parse::<SocketAddr>().ok()?.ip())
+}
+
+fn message(update: &Update) -> ToAgent {
+    ToAgent::Fetch(link::Fetch {
+        path: UPDATE_PATH.to_owned(),
+        headers: vec![link::Header {
+            name: "update".to_owned(),
+            value: json!(update).to_string(),
+        }],
+        ..link::Fetch::default()
+    })
+}
+
+impl Machine {
+    /// Gives an agent that has just registered its subnets and the table, before any launch.
+    pub(crate) fn send_networks(&mut self, agent_id: &AgentId) {
+        if self.networks.table.last_id == 0 {
+            return;
+        }
+        let host = self
+            .state
+            .agent(agent_id)
+            .and_then(|it| host_of(&it.address));
+        let is_new = host.is_some_and(|it| self.networks.table.would_add(it));
+        if is_new && !self.networks.is_empty() {
+            self.publish_networks(self.table_with_current_hosts(), Some(agent_id));
+        }
+        let NetworkState {
+            table, full_update, ..
+        } = &mut self.networks;
+        let full = full_update
+            .get_or_insert_with(|| message(&Update::Full(table.clone())))
+            .clone();
+        self.send_to_agent(agent_id, full);
+    }
+
+    pub(crate) fn refresh_networks(&mut self) {
+        if std::mem::take(&mut self.networks.is_stale) && !self.networks.is_empty() {
+            self.publish_networks(self.table_with_current_hosts(), None);
+        }
+    }
+
+    /// An unreachable agent counts, because its tasks may still have their addresses.
+    fn table_with_current_hosts(&self) -> Table {
+        let agents = self
+            .state
+            .agents()
+            .filter(|it| it.1.state() != AgentState::Gone);
+        let mut table = self.networks.table.clone();
+        table.set_hosts(&BTreeSet::from_iter(
+            agents.filter_map(|it| host_of(&it.1.address)),
+        ));
+        let members = self.config.authorizer.directory().hosts.members.values();
+        let servers = members.filter(|it| it.roles().any(|it| it == Role::Dns));
+        let servers = servers
+            .map(|it| it.address)
+            .filter(|it| it.is_ipv4() && !it.is_loopback());
+        table.nameservers = servers.take(MAX_NAMESERVERS).collect();
+        table
+    }
+
+    /// Stores the table, and tells the connected agents other than `except` what has changed.
+    fn publish_networks(&mut self, table: Table, except: Option<&AgentId>) {
+        if table == self.networks.table {
+            return;
+        }
+        let stored = json!(table).to_string().into_bytes();
+        self.write_master_variable(master_variables::NETWORKS, Some(stored));
+        let update = message(&match self.networks.is_empty() {
+            true => Update::Full(table.clone()),
+            false => table.delta_from(&self.networks.table),
+        });
+        (self.networks.table, self.networks.full_update) = (table, None);
+        let agents = self.state.agents().filter(|it| Some(it.0) != except);
+        for connection in Vec::from_iter(agents.filter_map(|it| self.agents.connection(it.0))) {
+            self.send_on_agent_link(connection, update.clone());
+        }
+    }
+}

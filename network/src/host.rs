@@ -1,0 +1,309 @@
+//! Compares a host's links and routes with the table, and writes the commands for the difference.
+//!
+//! Each network has a bridge for the host's tasks, and a VXLAN link. A route to another host's subnet
+//! names that host as its gateway on the VXLAN link, and static entries lead from there to its MAC
+//! address and back to the host. Nothing is learned or flooded.
+
+use crate::{Lease, Network, PORT, Table, table::overlap};
+use core::net::Ipv4Addr;
+use ipnet::Ipv4Net;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The start of the names of all links of virtual networks.
+pub(crate) const LINK_PREFIX: &str = "tpnet";
+/// The Ethernet, IPv4, UDP and VXLAN headers.
+const OVERHEAD_BYTES: u32 = 50;
+const ETHERNET_MTU: u32 = 1500;
+/// Keeps clear of the low segment numbers of Flannel, Calico and Docker.
+const FIRST_VNI: u32 = 5_000_000;
+
+/// The input of `ip -4 -oneline -batch -` whose output [`Host::parse`] reads.
+pub const QUERY: &str = "link show\naddress show\nroute show\n";
+
+#[derive(Debug)]
+pub(crate) struct Link {
+    mtu: u32,
+    is_up: bool,
+    alias: String,
+    master: String,
+}
+
+#[derive(Debug)]
+struct Route {
+    to: Ipv4Net,
+    via: Option<Ipv4Addr>,
+    link: String,
+}
+
+/// What the kernel has.
+#[derive(Debug, Default)]
+pub struct Host {
+    pub(crate) links: BTreeMap<String, Link>,
+    addresses: Vec<(String, Ipv4Net)>,
+    routes: Vec<Route>,
+}
+
+fn parse_range(text: &str) -> Option<Ipv4Net> {
+    let single = || text.parse::<Ipv4Addr>().ok().map(Ipv4Net::from);
+    let all = || (text == "default").then(Ipv4Net::default);
+    text.parse().ok().or_else(single).or_else(all)
+}
+
+impl Host {
+    /// Reads the response to [`QUERY`]. It is text, because the `ip` of older systems writes no JSON.
+    pub fn parse(output: &str) -> Host {
+        let mut host = Host::default();
+        for line in output.lines() {
+            let words = Vec::from_iter(line.split([' ', '\t', '\\']).filter(|it| !it.is_empty()));
+            let after = |key| {
+                words
+                    .windows(2)
+                    .find(|it| it[0] == key)
+                    .map_or("", |it| it[1])
+            };
+            match words[..] {
+                [_, link, "inet", address, ..] => {
+                    host.addresses
+                        .extend(parse_range(address).map(|it| (link.to_owned(), it)));
+                }
+                [_, name, flags, "mtu", mtu, ..] if flags.starts_with('<') => {
+                    let link = Link {
+                        mtu: mtu.parse().unwrap_or(ETHERNET_MTU),
+                        is_up: flags.split(['<', ',', '>']).any(|it| it == "UP"),
+                        alias: after("alias").to_owned(),
+                        master: after("master").to_owned(),
+                    };
+                    let name = name.split([':', '@']).next().unwrap_or_default();
+                    host.links.insert(name.to_owned(), link);
+                }
+                [to, ..] => host.routes.extend(parse_range(to).map(|to| Route {
+                    to,
+                    via: after("via").parse().ok(),
+                    link: after("dev").to_owned(),
+                })),
+                [] => {}
+            }
+        }
+        host
+    }
+
+    /// Returns whether a task is on a virtual network.
+    pub fn has_tasks(&self) -> bool {
+        self.links
+            .values()
+            .any(|it| it.master.starts_with(LINK_PREFIX))
+    }
+
+    /// Returns the commands of `ip` that delete the links of all networks but these.
+    pub fn removal_commands(&self, kept: &[Membership]) -> String {
+        let is_kept = |name: &str| kept.iter().any(|it| name.starts_with(&it.link_prefix()));
+        let names = self
+            .links
+            .keys()
+            .filter(|it| it.starts_with(LINK_PREFIX) && !is_kept(it));
+        names.map(|it| format!("link delete dev {it}\n")).collect()
+    }
+
+    fn link_with(&self, address: Ipv4Addr) -> Option<&String> {
+        let found = self.addresses.iter().find(|it| it.1.addr() == address);
+        found.map(|it| &it.0)
+    }
+
+    /// Returns the MTU of the link with the host's address, or else of its default route.
+    fn mtu(&self, address: Ipv4Addr) -> u32 {
+        let default = self.routes.iter().find(|it| it.to.prefix_len() == 0);
+        let own = self.link_with(address).filter(|it| *it != "lo");
+        let link = own
+            .or(default.map(|it| &it.link))
+            .and_then(|it| self.links.get(it));
+        link.map_or(ETHERNET_MTU, |it| it.mtu)
+    }
+
+    /// Returns a route that conflicts with `subnet`. A wider one through a gateway does not.
+    fn conflict(&self, subnet: Ipv4Net) -> Option<&Route> {
+        let mut routes = self
+            .routes
+            .iter()
+            .filter(|it| !it.link.starts_with(LINK_PREFIX));
+        routes.find(|it| {
+            let is_local = it.via.is_none() && it.to.prefix_len() >= 8;
+            subnet.contains(&it.to) || is_local && overlap(subnet, it.to)
+        })
+    }
+}
+
+/// A host's part in one network.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Membership {
+    pub(crate) network: Network,
+    pub(crate) subnet: Ipv4Net,
+    address: Ipv4Addr,
+    mtu: u32,
+}
+
+/// The input of `bridge -batch` and then of `ip -batch`. A route is added last, so that its presence
+/// shows that the rest is there.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct PeerCommands {
+    /// For `bridge`.
+    pub bridge: String,
+    /// For `ip`.
+    pub ip: String,
+}
+
+fn mac_address(address: Ipv4Addr) -> String {
+    let [a, b, c, d] = address.octets();
+    format!("02:74:{a:02x}:{b:02x}:{c:02x}:{d:02x}")
+}
+
+impl Membership {
+    /// Returns the part of the host with this address.
+    ///
+    /// # Errors
+    /// Says why it cannot be on the network.
+    pub fn new(
+        table: &Table,
+        network: Network,
+        host: &Host,
+        address: Ipv4Addr,
+    ) -> Result<Membership, String> {
+        let derived = host.mtu(address).saturating_sub(OVERHEAD_BYTES);
+        let membership = Membership {
+            network,
+            subnet: table.subnet_of(&network, address)?,
+            address,
+            mtu: network.mtu.map_or(derived, u32::from),
+        };
+        // A route that appears later must not take the network from running tasks.
+        match host.conflict(network.subnet) {
+            Some(Route { to, link, .. }) if !host.links.contains_key(&membership.bridge()) => {
+                Err(format!(
+                    "{} overlaps its route to {to} on {link}; create the network with another subnet",
+                    network.subnet
+                ))
+            }
+            _ => Ok(membership),
+        }
+    }
+
+    pub(crate) fn link_prefix(&self) -> String {
+        format!("{LINK_PREFIX}{}-", self.network.id)
+    }
+
+    pub(crate) fn bridge(&self) -> String {
+        self.link_prefix() + "br"
+    }
+
+    pub(crate) fn tunnel(&self) -> String {
+        self.link_prefix() + "vx"
+    }
+
+    /// Returns the host's own address on the network.
+    fn gateway(&self) -> Ipv4Addr {
+        (self.subnet.network().to_bits() | 1).into()
+    }
+
+    /// Returns the commands of `ip` that create or repair the two links.
+    pub fn link_commands(&self, host: &Host) -> String {
+        let (bridge, tunnel, gateway, mtu) =
+            (self.bridge(), self.tunnel(), self.gateway(), self.mtu);
+        let mut commands = String::new();
+        if !host.links.contains_key(&bridge) {
+            let mac = mac_address(gateway);
+            commands += &format!("link add name {bridge} address {mac} type bridge\n");
+        }
+        let prefix = self.subnet.prefix_len();
+        let held = host.addresses.iter().filter(|it| it.0 == bridge);
+        if !held
+            .clone()
+            .map(|it| (it.1.addr(), it.1.prefix_len()))
+            .eq([(gateway, prefix)])
+        {
+            commands.extend(held.map(|it| format!("address delete {} dev {bridge}\n", it.1)));
+            commands += &format!("address add {gateway}/{prefix} dev {bridge}\n");
+        }
+        // The alias records what the link was made for.
+        let address = self.address;
+        let existing = host.links.get(&tunnel);
+        if existing.is_none_or(|it| it.alias != address.to_string()) {
+            commands.extend(existing.map(|_| format!("link delete dev {tunnel}\n")));
+            // Behind NAT, the address is not the host's own.
+            let local = host.link_with(address).map(|_| format!("local {address}"));
+            commands += &format!(
+                "link add name {tunnel} address {} type vxlan id {} dstport {PORT} nolearning {}\n\
+                 link set dev {tunnel} alias {address}\n",
+                mac_address(address),
+                FIRST_VNI.saturating_add(self.network.id),
+                local.unwrap_or_default(),
+            );
+        }
+        for name in [bridge, tunnel] {
+            let is_ready = host
+                .links
+                .get(&name)
+                .is_some_and(|it| it.is_up && it.mtu == mtu);
+            if !is_ready || !commands.is_empty() {
+                commands += &format!("link set dev {name} mtu {mtu} up\n");
+            }
+        }
+        commands
+    }
+
+    /// Returns the commands that route to the other hosts. `host` must have the links.
+    pub fn peer_commands(&self, table: &Table, host: &Host) -> PeerCommands {
+        let (tunnel, gateway) = (self.tunnel(), self.gateway());
+        let peers = table.hosts.keys().filter(|it| {
+            **it != self.address && !it.is_loopback() && host.link_with(**it).is_none()
+        });
+        let peers =
+            peers.filter_map(|it| Some((table.subnet_of(&self.network, *it).ok()?, Some(*it))));
+        // Keeps the packets for unassigned addresses from leaving by the default route.
+        let wanted = BTreeSet::from_iter(peers.chain([(self.network.subnet, None)]));
+        let routes = host.routes.iter().filter(|it| it.link == tunnel);
+        let routes = BTreeSet::from_iter(routes.map(|it| (it.to, it.via)));
+        let mut commands = PeerCommands::default();
+        for (to, via) in routes.difference(&wanted) {
+            if let Some(peer) = via {
+                // Deleting an absent entry would fail.
+                let mac = mac_address(*peer);
+                for verb in ["replace", "delete"] {
+                    commands.bridge += &format!("fdb {verb} {mac} dev {tunnel} dst {peer}\n");
+                    commands.ip += &format!("neighbor {verb} {peer} lladdr {mac} dev {tunnel}\n");
+                }
+            }
+            commands.ip += &format!("route delete {to} dev {tunnel}\n");
+        }
+        for (to, via) in wanted.difference(&routes) {
+            let mut route = format!("route replace {to} dev {tunnel} src {gateway}");
+            if let Some(peer) = via {
+                let mac = mac_address(*peer);
+                commands.bridge += &format!("fdb replace {mac} dev {tunnel} dst {peer}\n");
+                commands.ip += &format!("neighbor replace {peer} lladdr {mac} dev {tunnel}\n");
+                route += &format!(" via {peer} onlink");
+            }
+            commands.ip += &(route + "\n");
+        }
+        commands
+    }
+
+    /// Returns the CNI configuration of a task's interface. The first one has the default route.
+    pub fn cni_config(&self, data_dir: &str, is_first: bool) -> Value {
+        json!({
+            "cniVersion": "0.4.0",
+            Lease::KEY: Lease { id: self.network.id, subnet: self.subnet },
+            "type": "bridge",
+            "bridge": self.bridge(),
+            "isGateway": true,
+            "isDefaultGateway": is_first,
+            "hairpinMode": true,
+            "mtu": self.mtu,
+            "ipam": {
+                "type": "host-local",
+                "subnet": self.subnet,
+                "routes": [{"dst": self.network.subnet}],
+                "dataDir": format!("{data_dir}/{}", self.subnet.network()),
+            },
+        })
+    }
+}

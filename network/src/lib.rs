@@ -1,0 +1,28 @@
+//! Virtual networks, without I/O: the [`Table`] that the leading master keeps and sends to agents,
+//! and the commands that put a [`host`] and its [`firewall`] on them.
+//!
+//! # Invariants
+//! - No two networks overlap, and no two hosts have the same slot.
+//! - A host keeps its slot, and so its subnets, while it has an agent that may return.
+//! - Commands contain only numbers, addresses and the names of the host's own links.
+
+pub mod firewall;
+pub mod host;
+mod table;
+
+pub use table::{Change, Lease, Network, NewNetwork, Table, Update, host_address};
+
+use std::collections::BTreeMap;
+
+/// The path of the `Fetch` message that carries an [`Update`] to an agent, in its first header.
+pub const UPDATE_PATH: &str = "tepui:networks";
+/// The framework ID in an agent's message with a [`Report`].
+pub const REPORT_ADDRESS: &str = "tepui/networks";
+/// The UDP port of VXLAN.
+pub const PORT: u16 = 4789;
+
+/// The networks that an agent knows, each with the reason if it cannot start tasks on it.
+pub type Report = BTreeMap<String, Option<String>>;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,129 @@
+//! Tests of the table and of the comparison with a host. `tests/tests/virtual_networks.rs` runs the
+//! commands.
+
+use crate::{host::*, *};
+use core::net::Ipv4Addr;
+use serde_json::{Value, json};
+
+const STORED: &str = r#"{"last_id":7,"networks":{"a":{"id":7,"subnet":"10.64.0.0/16","host_prefix":24,"mtu":null}},"hosts":{"192.0.2.1":0,"192.0.2.2":2},"nameservers":["192.0.2.9"]}"#;
+const BARE: &str = r"2: eth0@if5: <BROADCAST,UP,LOWER_UP> mtu 9000 qdisc noqueue state UP\    link/ether 02:00:00:00:00:01
+2: eth0    inet 192.0.2.1/24 scope global eth0\       valid_lft forever
+default via 192.0.2.254 dev eth0
+10.0.0.0/8 via 192.0.2.254 dev eth0
+";
+const SET_UP: &str = r"3: tpnet7-br: <BROADCAST,UP> mtu 8950 qdisc noqueue\    link/ether 02:74:0a:40:00:01
+4: tpnet7-vx: <BROADCAST,UP> mtu 8950 qdisc noqueue\    link/ether 02:74:c0:00:02:01\    alias 192.0.2.1
+3: tpnet7-br    inet 10.64.0.1/24 scope global tpnet7-br\       valid_lft forever
+10.64.0.0/16 dev tpnet7-vx scope link src 10.64.0.1
+10.64.2.0/24 via 192.0.2.2 dev tpnet7-vx src 10.64.0.1 onlink
+";
+
+fn table() -> Table {
+    serde_json::from_str(STORED).unwrap()
+}
+
+fn address(number: u8) -> Ipv4Addr {
+    Ipv4Addr::new(192, 0, 2, number)
+}
+
+fn membership(host: &Host) -> Result<Membership, String> {
+    Membership::new(&table(), table().networks["a"], host, address(1))
+}
+
+#[test]
+fn the_stored_table_stays_readable() {
+    assert_eq!(serde_json::to_string(&table()).unwrap(), STORED);
+}
+
+#[test]
+fn invalid_networks_are_refused_by_field() {
+    let create = |fields: Value| {
+        let mut new = json!({"name": "b", "subnet": "10.65.0.0/16"});
+        new.as_object_mut()
+            .unwrap()
+            .extend(fields.as_object().unwrap().clone());
+        table().create(
+            &serde_json::from_value(new).unwrap(),
+            &[[10, 9, 0, 1].into()],
+        )
+    };
+    assert_eq!(create(json!({})), Ok(()));
+    assert_eq!(
+        create(json!({"name": "a", "subnet": "10.64.0.0/16"})),
+        Ok(())
+    );
+    for (fields, expected) in [
+        (json!({"name": "a"}), "name: 'a' exists"),
+        (json!({"name": ""}), "name: expected"),
+        (json!({"name": ".."}), "name: expected"),
+        (json!({"name": "a,b"}), "name: expected"),
+        (json!({"name": "a".repeat(64)}), "name: expected"),
+        (json!({"name": "host"}), "reserved"),
+        (json!({"subnet": "fd00::/48"}), "subnet: expected"),
+        (json!({"subnet": "0.0.0.0/0"}), "subnet: expected"),
+        (json!({"subnet": "10.65.1.0/16"}), "mean 10.65.0.0/16"),
+        (json!({"subnet": "169.0.0.0/8"}), "reserved"),
+        (json!({"subnet": "10.0.0.0/8"}), "the network 'a'"),
+        (json!({"subnet": "10.64.16.0/20"}), "the network 'a'"),
+        (json!({"subnet": "192.0.0.0/16"}), "the host 192.0.2.1"),
+        (json!({"subnet": "10.9.0.0/16"}), "the host 10.9.0.1"),
+        (json!({"subnet": "10.65.0.0/24"}), "choose 25 to 29"),
+        (json!({"subnet": "10.65.0.0/23"}), "the cluster needs 3"),
+        (json!({"host_prefix": 255}), "host_prefix"),
+        (json!({"mtu": 0}), "mtu"),
+    ] {
+        let error = create(fields).unwrap_err();
+        assert!(error.contains(expected), "{expected}: {error}");
+    }
+}
+
+#[test]
+fn hosts_keep_their_slots_and_deltas_carry_only_the_change() {
+    let (before, mut after) = (table(), table());
+    after.set_hosts(&[2, 3, 4, 5].map(address).into());
+    assert_eq!(Vec::from_iter(after.hosts.values().copied()), [2, 0, 1, 3]);
+    let delta = after.delta_from(&before);
+    assert!(!json!(delta).to_string().contains("192.0.2.2"));
+    assert_eq!(before.updated(delta), after);
+    let network = after.networks["a"];
+    assert_eq!(network.host_subnet(255), "10.64.255.0/24".parse().ok());
+    assert_eq!(network.host_subnet(256), None);
+}
+
+#[test]
+fn a_host_that_is_set_up_needs_no_command() {
+    let host = Host::parse(&format!("{BARE}{SET_UP}"));
+    let membership = membership(&host).unwrap();
+    assert_eq!(membership.link_commands(&host), "");
+    assert_eq!(
+        membership.peer_commands(&table(), &host),
+        PeerCommands::default()
+    );
+    assert_eq!(host.removal_commands(&[membership]), "");
+}
+
+#[test]
+fn a_conflicting_route_keeps_only_a_new_network_out() {
+    assert!(membership(&Host::parse(BARE)).is_ok());
+    for route in [
+        "10.64.0.0/10 dev docker0",
+        "10.64.3.4 via 192.0.2.254 dev eth0",
+    ] {
+        let error = membership(&Host::parse(&format!("{BARE}{route}"))).unwrap_err();
+        assert!(error.contains("overlaps its route to 10.64."), "{error}");
+        assert!(membership(&Host::parse(&format!("{BARE}{SET_UP}{route}"))).is_ok());
+    }
+}
+
+#[test]
+fn a_host_without_room_gets_the_next_subnet_that_is_freed() {
+    let mut table = table();
+    table.networks.get_mut("a").unwrap().host_prefix = 18;
+    table.set_hosts(&[1, 2, 3, 4, 5].map(address).into());
+    assert_eq!(table.lease("a", address(5)), None);
+    table.set_hosts(&[1, 3, 4, 5].map(address).into());
+    assert_eq!(
+        json!(table.lease("a", address(5))),
+        json!({"id": 7, "subnet": "10.64.128.0/18"})
+    );
+}
