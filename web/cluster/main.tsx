@@ -35,6 +35,7 @@ const TABS: Tab[] = [
     icon: 'agents',
     subtabs: [
       { title: 'Map', path: 'map', key: 'p' },
+      { title: 'Networks', path: 'networks', key: 'i' },
       { title: 'Autoscaler', path: 'autoscaler', key: 'n' },
       { title: 'Maintenance', path: 'maintenance', key: 'm' },
     ],
@@ -79,6 +80,7 @@ const PAGES: Record<string, unknown> = {
   agents: page(() => import('./pages/agents')),
   'agents/:id': page(() => import('./pages/agent')),
   map: page(() => import('./pages/map')),
+  networks: page(() => import('./pages/networks')),
   tasks: page(() => import('./pages/tasks')),
   'tasks/output': page(() => import('./pages/outputs')),
   'tasks/:framework/:id': page(() => import('./pages/task')),

@@ -33,6 +33,7 @@ export async function allPages(cluster, service, job) {
     agents: 'agents',
     agent: `agents/${task.agent}`,
     map: 'map',
+    networks: 'networks',
     autoscaler: 'autoscaler',
     maintenance: 'maintenance',
     frameworks: 'frameworks',

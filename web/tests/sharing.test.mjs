@@ -121,6 +121,23 @@ test('the map hatches claimed room, and works with a leader that reports none', 
   await text('2 CPUs free', box('node-1')).waitFor();
 });
 
+// A real network would change the links and the firewall of the machine that runs the tests.
+test('the networks page says why an agent is not on a network', async () => {
+  await visit('networks');
+  await text('No virtual networks').waitFor();
+  const network = { team: null, subnet: '10.64.0.0/16', hosts: 1, max_hosts: 256, ready: 0, pending: 0, failed: 1 };
+  await page.route('**/tepui/v1/networks*', (route) => {
+    const name = new URL(route.request().url()).searchParams.get('name');
+    const agents = [{ id: 'a', address: '10.0.0.1', subnet: null, state: 'failed', problem: `<b>${name}</b> overlaps` }];
+    return route.fulfill({ json: name ? { agents } : { networks: ['back', 'front'].map((it) => ({ ...network, name: it })) } });
+  });
+  await page.reload();
+  await text('<b>back</b> overlaps').waitFor();
+  await page.getByRole('link', { name: 'front' }).click();
+  await text('<b>front</b> overlaps').waitFor();
+  await assertAccessible();
+});
+
 test('the map asks for one page of a large cluster', async () => {
   await page.route('**/tepui/v1/list/agents?*', (route) => {
     const query = new URL(route.request().url()).searchParams;
