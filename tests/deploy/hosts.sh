@@ -8,7 +8,8 @@
 set -eu
 image=tepui-host:1
 installed="systemd systemd-sysv dbus mount python3 python3-apt openssh-server sudo iproute2 procps curl ca-certificates docker.io"
-available="haproxy keepalived dnsmasq firewalld default-jre-headless openssl python3-cryptography unzip jq bind9-host"
+available="haproxy keepalived dnsmasq firewalld default-jre-headless openssl python3-cryptography unzip jq bind9-host
+    containernetworking-plugins fuse3"
 # Units that would act on the real machine's kernel, devices, disks or consoles, and periodic jobs.
 masked="console-getty.service getty.target getty@.service serial-getty@.service systemd-logind.service
     systemd-udevd.service systemd-udev-trigger.service systemd-modules-load.service modprobe@.service
@@ -98,7 +99,7 @@ up() {
         docker run -d --name "$name" --hostname "$name" --network "$network" --label "tepui.hosts=$network" \
             --cgroupns=private --security-opt seccomp=unconfined --stop-signal SIGRTMIN+3 \
             --cap-add SYS_ADMIN --cap-add NET_ADMIN --cap-add SYS_PTRACE --cap-add SYS_NICE --cap-add DAC_READ_SEARCH \
-            --tmpfs /run:exec --tmpfs /run/lock -v /var/lib/docker -v /var/lib/containerd $image >/dev/null
+            --device /dev/fuse --tmpfs /run:exec --tmpfs /run/lock -v /var/lib/docker -v /var/lib/containerd $image >/dev/null
     done
     for name; do
         timeout 180 docker exec "$name" sh -c 'until systemctl is-active -q multi-user.target 2>/dev/null; do sleep 0.5; done' ||

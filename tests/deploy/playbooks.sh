@@ -1,6 +1,6 @@
 #!/bin/sh
-# Tests the playbooks on small clusters (`make test-ansible`): with tepui_join, and from the previous release. Needs root and `make dist`.
-# Usage: [KEEP=1] [CONSUL=PROGRAM] [OLD_BIN=DIRECTORY] tests/deploy/playbooks.sh [join] [previous]     (default: both)
+# Tests the playbooks on small clusters (`make test-ansible`): with tepui_join, with plugins, and from the previous release. Needs root and `make dist`.
+# Usage: [KEEP=1] [CONSUL=PROGRAM] [OLD_BIN=DIRECTORY] tests/deploy/playbooks.sh [join] [plugins] [previous]     (default: all)
 # OLD_BIN has the binaries of the last release in tests/releases/releases.txt, if they are already built.
 set -eu
 cd "$(dirname "$0")/../.."
@@ -23,17 +23,18 @@ pack_previous() {
     BUILT=$binaries CARGO_TARGET_DIR=target "$PREVIOUS/scripts/package.sh"
 }
 
-[ $# -gt 0 ] || set -- join previous
+[ $# -gt 0 ] || set -- join plugins previous
 [ "$(id -u)" = 0 ] || stop "the test hosts need root"
 [ -f target/dist/SHA256SUMS ] || stop "target/dist has no packages; run: make dist"
 for stage; do
     case $stage in
     join) ;;
+    plugins) scripts/packages.sh containernetworking-plugins rclone ;;
     previous)
         pack_previous
         CONSUL=$(tests/deploy/consul.sh)
         ;;
-    *) stop "unknown stage '$stage'; expected join or previous" ;;
+    *) stop "unknown stage '$stage'; expected join, plugins or previous" ;;
     esac
 done
 command -v busybox >/dev/null 2>&1 || scripts/packages.sh busybox-static

@@ -1,4 +1,4 @@
-"""Runs the playbooks on small clusters: one with tepui_join, and one of the previous release. tests/deploy/playbooks.sh starts it."""
+"""Runs the playbooks on small clusters: one with tepui_join, one with plugins, and one of the previous release. tests/deploy/playbooks.sh starts it."""
 
 import json
 import os
@@ -203,6 +203,52 @@ def upgrade_and_turn_teams_on():
     rig.on(D, "getent hosts web-hello.service.consul && getent hosts web.hello.marathon.mesos")
 
 
+def install_plugins():
+    boot(A, B)
+    use_collection(CHECKOUT)
+    ipam = {"type": "host-local", "subnet": "10.88.{{ tepui_address.split('.')[3] }}.0/24"}
+    (rig.home / "site.conf").write_text(json.dumps({"cniVersion": "1.0.0", "name": "site", "type": "site-ptp", "ipam": ipam}))
+    (rig.home / "rclone.conf").write_text("[store]\ntype = alias\nremote = /srv\n")
+    shutil.copy("/usr/lib/cni/ptp", rig.home / "site-ptp")
+    config = "/etc/rclone/100% $mine.conf"
+    plugins = {
+        "mesos_standard_cni_plugins": True,
+        "mesos_cni_plugins": ["~/site-ptp"],
+        "mesos_cni_configs": ["~/site.conf"],
+        "mesos_install_rexray": True,
+        "mesos_volume_plugin": shutil.which("rclone"),
+        "mesos_volume_plugin_arguments": ["serve", "docker", "--config", config, "--cache-dir", "/var/cache/rclone"],
+        "mesos_volume_plugin_files": {config: "~/rclone.conf"},
+    }
+    for host in [A, B]:
+        rig.on(host, "apt-get install -y -qq fuse3")
+    inventory([B], [A, B], [B], service_discovery="dns", **plugins)
+    play("cluster")
+    assert not (changed := play("cluster")), changed
+
+
+def use_plugins():
+    assert re.fullmatch(r"10\.88\.\d+\.2", rig.on(B, "tepui run --network site -- hostname -i"))
+    for host in [A, B]:
+        rig.on(host, "echo stored >/srv/file; docker volume create -d rclone -o remote=store: data")
+    assert rig.on(B, "tepui run -v data:/data busybox:stable -- cat /data/file") == "stored"
+
+    assert tepui("network create apps --subnet 10.64.0.0/16")["ready"] == 2
+    app = {
+        "id": "/far",
+        "cmd": "echo far >index.html; exec busybox httpd -f",
+        "cpus": 0.1,
+        "constraints": [["hostname", "IS", A]],
+        "networks": [{"mode": "container", "name": "apps"}],
+        "container": {"docker": {"image": "busybox:stable"}, "portMappings": [{"containerPort": 80, "servicePort": 10000}]},
+        "healthChecks": [{"protocol": "HTTP", "intervalSeconds": 2}],
+        "labels": {"HAPROXY_GROUP": "external"},
+    }
+    rig.on(B, f"echo '{json.dumps(app)}' | tepui apply --wait -f -")
+    wait_until("the balancer reaches the other host", lambda: rig.shell(f"curl -fsS -m 5 http://{VIRTUAL_IP}:10000") == "far\n")
+    assert rig.on(B, "tepui run --network apps busybox:stable -- busybox wget -qO- far.marathon.mesos") == "far"
+
+
 STAGES = {
     "join": [
         refuse_settings,
@@ -214,6 +260,7 @@ STAGES = {
         remove_a_host,
         upgrade_joined_hosts,
     ],
+    "plugins": [install_plugins, use_plugins],
     "previous": [install_previous_release, upgrade_and_turn_teams_on],
 }
 

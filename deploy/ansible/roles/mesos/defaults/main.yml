@@ -28,3 +28,15 @@ mesos_slave_port_secret: >-
 mesos_slave_accounts: >-
   {{ dict(([tepui_operator_name] + ([mesos_username] if mesos_password else [])) | product([mesos_slave_port_secret])) }}
 mesos_slave_flags: {}
+
+# Whether to install the distribution's CNI plugins, which virtual networks need.
+mesos_standard_cni_plugins: false
+# Files on the controller: further CNI plugins, and templates of CNI configurations.
+mesos_cni_plugins: []
+mesos_cni_configs: []
+mesos_cni_config_dir: /etc/cni/tepui.d
+# The program of a Docker volume plugin on the controller, and the arguments that run it in the foreground.
+mesos_volume_plugin: ""
+mesos_volume_plugin_arguments: []
+# Its configuration, as {PATH_ON_THE_AGENT: FILE_ON_THE_CONTROLLER}.
+mesos_volume_plugin_files: {}

@@ -27,6 +27,10 @@
         state: absent
       when: not leaves | bool
 
+- name: Install network and volume plugins
+  ansible.builtin.include_tasks: plugins.yml
+  when: mesos_standard_cni_plugins | bool or (mesos_cni_plugins or mesos_cni_configs or mesos_volume_plugin) is truthy
+
 - name: Run the agent
   ansible.builtin.include_role:
     name: tepui.cluster.common
@@ -43,6 +47,7 @@
     component_url: https://{{ tepui_address }}:{{ mesos_slave_port }}/health
     component_flags: >-
       {{ agent_flags | combine(mesos_shared_flags, mesos_log_flags, component_tls_flags,
+         {'network_cni_config_dir': mesos_cni_config_dir} if mesos_cni_configs else {},
          resolver_flags if tepui_manage_resolver | bool and tepui_host.bridge and not docker_dns | default('') else {}, mesos_slave_flags) }}
     agent_flags:
       master: "{{ tepui_master_flag }}"
