@@ -56,13 +56,7 @@ async fn run(measure: &mut Measurement) -> Result<()> {
 
 async fn measure_starts(measure: &mut Measurement) -> Result<()> {
     let dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
-    let archives = dir.path().display().to_string();
-    docker(&[
-        "save",
-        "-o",
-        &format!("{archives}/{DEFAULT_IMAGE}.tar"),
-        DEFAULT_IMAGE,
-    ])?;
+    let archives = save_image(dir.path())?;
     let mut rig = Rig::start(dir.path(), &archives).await?;
     rig.launch(Some(native(DEFAULT_IMAGE))).await?;
     let before = rig.memory()?;
@@ -104,6 +98,18 @@ async fn measure_pulls(measure: &mut Measurement, image: &str) -> Result<()> {
     let mut rig = Rig::start(dir.path(), "").await?;
     measure.record_duration("pull and start", rig.launch(Some(native(image))).await?);
     Ok(rig.session.driver.teardown().await?)
+}
+
+/// Saves the test image in `dir`, and returns the value of `--docker_registry` that finds it.
+pub(super) fn save_image(dir: &Path) -> Result<String> {
+    let archives = dir.display().to_string();
+    docker(&[
+        "save",
+        "-o",
+        &format!("{archives}/{DEFAULT_IMAGE}.tar"),
+        DEFAULT_IMAGE,
+    ])?;
+    Ok(archives)
 }
 
 fn docker(arguments: &[&str]) -> Result<()> {

@@ -29,6 +29,7 @@ mod launch_transports;
 pub(crate) mod leader_failover;
 mod load;
 mod marathon;
+mod network;
 mod offers;
 mod parts;
 pub(crate) mod peers;
@@ -69,4 +70,5 @@ pub(crate) static ALL: &[&Workload] = &[
     &snapshot::WORKLOAD,
     &docker_launch::WORKLOAD,
     &images::WORKLOAD,
+    &network::WORKLOAD,
 ];

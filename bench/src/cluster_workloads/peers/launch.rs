@@ -20,6 +20,10 @@ pub(super) const CONTAINERS_RUNNING: PairedMetric = PairedMetric {
     tepui: "containers running, Tepui",
     nomad: "containers running, Nomad",
 };
+pub(super) const IMAGES_RUNNING: PairedMetric = PairedMetric {
+    tepui: "containers running, Tepui without the engine",
+    ..CONTAINERS_RUNNING
+};
 pub(super) const PROPORTIONAL_MEMORY: PairedMetric = PairedMetric {
     tepui: "memory (PSS), Tepui",
     nomad: "memory (PSS), Nomad",
@@ -43,6 +47,7 @@ pub(super) async fn run<S: System>(
     let metric = match kind {
         TaskKind::Process => PROCESSES_RUNNING,
         TaskKind::Docker => CONTAINERS_RUNNING,
+        TaskKind::NativeImage => IMAGES_RUNNING,
     };
     measure.begin_phase(metric.name::<S>(), count);
     RunScope::run(kind, async |scope| {

@@ -53,6 +53,7 @@ pub(super) static WORKLOAD: Workload = Workload {
         no_worse_than_nomad(launch::PROPORTIONAL_MEMORY),
         no_worse_than_nomad(failover::FAILOVER),
         no_worse_than_nomad(launch::CONTAINERS_RUNNING),
+        no_worse_than_nomad(launch::IMAGES_RUNNING),
     ],
     estimate_memory,
     run: |measure| cluster::block_on(run(measure)),
@@ -109,13 +110,16 @@ async fn compare_launches(measure: &mut Measurement, kind: TaskKind, count: u64)
              monitor), and Tepui one (tepui-shim). Nomad's driver is raw_exec, which creates \
              cgroups; Tepui also creates PID and mount namespaces."
         }
-        TaskKind::Docker => {
+        TaskKind::Docker | TaskKind::NativeImage => {
             "Nomad starts two helper processes for each container (a Docker logger and a log \
              monitor), and Tepui one (`tepui-shim relay`)."
         }
     };
     measure.add_note(difference.to_owned());
     for _ in 0..measure.repeats {
+        if kind == TaskKind::Docker {
+            launch::run::<Tepui>(measure, TaskKind::NativeImage, count).await?;
+        }
         launch::run::<Tepui>(measure, kind, count).await?;
         launch::run::<Nomad>(measure, kind, count).await?;
     }

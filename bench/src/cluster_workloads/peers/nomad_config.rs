@@ -35,7 +35,7 @@ impl AgentPorts {
 pub(super) fn driver(kind: TaskKind) -> &'static str {
     match kind {
         TaskKind::Process => "raw_exec",
-        TaskKind::Docker => "docker",
+        TaskKind::Docker | TaskKind::NativeImage => "docker",
     }
 }
 

@@ -50,7 +50,7 @@ impl RunScope {
             earlier_children: children()?,
             cgroups: CgroupSnapshot::take(&id)?,
             containers: match kind {
-                TaskKind::Process => None,
+                TaskKind::Process | TaskKind::NativeImage => None,
                 TaskKind::Docker => Some(LabeledContainers::connect(DEFAULT_IMAGE, &id).await?),
             },
             id,

@@ -20,6 +20,8 @@ pub(super) const SETTLE_TIME: Duration = Duration::from_secs(1);
 pub(super) enum TaskKind {
     Process,
     Docker,
+    /// An image without the engine, which only Tepui runs.
+    NativeImage,
 }
 
 /// A cluster of [`SERVERS`] servers and one agent.

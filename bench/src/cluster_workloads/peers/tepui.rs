@@ -7,7 +7,8 @@ use super::{
 use crate::{
     cluster::{LocalMasters, ServerProcess, start_agent, start_marathon},
     cluster_workloads::{
-        cluster::local_context, containers::LABEL, external::http_client, wait::wait_for,
+        cluster::local_context, containers::LABEL, external::http_client, images::save_image,
+        wait::wait_for,
     },
     docker::{DEFAULT_IMAGE, DEFAULT_SOCKET},
     http_client::{fetch_metrics, find_leader, knows_leader},
@@ -37,6 +38,10 @@ impl System for Tepui {
     async fn start(scope: &RunScope, kind: TaskKind) -> Result<Tepui> {
         let (containerizer, container) = match kind {
             TaskKind::Process => ("process", Value::Null),
+            TaskKind::NativeImage => (
+                "process",
+                json!({"type": "MESOS", "docker": {"image": DEFAULT_IMAGE}}),
+            ),
             TaskKind::Docker => {
                 let label = json!({"key": "label", "value": format!("{LABEL}={}", scope.id())});
                 let docker = json!({"image": DEFAULT_IMAGE, "parameters": [label]});
@@ -51,6 +56,14 @@ impl System for Tepui {
             &format!("--docker_socket={DEFAULT_SOCKET}"),
             &format!("--cgroups_root={}", scope.id()),
         ];
+        let registry = (kind == TaskKind::NativeImage)
+            .then(|| save_image(scope.dir()))
+            .transpose()?;
+        let registry = registry.map(|it| format!("--docker_registry={it}"));
+        let native = registry
+            .iter()
+            .flat_map(|it| ["--image_runtime=native", it]);
+        let flags = Vec::from_iter(flags.into_iter().chain(native));
         let tepui = Tepui {
             http: http_client()?,
             container,
