@@ -96,7 +96,7 @@ test-python: setup ## Test the Python client, and the gRPC API with stock client
 ##@ Slow suites
 .PHONY: release-check test-upgrade test-discovery test-provisioner test-dcos test-v0 test-clients test-elasticity test-shop test-analytics test-arrays test-mpi test-chaos torture sim exact fuzz
 
-SUITES ?= test-packages test-images test-init test-deploy test-ansible test-salt test-templates test-zabbix test-cgroup2 \
+SUITES ?= test-packages test-images test-init test-shop-hosts test-deploy test-ansible test-salt test-templates test-zabbix test-cgroup2 \
 	test-upgrade test-discovery test-provisioner test-dcos test-v0 test-clients test-elasticity test-shop test-analytics test-arrays test-mpi test-chaos sim exact fuzz
 
 release-check: ## Run all slow suites (or SUITES) against one make dist; run it again to resume; requires root
@@ -176,7 +176,7 @@ fuzz: ## Fuzz every parser of untrusted input for SECONDS_EACH (60) seconds each
 	@scripts/fuzz.sh
 
 ##@ Slow suites that install the packages
-.PHONY: test-packages test-images test-init test-deploy test-ansible test-salt test-templates test-zabbix test-cgroup2
+.PHONY: test-packages test-images test-init test-shop-hosts test-deploy test-ansible test-salt test-templates test-zabbix test-cgroup2
 
 test-packages: ## Check the archive, the deb and the rpm, and their units on a test host; requires root and make dist
 	@scripts/docker.sh
@@ -190,12 +190,16 @@ test-init: ## Start a cluster with `tepui init` and `join` on bare test hosts, a
 	@scripts/docker.sh
 	@tests/deploy/init.sh $(STAGES)
 
+test-shop-hosts: ## Run the shop on a virtual network of three test hosts without Docker; requires root, micromamba and make dist
+	@scripts/docker.sh
+	@tests/shop/hosts.sh
+
 # STAGES="failover upgrade hosts spark" selects what runs after the installation (default: all).
 test-deploy: ## Follow docs/operate/deploy.md on bare test hosts: install, fail over, upgrade; requires root and make dist
 	@scripts/docker.sh
 	@tests/deploy/run.sh $(STAGES)
 
-test-ansible: ## Test the Ansible roles with an INDIGO-style playbook, in containers, with tepui_join and from the last release; requires root and make dist
+test-ansible: ## Test the Ansible roles with an INDIGO-style playbook, in containers, with tepui_join, with plugins and from the last release; requires root and make dist
 	@scripts/docker.sh
 	@tests/deploy/ansible/run.sh
 	@tests/deploy/playbooks.sh

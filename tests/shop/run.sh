@@ -1,6 +1,7 @@
 #!/bin/sh
 # Follows docs/start/shop.md under load, with real PostgreSQL, Redis, nginx and etcd, and then runs the shop without
 # Docker. Requires root.
+# With --images-only, it only leaves the data of a registry with the images in target/shop/registry.
 # TEPUI_BIN names a directory with binaries that are already built. The logs stay in target/shop/logs.
 # The test has its own Docker engine and its own network, PID and mount namespaces: it sees only loopback, and its
 # processes and images end with it.
@@ -15,14 +16,13 @@ target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 scripts/setup.sh chaos
 registry=$(scripts/registry.sh)
 tests/shop/install.sh "$target/shop/programs"
-if [ -z "${TEPUI_BIN:-}" ]; then
+if [ -z "${TEPUI_BIN:-}" ] && [ "${1:-}" != --images-only ]; then
     echo "==> building the binaries"
     scripts/build-dev.sh
-    TEPUI_BIN=$target/debug
 fi
-binaries=$(dirname "$(realpath -e "$TEPUI_BIN/tepui")")
+binaries=$(dirname "$(realpath -m "${TEPUI_BIN:-$target/debug}/tepui")")
 
-rm -rf "$target/shop/logs"
+rm -rf "$target/shop/logs" "$target/shop/registry"
 mkdir "$target/shop/logs"
 work=$(mktemp -d -t shop-XXXXXX)
 trap 'rm -rf "$work"' EXIT
@@ -36,4 +36,4 @@ env -i PATH="$binaries:$registry:$PATH" HOME="$work" TMPDIR="$work" LC_ALL=C.UTF
         for directory in /run /dev/shm /var/backups; do
             mount -t tmpfs tmpfs "$directory"
         done
-        python3 -Bu tests/shop/test_shop.py "$@" || exit' sh "$work" "$target/shop/programs" "$target/shop/logs" </dev/null
+        python3 -Bu tests/shop/test_shop.py "$@" || exit' sh "$work" "$target/shop/programs" "$target/shop/logs" "$@" </dev/null

@@ -1,4 +1,4 @@
-"""Follows the tutorial under load: `test_shop.py WORK_DIR PROGRAMS LOGS`, in the namespaces that run.sh makes."""
+"""Follows the tutorial under load: `test_shop.py WORK_DIR PROGRAMS LOGS [--images-only]`, in the namespaces that run.sh makes."""
 
 import contextlib
 import json
@@ -13,7 +13,7 @@ from chaos.system import ROOT, read, require, write
 from shop_clients import HOSTS, Answer, Customer, EtcdClient, ask_etcd, etcd_keys
 from tutorial import TIMEOUT, Command, Tutorial
 
-WORK_DIR, PROGRAMS, LOGS = map(Path, sys.argv[1:])
+WORK_DIR, PROGRAMS, LOGS = map(Path, sys.argv[1:4])
 REGISTRY = "127.0.0.1:5000"
 report = Report(LOGS)
 tutorial = Tutorial(ROOT / "docs/start/shop.md", shutil.copytree(ROOT / "examples/shop", WORK_DIR / "shop"), report)
@@ -131,7 +131,7 @@ def upgrade_etcd(customer):
 
 
 def registry():
-    storage = {"filesystem": {"rootdirectory": str(WORK_DIR / "registry")}}
+    storage = {"filesystem": {"rootdirectory": str(LOGS.parent / "registry")}}
     path = write(WORK_DIR / "registry.yml", json.dumps({"version": "0.1", "storage": storage, "http": {"addr": REGISTRY}}))
     return daemon("registry", f"docker-registry serve {path}", lambda log: "listening on" in log)
 
@@ -160,6 +160,13 @@ def run_without_docker():
 
 with docker_engine():
     shell(f"'{ROOT}/tests/shop/images.sh' '{PROGRAMS}'")
+    if sys.argv[4:] == ["--images-only"]:
+        shell("./build.sh")
+        with registry():
+            push_images()
+        sys.exit()
+    # hosts.sh follows it.
+    tutorial.take("On a virtual network")
     with cluster():
         try:
             tutorial.follow("Deploy the shop")

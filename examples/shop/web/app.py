@@ -73,7 +73,9 @@ def main() -> None:
     elif sys.argv[1:] == ["serve"]:
         # A container's first process ignores signals that it does not handle.
         signal.signal(signal.SIGTERM, lambda *_: sys.exit())
-        ThreadingHTTPServer((os.environ["HOST"], int(os.environ["PORT0"])), Handler).serve_forever()
+        listen = os.environ.get("LISTEN") or f"{os.environ['HOST']}:{os.environ['PORT0']}"
+        host, port = listen.rsplit(":", 1)
+        ThreadingHTTPServer((host, int(port)), Handler).serve_forever()
     else:
         sys.exit("usage: app.py serve|migrate")
 

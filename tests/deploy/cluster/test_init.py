@@ -89,6 +89,12 @@ def boot(*hosts):
     each(install, hosts)
 
 
+def remove_docker(host):
+    on(host, "systemctl stop docker.socket docker; rm -f /run/docker.sock $(command -v dockerd)")
+    # A test host's root is an overlay, which cannot hold another.
+    on(host, "mkdir -p /var/lib/tepui /var/lib/docker/own; mount --bind /var/lib/docker/own /var/lib/tepui")
+
+
 def voters():
     return sorted(it["address"].split(":")[0] for it in listed("master list")["masters"] if it["votes"])
 
@@ -357,9 +363,7 @@ def expiry():
 def images():
     """A host without Docker runs an image, with its check, through a restart of the agent."""
     boot("bare")
-    on("bare", "systemctl stop docker.socket docker; rm -f /run/docker.sock $(command -v dockerd)")
-    # A test host's root is an overlay, which cannot hold another.
-    on("bare", "mkdir -p /var/lib/tepui /var/lib/docker/own; mount --bind /var/lib/docker/own /var/lib/tepui")
+    remove_docker("bare")
     run(CHECKOUT / "scripts/test-image.sh")
     run("sh", "-c", f"docker save tepui-test:1 | docker exec -i {container('bare')} dd of=/srv/tepui-test.tar")
     on("bare", join_command("agent") + " --flag agent.docker_registry=/srv")
