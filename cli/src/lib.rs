@@ -27,6 +27,7 @@ mod aliases;
 mod commands;
 mod completion;
 mod confirm;
+mod containerizer;
 mod env_vars;
 mod field_errors;
 mod ids;

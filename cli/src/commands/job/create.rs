@@ -2,7 +2,7 @@
 //! options.
 
 use super::{apply::JobPlan, client::ChronosClient};
-use crate::{Context, exit_code::FailureKind, output, spec_file};
+use crate::{Context, containerizer::Containerizer, exit_code::FailureKind, output, spec_file};
 use anyhow::{Result, ensure};
 use serde_json::{Map, Value, json};
 use std::path::PathBuf;
@@ -49,6 +49,15 @@ pub(super) struct JobCreateOptions {
     /// Docker image to run the job in
     #[arg(long, conflicts_with = "file")]
     image: Option<String>,
+    /// What runs the image
+    #[arg(
+        long,
+        value_enum,
+        default_value_t,
+        requires = "image",
+        conflicts_with = "file"
+    )]
+    containerizer: Containerizer,
     /// Make each run an array of this many tasks, with TEPUI_TASK_INDEX from 0
     #[arg(long, value_name = "COUNT", conflicts_with = "file")]
     array: Option<u32>,
@@ -170,7 +179,10 @@ fn job_from_options(options: &JobCreateOptions, default_zone: Option<String>) ->
         put("owner", options.mail.join(", ").into());
     }
     if let Some(image) = &options.image {
-        put("container", json!({ "type": "DOCKER", "image": image }));
+        put(
+            "container",
+            json!({ "type": options.containerizer, "image": image }),
+        );
     }
     if let Some(count) = options.array {
         put(

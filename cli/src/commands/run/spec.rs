@@ -2,7 +2,10 @@
 //! offers.
 
 use super::files;
-use crate::{exit_code::FailureKind, pending_reason::TaskRequirements, session::terminal, sizes};
+use crate::{
+    containerizer::Containerizer, exit_code::FailureKind, pending_reason::TaskRequirements,
+    session::terminal, sizes,
+};
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 use std::ops::RangeInclusive;
@@ -37,6 +40,9 @@ pub(crate) struct RunOptions {
     /// Command and arguments, after `--`
     #[arg(last = true)]
     pub(super) command: Vec<String>,
+    /// What runs the image; with `mesos`, ports and volumes work as for a process
+    #[arg(long, value_enum, default_value_t, requires = "image")]
+    containerizer: Containerizer,
     /// Exit once the task is running and print its ID; the task keeps running until it ends or is
     /// killed
     #[arg(short, long)]
@@ -234,12 +240,12 @@ impl TaskSpec {
     /// # Errors
     /// The options are unsupported or conflict with each other.
     pub(super) fn from_options(options: &RunOptions) -> Result<TaskSpec> {
-        let is_process = options.image.is_none();
+        let is_process = options.image.is_none() || options.containerizer == Containerizer::Mesos;
         let has_port_mapping = options.ports.iter().any(|it| it.host_port.is_some());
         ensure!(
             !(is_process && has_port_mapping),
             FailureKind::Usage.error(
-                "--publish: HOST_PORT:PORT mappings require a Docker image; use --publish PORT \
+                "--publish: HOST_PORT:PORT mappings require a Docker image on the Docker engine; use --publish PORT \
                  for a process"
             )
         );
@@ -247,7 +253,7 @@ impl TaskSpec {
         ensure!(
             !(is_process && has_named_volume),
             FailureKind::Usage.error(
-                "--volume: named volumes require a Docker image; use /HOST_DIR:PATH for a process"
+                "--volume: named volumes require a Docker image on the Docker engine; use /HOST_DIR:PATH for a process"
             )
         );
         let mut ports = options.ports.clone();
@@ -326,7 +332,7 @@ impl TaskSpec {
         let needs_engine = self
             .container
             .as_ref()
-            .is_some_and(|it| it.docker.is_some());
+            .is_some_and(|container| container.docker.is_some() || container.mesos.is_some());
         let lacks_engine = offer
             .attributes
             .iter()
@@ -472,6 +478,12 @@ fn build_command(options: &RunOptions) -> Result<v1::CommandInfo> {
             shell: Some(false),
             ..Default::default()
         },
+        // Without `value`, the arguments follow the image's entry point, as in Docker.
+        (Some(_), args) if options.containerizer == Containerizer::Mesos => v1::CommandInfo {
+            shell: Some(false),
+            arguments: args.to_vec(),
+            ..Default::default()
+        },
         (Some(_), args) => v1::CommandInfo {
             shell: Some(false),
             value: args.first().cloned(),
@@ -497,8 +509,25 @@ fn build_command(options: &RunOptions) -> Result<v1::CommandInfo> {
     Ok(command)
 }
 
+fn mesos_container(name: &str) -> v1::ContainerInfo {
+    let image = v1::Image {
+        r#type: v1::image::Type::Docker as i32,
+        docker: Some(v1::image::Docker {
+            name: name.to_owned(),
+            ..Default::default()
+        }),
+        ..Default::default()
+    };
+    v1::ContainerInfo {
+        r#type: v1::container_info::Type::Mesos as i32,
+        mesos: Some(v1::container_info::MesosInfo { image: Some(image) }),
+        ..Default::default()
+    }
+}
+
 fn build_container(options: &RunOptions, files: Vec<v1::Volume>) -> Option<v1::ContainerInfo> {
     let mut container = match &options.image {
+        Some(image) if options.containerizer == Containerizer::Mesos => mesos_container(image),
         Some(image) => task::docker(image),
         None if options.volumes.is_empty()
             && files.is_empty()
