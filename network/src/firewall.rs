@@ -29,9 +29,10 @@ pub fn installed(saved: &str) -> Vec<String> {
 }
 
 fn isolation(memberships: &[Membership]) -> Vec<String> {
+    // A task could otherwise send packets that are wrapped for another network.
     let mut rules = vec![
-        // A task could otherwise send packets that are wrapped for another network.
         format!("-i {LINK_PREFIX}+ -p udp --dport {PORT} -j DROP"),
+        format!("-i docker0 -p udp --dport {PORT} -j DROP"),
         "-m conntrack --ctstate RELATED,ESTABLISHED -j RETURN".to_owned(),
     ];
     for it in memberships {
