@@ -95,9 +95,9 @@ class Task:
 def launch(name: str, kind: str, cmd: str = IDLE, cpus: float = 0.5, **fields: Any) -> Task:
     app = {"id": name, "cmd": cmd, "cpus": cpus, "mem": 64, "env": {"MARK": name}, "backoffSeconds": 3600, **fields}
     app["maxLaunchDelaySeconds"] = 3600
-    if kind == "docker":
+    if kind != "process":
         volume = {"hostPath": "/srv", "containerPath": "/srv", "mode": "RO"}
-        app["container"] = {"type": "DOCKER", "docker": {"image": IMAGE}, "volumes": [volume]}
+        app["container"] = {"type": kind.upper(), "docker": {"image": IMAGE}, "volumes": [volume]}
     http(MARATHON, "/v2/apps", app)
     return Task(name)
 
@@ -243,6 +243,23 @@ def test_pod(driver: str) -> None:
     assert [it.lstrip("/") for it in parents] == ["tepui.slice"] * 2, parents
 
 
+def test_native_image() -> None:
+    """Limits, devices, exec and a restart of the agent, for an image that runs without the engine."""
+    sh(f"mkdir /srv/images && docker save -o /srv/images/{IMAGE}.tar {IMAGE}")
+    (FLAGS / "image_runtime").write_text("native")
+    (FLAGS / "docker_registry").write_text("/srv/images")
+    sh("systemctl restart tepui-agent")
+    task = launch("native", "mesos", after("native", "exec tail /dev/zero"), user="root")
+    assert not sh("docker ps -q")
+    sh("systemctl daemon-reload && systemctl restart tepui-agent")
+    assert (task.cgroup.parent, task.limits()) == (SLICE, (20, 64 * MB, 64 * MB)), task.limits()
+    assert wait_for("statistics", task.statistics)["mem_rss_bytes"] > 0
+    assert task.exec("test ! -e /payload && cat /sys/fs/cgroup/memory.max").split() == [str(64 * MB)]
+    assert task.exec("mknod /dev/disk b 259 0 && head -c 1 /dev/disk || echo refused").split() == ["refused"]
+    Path("/srv/native").touch()
+    task.expect_oom()
+
+
 def start_docker(driver: str) -> None:
     # No task needs NAT, and iptables is slow in an emulator.
     settings = {"exec-opts": [f"native.cgroupdriver={driver}"], "iptables": False, "ip6tables": False}
@@ -280,6 +297,7 @@ def main() -> None:
             start_docker(driver)
         tests = (test_limits_survive_systemd, test_out_of_memory, test_cpu_competition, test_pod, test_memory_protection)
         results += [run(it, driver) for it in tests]
+    results.append(run(test_native_image))
     print("all checks passed" if all(results) else f"{results.count(False)} of {len(results)} tests failed")
 
 
