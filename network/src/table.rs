@@ -96,12 +96,13 @@ impl NewNetwork {
         let name = self.name.as_str();
         let is_plain = |it: char| it.is_ascii_lowercase() || it.is_ascii_digit();
         let is_valid = name.starts_with(is_plain)
+            && name.ends_with(is_plain)
             && name.len() <= MAX_NAME_BYTES
             && name.chars().all(|it| is_plain(it) || "-._".contains(it));
         if !is_valid {
             return Err(format!(
                 "name: expected at most {MAX_NAME_BYTES} lowercase letters, digits, '-', '.' or \
-                 '_', starting with a letter or digit"
+                 '_', starting and ending with a letter or digit"
             ));
         }
         if RESERVED_NAMES.contains(&name) {

@@ -57,6 +57,7 @@ fn invalid_networks_are_refused_by_field() {
         (json!({"name": ""}), "name: expected"),
         (json!({"name": ".."}), "name: expected"),
         (json!({"name": "a,b"}), "name: expected"),
+        (json!({"name": "a-"}), "name: expected"),
         (json!({"name": "a".repeat(64)}), "name: expected"),
         (json!({"name": "host"}), "reserved"),
         (json!({"subnet": "fd00::/48"}), "subnet: expected"),

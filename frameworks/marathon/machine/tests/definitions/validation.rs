@@ -147,6 +147,13 @@ fn port_mapping_network_names_are_validated_only_with_container_networks() {
 }
 
 #[test]
+fn network_name_may_start_with_a_team() {
+    let joining = |name| json!({"networks": [{"mode": "container", "name": name}]});
+    assert_invalid_paths(joining("shop.back"), &[]);
+    assert_invalid_paths(joining("shop."), &["/networks(0)/name"]);
+}
+
+#[test]
 fn discovery_port_labels_are_dropped() {
     let port = |labels: Value| json!({"number": 80, "name": "http", "labels": labels});
     let address =

@@ -197,11 +197,11 @@ pub(super) fn parse_port_name(value: &OrderedJson) -> ParseResult<String> {
     )(value)
 }
 
-/// Parses a network name, which may also contain inner underscores.
+/// Parses a network name, which may also contain inner underscores, and dots as in `TEAM.NAME`.
 fn parse_network_name(value: &OrderedJson) -> ParseResult<String> {
-    let is_valid = |it: &str| it.len() <= 63 && is_dns_label(&it.replace('_', "-"));
-    let expected = "up to 63 lowercase letters, digits, dashes and underscores, starting and ending with a \
-         letter or digit";
+    let is_valid = |it: &str| it.len() <= 63 && is_dns_label(&it.replace(['_', '.'], "-"));
+    let expected = "up to 63 lowercase letters, digits, dashes, dots and underscores, starting and ending \
+         with a letter or digit";
     string_matching(is_valid, expected)(value)
 }
 
