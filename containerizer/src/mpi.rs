@@ -109,9 +109,10 @@ pub(crate) fn host_name(spec: &ContainerSpec) -> Option<String> {
 
 /// Makes the launcher run the command. With `has_argv0`, the arguments start with the program's name.
 fn wrap(command: &mut CommandInfo, launcher: String, has_argv0: bool) -> Result<(), LaunchError> {
-    // A job's Docker task without a shell has its program as the first argument.
-    if command.value.is_none() && !has_argv0 && !command.arguments.is_empty() {
-        command.value = Some(command.arguments.remove(0));
+    // A task with an image and without a shell may have its program only as the first argument.
+    if command.value.is_none() && !command.arguments.is_empty() {
+        command.value = Some(command.arguments[0].clone());
+        command.arguments.drain(..usize::from(!has_argv0));
     }
     let value = command.value.take().ok_or_else(|| {
         LaunchError::invalid("an MPI task needs a command, such as `mpiexec ./program`")

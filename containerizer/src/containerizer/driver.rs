@@ -56,7 +56,8 @@ impl ContainerizerInner {
     /// the launch fails.
     pub(super) async fn run_container(self: Arc<Self>, handle: Arc<ContainerHandle>) {
         let id = handle.spec.container_id.clone();
-        match Box::pin(self.launch(&handle)).await {
+        let launched = Box::pin(self.launch(&handle)).await;
+        match launched.map_err(|error| self.suggest_native_image(&handle.spec, error)) {
             Ok(running) => {
                 let started = match &running {
                     RunningContainer::Docker(attached) => attached.started.clone(),
@@ -112,6 +113,21 @@ impl ContainerizerInner {
                 .await;
             }
         }
+    }
+
+    /// Adds a remedy to the error of a Docker task on a host that runs images without Docker.
+    fn suggest_native_image(&self, spec: &ContainerSpec, mut error: LaunchError) -> LaunchError {
+        let lacks_engine = || {
+            self.config
+                .docker
+                .as_ref()
+                .is_some_and(|docker| !docker.socket.exists())
+        };
+        if spec.kind == ContainerizerKind::Docker && self.config.images.is_some() && lacks_engine()
+        {
+            error.message += "; to run the image without Docker, use the container type MESOS (--containerizer mesos)";
+        }
+        error
     }
 
     async fn launch(&self, handle: &Arc<ContainerHandle>) -> Result<RunningContainer, LaunchError> {
@@ -277,6 +293,9 @@ impl ContainerizerInner {
         }
         let spec = Box::pin(uploads::write(spec)).await?;
         let spec = Box::pin(mpi::prepare(spec, &self.config, is_linked)).await?;
+        if let Some(root_fs) = root_fs {
+            root_fs.give_new_files(&spec.sandbox).await?;
+        }
         let spec = self.secrets.materialize(spec, owner, is_linked)?;
         let spec = docker::to_docker_spec(spec, user)?;
         if let (ContainerizerKind::Docker, Some(engine)) = (spec.kind, &self.docker) {

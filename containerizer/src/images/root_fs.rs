@@ -5,6 +5,7 @@ use super::{
     store::{Image, ImageStore},
 };
 use crate::{
+    blocking_io::run_blocking_with_timeout,
     docker::give_volume,
     process::{LaunchError, SpecWriter},
     spec::ContainerSpec,
@@ -115,6 +116,20 @@ impl RootFs {
         })
     }
 
+    /// Gives the image's user the files that have been written into the sandbox since.
+    pub async fn give_new_files(&self, sandbox: &Path) -> Result<(), LaunchError> {
+        if !self.context.user.groups.contains(&SANDBOX_GID) {
+            return Ok(());
+        }
+        let (sandbox, user) = (sandbox.to_owned(), self.context.user.clone());
+        let given = run_blocking_with_timeout(move || {
+            give_contents(sandbox, &user).map_err(|error| {
+                format!("cannot give the sandbox's files to the image's user: {error}")
+            })
+        });
+        given.await.flatten().map_err(LaunchError::runtime)
+    }
+
     /// Tells the shim to start the task in this file system.
     pub fn put(&self, out: &mut SpecWriter) {
         out.put("rootfs", &self.dir);
@@ -125,9 +140,8 @@ impl RootFs {
     }
 }
 
-/// Opens the sandbox to the image's user, who also gets the fetched files and new volumes.
-fn give_files(spec: &ContainerSpec, user: &User) -> io::Result<()> {
-    let mut dirs = vec![spec.sandbox.clone()];
+fn give_contents(dir: PathBuf, user: &User) -> io::Result<()> {
+    let mut dirs = vec![dir];
     while let Some(dir) = dirs.pop() {
         for entry in fs::read_dir(dir)? {
             let entry = entry?;
@@ -135,6 +149,12 @@ fn give_files(spec: &ContainerSpec, user: &User) -> io::Result<()> {
             dirs.extend(entry.file_type()?.is_dir().then(|| entry.path()));
         }
     }
+    Ok(())
+}
+
+/// Opens the sandbox to the image's user, who also gets the fetched files and new volumes.
+fn give_files(spec: &ContainerSpec, user: &User) -> io::Result<()> {
+    give_contents(spec.sandbox.clone(), user)?;
     lchown(&spec.sandbox, None, Some(SANDBOX_GID))?;
     fs::set_permissions(&spec.sandbox, fs::Permissions::from_mode(0o770))?;
     // Groups give access to shared volumes.
