@@ -147,6 +147,10 @@ fn job_from_options(options: &JobCreateOptions, default_zone: Option<String>) ->
     match options.command.as_slice() {
         [] => {}
         [line] => drop(put("command", line.as_str().into())),
+        // Without a command, the arguments follow the image's entry point, as in Docker.
+        words if options.containerizer == Containerizer::Mesos => {
+            drop(put("arguments", words.into()))
+        }
         [program, arguments @ ..] => {
             put("shell", false.into());
             put("command", program.as_str().into());
