@@ -125,6 +125,20 @@ fn tasks_reach_their_own_network_on_other_hosts_and_no_other() -> Result<()> {
             in_task(cluster, task, &format!("! {}", ask(server)))?;
         }
 
+        // Nor can a task wrap packets for another network.
+        in_task(
+            cluster,
+            "near",
+            &format!("bash -c 'echo >/dev/udp/{HUB}/4789'"),
+        )?;
+        eventually(|| {
+            on_host(
+                cluster,
+                0,
+                r"iptables-save -c | grep '^\[1:.*tpnet.*4789 -j DROP'",
+            )
+        })?;
+
         refused(
             cluster.tepui("network remove back", &[]),
             "task other is still on",

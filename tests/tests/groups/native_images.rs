@@ -1,13 +1,13 @@
-//! Task groups on an agent that runs images without the Docker engine.
+//! Tasks and task groups on an agent that runs images without the Docker engine.
 
 use super::support::{launch_group, member};
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use std::{fs, path::Path, process::Command};
 use tepui_tests::{
-    cluster::{Cluster, prepare_docker, wait_for},
+    cluster::{Cluster, binary, prepare_docker, wait_for},
     cni,
-    http::DEFAULT_TIMEOUT,
+    http::{self, DEFAULT_TIMEOUT},
     scheduler::TestScheduler,
 };
 
@@ -99,4 +99,96 @@ fn images_of_a_group_share_its_network_and_volume_and_are_collected() -> Result<
             Ok(Some(()))
         })
     })
+}
+
+const SAVE_IMAGE_WITH_USER: &str = r#"
+id=$(docker create tepui-test:1) tag=with-user:$$
+docker commit -c 'USER daemon' -c 'ENTRYPOINT ["env", "VIA=entry-point"]' $id $tag >/dev/null
+docker save -o with-user.tar $tag && docker rm $id >/dev/null && docker rmi $tag >/dev/null
+echo sent >note && printf $tag"#;
+
+#[test]
+fn command_line_runs_and_prunes_images_on_a_host_without_docker() -> Result<()> {
+    prepare_docker()?;
+    let mut cluster = Cluster::start(&[])?;
+    let dir = cluster.dir().to_owned();
+    let saved = Command::new("sh")
+        .args(["-ec", SAVE_IMAGE_WITH_USER])
+        .current_dir(&dir)
+        .output()?;
+    ensure!(saved.status.success(), "{saved:?}");
+    let image = String::from_utf8(saved.stdout)?;
+    cluster.add_agent(&[
+        "--image_runtime=native",
+        "--containerizers=docker,process",
+        &format!("--docker_socket={}/absent", dir.display()),
+        &format!("--docker_registry={}", dir.display()),
+        &format!("--docker_store_dir={}/store", dir.display()),
+    ])?;
+    let run = |options: &str, script: &str, expected: &str| {
+        let line = format!(
+            "--master {} run {options} {image} -- sh -ec",
+            cluster.master.address
+        );
+        let output = Command::new(binary("tepui"))
+            .args(line.split_whitespace())
+            .arg(script)
+            .current_dir(&dir)
+            .output()?;
+        let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+        ensure!(text.contains(expected), "{line}: {text}");
+        Ok(())
+    };
+    run("", "true", "use the container type MESOS")?;
+    let append = "echo $VIA $(id -un) >>note; echo $(cat note)";
+    run(
+        "--containerizer mesos --file note",
+        append,
+        "sent entry-point daemon",
+    )?;
+    run(
+        "--containerizer mesos --mpi --instances 2",
+        "echo as $(id -un)",
+        "as daemon",
+    )?;
+
+    let store = fs::read_dir(dir.join("store"))?
+        .next()
+        .expect("the agent has a store")?
+        .path();
+    let layers = || fs::read_dir(store.join("layers")).map(Iterator::count);
+    ensure!(layers()? > 0);
+    wait_for("the image to be pruned", DEFAULT_TIMEOUT, || {
+        let (json, call) = (
+            [("Content-Type", "application/json")],
+            br#"{"type": "PRUNE_IMAGES"}"#,
+        );
+        let status = http::send(cluster.agents[0].address, "POST", "/api/v1", &json, call)?.status;
+        ensure!(status == 200, "status {status}");
+        Ok((layers()? == 0).then_some(()))
+    })
+}
+
+#[test]
+fn agent_that_cannot_mount_images_says_why() -> Result<()> {
+    let cluster = Cluster::start(&[])?;
+    let output = Command::new("timeout")
+        .args([
+            "60",
+            "setpriv",
+            "--bounding-set=-sys_admin",
+            "--inh-caps=-sys_admin",
+        ])
+        .arg(binary("tepui-agent"))
+        .args(FLAGS)
+        .args(["--ip=127.0.0.1", "--port=0"])
+        .arg(format!("--master={}", cluster.master.address))
+        .arg(format!("--work_dir={}/agent", cluster.dir().display()))
+        .output()?;
+    let errors = String::from_utf8(output.stderr)?;
+    ensure!(
+        output.status.code() == Some(1) && errors.contains("needs CAP_SYS_ADMIN"),
+        "{errors}"
+    );
+    Ok(())
 }
