@@ -1,7 +1,7 @@
 //! The per-container driver task: launches the container, watches it until it exits, and emits an
 //! event for both.
 
-use super::{ContainerHandle, ContainerPhase, ContainerizerInner, nesting, networks};
+use super::{ContainerHandle, ContainerPhase, ContainerizerInner, kind_name, nesting, networks};
 use crate::{
     cgroups::Cgroup,
     checks, config_files,
@@ -117,14 +117,8 @@ impl ContainerizerInner {
 
     /// Adds a remedy to the error of a Docker task on a host that runs images without Docker.
     fn suggest_native_image(&self, spec: &ContainerSpec, mut error: LaunchError) -> LaunchError {
-        let lacks_engine = || {
-            self.config
-                .docker
-                .as_ref()
-                .is_some_and(|docker| !docker.socket.exists())
-        };
-        if spec.kind == ContainerizerKind::Docker && self.config.images.is_some() && lacks_engine()
-        {
+        let lacks_engine = self.unavailable.contains_key(kind_name(spec.kind));
+        if spec.kind == ContainerizerKind::Docker && self.config.images.is_some() && lacks_engine {
             error.message += "; to run the image without Docker, use the container type MESOS (--containerizer mesos)";
         }
         error

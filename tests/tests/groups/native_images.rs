@@ -120,7 +120,6 @@ fn command_line_runs_and_prunes_images_on_a_host_without_docker() -> Result<()> 
     let image = String::from_utf8(saved.stdout)?;
     cluster.add_agent(&[
         "--image_runtime=native",
-        "--containerizers=docker,process",
         &format!("--docker_socket={}/absent", dir.display()),
         &format!("--docker_registry={}", dir.display()),
         &format!("--docker_store_dir={}/store", dir.display()),
