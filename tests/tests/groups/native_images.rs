@@ -101,8 +101,10 @@ fn images_of_a_group_share_its_network_and_volume_and_are_collected() -> Result<
     })
 }
 
+/// The image gets the libraries of the shim `$0`, which launches MPI tasks.
 const SAVE_IMAGE_WITH_USER: &str = r#"
 id=$(docker create tepui-test:1) tag=with-user:$$
+ldd "$0" | grep -o '/[^ ]*' | tar -chT - | docker cp - $id:/
 docker commit -c 'USER daemon' -c 'ENTRYPOINT ["env", "VIA=entry-point"]' $id $tag >/dev/null
 docker save -o with-user.tar $tag && docker rm $id >/dev/null && docker rmi $tag >/dev/null
 echo sent >note && printf $tag"#;
@@ -114,6 +116,7 @@ fn command_line_runs_and_prunes_images_on_a_host_without_docker() -> Result<()> 
     let dir = cluster.dir().to_owned();
     let saved = Command::new("sh")
         .args(["-ec", SAVE_IMAGE_WITH_USER])
+        .arg(binary("tepui-shim"))
         .current_dir(&dir)
         .output()?;
     ensure!(saved.status.success(), "{saved:?}");
