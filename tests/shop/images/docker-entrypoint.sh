@@ -1,6 +1,7 @@
 #!/bin/sh
 # Like the official image of PostgreSQL: takes over the data directory, initializes an empty one, and drops root.
 set -eu
+[ "$1" = postgres ] || exec "$@"
 if [ "$(id -u)" = 0 ]; then
     chown -R postgres "$PGDATA"
     chmod 700 "$PGDATA"
