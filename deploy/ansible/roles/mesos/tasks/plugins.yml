@@ -26,6 +26,11 @@
     mode: "0755"
   loop: "{{ mesos_cni_plugins }}"
 
+- name: Find Python, which checks the configurations
+  ansible.builtin.setup:
+    gather_subset: ["!all", "!min", python]
+  when: mesos_cni_configs is truthy and ansible_facts.python is undefined
+
 - name: Install the CNI configurations
   ansible.builtin.template:
     src: "{{ item | expanduser | realpath }}"
