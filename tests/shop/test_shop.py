@@ -166,7 +166,7 @@ with docker_engine():
             push_images()
         sys.exit()
     # hosts.sh follows it.
-    tutorial.take("On a virtual network")
+    del tutorial.remaining["On a virtual network"]
     with cluster():
         try:
             tutorial.follow("Deploy the shop")
