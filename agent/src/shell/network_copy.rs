@@ -23,7 +23,7 @@ const REPAIR_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) struct NetworkCopy {
     networks: Arc<VirtualNetworks>,
     file: PathBuf,
-    /// That of the newest leader that has sent one.
+    /// The newest leader that has sent an update. Updates from older ones are ignored.
     leader: Mutex<Fence>,
     changed: Notify,
 }
@@ -81,7 +81,7 @@ impl NetworkCopy {
         let (mut saved, mut reported) = (self.networks.table(), Report::new());
         loop {
             let table = self.networks.table();
-            // First, or a restart would apply an older table and remove a network that is in use.
+            // Save first, or a restart could apply an older table and remove a network in use.
             if table != saved && self.save(&table).await {
                 saved = table;
             }
@@ -89,7 +89,7 @@ impl NetworkCopy {
             log_changes(&reported, &report);
             let down = report.values().flatten().count();
             counters.networks_down.store(down as u64, Relaxed);
-            // Even if it is unchanged, for a master that has recovered from a panic.
+            // Repeat an unchanged report too, because a master that panics forgets it.
             if !(report.is_empty() && reported.is_empty()) {
                 links.report_networks(build_report(&report));
             }

@@ -116,7 +116,7 @@ impl RootFs {
         })
     }
 
-    /// Gives the image's user the files that have been written into the sandbox since.
+    /// Gives the image's user the sandbox's files that were written after [`RootFs::create`].
     pub async fn give_new_files(&self, sandbox: &Path) -> Result<(), LaunchError> {
         if !self.context.user.groups.contains(&SANDBOX_GID) {
             return Ok(());

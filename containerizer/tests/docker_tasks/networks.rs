@@ -447,8 +447,8 @@ fn both_types_of_image_share_a_virtual_network_that_dockers_bridge_cannot_reach(
             "{} && ! busybox timeout 2 busybox wget -qO- 10.64.3.2",
             fetch("172.17.0.1:31000")
         );
-        let stranger = spec_on(&env, Docker, "stranger", &["mesos-bridge"], &command);
-        assert_eq!(output_of(&mut env, stranger).await, "web\n");
+        let outsider = spec_on(&env, Docker, "outsider", &["mesos-bridge"], &command);
+        assert_eq!(output_of(&mut env, outsider).await, "web\n");
 
         let recovered = recover_running(&mut env, &[&server]).await;
         assert_eq!(recovered[0].ip_addresses, ["10.64.3.2"]);

@@ -110,7 +110,7 @@ struct LinkTable {
     linked: BTreeMap<String, String>,
     /// The conditions that were reported last, which every new leader is told.
     conditions: HostConditions,
-    /// The same for the virtual networks.
+    /// The latest report on the virtual networks, which each new leader gets.
     network_report: Option<AgentMessage>,
     /// The ID under which the agent last registered.
     agent_id: String,
