@@ -119,6 +119,7 @@ if [ "${1:-build}" = chaos ]; then
     program nsenter util-linux util-linux util-linux util-linux
     program keepalived keepalived keepalived keepalived keepalived
     program dockerd docker.io moby-engine docker docker
+    program gnuplot gnuplot-nox gnuplot-minimal gnuplot gnuplot
     # For the scenarios that set clocks.
     program faketime faketime libfaketime libfaketime libfaketime
 fi

@@ -148,9 +148,9 @@ class Client:
 
     # The command line
 
-    def cli(self, *args: str, check: bool = False) -> str:
-        """Runs `tepui` as the operator, and returns its output, which also goes to the timeline."""
-        flags = self.security.flags("operator") if self.security else []
+    def cli(self, *args: str, account: str = "operator", check: bool = False) -> str:
+        """Runs `tepui`, and returns its output, which also goes to the timeline."""
+        flags = self.security.flags(account) if self.security else []
         result = subprocess.run(
             [tepui(), *flags, *args],
             env={"HOME": str(self.report.logs), "TEPUI_MASTER": MASTER_LIST},

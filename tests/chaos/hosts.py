@@ -102,9 +102,10 @@ class Hosts:
         (self.dir / f"{host}.boot").write_text(f"{uuid.uuid4()}\n")
 
     def with_boot_id(self, host: str) -> list[str]:
-        """Returns the prefix that runs a command with the host's own boot ID."""
+        """Returns the prefix that runs a command with the host's own boot ID, and its own addresses of tasks."""
         boot_id = write(self.dir / f"{host}.boot", f"{uuid.uuid4()}\n")
-        script = 'mount --bind "$0" /proc/sys/kernel/random/boot_id && exec "$@"'
+        script = f"""set -e; mkdir -p /run/{host} /run/tepui-networks; mount --bind /run/{host} /run/tepui-networks
+            mount --bind "$0" /proc/sys/kernel/random/boot_id; exec "$@" """
         return ["unshare", "--mount", "sh", "-c", script, str(boot_id)]
 
     # Disks

@@ -58,6 +58,10 @@ class Setup:
     virtual_ip: bool = False
     # A Consul server and `tepui consul`.
     consul: bool = False
+    # The agents also run the test image without their engines. It needs `docker`.
+    native_images: bool = False
+    # Events, backups, sandboxes and released volumes expire within minutes.
+    short_retention: bool = False
 
 
 class Stack:
@@ -82,12 +86,17 @@ class Stack:
         flags = ["--peers=" + ",".join(f"{IP[host]}:{RAFT_PORT}" for host in MASTERS)]
         if not self.security:
             flags.append(f"--cluster_key_file={write(self.hosts.dir / 'cluster.key', secrets.token_hex(32), 0o600)}")
+        if self.setup.short_retention:
+            flags += ["--history_keep=10mins", "--backup_interval=5mins", "--backup_keep=2"]
         for host in MASTERS:
-            self._add(host, host, "server master", *self._host_flags(host), *flags)
+            backups = [f"--backup_dir={self.hosts.disk(host)}/backups"] * self.setup.short_retention
+            self._add(host, host, "server master", *self._host_flags(host), *flags, *backups)
 
     def start_agents(self) -> None:
         for host in AGENTS:
             flags = self._start_dockerd(host) if self.setup.docker else ["--containerizers=process"]
+            if self.setup.short_retention:
+                flags += ["--gc_delay=5mins", "--volume_retention=2mins"]
             self._start_agent(host, "--resources=cpus:4;mem:1024;disk:200;ports:[31000-32000]", *flags)
 
     def _start_agent(self, host: str, *flags: str) -> None:
@@ -112,7 +121,11 @@ class Stack:
         self.daemons.add(f"dockerd-{host}", host, "dockerd", f"--config-file={path}")
         require(f"dockerd answers on {host}", lambda: self.docker_answers(host))
         run("env", f"DOCKER_HOST=unix://{socket}", ROOT / "scripts/test-image.sh", DOCKER_IMAGE)
-        return ["--containerizers=docker,process", f"--docker_socket={socket}"]
+        flags = ["--containerizers=docker,process", f"--docker_socket={socket}"]
+        if self.setup.native_images:
+            run("docker", f"--host=unix://{socket}", "save", "-o", disk / f"{DOCKER_IMAGE}.tar", DOCKER_IMAGE)
+            flags += ["--image_runtime=native", f"--docker_registry={disk}"]
+        return flags
 
     def docker_answers(self, host: str) -> bool:
         command = ["docker", f"--host=unix://{self.hosts.disk(host)}/docker.sock", "version"]

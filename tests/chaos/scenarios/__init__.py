@@ -14,6 +14,7 @@ from . import (
     one_way,
     processes,
     schedulers,
+    sharing,
     tls,
     virtual_ip,
 )
@@ -32,6 +33,7 @@ __all__ = [
     "one_way",
     "processes",
     "schedulers",
+    "sharing",
     "tls",
     "virtual_ip",
 ]

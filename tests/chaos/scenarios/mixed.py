@@ -2,36 +2,23 @@
 
 import os
 import random
-import re
 from collections.abc import Callable
-from pathlib import Path
 
 from ..cluster import Cluster
 from ..network import AGENTS, MASTERS, SCHEDULERS
 from ..registry import scenario
-from ..system import now, read, sleep, wait
+from ..stack import Setup
+from ..system import now, sleep, wait
+from ..teams import Teams
+from ..usage import Usage
 
 # Gets the leader.
 Fault = Callable[[str], object]
-MAX_GROWTH = {"megabytes": 100, "descriptors": 80, "threads": 20}
+ALL_FEATURES = Setup(docker=True, tls=True, virtual_ip=True, consul=True, native_images=True, short_retention=True)
 
 
 def duration() -> float:
     return float(os.environ["CHAOS_MINUTES"]) * 60
-
-
-def resource_usage(c: Cluster) -> dict[str, dict[str, int]]:
-    usage = {}
-    for name in c.daemons.names():
-        process = Path(f"/proc/{c.daemons.pid(name)}")
-        status = dict(re.findall(r"(\w+):\s+(\d+)", read(process / "status")))
-        if "RssAnon" in status:
-            usage[name] = {
-                "megabytes": int(status["RssAnon"]) >> 10,
-                "descriptors": len(list(process.glob("fd/*"))),
-                "threads": int(status["Threads"]),
-            }
-    return usage
 
 
 def silent_faults(c: Cluster, rng: random.Random) -> list[Fault]:
@@ -58,7 +45,7 @@ def kills(c: Cluster, rng: random.Random) -> list[Fault]:
 def churn(c: Cluster, with_kills: bool) -> None:
     rng = random.Random(int(os.environ["CHAOS_SEED"]))
     faults = silent_faults(c, rng) + (kills(c, rng) if with_kills else [])
-    since, rounds, usage_before = now(), 0, resource_usage(c)
+    since, rounds, usage = now(), 0, Usage(c)
     while now() - since < duration():
         c.workload.upgrade(delay=rng.randrange(4))
         leader = c.client.leader()
@@ -72,12 +59,8 @@ def churn(c: Cluster, with_kills: bool) -> None:
             c.report.check(False, f"round {rounds} converges: {c.divergence()}")
         c.report.record("the cluster has converged after the faults", now() - healed)
     c.traffic.check(since, f"in {rounds} rounds", allowed=rounds // 4)
-    # Connections to hosts that were cut off take this long to time out.
-    sleep(45)
-    for name, after in resource_usage(c).items():
-        before = usage_before.get(name, after)
-        changes = ", ".join(f"{before[key]} to {after[key]} {key}" for key in MAX_GROWTH)
-        c.report.check(all(after[key] - before[key] < limit for key, limit in MAX_GROWTH.items()), f"{name}: {changes}")
+    usage.plot()
+    usage.check()
 
 
 @scenario("Upgrades are delayed, and complete.")
@@ -86,7 +69,10 @@ def mixed(c: Cluster) -> None:
     churn(c, with_kills=True)
 
 
-@scenario("Upgrades are delayed, and complete. No daemon leaks memory, descriptors or threads.")
+@scenario("Upgrades are delayed, and complete. No daemon leaks memory, descriptors, threads or disk.", ALL_FEATURES)
 def mixed_growth(c: Cluster) -> None:
-    """Upgrades under random pairs of cuts and hangs, without a restart of any daemon."""
+    """Upgrades under random pairs of cuts and hangs, while teams create and delete work. No daemon restarts."""
+    teams = Teams(c)
+    c.report.every(8, teams.turn_over)
     churn(c, with_kills=False)
+    c.report.check(len(+teams.completed) == 3, f"the teams' work has run: {dict(teams.completed)}")
