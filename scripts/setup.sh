@@ -119,6 +119,8 @@ if [ "${1:-build}" = chaos ]; then
     program nsenter util-linux util-linux util-linux util-linux
     program keepalived keepalived keepalived keepalived keepalived
     program dockerd docker.io moby-engine docker docker
+    [ -x /usr/lib/cni/bridge ] || [ -x /usr/libexec/cni/bridge ] || [ -x /opt/cni/bin/bridge ] ||
+        need "the CNI plugins" containernetworking-plugins containernetworking-plugins cni-plugins cni-plugins
     program gnuplot gnuplot-nox gnuplot-minimal gnuplot gnuplot
     # For the scenarios that set clocks.
     program faketime faketime libfaketime libfaketime libfaketime
