@@ -51,6 +51,8 @@ class Rig:
         ssh.write_text(f'#!/bin/sh\nexec {shutil.which("ssh")} -F {shlex.quote(run(HOSTS, "ssh-config"))} "$@"\n')
         ssh.chmod(0o755)
         self.environment = {"HOME": str(home), "PATH": f"{ssh.parent}:{os.environ['PATH']}", "LC_ALL": "C.UTF-8"}
+        # Ansible's default without -C, which spends ten CPU seconds on compressing each copy of a package.
+        self.environment["ANSIBLE_SSH_ARGS"] = "-o ControlMaster=auto -o ControlPersist=60s"
 
     def container(self, host: str) -> str:
         return f"{self.network}-{host.split('.')[-1]}"
