@@ -13,6 +13,13 @@ from pathlib import Path
 CHECKOUT = Path(__file__).resolve().parents[3]
 HOSTS = CHECKOUT / "tests/deploy/hosts.sh"
 VIRTUAL_IP = "10.0.0.100"
+# All hosts share this machine's cores. By default, Ansible polls 1,000 times a second and compresses each package again.
+ANSIBLE_CONFIG = """
+[defaults]
+internal_poll_interval = 0.02
+[ssh_connection]
+ssh_args = -o ControlMaster=auto -o ControlPersist=60s
+"""
 
 
 def run(*command: str | Path) -> str:
@@ -51,8 +58,7 @@ class Rig:
         ssh.write_text(f'#!/bin/sh\nexec {shutil.which("ssh")} -F {shlex.quote(run(HOSTS, "ssh-config"))} "$@"\n')
         ssh.chmod(0o755)
         self.environment = {"HOME": str(home), "PATH": f"{ssh.parent}:{os.environ['PATH']}", "LC_ALL": "C.UTF-8"}
-        # Ansible's default without -C, which spends ten CPU seconds on compressing each copy of a package.
-        self.environment["ANSIBLE_SSH_ARGS"] = "-o ControlMaster=auto -o ControlPersist=60s"
+        (home / ".ansible.cfg").write_text(ANSIBLE_CONFIG)
 
     def container(self, host: str) -> str:
         return f"{self.network}-{host.split('.')[-1]}"
