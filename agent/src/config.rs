@@ -379,12 +379,13 @@ impl AgentSettings {
     pub(crate) fn apply_cgroup_limits(&mut self, records: &[link::Record]) -> Result<()> {
         let flags = &self.flags;
         let can_use_docker = rustix::fs::access(&flags.docker_socket, rustix::fs::Access::WRITE_OK);
-        let placement = match self.inherits_cgroup {
-            true => TaskPlacement::default(),
-            false => TaskPlacement {
+        let placement = if self.inherits_cgroup {
+            TaskPlacement::default()
+        } else {
+            TaskPlacement {
                 docker: flags.containerizers.docker && can_use_docker.is_ok(),
                 own_cgroups: containerizer::users::is_root(),
-            },
+            }
         };
         let detect = || OwnCgroup::read(&flags.cgroups_hierarchy).limits(placement);
         let limits = first_start::resource_limits(&self.work_dir, records, detect)?;
@@ -482,13 +483,13 @@ impl AgentSettings {
     /// Returns the agent's identity, given the address that its listener is bound to.
     pub(crate) fn identity(&self, bound: SocketAddr) -> AgentIdentity {
         let flags = &self.flags;
-        let advertised_ip =
-            flags
-                .advertise_ip
-                .unwrap_or_else(|| match bound.ip().is_unspecified() {
-                    true => self.resolve_own_ip(),
-                    false => bound.ip(),
-                });
+        let advertised_ip = flags.advertise_ip.unwrap_or_else(|| {
+            if bound.ip().is_unspecified() {
+                self.resolve_own_ip()
+            } else {
+                bound.ip()
+            }
+        });
         let address = SocketAddr::new(advertised_ip, flags.advertise_port.unwrap_or(bound.port()));
         let hostname = match &flags.hostname {
             Some(name) => name.clone(),
@@ -611,8 +612,8 @@ impl AgentSettings {
                 ..image_flags::image_config(flags, &self.work_dir, &config.owner)?
             });
         }
-        config.docker = match selection.docker {
-            true => Some(containerizer::DockerConfig {
+        config.docker = if selection.docker {
+            Some(containerizer::DockerConfig {
                 socket: flags.docker_socket.clone(),
                 sandbox_directory: flags.sandbox_directory.clone(),
                 registry_config: read_docker_config(flags.docker_config.as_ref())?,
@@ -624,11 +625,12 @@ impl AgentSettings {
                 pulled_images_file: Some(self.work_dir.join("pulled-images.json")),
                 excluded_images: image_flags::excluded_images(flags),
                 ..Default::default()
-            }),
-            false => None,
+            })
+        } else {
+            None
         };
-        let shim = match selection.process {
-            true => match find_shim(flags.launcher_dir.as_deref()) {
+        let shim = if selection.process {
+            match find_shim(flags.launcher_dir.as_deref()) {
                 Ok(shim) => Some(shim),
                 // Without `--containerizers`, Docker alone may be enough. Otherwise the
                 // containerizer reports why it cannot run processes.
@@ -640,8 +642,9 @@ impl AgentSettings {
                     Some("tepui-shim".into())
                 }
                 Err(error) => return Err(error),
-            },
-            false => None,
+            }
+        } else {
+            None
         };
         let allowed_devices = device_rules(flags.allowed_devices.as_ref())?;
         let defaults = containerizer::ProcessConfig::default();
@@ -737,17 +740,18 @@ fn read_docker_config(flag_value: Option<&SecretJson>) -> Result<Option<String>>
     let Some(SecretJson(value)) = flag_value else {
         return Ok(None);
     };
-    let text = match text_file::strip_json_comments(value)
+    let text = if text_file::strip_json_comments(value)
         .trim_start()
         .starts_with('{')
     {
-        true => value.clone(),
-        false => text_file::read(Path::new(value.trim())).with_context(|| {
+        value.clone()
+    } else {
+        text_file::read(Path::new(value.trim())).with_context(|| {
             format!(
                 "--docker_config: cannot read {}",
                 SecretJson::display(value)
             )
-        })?,
+        })?
     };
     let file = JsonFile::parse(&text).context("--docker_config")?;
     Ok(Some(file.value.to_string()))

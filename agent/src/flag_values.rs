@@ -60,9 +60,10 @@ impl FlagValue for ContainerizerSelection {
                 }
             }
         }
-        match selection.docker || selection.process {
-            true => Ok(selection),
-            false => Err("expected docker, process or both".into()),
+        if selection.docker || selection.process {
+            Ok(selection)
+        } else {
+            Err("expected docker, process or both".into())
         }
     }
 }

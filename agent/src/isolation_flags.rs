@@ -51,12 +51,13 @@ impl FlagValue for DefaultContainer {
 
     /// Hides a value that may contain secrets or registry credentials.
     fn display(text: &str) -> String {
-        match ["\"data\"", "\"secret\""]
+        if ["\"data\"", "\"secret\""]
             .iter()
             .any(|it| text.contains(it))
         {
-            true => "***".to_owned(),
-            false => text.to_owned(),
+            "***".to_owned()
+        } else {
+            text.to_owned()
         }
     }
 }

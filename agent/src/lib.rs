@@ -178,9 +178,10 @@ async fn run_with(arguments: Vec<String>) -> ExitCode {
     outcome.unwrap_or_else(|error| {
         // The reader of stderr may have closed it.
         let _ = writeln!(std::io::stderr(), "tepui-agent: {error:#}");
-        match error.is::<first_start::MarkedGone>() {
-            true => ExitCode::from(GONE_EXIT_STATUS),
-            false => ExitCode::FAILURE,
+        if error.is::<first_start::MarkedGone>() {
+            ExitCode::from(GONE_EXIT_STATUS)
+        } else {
+            ExitCode::FAILURE
         }
     })
 }
@@ -226,12 +227,13 @@ async fn serve(mut settings: AgentSettings) -> Result<ExitCode> {
     };
     let address = agent.address();
     startup::log_unauthenticated_access(&accounts, address);
-    match address.ip().is_loopback() {
-        true => startup::print_line(&format!(
+    if address.ip().is_loopback() {
+        startup::print_line(&format!(
             "tepui-agent at {scheme}://{address} (local connections only; use --ip=0.0.0.0 to \
              listen on all interfaces)"
-        )),
-        false => startup::print_line(&format!("tepui-agent at {scheme}://{address}")),
+        ));
+    } else {
+        startup::print_line(&format!("tepui-agent at {scheme}://{address}"));
     }
     tepui_systemd::notify_ready();
     let mut leaving = false;

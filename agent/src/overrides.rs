@@ -55,9 +55,10 @@ impl Overrides {
     /// Writes them, unless there never were any.
     pub(crate) fn save(&self, work_dir: &Path) -> Result<()> {
         let file = work_dir.join(FILE);
-        match self.attributes.is_empty() && self.resources.is_empty() && !file.exists() {
-            true => Ok(()),
-            false => first_start::save(&file, &serde_json::to_value(self)?),
+        if self.attributes.is_empty() && self.resources.is_empty() && !file.exists() {
+            Ok(())
+        } else {
+            first_start::save(&file, &serde_json::to_value(self)?)
         }
     }
 

@@ -73,9 +73,10 @@ impl OwnCgroup {
     /// There are none for a systemd service or a container whose tasks run elsewhere, because its
     /// limits are meant for the agent alone.
     fn dirs(&self, controller: &str, placement: TaskPlacement) -> Vec<PathBuf> {
-        let (mount, wanted) = match self.hierarchy.join("cgroup.controllers").exists() {
-            true => (self.hierarchy.clone(), ""),
-            false => (self.hierarchy.join(controller), controller),
+        let (mount, wanted) = if self.hierarchy.join("cgroup.controllers").exists() {
+            (self.hierarchy.clone(), "")
+        } else {
+            (self.hierarchy.join(controller), controller)
         };
         let path = self.membership.lines().find_map(|line| {
             let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;

@@ -92,9 +92,10 @@ pub(crate) fn listed_names(text: &str) -> Vec<String> {
 
 /// Returns `total` minus `reserve`, or half of `total` if it is below `threshold`, as in Mesos.
 fn subtract_host_reserve(total: u64, threshold: u64, reserve: u64) -> u64 {
-    match total < threshold {
-        true => total / 2,
-        false => total - reserve,
+    if total < threshold {
+        total / 2
+    } else {
+        total - reserve
     }
 }
 

@@ -81,9 +81,10 @@ impl AgentClasses {
                 self.unindexed.insert(client);
             }
             LookupStrategy::ByEqualityKeys(keys) => {
-                match constraints.is_some_and(|it| it.uses_hostname) {
-                    true => self.matched_by_hostname.insert(client),
-                    false => self.matched_by_class.insert(client),
+                if constraints.is_some_and(|it| it.uses_hostname) {
+                    self.matched_by_hostname.insert(client);
+                } else {
+                    self.matched_by_class.insert(client);
                 }
                 for (selector, value) in keys {
                     let by_value = self.by_key.entry(selector.clone()).or_default();

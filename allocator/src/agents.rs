@@ -81,9 +81,10 @@ impl RefusalCache {
             self.peak = available.clone();
             self.invalidate_all();
         }
-        match is_peak {
-            true => self.peak.clone(),
-            false => available,
+        if is_peak {
+            self.peak.clone()
+        } else {
+            available
         }
     }
 
@@ -280,9 +281,10 @@ impl AgentEntry {
             return Arc::new(available);
         }
         for (_, held) in &self.allocated {
-            match held.iter().any(|it| it.shared) {
-                true => available.saturating_sub(&held.non_shared()),
-                false => available.saturating_sub(held),
+            if held.iter().any(|it| it.shared) {
+                available.saturating_sub(&held.non_shared())
+            } else {
+                available.saturating_sub(held)
             }
         }
         Arc::new(available)
@@ -307,9 +309,10 @@ impl AgentEntry {
         let mut available = Resources::clone(&self.total);
         for (holder, held) in &self.allocated {
             let held = held.non_shared();
-            match Some(*holder) == client {
-                true => available.saturating_sub(&held.difference(part)),
-                false => available.saturating_sub(&held),
+            if Some(*holder) == client {
+                available.saturating_sub(&held.difference(part))
+            } else {
+                available.saturating_sub(&held)
             }
         }
         Arc::new(available)
@@ -362,13 +365,12 @@ impl AgentEntry {
         }
         self.whole_allocation = None;
         let held = Arc::make_mut(held);
-        let removed = match held.try_sub(resources) {
-            true => resources.clone(),
-            false => {
-                let before = held.clone();
-                held.saturating_sub(resources);
-                Arc::new(before.difference(held))
-            }
+        let removed = if held.try_sub(resources) {
+            resources.clone()
+        } else {
+            let before = held.clone();
+            held.saturating_sub(resources);
+            Arc::new(before.difference(held))
         };
         let is_empty = held.is_empty();
         if is_empty {

@@ -223,9 +223,10 @@ impl Allocator {
         change: AllocationChange,
     ) {
         let has_shared = resources.iter().any(|it| it.shared);
-        let shared_before = match has_shared {
-            true => self.shared_volumes(agent, client),
-            false => Vec::new(),
+        let shared_before = if has_shared {
+            self.shared_volumes(agent, client)
+        } else {
+            Vec::new()
         };
         if self.agent_mut(agent).add_allocation(client, resources) {
             self.tree.adjust_agent_count(client, 1);
@@ -240,9 +241,10 @@ impl Allocator {
     /// role.
     pub(crate) fn release(&mut self, agent: u32, client: u32, resources: &Arc<Resources>) {
         let has_shared = resources.iter().any(|it| it.shared);
-        let shared_before = match has_shared {
-            true => self.shared_volumes(agent, client),
-            false => Vec::new(),
+        let shared_before = if has_shared {
+            self.shared_volumes(agent, client)
+        } else {
+            Vec::new()
         };
         let (removed, is_empty) = self.agent_mut(agent).remove_allocation(client, resources);
         if is_empty {

@@ -333,9 +333,10 @@ impl Allocator {
         self.modify_spec(id, |spec| {
             let all = spec.roles.iter().cloned();
             let requested = roles.iter().filter(|it| spec.roles.contains(*it)).cloned();
-            match roles.is_empty() {
-                true => spec.suppressed = all.collect(),
-                false => spec.suppressed.extend(requested.collect::<Vec<_>>()),
+            if roles.is_empty() {
+                spec.suppressed = all.collect();
+            } else {
+                spec.suppressed.extend(requested.collect::<Vec<_>>())
             }
         });
     }
@@ -457,9 +458,10 @@ impl Allocator {
         let (is_remote, total) = (self.is_remote(&spec), std::mem::take(&mut spec.total));
         let (whitelisted, class) = (self.is_whitelisted(&spec.hostname), self.classify(&spec));
         let entry = self.agent_mut(agent);
-        let dropped = match entry.spec.attributes != spec.attributes {
-            true => std::mem::take(&mut entry.filters),
-            false => AgentFilters::default(),
+        let dropped = if entry.spec.attributes != spec.attributes {
+            std::mem::take(&mut entry.filters)
+        } else {
+            AgentFilters::default()
         };
         entry.refusal_cache.invalidate_all();
         entry.class = class;

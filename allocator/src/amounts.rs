@@ -126,9 +126,10 @@ impl ScalarAmounts {
 
     /// Adds (`sign` 1) or subtracts (`sign` -1) `other`.
     pub(crate) fn add_signed(&mut self, other: &ScalarAmounts, sign: i128) {
-        match sign > 0 {
-            true => self.add(other),
-            false => self.subtract(other),
+        if sign > 0 {
+            self.add(other)
+        } else {
+            self.subtract(other)
         }
     }
 

@@ -63,12 +63,13 @@ impl Allocator {
         }
         let offered = trimmed.as_ref().unwrap_or(remaining.view(agent, *view).0);
         let rest = Arc::new(offered.shrink_to_limits(&limits));
-        match limits.is_empty() || self.refuses(agent, client, &rest) {
-            true => OfferDecision::Withheld,
-            false => OfferDecision::Offer {
+        if limits.is_empty() || self.refuses(agent, client, &rest) {
+            OfferDecision::Withheld
+        } else {
+            OfferDecision::Offer {
                 view: *view,
                 trimmed: Some(rest),
-            },
+            }
         }
     }
 }

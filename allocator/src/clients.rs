@@ -114,12 +114,11 @@ impl Allocator {
         }
         // `roles` includes any roles that were still queued.
         let unsynced_roles = &mut self.framework_mut(framework).unsynced_roles;
-        match needs_batching {
-            true => *unsynced_roles = roles,
-            false => {
-                unsynced_roles.clear();
-                self.sync_clients(framework, &roles);
-            }
+        if needs_batching {
+            *unsynced_roles = roles;
+        } else {
+            unsynced_roles.clear();
+            self.sync_clients(framework, &roles);
         }
     }
 
@@ -206,9 +205,10 @@ impl Allocator {
             .map(|(role, client)| (client, wants_offers(client, role)))
             .collect();
         for (client, wants_offers) in clients {
-            match wants_offers {
-                true => self.tree.activate(client),
-                false => self.tree.deactivate(client),
+            if wants_offers {
+                self.tree.activate(client)
+            } else {
+                self.tree.deactivate(client)
             }
         }
     }

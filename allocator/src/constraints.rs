@@ -68,9 +68,10 @@ pub fn validate_constraint_regexes(
                 continue;
             };
             count += 1;
-            bytes += match expression.is_ascii() {
-                true => expression.len(),
-                false => NON_ASCII_COST_FACTOR * expression.len(),
+            bytes += if expression.is_ascii() {
+                expression.len()
+            } else {
+                NON_ASCII_COST_FACTOR * expression.len()
             };
             let result = if count > MAX_REGEXES {
                 Err(format!(

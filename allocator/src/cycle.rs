@@ -289,9 +289,10 @@ impl Allocator {
         } else if !it.stale {
             let mut available = std::mem::replace(&mut it.available, empty);
             let rest = Arc::make_mut(&mut available);
-            match resources.iter().any(|it| it.shared) {
-                true => rest.saturating_sub(&resources.non_shared()),
-                false => rest.saturating_sub(resources),
+            if resources.iter().any(|it| it.shared) {
+                rest.saturating_sub(&resources.non_shared());
+            } else {
+                rest.saturating_sub(resources);
             }
             self.agent_mut(agent)
                 .refusal_cache

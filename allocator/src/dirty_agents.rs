@@ -118,14 +118,16 @@ impl DirtyAgents {
         quotas_version: u64,
         is_cycle_start: bool,
     ) -> Vec<u32> {
-        let since = match is_cycle_start {
-            true => std::mem::replace(&mut self.cycle_quota_version, quotas_version),
-            false => self.requeued_quota_version,
+        let since = if is_cycle_start {
+            std::mem::replace(&mut self.cycle_quota_version, quotas_version)
+        } else {
+            self.requeued_quota_version
         };
         self.requeued_quota_version = quotas_version;
-        match since == quotas_version {
-            true => Vec::new(),
-            false => std::mem::take(&mut self.quota_blocked),
+        if since == quotas_version {
+            Vec::new()
+        } else {
+            std::mem::take(&mut self.quota_blocked)
         }
     }
 

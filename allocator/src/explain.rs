@@ -232,9 +232,10 @@ impl std::fmt::Display for AllocationReason {
 
 /// Formats a list of roles. The list is empty if the reader is not authorized to view any of them.
 fn format_roles(roles: Vec<String>) -> String {
-    match roles.is_empty() {
-        true => "other roles".to_owned(),
-        false => roles.join(", "),
+    if roles.is_empty() {
+        "other roles".to_owned()
+    } else {
+        roles.join(", ")
     }
 }
 
@@ -414,9 +415,10 @@ impl Allocator {
             let mut remaining = RemainingResources::default();
             for at in agents {
                 let agent = self.agent(*at);
-                let reason = match client_allocations.iter().any(|it| it.agent == agent.id) {
-                    true => AllocationReason::Offered,
-                    false => self.explain_agent(*at, client, &mut remaining),
+                let reason = if client_allocations.iter().any(|it| it.agent == agent.id) {
+                    AllocationReason::Offered
+                } else {
+                    self.explain_agent(*at, client, &mut remaining)
                 };
                 add_to_group(&mut groups, reason, &agent.id);
             }

@@ -93,9 +93,10 @@ fn covers(superset: &Arc<Resources>, subset: &Arc<Resources>) -> bool {
 
 impl AgentFilters {
     fn of_client(&self, client: u32) -> impl Iterator<Item = &OfferFilter> {
-        let (sorted, unsorted) = match self.sorted_len == 0 || self.clients.contains(client) {
-            true => self.filters.split_at(self.sorted_len as usize),
-            false => Default::default(),
+        let (sorted, unsorted) = if self.sorted_len == 0 || self.clients.contains(client) {
+            self.filters.split_at(self.sorted_len as usize)
+        } else {
+            Default::default()
         };
         let from = lower_bound(sorted, client);
         let sorted = sorted[from..]

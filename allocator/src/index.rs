@@ -48,12 +48,11 @@ mod tests {
         let hash_of = |it: u32| u64::from(it % 7) * 5;
         for step in 0_u32..5000 {
             let it = step.wrapping_mul(2_654_435_761) % 60;
-            match known.insert(it) {
-                true => index.insert(hash_of(it), it),
-                false => {
-                    known.remove(&it);
-                    index.remove(hash_of(it), it);
-                }
+            if known.insert(it) {
+                index.insert(hash_of(it), it);
+            } else {
+                known.remove(&it);
+                index.remove(hash_of(it), it);
             }
             for it in 0..60 {
                 let found = index.get(hash_of(it), |found| found == it);

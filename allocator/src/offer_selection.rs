@@ -172,9 +172,10 @@ impl RemainingResources {
         agent: &'a AgentEntry,
         index: usize,
     ) -> (&'a Arc<Resources>, &'a ScalarAmounts) {
-        match self.is_whole {
-            true => (&agent.available, &agent.available_summary.amounts),
-            false => (&self.views[index].resources, &self.views[index].amounts),
+        if self.is_whole {
+            (&agent.available, &agent.available_summary.amounts)
+        } else {
+            (&self.views[index].resources, &self.views[index].amounts)
         }
     }
 
@@ -214,9 +215,10 @@ impl RemainingResources {
 
     /// Marks `part` of the agent's remaining resources as allocated.
     pub(crate) fn take_part(&mut self, agent: &AgentEntry, part: &Resources) {
-        let rest = match self.is_whole {
-            true => agent.available.clone(),
-            false => self.to_resources(),
+        let rest = if self.is_whole {
+            agent.available.clone()
+        } else {
+            self.to_resources()
         };
         self.modified = true;
         if part.iter().any(|it| it.shared) {
@@ -246,9 +248,10 @@ impl Allocator {
         let (resources, amounts) = remaining.view(agent, view_index);
         if resources.is_empty() {
             reasons.record(|| self.explain_empty_view(client, remaining));
-            return match remaining.is_plain || rules.visibility == ResourceVisibility::ALL {
-                true => OfferDecision::NothingForRole,
-                false => OfferDecision::Refused,
+            return if remaining.is_plain || rules.visibility == ResourceVisibility::ALL {
+                OfferDecision::NothingForRole
+            } else {
+                OfferDecision::Refused
             };
         }
         if !rules.meets_minimum(amounts) {
@@ -259,24 +262,26 @@ impl Allocator {
             reasons.record(|| AllocationReason::filtered(resources, until));
             return OfferDecision::Refused;
         }
-        let decision = match self.quotas.is_empty() {
-            true => OfferDecision::Offer {
+        let decision = if self.quotas.is_empty() {
+            OfferDecision::Offer {
                 view: view_index,
                 trimmed: None,
-            },
-            false => self.apply_quota(
+            }
+        } else {
+            self.apply_quota(
                 agent,
                 client,
                 is_guarantee_stage,
                 view_index,
                 remaining,
                 reasons,
-            ),
+            )
         };
         let decision = self.apply_ceiling(agent, client, decision, remaining);
-        match agent.claims.is_empty() && agent.hold.is_none() {
-            true => decision,
-            false => self.apply_claims(agent, client, decision, remaining, reasons),
+        if agent.claims.is_empty() && agent.hold.is_none() {
+            decision
+        } else {
+            self.apply_claims(agent, client, decision, remaining, reasons)
         }
     }
 
@@ -418,14 +423,13 @@ impl Allocator {
             return untrimmed;
         }
         let view_headroom;
-        let headroom = match remaining.is_plain {
-            true => amounts,
-            false => {
-                view_headroom = self
-                    .dimensions
-                    .amounts_of_known(resources, quota::is_headroom_resource);
-                &view_headroom
-            }
+        let headroom = if remaining.is_plain {
+            amounts
+        } else {
+            view_headroom = self
+                .dimensions
+                .amounts_of_known(resources, quota::is_headroom_resource);
+            &view_headroom
         };
         let bound = |at: usize| self.quotas.max_allocatable(quota, at, is_guarantee_stage);
         let mut exceeded = headroom

@@ -24,9 +24,10 @@ impl Allocator {
             return None;
         }
         let visibility = self.rules(client).visibility;
-        let available = match agent.stale {
-            true => agent.compute_available().0,
-            false => agent.available.clone(),
+        let available = if agent.stale {
+            agent.compute_available().0
+        } else {
+            agent.available.clone()
         };
         Some(available.filter(|it| visibility.is_visible(it, role)))
     }

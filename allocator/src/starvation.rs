@@ -31,9 +31,10 @@ impl StarvedFrameworks {
     pub fn idle_offer_timeout(&self, timeout: Duration, outstanding: usize) -> Duration {
         let count = |it: usize| u32::try_from(it).unwrap_or(u32::MAX);
         let (starved_count, outstanding) = (count(self.framework_count), count(outstanding));
-        let shortened = match starved_count <= outstanding.max(MAX_UNHURRIED_FRAMEWORKS) {
-            true => timeout,
-            false => timeout.saturating_mul(outstanding) / starved_count.saturating_mul(8),
+        let shortened = if starved_count <= outstanding.max(MAX_UNHURRIED_FRAMEWORKS) {
+            timeout
+        } else {
+            timeout.saturating_mul(outstanding) / starved_count.saturating_mul(8)
         };
         shortened.clamp(timeout / MAX_SCANS_PER_INTERVAL, timeout)
     }
@@ -121,9 +122,10 @@ impl Allocator {
         let holder = self.find_client(holder, role);
         let hypothetical = it.available_without(holder, &offered.unallocate().non_shared());
         // Cached refusals apply only to the recent peak and its subsets.
-        let mut skip = match it.refusal_cache.peak().contains(&hypothetical) {
-            true => it.refusal_cache.refusing_peak().clone(),
-            false => BitSet::default(),
+        let mut skip = if it.refusal_cache.peak().contains(&hypothetical) {
+            it.refusal_cache.refusing_peak().clone()
+        } else {
+            BitSet::default()
         };
         self.add_mismatched_clients(agent, &mut skip);
         let summary = self.summarize(&hypothetical);

@@ -55,9 +55,10 @@ impl Allocator {
         self.tree.update_shares();
         (visit.agent, visit.is_guarantee_stage) = (agent, is_guarantee_stage);
         visit.remaining.begin(self.agent(agent), self.round);
-        let work = match visit.remaining.is_empty() {
-            true => 0,
-            false => self.allocate_agent(visit),
+        let work = if visit.remaining.is_empty() {
+            0
+        } else {
+            self.allocate_agent(visit)
         };
         let remaining = &visit.remaining;
         if remaining.is_modified() && !remaining.is_whole() {

@@ -130,12 +130,13 @@ struct Entry {
 fn parse_entries(text: &str) -> Result<Vec<Entry>, CredentialsError> {
     // Some editors start a file with a byte order mark.
     let text = text.trim_start_matches('\u{feff}');
-    let entries = match strip_json_comments(text)
+    let entries = if strip_json_comments(text)
         .trim_start()
         .starts_with(['{', '['])
     {
-        true => parse_json(text).map_err(CredentialsError::Syntax)?,
-        false => lines(text).map(parse_line).collect::<Result<_, _>>()?,
+        parse_json(text).map_err(CredentialsError::Syntax)?
+    } else {
+        lines(text).map(parse_line).collect::<Result<_, _>>()?
     };
     match entries.iter().find(|it| it.principal.is_empty()) {
         Some(entry) => Err(CredentialsError::EmptyPrincipal(entry.line)),

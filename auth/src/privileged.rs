@@ -217,9 +217,10 @@ pub fn classify_nested(
         || container.mesos.iter().any(|it| it.image.is_some())
         || container.linux_info.iter().any(overrides_defaults)
         || sources.any(|it| it.docker_volume.is_some());
-    match is_root {
-        true => NestedRequest::Root,
-        false => NestedRequest::Container,
+    if is_root {
+        NestedRequest::Root
+    } else {
+        NestedRequest::Container
     }
 }
 

@@ -84,12 +84,13 @@ impl AgentCalls {
         let failure = api.post(path, &body).await.err().map(|error| {
             let is_forbidden =
                 matches!(error, Error::Refused { status, .. } if status == StatusCode::FORBIDDEN);
-            let warning = match is_forbidden {
-                true => format!(
+            let warning = if is_forbidden {
+                format!(
                     "not permitted to {verb}: add the autoscaler's principal to the masters' \
                      --operators, or give it the ACL {acl}"
-                ),
-                false => format!("cannot {verb}: {:#}", anyhow::Error::new(error)),
+                )
+            } else {
+                format!("cannot {verb}: {:#}", anyhow::Error::new(error))
             };
             Failure {
                 at: Instant::now(),

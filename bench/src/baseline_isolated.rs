@@ -104,9 +104,10 @@ extern "C" fn init_main(_: *mut c_void) -> c_int {
         libc::mount(null, c"/".as_ptr(), null, propagation, ptr::null()) == 0
             && libc::mount(proc, c"/proc".as_ptr(), proc, 0, ptr::null()) == 0
     };
-    match is_mounted && clone_and_wait::<TASK_STACK>(task_main, 0).is_ok_and(|it| it == 0) {
-        true => 0,
-        false => EXIT_SETUP_FAILED,
+    if is_mounted && clone_and_wait::<TASK_STACK>(task_main, 0).is_ok_and(|it| it == 0) {
+        0
+    } else {
+        EXIT_SETUP_FAILED
     }
 }
 

@@ -269,9 +269,10 @@ pub(crate) fn run(
         println!("{note}");
     }
     println!("{}", report_path.display());
-    Ok(match interrupt::is_requested() {
-        true => interrupt::EXIT_INTERRUPTED,
-        false => i32::from(!failures.is_empty()),
+    Ok(if interrupt::is_requested() {
+        interrupt::EXIT_INTERRUPTED
+    } else {
+        i32::from(!failures.is_empty())
     })
 }
 

@@ -63,9 +63,10 @@ pub(crate) async fn resolve(api: &Api, list: &'static ListSpec, input: &str) -> 
         .map(|it| format!("{}~{}", list.id_field, quote_value(it)))
         .chain(framework.map(|it| format!("framework={}", quote_value(it))))
         .collect();
-    let rows = match parts.is_empty() {
-        true => Vec::new(),
-        false => fetch(parts.join(" "), list.id_field.to_owned()).await?,
+    let rows = if parts.is_empty() {
+        Vec::new()
+    } else {
+        fetch(parts.join(" "), list.id_field.to_owned()).await?
     };
     let ids = rows.iter().map(|row| text(row, list.id_field));
     let id = resolve_partial(list.singular, list.list_command, input, ids)?;
@@ -85,15 +86,16 @@ fn ensure_single_framework(list: &ListSpec, input: &str, rows: &[Value]) -> Resu
     let live = rows.iter().filter(|row| !(list.is_terminated)(row));
     let names = live.map(|row| format!("{}/{}", text(row, "framework"), text(row, list.id_field)));
     let names: Vec<String> = names.collect();
-    match list.singular == TASK_KIND && names.len() > 1 {
-        true => require_unique(
+    if list.singular == TASK_KIND && names.len() > 1 {
+        require_unique(
             list.singular,
             list.list_command,
             input,
             names.iter().map(String::as_str).collect(),
         )
-        .map(drop),
-        false => Ok(()),
+        .map(drop)
+    } else {
+        Ok(())
     }
 }
 

@@ -56,9 +56,10 @@ pub(crate) use try_println;
 /// # Errors
 /// See [`print_line`].
 pub(crate) fn print_result(context: &Context, result: &Value, message: &str) -> anyhow::Result<()> {
-    match context.json {
-        true => print_line(format_args!("{result:#}"))?,
-        false => print_line(format_args!("{message}"))?,
+    if context.json {
+        print_line(format_args!("{result:#}"))?;
+    } else {
+        print_line(format_args!("{message}"))?;
     }
     Ok(())
 }
@@ -235,9 +236,10 @@ pub(crate) fn render_table(
         table.set_width(u16::try_from(width).unwrap_or(u16::MAX));
         table.set_content_arrangement(ContentArrangement::Dynamic);
     }
-    match style.colored {
-        true => table.enforce_styling(),
-        false => table.force_no_tty(),
+    if style.colored {
+        table.enforce_styling();
+    } else {
+        table.force_no_tty();
     };
     let mut cells = cells.into_iter();
     table.set_header(cells.next().into_iter().flatten().map(|heading| {

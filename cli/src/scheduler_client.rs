@@ -257,9 +257,10 @@ impl SchedulerClient {
             Ok(response) => return Ok(response),
             Err(error) => error,
         };
-        match !matches!(error, Error::Refused { .. }) && self.masters_have_accounts().await {
-            true => Err(self.describe(denial)),
-            false => Err(direct.describe(error)),
+        if !matches!(error, Error::Refused { .. }) && self.masters_have_accounts().await {
+            Err(self.describe(denial))
+        } else {
+            Err(direct.describe(error))
         }
     }
 

@@ -450,9 +450,10 @@ impl SparseReader<()> {
         let Some(size) = size else {
             return Ok(None);
         };
-        let mut segments: SparseMap = match map_in_content {
-            true => SparseReader::read_map(entry)?,
-            false => numbers.chunks_exact(2).map(|it| (it[0], it[1])).collect(),
+        let mut segments: SparseMap = if map_in_content {
+            SparseReader::read_map(entry)?
+        } else {
+            numbers.chunks_exact(2).map(|it| (it[0], it[1])).collect()
         };
         segments.push((size, 0));
         Ok(Some((name, segments)))

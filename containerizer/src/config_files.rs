@@ -43,9 +43,10 @@ fn open_envelope(volume: &mut Volume, env: &BTreeMap<String, String>) -> Result<
     let invalid = |it: &str| LaunchError::invalid(format!("file {path}: {it}"));
     let envelope = Envelope::decode(&value.data);
     let file = envelope.ok_or_else(|| invalid("its format is unknown: upgrade this agent"))?;
-    let content = match file.template {
-        true => template::render(&file.content, env, &file.secrets).map_err(|it| invalid(&it))?,
-        false => file.content,
+    let content = if file.template {
+        template::render(&file.content, env, &file.secrets).map_err(|it| invalid(&it))?
+    } else {
+        file.content
     };
     value.data = content.into();
     Ok(())

@@ -62,9 +62,10 @@ impl GpuAllocator {
             return;
         }
         let ids: Vec<usize> = ids.filter_map(|it| it.parse().ok()).collect();
-        let ids = match ids.is_empty() {
-            true => (0..count).collect(),
-            false => ids,
+        let ids = if ids.is_empty() {
+            (0..count).collect()
+        } else {
+            ids
         };
         allocations.insert(container.to_owned(), ids);
     }

@@ -57,10 +57,11 @@ impl ResolvedPath {
     /// Returns the full host path, for mounting. Never open a file by this path: the task can
     /// replace any component with a symlink at any time.
     pub fn path(&self) -> PathBuf {
-        match self.relative.as_os_str().is_empty() {
+        if self.relative.as_os_str().is_empty() {
             // Joining an empty path would add a trailing slash.
-            true => self.root.clone(),
-            false => self.root.join(&self.relative),
+            self.root.clone()
+        } else {
+            self.root.join(&self.relative)
         }
     }
 

@@ -86,9 +86,10 @@ impl SecretFiles {
         if secrets.peek().is_none() {
             return Ok(spec);
         }
-        let agent_dir = match is_linked && user.is_some() {
-            true => &self.linked,
-            false => &self.private,
+        let agent_dir = if is_linked && user.is_some() {
+            &self.linked
+        } else {
+            &self.private
         };
         let dir = agent_dir.create_container_dir(&spec.container_id);
         let dir =

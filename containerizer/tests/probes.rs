@@ -40,9 +40,10 @@ async fn serve(listener: TcpListener, ready: Arc<AtomicBool>) {
     while let Ok((mut client, _)) = listener.accept().await {
         let mut request = [0; 1024];
         let _ = client.read(&mut request).await;
-        let response = match ready.load(Ordering::SeqCst) {
-            true => "HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\nready",
-            false => "HTTP/1.1 503 Wait\r\ncontent-length: 8\r\n\r\nstarting",
+        let response = if ready.load(Ordering::SeqCst) {
+            "HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\nready"
+        } else {
+            "HTTP/1.1 503 Wait\r\ncontent-length: 8\r\n\r\nstarting"
         };
         let _ = client.write_all(response.as_bytes()).await;
     }

@@ -225,15 +225,16 @@ impl EventTranslator {
     /// Returns the answer to a registration.
     pub fn registered(&self) -> Message {
         let (framework_id, master_info) = (self.framework_id.clone(), self.master_info.clone());
-        match self.is_reregistration {
-            true => Message::new(&v0::FrameworkReregisteredMessage {
+        if self.is_reregistration {
+            Message::new(&v0::FrameworkReregisteredMessage {
                 framework_id,
                 master_info,
-            }),
-            false => Message::new(&v0::FrameworkRegisteredMessage {
+            })
+        } else {
+            Message::new(&v0::FrameworkRegisteredMessage {
                 framework_id,
                 master_info,
-            }),
+            })
         }
     }
 

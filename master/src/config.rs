@@ -474,14 +474,13 @@ impl MasterSettings {
     /// Fills in this master's `MasterInfo`, once the bound address is known.
     pub(crate) fn set_master_info(&mut self, bound: SocketAddr) {
         let flags = &self.flags;
-        let advertised_ip =
-            flags
-                .advertise_ip
-                .unwrap_or_else(|| match bound.ip().is_unspecified() {
-                    true => detect_own_ip(&self.route_probe_targets())
-                        .unwrap_or(Ipv4Addr::LOCALHOST.into()),
-                    false => bound.ip(),
-                });
+        let advertised_ip = flags.advertise_ip.unwrap_or_else(|| {
+            if bound.ip().is_unspecified() {
+                detect_own_ip(&self.route_probe_targets()).unwrap_or(Ipv4Addr::LOCALHOST.into())
+            } else {
+                bound.ip()
+            }
+        });
         let port = flags.advertise_port.unwrap_or(bound.port());
         let hostname = match (&flags.hostname, bound.ip().is_unspecified()) {
             (Some(name), _) => name.clone(),

@@ -26,9 +26,10 @@ impl FlagValue for RaftAddress {
         let is_valid = parts.is_some_and(|(host, port)| {
             !host.is_empty() && port.parse::<u16>().is_ok_and(|it| it != 0)
         });
-        match is_valid {
-            true => Ok(RaftAddress(text.to_owned())),
-            false => Err(format!("invalid address {text:?}: expected HOST:RAFT_PORT").into()),
+        if is_valid {
+            Ok(RaftAddress(text.to_owned()))
+        } else {
+            Err(format!("invalid address {text:?}: expected HOST:RAFT_PORT").into())
         }
     }
 }
@@ -65,9 +66,10 @@ impl FlagValue for PeerAddresses {
         }
         let peers = split_list(text).map(|it| RaftAddress::parse(it).map(|it| it.0));
         let peers = peers.collect::<Result<BTreeSet<_>, _>>()?;
-        match peers.len() == split_list(text).count() {
-            true => Ok(PeerAddresses(peers.into_iter().collect())),
-            false => Err("duplicate address: list each master only once".into()),
+        if peers.len() == split_list(text).count() {
+            Ok(PeerAddresses(peers.into_iter().collect()))
+        } else {
+            Err("duplicate address: list each master only once".into())
         }
     }
 }

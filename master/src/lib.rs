@@ -725,12 +725,13 @@ async fn serve(settings: MasterSettings) -> Result<()> {
     let handle = start_with_settings(settings).await?;
     let address = handle.address();
     startup::log_unauthenticated_access(&accounts, address);
-    match address.ip().is_loopback() {
-        true => startup::print_line(&format!(
+    if address.ip().is_loopback() {
+        startup::print_line(&format!(
             "tepui-master listens on {scheme}://{address}, loopback only (to accept remote \
              connections, set --ip=0.0.0.0)"
-        )),
-        false => startup::print_line(&format!("tepui-master listens on {scheme}://{address}")),
+        ));
+    } else {
+        startup::print_line(&format!("tepui-master listens on {scheme}://{address}"));
     }
     tepui_systemd::notify_ready();
     let mut signal = std::pin::pin!(tepui_service::signals::wait_for_termination());

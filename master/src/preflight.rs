@@ -31,11 +31,10 @@ pub(crate) async fn run_checks(settings: &MasterSettings, errors: &mut StartupEr
     let store = settings.store_dir();
     let has_store = RaftStore::exists(&store);
     // A fallback port is known only after binding it.
-    let bound = match settings.allow_raft_port_fallback {
-        true => {
-            TcpListener::bind(SocketAddr::new(raft_listen.ip(), 0)).and_then(|it| it.local_addr())
-        }
-        false => Ok(raft_listen),
+    let bound = if settings.allow_raft_port_fallback {
+        TcpListener::bind(SocketAddr::new(raft_listen.ip(), 0)).and_then(|it| it.local_addr())
+    } else {
+        Ok(raft_listen)
     };
     let raft_address =
         resolve_raft_address(settings, bound.unwrap_or(raft_listen), has_store).await;

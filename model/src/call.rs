@@ -506,12 +506,13 @@ fn parse_uuid(field: &'static str, bytes: &[u8]) -> Result<Uuid, InvalidCall> {
         message: format!("'{field}' has {} bytes; expected 16", bytes.len()),
     })?;
     // No update has the nil UUID, and Mesos also rejects it.
-    match bytes.iter().all(|it| *it == 0) {
-        true => Err(InvalidCall {
+    if bytes.iter().all(|it| *it == 0) {
+        Err(InvalidCall {
             field,
             message: format!("'{field}' must not be the nil UUID"),
-        }),
-        false => Ok(uuid),
+        })
+    } else {
+        Ok(uuid)
     }
 }
 

@@ -117,9 +117,10 @@ macro_rules! ids {
             /// Compares as strings, with a fast path for IDs that share an allocation.
             #[inline]
             fn cmp(&self, other: &$name) -> core::cmp::Ordering {
-                match Arc::ptr_eq(&self.0, &other.0) {
-                    true => core::cmp::Ordering::Equal,
-                    false => self.0.cmp(&other.0),
+                if Arc::ptr_eq(&self.0, &other.0) {
+                    core::cmp::Ordering::Equal
+                } else {
+                    self.0.cmp(&other.0)
                 }
             }
         }

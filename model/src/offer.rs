@@ -27,9 +27,10 @@ impl FrameworkFormat {
 
     /// Returns the resource format.
     pub fn resources(self) -> ResourceFormat {
-        match self.refinement {
-            true => ResourceFormat::PostRefinement,
-            false => ResourceFormat::PreRefinement,
+        if self.refinement {
+            ResourceFormat::PostRefinement
+        } else {
+            ResourceFormat::PreRefinement
         }
     }
 

@@ -290,9 +290,10 @@ mod tests {
         let lost = [9, 10, 11, 12, 13];
         for state in states() {
             assert_eq!(visible(state, true), state);
-            let expected = match lost.contains(&(state as i32)) {
-                true => TaskState::TaskLost,
-                false => state,
+            let expected = if lost.contains(&(state as i32)) {
+                TaskState::TaskLost
+            } else {
+                state
             };
             assert_eq!(visible(state, false), expected);
         }

@@ -37,9 +37,10 @@ pub fn truncate_display(value: impl fmt::Display, max_bytes: usize) -> String {
             let remaining = self.1 - self.0.len();
             self.0
                 .push_str(&text[..text.floor_char_boundary(remaining)]);
-            match text.len() > remaining {
-                true => Err(fmt::Error),
-                false => Ok(()),
+            if text.len() > remaining {
+                Err(fmt::Error)
+            } else {
+                Ok(())
             }
         }
     }

@@ -563,12 +563,13 @@ async fn error_body(response: Response) -> String {
 /// [`Error::Refused`], with the response body, for any other status.
 pub async fn error_for_status(response: Response) -> Result<Response> {
     let status = response.status();
-    match status.is_success() {
-        true => Ok(response),
-        false => Err(Error::Refused {
+    if status.is_success() {
+        Ok(response)
+    } else {
+        Err(Error::Refused {
             status,
             said: error_body(response).await,
-        }),
+        })
     }
 }
 

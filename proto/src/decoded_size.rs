@@ -57,12 +57,13 @@ pub(crate) fn check_large(message: &Message, bytes: &[u8]) -> Result<(), Error> 
 
 fn check_limit(message: &Message, bytes: &[u8], limit: usize) -> Result<(), Error> {
     let needed = estimate_heap_size(message, bytes, MAX_DEPTH);
-    match needed > limit {
-        true => Err(Error::Large {
+    if needed > limit {
+        Err(Error::Large {
             needed,
             most: limit,
-        }),
-        false => Ok(()),
+        })
+    } else {
+        Ok(())
     }
 }
 

@@ -46,13 +46,12 @@ fn copy_message(
             _ => (Vec::new(), false),
         };
         has_changed |= is_changed;
-        match is_changed {
-            true => {
-                encode_key(number, WireType::LengthDelimited, output);
-                encode_varint(inner.len() as u64, output);
-                output.extend(inner);
-            }
-            false => output.extend_from_slice(record_bytes),
+        if is_changed {
+            encode_key(number, WireType::LengthDelimited, output);
+            encode_varint(inner.len() as u64, output);
+            output.extend(inner);
+        } else {
+            output.extend_from_slice(record_bytes)
         }
     }
     Some(has_changed)

@@ -112,12 +112,13 @@ pub struct MissingKey {
 
 impl MissingKey {
     fn remedy(&self) -> String {
-        match self.known.is_empty() {
-            true => "so --encryption_key_file must name a file that has this key".to_owned(),
-            false => format!(
+        if self.known.is_empty() {
+            "so --encryption_key_file must name a file that has this key".to_owned()
+        } else {
+            format!(
                 "but --encryption_key_file has only {}; add the missing key as the last line",
                 self.known.join(", ")
-            ),
+            )
         }
     }
 }

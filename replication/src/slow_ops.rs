@@ -31,9 +31,10 @@ impl WindowedMax {
     fn rotate(&mut self, now: Instant) {
         let age = now.saturating_duration_since(self.window_start);
         if age >= WINDOW {
-            self.previous = match age >= 2 * WINDOW {
-                true => Duration::ZERO,
-                false => self.current,
+            self.previous = if age >= 2 * WINDOW {
+                Duration::ZERO
+            } else {
+                self.current
             };
             self.current = Duration::ZERO;
             self.window_start = now;

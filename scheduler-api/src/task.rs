@@ -82,15 +82,14 @@ pub fn take(offered: &[v1::Resource], name: &str, amount: f64) -> Vec<v1::Resour
         }
         // Mesos scalars have a precision of three decimal places.
         remaining = ((remaining - value) * 1000.0).round() / 1000.0;
-        selected.push(
-            match is_reserved(resource) || resource.revocable.is_some() {
-                true => v1::Resource {
-                    scalar: Some(v1::value::Scalar { value }),
-                    ..resource.clone()
-                },
-                false => scalar(name, value),
-            },
-        );
+        selected.push(if is_reserved(resource) || resource.revocable.is_some() {
+            v1::Resource {
+                scalar: Some(v1::value::Scalar { value }),
+                ..resource.clone()
+            }
+        } else {
+            scalar(name, value)
+        });
     }
     if remaining > 0.0 {
         selected.push(scalar(name, remaining));
@@ -115,12 +114,13 @@ pub fn take_port(
         });
         let port = candidates.next()?;
         let port_resource = ports(port, port);
-        let port_resource = match is_reserved(resource) || resource.revocable.is_some() {
-            true => v1::Resource {
+        let port_resource = if is_reserved(resource) || resource.revocable.is_some() {
+            v1::Resource {
                 ranges: port_resource.ranges,
                 ..resource.clone()
-            },
-            false => port_resource,
+            }
+        } else {
+            port_resource
         };
         Some((port, port_resource))
     })

@@ -46,9 +46,10 @@ fn ignored_settings_notice(start: &StartupInfo) -> Option<String> {
 pub fn log_unauthenticated_access(accounts: &AuthConfig, address: SocketAddr) {
     for warning in accounts.open_realm_warnings() {
         // On loopback this is expected when trying Tepui out, so it is not a warning.
-        match address.ip().is_loopback() {
-            true => tracing::info!(%address, "{warning}"),
-            false => tracing::warn!(%address, "{warning}"),
+        if address.ip().is_loopback() {
+            tracing::info!(%address, "{warning}")
+        } else {
+            tracing::warn!(%address, "{warning}")
         }
     }
 }
@@ -75,9 +76,10 @@ pub fn print_check_report(binary: &str, start: &StartupInfo, errors: &StartupErr
     }
     // The reader may have closed the pipe.
     let _ = std::io::stdout().write_all(output.as_bytes());
-    match messages.is_empty() {
-        true => ExitCode::SUCCESS,
-        false => ExitCode::FAILURE,
+    if messages.is_empty() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
     }
 }
 

@@ -45,10 +45,7 @@ impl StartupErrors {
     /// # Errors
     /// Returns `self` if any error was recorded.
     pub fn finish(self) -> Result<(), StartupErrors> {
-        match self.0.is_empty() {
-            true => Ok(()),
-            false => Err(self),
-        }
+        if self.0.is_empty() { Ok(()) } else { Err(self) }
     }
 }
 

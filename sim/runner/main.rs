@@ -45,9 +45,10 @@ fn main() -> ExitCode {
             false
         }
     };
-    match failed {
-        true => ExitCode::FAILURE,
-        false => ExitCode::SUCCESS,
+    if failed {
+        ExitCode::FAILURE
+    } else {
+        ExitCode::SUCCESS
     }
 }
 
@@ -158,9 +159,10 @@ fn run_seed(arguments: &SimArguments, seed: u64, totals: &Mutex<RunTotals>) {
     text += &format!(
         "  to replay: tepui-sim replay {seed}{} --keep {} --length {}ns{}",
         arguments.size_flag(),
-        match kept.is_empty() {
-            true => "none".to_owned(),
-            false => kept.join(","),
+        if kept.is_empty() {
+            "none".to_owned()
+        } else {
+            kept.join(",")
         },
         minimized.duration,
         if minimized.reliable_environment {
@@ -189,9 +191,10 @@ fn replay(arguments: &SimArguments) -> bool {
     }
     let options = RunOptions {
         record_lines: !arguments.quiet,
-        thoroughness: match arguments.thorough {
-            true => InvariantCheckMode::EveryStep,
-            false => InvariantCheckMode::Sampled,
+        thoroughness: if arguments.thorough {
+            InvariantCheckMode::EveryStep
+        } else {
+            InvariantCheckMode::Sampled
         },
     };
     print_outcome(&format!("seed {seed}"), &run(plan, options))

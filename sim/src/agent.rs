@@ -437,10 +437,11 @@ impl SimAgent {
 
     fn schedule_container_event(&self, core: &mut SimContext, scheduled: ScheduledTransition) {
         let event = AgentEvent::Container(self.boot_count, scheduled.id, scheduled.transition);
-        let epoch = match scheduled.by_agent {
-            true => self.epoch,
+        let epoch = if scheduled.by_agent {
+            self.epoch
+        } else {
             // Delivered even if the agent restarts in the meantime.
-            false => ANY_EPOCH,
+            ANY_EPOCH
         };
         core.schedule_after(
             scheduled.delay,
@@ -499,9 +500,10 @@ impl SimAgent {
 
     fn next_input(&mut self) -> Option<AgentInput> {
         let process = self.process.as_mut()?;
-        match process.barrier.is_full() {
-            true => None,
-            false => process.input_queue.pop_front(),
+        if process.barrier.is_full() {
+            None
+        } else {
+            process.input_queue.pop_front()
         }
     }
 

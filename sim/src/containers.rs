@@ -256,9 +256,10 @@ impl SimContainers {
             },
         );
         // Occasionally the launch is slow, as when an image must be fetched.
-        let max_delay = match core.random.chance(50) {
-            true => 4 * SECOND,
-            false => 200 * MILLI,
+        let max_delay = if core.random.chance(50) {
+            4 * SECOND
+        } else {
+            200 * MILLI
         };
         Some(ScheduledTransition {
             delay: core.random.between(2 * MILLI, max_delay),
@@ -470,9 +471,10 @@ impl SimContainer {
             status: Box::new(status),
             kill,
         };
-        let next_delay = match self.probe_count < self.probes.len() {
-            true => INITIAL_PROBE_DELAY,
-            false => core.random.between(SECOND, 10 * SECOND),
+        let next_delay = if self.probe_count < self.probes.len() {
+            INITIAL_PROBE_DELAY
+        } else {
+            core.random.between(SECOND, 10 * SECOND)
         };
         (event, next_delay)
     }
@@ -591,9 +593,10 @@ fn current_event(container: &SimContainer) -> ContainerEvent {
             success,
             status: i32::from(!success) << 8,
             killed: killed || container.killed,
-            limit: match success || killed || container.killed {
-                true => None,
-                false => exceeded_limit(&container.task),
+            limit: if success || killed || container.killed {
+                None
+            } else {
+                exceeded_limit(&container.task)
             },
             message: String::new(),
             last_output: Vec::new(),
@@ -601,9 +604,10 @@ fn current_event(container: &SimContainer) -> ContainerEvent {
         }),
         SimContainerState::Terminated { killed, .. } => ContainerEvent::LaunchFailed {
             killed,
-            cause: match !killed && exceeded_limit(&container.task).is_some() {
-                true => LaunchFailureCause::UnknownUser,
-                false => LaunchFailureCause::Failed,
+            cause: if !killed && exceeded_limit(&container.task).is_some() {
+                LaunchFailureCause::UnknownUser
+            } else {
+                LaunchFailureCause::Failed
             },
             message: String::new(),
         },

@@ -482,9 +482,10 @@ impl World {
             // Ignore amounts below the minimum that Mesos offers.
             let min = [("cpus", 10), ("mem", 32_000)];
             // Disk and ports are offered only together with CPUs or memory.
-            let min = match offers.is_offered_to(leader, id, "probe") {
-                true => &[("cpus", 10), ("mem", 32_000), ("disk", 1_000), ("ports", 1)][..],
-                false => &min[..],
+            let min = if offers.is_offered_to(leader, id, "probe") {
+                &[("cpus", 10), ("mem", 32_000), ("disk", 1_000), ("ports", 1)][..]
+            } else {
+                &min[..]
             };
             let idle = |(name, min): &(&str, i64)| {
                 let idle = offers.idle_amount(leader, state, id, name);
@@ -497,13 +498,14 @@ impl World {
             }
         }
         let probe = self.frameworks.len() - 1;
-        match self
+        if self
             .core
             .net
             .is_partitioned(SimHost::Framework(probe), SimHost::Master(leader))
         {
-            true => Some("the probe framework is partitioned from the leader".to_owned()),
-            false => None,
+            Some("the probe framework is partitioned from the leader".to_owned())
+        } else {
+            None
         }
     }
 }

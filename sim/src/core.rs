@@ -393,9 +393,10 @@ impl SimContext {
     /// Powers a host off or on. A host that is off does not respond, not even by refusing
     /// connections.
     pub fn set_powered_off(&mut self, host: SimHost, powered_off: bool) {
-        match powered_off {
-            true => self.powered_off.insert(host),
-            false => self.powered_off.remove(&host),
+        if powered_off {
+            self.powered_off.insert(host);
+        } else {
+            self.powered_off.remove(&host);
         };
     }
 

@@ -260,9 +260,10 @@ impl ExecutorProcess {
             self.running.insert(task.clone(), plan.cpus);
             self.unacknowledged_tasks.insert(task.clone());
             self.send_update(core, task.clone(), TaskState::TaskRunning, output);
-            let state = match plan.succeeds {
-                true => TaskState::TaskFinished,
-                false => TaskState::TaskFailed,
+            let state = if plan.succeeds {
+                TaskState::TaskFinished
+            } else {
+                TaskState::TaskFailed
             };
             let end = ExecutorEvent::EndTask(task.clone(), state);
             output.timers.extend(plan.runs_for.map(|it| (it, end)));

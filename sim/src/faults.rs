@@ -233,14 +233,15 @@ impl World {
         let agents = (0..self.agents.len()).map(SimHost::Agent);
         let frameworks = (0..self.frameworks.len()).map(SimHost::Framework);
         let state_clients = (0..self.state_clients.len()).map(SimHost::StateClient);
-        match include_clients {
-            false => masters.collect(),
-            true => masters
+        if include_clients {
+            masters
                 .chain(agents)
                 .chain(frameworks)
                 .chain(state_clients)
                 .chain([SimHost::Operator, SimHost::Autoscaler, SimHost::Balancer])
-                .collect(),
+                .collect()
+        } else {
+            masters.collect()
         }
     }
 
@@ -443,26 +444,25 @@ impl World {
             self.replacements.remove(0);
             return;
         }
-        let changes = match members.learners.contains(&new) {
-            false => vec![MemberChange::AddLearner(new)],
-            true => {
-                // Promote the learner once it has almost caught up.
-                let leader_index = node.last_index();
-                let learner = self
-                    .core
-                    .nodes
-                    .get(&new)
-                    .and_then(|it| self.masters.get(*it));
-                let learner_index = learner
-                    .and_then(|it| it.process.as_ref())
-                    .map_or(0, |it| it.raft.node().last_index());
-                if learner_index + 50 < leader_index {
-                    return;
-                }
-                let mut changes = vec![MemberChange::AddVoter(new)];
-                changes.extend(old.map(MemberChange::Remove));
-                changes
+        let changes = if members.learners.contains(&new) {
+            // Promote the learner once it has almost caught up.
+            let leader_index = node.last_index();
+            let learner = self
+                .core
+                .nodes
+                .get(&new)
+                .and_then(|it| self.masters.get(*it));
+            let learner_index = learner
+                .and_then(|it| it.process.as_ref())
+                .map_or(0, |it| it.raft.node().last_index());
+            if learner_index + 50 < leader_index {
+                return;
             }
+            let mut changes = vec![MemberChange::AddVoter(new)];
+            changes.extend(old.map(MemberChange::Remove));
+            changes
+        } else {
+            vec![MemberChange::AddLearner(new)]
         };
         note!(self.core, SimHost::Operator, "changes members: {changes:?}");
         self.masters[leader].change_members(&mut self.core, &changes);

@@ -357,15 +357,14 @@ impl SimFramework {
         let target = self.random.index(core.shape.masters);
         let streamed = self.style.streams_calls;
         let demand = self.draw_demand();
-        let client = match self.uses_native_client {
-            true => {
-                let info = self.framework_info(demand.roles.clone());
-                self.new_native_client(core, target, info, &demand)
-                    .map(SchedulerClient::Native)
-            }
-            false => Some(SchedulerClient::ThirdParty(Box::new(
+        let client = if self.uses_native_client {
+            let info = self.framework_info(demand.roles.clone());
+            self.new_native_client(core, target, info, &demand)
+                .map(SchedulerClient::Native)
+        } else {
+            Some(SchedulerClient::ThirdParty(Box::new(
                 ThirdPartyClient::new(target, streamed),
-            ))),
+            )))
         };
         let Some(client) = client else {
             core.report_violation("frameworks", "cannot create a scheduler session".to_owned());
@@ -391,9 +390,10 @@ impl SimFramework {
             pending_changes: 0,
             changed_while_slow: false,
         });
-        match self.uses_native_client {
-            true => self.schedule(core, 0, FrameworkEvent::SessionTimer(u64::MAX)),
-            false => self.subscribe(core, 0),
+        if self.uses_native_client {
+            self.schedule(core, 0, FrameworkEvent::SessionTimer(u64::MAX));
+        } else {
+            self.subscribe(core, 0);
         }
         self.schedule(core, SECOND / 2, FrameworkEvent::Tick);
     }
@@ -406,9 +406,10 @@ impl SimFramework {
         framework: wire::FrameworkInfo,
         demand: &RoleDemand,
     ) -> Option<Box<NativeClient>> {
-        let suppressed_roles = match demand.suppressed {
-            true => demand.roles.clone(),
-            false => Vec::new(),
+        let suppressed_roles = if demand.suppressed {
+            demand.roles.clone()
+        } else {
+            Vec::new()
         };
         // Built-in schedulers acknowledge an update only once it is stored, and reconcile by
         // themselves.
@@ -417,13 +418,15 @@ impl SimFramework {
             masters: addresses(core.shape.masters, first),
             framework,
             suppressed_roles,
-            calls: match self.style.streams_calls {
-                true => CallMode::Streamed,
-                false => CallMode::Answered,
+            calls: if self.style.streams_calls {
+                CallMode::Streamed
+            } else {
+                CallMode::Answered
             },
-            acknowledge: match self.style.max_ack_delay == 0 && !is_built_in {
-                true => Acknowledge::Automatic,
-                false => Acknowledge::Explicit,
+            acknowledge: if self.style.max_ack_delay == 0 && !is_built_in {
+                Acknowledge::Automatic
+            } else {
+                Acknowledge::Explicit
             },
             reconcile: !is_built_in,
             patience: Duration::from_nanos(REQUEST_TIMEOUT),

@@ -63,9 +63,10 @@ impl SimPlan {
             if at >= cluster.duration {
                 break;
             }
-            let kind = match random.chance(500) {
-                true => *random.pick(&favorites),
-                false => random.below(FAULT_KINDS),
+            let kind = if random.chance(500) {
+                *random.pick(&favorites)
+            } else {
+                random.below(FAULT_KINDS)
             };
             steps.push((at, PlanStep::Fault(draw_fault(kind, &cluster, &mut random))));
         }
@@ -154,9 +155,10 @@ fn add_control_plane_faults(cluster: &mut ClusterSpec, steps: &mut Vec<(u64, Pla
     }
     if random.chance(300) {
         let (at, duration) = (draw_time(&mut random), random.between(SECOND, 20 * SECOND));
-        let hosts = match random.chance(700) {
-            true => agents().collect(),
-            false => masters,
+        let hosts = if random.chance(700) {
+            agents().collect()
+        } else {
+            masters
         };
         for host in hosts {
             add(at, Fault::FullDisk { host, duration });
@@ -263,13 +265,14 @@ fn draw_cluster(seed: u64, profile: PlanProfile, random: &mut SimRng) -> Cluster
             offer_timeout: *random.pick(&[None, Some(5 * SECOND), Some(20 * SECOND)]),
             ..ClusterTiming::QUICK
         },
-        limits: match random.chance(500) {
-            true => ShellLimits::TIGHT,
-            false => ShellLimits {
+        limits: if random.chance(500) {
+            ShellLimits::TIGHT
+        } else {
+            ShellLimits {
                 log_retention_bytes: *random.pick(&[0, 64 << 10, 16 << 20]),
                 stream_queue: *random.pick(&[400, 32_768]),
                 ..ShellLimits::PRODUCTION
-            },
+            }
         },
         autoscaler: None,
     }
@@ -278,9 +281,10 @@ fn draw_cluster(seed: u64, profile: PlanProfile, random: &mut SimRng) -> Cluster
 /// A quarter of the clusters start at an older version, at which the leader omits newer fields from the log.
 fn initial_version(seed: u64) -> u64 {
     let mut random = SimRng::new(seed, "cluster version");
-    match random.chance(250) {
-        true => random.between(1, tepui_state::VERSION - 1),
-        false => tepui_state::VERSION,
+    if random.chance(250) {
+        random.between(1, tepui_state::VERSION - 1)
+    } else {
+        tepui_state::VERSION
     }
 }
 
@@ -323,9 +327,10 @@ fn draw_host(cluster: &ClusterSpec, random: &mut SimRng) -> SimHost {
 fn draw_partition(random: &mut SimRng, all: &[SimHost]) -> (BTreeSet<SimHost>, BTreeSet<SimHost>) {
     let (mut from, mut to) = (BTreeSet::new(), BTreeSet::new());
     for host in all {
-        match random.chance(500) {
-            true => from.insert(*host),
-            false => to.insert(*host),
+        if random.chance(500) {
+            from.insert(*host);
+        } else {
+            to.insert(*host);
         };
     }
     (from, to)
@@ -406,9 +411,10 @@ fn draw_fault(kind: u64, cluster: &ClusterSpec, random: &mut SimRng) -> Fault {
             // Partition one agent from all masters, in one or both directions.
             let agents: BTreeSet<SimHost> = [SimHost::Agent(agent)].into();
             let masters: BTreeSet<SimHost> = masters.into_iter().collect();
-            let (from, to) = match random.chance(500) {
-                true => (agents, masters),
-                false => (masters, agents),
+            let (from, to) = if random.chance(500) {
+                (agents, masters)
+            } else {
+                (masters, agents)
             };
             Fault::Partition {
                 from,
@@ -487,9 +493,10 @@ fn draw_action(cluster: &ClusterSpec, random: &mut SimRng) -> OperatorAction {
                 .chance(400)
                 .then(|| random.between(1, limit.unwrap_or(8)));
             OperatorAction::Quota {
-                role: match random.chance(200) {
-                    true => format!("{role}/x"),
-                    false => role,
+                role: if random.chance(200) {
+                    format!("{role}/x")
+                } else {
+                    role
                 },
                 limit,
                 guarantee,

@@ -307,9 +307,10 @@ impl SimNetwork {
     pub fn delay(&mut self) -> u64 {
         let quality = self.quality;
         let delay = self.random.between(quality.delay_min, quality.delay_max);
-        match self.random.chance(quality.delay_spikes) {
-            true => delay * 10,
-            false => delay,
+        if self.random.chance(quality.delay_spikes) {
+            delay * 10
+        } else {
+            delay
         }
     }
 

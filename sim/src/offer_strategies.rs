@@ -177,13 +177,14 @@ pub(crate) fn accept_or_decline(
     let filters = Some(wire::Filters {
         refuse_seconds: Some(refuse_seconds),
     });
-    match operations.is_empty() {
-        true => scheduler::Call {
+    if operations.is_empty() {
+        scheduler::Call {
             r#type: Some(call::Type::Decline as i32),
             decline: Some(call::Decline { offer_ids, filters }),
             ..scheduler::Call::default()
-        },
-        false => scheduler::Call {
+        }
+    } else {
+        scheduler::Call {
             r#type: Some(call::Type::Accept as i32),
             accept: Some(call::Accept {
                 offer_ids,
@@ -191,7 +192,7 @@ pub(crate) fn accept_or_decline(
                 filters,
             }),
             ..scheduler::Call::default()
-        },
+        }
     }
 }
 
@@ -221,18 +222,19 @@ pub(crate) fn respond_erratically(
     let is_mixed = offers
         .iter()
         .any(|it| agent_and_role(it) != agent_and_role(first));
-    let foreign = match random.chance(100) {
-        true => core
-            .checkers
+    let foreign = if random.chance(100) {
+        core.checkers
             .offers
-            .find_foreign_offer(&first.framework_id.value),
-        false => None,
+            .find_foreign_offer(&first.framework_id.value)
+    } else {
+        None
     };
     let mut free = UnreservedResources::from_offers(offers);
     let (mut operations, mut tasks) = (Vec::new(), Vec::new());
-    let launch_count = match core.workload_stopped {
-        true => 0,
-        false => style.max_tasks.saturating_sub(store.tasks.len()).min(4),
+    let launch_count = if core.workload_stopped {
+        0
+    } else {
+        style.max_tasks.saturating_sub(store.tasks.len()).min(4)
     };
     for _ in 0..launch_count {
         store.tasks_created += 1;
@@ -584,9 +586,10 @@ fn invalid_framework_info(store: &FrameworkStore) -> wire::FrameworkInfo {
 
 /// Returns a random call that is malformed or refers to nonexistent objects.
 pub(crate) fn invalid_call(random: &mut SimRng, store: &FrameworkStore) -> scheduler::Call {
-    let task = match random.chance(500) {
-        true => store.tasks.keys().next().cloned(),
-        false => None,
+    let task = if random.chance(500) {
+        store.tasks.keys().next().cloned()
+    } else {
+        None
     };
     let task_id = wire::TaskId {
         value: task.unwrap_or_else(|| format!("no task {}", random.below(9))),
@@ -637,9 +640,10 @@ pub(crate) fn invalid_call(random: &mut SimRng, store: &FrameworkStore) -> sched
         }
         4 => {
             call.accept = Some(call::Accept {
-                offer_ids: match random.chance(500) {
-                    true => offer_ids,
-                    false => Vec::new(),
+                offer_ids: if random.chance(500) {
+                    offer_ids
+                } else {
+                    Vec::new()
                 },
                 ..call::Accept::default()
             });

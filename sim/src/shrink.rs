@@ -23,9 +23,10 @@ impl ShrunkPlan {
         let plan = plan
             .retain_steps(&self.step_indices)
             .truncate(self.duration);
-        match self.reliable_environment {
-            true => plan.with_reliable_environment(),
-            false => plan,
+        if self.reliable_environment {
+            plan.with_reliable_environment()
+        } else {
+            plan
         }
     }
 }
@@ -78,9 +79,10 @@ impl<F: Fn(&SimPlan) -> Option<Violation>> Shrinker<F> {
                 step_indices.drain(from..(from + size).min(step_indices.len()));
                 let (duration, reliable_environment) =
                     (self.best.duration, self.best.reliable_environment);
-                match self.attempt(step_indices, duration, reliable_environment) {
-                    true => dropped = true,
-                    false => from += size,
+                if self.attempt(step_indices, duration, reliable_environment) {
+                    dropped = true;
+                } else {
+                    from += size;
                 }
             }
             match (size, dropped) {

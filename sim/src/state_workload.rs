@@ -219,12 +219,13 @@ impl StateWorkloadClient {
     fn draw_commit(&mut self) -> RegisterRequest {
         let first = self.random.below(VARIABLE_COUNT);
         let name = |index| format!("x{}", (first + index) % VARIABLE_COUNT);
-        let (written, expected) = match self.random.chance(300) {
-            true => (
+        let (written, expected) = if self.random.chance(300) {
+            (
                 1 + self.random.below(VARIABLE_COUNT),
                 self.random.below(VARIABLE_COUNT),
-            ),
-            false => (1, u64::from(self.random.chance(667))),
+            )
+        } else {
+            (1, u64::from(self.random.chance(667)))
         };
         let known = |index| {
             let name = name(index);
@@ -234,17 +235,17 @@ impl StateWorkloadClient {
         let conditions = (0..expected).map(known).collect();
         let mut writes = Vec::new();
         for index in 0..written {
-            let write = match self.random.chance(200) {
-                true => WriteEffect::Deleted,
-                false => {
-                    self.values_written += 1;
-                    WriteEffect::Value {
-                        value: (self.number as u64 + 1) << 32 | self.values_written,
-                        lease: match self.random.chance(300) {
-                            true => self.lease,
-                            false => 0,
-                        },
-                    }
+            let write = if self.random.chance(200) {
+                WriteEffect::Deleted
+            } else {
+                self.values_written += 1;
+                WriteEffect::Value {
+                    value: (self.number as u64 + 1) << 32 | self.values_written,
+                    lease: if self.random.chance(300) {
+                        self.lease
+                    } else {
+                        0
+                    },
                 }
             };
             writes.push((name(index), write));

@@ -614,9 +614,10 @@ impl ClusterState {
 
     fn apply_set_quotas(&mut self, op: &log::SetQuotas) {
         for record in &op.quotas {
-            match record.guarantees.is_empty() && record.limits.is_empty() {
-                true => self.delete_quota(&record.role),
-                false => self.put_quota(Arc::new(record.clone())),
+            if record.guarantees.is_empty() && record.limits.is_empty() {
+                self.delete_quota(&record.role)
+            } else {
+                self.put_quota(Arc::new(record.clone()))
             }
         }
     }

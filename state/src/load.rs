@@ -264,12 +264,13 @@ impl ClusterState {
                 actual_key
             }
         };
-        match actual_key == key {
-            true => Ok(()),
-            false => Err(LoadError::KeyMismatch {
+        if actual_key == key {
+            Ok(())
+        } else {
+            Err(LoadError::KeyMismatch {
                 key,
                 found: actual_key,
-            }),
+            })
         }
     }
 

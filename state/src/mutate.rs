@@ -252,9 +252,10 @@ impl ClusterState {
         if slot.record.unreachable == unreachable {
             return;
         }
-        let ring_sequence = match unreachable {
-            true => next_ring_sequence(self.indexes.unreachable_tasks.get(framework)),
-            false => 0,
+        let ring_sequence = if unreachable {
+            next_ring_sequence(self.indexes.unreachable_tasks.get(framework))
+        } else {
+            0
         };
         let mut record = Arc::clone(&slot.record);
         let changed = Arc::make_mut(&mut record);
@@ -358,9 +359,10 @@ impl ClusterState {
     fn trim_completed_tasks(&mut self, framework: &FrameworkId) {
         // Older releases have no size limit, so enforcing it before this version would make
         // replicas diverge.
-        let max_bytes = match self.cluster_version() >= COMPLETED_BYTES_VERSION {
-            true => MAX_COMPLETED_TASK_BYTES,
-            false => usize::MAX,
+        let max_bytes = if self.cluster_version() >= COMPLETED_BYTES_VERSION {
+            MAX_COMPLETED_TASK_BYTES
+        } else {
+            usize::MAX
         };
         while let Some(ring) = self.completed_tasks.get(framework)
             && ring.len() > 1

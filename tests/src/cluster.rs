@@ -75,9 +75,10 @@ pub fn install_packages(packages: &[&str]) -> Result<()> {
 /// As for [`install_packages`].
 pub fn require_program(program: &str, package: &str) -> Result<()> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    match std::env::split_paths(&path).any(|dir| dir.join(program).is_file()) {
-        true => Ok(()),
-        false => install_packages(&[package]),
+    if std::env::split_paths(&path).any(|dir| dir.join(program).is_file()) {
+        Ok(())
+    } else {
+        install_packages(&[package])
     }
 }
 

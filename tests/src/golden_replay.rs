@@ -278,9 +278,10 @@ impl<'a> GoldenReplay<'a> {
     /// If the request is rejected.
     pub fn operator_write(&self, method: &str, path: &str, body: &str) -> Result<()> {
         let body = self.with_live_ids(body);
-        let content_type = match body.starts_with(['{', '[']) {
-            true => "application/json",
-            false => "application/x-www-form-urlencoded",
+        let content_type = if body.starts_with(['{', '[']) {
+            "application/json"
+        } else {
+            "application/x-www-form-urlencoded"
         };
         let headers = [("Content-Type", content_type)];
         let address = self.cluster.master.address;

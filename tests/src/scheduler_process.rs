@@ -69,9 +69,10 @@ impl SchedulerProcess {
             response.status,
             response.text()
         );
-        match response.body.is_empty() {
-            true => Ok(Value::Null),
-            false => response.json(),
+        if response.body.is_empty() {
+            Ok(Value::Null)
+        } else {
+            response.json()
         }
     }
 }

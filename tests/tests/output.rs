@@ -54,16 +54,14 @@ impl<R: Read> Write for ComparingWriter<'_, R> {
     fn write(&mut self, expected: &[u8]) -> std::io::Result<usize> {
         self.1.resize(expected.len(), 0);
         self.0.read_exact(&mut self.1)?;
-        match self.1 == expected {
-            true => Ok(expected.len()),
-            false => {
-                let text =
-                    |it: &[u8]| String::from_utf8_lossy(&it[..it.len().min(40)]).into_owned();
-                let (actual, wanted) = (text(&self.1), text(expected));
-                Err(std::io::Error::other(format!(
-                    "got {actual:?}, expected {wanted:?}"
-                )))
-            }
+        if self.1 == expected {
+            Ok(expected.len())
+        } else {
+            let text = |it: &[u8]| String::from_utf8_lossy(&it[..it.len().min(40)]).into_owned();
+            let (actual, wanted) = (text(&self.1), text(expected));
+            Err(std::io::Error::other(format!(
+                "got {actual:?}, expected {wanted:?}"
+            )))
         }
     }
 

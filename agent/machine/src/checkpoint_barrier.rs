@@ -120,9 +120,10 @@ impl CheckpointBarrier {
         recovery_output: output::AgentOutput,
         max_held_records: usize,
     ) -> (CheckpointBarrier, Vec<link::Record>) {
-        let compacted = match recovery_output.records.is_empty() {
-            true => Vec::new(),
-            false => machine.snapshot(),
+        let compacted = if recovery_output.records.is_empty() {
+            Vec::new()
+        } else {
+            machine.snapshot()
         };
         let held = output::AgentOutput {
             records: Vec::new(),
@@ -221,12 +222,12 @@ impl CheckpointBarrier {
 
     fn hold(&mut self, now: Instant, output: output::AgentOutput) {
         let until = is_deferrable(&output).then(|| now + GROUP_COMMIT_DELAY);
-        self.flush_deadline = match self.held.is_empty() {
-            true => until.filter(|_| !output.records.is_empty()),
-            false => self
-                .flush_deadline
+        self.flush_deadline = if self.held.is_empty() {
+            until.filter(|_| !output.records.is_empty())
+        } else {
+            self.flush_deadline
                 .zip(until)
-                .map(|(before, now)| before.min(now)),
+                .map(|(before, now)| before.min(now))
         };
         self.held.append(output);
     }

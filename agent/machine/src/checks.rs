@@ -125,9 +125,10 @@ impl Machine {
         let task = self.state.tasks.get(key);
         let probes = task.map_or(&[][..], |it| &it.summary().probes);
         let probe = probes.iter().find(|(name, _)| *name == status.name);
-        let reason = match probe.is_some_and(|(_, health)| *health) {
-            true => Reason::TaskHealthCheckStatusUpdated,
-            false => Reason::TaskCheckStatusUpdated,
+        let reason = if probe.is_some_and(|(_, health)| *health) {
+            Reason::TaskHealthCheckStatusUpdated
+        } else {
+            Reason::TaskCheckStatusUpdated
         };
         let message = status.message.clone().filter(|_| !status.success);
         let statuses = &mut progress.probe_statuses;

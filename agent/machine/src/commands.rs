@@ -280,9 +280,10 @@ impl Machine {
     /// ran and may be launched elsewhere.
     pub(crate) fn drop_task(&mut self, key: &TaskKey, reason: Reason, message: &str) {
         let partition_aware = self.framework_has_capability(&key.0, Capability::PartitionAware);
-        let state = match partition_aware {
-            true => TaskState::TaskDropped,
-            false => TaskState::TaskLost,
+        let state = if partition_aware {
+            TaskState::TaskDropped
+        } else {
+            TaskState::TaskLost
         };
         self.enqueue_status_update(
             key,

@@ -93,9 +93,10 @@ impl Machine {
             addresses.push(ip.to_owned());
         }
         let ip_addresses = addresses.into_iter().map(|address| {
-            let protocol = match address.contains(':') {
-                true => wire::network_info::Protocol::IPv6,
-                false => wire::network_info::Protocol::IPv4,
+            let protocol = if address.contains(':') {
+                wire::network_info::Protocol::IPv6
+            } else {
+                wire::network_info::Protocol::IPv4
             };
             wire::network_info::IpAddress {
                 protocol: Some(protocol as i32),
@@ -110,9 +111,10 @@ impl Machine {
             ip_addresses: ip_addresses.collect(),
             ..task_network.map(|it| *it).unwrap_or_default()
         };
-        let pid = match container.started {
-            true => container.pid,
-            false => self.options.pid,
+        let pid = if container.started {
+            container.pid
+        } else {
+            self.options.pid
         };
         Some(wire::ContainerStatus {
             container_id: Some(wire_container_id(&container.container_id)),
@@ -258,9 +260,10 @@ impl Machine {
         let mark_gone = self.state.draining.as_ref().is_some_and(|it| it.mark_gone);
         let partition_aware =
             mark_gone && self.framework_has_capability(&key.0, Capability::PartitionAware);
-        match partition_aware {
-            true => TaskState::TaskGoneByOperator,
-            false => TaskState::TaskKilled,
+        if partition_aware {
+            TaskState::TaskGoneByOperator
+        } else {
+            TaskState::TaskKilled
         }
     }
 
@@ -398,9 +401,10 @@ impl Machine {
             }
         };
         let partition_aware = self.framework_has_capability(&key.0, Capability::PartitionAware);
-        let state = match partition_aware {
-            true => TaskState::TaskGone,
-            false => TaskState::TaskLost,
+        let state = if partition_aware {
+            TaskState::TaskGone
+        } else {
+            TaskState::TaskLost
         };
         self.enqueue_status_update(
             key,

@@ -14,9 +14,10 @@ pub struct MessageCounters {
 
 impl MessageCounters {
     pub(crate) fn count_message(&mut self, is_forwarded: bool) {
-        match is_forwarded {
-            true => self.forwarded_messages += 1,
-            false => self.dropped_messages += 1,
+        if is_forwarded {
+            self.forwarded_messages += 1;
+        } else {
+            self.dropped_messages += 1;
         }
     }
 }

@@ -42,9 +42,10 @@ impl DiskSpace {
 
     /// Returns whether the file system is under pressure, given whether it was before.
     pub fn is_under_pressure(&self, was_under_pressure: bool) -> bool {
-        match was_under_pressure {
-            true => !self.has_room(),
-            false => self.is_nearly_full(),
+        if was_under_pressure {
+            !self.has_room()
+        } else {
+            self.is_nearly_full()
         }
     }
 

@@ -203,9 +203,10 @@ impl Machine {
                         task_id: task.launched.task_id.clone(),
                         container_id: task.launched.container_id.clone(),
                         state: task.progress.state,
-                        executor_id: match task.launched.under_executor || task.launched.in_group {
-                            true => task.launched.executor_id.clone(),
-                            false => String::new(),
+                        executor_id: if task.launched.under_executor || task.launched.in_group {
+                            task.launched.executor_id.clone()
+                        } else {
+                            String::new()
                         },
                         update_uuid,
                         update_state,

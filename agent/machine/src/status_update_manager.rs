@@ -174,9 +174,10 @@ impl Machine {
             task_id: key.1.clone(),
             status_payload: status.encode_to_vec().into(),
         }));
-        match is_oldest {
-            true => self.send_oldest_update(key),
-            false => self.send_update_ahead(key),
+        if is_oldest {
+            self.send_oldest_update(key)
+        } else {
+            self.send_update_ahead(key)
         }
     }
 

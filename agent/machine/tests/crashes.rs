@@ -376,9 +376,10 @@ impl TestCluster {
                 let (barrier, compacted) =
                     recover_agent(records.clone(), self.now, self.restarts << 32);
                 self.barrier = barrier;
-                self.disk = match compacted.is_empty() {
-                    true => records,
-                    false => compacted,
+                self.disk = if compacted.is_empty() {
+                    records
+                } else {
+                    compacted
                 };
                 self.recover_and_register();
             }

@@ -769,9 +769,10 @@ fn format_output(output: &AgentOutput) -> String {
                 let id = &it.agent_id;
                 let total =
                     tepui_agent_machine::model::Resources::from_wire(&it.total).expect("resources");
-                let total = match total.iter().any(|it| !it.is_unreserved()) {
-                    true => format!(" total {total}"),
-                    false => String::new(),
+                let total = if total.iter().any(|it| !it.is_unreserved()) {
+                    format!(" total {total}")
+                } else {
+                    String::new()
                 };
                 format!(
                     "register {id:?} done {} tasks [{}]{total}",

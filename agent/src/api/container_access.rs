@@ -60,9 +60,10 @@ impl Caller {
         let mut is_owner = false;
         if let Some(container) = token_container(app, headers) {
             is_owner = id.is_some_and(|it| it.depth() > 0 && &*it.outermost().value == container);
-            client.principal = match is_owner {
-                true => Some(Principal::from(format!("executor in {container}"))),
-                false => app.admit(Realm::ReadWrite, headers)?,
+            client.principal = if is_owner {
+                Some(Principal::from(format!("executor in {container}")))
+            } else {
+                app.admit(Realm::ReadWrite, headers)?
             };
         }
         Ok(Caller { client, is_owner })

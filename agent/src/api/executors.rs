@@ -177,11 +177,12 @@ fn validate_call(call: &Call) -> Result<Type, ApiError> {
         Some(Ok(Type::Heartbeat)) => (Type::Heartbeat, "", true),
         _ => (Type::Unknown, "type", false),
     };
-    match is_present {
-        true => Ok(kind),
-        false => Err(ApiError::bad_request(format!(
+    if is_present {
+        Ok(kind)
+    } else {
+        Err(ApiError::bad_request(format!(
             "Expecting '{field}' to be present"
-        ))),
+        )))
     }
 }
 

@@ -143,9 +143,10 @@ pub(crate) fn router(app: Arc<ApiContext>) -> Router {
         }
         let v0 = is_v0.then(|| v0.clone());
         let has_token = container_access::token_container(&app, request.headers()).is_some();
-        let routes = match has_token && request.uri().path().contains("api/v1") {
-            true => token_routes.clone(),
-            false => routes.clone(),
+        let routes = if has_token && request.uri().path().contains("api/v1") {
+            token_routes.clone()
+        } else {
+            routes.clone()
         };
         let app = app.clone();
         async move {

@@ -37,15 +37,12 @@ pub(super) async fn handle_call(
         ..
     } = request;
     let is_stream = parts.method == http::Method::POST && is_recordio_request(&parts);
-    let (mut call, input) = match is_stream {
-        true => {
-            let (first, rest) = CallStream::open::<Call>(&parts.headers, body).await?;
-            (first, Some(rest))
-        }
-        false => {
-            let call = body::read_call::<Call>(&parts.method, &parts.headers, body).await?;
-            (call.message, None)
-        }
+    let (mut call, input) = if is_stream {
+        let (first, rest) = CallStream::open::<Call>(&parts.headers, body).await?;
+        (first, Some(rest))
+    } else {
+        let call = body::read_call::<Call>(&parts.method, &parts.headers, body).await?;
+        (call.message, None)
     };
     let kind = validate_call(&call)?;
     let container_call = ContainerCall::take(kind, &mut call)?;
@@ -125,9 +122,10 @@ fn validate_call(call: &Call) -> Result<Type, ApiError> {
         ),
         _ => ("", true),
     };
-    match present {
-        true => Ok(kind),
-        false => Err(missing(field)),
+    if present {
+        Ok(kind)
+    } else {
+        Err(missing(field))
     }
 }
 

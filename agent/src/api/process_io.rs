@@ -162,10 +162,11 @@ fn parse_input(call: Call, has_terminal: bool) -> Result<Option<SessionInput>, &
                 return Err("process_io.data.type");
             }
             let bytes = data.data.ok_or("process_io.data.data")?;
-            Ok(match bytes.is_empty() {
+            Ok(if bytes.is_empty() {
                 // A terminal has no end of input. Clients send this when they detach.
-                true => (!has_terminal).then_some(SessionInput::CloseStdin),
-                false => Some(SessionInput::Stdin(bytes)),
+                (!has_terminal).then_some(SessionInput::CloseStdin)
+            } else {
+                Some(SessionInput::Stdin(bytes))
             })
         }
         process_io::Type::Control => {

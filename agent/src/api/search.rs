@@ -152,9 +152,10 @@ fn find_ignore_case(line: &[u8], needle: &[u8]) -> Option<usize> {
 
 /// Returns the line for display, or the part around the match if the line is too long.
 fn excerpt(line: &[u8], match_offset: usize) -> String {
-    let begin = match line.len() > MAX_EXCERPT_BYTES {
-        true => match_offset.saturating_sub(EXCERPT_CONTEXT_BYTES),
-        false => 0,
+    let begin = if line.len() > MAX_EXCERPT_BYTES {
+        match_offset.saturating_sub(EXCERPT_CONTEXT_BYTES)
+    } else {
+        0
     };
     let part = &line[begin..line.len().min(begin + MAX_EXCERPT_BYTES)];
     let text = String::from_utf8_lossy(part);

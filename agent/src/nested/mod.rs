@@ -210,9 +210,10 @@ impl NestedContainers {
         let runtime_id = id.to_string();
         let is_known = self.containerizer.has_ended(&runtime_id).is_some()
             || self.exits.get(&runtime_id).is_some();
-        match is_known && !is_launched(&runtime_id) {
-            true => Ok(Target::Task(runtime_id)),
-            false => Err(not_found(id)),
+        if is_known && !is_launched(&runtime_id) {
+            Ok(Target::Task(runtime_id))
+        } else {
+            Err(not_found(id))
         }
     }
 

@@ -194,9 +194,10 @@ impl NestedContainers {
             return Err("expecting 'command.value' to be present".to_owned());
         }
         let is_docker = parent.container.kind == ContainerizerKind::Docker;
-        let default_user = match is_docker {
-            true => self.containerizer.docker_user(&parent.runtime_id),
-            false => Some(parent.container.user.unwrap_or_default()),
+        let default_user = if is_docker {
+            self.containerizer.docker_user(&parent.runtime_id)
+        } else {
+            Some(parent.container.user.unwrap_or_default())
         };
         let can_switch = is_docker || self.context.switch_user;
         command.user = command.user.filter(|it| can_switch && !it.is_empty());

@@ -26,16 +26,18 @@ fn command_executor_name(info: &wire::TaskInfo) -> String {
     let command = info.command.as_ref();
     let value = command.map_or("", |it| it.value());
     let (max_chars, truncated_chars) = COMMAND_EXCERPT_LIMITS;
-    let excerpt = match value.chars().count() > max_chars {
-        true => format!(
+    let excerpt = if value.chars().count() > max_chars {
+        format!(
             "{}...",
             value.chars().take(truncated_chars).collect::<String>()
-        ),
-        false => value.to_owned(),
+        )
+    } else {
+        value.to_owned()
     };
-    let excerpt = match command.is_none_or(|it| it.shell()) {
-        true => format!("sh -c '{excerpt}'"),
-        false => excerpt,
+    let excerpt = if command.is_none_or(|it| it.shell()) {
+        format!("sh -c '{excerpt}'")
+    } else {
+        excerpt
     };
     format!(
         "Command Executor (Task: {}) (Command: {excerpt})",
@@ -170,9 +172,10 @@ impl ExecutorSummary<'_> {
     /// Returns the executor's entry in `/state`.
     #[allow(deprecated)] // Mesos still shows `source`.
     pub(crate) fn to_json(&self, agent_id: &str, work_dir: &Path) -> Value {
-        let used = match self.is_terminated() {
-            true => resources_from_wire(&[]),
-            false => self.resources(),
+        let used = if self.is_terminated() {
+            resources_from_wire(&[])
+        } else {
+            self.resources()
         };
         let render_tasks =
             |selected: &[TaskStage], render: &dyn Fn(&TaskView) -> Value| -> Vec<Value> {

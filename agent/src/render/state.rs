@@ -136,13 +136,14 @@ fn framework_json(view: &FrameworkView, agent: &AgentView, work_dir: &Path) -> V
         view.info.principal.clone().map(Value::from),
     );
     let roles: Vec<&str> = info.roles.iter().map(|it| it.as_str()).collect();
-    match info.multi_role {
-        true => values::insert_if_some(&mut value, "roles", Some(json!(roles))),
-        false => values::insert_if_some(
+    if info.multi_role {
+        values::insert_if_some(&mut value, "roles", Some(json!(roles)));
+    } else {
+        values::insert_if_some(
             &mut value,
             "role",
             Some(json!(roles.first().unwrap_or(&"*"))),
-        ),
+        );
     }
     value
 }
@@ -189,9 +190,10 @@ pub(crate) fn get_executors(view: &AgentView) -> GetExecutors {
     let mut response = GetExecutors::default();
     let frameworks = view.frameworks.iter();
     for executor in frameworks.flat_map(|it| executors::framework_executors(view, it)) {
-        let list = match executor.is_terminated() {
-            true => &mut response.completed_executors,
-            false => &mut response.executors,
+        let list = if executor.is_terminated() {
+            &mut response.completed_executors
+        } else {
+            &mut response.executors
         };
         list.push(get_executors::Executor {
             executor_info: executor.info,
@@ -206,9 +208,10 @@ pub(crate) fn get_frameworks(view: &AgentView) -> GetFrameworks {
     for framework in &view.frameworks {
         let id = FrameworkId::from(framework.framework_id.as_str());
         let info = FrameworkInfo::from_wire(framework.info.clone(), None).with_id(&id);
-        let list = match framework.completed {
-            true => &mut response.completed_frameworks,
-            false => &mut response.frameworks,
+        let list = if framework.completed {
+            &mut response.completed_frameworks
+        } else {
+            &mut response.frameworks
         };
         list.push(get_frameworks::Framework {
             framework_info: info.to_wire(),

@@ -104,9 +104,10 @@ pub(crate) fn task_json(task: &TaskView, agent_id: &str) -> Value {
 
 /// Renders a limit as a number, or as the string `"Infinity"` if it is not finite.
 fn limit_json(value: f64) -> Value {
-    match value.is_finite() {
-        true => json!(value),
-        false => json!("Infinity"),
+    if value.is_finite() {
+        json!(value)
+    } else {
+        json!("Infinity")
     }
 }
 

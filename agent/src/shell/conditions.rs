@@ -84,9 +84,10 @@ impl ConditionMonitor {
         let mut failures = 0_u32;
         while let Some(answers) = self.containerizer.ping_engine().await {
             is_used |= answers;
-            failures = match answers {
-                true => 0,
-                false => failures.saturating_add(1),
+            failures = if answers {
+                0
+            } else {
+                failures.saturating_add(1)
             };
             let is_down = is_used && failures >= ENGINE_FAILURES;
             match (self.set(|it| &mut it.engine_down, is_down), is_down) {

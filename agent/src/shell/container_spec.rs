@@ -197,9 +197,10 @@ pub(crate) fn output_reader(task: &wire::TaskInfo) -> Option<&str> {
 /// Returns whether the task runs in the Docker engine or as a process.
 fn containerizer_kind(task: &wire::TaskInfo, runtime: ImageRuntime) -> ContainerizerKind {
     let has_image = task_field_support::mesos_container_image(task).is_some();
-    match is_docker_type(task) || (has_image && runtime == ImageRuntime::Docker) {
-        true => ContainerizerKind::Docker,
-        false => ContainerizerKind::Process,
+    if is_docker_type(task) || (has_image && runtime == ImageRuntime::Docker) {
+        ContainerizerKind::Docker
+    } else {
+        ContainerizerKind::Process
     }
 }
 
@@ -279,9 +280,10 @@ pub(crate) fn build_spec(
         .command
         .clone()
         .ok_or("the task has neither a command nor an executor")?;
-    let kind = match is_group(launch) {
-        true => ContainerizerKind::Group,
-        false => containerizer_kind(task, context.image_runtime),
+    let kind = if is_group(launch) {
+        ContainerizerKind::Group
+    } else {
+        containerizer_kind(task, context.image_runtime)
     };
     task_field_support::validate_task_fields(task, kind)?;
     for rule in ignored {
@@ -308,9 +310,10 @@ pub(crate) fn build_spec(
         container_id: launch.container_id.clone(),
         framework_id: launch.framework_id.clone(),
         executor_id: launch.executor_id.clone(),
-        task_id: match launch.is_executor {
-            true => String::new(),
-            false => task.task_id.value.clone(),
+        task_id: if launch.is_executor {
+            String::new()
+        } else {
+            task.task_id.value.clone()
         },
         kind,
         environment: build_environment(launch, &resources, context),
@@ -371,9 +374,12 @@ pub(crate) fn executor_amounts(
 fn resource_amounts(resources: &Resources, task: &wire::TaskInfo) -> ResourceAmounts {
     let amount = |it: Option<tepui_agent_machine::model::Scalar>| it.map_or(0.0, |it| it.as_f64());
     let limit = |name: &str| {
-        task.limits.get(name).map(|it| match it.value.is_finite() {
-            true => ResourceLimit::At(it.value),
-            false => ResourceLimit::Infinite,
+        task.limits.get(name).map(|it| {
+            if it.value.is_finite() {
+                ResourceLimit::At(it.value)
+            } else {
+                ResourceLimit::Infinite
+            }
         })
     };
     let port = |it: u64| u16::try_from(it).unwrap_or(u16::MAX);
@@ -456,9 +462,10 @@ fn build_environment(
         add("MESOS_FRAMEWORK_ID", launch.framework_id.clone());
         add("MESOS_HTTP_COMMAND_EXECUTOR", "0".to_owned());
         add("MESOS_SLAVE_ID", launch.agent_id.clone());
-        let actor = match launch.is_executor && context.enable_v0_api {
-            true => context.executors.v0_actor(&launch.container_id),
-            false => tepui_libprocess::executor::AGENT_ACTOR.to_owned(),
+        let actor = if launch.is_executor && context.enable_v0_api {
+            context.executors.v0_actor(&launch.container_id)
+        } else {
+            tepui_libprocess::executor::AGENT_ACTOR.to_owned()
         };
         add("MESOS_SLAVE_PID", format!("{actor}@{}", context.address));
     }

@@ -58,9 +58,10 @@ impl MasterHostPort {
 
     /// Formats the entry as `host:port`.
     pub(crate) fn address(&self) -> String {
-        match self.host.contains(':') {
-            true => format!("[{}]:{}", self.host, self.port),
-            false => format!("{}:{}", self.host, self.port),
+        if self.host.contains(':') {
+            format!("[{}]:{}", self.host, self.port)
+        } else {
+            format!("{}:{}", self.host, self.port)
         }
     }
 
@@ -165,13 +166,11 @@ async fn watch_dns(masters: &[MasterHostPort], links: &Arc<MasterLinks>) {
         if !masters.iter().any(MasterHostPort::is_hostname) {
             return;
         }
-        let delay = match failed {
-            true => backoff,
-            false => RESOLVE_INTERVAL,
-        };
-        backoff = match failed {
-            true => (backoff * 2).min(RESOLVE_INTERVAL),
-            false => INITIAL_RESOLVE_BACKOFF,
+        let delay = if failed { backoff } else { RESOLVE_INTERVAL };
+        backoff = if failed {
+            (backoff * 2).min(RESOLVE_INTERVAL)
+        } else {
+            INITIAL_RESOLVE_BACKOFF
         };
         tokio::time::sleep(delay).await;
     }
@@ -190,9 +189,10 @@ async fn resolve(master: &MasterHostPort) -> std::io::Result<BTreeSet<String>> {
         addresses.retain(|it| it.is_ipv4());
     }
     let addresses: BTreeSet<_> = addresses.iter().map(ToString::to_string).collect();
-    match addresses.is_empty() {
-        true => Err(std::io::Error::other("no addresses")),
-        false => Ok(addresses),
+    if addresses.is_empty() {
+        Err(std::io::Error::other("no addresses"))
+    } else {
+        Ok(addresses)
     }
 }
 

@@ -110,12 +110,13 @@ impl DiskWipes {
         let mut disks = self.disks.lock();
         let changed = &self.changed;
         let waited = changed.wait_while_for(&mut disks, |it| it.contains(path), WAIT_TIMEOUT);
-        match waited.timed_out() {
-            true => Err(format!(
+        if waited.timed_out() {
+            Err(format!(
                 "the previous contents of the disk {} are still being deleted",
                 path.display()
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 }
@@ -136,9 +137,10 @@ pub(super) fn remove_durably(file: &Path) -> io::Result<()> {
 fn remove_contents(disk: &Path) -> io::Result<()> {
     for entry in fs::read_dir(disk)? {
         let entry = entry?;
-        match entry.file_type()?.is_dir() {
-            true => tepui_safe_fs::remove_all(&entry.path())?,
-            false => fs::remove_file(entry.path())?,
+        if entry.file_type()?.is_dir() {
+            tepui_safe_fs::remove_all(&entry.path())?
+        } else {
+            fs::remove_file(entry.path())?
         }
     }
     Ok(())

@@ -313,9 +313,10 @@ mod tests {
         assert_eq!(cases.len(), RULES.len());
         for (rule, (fields, ignoring, keeping)) in RULES.iter().zip(cases) {
             for container in ignoring {
-                let kind = match container == process() {
-                    true => ContainerizerKind::Process,
-                    false => ContainerizerKind::Docker,
+                let kind = if container == process() {
+                    ContainerizerKind::Process
+                } else {
+                    ContainerizerKind::Docker
                 };
                 let mut task = task(container, &fields);
                 let removed: Vec<&str> = remove(&mut task).iter().map(|it| it.field).collect();

@@ -198,9 +198,10 @@ impl MachineLoop {
                 // All senders have been dropped.
                 Err(()) => stop = true,
             }
-            self.step(match stop {
-                true => checkpoint_barrier::BarrierInput::FinalFlush,
-                false => checkpoint_barrier::BarrierInput::Flush,
+            self.step(if stop {
+                checkpoint_barrier::BarrierInput::FinalFlush
+            } else {
+                checkpoint_barrier::BarrierInput::Flush
             });
             for reply in view_requests {
                 let counters = self.barrier.machine().counters();

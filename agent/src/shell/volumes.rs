@@ -151,14 +151,13 @@ impl VolumeManager {
 
     /// Returns whether there is a volume at `path` already, as there is when a CREATE is repeated.
     fn has_own_data(&self, path: &Path, is_mount: bool) -> bool {
-        match is_mount {
+        if is_mount {
             // In this order, because a purge turns the first state into the second.
-            true => {
-                !self.released.occupies(path)
-                    && !self.wipes.is_wiping(path)
-                    && fs::read_dir(path).is_ok_and(|mut it| it.next().is_some())
-            }
-            false => path.exists(),
+            !self.released.occupies(path)
+                && !self.wipes.is_wiping(path)
+                && fs::read_dir(path).is_ok_and(|mut it| it.next().is_some())
+        } else {
+            path.exists()
         }
     }
 
@@ -286,15 +285,14 @@ mod tests {
                 fs::create_dir_all(&dir).unwrap();
                 std::os::unix::fs::symlink("/", dir.join("root")).unwrap();
             }
-            match agent_survives {
-                true => volumes.execute(&VolumeCommand::Destroy(volume())),
-                false => {
-                    // Simulate an agent that exited early in the wipe.
-                    let marker_dir = dir.path().join("volumes/.emptying");
-                    fs::create_dir_all(&marker_dir).unwrap();
-                    fs::write(marker_dir.join("0"), disk.path().display().to_string()).unwrap();
-                    volumes = VolumeManager::new(dir.path(), Duration::MAX);
-                }
+            if agent_survives {
+                volumes.execute(&VolumeCommand::Destroy(volume()));
+            } else {
+                // Simulate an agent that exited early in the wipe.
+                let marker_dir = dir.path().join("volumes/.emptying");
+                fs::create_dir_all(&marker_dir).unwrap();
+                fs::write(marker_dir.join("0"), disk.path().display().to_string()).unwrap();
+                volumes = VolumeManager::new(dir.path(), Duration::MAX);
             }
             volumes.execute(&VolumeCommand::Create(volume()));
             volumes.wait_until_usable(disk.path()).unwrap();

@@ -86,9 +86,10 @@ impl RoleTree {
     #[inline]
     pub(crate) fn is_before(&self, one: u32, other: u32) -> bool {
         let nodes = [one, other].map(|it| self.client_keys[it as usize].node);
-        match nodes[0] == nodes[1] {
-            true => self.is_client_before(&self.client_shares.current, one, other),
-            false => self.is_role_before(nodes[0], nodes[1]),
+        if nodes[0] == nodes[1] {
+            self.is_client_before(&self.client_shares.current, one, other)
+        } else {
+            self.is_role_before(nodes[0], nodes[1])
         }
     }
 
@@ -364,9 +365,10 @@ fn ordering(one: u32, other: u32, is_before: impl Fn(u32, u32) -> bool) -> Order
 /// Returns the index of `item` in the sorted list. Checks the front first, because the changed
 /// entry is usually the one just served.
 fn position_of(list: &VecDeque<u32>, item: u32, is_before: impl Fn(u32) -> bool) -> usize {
-    let at = match list.front() == Some(&item) {
-        true => 0,
-        false => list.partition_point(|other| is_before(*other)),
+    let at = if list.front() == Some(&item) {
+        0
+    } else {
+        list.partition_point(|other| is_before(*other))
     };
     debug_assert_eq!(list.get(at), Some(&item));
     at
@@ -376,8 +378,9 @@ fn position_of(list: &VecDeque<u32>, item: u32, is_before: impl Fn(u32) -> bool)
 fn new_position(list: &VecDeque<u32>, hint: usize, is_before: impl Fn(u32) -> bool) -> usize {
     let is_at_hint = (hint == 0 || list.get(hint - 1).is_some_and(|it| is_before(*it)))
         && list.get(hint).is_none_or(|it| !is_before(*it));
-    match is_at_hint {
-        true => hint,
-        false => list.partition_point(|other| is_before(*other)),
+    if is_at_hint {
+        hint
+    } else {
+        list.partition_point(|other| is_before(*other))
     }
 }

@@ -25,9 +25,10 @@ impl ClientWalk {
     pub(crate) fn restart(&mut self, only_guaranteed: bool) {
         self.only_guaranteed = only_guaranteed;
         self.stack.clear();
-        let first = match only_guaranteed {
-            true => self.leading_without_guarantee,
-            false => 0,
+        let first = if only_guaranteed {
+            self.leading_without_guarantee
+        } else {
+            0
         };
         self.stack.push((ROOT, first));
         self.clients = None;

@@ -309,9 +309,10 @@ impl AllocatorHarness {
     }
 
     fn allocate(&mut self, budget: &str) -> Vec<String> {
-        let predicted = match budget.is_empty() {
-            true => self.predict_allocations(),
-            false => None,
+        let predicted = if budget.is_empty() {
+            self.predict_allocations()
+        } else {
+            None
         };
         let budget = budget
             .strip_prefix("budget=")
@@ -447,9 +448,10 @@ impl AllocatorHarness {
         self.oracle.set_agent(&id, spec.clone(), active);
         if is_known {
             self.allocator.update_agent(&id, spec);
-            match active {
-                true => self.allocator.activate_agent(&id),
-                false => self.allocator.deactivate_agent(&id),
+            if active {
+                self.allocator.activate_agent(&id)
+            } else {
+                self.allocator.deactivate_agent(&id)
             }
         } else {
             self.allocator.add_agent(&id, spec, active);

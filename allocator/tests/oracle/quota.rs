@@ -113,9 +113,10 @@ impl Oracle {
             let lent = lendable.get(name).min(reclaimable.get(name));
             let surplus_with = |more: Scalar| (headroom.get(name) + more).saturating_sub(required);
             let spare = surplus_with(lendable.get(name));
-            let mut bound = match self.borrows(role) {
-                true => spare,
-                false => surplus_with(lent),
+            let mut bound = if self.borrows(role) {
+                spare
+            } else {
+                surplus_with(lent)
             };
             if is_guarantee_stage {
                 bound += claimable.get(name);

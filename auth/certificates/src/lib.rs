@@ -128,9 +128,10 @@ fn sign(ca: &Ca, mut params: CertificateParams, public_key: &str) -> Result<Stri
     hex::decode_to_slice(public_key, &mut key.0).context("keys: expected a point of P-256")?;
     params.is_ca = IsCa::ExplicitNoCa;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    params.extended_key_usages = match params.subject_alt_names.is_empty() {
-        true => vec![ClientAuth],
-        false => vec![ClientAuth, ServerAuth],
+    params.extended_key_usages = if params.subject_alt_names.is_empty() {
+        vec![ClientAuth]
+    } else {
+        vec![ClientAuth, ServerAuth]
     };
     Ok(params.signed_by(&key, &issuer(ca)?)?.pem() + &ca.chain.concat())
 }

@@ -345,10 +345,13 @@ impl Authorizer {
         object: Option<&str>,
     ) -> AuthzDecision {
         match (action.row().default_policy, principal, self.permissive()) {
-            (DefaultPolicy::OperatorsOnly, Some(name), _) => match self.operators.contains(name) {
-                true => AuthzDecision::Allowed,
-                false => AuthzDecision::RequiresOperator,
-            },
+            (DefaultPolicy::OperatorsOnly, Some(name), _) => {
+                if self.operators.contains(name) {
+                    AuthzDecision::Allowed
+                } else {
+                    AuthzDecision::RequiresOperator
+                }
+            }
             (DefaultPolicy::OwnerOrOperator, Some(name), None)
                 if principal != object && !self.operators.contains(name) =>
             {

@@ -114,9 +114,10 @@ fn every_action_follows_its_rules() {
             _ => ("one", "other"),
         };
         // Only `a` is allowed, and only on `one` if objects can be named.
-        let object = match names_objects {
-            true => format!(r#"{{"values": ["{one}"]}}"#),
-            false => r#"{"type": "ANY"}"#.to_owned(),
+        let object = if names_objects {
+            format!(r#"{{"values": ["{one}"]}}"#)
+        } else {
+            r#"{"type": "ANY"}"#.to_owned()
         };
         let allow_only_a = format!(
             r#"{{"permissive": false, "{key}": [

@@ -58,9 +58,10 @@ impl Access {
     /// Names the missing level.
     pub fn require(&self, need: Need<'_>, what: impl fmt::Display) -> Result<(), Denial> {
         let principal = self.0.as_ref().and_then(|it| it.principal.as_deref());
-        match self.has(need) {
-            true => Ok(()),
-            false => Err(Denial::new(principal, what, need)),
+        if self.has(need) {
+            Ok(())
+        } else {
+            Err(Denial::new(principal, what, need))
         }
     }
 

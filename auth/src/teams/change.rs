@@ -142,9 +142,10 @@ pub enum ChangeError {
 }
 
 fn check(condition: bool, message: impl FnOnce() -> String) -> Result<(), ChangeError> {
-    match condition {
-        true => Ok(()),
-        false => Err(ChangeError::Invalid(message())),
+    if condition {
+        Ok(())
+    } else {
+        Err(ChangeError::Invalid(message()))
     }
 }
 
@@ -205,10 +206,13 @@ impl Change {
                 name,
                 component,
                 granted,
-            } => match granted {
-                true => format!("granting {component} to '{name}'"),
-                false => format!("revoking {component} from '{name}'"),
-            },
+            } => {
+                if granted {
+                    format!("granting {component} to '{name}'")
+                } else {
+                    format!("revoking {component} from '{name}'")
+                }
+            }
             Change::CreateToken { name, scope, .. } => format!("creating token '{name}' ({scope})"),
             Change::RevokeToken { name } => format!("revoking token '{name}'"),
             Change::SetProvider(it) => format!("setting the sign-in provider to {it:?}"),
@@ -263,9 +267,10 @@ impl Directory {
             }
             _ => Need::Cluster(Operator),
         };
-        match self.grants(caller).permit(need, components) {
-            true => Ok(()),
-            false => Err(Denial::new(caller, change.describe(), need)),
+        if self.grants(caller).permit(need, components) {
+            Ok(())
+        } else {
+            Err(Denial::new(caller, change.describe(), need))
         }
     }
 
@@ -376,9 +381,10 @@ impl Directory {
                         format!("team: it has {MAX_MEMBERS_PER_TEAM} members; grant to groups")
                     })?;
                 }
-                let grants = match name.starts_with(GROUP_PREFIX) {
-                    true => &mut self.group(name)?.grants,
-                    false => &mut self.account(name)?.grants,
+                let grants = if name.starts_with(GROUP_PREFIX) {
+                    &mut self.group(name)?.grants
+                } else {
+                    &mut self.account(name)?.grants
                 };
                 match (team, level) {
                     (Some(team), Some(level)) => drop(grants.teams.insert(team, level)),

@@ -117,9 +117,10 @@ impl Team {
                 Some(suffix) => host.ends_with(suffix),
                 None => *it == host,
             };
-            match self.hosts.iter().any(covers) {
-                true => Ok(()),
-                false => Err(refusal(name, &quoted("the host name", text), "--hosts")),
+            if self.hosts.iter().any(covers) {
+                Ok(())
+            } else {
+                Err(refusal(name, &quoted("the host name", text), "--hosts"))
             }
         })
     }
@@ -170,9 +171,10 @@ impl Team {
         if let Some(user) = &command.user
             && !self.allows_user(name, user)
         {
-            let flag = match crate::users::is_root(user) {
-                true => "--allow_root true",
-                false => "--users",
+            let flag = if crate::users::is_root(user) {
+                "--allow_root true"
+            } else {
+                "--users"
             };
             let refusal = refusal(name, &quoted("the user", user), flag);
             return Err(format!("{refusal}; without a user, it runs as the team's"));

@@ -113,12 +113,13 @@ impl Directory {
 
     /// Returns the JSON of as much as `recipient` needs.
     pub fn copy_for(&self, recipient: Recipient) -> String {
-        let mut copy = match self.enforced {
-            true => self.clone(),
-            false => Directory {
+        let mut copy = if self.enforced {
+            self.clone()
+        } else {
+            Directory {
                 version: self.version,
                 ..Directory::default()
-            },
+            }
         };
         copy.hosts = Arc::default();
         copy.session_key = match recipient {
@@ -154,9 +155,10 @@ impl Directory {
         let Some((token, (owner, _))) = token.zip(name.rsplit_once('/')) else {
             return self.grants_of_user(name);
         };
-        match self.teams.contains_key(owner) {
-            true => Cow::Borrowed(&token.scope),
-            false => Cow::Owned(self.grants_of_user(owner).limited_to(&token.scope)),
+        if self.teams.contains_key(owner) {
+            Cow::Borrowed(&token.scope)
+        } else {
+            Cow::Owned(self.grants_of_user(owner).limited_to(&token.scope))
         }
     }
 

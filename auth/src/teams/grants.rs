@@ -194,9 +194,10 @@ impl fmt::Display for Grants {
         let teams = self.teams.iter().map(|(team, it)| format!("{team}: {it}"));
         let components = self.components.iter().map(ToString::to_string);
         let parts: Vec<String> = cluster.chain(teams).chain(components).collect();
-        match parts.is_empty() {
-            true => f.write_str("nothing"),
-            false => f.write_str(&parts.join(", ")),
+        if parts.is_empty() {
+            f.write_str("nothing")
+        } else {
+            f.write_str(&parts.join(", "))
         }
     }
 }

@@ -164,9 +164,10 @@ impl Directory {
             principal.push(GROUP_SEPARATOR);
             principal.push_str(group);
         }
-        match principal.len() <= MAX_PRINCIPAL_BYTES {
-            true => Ok(principal),
-            false => Err("you are in too many groups that have grants; ask for fewer"),
+        if principal.len() <= MAX_PRINCIPAL_BYTES {
+            Ok(principal)
+        } else {
+            Err("you are in too many groups that have grants; ask for fewer")
         }
     }
 

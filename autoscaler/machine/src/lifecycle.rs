@@ -33,9 +33,10 @@ pub(crate) fn advance(
     let agents: Vec<&Agent> = agents.copied().collect();
     remember_agents(node, &agents, out);
     let is_reachable = agents.iter().any(|it| it.state != AgentState::Unreachable);
-    node.lost_since = match is_reachable || node.phase() == NodePhase::Starting {
-        true => None,
-        false => node.lost_since.or(Some(now.monotonic)),
+    node.lost_since = if is_reachable || node.phase() == NodePhase::Starting {
+        None
+    } else {
+        node.lost_since.or(Some(now.monotonic))
     };
     let is_gone = agents.is_empty() && !all_agents.is_empty();
     let mut reachable = agents
@@ -117,9 +118,10 @@ fn join(node: &mut Node, pool: &mut PoolState, agent: &Agent, now: Now, out: &mu
     }
     // Planning with a shape that nodes do not have would add useless nodes up to the maximum.
     let promised = pool.config.resources.sum();
-    let difference = match agent.total.covers(promised) {
-        true => first_missing_field(&pool.promised_fields(), &agent.fields),
-        false => Some(format!("has only {} instead of {promised}", agent.total)),
+    let difference = if agent.total.covers(promised) {
+        first_missing_field(&pool.promised_fields(), &agent.fields)
+    } else {
+        Some(format!("has only {} instead of {promised}", agent.total))
     };
     if let Some(difference) = &difference
         && pool.actual_shape.is_none()
@@ -151,9 +153,10 @@ fn fail_start(node: &mut Node, pool: &mut PoolState, why: &str, now: Now, out: &
 fn handle_lost(node: &mut Node, pool: &PoolState, is_known: bool, now: Now, out: &mut Output) {
     let has_vanished = !is_known && node.unlisted.is_some();
     let has_expired = has_expired(node, pool, now);
-    let can_release = match node.record.has_reservations {
-        true => has_vanished && has_expired,
-        false => has_vanished || has_expired,
+    let can_release = if node.record.has_reservations {
+        has_vanished && has_expired
+    } else {
+        has_vanished || has_expired
     };
     let state = if is_known { "unreachable" } else { "missing" };
     if can_release && has_vanished {

@@ -78,9 +78,10 @@ impl<'a> Bin<'a> {
     /// Returns what keeps an instance from this bin.
     pub fn mismatch(&self, request: &Request<'_>) -> Option<Mismatch> {
         if !self.usable(request).covers(request.size) {
-            return Some(match self.free.sum().covers(request.size) {
-                true => Mismatch::Role,
-                false => Mismatch::Size,
+            return Some(if self.free.sum().covers(request.size) {
+                Mismatch::Role
+            } else {
+                Mismatch::Size
             });
         }
         if self.total.has_gpus() && !request.size.has_gpus() && !request.workload.may_use_gpu_agents

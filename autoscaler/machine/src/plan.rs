@@ -311,15 +311,16 @@ impl<'a> Plan<'a> {
         }
         let cursor = cursor.max(eligible.skipped);
         let find = |range| self.bins.find(request, range, |it| eligible.by_bin[it]);
-        let found = match request.spreads {
-            true => [
+        let found = if request.spreads {
+            [
                 cursor.min(active)..active,
                 0..cursor.min(active),
                 active..all,
             ]
             .into_iter()
-            .find_map(find),
-            false => find(cursor..all),
+            .find_map(find)
+        } else {
+            find(cursor..all)
         };
         found.or_else(|| self.add_new_node(|it| it.mismatch(request).is_none()))
     }

@@ -37,9 +37,10 @@ impl Autoscaler {
             let planned: Vec<&BinUse> = planned.collect();
 
             let below_minimum = (config.min as usize).saturating_sub(usable);
-            let needed = match now.monotonic < pool.backoff_until {
-                true => 0,
-                false => planned.len().max(below_minimum).min(room),
+            let needed = if now.monotonic < pool.backoff_until {
+                0
+            } else {
+                planned.len().max(below_minimum).min(room)
             };
             let slots = (config.parallelism as usize).saturating_sub(creating);
             let count = needed.min(pool.previously_needed).min(slots);

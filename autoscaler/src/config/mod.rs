@@ -281,9 +281,10 @@ fn build_pool(table: PoolTable, ports: &mut DefaultPorts) -> Result<(Pool, Provi
 /// Adds `gpus:0` unless `resources` has GPUs. The agent would offer all those of its host, and
 /// work without GPUs would avoid it.
 fn without_implicit_gpus(resources: &str) -> String {
-    match resources.split(';').any(|it| names_resource(it, "gpus")) {
-        true => resources.to_owned(),
-        false => format!("{};gpus:0", resources.trim_end_matches([';', ' '])),
+    if resources.split(';').any(|it| names_resource(it, "gpus")) {
+        resources.to_owned()
+    } else {
+        format!("{};gpus:0", resources.trim_end_matches([';', ' ']))
     }
 }
 

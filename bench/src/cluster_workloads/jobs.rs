@@ -333,9 +333,10 @@ impl ChronosBenchClient {
 
     async fn post_all(&self, jobs: impl Iterator<Item = Value>) -> Result<()> {
         let posts = stream::iter(jobs).map(|job| async {
-            match interrupt::is_requested() {
-                true => bail!("interrupted while posting jobs"),
-                false => self.post(job).await,
+            if interrupt::is_requested() {
+                bail!("interrupted while posting jobs")
+            } else {
+                self.post(job).await
             }
         });
         posts

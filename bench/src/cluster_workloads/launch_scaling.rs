@@ -113,9 +113,12 @@ pub(super) async fn start_filled_cluster(
     measure: &mut Measurement,
     full_agents: u64,
 ) -> Result<(BenchCluster, FrameworkClient)> {
-    let kind = |index| match index >= full_agents {
-        true => AgentProfile::with_task_lifetime(TaskLifetime::Immediate),
-        false => AgentProfile::with_task_lifetime(TaskLifetime::Unlimited),
+    let kind = |index| {
+        if index >= full_agents {
+            AgentProfile::with_task_lifetime(TaskLifetime::Immediate)
+        } else {
+            AgentProfile::with_task_lifetime(TaskLifetime::Unlimited)
+        }
     };
     let cluster = BenchCluster::start(measure, kind).await?;
     let per_agent = measure.number("tasks_per_agent");

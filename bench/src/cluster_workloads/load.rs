@@ -110,9 +110,10 @@ pub(super) async fn run_load_framework(
             }
         }
         // While offers are held back by the rate limit, wake up regularly to refill the tokens.
-        let wake_after = match offers.is_empty() || max_rate == 0 {
-            true => Duration::from_secs(3600),
-            false => Duration::from_millis(2),
+        let wake_after = if offers.is_empty() || max_rate == 0 {
+            Duration::from_secs(3600)
+        } else {
+            Duration::from_millis(2)
         };
         let event = tokio::select! {
             event = client.next() => event?,

@@ -131,9 +131,10 @@ async fn run(measure: &mut Measurement) -> Result<()> {
 }
 
 fn ideal_if_finished((ideal, actual): (&JobTiming, &JobTiming)) -> JobTiming {
-    match actual.ended > 0.0 {
-        true => *ideal,
-        false => JobTiming::NOT_RUN,
+    if actual.ended > 0.0 {
+        *ideal
+    } else {
+        JobTiming::NOT_RUN
     }
 }
 
@@ -317,9 +318,10 @@ impl TraceFramework {
         let mut unused = Vec::new();
         for offer in offers {
             let tasks = self.tasks_for_offer(&offer);
-            match tasks.is_empty() {
-                true => unused.push(offer.id),
-                false => self.client.calls.launch(&offer, tasks).await?,
+            if tasks.is_empty() {
+                unused.push(offer.id)
+            } else {
+                self.client.calls.launch(&offer, tasks).await?
             }
         }
         if !unused.is_empty() {

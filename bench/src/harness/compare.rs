@@ -129,9 +129,10 @@ pub(crate) fn run(options: &CompareOptions) -> Result<i32> {
     if let Some(path) = &options.out {
         super::result::write_atomically(path, &super::plot::comparison(&report))?;
     }
-    match options.json {
-        true => println!("{}", serde_json::to_string_pretty(&report)?),
-        false => print!("{}", format_report(&report)),
+    if options.json {
+        println!("{}", serde_json::to_string_pretty(&report)?);
+    } else {
+        print!("{}", format_report(&report));
     }
     Ok(if interrupt::is_requested() {
         interrupt::EXIT_INTERRUPTED

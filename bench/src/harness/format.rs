@@ -73,12 +73,13 @@ pub(crate) fn significant_digits(value: f64) -> String {
         _ => return format!("{value:.1e}"),
     };
     let formatted = format!("{value:.decimals$}");
-    match formatted.contains('.') {
-        true => formatted
+    if formatted.contains('.') {
+        formatted
             .trim_end_matches('0')
             .trim_end_matches('.')
-            .to_owned(),
-        false => formatted,
+            .to_owned()
+    } else {
+        formatted
     }
 }
 

@@ -70,9 +70,10 @@ impl Measurement {
         seed: u64,
         repeats: u64,
     ) -> Measurement {
-        let progress = match std::io::stderr().is_terminal() {
-            true => ProgressBar::no_length(),
-            false => ProgressBar::hidden(),
+        let progress = if std::io::stderr().is_terminal() {
+            ProgressBar::no_length()
+        } else {
+            ProgressBar::hidden()
         };
         progress.enable_steady_tick(Duration::from_millis(200));
         Measurement {

@@ -115,9 +115,10 @@ impl ParameterValues {
             let name = name.trim();
             let Some(parameter) = parameters.iter().find(|it| it.name == name) else {
                 let known: Vec<&str> = parameters.iter().map(|it| it.name).collect();
-                let known = match known.is_empty() {
-                    true => "none".to_owned(),
-                    false => known.join(", "),
+                let known = if known.is_empty() {
+                    "none".to_owned()
+                } else {
+                    known.join(", ")
                 };
                 let name = name.to_owned();
                 return Err(ParameterError::Unknown { name, known });

@@ -136,9 +136,10 @@ fn render_table(
         out += "<tr>";
         let last = cells.len().saturating_sub(1);
         for (index, it) in cells.iter().enumerate() {
-            let class = match index == last && !class.is_empty() {
-                true => format!(" class=\"{class}\""),
-                false => String::new(),
+            let class = if index == last && !class.is_empty() {
+                format!(" class=\"{class}\"")
+            } else {
+                String::new()
             };
             let _ = write!(out, "<td{class}>{}</td>", escape(it));
         }
@@ -217,9 +218,10 @@ fn render_workload(it: &RunResults) -> String {
             let counts: Vec<String> = counts
                 .map(|(name, it)| format!("{} {name}", format::number(*it)))
                 .collect();
-            let name = match metric.is_denominator {
-                true => format!("({})", metric.name),
-                false => metric.name.clone(),
+            let name = if metric.is_denominator {
+                format!("({})", metric.name)
+            } else {
+                metric.name.clone()
             };
             let cells = vec![
                 name,

@@ -81,9 +81,10 @@ pub(crate) fn run(workloads: &[&'static Workload], options: &WorkloadRunOptions)
         Some(path) => partial_results.write(path),
         None => Ok(()),
     })?;
-    match options.json {
-        true => println!("{}", serde_json::to_string_pretty(&results)?),
-        false => print!("{}", table::format_results(&results)),
+    if options.json {
+        println!("{}", serde_json::to_string_pretty(&results)?);
+    } else {
+        print!("{}", table::format_results(&results));
     }
     if let Some(error) = failure {
         return Err(
@@ -94,9 +95,10 @@ pub(crate) fn run(workloads: &[&'static Workload], options: &WorkloadRunOptions)
         .verdicts
         .iter()
         .any(|it| it.standing == GoalStatus::Missed);
-    Ok(match results.interrupted {
-        true => interrupt::EXIT_INTERRUPTED,
-        false => i32::from(options.check && missed),
+    Ok(if results.interrupted {
+        interrupt::EXIT_INTERRUPTED
+    } else {
+        i32::from(options.check && missed)
     })
 }
 
@@ -330,9 +332,10 @@ fn execute_plan(
             save(&results)?;
         }
         if let Err(error) = outcome {
-            return match results.points.is_empty() {
-                true => Err(error),
-                false => Ok((results, Some(error))),
+            return if results.points.is_empty() {
+                Err(error)
+            } else {
+                Ok((results, Some(error)))
             };
         }
         if results.interrupted {
@@ -352,9 +355,12 @@ fn evaluate_goals(goals: &[PerformanceGoal], results: &RunResults) -> Vec<GoalRe
                 GoalStatistic::Median | GoalStatistic::MedianRatio(_) | GoalStatistic::P99Ratio(_)
             );
             let higher_is_better = by_value && metric.is_some_and(|it| it.unit.higher_is_better());
-            let reaches = |bound: f64, it: f64| match higher_is_better {
-                true => it >= bound || bound == NO_LIMIT,
-                false => it <= bound,
+            let reaches = |bound: f64, it: f64| {
+                if higher_is_better {
+                    it >= bound || bound == NO_LIMIT
+                } else {
+                    it <= bound
+                }
             };
             let standing = match value {
                 None => GoalStatus::Open,
@@ -437,9 +443,10 @@ mod tests {
                 measure.record_sample("area", MetricUnit::Count, edge * edge);
                 measure.record_sample("edge", MetricUnit::Count, edge);
             }
-            match edge == 13.0 {
-                true => bail!("bad luck"),
-                false => Ok(()),
+            if edge == 13.0 {
+                bail!("bad luck")
+            } else {
+                Ok(())
             }
         },
     };

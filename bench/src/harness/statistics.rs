@@ -40,9 +40,10 @@ fn quantile_of_sorted(sorted: &[f64], fraction: f64) -> f64 {
 /// Returns the [`quantile`] of durations in seconds, or zero if there are none.
 pub(crate) fn duration_quantile(times: &[Duration], fraction: f64) -> f64 {
     let seconds: Vec<f64> = times.iter().map(Duration::as_secs_f64).collect();
-    match seconds.is_empty() {
-        true => 0.0,
-        false => quantile(&seconds, fraction),
+    if seconds.is_empty() {
+        0.0
+    } else {
+        quantile(&seconds, fraction)
     }
 }
 

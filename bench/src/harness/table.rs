@@ -32,9 +32,10 @@ pub(crate) fn format_workloads(workloads: &[&Workload]) -> String {
         let mut parameters = Table::new();
         parameters.load_style(NOTHING);
         for parameter in workload.parameters {
-            let name = match workload.size == Some(parameter.name) {
-                true => format!("{} (--sizes)", parameter.name),
-                false => parameter.name.to_owned(),
+            let name = if workload.size == Some(parameter.name) {
+                format!("{} (--sizes)", parameter.name)
+            } else {
+                parameter.name.to_owned()
             };
             parameters.add_row([
                 name,
@@ -50,9 +51,10 @@ pub(crate) fn format_workloads(workloads: &[&Workload]) -> String {
                 output += &format!("    ratio: {}\n", goal.name());
                 continue;
             }
-            let must = match goal.must == NO_LIMIT {
-                true => String::new(),
-                false => format!(" must be {},", format::significant_digits(goal.must)),
+            let must = if goal.must == NO_LIMIT {
+                String::new()
+            } else {
+                format!(" must be {},", format::significant_digits(goal.must))
             };
             let aim = format::significant_digits(goal.aim);
             output += &format!("    goal: {}:{must} aim {aim}\n", goal.name());
@@ -145,16 +147,18 @@ pub(crate) fn format_goal_results(runs: &[RunResults]) -> String {
             status_label(it).to_owned(),
         ]);
     }
-    match goals.is_empty() {
-        true => String::new(),
-        false => format!("{goals}\n"),
+    if goals.is_empty() {
+        String::new()
+    } else {
+        format!("{goals}\n")
     }
 }
 
 fn metric_label(metric: &MetricSamples) -> String {
-    match metric.is_denominator {
-        true => format!("({})", metric.name),
-        false => metric.name.clone(),
+    if metric.is_denominator {
+        format!("({})", metric.name)
+    } else {
+        metric.name.clone()
     }
 }
 

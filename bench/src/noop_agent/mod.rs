@@ -266,9 +266,10 @@ impl NoopAgent {
         // Only the link to the leader reports finished tasks.
         let mut is_leader = false;
         loop {
-            let deadline = match is_leader {
-                true => self.next_finish_deadline(),
-                false => None,
+            let deadline = if is_leader {
+                self.next_finish_deadline()
+            } else {
+                None
             };
             let deadline_reached = async {
                 match deadline {
@@ -444,9 +445,10 @@ impl NoopAgent {
                 resources: task.run.resources.clone(),
             }
         });
-        let total = match state.total.is_empty() {
-            true => self.profile.resources(),
-            false => state.total.clone(),
+        let total = if state.total.is_empty() {
+            self.profile.resources()
+        } else {
+            state.total.clone()
         };
         let register = agent_message::Kind::Register(Box::new(Register {
             agent_id: state.agent_id.clone(),
@@ -542,9 +544,10 @@ impl NoopAgentState {
             .tasks
             .get(key)
             .filter(|it| it.state == v1::TaskState::TaskRunning)?;
-        let end_state = match task.is_killed {
-            true => v1::TaskState::TaskKilled,
-            false => v1::TaskState::TaskFinished,
+        let end_state = if task.is_killed {
+            v1::TaskState::TaskKilled
+        } else {
+            v1::TaskState::TaskFinished
         };
         let status = task_status(self, &task.run, end_state);
         let update = update_message(&task.run.framework_id, &status);

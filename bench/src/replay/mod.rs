@@ -63,12 +63,11 @@ pub(crate) fn run(options: &ReplayOptions) -> Result<()> {
     let session = ReplaySession::new(order, options.seed);
     let name = options.file.display();
     let out = BufWriter::new(io::stdout().lock());
-    let result = match options.file.as_os_str() == "-" {
-        true => replay(io::stdin().lock(), out, session),
-        false => {
-            let file = File::open(&options.file).with_context(|| format!("cannot open {name}"))?;
-            replay(BufReader::new(file), out, session)
-        }
+    let result = if options.file.as_os_str() == "-" {
+        replay(io::stdin().lock(), out, session)
+    } else {
+        let file = File::open(&options.file).with_context(|| format!("cannot open {name}"))?;
+        replay(BufReader::new(file), out, session)
     };
     match result {
         // The reader has closed the pipe.
@@ -94,12 +93,11 @@ fn replay(
         }
         line_number += 1;
         let is_complete = line.last() == Some(&b'\n') || (bytes_read as u64) < MAX_LINE_BYTES;
-        let response = match is_complete {
-            true => process_line(&mut session, &line),
-            false => {
-                input.skip_until(b'\n')?;
-                Err(format!("the line is longer than {MAX_LINE_BYTES} bytes"))
-            }
+        let response = if is_complete {
+            process_line(&mut session, &line)
+        } else {
+            input.skip_until(b'\n')?;
+            Err(format!("the line is longer than {MAX_LINE_BYTES} bytes"))
         };
         match response {
             Ok(None) => continue,

@@ -98,9 +98,10 @@ pub(super) fn parse_operation(text: &str) -> Result<ReplayOperation, String> {
         "agent" => {
             let id = fields.agent("id")?;
             ReplayOperation::Agent {
-                hostname: match fields.has("hostname") {
-                    true => fields.string("hostname")?,
-                    false => id.as_str().to_owned(),
+                hostname: if fields.has("hostname") {
+                    fields.string("hostname")?
+                } else {
+                    id.as_str().to_owned()
                 },
                 id,
                 resources: fields.resources("resources")?,
@@ -132,9 +133,10 @@ pub(super) fn parse_operation(text: &str) -> Result<ReplayOperation, String> {
         },
         "decline" => ReplayOperation::Decline {
             key: fields.allocation_key()?,
-            resources: match fields.has("resources") {
-                true => Some(fields.resources("resources")?),
-                false => None,
+            resources: if fields.has("resources") {
+                Some(fields.resources("resources")?)
+            } else {
+                None
             },
             refuse_for: fields.seconds("refuse_s")?,
         },
@@ -241,9 +243,10 @@ impl LineFieldReader {
     }
 
     fn optional_role(&mut self) -> Result<Option<Role>, String> {
-        match self.has("role") {
-            true => self.role("role").map(Some),
-            false => Ok(None),
+        if self.has("role") {
+            self.role("role").map(Some)
+        } else {
+            Ok(None)
         }
     }
 

@@ -115,12 +115,13 @@ fn insufficient_resources_message(
     available: &Resources,
     state: &str,
 ) -> String {
-    match available.is_empty() {
-        true => format!("requested {requested}, but nothing {state}"),
-        false => format!(
+    if available.is_empty() {
+        format!("requested {requested}, but nothing {state}")
+    } else {
+        format!(
             "requested {requested}, but only {} {state}",
             available.unallocate()
-        ),
+        )
     }
 }
 
@@ -223,9 +224,10 @@ impl ReplaySession {
     }
 
     fn check_agent_exists(&self, id: &AgentId) -> Result<(), String> {
-        match self.agents.contains_key(id) {
-            true => Ok(()),
-            false => Err(format!("there is no agent {:?}", id.as_str())),
+        if self.agents.contains_key(id) {
+            Ok(())
+        } else {
+            Err(format!("there is no agent {:?}", id.as_str()))
         }
     }
 
@@ -275,9 +277,10 @@ impl ReplaySession {
             capabilities: AgentCapabilities::all(),
             total: total.clone(),
         };
-        match is_new {
-            true => self.allocator.add_agent(&id, spec, true),
-            false => self.allocator.update_agent(&id, spec),
+        if is_new {
+            self.allocator.add_agent(&id, spec, true);
+        } else {
+            self.allocator.update_agent(&id, spec);
         }
         self.agents.insert(id, total);
         Ok(())
@@ -302,9 +305,10 @@ impl ReplaySession {
             active: true,
             ..FrameworkSpec::default()
         };
-        match is_new {
-            true => self.allocator.add_framework(&id, spec),
-            false => self.allocator.update_framework(&id, spec),
+        if is_new {
+            self.allocator.add_framework(&id, spec);
+        } else {
+            self.allocator.update_framework(&id, spec);
         }
         self.frameworks.insert(id, roles);
         Ok(())
@@ -412,9 +416,10 @@ impl ReplaySession {
                 resources, &remaining, "is used",
             ));
         }
-        match remaining.is_empty() {
-            true => self.used.remove(key),
-            false => self.used.insert(key.clone(), remaining),
+        if remaining.is_empty() {
+            self.used.remove(key);
+        } else {
+            self.used.insert(key.clone(), remaining);
         };
         let (framework, agent) = (&key.framework, &key.agent);
         self.allocator

@@ -74,9 +74,10 @@ pub(crate) fn run(options: &SchedulingOptions) -> Result<serde_json::Value> {
 fn read<T>(path: &Path, parse: impl Fn(&str) -> Result<T>) -> Result<T> {
     let load = || {
         let file = std::fs::File::open(path)?;
-        let reader: Box<dyn std::io::Read> = match path.extension().is_some_and(|it| it == "gz") {
-            true => Box::new(flate2::read::MultiGzDecoder::new(file)),
-            false => Box::new(file),
+        let reader: Box<dyn std::io::Read> = if path.extension().is_some_and(|it| it == "gz") {
+            Box::new(flate2::read::MultiGzDecoder::new(file))
+        } else {
+            Box::new(file)
         };
         let mut bytes = Vec::new();
         let length = reader.take(MAX_TRACE_BYTES + 1).read_to_end(&mut bytes)?;

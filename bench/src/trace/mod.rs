@@ -144,16 +144,17 @@ pub(crate) fn load_jobs(
     agents: u64,
 ) -> Result<Vec<TraceJob>> {
     let file = measure.values.text("file");
-    let jobs = match file.is_empty() {
-        false => read(Path::new(file))?,
-        true => synthesize(&SyntheticTraceSpec {
+    let jobs = if file.is_empty() {
+        synthesize(&SyntheticTraceSpec {
             seed: measure.seed,
             jobs: measure.number("jobs"),
             users: measure.number("users"),
             cpus: (agents * host_size.cpus as u64 * measure.number("full_percent") / 100_000)
                 .max(1),
             max_duration_secs: measure.number("longest_s"),
-        }),
+        })
+    } else {
+        read(Path::new(file))?
     };
     if let Some(it) = jobs
         .iter()

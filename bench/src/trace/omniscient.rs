@@ -140,9 +140,10 @@ pub(crate) fn simulate_omniscient(
                 }
                 *count > 0
             };
-            match at < already_pending {
-                true => freed_agents.iter().copied().all(&mut place),
-                false => (0..agents as u32).all(&mut place),
+            if at < already_pending {
+                freed_agents.iter().copied().all(&mut place);
+            } else {
+                (0..agents as u32).all(&mut place);
             };
         }
         pending.retain(|it| it.1 > 0);

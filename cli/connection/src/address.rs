@@ -77,9 +77,10 @@ fn parse_master(input: &str) -> Result<String> {
         };
     }
     let is_host_char = |it: char| it.is_alphanumeric() || matches!(it, '-' | '_' | '.');
-    match !host.is_empty() && host.chars().all(is_host_char) {
-        true => Ok(format!("{host}:{port}")),
-        false => Err(invalid_address(input, "missing or invalid host name")),
+    if !host.is_empty() && host.chars().all(is_host_char) {
+        Ok(format!("{host}:{port}"))
+    } else {
+        Err(invalid_address(input, "missing or invalid host name"))
     }
 }
 

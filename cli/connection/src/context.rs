@@ -111,9 +111,10 @@ impl GlobalOptions {
             None => contexts::load()?.select(self.context.as_deref())?,
         };
         let saved = saved.unwrap_or_default();
-        let addresses = self.master.unwrap_or(match saved.masters.is_empty() {
-            true => DEFAULT_MASTER.to_owned(),
-            false => saved.masters.clone(),
+        let addresses = self.master.unwrap_or(if saved.masters.is_empty() {
+            DEFAULT_MASTER.to_owned()
+        } else {
+            saved.masters.clone()
         });
         let credentials = match self.access.account.credentials(secret)? {
             Some(explicit) => Some(explicit),

@@ -105,12 +105,13 @@ impl ContextsFile {
             return Ok(None);
         };
         let names: Vec<&str> = self.all.keys().map(String::as_str).collect();
-        let message = match names.is_empty() {
-            true => format!("unknown context {name:?}; create it with `tepui context add`"),
-            false => format!(
+        let message = if names.is_empty() {
+            format!("unknown context {name:?}; create it with `tepui context add`")
+        } else {
+            format!(
                 "unknown context {name:?}; available contexts: {}",
                 names.join(", ")
-            ),
+            )
         };
         let name = name.to_owned();
         let context = self.all.remove(&name);

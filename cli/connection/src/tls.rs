@@ -68,10 +68,11 @@ impl TlsOptions {
 /// An address uses `https:` and there is no CA file.
 pub(crate) fn check_https_has_ca(masters: &str, tls: Option<&Tls>) -> Result<()> {
     let uses_https = masters.to_ascii_lowercase().contains("https:");
-    match uses_https && tls.is_none() {
-        true => Err(FailureKind::Usage.error(
+    if uses_https && tls.is_none() {
+        Err(FailureKind::Usage.error(
             "--master: https requires --tls_ca_file, the CA certificates for verifying the masters",
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }

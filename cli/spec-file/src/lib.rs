@@ -115,8 +115,9 @@ pub fn parse_documents(bytes: &[u8]) -> Result<Vec<Node>, Diagnostic> {
     let text = tepui_text_file::decode(bytes);
     let text = text.map_err(|error| Diagnostic::whole_file(error.to_string()))?;
     let without_comments = tepui_text_file::strip_json_comments(&text);
-    match json::is_json(&without_comments) {
-        true => json::parse(&without_comments),
-        false => yaml::parse(&text),
+    if json::is_json(&without_comments) {
+        json::parse(&without_comments)
+    } else {
+        yaml::parse(&text)
     }
 }

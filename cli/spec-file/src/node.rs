@@ -58,12 +58,13 @@ impl Node {
 
 /// Refuses a node that is nested too deeply.
 pub(crate) fn check_depth(depth: usize, line: usize) -> Result<(), Diagnostic> {
-    match depth > MAX_DEPTH {
-        true => Err(Diagnostic::at(
+    if depth > MAX_DEPTH {
+        Err(Diagnostic::at(
             line,
             format!("values are nested more than {MAX_DEPTH} levels deep"),
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

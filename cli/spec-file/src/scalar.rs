@@ -19,9 +19,12 @@ pub fn number(text: &str) -> Result<Value, String> {
 
 /// Reads a whole number that fits an `i64`, or returns a message.
 pub fn integer(text: &str) -> Result<Value, String> {
-    let number = parse_number(text).and_then(|it| match it.is_i64() {
-        true => Some(it),
-        false => whole(it.as_f64()?),
+    let number = parse_number(text).and_then(|it| {
+        if it.is_i64() {
+            Some(it)
+        } else {
+            whole(it.as_f64()?)
+        }
     });
     number.ok_or_else(|| mismatch("a whole number", text))
 }
@@ -53,9 +56,10 @@ fn whole(number: f64) -> Option<Value> {
 
 fn mismatch(expected: &str, text: &str) -> String {
     // 1,024 could be either a fraction or a thousand.
-    let hint = match text.contains(',') {
-        true => "; use a decimal point instead of a comma, and no thousands separator",
-        false => "",
+    let hint = if text.contains(',') {
+        "; use a decimal point instead of a comma, and no thousands separator"
+    } else {
+        ""
     };
     format!("expected {expected}, not {text:?}{hint}")
 }

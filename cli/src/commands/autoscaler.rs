@@ -49,9 +49,10 @@ enum AutoscalerCommand {
 
 fn parse_lease_ttl(input: &str) -> Result<Duration, String> {
     let ttl = time_format::parse_duration(input)?;
-    match (1..=3600).contains(&ttl.as_secs()) {
-        true => Ok(ttl),
-        false => Err("expected a duration from 1s to 1h".to_owned()),
+    if (1..=3600).contains(&ttl.as_secs()) {
+        Ok(ttl)
+    } else {
+        Err("expected a duration from 1s to 1h".to_owned())
     }
 }
 
@@ -110,10 +111,11 @@ async fn show_status(context: &Context) -> Result<ExitCode> {
             print_status(&status.context("cannot decode the autoscaler's status")?)?;
         }
     }
-    match is_running {
-        true => Ok(ExitCode::SUCCESS),
-        false => Err(FailureKind::NotFound
-            .error("no autoscaler is running; start one with `tepui autoscaler --config=FILE`")),
+    if is_running {
+        Ok(ExitCode::SUCCESS)
+    } else {
+        Err(FailureKind::NotFound
+            .error("no autoscaler is running; start one with `tepui autoscaler --config=FILE`"))
     }
 }
 

@@ -124,9 +124,10 @@ pub(crate) fn run(global: GlobalOptions, options: ContextOptions) -> Result<Exit
             let current = contexts::load()?.current;
             let result = context_row(&name, &saved, current.as_deref());
             let message = format!("context {name} saved to {}", file.display());
-            match global.json {
-                true => output::print_line(format_args!("{result:#}"))?,
-                false => output::print_line(format_args!("{message}"))?,
+            if global.json {
+                output::print_line(format_args!("{result:#}"))?
+            } else {
+                output::print_line(format_args!("{message}"))?
             }
         }
     }

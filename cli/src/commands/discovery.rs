@@ -30,9 +30,10 @@ enum DiscoveryCommand {
 
 fn parse_table_id(text: &str) -> Result<String, &'static str> {
     let is_allowed = |it: u8| it.is_ascii_alphanumeric() || b"-_.".contains(&it);
-    match (1..=80).contains(&text.len()) && text.bytes().all(is_allowed) {
-        true => Ok(text.to_owned()),
-        false => Err("expected the ID from the alert in `tepui status`"),
+    if (1..=80).contains(&text.len()) && text.bytes().all(is_allowed) {
+        Ok(text.to_owned())
+    } else {
+        Err("expected the ID from the alert in `tepui status`")
     }
 }
 
@@ -46,9 +47,10 @@ pub(crate) async fn run(context: &Context, options: DiscoveryOptions) -> Result<
     let written = state.set(name, "", Expect::Any).await;
     // It has no precondition that could fail.
     _ = written.map_err(|it| credentials::add_credentials_hint(it.into()))?;
-    match context.json {
-        true => output::print_line(format_args!("{}", json!({ "replaced": replace })))?,
-        false => output::print_line(format_args!("this cluster's table replaces {replace}"))?,
+    if context.json {
+        output::print_line(format_args!("{}", json!({ "replaced": replace })))?;
+    } else {
+        output::print_line(format_args!("this cluster's table replaces {replace}"))?;
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -79,13 +79,12 @@ pub(crate) async fn run(context: &Context, options: ExecOptions) -> Result<ExitC
             ),
             _ => error,
         })?;
-        let outcome = match options.tty {
-            true => terminal::run(session, options.interactive).await?,
-            false => {
-                session
-                    .run(Streams::inherit(options.interactive), SignalMode::Forward)
-                    .await?
-            }
+        let outcome = if options.tty {
+            terminal::run(session, options.interactive).await?
+        } else {
+            session
+                .run(Streams::inherit(options.interactive), SignalMode::Forward)
+                .await?
         };
         match outcome {
             Outcome::Exited(code) => code.context("the command ended with an unknown status"),

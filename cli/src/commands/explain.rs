@@ -142,9 +142,10 @@ impl DisplayNames {
                 columns: format!("id,{name}"),
                 ..ListQuery::default()
             };
-            let rows = match ids.is_empty() {
-                true => Vec::new(),
-                false => query.fetch_all(api).await.unwrap_or_default(),
+            let rows = if ids.is_empty() {
+                Vec::new()
+            } else {
+                query.fetch_all(api).await.unwrap_or_default()
             };
             let pairs = rows.iter().map(|it| (text(it, "id"), text(it, name)));
             names.extend(pairs.map(|(id, name)| (id.to_owned(), name.to_owned())));

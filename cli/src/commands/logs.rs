@@ -94,9 +94,12 @@ pub(crate) async fn print_task(
     task: &Value,
     selection: &LogSelection,
 ) -> Result<ExitCode> {
-    let destination = |target: LogStream| match context.json {
-        true => LogDestination::Memory(Vec::new()),
-        false => LogDestination::Stdio(target),
+    let destination = |target: LogStream| {
+        if context.json {
+            LogDestination::Memory(Vec::new())
+        } else {
+            LogDestination::Stdio(target)
+        }
     };
     let copies = copy_task(api, task, selection, destination).await?;
     if context.json {
@@ -150,9 +153,12 @@ async fn copy_labeled(api: &Api, id: &str, selection: &LogSelection, json: bool)
     let task = ids::resolve(api, &TASKS, id).await?;
     // The end of the ID is short, and `tepui logs` accepts it.
     let prefix = format!("{} | ", text(&task, "id").rsplit('-').next().unwrap_or(id));
-    let destination = |target: LogStream| match json {
-        true => LogDestination::Memory(Vec::new()),
-        false => LogDestination::Prefixed(target, LinePrefixer::new(prefix.clone())),
+    let destination = |target: LogStream| {
+        if json {
+            LogDestination::Memory(Vec::new())
+        } else {
+            LogDestination::Prefixed(target, LinePrefixer::new(prefix.clone()))
+        }
     };
     let mut copies = copy_task(api, &task, selection, destination).await?;
     for (_, destination) in &mut copies {
@@ -237,9 +243,10 @@ fn to_json(task: &Value, copies: &[(u64, LogDestination)]) -> Value {
 }
 
 fn exit_code(is_incomplete: bool) -> ExitCode {
-    match is_incomplete {
-        false => ExitCode::SUCCESS,
-        true => ExitCode::from(FailureKind::OutputLost.exit_status()),
+    if is_incomplete {
+        ExitCode::from(FailureKind::OutputLost.exit_status())
+    } else {
+        ExitCode::SUCCESS
     }
 }
 

@@ -127,9 +127,10 @@ async fn print_warnings(client: &MarathonClient, name: &str) {
 /// Accepts a name that stays the same as a URL path. The scheduler ignores a leading slash.
 fn parse_name(input: &str) -> Result<String, String> {
     let name = input.trim_start_matches('/');
-    match name.split('/').any(|it| matches!(it, "" | "." | "..")) {
-        true => Err("expected a name such as db/password, without empty, . or .. parts".into()),
-        false => Ok(name.to_owned()),
+    if name.split('/').any(|it| matches!(it, "" | "." | "..")) {
+        Err("expected a name such as db/password, without empty, . or .. parts".into())
+    } else {
+        Ok(name.to_owned())
     }
 }
 

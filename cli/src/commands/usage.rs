@@ -78,9 +78,10 @@ pub(crate) async fn run(context: &Context, options: UsageOptions) -> Result<Exit
         return Ok(ExitCode::SUCCESS);
     }
     let report: Value = serde_json::from_str(&body)?;
-    match context.json {
-        true => output::print_line(format_args!("{report:#}"))?,
-        false => print_table(&report, &options.by)?,
+    if context.json {
+        output::print_line(format_args!("{report:#}"))?;
+    } else {
+        print_table(&report, &options.by)?;
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -45,12 +45,13 @@ impl ListSpec {
     pub(crate) fn required_fields(&self) -> String {
         let fields = self.columns.iter().flat_map(|it| it.fields.iter().copied());
         // Masters of older releases reject a request that names a field they do not have.
-        match fields
+        if fields
             .clone()
             .any(|it| ["drain_deadline", "service"].contains(&it))
         {
-            true => String::new(),
-            false => join_unique(fields),
+            String::new()
+        } else {
+            join_unique(fields)
         }
     }
 }

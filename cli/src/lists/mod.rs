@@ -57,11 +57,12 @@ impl ListOptions {
     /// a condition on `state` or `over`.
     pub(crate) fn to_query(&self, list: &ListSpec, all: bool, json: bool) -> ListQuery {
         let user_filter = self.filter.as_deref().unwrap_or_default();
-        let filter = match all || overrides_default_filter(user_filter) {
-            true => user_filter.to_owned(),
-            false => format!("{} {user_filter}", list.live_filter)
+        let filter = if all || overrides_default_filter(user_filter) {
+            user_filter.to_owned()
+        } else {
+            format!("{} {user_filter}", list.live_filter)
                 .trim()
-                .to_owned(),
+                .to_owned()
         };
         let columns = match &self.columns {
             _ if self.quiet => list.id_field.to_owned(),

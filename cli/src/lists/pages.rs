@@ -136,9 +136,10 @@ pub(crate) async fn check_response(response: Response, path: &str) -> Result<Res
                 FailureKind::Usage.error(body)
             }
             Error::Refused { status, said: body } if status == StatusCode::NOT_FOUND => {
-                match body.contains("nothing at this path") {
-                    true => anyhow!("the master does not support {path}; it runs an older release"),
-                    false => FailureKind::NotFound.error(body),
+                if body.contains("nothing at this path") {
+                    anyhow!("the master does not support {path}; it runs an older release")
+                } else {
+                    FailureKind::NotFound.error(body)
                 }
             }
             other => other.into(),
@@ -151,9 +152,10 @@ pub(super) fn name_flag(error: anyhow::Error, is_from_flags: bool) -> anyhow::Er
     let is_rejection = FailureKind::from_error(&error) == Some(FailureKind::Usage);
     let message = error.to_string();
     let param = message.split([' ', ':']).next().unwrap_or_default();
-    match is_from_flags && is_rejection && FLAG_PARAMS.contains(&param) {
-        true => FailureKind::Usage.error(format!("--{message}")),
-        false => error,
+    if is_from_flags && is_rejection && FLAG_PARAMS.contains(&param) {
+        FailureKind::Usage.error(format!("--{message}"))
+    } else {
+        error
     }
 }
 

@@ -308,16 +308,17 @@ impl TaskLogReader {
         let extra_params: Vec<_> = extra_params.collect();
         let (inner, query) = (&self.inner, self.query_params(&extra_params));
         let (path, timeout) = ("/tepui/v1/output/reader", READER_CONNECTION_TIMEOUT);
-        let direct = match inner.via_master.load(Relaxed) {
-            true => None,
-            false => match inner
+        let direct = if inner.via_master.load(Relaxed) {
+            None
+        } else {
+            match inner
                 .api
                 .agent(&inner.location.address, path, &query, timeout)
                 .await
             {
                 Err(error) if needs_proxy(&error) => None,
                 response => Some(response?),
-            },
+            }
         };
         let (mut response, _permit) = match direct {
             Some(response) => (response, None),

@@ -66,9 +66,10 @@ impl<'a> Evaluator<'a> {
 
     fn property(&self, it: &Property<'_>, node: &'a Component<'a>, depth: usize) -> Result<Node> {
         let value = self.evaluate(&it.value, Some(node), depth)?;
-        match it.value.with(&value).is_null() {
-            true => self.evaluate(&it.default, Some(node), depth),
-            false => Ok(value),
+        if it.value.with(&value).is_null() {
+            self.evaluate(&it.default, Some(node), depth)
+        } else {
+            Ok(value)
         }
     }
 
@@ -232,9 +233,10 @@ impl<'a> Evaluator<'a> {
         {
             (field, rest) = (field.get(key), others);
         }
-        let value = match rest.len() == path.len() - 1 {
-            true => self.property(property, owner, depth)?,
-            false => self.evaluate(&field, Some(owner), depth)?,
+        let value = if rest.len() == path.len() - 1 {
+            self.property(property, owner, depth)?
+        } else {
+            self.evaluate(&field, Some(owner), depth)?
         };
         select(&value, rest, place).cloned()
     }

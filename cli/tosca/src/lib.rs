@@ -192,9 +192,10 @@ fn collect<T>(
     let values = values.collect();
     errors.sort();
     errors.dedup();
-    match errors.is_empty() {
-        true => Ok(values),
-        false => Err(errors),
+    if errors.is_empty() {
+        Ok(values)
+    } else {
+        Err(errors)
     }
 }
 

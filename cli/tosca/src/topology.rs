@@ -287,15 +287,14 @@ impl<'a> Component<'a> {
                     return Err(requirement.error(message));
                 }
             };
-            let target = match requirement.node.is_map() {
-                true => {
-                    requirement.check_keys(&["node", "capability", "relationship"])?;
-                    if requirement.get("relationship").node.is_map() {
-                        requirement.get("relationship").check_keys(&["type"])?;
-                    }
-                    requirement.require("node")?.text()?
+            let target = if requirement.node.is_map() {
+                requirement.check_keys(&["node", "capability", "relationship"])?;
+                if requirement.get("relationship").node.is_map() {
+                    requirement.get("relationship").check_keys(&["type"])?;
                 }
-                false => requirement.text()?,
+                requirement.require("node")?.text()?
+            } else {
+                requirement.text()?
             };
             let Some(found) = roles.get(target) else {
                 let advice = advice(target, roles.keys().copied());
@@ -324,15 +323,14 @@ fn define<'a>(properties: &mut Properties<'a>, owner: &Field<'a>, place: &Field<
             is_required: true,
             definitions: Vec::new(),
         });
-        let default = match definition.node.is_map() {
-            true => {
-                definition.check_keys(DEFINITION_KEYS)?;
-                let is_required = definition.get("required").optional(Field::boolean)?;
-                property.is_required = is_required.unwrap_or(property.is_required);
-                property.definitions.push(definition.clone());
-                definition.get("default")
-            }
-            false => definition,
+        let default = if definition.node.is_map() {
+            definition.check_keys(DEFINITION_KEYS)?;
+            let is_required = definition.get("required").optional(Field::boolean)?;
+            property.is_required = is_required.unwrap_or(property.is_required);
+            property.definitions.push(definition.clone());
+            definition.get("default")
+        } else {
+            definition
         };
         if !default.is_null() {
             property.default.node = default.node;

@@ -32,10 +32,11 @@ pub fn mount(views: &[(&CStr, &CStr)]) -> io::Result<()> {
         // A covered mount would stay in `mountinfo`, where a JVM may take it for its own.
         // SAFETY: the path is NUL-terminated.
         unsafe { libc::umount2(mount_point.as_ptr(), libc::MNT_DETACH) };
-        match is_v2 {
+        if is_v2 {
             // Programs recognize v2 by the type of this file system, so it must be the cgroup.
-            true => attach(&tree, mount_point)?,
-            false => link_files(&tree, dir, mount_point)?,
+            attach(&tree, mount_point)?
+        } else {
+            link_files(&tree, dir, mount_point)?
         }
     }
     Ok(())

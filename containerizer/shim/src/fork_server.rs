@@ -66,9 +66,10 @@ pub fn run() -> i32 {
         else {
             continue;
         };
-        let forked = match is_init {
-            true => sys::fork_into_pid_namespace(),
-            false => sys::fork(),
+        let forked = if is_init {
+            sys::fork_into_pid_namespace()
+        } else {
+            sys::fork()
         };
         match forked {
             Ok(0) => {

@@ -122,9 +122,10 @@ impl RotatingLog {
         runtime_dir_fd: RawFd,
     ) -> bool {
         let include_non_owners = self.wait_budget.update(sys::monotonic_ms());
-        let deletion_end = match self.needs_rotation(length) {
-            true => self.end_of_next_deletion(),
-            false => None,
+        let deletion_end = if self.needs_rotation(length) {
+            self.end_of_next_deletion()
+        } else {
+            None
         };
         if deletion_end.is_none() && !disk_full {
             return true;

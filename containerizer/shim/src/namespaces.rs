@@ -72,9 +72,10 @@ impl TaskNamespaces {
         };
         // Checked last, to prove that all files above belong to the intended process and the pid
         // has not been reused.
-        match start_time.is_none_or(|it| sys::start_time(pid as libc::pid_t) == Some(it)) {
-            true => Ok(namespaces),
-            false => Err(io::ErrorKind::NotFound.into()),
+        if start_time.is_none_or(|it| sys::start_time(pid as libc::pid_t) == Some(it)) {
+            Ok(namespaces)
+        } else {
+            Err(io::ErrorKind::NotFound.into())
         }
     }
 
@@ -95,9 +96,10 @@ impl TaskNamespaces {
         for (namespace, kind) in &self.others {
             sys::setns(namespace, *kind).map_err(enter_error)?;
         }
-        match self.is_untrusted {
-            true => child::set_no_new_privs().map_err(enter_error),
-            false => Ok(()),
+        if self.is_untrusted {
+            child::set_no_new_privs().map_err(enter_error)
+        } else {
+            Ok(())
         }
     }
 }

@@ -24,9 +24,10 @@ impl ProcessTree<'_> {
     }
 
     fn signal(&self, signals: &[c_int]) {
-        match self.is_init {
-            true => signals.iter().for_each(|it| sys::kill(-1, *it)),
-            false => descendants().for_each(|it| _ = it.signal(signals)),
+        if self.is_init {
+            signals.iter().for_each(|it| sys::kill(-1, *it))
+        } else {
+            descendants().for_each(|it| _ = it.signal(signals))
         }
     }
 

@@ -125,12 +125,13 @@ fn copy_output(
     let mut chunk = [0; CHUNK_SIZE];
     let mut draining = false;
     loop {
-        let (log_index, mut remaining) = match framed {
-            true => match read_frame_header(&mut stream)? {
+        let (log_index, mut remaining) = if framed {
+            match read_frame_header(&mut stream)? {
                 Some(frame) => frame,
                 None => return Ok(()),
-            },
-            false => (0, usize::MAX),
+            }
+        } else {
+            (0, usize::MAX)
         };
         while remaining > 0 {
             let count = match stream.read(&mut chunk[..remaining.min(CHUNK_SIZE)]) {

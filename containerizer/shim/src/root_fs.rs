@@ -198,10 +198,11 @@ impl<'a> HostMount<'a> {
         }
         attach(&self.tree, &fd_path(&mount_point)?)?;
         let mounted = fd_path(&self.tree)?;
-        match can_restrict_submounts() {
+        if can_restrict_submounts() {
             // `mount_setattr` has the same values for these flags.
-            true => sys::add_mount_flags_recursive(&mounted, self.flags),
-            false => sys::add_mount_flags(&mounted, self.flags),
+            sys::add_mount_flags_recursive(&mounted, self.flags)
+        } else {
+            sys::add_mount_flags(&mounted, self.flags)
         }
     }
 }

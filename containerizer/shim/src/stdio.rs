@@ -45,12 +45,11 @@ impl Stdio {
             }
             io::Result::Ok((Some(peer), move_above_stdio(command)?))
         };
-        let stdin = match spec.open_stdin {
-            true => sys::pipe().and_then(|(read, write)| prepare((write, read)))?,
-            false => {
-                let null = sys::openat(libc::AT_FDCWD, c"/dev/null", libc::O_RDONLY, 0)?;
-                (None, move_above_stdio(null)?)
-            }
+        let stdin = if spec.open_stdin {
+            sys::pipe().and_then(|(read, write)| prepare((write, read)))?
+        } else {
+            let null = sys::openat(libc::AT_FDCWD, c"/dev/null", libc::O_RDONLY, 0)?;
+            (None, move_above_stdio(null)?)
         };
         let (stdout, stderr) = (prepare(sys::pipe()?)?, prepare(sys::pipe()?)?);
         Ok(Stdio {

@@ -176,9 +176,10 @@ fn launch(
     let parent = sys::getpid();
     // Runs in the child, and reports to `read_launch_report` in the parent.
     let child_main = |in_cgroups: bool| {
-        let joined = match in_cgroups {
-            true => Ok(()),
-            false => child::open_cgroups(spec).and_then(|it| child::join_cgroups(spec, &it)),
+        let joined = if in_cgroups {
+            Ok(())
+        } else {
+            child::open_cgroups(spec).and_then(|it| child::join_cgroups(spec, &it))
         };
         let recorded = joined.and_then(|()| {
             write_state_file(container_dir, shim_pid)

@@ -145,9 +145,10 @@ pub fn with_fs_user<T>(
         libc::setfsuid(uid);
         // These calls return the previous id, so repeating them verifies the switch.
         let switched = libc::setfsuid(uid) as u32 == uid && libc::setfsgid(gid) as u32 == gid;
-        let result = match switched {
-            true => action(),
-            false => Err(io::ErrorKind::PermissionDenied.into()),
+        let result = if switched {
+            action()
+        } else {
+            Err(io::ErrorKind::PermissionDenied.into())
         };
         libc::setfsuid(libc::geteuid());
         libc::setfsgid(libc::getegid());

@@ -59,9 +59,10 @@ pub struct CgroupLimits {
 
 /// Converts a number of CPUs to `--cpu-shares`. Revocable CPUs get almost none.
 pub fn cpu_shares(cpus: f64, revocable: bool) -> u64 {
-    let per_cpu = match revocable {
-        true => SHARES_PER_REVOCABLE_CPU,
-        false => SHARES_PER_CPU,
+    let per_cpu = if revocable {
+        SHARES_PER_REVOCABLE_CPU
+    } else {
+        SHARES_PER_CPU
     };
     ((cpus * per_cpu) as u64).max(MIN_SHARES)
 }

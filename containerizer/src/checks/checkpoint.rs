@@ -68,12 +68,13 @@ impl CheckCheckpointer {
         let mut state = self.state.lock();
         change(&mut state.checkpoint);
         state.is_flushed = false;
-        match state
+        if state
             .last_write
             .is_some_and(|it| it.elapsed() < MIN_WRITE_INTERVAL)
         {
-            true => self.flush_needed.notify_one(),
-            false => self.write_if_dirty(&mut state),
+            self.flush_needed.notify_one()
+        } else {
+            self.write_if_dirty(&mut state)
         }
     }
 

@@ -29,9 +29,10 @@ pub(crate) struct CheckTarget {
 }
 
 fn loopback(ipv6: bool) -> IpAddr {
-    match ipv6 {
-        true => Ipv6Addr::LOCALHOST.into(),
-        false => Ipv4Addr::LOCALHOST.into(),
+    if ipv6 {
+        Ipv6Addr::LOCALHOST.into()
+    } else {
+        Ipv4Addr::LOCALHOST.into()
     }
 }
 

@@ -104,9 +104,10 @@ impl<'a> ProbeMachine<'a> {
         if !success && last_reported.is_none() && in_grace {
             return None;
         }
-        self.state.failures = match success {
-            true => 0,
-            false => self.state.failures.saturating_add(1),
+        self.state.failures = if success {
+            0
+        } else {
+            self.state.failures.saturating_add(1)
         };
         let failures = self.state.failures;
         let unchanged = last_reported.is_some_and(|it| {

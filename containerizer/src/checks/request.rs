@@ -84,9 +84,10 @@ fn build_client(
     resolved: Option<(&str, SocketAddr)>,
 ) -> Result<reqwest::Client, String> {
     tepui_tls::install_crypto();
-    let redirect_policy = match follow_redirects {
-        true => reqwest::redirect::Policy::limited(MAX_REDIRECTS),
-        false => reqwest::redirect::Policy::none(),
+    let redirect_policy = if follow_redirects {
+        reqwest::redirect::Policy::limited(MAX_REDIRECTS)
+    } else {
+        reqwest::redirect::Policy::none()
     };
     // As in Mesos, certificates are not verified: the check talks to the container itself, so its
     // certificate proves nothing.
@@ -126,10 +127,11 @@ impl HttpRequest {
         // Parsing percent-encodes spaces and non-ASCII characters.
         let url = url::Url::parse(&url)
             .map_err(|error| AttemptError::from_error(&format!("GET {url}"), &error))?;
-        let client = match in_agent_network && name.is_none() {
-            true => CLIENTS[usize::from(self.follow_redirects)].clone(),
+        let client = if in_agent_network && name.is_none() {
+            CLIENTS[usize::from(self.follow_redirects)].clone()
+        } else {
             // A client is tied to the runtime that created it, and hence to that network namespace.
-            false => build_client(self.follow_redirects, name.map(|it| (it, address))),
+            build_client(self.follow_redirects, name.map(|it| (it, address)))
         };
         let request = client.map_err(AttemptError::new)?.get(url.clone());
         let error = match request.send().await {

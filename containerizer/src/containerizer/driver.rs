@@ -235,19 +235,20 @@ impl ContainerizerInner {
     /// Resolves the task's user, creates the sandbox and fetches the URIs. Returns the user.
     async fn prepare_sandbox(&self, spec: &ContainerSpec) -> Result<Option<User>, LaunchError> {
         let mesos_semantics = has_mesos_semantics(spec);
-        let user = match mesos_semantics {
-            true => process::resolve_user(spec, self.switches_users()).await?,
-            false => self.resolve_host_user(spec).await?,
+        let user = if mesos_semantics {
+            process::resolve_user(spec, self.switches_users()).await?
+        } else {
+            self.resolve_host_user(spec).await?
         };
         if mesos_semantics {
             privileged_rlimits::validate(spec.container.as_ref(), user.as_ref())?;
         }
         // Create empty `stdout` and `stderr` files now, because users may read them during a fetch.
         // For a process task without URIs the shim creates them.
-        let created = match spec.kind == ContainerizerKind::Process && spec.command.uris.is_empty()
-        {
-            true => sandbox::create_dir(&spec.sandbox, user.as_ref()),
-            false => sandbox::create(&spec.sandbox, user.as_ref()),
+        let created = if spec.kind == ContainerizerKind::Process && spec.command.uris.is_empty() {
+            sandbox::create_dir(&spec.sandbox, user.as_ref())
+        } else {
+            sandbox::create(&spec.sandbox, user.as_ref())
         };
         created.map_err(|error| {
             LaunchError::runtime(format!(

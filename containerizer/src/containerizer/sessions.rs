@@ -59,9 +59,10 @@ impl Containerizer {
         }
         let sandbox = handle.spec.sandbox.clone();
         let find_end = move || InterleavedOutput::open(&sandbox, &STREAMS).end();
-        let cursor = match from_start {
-            true => Ok([0, 0]),
-            false => run_blocking_with_timeout(find_end).await,
+        let cursor = if from_start {
+            Ok([0, 0])
+        } else {
+            run_blocking_with_timeout(find_end).await
         };
         let cursor = cursor.map_err(|cause| ContainerizerError::Exec(id.to_owned(), cause))?;
         let connected = handle.input.get_or_try_init(|| self.connect_input(&handle));

@@ -161,9 +161,10 @@ pub(super) fn apply_network_info(
             return field_error("ip_addresses need container.docker.network USER");
         }
         let ipam = request.endpoint().ipam_config.get_or_insert_default();
-        match address.contains(':') {
-            true => ipam.ipv6_address = Some(address.clone()),
-            false => ipam.ipv4_address = Some(address.clone()),
+        if address.contains(':') {
+            ipam.ipv6_address = Some(address.clone());
+        } else {
+            ipam.ipv4_address = Some(address.clone());
         }
     }
     Ok(())

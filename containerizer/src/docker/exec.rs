@@ -137,9 +137,10 @@ impl Exec {
         let Some(processes) = self.processes().await? else {
             return Ok(());
         };
-        match run_blocking_with_timeout(move || processes.kill()).await? {
-            true => Ok(()),
-            false => Err("some of its processes are still running".into()),
+        if run_blocking_with_timeout(move || processes.kill()).await? {
+            Ok(())
+        } else {
+            Err("some of its processes are still running".into())
         }
     }
 

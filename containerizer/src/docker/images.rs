@@ -92,9 +92,10 @@ impl PulledImages {
                     .name,
             )
         };
-        let name = match super::is_unified(spec) {
-            true => unified()?,
-            false => &container.docker.as_ref()?.image,
+        let name = if super::is_unified(spec) {
+            unified()?
+        } else {
+            &container.docker.as_ref()?.image
         };
         let reference = full_reference(name);
         self.images
@@ -224,9 +225,10 @@ impl PulledImages {
 /// Returns an image ID with its algorithm, which Podman omits in some responses.
 fn image_id(value: &Value) -> Option<String> {
     let id = value.as_str()?;
-    Some(match id.contains(':') {
-        true => id.to_owned(),
-        false => format!("sha256:{id}"),
+    Some(if id.contains(':') {
+        id.to_owned()
+    } else {
+        format!("sha256:{id}")
     })
 }
 

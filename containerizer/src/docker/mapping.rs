@@ -210,13 +210,14 @@ pub(super) fn apply_network(
                 .clone()
                 .filter(|it| !it.is_empty())
                 .ok_or("container.network_infos[0].name is missing: a USER network needs it")
-                .and_then(|it| match it.contains(':') {
-                    // The engine would interpret `container:NAME` as another container's network
-                    // namespace.
-                    true => {
+                .and_then(|it| {
+                    if it.contains(':') {
+                        // The engine would interpret `container:NAME` as another container's network
+                        // namespace.
                         Err("container.network_infos[0].name must be a network name, without ':'")
+                    } else {
+                        Ok(it)
                     }
-                    false => Ok(it),
                 })?,
             other => {
                 return Err(format!(
@@ -255,13 +256,14 @@ pub(super) fn apply_network(
 /// Checks that a port of `docker.port_mappings` is among the task's resources.
 pub(crate) fn check_host_port(spec: &ContainerSpec, port: u32) -> Result<(), String> {
     let mut ranges = spec.amounts.ports.iter();
-    match u16::try_from(port)
+    if u16::try_from(port)
         .is_ok_and(|port| ranges.any(|(first, last)| (*first..=*last).contains(&port)))
     {
-        true => Ok(()),
-        false => Err(format!(
+        Ok(())
+    } else {
+        Err(format!(
             "container.docker.port_mappings: host_port {port} is not in the task's resources"
-        )),
+        ))
     }
 }
 

@@ -102,9 +102,10 @@ impl PauseContainers {
             network_infos: named_networks(spec).filter(|_| !is_cni).cloned().collect(),
             ..Default::default()
         };
-        let network = match is_cni {
-            true => Network::None,
-            false => unified::network_mode(&mut container.network_infos),
+        let network = if is_cni {
+            Network::None
+        } else {
+            unified::network_mode(&mut container.network_infos)
         };
         let docker = DockerInfo {
             network: Some(network as i32),

@@ -232,12 +232,13 @@ async fn copy_output(
 ) -> io::Result<()> {
     let (mut reader, mut buffer) = (BufReader::new(reader), vec![0; CHUNK_BYTES]);
     loop {
-        let (stream, mut remaining) = match has_terminal {
-            true => (1, usize::MAX),
-            false => (
+        let (stream, mut remaining) = if has_terminal {
+            (1, usize::MAX)
+        } else {
+            (
                 reader.read_u32_le().await?,
                 reader.read_u32().await? as usize,
-            ),
+            )
         };
         while remaining > 0 {
             let length = reader

@@ -14,11 +14,12 @@ pub(super) fn read_parameter_file(
     user: Option<&User>,
 ) -> Result<String, String> {
     let read_error = |error: std::io::Error| format!("a readable file: {error}");
-    let file = match location.relative.as_os_str().is_empty() {
-        true => fetcher::open_as(&location.root, user).map_err(read_error)?,
-        false => SafeDir::open(&location.root)
+    let file = if location.relative.as_os_str().is_empty() {
+        fetcher::open_as(&location.root, user).map_err(read_error)?
+    } else {
+        SafeDir::open(&location.root)
             .and_then(|it| it.open_read(&location.relative))
-            .map_err(|error| read_error(error.into()))?,
+            .map_err(|error| read_error(error.into()))?
     };
     // Reading a device or a FIFO might never finish.
     if !file.metadata().map_err(read_error)?.is_file() {

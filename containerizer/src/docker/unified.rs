@@ -78,11 +78,14 @@ pub(super) async fn set_default_working_dir(
     let image = client.call("inspect image", async |docker| {
         docker.inspect_image(&name).await
     });
-    let image = image.await.map_err(|error| match error.is_not_found() {
-        true => StartError::ImageNotFound,
-        false => StartError::Failed(LaunchError::runtime(format!(
-            "failed to inspect image {name}: {error}"
-        ))),
+    let image = image.await.map_err(|error| {
+        if error.is_not_found() {
+            StartError::ImageNotFound
+        } else {
+            StartError::Failed(LaunchError::runtime(format!(
+                "failed to inspect image {name}: {error}"
+            )))
+        }
     })?;
     let image_working_dir = image.config.and_then(|it| it.working_dir);
     if image_working_dir.is_none_or(|it| it.is_empty()) {

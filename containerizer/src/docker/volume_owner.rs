@@ -90,9 +90,10 @@ impl DockerBackend {
 
 /// Gives a volume to an image's user if it is new, or was that user's before `host_uid` got it.
 pub(crate) fn give_volume(volume: &Path, host_uid: Option<u32>, user: &User) -> io::Result<()> {
-    let to_change = match has_own_data(volume, host_uid, user.uid) {
-        true => vec![PathBuf::from(".")],
-        false => empty_tree(volume).unwrap_or_default(),
+    let to_change = if has_own_data(volume, host_uid, user.uid) {
+        vec![PathBuf::from(".")]
+    } else {
+        empty_tree(volume).unwrap_or_default()
     };
     chown_all(volume, &to_change, user.uid, user.gid)
 }

@@ -153,9 +153,12 @@ fn parse_source<'a>(
             "image is not supported: Docker tasks can mount only host paths and volumes".into(),
         );
     }
-    let host = |path: &'a str, propagation| match path.starts_with('/') {
-        true => MountSource::Host(path, propagation),
-        false => MountSource::Sandbox(path, propagation),
+    let host = |path: &'a str, propagation| {
+        if path.starts_with('/') {
+            MountSource::Host(path, propagation)
+        } else {
+            MountSource::Sandbox(path, propagation)
+        }
     };
     let source = match (&volume.host_path, &volume.source) {
         (Some(_), Some(_)) => {
@@ -191,9 +194,10 @@ fn parse_source<'a>(
                 .ok_or("source.docker_volume is missing")?;
             let driver = it.driver.as_ref().or(driver);
             // As in `docker run -v`, a name that starts with `/` is a host path.
-            match it.name.starts_with('/') {
-                true => Ok(host(&it.name, None)),
-                false => Ok(named_volume(&it.name, driver, it.driver_options.as_ref())),
+            if it.name.starts_with('/') {
+                Ok(host(&it.name, None))
+            } else {
+                Ok(named_volume(&it.name, driver, it.driver_options.as_ref()))
             }
         }
         Type::SandboxPath => {

@@ -31,9 +31,10 @@ pub(super) fn file_name(uri: &Uri) -> Result<String, String> {
     };
     let name = path.rsplit('/').next().unwrap_or_default();
     let is_special = |name: &str| matches!(name, "" | "." | "..");
-    let name = match is_special(name) || name.len() > MAX_FILE_NAME_BYTES {
-        true => last_path_segment(value).unwrap_or(name),
-        false => name,
+    let name = if is_special(name) || name.len() > MAX_FILE_NAME_BYTES {
+        last_path_segment(value).unwrap_or(name)
+    } else {
+        name
     };
     if is_special(name) {
         return Err("the URI must end in a file name, or output_file must be set".into());

@@ -226,10 +226,12 @@ fn make_node(path: &Path, kind: FileType, device: u64) -> io::Result<()> {
 fn set_attributes(entry: &mut Entry<'_, impl Read>, path: &Path) -> io::Result<()> {
     let header = entry.header().clone();
     // Some builders leave the fields blank for root.
-    let id = |field: &[u8], value: io::Result<u64>| match field.iter().all(|it| b"\0 ".contains(it))
-    {
-        true => Ok(0),
-        false => u32::try_from(value?).map_err(io::Error::other),
+    let id = |field: &[u8], value: io::Result<u64>| {
+        if field.iter().all(|it| b"\0 ".contains(it)) {
+            Ok(0)
+        } else {
+            u32::try_from(value?).map_err(io::Error::other)
+        }
     };
     let uid = id(&header.as_old().uid, header.uid())?;
     let gid = id(&header.as_old().gid, header.gid())?;

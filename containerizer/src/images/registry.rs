@@ -21,10 +21,11 @@ impl FromStr for ImageSource {
     type Err = String;
 
     fn from_str(text: &str) -> Result<ImageSource, String> {
-        match text.starts_with('/') {
-            true => Ok(ImageSource::Directory(text.into())),
-            false => (text.parse().map(ImageSource::Registry))
-                .map_err(|it| format!("{it}, or an absolute path")),
+        if text.starts_with('/') {
+            Ok(ImageSource::Directory(text.into()))
+        } else {
+            (text.parse().map(ImageSource::Registry))
+                .map_err(|it| format!("{it}, or an absolute path"))
         }
     }
 }

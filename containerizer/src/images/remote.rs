@@ -266,9 +266,10 @@ fn body(response: Response, limit: u64, digest: Option<Digest>) -> Blob {
         start,
         move |(mut response, mut hash, left, digest)| async move {
             let Some(chunk) = unless_idle(response.chunk()).await? else {
-                return match digest.is_none_or(|it| it == hash.finish().into()) {
-                    true => Ok(None),
-                    false => Err(io::Error::other("the response does not match its digest")),
+                return if digest.is_none_or(|it| it == hash.finish().into()) {
+                    Ok(None)
+                } else {
+                    Err(io::Error::other("the response does not match its digest"))
                 };
             };
             let exceeded = || io::Error::other(format!("the response exceeds {limit} bytes"));

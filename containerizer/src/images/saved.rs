@@ -99,9 +99,10 @@ impl SavedImage {
     pub fn config(&self) -> io::Result<Vec<u8>> {
         let path = &self.manifest.config;
         let content = self.read_json(path)?;
-        match path.to_string_lossy().contains(Digest::of(&content).hex()) {
-            true => Ok(content),
-            false => Err(io::Error::other("it does not match its digest")),
+        if path.to_string_lossy().contains(Digest::of(&content).hex()) {
+            Ok(content)
+        } else {
+            Err(io::Error::other("it does not match its digest"))
         }
     }
 

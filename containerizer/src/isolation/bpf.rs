@@ -156,11 +156,12 @@ pub(super) fn compile(
         program.append(&mut body);
     }
     program.push(finish(default_action));
-    match program.len() <= MAX_INSTRUCTIONS {
-        true => Ok(program),
-        false => Err(format!(
+    if program.len() <= MAX_INSTRUCTIONS {
+        Ok(program)
+    } else {
+        Err(format!(
             "it needs more than the kernel's {MAX_INSTRUCTIONS} instructions; remove rules"
-        )),
+        ))
     }
 }
 

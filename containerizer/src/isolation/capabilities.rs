@@ -63,9 +63,10 @@ impl CapabilitySet {
     pub(super) fn require_within(self, limit: CapabilitySet, name: &str) -> Result<(), String> {
         let excess = CapabilitySet(self.0 & !limit.0).iter();
         let excess: Vec<&str> = excess.map(|it| it.as_str_name()).collect();
-        match excess.is_empty() {
-            true => Ok(()),
-            false => Err(format!("{} must also be in {name}", excess.join(", "))),
+        if excess.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("{} must also be in {name}", excess.join(", ")))
         }
     }
 }

@@ -191,9 +191,10 @@ impl<'a> IsolationRequest<'a> {
         if let Some(ambient) = ambient {
             capabilities::authorize_ambient(self.config, ambient).map_err(field_error)?;
         }
-        let held = match is_root {
-            true => capabilities.bounding.unwrap_or(CapabilitySet::ALL),
-            false => ambient.unwrap_or_default(),
+        let held = if is_root {
+            capabilities.bounding.unwrap_or(CapabilitySet::ALL)
+        } else {
+            ambient.unwrap_or_default()
         };
         let seccomp = profile.map(|it| seccomp::compile(&it, held)).transpose();
         let seccomp = seccomp.map_err(LaunchError::invalid)?;
@@ -232,9 +233,10 @@ impl<'a> IsolationRequest<'a> {
         let has_mode = own.is_some_and(|it| it.ipc_mode() != IpcMode::Unknown)
             || self.ancestors.iter().any(is_private);
         let megabytes = own.and_then(|it| it.shm_size).filter(|it| *it > 0);
-        let owner = match has_mode {
-            true => self.prepare_ipc().await?,
-            false => None,
+        let owner = if has_mode {
+            self.prepare_ipc().await?
+        } else {
+            None
         };
         let shm = has_mode.then(|| match owner.filter(|it| is_private(it)) {
             Some(owner) => self.namespaces.shm(&owner.container_id),
@@ -267,9 +269,10 @@ impl<'a> IsolationRequest<'a> {
             seccomp_config_dir: self.config.seccomp_config_dir.clone(),
             ..IsolationConfig::default()
         };
-        let config = match spec.container.iter().any(|it| it.r#type() == Type::Docker) {
-            true => &without_defaults,
-            false => self.config,
+        let config = if spec.container.iter().any(|it| it.r#type() == Type::Docker) {
+            &without_defaults
+        } else {
+            self.config
         };
         if own.is_some_and(|it| it.ipc_mode() == IpcMode::ShareParent)
             && (config.disallow_agent_ipc_namespace || self.ancestors.iter().any(is_private))

@@ -50,9 +50,10 @@ pub(super) fn profile_path(config: &IsolationConfig, name: &str) -> Result<PathB
     let dir = config.seccomp_config_dir.as_ref();
     let dir = dir.ok_or("the agent has no profiles; start it with --seccomp_config_dir")?;
     let is_plain = |it| matches!(it, Component::Normal(_));
-    match !name.is_empty() && Path::new(name).components().all(is_plain) {
-        true => Ok(dir.join(name)),
-        false => Err(format!("{name:?} must name a file in --seccomp_config_dir")),
+    if !name.is_empty() && Path::new(name).components().all(is_plain) {
+        Ok(dir.join(name))
+    } else {
+        Err(format!("{name:?} must name a file in --seccomp_config_dir"))
     }
 }
 
@@ -200,9 +201,10 @@ fn compile_text(
             return Err(describe("args.index must be from 0 to 5".to_owned()));
         }
         // As in runc, conditions are alternatives if two of them test the same argument.
-        let alternatives: Vec<Vec<Condition>> = match indexes.len() < conditions.len() {
-            true => conditions.iter().map(|it| vec![*it]).collect(),
-            false => vec![conditions],
+        let alternatives: Vec<Vec<Condition>> = if indexes.len() < conditions.len() {
+            conditions.iter().map(|it| vec![*it]).collect()
+        } else {
+            vec![conditions]
         };
         let names = entry.names.iter().flatten().chain(&entry.name);
         for number in names.filter_map(|it| syscall_number(it)) {

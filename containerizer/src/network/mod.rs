@@ -209,12 +209,11 @@ impl Networks {
         let id = &spec.container_id;
         let dir = self.config.state_dir.join(id);
         let is_cni = !record.attachments.is_empty();
-        let not_cni = match is_cni {
-            true => "",
-            false => {
-                "it is not in `tepui network list`, and no file in --network_cni_config_dir defines \
+        let not_cni = if is_cni {
+            ""
+        } else {
+            "it is not in `tepui network list`, and no file in --network_cni_config_dir defines \
                  it, so it means a Docker network: "
-            }
         };
         if record.has_pause && self.pause.is_none() {
             return Err(format!("{not_cni}Docker is disabled by --containerizers"));
@@ -266,9 +265,10 @@ impl Networks {
                 ));
             }
         }
-        match is_cni {
-            true => etc_files::write(&dir, hostname, &addresses, self.dns_candidates(&record)),
-            false => record.write(&dir).await,
+        if is_cni {
+            etc_files::write(&dir, hostname, &addresses, self.dns_candidates(&record))
+        } else {
+            record.write(&dir).await
         }
         .map_err(disk_error)?;
         self.entries.lock().insert(id.clone(), (&record).into());

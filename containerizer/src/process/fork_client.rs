@@ -157,13 +157,14 @@ impl ForkServer {
         // Close the agent's copy of the shim's end; otherwise the shim's death would not cause EOF.
         drop(peer);
         let (message, pidfd) = receive_reply(&socket).await?;
-        match message.is_empty() {
-            true => Err(io::ErrorKind::UnexpectedEof.into()),
-            false => Ok(ForkReply {
+        if message.is_empty() {
+            Err(io::ErrorKind::UnexpectedEof.into())
+        } else {
+            Ok(ForkReply {
                 socket,
                 message,
                 pidfd,
-            }),
+            })
         }
     }
 

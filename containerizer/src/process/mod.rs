@@ -176,9 +176,10 @@ impl ProcessLauncher {
         isolation: &ProcessIsolation,
     ) -> Result<(), LaunchError> {
         if isolation.requires_pid_namespace && !self.uses_pid_namespace(spec) {
-            let cause = match self.pid_namespace {
-                true => "remove container.linux_info.share_pid_namespace",
-                false => "it cannot create PID namespaces",
+            let cause = if self.pid_namespace {
+                "remove container.linux_info.share_pid_namespace"
+            } else {
+                "it cannot create PID namespaces"
             };
             return Err(LaunchError::invalid(format!(
                 "this agent runs with --disallow_sharing_agent_pid_namespace: {cause}"

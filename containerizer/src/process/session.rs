@@ -209,9 +209,10 @@ async fn read_environment(
     variables: &mut Environment,
 ) -> Result<(), String> {
     let describe = |error: io::Error| format!("cannot read the task's environment: {error}");
-    let file = match task.is_available() {
-        true => Some(task.request_file("environment").await.map_err(describe)?),
-        false => None,
+    let file = if task.is_available() {
+        Some(task.request_file("environment").await.map_err(describe)?)
+    } else {
+        None
     };
     let read = move || {
         let mut bytes = Vec::new();

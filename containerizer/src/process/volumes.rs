@@ -234,9 +234,10 @@ fn add_volume(
     let to = target.path();
     if mount_namespace {
         if is_relative {
-            let created = match is_dir {
-                true => target.ensure_dir(),
-                false => target.ensure_file(),
+            let created = if is_dir {
+                target.ensure_dir()
+            } else {
+                target.ensure_file()
             };
             created.map_err(|error| volume_error(&to, &error))?;
         } else if image_of(spec).is_none() && !to.exists() {
@@ -302,9 +303,10 @@ fn ensure_mount_point(
         relative: relative.to_owned(),
         ..ResolvedPath::from_root(root.clone())
     };
-    let created = match is_dir {
-        true => resolved.ensure_dir(),
-        false => resolved.ensure_file(),
+    let created = if is_dir {
+        resolved.ensure_dir()
+    } else {
+        resolved.ensure_file()
     };
     created
         .map_err(|error| volume_error(path, &error))

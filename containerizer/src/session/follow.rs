@@ -104,11 +104,12 @@ impl Follower {
         for chunk in chunks.map_err(|it| it.to_string())? {
             self.cursor[chunk.stream as usize] += chunk.data.len() as u64;
             for part in chunk.data.chunks(CHUNK_BYTES) {
-                let data = match self.adds_carriage_returns {
-                    true => Vec::from_iter(part.split(|it| *it == b'\n'))
+                let data = if self.adds_carriage_returns {
+                    Vec::from_iter(part.split(|it| *it == b'\n'))
                         .join(&b"\r\n"[..])
-                        .into(),
-                    false => Bytes::copy_from_slice(part),
+                        .into()
+                } else {
+                    Bytes::copy_from_slice(part)
                 };
                 let message = match chunk.stream {
                     OutputStream::Stdout => SessionOutput::Stdout(data),

@@ -155,21 +155,23 @@ fn from_variables(
 fn driver_name(name: Option<&str>, field: &str) -> Result<String, String> {
     let name = name.filter(|it| !it.is_empty()).unwrap_or(DEFAULT_DRIVER);
     let is_allowed = |it: char| it.is_ascii_alphanumeric() || matches!(it, '-' | '_' | '.');
-    match name.chars().all(is_allowed) && !name.starts_with('.') {
-        true => Ok(name.to_owned()),
-        false => Err(format!(
+    if name.chars().all(is_allowed) && !name.starts_with('.') {
+        Ok(name.to_owned())
+    } else {
+        Err(format!(
             "{field} is {name:?}: expected letters, digits, '-', '_' and '.', not starting with '.'"
-        )),
+        ))
     }
 }
 
 /// Validates a volume's name. Plugins use it as a directory name.
 fn volume_name(name: &str, field: &str) -> Result<String, String> {
-    match name.split('/').any(|it| matches!(it, "" | "." | "..")) {
-        true => Err(format!(
+    if name.split('/').any(|it| matches!(it, "" | "." | "..")) {
+        Err(format!(
             "{field} is {name:?}: expected the name of a volume, not a path"
-        )),
-        false => Ok(name.to_owned()),
+        ))
+    } else {
+        Ok(name.to_owned())
     }
 }
 

@@ -126,9 +126,10 @@ impl Feed {
 
 async fn status(State(status): State<watch::Receiver<Status>>) -> impl IntoResponse {
     let status = status.borrow().clone();
-    match status.stale {
-        true => (StatusCode::SERVICE_UNAVAILABLE, Json(status)),
-        false => (StatusCode::OK, Json(status)),
+    if status.stale {
+        (StatusCode::SERVICE_UNAVAILABLE, Json(status))
+    } else {
+        (StatusCode::OK, Json(status))
     }
 }
 

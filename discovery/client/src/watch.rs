@@ -91,9 +91,10 @@ impl Backoff {
             tracing::warn!(error, "cannot watch the endpoint table; retrying");
         }
         self.last_error = error;
-        self.delay = match has_connected {
-            true => MIN_RETRY_DELAY,
-            false => (self.delay * 2).clamp(MIN_RETRY_DELAY, MAX_RETRY_DELAY),
+        self.delay = if has_connected {
+            MIN_RETRY_DELAY
+        } else {
+            (self.delay * 2).clamp(MIN_RETRY_DELAY, MAX_RETRY_DELAY)
         };
         tokio::time::sleep(self.delay).await;
     }

@@ -237,12 +237,13 @@ impl Api {
         let is_of_marathon = tags.contains(&self.options.consul_tag)
             && tags.iter().any(|it| it.starts_with("marathon-task:"));
         let owner = meta.and_then(|it| it.cluster.as_deref());
-        match (owner.is_some() && owner == self.predecessor())
+        if (owner.is_some() && owner == self.predecessor())
             || (is_of_mesos && self.adopts(Format::Mesos))
             || (is_of_marathon && self.adopts(Format::Marathon))
         {
-            true => Found::Ours(Fingerprint { hash: 0, checks }),
-            false => Found::Foreign,
+            Found::Ours(Fingerprint { hash: 0, checks })
+        } else {
+            Found::Foreign
         }
     }
 
@@ -315,9 +316,10 @@ impl Api {
                 self.write_to_agent(agent, node, write, service).await?
             }
         };
-        Ok(match is_ours {
-            true => write.entry.as_ref().map(|it| Found::Ours(it.fingerprint())),
-            false => Some(Found::Foreign),
+        Ok(if is_ours {
+            write.entry.as_ref().map(|it| Found::Ours(it.fingerprint()))
+        } else {
+            Some(Found::Foreign)
         })
     }
 

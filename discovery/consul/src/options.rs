@@ -53,9 +53,10 @@ fn task_tag(text: &str) -> Result<TaskTag, &'static str> {
 
 fn kv_prefix(text: &str) -> Result<String, &'static str> {
     let prefix = text.trim_matches('/');
-    match prefix.split('/').any(|it| matches!(it, "" | "." | "..")) {
-        true => Err("expected a key such as marathon or clusters/eu"),
-        false => Ok(prefix.to_owned()),
+    if prefix.split('/').any(|it| matches!(it, "" | "." | "..")) {
+        Err("expected a key such as marathon or clusters/eu")
+    } else {
+        Ok(prefix.to_owned())
     }
 }
 

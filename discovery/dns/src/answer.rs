@@ -70,9 +70,10 @@ fn answer_from_zone(
         }
     });
     let is_empty = sets.iter().all(|it| it.is_empty());
-    let code = match is_empty && !zone.exists(name) {
-        true => ResponseCode::NXDomain,
-        false => ResponseCode::NoError,
+    let code = if is_empty && !zone.exists(name) {
+        ResponseCode::NXDomain
+    } else {
+        ResponseCode::NoError
     };
     let mut response = Response::new(request, code, config, out);
     response.set_authoritative();

@@ -80,9 +80,10 @@ pub(crate) async fn serve(stream: TcpStream, routes: Router) -> hyper::Result<()
 }
 
 async fn health(State(api): State<Api>) -> Response {
-    match api.shared.zone().is_some() {
-        true => "OK\n".into_response(),
-        false => NO_TABLE.into_response(),
+    if api.shared.zone().is_some() {
+        "OK\n".into_response()
+    } else {
+        NO_TABLE.into_response()
     }
 }
 

@@ -70,14 +70,13 @@ impl Request {
         };
         let mut name = String::with_capacity(question.name.len());
         for label in question.name.iter() {
-            name.extend(
-                label
-                    .iter()
-                    .map(|it| match it.is_ascii_graphic() && *it != b'.' {
-                        true => char::from(it.to_ascii_lowercase()),
-                        false => ' ',
-                    }),
-            );
+            name.extend(label.iter().map(|it| {
+                if it.is_ascii_graphic() && *it != b'.' {
+                    char::from(it.to_ascii_lowercase())
+                } else {
+                    ' '
+                }
+            }));
             name.push('.');
         }
         name.pop();

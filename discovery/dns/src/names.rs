@@ -45,12 +45,13 @@ fn label(text: &str, config: &Config) -> String {
         _ => it.is_ascii_alphanumeric().then(|| it.to_ascii_lowercase()),
     };
     let text: String = text.chars().filter_map(clean).collect();
-    let (text, limit) = match config.enforce_rfc952 {
-        true => (
+    let (text, limit) = if config.enforce_rfc952 {
+        (
             text.trim_start_matches(|it: char| !it.is_ascii_alphabetic()),
             24,
-        ),
-        false => (text.trim_start_matches('-'), MAX_LABEL),
+        )
+    } else {
+        (text.trim_start_matches('-'), MAX_LABEL)
     };
     // Dashes before the cut give way to the characters that follow them.
     let (head, tail) = text.split_at(text.len().min(limit));
@@ -237,9 +238,10 @@ impl Instance {
 
     /// Returns the addresses of the task's own name.
     pub(crate) fn addresses(&self, view: View) -> &[IpAddr] {
-        match view.is_host {
-            true => slice::from_ref(&self.host_address),
-            false => &self.addresses,
+        if view.is_host {
+            slice::from_ref(&self.host_address)
+        } else {
+            &self.addresses
         }
     }
 

@@ -317,12 +317,13 @@ mod tests {
                 });
                 let state =
                     [EndpointState::Ready, EndpointState::Draining][random.random_range(0..2)];
-                match random.random_ratio(1, 3) {
-                    true => drop(next.tasks.remove(key)),
-                    false => next.put_task(Task {
+                if random.random_ratio(1, 3) {
+                    drop(next.tasks.remove(key))
+                } else {
+                    next.put_task(Task {
                         state,
                         ..(**task).clone()
-                    }),
+                    })
                 }
             }
             zone.apply(Changes::between(&table, &next, &config), &config);

@@ -94,9 +94,10 @@ pub(crate) async fn watch_fitness(
         };
         if verdict != last {
             if table.is_some() && !verdict.is_healthy {
-                let reason = match verdict.has_current_peer {
-                    true => "another balancer is current",
-                    false => "none of its backends answers",
+                let reason = if verdict.has_current_peer {
+                    "another balancer is current"
+                } else {
+                    "none of its backends answers"
                 };
                 tracing::error!("failing the health check: the table is stale, and {reason}");
             }

@@ -207,9 +207,10 @@ impl Port<'_> {
     /// Returns the name under which mesos-consul registers the port.
     fn consul_name(&self) -> String {
         let parts: Vec<_> = self.service.name.rsplit('/').collect();
-        let task_name = match self.service.is_app {
-            true => parts.join(".").trim_end_matches('.').to_owned(),
-            false => self.service.name.clone(),
+        let task_name = if self.service.is_app {
+            parts.join(".").trim_end_matches('.').to_owned()
+        } else {
+            self.service.name.clone()
         };
         let name = label(self.service, "overrideTaskName").unwrap_or(&task_name);
         let name = values::clean(name, "_-", '-').replace('_', "");
@@ -349,9 +350,12 @@ impl Port<'_> {
             index.ok_or("the index of one of the service's ports")
         })?;
         let health_check = self.health_check(check_index.unwrap_or(self.index));
-        let bind_options = self.get("BIND_OPTIONS", |it| match options.allow_templates {
-            true => Ok(it.to_owned()),
-            false => values::bind_options(it),
+        let bind_options = self.get("BIND_OPTIONS", |it| {
+            if options.allow_templates {
+                Ok(it.to_owned())
+            } else {
+                values::bind_options(it)
+            }
         })?;
         let networks = self.get("BACKEND_NETWORK_ALLOWED_ACL", values::networks)?;
         let certificates = self.get("SSL_CERT", values::certificates)?;

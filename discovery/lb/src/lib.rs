@@ -100,9 +100,10 @@ fn client_address(options: &Options) -> String {
 /// Returns a name that is the same after a restart, and differs between the balancers of a host.
 fn default_name(options: &Options) -> String {
     let host = values::clean(&host_name(), "._-", '-');
-    match options.bind.is_unspecified() {
-        true => format!("{host}:{}", options.stats_port),
-        false => format!("{host}@{}:{}", options.bind, options.stats_port),
+    if options.bind.is_unspecified() {
+        format!("{host}:{}", options.stats_port)
+    } else {
+        format!("{host}@{}:{}", options.bind, options.stats_port)
     }
 }
 

@@ -61,9 +61,10 @@ impl Loader {
         }
         let mut loader = Loader {
             extra,
-            default_sources: match options.ssl_certs.is_empty() {
-                true => vec![certificates::self_signed(&haproxy, &options.domain)?],
-                false => options.ssl_certs.clone(),
+            default_sources: if options.ssl_certs.is_empty() {
+                vec![certificates::self_signed(&haproxy, &options.domain)?]
+            } else {
+                options.ssl_certs.clone()
             },
             options,
             haproxy,

@@ -311,9 +311,10 @@ struct Planner<'a> {
 
 impl<'a> Planner<'a> {
     fn port_claim(&self, address: SocketAddr) -> String {
-        match address.ip() == self.options.bind || self.wildcard_ports.contains(&address.port()) {
-            true => format!("port {}", address.port()),
-            false => format!("address {address}"),
+        if address.ip() == self.options.bind || self.wildcard_ports.contains(&address.port()) {
+            format!("port {}", address.port())
+        } else {
+            format!("address {address}")
         }
     }
 

@@ -124,9 +124,10 @@ async fn forward_log(stderr: ChildStderr) {
     while let Ok(Some(line)) = lines.next_segment().await {
         let line = String::from_utf8_lossy(&line);
         // A service without ready tasks is no fault of the balancer.
-        match line.starts_with("[ALERT]") && !line.contains("has no server available") {
-            true => tracing::warn!("HAProxy: {line}"),
-            false => tracing::debug!("HAProxy: {line}"),
+        if line.starts_with("[ALERT]") && !line.contains("has no server available") {
+            tracing::warn!("HAProxy: {line}")
+        } else {
+            tracing::debug!("HAProxy: {line}")
         }
     }
 }

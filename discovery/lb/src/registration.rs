@@ -96,9 +96,10 @@ impl Registrar {
         let leader = self.feed.tables.borrow().as_ref()?.masters.leader.clone();
         let mut addresses = lookup_host(leader.to_string()).await.ok()?;
         let leader = addresses.find(|it| it.is_ipv4() || self.listener.is_ipv6())?;
-        let any: IpAddr = match leader.is_ipv4() {
-            true => Ipv4Addr::UNSPECIFIED.into(),
-            false => Ipv6Addr::UNSPECIFIED.into(),
+        let any: IpAddr = if leader.is_ipv4() {
+            Ipv4Addr::UNSPECIFIED.into()
+        } else {
+            Ipv6Addr::UNSPECIFIED.into()
         };
         // Connecting a UDP socket chooses the route and sends nothing.
         let socket = UdpSocket::bind((any, 0)).await.ok()?;

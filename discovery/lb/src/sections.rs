@@ -88,9 +88,10 @@ pub(crate) struct Listener {
 pub(crate) fn tls_options(certificates: &[String]) -> String {
     let lists = certificates.iter().filter(|it| it.ends_with(".list"));
     let files: String = lists.map(|it| format!(" crt-list {it}")).collect();
-    match files.is_empty() {
-        true => files,
-        false => format!(" ssl{files}"),
+    if files.is_empty() {
+        files
+    } else {
+        format!(" ssl{files}")
     }
 }
 
@@ -123,12 +124,13 @@ pub(crate) fn render(
         "  hash-type consistent".to_owned(),
     ];
     if !route.allowed_networks.is_empty() {
-        let (template, refusal) = match route.is_http {
-            true => ("HTTP_BACKEND_NETWORK_ALLOWED_ACL", "http-request deny"),
-            false => (
+        let (template, refusal) = if route.is_http {
+            ("HTTP_BACKEND_NETWORK_ALLOWED_ACL", "http-request deny")
+        } else {
+            (
                 "TCP_BACKEND_NETWORK_ALLOWED_ACL",
                 "tcp-request content reject",
-            ),
+            )
         };
         let acl = |it| format!("  acl network_allowed src {it}\n");
         backend.push(part(

@@ -126,9 +126,10 @@ async fn respond(State(status): State<Status>, uri: Uri) -> (StatusCode, String)
             Some("HAProxy will be reloaded\n".to_owned())
         }
         PRIORITY_PATH => {
-            return match status.verdicts.borrow().has_priority {
-                true => (StatusCode::OK, "full\n".to_owned()),
-                false => (StatusCode::SERVICE_UNAVAILABLE, "lowest\n".to_owned()),
+            return if status.verdicts.borrow().has_priority {
+                (StatusCode::OK, "full\n".to_owned())
+            } else {
+                (StatusCode::SERVICE_UNAVAILABLE, "lowest\n".to_owned())
             };
         }
         _ => return (StatusCode::NOT_FOUND, "see /haproxy?stats\n".to_owned()),

@@ -20,9 +20,10 @@ fn format_url(scheme: &str, host: &str, port: u16, path: &str) -> String {
 /// Returns the URL of a host name and path on the shared ports, or `None` if they are closed or the
 /// name is a wildcard.
 pub(crate) fn host_url(options: &Options, route: &Route, host: &str, path: &str) -> Option<String> {
-    let (scheme, port) = match route.redirects_to_https || options.http_port == 0 {
-        true => ("https", options.https_port),
-        false => ("http", options.http_port),
+    let (scheme, port) = if route.redirects_to_https || options.http_port == 0 {
+        ("https", options.https_port)
+    } else {
+        ("http", options.http_port)
     };
     let is_open = port != 0 && !options.dont_bind_http_https;
     (is_open && values::wildcard_suffix(host).is_none())

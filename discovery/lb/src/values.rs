@@ -36,9 +36,12 @@ pub(crate) fn is_word(text: &str, others: &str) -> bool {
 
 /// Replaces everything but letters, digits and the characters in `others`.
 pub(crate) fn clean(text: &str, others: &str, replacement: char) -> String {
-    let keep = |it: char| match it.is_ascii_alphanumeric() || others.contains(it) {
-        true => it,
-        false => replacement,
+    let keep = |it: char| {
+        if it.is_ascii_alphanumeric() || others.contains(it) {
+            it
+        } else {
+            replacement
+        }
     };
     text.chars().take(MAX_WORD).map(keep).collect()
 }
@@ -87,9 +90,10 @@ pub(crate) fn hosts(text: &str) -> Parsed<Vec<String>> {
         let with_port = word.split_once(':').filter(|it| port(it.1).is_ok());
         let name = with_port.map_or(word, |it| it.0);
         let domain = name.strip_prefix("*.").unwrap_or(name);
-        match is_word(domain, ".-_") && !domain.starts_with('-') {
-            true => Ok(name.to_ascii_lowercase()),
-            false => Err("host names such as a.example.org or *.example.org, separated by commas"),
+        if is_word(domain, ".-_") && !domain.starts_with('-') {
+            Ok(name.to_ascii_lowercase())
+        } else {
+            Err("host names such as a.example.org or *.example.org, separated by commas")
         }
     };
     words.map(host).collect()
@@ -111,9 +115,10 @@ pub(crate) fn host_pattern(host: &str, ignores_case: bool) -> String {
 const PATH_CHARACTERS: &str = "/-._~%+=:@,!$&()*";
 
 pub(crate) fn path(text: &str) -> Parsed<String> {
-    match text.starts_with('/') && is_word(text, PATH_CHARACTERS) {
-        true => Ok(text.to_owned()),
-        false => Err("a path that starts with /, with special characters percent-encoded"),
+    if text.starts_with('/') && is_word(text, PATH_CHARACTERS) {
+        Ok(text.to_owned())
+    } else {
+        Err("a path that starts with /, with special characters percent-encoded")
     }
 }
 
@@ -149,9 +154,10 @@ pub(crate) fn route(host: &str, prefix: Option<&str>) -> Parsed<(String, Option<
 }
 
 pub(crate) fn location(text: &str) -> Parsed<String> {
-    match is_word(text, &format!("{PATH_CHARACTERS}?#")) {
-        true => Ok(text.to_owned()),
-        false => Err("a path or URL, with special characters percent-encoded"),
+    if is_word(text, &format!("{PATH_CHARACTERS}?#")) {
+        Ok(text.to_owned())
+    } else {
+        Err("a path or URL, with special characters percent-encoded")
     }
 }
 

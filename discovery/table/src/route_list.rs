@@ -39,16 +39,13 @@ fn parse_reports<'a>(variables: impl Iterator<Item = (&'a str, &'a [u8])>) -> Re
 /// Returns the name that `tepui dns` gives the service in its default domain, or `None` if it would
 /// have to change characters to make one.
 fn dns_name(table: &Table, service: &Service) -> Option<String> {
-    let name = match service.is_app {
-        true => {
-            let segments = service.name.trim_start_matches('/').rsplit('/');
-            segments.collect::<Vec<_>>().join(".")
-        }
-        false => {
-            let task = table.tasks_of(&service.key).next()?;
-            let name = task.discovery_name.clone().filter(|it| !it.is_empty());
-            name.unwrap_or_else(|| task.name.replace(['.', '_'], "-"))
-        }
+    let name = if service.is_app {
+        let segments = service.name.trim_start_matches('/').rsplit('/');
+        segments.collect::<Vec<_>>().join(".")
+    } else {
+        let task = table.tasks_of(&service.key).next()?;
+        let name = task.discovery_name.clone().filter(|it| !it.is_empty());
+        name.unwrap_or_else(|| task.name.replace(['.', '_'], "-"))
     };
     let name = format!("{name}.{}.mesos", service.framework).to_ascii_lowercase();
     let is_label = |label: &str| {

@@ -122,9 +122,10 @@ pub(crate) fn derive(
         has_run,
         is_checked,
         is_ready,
-    } = match source.is_pod {
-        true => merge(tasks.collect::<Option<_>>()?)?,
-        false => tasks.next()??,
+    } = if source.is_pod {
+        merge(tasks.collect::<Option<_>>()?)?
+    } else {
+        tasks.next()??
     };
     if let (None, Some(executor)) = (&info.executor, source.executor) {
         info.executor = wire::ExecutorInfo::decode(&executor.executor_info_payload[..]).ok();
@@ -157,9 +158,10 @@ pub(crate) fn derive(
         service: Arc::default(),
         id: source.id.clone(),
         discovery_name: info.discovery.as_ref().map(|it| it.name().to_owned()),
-        state: match is_ready {
-            true => EndpointState::Ready,
-            false => EndpointState::Starting,
+        state: if is_ready {
+            EndpointState::Ready
+        } else {
+            EndpointState::Starting
         },
         since: 0,
         is_checked,

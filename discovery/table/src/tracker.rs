@@ -616,9 +616,10 @@ impl EndpointTracker {
         }
         self.balancers.describe(Arc::make_mut(&mut service));
         if service.balancers.is_empty() == self.drain_state.balanced.contains(&name) {
-            match service.balancers.is_empty() {
-                true => self.drain_state.balanced.remove(&name),
-                false => self.drain_state.balanced.insert(name),
+            if service.balancers.is_empty() {
+                self.drain_state.balanced.remove(&name);
+            } else {
+                self.drain_state.balanced.insert(name);
             };
         }
         self.table.put_service(service);

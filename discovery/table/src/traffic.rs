@@ -181,9 +181,10 @@ impl History {
         let oldest = self.started_at.max(now.saturating_sub(KEPT_SECONDS));
         let span = now.saturating_sub(since.max(oldest));
         // A client that asks for the last hour is a little late by the time that it is answered.
-        let unit = match span > FINE_SECONDS + MIN_POINT_STEP {
-            true => COARSE_STEP,
-            false => MIN_POINT_STEP,
+        let unit = if span > FINE_SECONDS + MIN_POINT_STEP {
+            COARSE_STEP
+        } else {
+            MIN_POINT_STEP
         };
         let step = (span / MAX_POINTS).max(1).next_multiple_of(unit);
         let mut versions = Vec::new();

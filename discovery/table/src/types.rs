@@ -121,9 +121,10 @@ pub enum Protocol {
 
 impl Protocol {
     pub(crate) fn from_name(name: &str) -> Protocol {
-        match name.trim().eq_ignore_ascii_case("udp") {
-            true => Protocol::Udp,
-            false => Protocol::Tcp,
+        if name.trim().eq_ignore_ascii_case("udp") {
+            Protocol::Udp
+        } else {
+            Protocol::Tcp
         }
     }
 }
@@ -218,9 +219,10 @@ fn without_spare_capacity<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<End
 impl Task {
     /// Returns the labels that apply to the task: its app's current ones, or else its own.
     pub fn labels<'a>(&'a self, service: &'a Service) -> &'a Labels {
-        match service.is_app {
-            true => &service.labels,
-            false => &self.labels,
+        if service.is_app {
+            &service.labels
+        } else {
+            &self.labels
         }
     }
 
@@ -344,9 +346,10 @@ impl Address {
 
 impl std::fmt::Display for Address {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self.host.contains(':') {
-            true => write!(f, "[{}]:{}", self.host, self.port),
-            false => write!(f, "{}:{}", self.host, self.port),
+        if self.host.contains(':') {
+            write!(f, "[{}]:{}", self.host, self.port)
+        } else {
+            write!(f, "{}:{}", self.host, self.port)
         }
     }
 }

@@ -197,12 +197,13 @@ impl ChronosApiState {
             return response;
         }
         // Most requests have no body, so skip the read.
-        let bytes = match body.is_end_stream() {
-            true => Bytes::new(),
-            false => match body::read(&parts.headers, body).await {
+        let bytes = if body.is_end_stream() {
+            Bytes::new()
+        } else {
+            match body::read(&parts.headers, body).await {
                 Ok(bytes) => bytes,
                 Err(rejection) => return *rejection,
-            },
+            }
         };
         let (state, options) = (self.clone(), ResponseOptions::from_request(&parts));
         // Run on a blocking thread, because a response may list a very large number of jobs.
@@ -268,14 +269,15 @@ impl ChronosApiState {
         let (is_json, options) = (path == "/metrics", ResponseOptions::from_request(parts));
         let response = run_blocking(move || {
             let (http_metrics, view) = (&self.http_metrics, self.view());
-            match is_json {
-                true => options.json(metrics::json(http_metrics, &view).to_string()),
-                false => options.body(
+            if is_json {
+                options.json(metrics::json(http_metrics, &view).to_string())
+            } else {
+                options.body(
                     CONTENT_TYPE,
                     (metrics::prometheus_text(http_metrics, &view)
                         + &health::prometheus_text(&self.common_flags))
                         .into(),
-                ),
+                )
             }
         });
         Some(response.await)

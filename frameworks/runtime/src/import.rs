@@ -145,9 +145,10 @@ impl ImportClient {
         credentials: Option<&Path>,
         tls: Option<&Tls>,
     ) -> Result<ImportClient> {
-        let full_url = match url.contains("://") {
-            true => url.to_owned(),
-            false => format!("http://{url}"),
+        let full_url = if url.contains("://") {
+            url.to_owned()
+        } else {
+            format!("http://{url}")
         };
         let uri: Uri = full_url
             .parse()

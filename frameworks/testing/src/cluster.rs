@@ -196,12 +196,13 @@ impl FakeCluster {
             call::Type::Reconcile => {
                 let requested = &call.reconcile.as_ref().expect("RECONCILE has a body").tasks;
                 let all_tasks: Vec<String> = self.tasks.keys().cloned().collect();
-                let requested: Vec<String> = match requested.is_empty() {
-                    true => all_tasks,
-                    false => requested
+                let requested: Vec<String> = if requested.is_empty() {
+                    all_tasks
+                } else {
+                    requested
                         .iter()
                         .map(|it| it.task_id.value.clone())
-                        .collect(),
+                        .collect()
                 };
                 requested
                     .iter()
@@ -372,9 +373,10 @@ impl FakeCluster {
             return self.queue_status_update(id, None, TaskState::TaskGone, reason);
         };
         let agent = task.info.agent_id.value.clone();
-        let state = match self.agents[&agent].is_reachable {
-            true => task.state,
-            false => TaskState::TaskUnreachable,
+        let state = if self.agents[&agent].is_reachable {
+            task.state
+        } else {
+            TaskState::TaskUnreachable
         };
         let probes = task.probes.clone();
         let healthy = (!probes.is_empty()).then(|| probes.iter().all(|it| it.success));

@@ -49,9 +49,10 @@ impl AuthzRequest {
             object: it.map(str::to_owned),
         });
         let authz_requests: Vec<AuthzRequest> = authz_requests.collect();
-        match authz_requests.is_empty() {
-            true => AuthzRequest::without_object(action),
-            false => authz_requests,
+        if authz_requests.is_empty() {
+            AuthzRequest::without_object(action)
+        } else {
+            authz_requests
         }
     }
 
@@ -65,9 +66,10 @@ impl AuthzRequest {
             object: Some(it.as_ref().to_owned()),
         });
         let authz_requests: Vec<AuthzRequest> = authz_requests.collect();
-        match authz_requests.is_empty() {
-            true => AuthzRequest::without_object(action),
-            false => authz_requests,
+        if authz_requests.is_empty() {
+            AuthzRequest::without_object(action)
+        } else {
+            authz_requests
         }
     }
 }
@@ -452,8 +454,9 @@ fn reserve_authz_requests(source: &Resources, resources: &Resources) -> Vec<Auth
             reserved_roles,
         ));
     }
-    match authz_requests.is_empty() {
-        true => AuthzRequest::without_object(Action::ReserveResources),
-        false => authz_requests,
+    if authz_requests.is_empty() {
+        AuthzRequest::without_object(Action::ReserveResources)
+    } else {
+        authz_requests
     }
 }

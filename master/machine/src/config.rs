@@ -220,10 +220,11 @@ impl MachineConfig {
     /// Returns the `host:port` at which clients reach this master.
     pub fn client_address(&self) -> String {
         let info = &self.master_info;
-        match info.hostname().contains(':') {
+        if info.hostname().contains(':') {
             // The host name is an IPv6 address.
-            true => format!("[{}]:{}", info.hostname(), info.port),
-            false => format!("{}:{}", info.hostname(), info.port),
+            format!("[{}]:{}", info.hostname(), info.port)
+        } else {
+            format!("{}:{}", info.hostname(), info.port)
         }
     }
 }

@@ -599,9 +599,10 @@ impl Machine {
             })),
             // A rejection is not backed by any log entry, and a permanent one shuts down the agent
             // and its tasks. A deposed leader must not send it.
-            condition: match is_shutdown_rejection {
-                true => SendCondition::LeadershipConfirmed,
-                false => SendCondition::Committed,
+            condition: if is_shutdown_rejection {
+                SendCondition::LeadershipConfirmed
+            } else {
+                SendCondition::Committed
             },
         });
     }

@@ -30,9 +30,10 @@ impl OperatorRejection {
 impl Machine {
     pub(crate) fn handle_operator_call(&mut self, input: OperatorInput) {
         let reply = input.reply;
-        let authz_requests = match input.is_internal {
-            true => Vec::new(),
-            false => self.operator_authz_requests(&input.request),
+        let authz_requests = if input.is_internal {
+            Vec::new()
+        } else {
+            self.operator_authz_requests(&input.request)
         };
         if let Err(forbidden) = self.authorize(input.principal.as_ref(), &authz_requests) {
             let message = forbidden.to_string();

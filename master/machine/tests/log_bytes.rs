@@ -97,9 +97,10 @@ fn entry_size(output: &MasterOutput) -> usize {
         operations,
         ..Default::default()
     };
-    match entry.operations.is_empty() {
-        true => 0,
-        false => entry.encoded_len(),
+    if entry.operations.is_empty() {
+        0
+    } else {
+        entry.encoded_len()
     }
 }
 

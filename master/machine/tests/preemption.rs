@@ -174,9 +174,10 @@ fn guarantee_counts_as_demand_while_the_framework_uses_what_is_freed() {
         cluster.wait(20);
         assert_eq!(cluster.victims(), [0, 1, 2, 3]);
         (0..4).for_each(|it| drop(cluster.end(it)));
-        match is_used {
-            true => cluster.launch(PROD, 0, 4),
-            false => cluster.decline(PROD),
+        if is_used {
+            cluster.launch(PROD, 0, 4);
+        } else {
+            cluster.decline(PROD);
         }
         cluster.wait(20);
         assert_eq!(

@@ -645,9 +645,10 @@ impl RandomHistory {
             .agents()
             .map(|(id, _)| id.to_string())
             .collect();
-        let agent = match agents.is_empty() {
-            true => "nobody".to_owned(),
-            false => agents[random.below(agents.len() as u64) as usize].clone(),
+        let agent = if agents.is_empty() {
+            "nobody".to_owned()
+        } else {
+            agents[random.below(agents.len() as u64) as usize].clone()
         };
         match random.below(14) {
             0 if random.below(4) == 0 => format!("operator gone {agent}"),

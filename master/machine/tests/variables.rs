@@ -744,15 +744,16 @@ fn variables_per_lease_are_limited() {
         (9_999..10_001, false),
     ] {
         let (response, _) = master.request("large", leased_write(numbers));
-        match is_done {
-            true => assert!(
+        if is_done {
+            assert!(
                 matches!(response, StateResponse::Written { .. }),
                 "{response:?}"
-            ),
-            false => assert!(
+            )
+        } else {
+            assert!(
                 is_rejected(&response, StateRejection::QuotaExceeded),
                 "{response:?}"
-            ),
+            )
         }
     }
 }

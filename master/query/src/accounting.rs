@@ -110,9 +110,10 @@ impl UsageQuery {
         if !self.by.contains(&DAY) {
             rows.sort_by(|(_, left), (_, right)| right[0].total_cmp(&left[0]));
         }
-        Ok(match self.is_csv {
-            true => self.render_csv(rows),
-            false => self.render_json(rows, total),
+        Ok(if self.is_csv {
+            self.render_csv(rows)
+        } else {
+            self.render_json(rows, total)
         })
     }
 

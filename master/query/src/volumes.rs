@@ -113,9 +113,10 @@ pub fn list(
         for volume in volumes.existing {
             let mut measured = report.iter().flat_map(|it| &it.measured);
             let measured = measured.find(|it| it.id == volume.id && it.role == volume.role);
-            let state = match in_use.contains(&(volume.role.clone(), volume.id.clone())) {
-                true => "in_use",
-                false => "idle",
+            let state = if in_use.contains(&(volume.role.clone(), volume.id.clone())) {
+                "in_use"
+            } else {
+                "idle"
             };
             let used_bytes = measured.map(|it| it.used_bytes);
             rows.push(VolumeRow::new(volume, id, &host, used_bytes, state));

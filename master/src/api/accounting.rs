@@ -40,9 +40,10 @@ pub(crate) async fn handle(
         }
         let query = UsageQuery::parse(parts.uri.query().unwrap_or_default(), now)?;
         let report = query.render(view.state(), &approver)?;
-        Ok(match query.is_csv {
-            true => options.body("text/csv; charset=utf-8", report.into()),
-            false => options.json(report),
+        Ok(if query.is_csv {
+            options.body("text/csv; charset=utf-8", report.into())
+        } else {
+            options.json(report)
         })
     };
     let response = run_blocking(render).await.map_err(ApiError::bad_request)?;

@@ -548,9 +548,10 @@ impl LinkWriter {
         while !self.is_closed
             && (batch.is_empty() || batch.len() < links::BATCH_BYTES && self.has_queued_message())
         {
-            let message = match self.active_stream.is_some() {
-                true => self.next_session_message().await,
-                false => self.next_idle_message().await,
+            let message = if self.active_stream.is_some() {
+                self.next_session_message().await
+            } else {
+                self.next_idle_message().await
             };
             match message {
                 Some(Some(message)) => grpc_framing::append_message(&*message, &mut batch),

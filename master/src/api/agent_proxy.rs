@@ -324,14 +324,13 @@ fn sandbox_user(rules: &Authorizer, view: &View, framework: &str, task: &str) ->
     let mut tasks = live.chain(state.completed_tasks(&id));
     let record = tasks.find(|it| it.task_id.as_str() == task || it.executor_id() == task)?;
     let info = record.info_payload();
-    let explicit_user = match !record.executor_id().is_empty() && !has_executor_info(info) {
+    let explicit_user = if !record.executor_id().is_empty() && !has_executor_info(info) {
         // In a task group, the sandbox belongs to the executor, so only the executor's user counts.
-        true => {
-            let executor = state.executor(&id, &record.agent_id, &record.executor_id().into());
-            let executor = executor.filter(|it| it.container_id == record.container_id())?;
-            user_of_command(&executor.executor_info_payload)
-        }
-        false => user_of_task(info),
+        let executor = state.executor(&id, &record.agent_id, &record.executor_id().into());
+        let executor = executor.filter(|it| it.container_id == record.container_id())?;
+        user_of_command(&executor.executor_info_payload)
+    } else {
+        user_of_task(info)
     };
     let framework = || state.framework(&id).map(|it| user_of_framework(it));
     explicit_user

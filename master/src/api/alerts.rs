@@ -69,9 +69,12 @@ fn health_alerts(app: &AppContext) -> impl Iterator<Item = Alert> {
         &metrics,
     );
     let findings = own.into_iter().chain(super::host_reports::findings(app));
-    findings.map(|it| match it.is_error {
-        true => master_alert(AlertLevel::Error, it.text()),
-        false => master_alert(AlertLevel::Warning, it.text()),
+    findings.map(|it| {
+        if it.is_error {
+            master_alert(AlertLevel::Error, it.text())
+        } else {
+            master_alert(AlertLevel::Warning, it.text())
+        }
     })
 }
 

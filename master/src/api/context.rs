@@ -554,13 +554,14 @@ impl Authenticator for AppContext {
         let principal = self
             .authenticate(realm, headers)
             .map_err(|reason| Box::new(respond::unauthorized(reason, realm_name(realm))))?;
-        match self.is_quarantined(principal.as_ref()) {
-            true => Err(Box::new(respond::text(
+        if self.is_quarantined(principal.as_ref()) {
+            Err(Box::new(respond::text(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "this principal is temporarily blocked because one of its requests caused an \
                  internal error; retry later",
-            ))),
-            false => Ok(principal),
+            )))
+        } else {
+            Ok(principal)
         }
     }
 

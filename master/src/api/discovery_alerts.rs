@@ -38,12 +38,13 @@ pub(super) fn collect(app: &AppContext) -> Vec<Alert> {
         names.or_default().push(name);
     }
     for ((is_restore, id), names) in by_table.into_iter().take(MAX_KEPT_ALERTS) {
-        let (level, what) = match is_restore {
-            true => (AlertLevel::Warning, "endpoints from before the restore are"),
-            false => (
+        let (level, what) = if is_restore {
+            (AlertLevel::Warning, "endpoints from before the restore are")
+        } else {
+            (
                 AlertLevel::Error,
                 "the endpoint table of another cluster is",
-            ),
+            )
         };
         let message = format!(
             "{what} still served by {}; to serve only this cluster's endpoints, run `tepui \

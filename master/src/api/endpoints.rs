@@ -164,9 +164,10 @@ pub(crate) async fn handle(
     let (options, port) = (ResponseOptions::from_request(&parts), param("port"));
     let render = move || {
         let snapshot = table.snapshot(&query.selection());
-        options.json(match is_prometheus {
-            true => to_json(&prometheus::targets(&snapshot, port.as_deref())),
-            false => to_json(&snapshot),
+        options.json(if is_prometheus {
+            to_json(&prometheus::targets(&snapshot, port.as_deref()))
+        } else {
+            to_json(&snapshot)
         })
     };
     Ok(run_blocking(render).await)

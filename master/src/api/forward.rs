@@ -314,9 +314,10 @@ pub(super) async fn send_to_leader(
     let response = response.map_err(|error| {
         let message = anyhow::anyhow!(tepui_errors::chain(&error));
         let error = anyhow::Error::new(error);
-        match error.chain().any(|it| it.is::<tonic::ConnectError>()) {
-            true => message.context(NotSent),
-            false => message,
+        if error.chain().any(|it| it.is::<tonic::ConnectError>()) {
+            message.context(NotSent)
+        } else {
+            message
         }
     })?;
     Ok(response.map(Body::new))

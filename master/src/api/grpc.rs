@@ -94,9 +94,10 @@ pub(crate) fn router(app: &Arc<AppContext>) -> anyhow::Result<Router> {
     Ok(
         Router::new().fallback(move |request: axum::extract::Request| {
             let encoding = request.headers().get("grpc-encoding");
-            let router = match encoding.is_some_and(|it| it != "identity") {
-                true => &compressed,
-                false => &plain,
+            let router = if encoding.is_some_and(|it| it != "identity") {
+                &compressed
+            } else {
+                &plain
             };
             router.clone().oneshot(request)
         }),
@@ -108,9 +109,10 @@ pub(crate) fn router(app: &Arc<AppContext>) -> anyhow::Result<Router> {
 async fn report_leadership(app: Arc<AppContext>, reporter: HealthReporter) {
     let (mut leadership, mut term) = (app.leadership.clone(), app.shared.subscribe_fence());
     loop {
-        match app.is_serving_as_leader() {
-            true => reporter.set_serving::<SchedulerService>().await,
-            false => reporter.set_not_serving::<SchedulerService>().await,
+        if app.is_serving_as_leader() {
+            reporter.set_serving::<SchedulerService>().await;
+        } else {
+            reporter.set_not_serving::<SchedulerService>().await;
         }
         let is_running = tokio::select! {
             changed = leadership.changed() => changed.is_ok(),
@@ -150,12 +152,13 @@ pub(crate) fn authenticate<T>(
     let rules = app.settings.authorizer.current();
     let admitted = rules.authorize_realm(client.principal.as_ref(), realm);
     admitted.map_err(|it| to_grpc_status(deny(&client, "gRPC call", &it)))?;
-    match app.is_quarantined(client.principal.as_ref()) {
-        true => Err(Status::unavailable(
+    if app.is_quarantined(client.principal.as_ref()) {
+        Err(Status::unavailable(
             "this principal is temporarily blocked because one of its requests caused an \
              internal error; retry later",
-        )),
-        false => Ok(client),
+        ))
+    } else {
+        Ok(client)
     }
 }
 

@@ -146,9 +146,10 @@ pub(super) fn findings(app: &AppContext) -> Vec<Finding> {
 
 /// Adds the numbers of hosts, which only the leader reports.
 pub(super) fn export_metrics(app: &AppContext, metrics: &mut Metrics) {
-    let states = match app.is_serving_as_leader() {
-        true => states(app, &hosts::current(app)),
-        false => Vec::new(),
+    let states = if app.is_serving_as_leader() {
+        states(app, &hosts::current(app))
+    } else {
+        Vec::new()
     };
     for name in ["unknown", "silent", "failing", "renewing", "current"] {
         let count = states.iter().filter(|it| it.name() == name).count();

@@ -232,12 +232,13 @@ pub(super) async fn handle_nodes(
 /// Returns the ID of the host that has sent a request, unless it was removed.
 fn identify(hosts: &Hosts, renewal: &Renewal) -> Result<String, ApiError> {
     let id = id_of(&renewal.secret);
-    match hosts.removed.contains(&id) {
-        true => Err(ApiError::new(
+    if hosts.removed.contains(&id) {
+        Err(ApiError::new(
             StatusCode::GONE,
             "this host was removed from the cluster",
-        )),
-        false => Ok(id),
+        ))
+    } else {
+        Ok(id)
     }
 }
 

@@ -72,9 +72,10 @@ pub(super) async fn current_view(app: &AppContext) -> Result<(Arc<View>, bool), 
 }
 
 pub(super) fn mark_if_stale(response: Response, is_stale: bool) -> Response {
-    match is_stale {
-        true => mark_stale(response),
-        false => response,
+    if is_stale {
+        mark_stale(response)
+    } else {
+        response
     }
 }
 

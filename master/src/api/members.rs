@@ -85,11 +85,12 @@ impl MembershipRequest {
         app.redirect_if_follower(&parts).await?;
         respond::check_method(&parts.method, "POST")?;
         let body = body::read(&parts.headers, body).await?;
-        let body = match body.is_empty() {
-            true => json!({}),
-            false => serde_json::from_slice(&body).map_err(|error| {
+        let body = if body.is_empty() {
+            json!({})
+        } else {
+            serde_json::from_slice(&body).map_err(|error| {
                 ApiError::bad_request(format!("the request body is not valid JSON: {error}"))
-            })?,
+            })?
         };
         Ok(MembershipRequest {
             client,
@@ -275,12 +276,7 @@ async fn add_member(app: &AppContext, body: &Value) -> Result<Value, ApiError> {
         let mut matching = members.filter(|(_, it)| it.raft_address == address);
         matching.next()
     };
-    let member_json = |id: NodeId, status: &ReplicaStatus| {
-        json!({ "id": id, "role": match status.members.is_voter(id) {
-            true => "voter",
-            false => "learner",
-        }})
-    };
+    let member_json = |id: NodeId, status: &ReplicaStatus| json!({ "id": id, "role": if status.members.is_voter(id) { "voter" } else { "learner" } });
     let channel = peers
         .security
         .connect(address)

@@ -120,9 +120,10 @@ pub(crate) fn validate_call(call: &Call) -> Result<Type, ApiError> {
         Type::Explain => ("explain", call.explain.is_some()),
         _ => ("", true),
     };
-    match present {
-        true => Ok(kind),
-        false => Err(missing(field)),
+    if present {
+        Ok(kind)
+    } else {
+        Err(missing(field))
     }
 }
 

@@ -173,15 +173,16 @@ pub(crate) async fn quota(
         operator::set_quota_request(&app, &client, &decode_json::<QuotaRequest>(&body)?).await?;
     let status = app.submit_operator_request(&client, write_request).await;
     // On this endpoint Mesos returns 409 if the guarantees exceed the cluster's capacity.
-    let status = status.map_err(
-        |error| match error.message.starts_with("guarantees of all") {
-            true => ApiError::new(
+    let status = status.map_err(|error| {
+        if error.message.starts_with("guarantees of all") {
+            ApiError::new(
                 StatusCode::CONFLICT,
                 format!("{}; set 'force' to skip this check", error.message),
-            ),
-            false => error,
-        },
-    );
+            )
+        } else {
+            error
+        }
+    });
     Ok(respond::empty(status?))
 }
 
@@ -306,9 +307,10 @@ pub(crate) async fn reserve(
     request: RoutedRequest,
 ) -> Result<Response, HttpRejection> {
     let parse = |form: &FormFields| {
-        let source = match form.0.contains_key("source") {
-            true => form.json_array("source")?,
-            false => Vec::new(),
+        let source = if form.0.contains_key("source") {
+            form.json_array("source")?
+        } else {
+            Vec::new()
         };
         let resources = form.json_array("resources")?;
         Ok(Operation {

@@ -308,11 +308,10 @@ pub(super) async fn handle_copy(
         let message = "only schedulers get a copy: run `tepui auth grant PRINCIPAL scheduler`\n";
         return Err(ApiError::new(StatusCode::FORBIDDEN, message).into());
     }
-    Ok(match Some(directory.version) == held {
-        true => respond::empty(StatusCode::NO_CONTENT),
-        false => {
-            ResponseOptions::from_request(&parts).json(directory.copy_for(Recipient::Scheduler))
-        }
+    Ok(if Some(directory.version) == held {
+        respond::empty(StatusCode::NO_CONTENT)
+    } else {
+        ResponseOptions::from_request(&parts).json(directory.copy_for(Recipient::Scheduler))
     })
 }
 

@@ -188,9 +188,10 @@ async fn sample_cluster(app: &Arc<AppContext>) {
     let mut has_sampled = false;
     loop {
         has_sampled |= record_sample(app, &app.series).await;
-        let delay = match has_sampled {
-            true => Duration::from_secs_f64(60.0 - system::now() % 60.0),
-            false => STARTUP_RETRY_INTERVAL,
+        let delay = if has_sampled {
+            Duration::from_secs_f64(60.0 - system::now() % 60.0)
+        } else {
+            STARTUP_RETRY_INTERVAL
         };
         tokio::select! {
             () = tokio::time::sleep(delay) => {}

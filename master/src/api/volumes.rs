@@ -99,14 +99,15 @@ async fn purge(
         (found.released).retain(|it| it.volume.id == id && is_match(&it.volume));
     }
     if found.released.is_empty() {
-        return Err(match found.existing.is_empty() {
-            true => not_found(format!(
+        return Err(if found.existing.is_empty() {
+            not_found(format!(
                 "id: agent {agent} has no released volume {id}, or is disconnected\n"
-            )),
-            false => ApiError::new(
+            ))
+        } else {
+            ApiError::new(
                 StatusCode::CONFLICT,
                 format!("volume {id} is not released: delete its service or instance first\n"),
-            ),
+            )
         });
     }
     for released in &found.released {

@@ -100,9 +100,10 @@ pub(crate) fn check_request_allowed(
     // Operator API reads are POST requests too, so `check_call_allowed` decides by call type.
     let is_exempt =
         matches!(path, "api/v1" | "tepui/v1/session") || path.starts_with("tepui/v1/sso/");
-    match is_mutating(&parts.method) && !is_exempt {
-        true => check_writable(app, &parts.headers),
-        false => Ok(()),
+    if is_mutating(&parts.method) && !is_exempt {
+        check_writable(app, &parts.headers)
+    } else {
+        Ok(())
     }
 }
 
@@ -115,8 +116,9 @@ pub(crate) fn check_call_allowed(
     headers: &HeaderMap,
     kind: Type,
 ) -> Result<(), ApiError> {
-    match operator::is_read_only(kind) {
-        true => Ok(()),
-        false => check_writable(app, headers),
+    if operator::is_read_only(kind) {
+        Ok(())
+    } else {
+        check_writable(app, headers)
     }
 }

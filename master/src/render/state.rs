@@ -66,9 +66,10 @@ pub(crate) fn render_state(visible: &AuthorizedView, identity: &MasterIdentity) 
         });
         let (mut activated, mut deactivated) = (0u32, 0u32);
         for (.., link) in view.registered_agents() {
-            match link.active {
-                true => activated += 1,
-                false => deactivated += 1,
+            if link.active {
+                activated += 1;
+            } else {
+                deactivated += 1;
             }
         }
         let unreachable = log::AgentState::Unreachable as i32;

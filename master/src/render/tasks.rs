@@ -261,9 +261,10 @@ pub(crate) fn task_v1(record: &TaskRecord) -> wire::Task {
     let non_empty = |value: &str| (!value.is_empty()).then(|| value.to_owned());
     // The record stores the forwarded update separately only until it is acknowledged.
     let newest = record.agent_statuses().last();
-    let (update_state, update_uuid) = match record.forwarded_uuid.is_empty() {
-        true => (newest.map(|it| it.state), newest.map(|it| it.uuid)),
-        false => (record.forwarded_state, Some(&*record.forwarded_uuid)),
+    let (update_state, update_uuid) = if record.forwarded_uuid.is_empty() {
+        (newest.map(|it| it.state), newest.map(|it| it.uuid))
+    } else {
+        (record.forwarded_state, Some(&*record.forwarded_uuid))
     };
     wire::Task {
         name: record.name().to_owned(),
@@ -301,9 +302,10 @@ pub(crate) fn get_tasks(visible: &AuthorizedView) -> wire::master::response::Get
     for (id, framework) in visible.frameworks().chain(visible.completed_frameworks()) {
         for record in visible.tasks(id, framework) {
             let task = task_v1(record);
-            match record.unreachable {
-                true => response.unreachable_tasks.push(task),
-                false => response.tasks.push(task),
+            if record.unreachable {
+                response.unreachable_tasks.push(task)
+            } else {
+                response.tasks.push(task)
             }
         }
         let completed = visible.completed_tasks(id, framework);

@@ -128,9 +128,10 @@ impl MachineThreadShared {
     /// been the leader.
     pub(crate) fn master_info_or(&self, configured: &wire::MasterInfo) -> wire::MasterInfo {
         let term_info = self.status().master_info;
-        match term_info.id.is_empty() {
-            true => configured.clone(),
-            false => term_info,
+        if term_info.id.is_empty() {
+            configured.clone()
+        } else {
+            term_info
         }
     }
 
@@ -310,13 +311,13 @@ impl MachineThread {
         let deadline = [leader_term.next_deadline(), count_filters_at];
         let deadline = deadline.into_iter().flatten().min();
         let deadline = deadline.map(|at| self.clock.to_system_instant(at));
-        let mut next = match paused {
-            true => self
-                .deps
+        let mut next = if paused {
+            self.deps
                 .input_queue
                 .take_control(None)
-                .map(Dequeued::ControlMessage),
-            false => Some(self.deps.input_queue.take(deadline)),
+                .map(Dequeued::ControlMessage)
+        } else {
+            Some(self.deps.input_queue.take(deadline))
         };
         while let Some(dequeued) = next.take() {
             match dequeued {
@@ -687,9 +688,10 @@ impl MachineThread {
         let is_count_due = self.filter_count_schedule.0 <= now;
         let filter_counts =
             is_count_due.then(|| Arc::new(leader_term.machine().filter_counts_by_role()));
-        self.filter_count_schedule = match is_count_due {
-            true => (now + FILTER_COUNT_INTERVAL, false),
-            false => (self.filter_count_schedule.0, true),
+        self.filter_count_schedule = if is_count_due {
+            (now + FILTER_COUNT_INTERVAL, false)
+        } else {
+            (self.filter_count_schedule.0, true)
         };
         // Invariants are not expected to hold after a panic.
         let invariants_hold = leader_term.has_panicked()

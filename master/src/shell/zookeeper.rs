@@ -40,9 +40,10 @@ pub(crate) async fn claim_zookeeper_path(
         raft_address: external_raft_address(local_info),
         is_explicit: !initial_peers.is_empty(),
     };
-    let claim_timeout = match claim.is_explicit {
-        true => CLAIM_TIMEOUT_WITH_PEERS,
-        false => CLAIM_TIMEOUT_STANDALONE,
+    let claim_timeout = if claim.is_explicit {
+        CLAIM_TIMEOUT_WITH_PEERS
+    } else {
+        CLAIM_TIMEOUT_STANDALONE
     };
     let request = zookeeper::claim_path(settings.url.clone(), settings.session_timeout, &claim);
     match timeout(claim_timeout, request).await {
@@ -131,9 +132,10 @@ fn external_raft_address(local_info: &Member) -> String {
         .rsplit(':')
         .next()
         .unwrap_or_default();
-    match host(&local_info.raft_address).is_some_and(|it| is_loopback(&it)) {
-        true => host(&local_info.client_address).map(|it| format!("{it}:{port}")),
-        false => None,
+    if host(&local_info.raft_address).is_some_and(|it| is_loopback(&it)) {
+        host(&local_info.client_address).map(|it| format!("{it}:{port}"))
+    } else {
+        None
     }
     .unwrap_or_else(|| local_info.raft_address.clone())
 }

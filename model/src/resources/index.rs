@@ -110,19 +110,19 @@ impl Resources {
             let position = index.candidates(&part.resource).find(|position| {
                 let candidate = &self.entries[*position];
                 candidate.copies > 0
-                    && match divisible {
-                        true => {
-                            candidate.resource.can_merge(&part.resource)
-                                && !candidate.resource.is_empty()
-                        }
-                        false => candidate.resource.is_identical(&part.resource),
+                    && if divisible {
+                        candidate.resource.can_merge(&part.resource)
+                            && !candidate.resource.is_empty()
+                    } else {
+                        candidate.resource.is_identical(&part.resource)
                     }
             });
             let Some(position) = position else { continue };
             let entry = &mut self.entries[position];
-            match divisible {
-                true => entry.resource.value.subtract(&part.resource.value),
-                false => entry.copies = entry.copies.saturating_sub(part.copies),
+            if divisible {
+                entry.resource.value.subtract(&part.resource.value)
+            } else {
+                entry.copies = entry.copies.saturating_sub(part.copies);
             }
         }
         self.entries

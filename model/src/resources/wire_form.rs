@@ -197,9 +197,10 @@ impl Resource {
             reservation: dynamic
                 .filter(|_| legacy_fields)
                 .map(|it| Box::new(it.to_wire_legacy())),
-            reservations: match reservation_stack {
-                true => self.reservations.iter().map(Reservation::to_wire).collect(),
-                false => Vec::new(),
+            reservations: if reservation_stack {
+                self.reservations.iter().map(Reservation::to_wire).collect()
+            } else {
+                Vec::new()
             },
             disk: self.disk.as_ref().map(|it| Box::new(it.to_wire())),
             revocable: self.revocable.then_some(wire::resource::RevocableInfo {}),
@@ -237,12 +238,13 @@ fn parse_wire_value(resource: &wire::Resource) -> Result<Value, Error> {
         (Err(_), _) => (false, "unknown"),
     };
     let name = name.to_owned();
-    Err(match is_supported_type {
-        true => Error::ValueField { name, kind },
-        false => Error::Kind {
+    Err(if is_supported_type {
+        Error::ValueField { name, kind }
+    } else {
+        Error::Kind {
             name,
             kind: kind.to_owned(),
-        },
+        }
     })
 }
 

@@ -127,9 +127,10 @@ fn validate_volume(volume: &wire::Volume) -> Violation {
             wire::image::Type::Appc => (image.appc.is_some(), "appc"),
             wire::image::Type::Docker => (image.docker.is_some(), "docker"),
         };
-        return match present {
-            true => None,
-            false => reject(format!("must have 'image.{name}'")),
+        return if present {
+            None
+        } else {
+            reject(format!("must have 'image.{name}'"))
         };
     }
     let source = volume.source.as_ref()?;
@@ -149,9 +150,10 @@ fn validate_volume(volume: &wire::Volume) -> Violation {
     }
     let sandbox = source.sandbox_path.as_ref()?;
     let unknown = sandbox.r#type() == source::sandbox_path::Type::Unknown;
-    match unknown {
-        true => reject("has a missing or unknown 'source.sandbox_path.type'".into()),
-        false => None,
+    if unknown {
+        reject("has a missing or unknown 'source.sandbox_path.type'".into())
+    } else {
+        None
     }
 }
 

@@ -28,9 +28,10 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 fn normalize_base64(text: &str) -> Cow<'_, str> {
     let text = text.split('=').next().unwrap_or_default();
     let is_whitespace = |it: char| it.is_ascii_whitespace() || it == '\u{b}';
-    match text.contains(is_whitespace) {
-        true => text.replace(is_whitespace, "").into(),
-        false => text.into(),
+    if text.contains(is_whitespace) {
+        text.replace(is_whitespace, "").into()
+    } else {
+        text.into()
     }
 }
 

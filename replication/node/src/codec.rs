@@ -478,14 +478,13 @@ pub(crate) fn encode_conf_change(
         // `Auto`: use joint consensus if more than one member changes, and leave it automatically.
         transition: 0,
         changes: changes.iter().map(change_to_proto).collect(),
-        context: match metadata.is_empty() {
-            true => Bytes::new(),
-            false => {
-                let metadata = metadata_to_proto(metadata);
-                MemberMetadataProto { notes: metadata }
-                    .encode_to_vec()
-                    .into()
-            }
+        context: if metadata.is_empty() {
+            Bytes::new()
+        } else {
+            let metadata = metadata_to_proto(metadata);
+            MemberMetadataProto { notes: metadata }
+                .encode_to_vec()
+                .into()
         },
     };
     proto.encode_to_vec().into()

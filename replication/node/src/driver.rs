@@ -284,9 +284,10 @@ impl<D: LogReader> RaftDriver<D> {
 
     /// Returns how long pending log writes have made no progress, or zero if none is pending.
     pub fn disk_stall_duration(&self, now: Duration) -> Duration {
-        match self.last_completed_write >= self.last_issued_write {
-            true => Duration::ZERO,
-            false => now.saturating_sub(self.last_write_progress_at),
+        if self.last_completed_write >= self.last_issued_write {
+            Duration::ZERO
+        } else {
+            now.saturating_sub(self.last_write_progress_at)
         }
     }
 
@@ -322,10 +323,10 @@ impl<D: LogReader> RaftDriver<D> {
                 sequence,
                 entry,
             } => {
-                match self.node.is_transferring_leadership() || !self.deferred_proposals.is_empty()
-                {
-                    true => self.deferred_proposals.push_back((term, sequence, entry)),
-                    false => self.propose(term, sequence, entry, output),
+                if self.node.is_transferring_leadership() || !self.deferred_proposals.is_empty() {
+                    self.deferred_proposals.push_back((term, sequence, entry))
+                } else {
+                    self.propose(term, sequence, entry, output)
                 }
             }
             DriverInput::ConfirmLeadership(round) => {

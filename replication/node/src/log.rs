@@ -121,9 +121,10 @@ impl<D: LogReader> LogStorage<D> {
             }
             entries.push(entry);
         }
-        match entries.is_empty() {
-            true => Err(LogReadError(format!("entry {low} is missing"))),
-            false => Ok(entries),
+        if entries.is_empty() {
+            Err(LogReadError(format!("entry {low} is missing")))
+        } else {
+            Ok(entries)
         }
     }
 }

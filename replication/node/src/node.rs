@@ -452,9 +452,10 @@ impl<D: LogReader> RaftNode<D> {
         self.raw.raft.set_check_quorum(!is_leader);
         self.raw.tick();
         self.raw.raft.set_check_quorum(true);
-        match is_leader {
-            true => self.check_quorum(),
-            false => (self.ticks_since_quorum_check, self.ticks_without_quorum) = (0, 0),
+        if is_leader {
+            self.check_quorum();
+        } else {
+            (self.ticks_since_quorum_check, self.ticks_without_quorum) = (0, 0);
         }
         self.reset_election_timeout();
         match self.early_election_ticks {
@@ -743,9 +744,10 @@ impl<D: LogReader> RaftNode<D> {
 
     /// Reports whether a snapshot was delivered to a peer.
     pub fn report_snapshot(&mut self, peer: NodeId, delivered: bool) {
-        let status = match delivered {
-            true => SnapshotStatus::Finish,
-            false => SnapshotStatus::Failure,
+        let status = if delivered {
+            SnapshotStatus::Finish
+        } else {
+            SnapshotStatus::Failure
         };
         self.raw.report_snapshot(peer, status);
         self.reset_election_timeout();

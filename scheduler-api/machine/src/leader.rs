@@ -33,9 +33,10 @@ fn parse_address(master: &str) -> Result<String> {
     let valid = address
         .rsplit_once(':')
         .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
-    match valid {
-        true => Ok(address.to_owned()),
-        false => Err(Error::InvalidMaster(master.to_owned())),
+    if valid {
+        Ok(address.to_owned())
+    } else {
+        Err(Error::InvalidMaster(master.to_owned()))
     }
 }
 

@@ -697,9 +697,10 @@ impl<T> Session<T> {
             let info = FrameworkInfo::from_wire(subscribe.framework_info.clone(), None);
             // An empty list means all roles of the framework.
             let roles_or_all = |roles: Vec<String>| -> BTreeSet<String> {
-                match roles.is_empty() {
-                    true => info.roles.iter().map(|it| it.as_str().to_owned()).collect(),
-                    false => roles.into_iter().collect(),
+                if roles.is_empty() {
+                    info.roles.iter().map(|it| it.as_str().to_owned()).collect()
+                } else {
+                    roles.into_iter().collect()
                 }
             };
             let mut suppressed: BTreeSet<String> = subscribe.suppressed_roles.drain(..).collect();

@@ -180,9 +180,10 @@ async fn write_calls(
     }) = calls.recv().await
     {
         let ended = |_| Error::Disconnected("the stream ended".into());
-        let result = match call.update_framework.is_some() {
-            true => unary_client.call(*call).await,
-            false => wire.send(*call).await.map_err(ended),
+        let result = if call.update_framework.is_some() {
+            unary_client.call(*call).await
+        } else {
+            wire.send(*call).await.map_err(ended)
         };
         if responses.send((call_id, result)).await.is_err() {
             return;

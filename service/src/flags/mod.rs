@@ -523,9 +523,10 @@ impl<F> FlagTable<F> {
                     Some(KnownFlag::Unsupported(_)) => true,
                     None => false,
                 };
-            let value = match takes_next {
-                true => arguments.next_if(|next| !next.starts_with("--")),
-                false => value,
+            let value = if takes_next {
+                arguments.next_if(|next| !next.starts_with("--"))
+            } else {
+                value
             };
             let setting = RawSetting {
                 origin: format!("--{name}"),

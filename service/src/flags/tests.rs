@@ -69,9 +69,10 @@ const TABLE: FlagTable<Flags> = FlagTable {
 
 fn into_result(parsed: ParsedFlags<Flags>) -> Result<(Flags, StartupInfo), String> {
     let errors: Vec<_> = parsed.errors.iter().map(ToString::to_string).collect();
-    match errors.is_empty() {
-        true => Ok((parsed.flags, parsed.startup)),
-        false => Err(errors.join("\n")),
+    if errors.is_empty() {
+        Ok((parsed.flags, parsed.startup))
+    } else {
+        Err(errors.join("\n"))
     }
 }
 

@@ -44,9 +44,10 @@ pub trait FlagValue: Sized {
 
     /// Formats a raw value for `/flags` and `/state`, with secrets redacted.
     fn display(text: &str) -> String {
-        match text.starts_with("zk://") {
-            true => ZkUrl::parse(text).map_or("zk://***".to_owned(), |it| it.to_string()),
-            false => text.to_owned(),
+        if text.starts_with("zk://") {
+            ZkUrl::parse(text).map_or("zk://***".to_owned(), |it| it.to_string())
+        } else {
+            text.to_owned()
         }
     }
 
@@ -110,9 +111,10 @@ impl FlagValue for SecretJson {
     }
 
     fn display(text: &str) -> String {
-        match text.contains(['{', '[']) {
-            true => "***".to_owned(),
-            false => text.to_owned(),
+        if text.contains(['{', '[']) {
+            "***".to_owned()
+        } else {
+            text.to_owned()
         }
     }
 }

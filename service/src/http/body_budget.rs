@@ -56,9 +56,10 @@ impl ReservationState {
     }
 
     fn reserved_bytes(&self, now: Instant) -> usize {
-        match self.is_slow(now) {
-            true => self.received,
-            false => self.received.max(self.declared_len),
+        if self.is_slow(now) {
+            self.received
+        } else {
+            self.received.max(self.declared_len)
         }
     }
 }

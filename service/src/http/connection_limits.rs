@@ -201,9 +201,10 @@ impl ConnectionTracker {
     pub(crate) fn evict_unauthenticated(&self) -> bool {
         // With authentication off, no client can authenticate, so open subscriptions are protected
         // instead.
-        let protected_class = match self.authority.current().is_enabled() {
-            true => EvictionClass::Authenticated,
-            false => EvictionClass::Responding,
+        let protected_class = if self.authority.current().is_enabled() {
+            EvictionClass::Authenticated
+        } else {
+            EvictionClass::Responding
         };
         let mut table = self.lock();
         let candidates = table.connections.iter();
@@ -407,10 +408,11 @@ impl ConnectionSlot {
         &self,
         headers: &HeaderMap,
     ) -> Option<SemaphorePermit<'_>> {
-        match respond::is_grpc(headers) {
-            true => None,
+        if respond::is_grpc(headers) {
+            None
+        } else {
             // The semaphore is never closed.
-            false => self.request_permits.acquire().await.ok(),
+            self.request_permits.acquire().await.ok()
         }
     }
 

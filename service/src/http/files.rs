@@ -154,11 +154,12 @@ impl AttachedFiles {
             .ok_or_else(|| FilesError::NotFound(path.clone()))?;
         let rest = Path::new(rest.trim_start_matches('/'));
         let is_plain = |it| matches!(it, Component::Normal(_) | Component::CurDir);
-        match rest.components().all(is_plain) {
-            true => Ok((real_path.clone(), rest.to_owned())),
-            false => Err(FilesError::BadRequest(format!(
+        if rest.components().all(is_plain) {
+            Ok((real_path.clone(), rest.to_owned()))
+        } else {
+            Err(FilesError::BadRequest(format!(
                 "{path:?} must not contain '..'"
-            ))),
+            )))
         }
     }
 
@@ -324,9 +325,10 @@ impl AttachedFiles {
         let name = path.rsplit('/').next().unwrap_or_default();
         let content_type = mime_guess::from_path(name).first_or_octet_stream();
         // If the file grows during the download, only the announced `Content-Length` is sent.
-        let body = match shape.is_head {
-            true => Body::empty(),
-            false => Body::from_stream(stream_file(file, length)),
+        let body = if shape.is_head {
+            Body::empty()
+        } else {
+            Body::from_stream(stream_file(file, length))
         };
         let mut response = Response::new(body);
         let headers = response.headers_mut();

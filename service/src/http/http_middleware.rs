@@ -179,13 +179,14 @@ async fn route_throttled(
     connection.slot.identify(request.headers());
     let is_wrong = connection.slot.has_invalid_credentials(request.headers());
     let response = router.oneshot(request).await?;
-    match is_wrong {
-        true => connection
+    if is_wrong {
+        connection
             .login_throttle
-            .record_failure(attempt, Instant::now()),
-        false => connection
+            .record_failure(attempt, Instant::now());
+    } else {
+        connection
             .login_throttle
-            .record_response(attempt, &response, Instant::now()),
+            .record_response(attempt, &response, Instant::now());
     }
     Ok(response)
 }

@@ -372,12 +372,13 @@ impl ListenerContext {
                 service_context.clone(),
             ))
         });
-        let (http, io): (_, Box<dyn AsyncStream>) = match is_http2 {
-            true => (self.http.clone().http2_only(), io),
-            false => (
+        let (http, io): (_, Box<dyn AsyncStream>) = if is_http2 {
+            (self.http.clone().http2_only(), io)
+        } else {
+            (
                 self.http.clone().http1_only(),
                 Box::new(Http1Io::new(io, slot)),
-            ),
+            )
         };
         let service = TowerToHyperService::new(service);
         let connection = http.serve_connection_with_upgrades(TokioIo::new(io), service);

@@ -107,9 +107,10 @@ impl ResponseOptions {
     /// gzip.
     pub fn body(&self, content_type: &'static str, body: Bytes) -> Response {
         let header_value = HeaderValue::from_static(content_type);
-        let compressed = match self.accepts_gzip && body.len() >= MIN_COMPRESS_SIZE {
-            true => compress(&body).ok(),
-            false => None,
+        let compressed = if self.accepts_gzip && body.len() >= MIN_COMPRESS_SIZE {
+            compress(&body).ok()
+        } else {
+            None
         };
         let Some(compressed) = compressed else {
             return self.raw_body(header_value, body);
@@ -125,9 +126,10 @@ impl ResponseOptions {
     /// Returns a 200 response with `body` unmodified. For HEAD requests the body is omitted.
     pub fn raw_body(&self, content_type: HeaderValue, body: Bytes) -> Response {
         let length = HeaderValue::from(body.len());
-        let mut response = Response::new(match self.is_head {
-            true => Body::empty(),
-            false => Body::from(body),
+        let mut response = Response::new(if self.is_head {
+            Body::empty()
+        } else {
+            Body::from(body)
         });
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, content_type);

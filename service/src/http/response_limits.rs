@@ -64,26 +64,25 @@ impl ResponseUsage {
     /// Reserves `bytes` if they fit, and returns whether they did.
     fn try_reserve(&self, bytes: usize) -> bool {
         let fits = |used: usize| (used + bytes <= CONNECTION_QUOTA).then_some(used + bytes);
-        match bytes > CONNECTION_QUOTA {
+        if bytes > CONNECTION_QUOTA {
             // The state of a large cluster exceeds any quota. Allow one such response at a time,
             // without blocking small ones.
-            true => {
-                let swapped = self
-                    .oversized_bytes
-                    .compare_exchange(0, bytes, Relaxed, Relaxed);
-                swapped.is_ok()
-            }
-            false => self
-                .quota_bytes
+            let swapped = self
+                .oversized_bytes
+                .compare_exchange(0, bytes, Relaxed, Relaxed);
+            swapped.is_ok()
+        } else {
+            self.quota_bytes
                 .fetch_update(Relaxed, Relaxed, fits)
-                .is_ok(),
+                .is_ok()
         }
     }
 
     fn release(&self, bytes: usize) {
-        match bytes > CONNECTION_QUOTA {
-            true => self.oversized_bytes.store(0, Relaxed),
-            false => drop(self.quota_bytes.fetch_sub(bytes, Relaxed)),
+        if bytes > CONNECTION_QUOTA {
+            self.oversized_bytes.store(0, Relaxed);
+        } else {
+            drop(self.quota_bytes.fetch_sub(bytes, Relaxed));
         }
         self.released.notify_waiters();
     }

@@ -111,9 +111,12 @@ impl UpgradedLink {
             address.port_u16().unwrap_or(80),
         );
         let io = tepui_tls::stream::connect(address, tls, &["http/1.1"]).await;
-        let io = io.map_err(|error| match is_alpn_mismatch(&error) {
-            true => unsupported(&error),
-            false => LinkOpenError::Unreachable(error),
+        let io = io.map_err(|error| {
+            if is_alpn_mismatch(&error) {
+                unsupported(&error)
+            } else {
+                LinkOpenError::Unreachable(error)
+            }
         })?;
         let request = Request::post(ATTACH_PATH)
             .header(header::HOST, master)

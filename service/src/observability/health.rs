@@ -124,9 +124,10 @@ pub fn findings(subject: &str, metrics: &Metrics) -> Vec<Finding> {
 
     let (expiry, is_managed) = (value(CERTIFICATE_EXPIRY), value(CERTIFICATE_MANAGED) > 0.0);
     let left = expiry - value(TIME);
-    let remedy = match is_managed {
-        true => "see `journalctl -u tepui-host` on its host",
-        false => "replace the file that its --tls_* or --peer_tls_* flags name",
+    let remedy = if is_managed {
+        "see `journalctl -u tepui-host` on its host"
+    } else {
+        "replace the file that its --tls_* or --peer_tls_* flags name"
     };
     if expiry > 0.0 && left <= 0.0 {
         let problem = format!("a certificate of {subject} has expired");

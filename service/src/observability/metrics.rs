@@ -21,9 +21,10 @@ pub fn to_json(metrics: &Metrics) -> String {
         }
         out.push_str(&serde_json::Value::from(name.as_str()).to_string());
         out.push(':');
-        match value.is_finite() {
-            true => out.push_str(&format!("{value:?}")),
-            false => out.push('0'),
+        if value.is_finite() {
+            out.push_str(&format!("{value:?}"))
+        } else {
+            out.push('0')
         }
     }
     out.push('}');

@@ -66,9 +66,10 @@ pub fn detect_own_ip(peers: &[String]) -> Option<IpAddr> {
     let route = |peer: &String| {
         let addresses = peer.to_socket_addrs().ok()?;
         addresses.into_iter().find_map(|it| {
-            let any: IpAddr = match it.is_ipv4() {
-                true => Ipv4Addr::UNSPECIFIED.into(),
-                false => Ipv6Addr::UNSPECIFIED.into(),
+            let any: IpAddr = if it.is_ipv4() {
+                Ipv4Addr::UNSPECIFIED.into()
+            } else {
+                Ipv6Addr::UNSPECIFIED.into()
             };
             let socket = UdpSocket::bind((any, 0)).ok()?;
             socket.connect(it).ok()?;
@@ -91,9 +92,10 @@ pub fn default_hostname(advertised_ip: IpAddr, is_advertised: bool) -> String {
         let addresses = (name.as_str(), 0).to_socket_addrs();
         addresses.is_ok_and(|mut addresses| addresses.any(|it| it.ip() == advertised_ip))
     };
-    match name.is_empty() || is_advertised && !resolves_to_ip() {
-        true => advertised_ip.to_string(),
-        false => name,
+    if name.is_empty() || is_advertised && !resolves_to_ip() {
+        advertised_ip.to_string()
+    } else {
+        name
     }
 }
 

@@ -119,9 +119,12 @@ impl AuthConfig {
                     path: display_path(),
                     source,
                 })?;
-                let parsed = Credentials::parse(&text).and_then(|it| match it.is_empty() {
-                    true => Err(tepui_auth::CredentialsError::NoCredentials),
-                    false => Ok(it),
+                let parsed = Credentials::parse(&text).and_then(|it| {
+                    if it.is_empty() {
+                        Err(tepui_auth::CredentialsError::NoCredentials)
+                    } else {
+                        Ok(it)
+                    }
                 });
                 parsed.map_err(|source| AuthConfigError::Parse {
                     flag,
@@ -247,11 +250,12 @@ pub(crate) fn check_expiry(
     principal: Principal,
 ) -> Result<Principal, AuthenticationError> {
     let token = (authority.teams()).and_then(|it| it.tokens.get(principal.as_str()));
-    match token.is_some_and(|it| it.expires as f64 <= system::now()) {
-        true => Err(AuthenticationError {
+    if token.is_some_and(|it| it.expires as f64 <= system::now()) {
+        Err(AuthenticationError {
             reason: "the token has expired; create another with `tepui token create`",
-        }),
-        false => Ok(principal),
+        })
+    } else {
+        Ok(principal)
     }
 }
 

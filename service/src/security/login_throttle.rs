@@ -179,9 +179,10 @@ mod tests {
             if let Some(rejection) = self.throttle.reject_if_throttled(attempt, now) {
                 return rejection.status().as_u16();
             }
-            let status = match secret == "right" {
-                true => StatusCode::OK,
-                false => StatusCode::UNAUTHORIZED,
+            let status = if secret == "right" {
+                StatusCode::OK
+            } else {
+                StatusCode::UNAUTHORIZED
             };
             self.throttle
                 .record_response(attempt, &respond::empty(status), now);

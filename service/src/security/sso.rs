@@ -83,9 +83,10 @@ pub fn verify_token(
     let claims: Map<String, Value> =
         serde_json::from_slice(&payload.ok_or(MALFORMED)?).map_err(|_| MALFORMED)?;
     let not_before = claims.get("nbf").and_then(Value::as_f64);
-    match not_before.is_some_and(|it| it > system::now() + MAX_CLOCK_SKEW) {
-        true => Err("the token is not valid yet; check the clocks"),
-        false => Ok(claims),
+    if not_before.is_some_and(|it| it > system::now() + MAX_CLOCK_SKEW) {
+        Err("the token is not valid yet; check the clocks")
+    } else {
+        Ok(claims)
     }
 }
 

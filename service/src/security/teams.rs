@@ -117,9 +117,10 @@ impl Revocation {
 
 /// Returns what a principal's secret is checked against, if the directory has that.
 fn proof_of<'a>(directory: &'a Directory, principal: &str) -> Option<&'a str> {
-    match principal.starts_with(PERSON_PREFIX) {
-        true => directory.sso().map(|it| &*it.session_key),
-        false => (directory.secret_hash(principal)).filter(|_| directory.enforced),
+    if principal.starts_with(PERSON_PREFIX) {
+        directory.sso().map(|it| &*it.session_key)
+    } else {
+        (directory.secret_hash(principal)).filter(|_| directory.enforced)
     }
 }
 

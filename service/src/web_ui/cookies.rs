@@ -245,9 +245,10 @@ fn cookie_path(headers: &HeaderMap) -> String {
     let path = referer.as_ref().map_or("/", |it| it.path());
     let prefix = path.split_once("/ui/").map_or("", |(prefix, _)| prefix);
     let is_safe_char = |it: char| it.is_ascii_graphic() && it != ';' && it != ',';
-    match prefix.chars().all(is_safe_char) {
-        true => format!("{prefix}/"),
-        false => "/".to_owned(),
+    if prefix.chars().all(is_safe_char) {
+        format!("{prefix}/")
+    } else {
+        "/".to_owned()
     }
 }
 

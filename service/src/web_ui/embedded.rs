@@ -43,9 +43,10 @@ struct StaticFile {
 impl StaticFile {
     fn new(name: &str, content: Bytes) -> StaticFile {
         let content_type = mime_guess::from_path(name).first_or_octet_stream();
-        let content_type = match content_type.type_() == mime_guess::mime::TEXT {
-            true => format!("{content_type}; charset=utf-8"),
-            false => content_type.to_string(),
+        let content_type = if content_type.type_() == mime_guess::mime::TEXT {
+            format!("{content_type}; charset=utf-8")
+        } else {
+            content_type.to_string()
         };
         let hash = digest(&SHA256, &content);
         let etag = hash.as_ref()[..8].iter().map(|it| format!("{it:02x}"));

@@ -186,9 +186,10 @@ async fn handle_root<A: WebUiService>(
     let accept = request.parts.headers.get(header::ACCEPT);
     let accept = accept.and_then(|it| it.to_str().ok()).unwrap_or_default();
     let is_browser = request.parts.method == Method::GET && accept.contains("text/html");
-    Ok(match is_browser {
-        true => respond::redirect("ui/"),
-        false => ResponseOptions::from_request(&request.parts).body("text/html", ROOT_PAGE.into()),
+    Ok(if is_browser {
+        respond::redirect("ui/")
+    } else {
+        ResponseOptions::from_request(&request.parts).body("text/html", ROOT_PAGE.into())
     })
 }
 

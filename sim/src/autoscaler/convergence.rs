@@ -47,9 +47,10 @@ impl World {
             if actions != self.core.checkers.nodes.counts {
                 (actions, quiet_since) = (self.core.checkers.nodes.counts, self.core.now);
             }
-            let problem = match self.core.now - quiet_since < QUIET_TIME {
-                true => Some("the autoscaler keeps acting".to_owned()),
-                false => self.unconverged(),
+            let problem = if self.core.now - quiet_since < QUIET_TIME {
+                Some("the autoscaler keeps acting".to_owned())
+            } else {
+                self.unconverged()
             };
             match problem {
                 None => return,

@@ -80,9 +80,10 @@ impl SimProvider {
             Some(ProviderFault::DoesNothing) => (None, latency, Ok(())),
             Some(ProviderFault::ActsLate) => {
                 let late = Some(self.random.between(CALL_TIMEOUT, 40 * SECOND));
-                match self.random.chance(500) {
-                    true => (late, latency, Ok(())),
-                    false => (late, CALL_TIMEOUT, failure),
+                if self.random.chance(500) {
+                    (late, latency, Ok(()))
+                } else {
+                    (late, CALL_TIMEOUT, failure)
                 }
             }
             _ => (Some(latency), latency, Ok(())),

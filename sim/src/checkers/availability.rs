@@ -327,9 +327,10 @@ impl AvailabilityChecker {
         {
             return Err(format!("{task} is killed before the balancer released it"));
         }
-        match std::mem::replace(&mut launch.was_stopped, true) {
-            true => Ok(()),
-            false => self.check_loss(truth, &id, "the scheduler kills the unknown task of"),
+        if std::mem::replace(&mut launch.was_stopped, true) {
+            Ok(())
+        } else {
+            self.check_loss(truth, &id, "the scheduler kills the unknown task of")
         }
     }
 
@@ -403,12 +404,13 @@ impl AvailabilityChecker {
         });
         let available = available.count();
         let required = self.required.get(service).copied().unwrap_or(0);
-        match available < required {
-            true => Err(format!(
+        if available < required {
+            Err(format!(
                 "{action} {instance}.{incarnation}, which serves: {service} keeps {available} \
                  ready instances, but requires {required}"
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 

@@ -52,9 +52,10 @@ impl ClaimChecker {
         let (second, count) = self.expired.entry(master).or_default();
         *count += u32::from(*second != now / SECOND);
         *second = now / SECOND;
-        match *count > MAX_SECONDS_EXPIRED {
-            true => Err(format!("a claim remains after its end: {claim:?}")),
-            false => Ok(()),
+        if *count > MAX_SECONDS_EXPIRED {
+            Err(format!("a claim remains after its end: {claim:?}"))
+        } else {
+            Ok(())
         }
     }
 }

@@ -82,12 +82,13 @@ impl DurabilityChecker {
         let log = log.0.borrow();
         let state = log.durable_state().cloned().unwrap_or_default();
         let state = RaftHardState::decode(state).unwrap_or_default();
-        match state.term > message.term || (state.term, state.vote) == (message.term, message.to) {
-            true => Ok(()),
-            false => Err(format!(
+        if state.term > message.term || (state.term, state.vote) == (message.term, message.to) {
+            Ok(())
+        } else {
+            Err(format!(
                 "node {node} voted for node {} in term {}, but its durable state is {state:?}",
                 message.to, message.term
-            )),
+            ))
         }
     }
 

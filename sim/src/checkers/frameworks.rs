@@ -125,13 +125,14 @@ impl FrameworkChecker {
         // An offer with more of any resource than was declined passes the filter.
         let mut pairs = offered.0.iter().zip(declined.0);
         let is_covered = pairs.all(|(now, before)| *now <= before);
-        match is_covered && offered.1.is_subset(&declined.1) && now >= *from {
-            true => Err(format!(
+        if is_covered && offered.1.is_subset(&declined.1) && now >= *from {
+            Err(format!(
                 "framework {framework} was offered {offered:?} on agent {} despite declining \
                  {declined:?} for an hour",
                 key.1
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 

@@ -175,9 +175,10 @@ impl NodeChecker {
         }
         // Only a node that the provider lists after its record was removed may exceed the maximum.
         let mut pools = status.pools.iter().filter(|it| it.name == pool);
-        match pools.any(|it| it.nodes.len() > it.max as usize) {
-            true => Err(format!("node {node} exceeds the maximum of pool {pool}")),
-            false => Ok(()),
+        if pools.any(|it| it.nodes.len() > it.max as usize) {
+            Err(format!("node {node} exceeds the maximum of pool {pool}"))
+        } else {
+            Ok(())
         }
     }
 

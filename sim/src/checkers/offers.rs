@@ -367,12 +367,13 @@ impl OfferChecker {
             || self
                 .outstanding(master)
                 .any(|(owner, agent_id)| owner == framework && *agent_id == id);
-        match scheduled && uses {
-            true => Ok(()),
-            false => Err(format!(
+        if scheduled && uses {
+            Ok(())
+        } else {
+            Err(format!(
                 "framework {framework} got an unexpected inverse offer for agent {id}; \
                  scheduled: {scheduled}, used: {uses}"
-            )),
+            ))
         }
     }
 
@@ -506,12 +507,13 @@ fn check_not_suppressed(state: &ClusterState, offer: &Offer) -> Result<(), Strin
             .iter()
             .any(|it| *it == offer.role.as_str())
     });
-    match suppressed {
-        false => Ok(()),
-        true => Err(format!(
+    if suppressed {
+        Err(format!(
             "framework {} got an offer for role {}, which it suppressed",
             offer.framework_id, offer.role
-        )),
+        ))
+    } else {
+        Ok(())
     }
 }
 

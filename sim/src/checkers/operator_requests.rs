@@ -181,9 +181,10 @@ impl OperatorRequestChecker {
                 match &mut self.maintenance.0 {
                     Some(machines) if is_certain => {
                         for name in machine_ids.iter().filter_map(|it| it.hostname.clone()) {
-                            match down {
-                                true => machines.insert(name, true),
-                                false => machines.remove(&name),
+                            if down {
+                                machines.insert(name, true);
+                            } else {
+                                machines.remove(&name);
                             };
                         }
                     }

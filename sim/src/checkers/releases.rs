@@ -161,9 +161,10 @@ impl ReleaseChecker {
         self.tasks
             .extend(launch.zip(build).map(|it| (id.clone(), it)));
         let size = (scalar_millis(&task.resources, "disk") / 1000).unsigned_abs();
-        match served.is_some_and(|it| size < it.volume_size) {
-            true => Err(format!("{id} gets {size} MB, less than it asks for")),
-            false => Ok(()),
+        if served.is_some_and(|it| size < it.volume_size) {
+            Err(format!("{id} gets {size} MB, less than it asks for"))
+        } else {
+            Ok(())
         }
     }
 
@@ -373,9 +374,10 @@ impl ReleaseChecker {
         let requests = history.migrations.iter();
         let requests = requests.filter_map(|it| truth.tasks.get(it));
         let known = requests.filter(|it| !truth.tasks.is_framework_removed(&it.framework_id));
-        match known.count() > 1 + history.interruptions && !history.is_waived {
-            true => Err(format!("a preDeploy runs again: {:?}", history.migrations)),
-            false => Ok(()),
+        if known.count() > 1 + history.interruptions && !history.is_waived {
+            Err(format!("a preDeploy runs again: {:?}", history.migrations))
+        } else {
+            Ok(())
         }
     }
 

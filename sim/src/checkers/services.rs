@@ -26,12 +26,13 @@ impl ServiceChecker {
             .get(&framework)
             .copied()
             .unwrap_or_default();
-        match view.state.version < acknowledged {
-            true => Err(format!(
+        if view.state.version < acknowledged {
+            Err(format!(
                 "the new leader recovered version {}, but version {acknowledged} was acknowledged",
                 view.state.version
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 }

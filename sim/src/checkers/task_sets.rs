@@ -75,9 +75,10 @@ impl TaskSetChecker {
         {
             return Err(format!("two launches of the gang {run} overlap: {live:?}"));
         }
-        match own.gang_launch.is_none() && live.len() > PARALLELISM {
-            true => Err(format!("{run} exceeds its parallelism: {live:?}")),
-            false => Ok(()),
+        if own.gang_launch.is_none() && live.len() > PARALLELISM {
+            Err(format!("{run} exceeds its parallelism: {live:?}"))
+        } else {
+            Ok(())
         }
     }
 

@@ -148,13 +148,14 @@ impl TaskTracker {
         let request = tasks.first().and_then(|it| self.get(it));
         let planned = request.and_then(|it| it.plan.executor.as_ref());
         let sorted = |tasks: &[String]| tasks.iter().cloned().collect::<BTreeSet<_>>();
-        match planned
+        if planned
             .is_some_and(|it| it.id == executor && sorted(&it.launched_together) == sorted(tasks))
         {
-            true => Ok(()),
-            false => Err(format!(
+            Ok(())
+        } else {
+            Err(format!(
                 "executor {executor} received {tasks:?}, but the launch was {planned:?}"
-            )),
+            ))
         }
     }
 

@@ -136,10 +136,7 @@ impl StatusUpdateChecker {
                 let is_removed = tasks.iter().any(|it| {
                     tasks.is_framework_removed(&it.framework_id) && text.contains(&it.framework_id)
                 });
-                match is_removed {
-                    true => Ok(()),
-                    false => Err(text),
-                }
+                if is_removed { Ok(()) } else { Err(text) }
             }
             None => Ok(()),
         }
@@ -164,9 +161,10 @@ impl StatusUpdateChecker {
     /// The framework never read the update.
     pub fn check_acknowledgement(&mut self, uuid: &Bytes) -> Result<(), String> {
         self.acknowledged.insert(uuid.clone());
-        match self.received_uuids.contains(uuid) {
-            true => Ok(()),
-            false => Err("a framework acknowledged an update that it never read".to_owned()),
+        if self.received_uuids.contains(uuid) {
+            Ok(())
+        } else {
+            Err("a framework acknowledged an update that it never read".to_owned())
         }
     }
 

@@ -102,11 +102,12 @@ impl VolumeChecker {
                     .or_default();
                 running.insert(task.to_owned());
                 let running = self.tasks_on_volume(agent, volume, tasks);
-                match running.len() > 1 && !self.shared.contains(volume) {
-                    true => Err(format!(
+                if running.len() > 1 && !self.shared.contains(volume) {
+                    Err(format!(
                         "tasks {running:?} all use volume {volume}, which is not shared"
-                    )),
-                    false => Ok(()),
+                    ))
+                } else {
+                    Ok(())
                 }
             }
         }

@@ -173,10 +173,11 @@ impl SimFramework {
                 },
             );
         }
-        match is_resubscription {
+        if is_resubscription {
             // The session has already reconciled.
-            true => self.schedule_reconcile(core),
-            false => self.reconcile(core),
+            self.schedule_reconcile(core)
+        } else {
+            self.reconcile(core)
         }
     }
 

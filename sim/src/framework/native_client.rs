@@ -279,9 +279,10 @@ impl NativeClient {
             SimFrame::Closed => {
                 let cause = "connection closed".to_owned();
                 let opened = self.stream.take().is_some_and(|it| it.id.is_some());
-                Some(match opened {
-                    true => SessionInput::Ended(Err(Error::Disconnected(cause))),
-                    false => SessionInput::NotOpened(SubscribeError::Unavailable(cause)),
+                Some(if opened {
+                    SessionInput::Ended(Err(Error::Disconnected(cause)))
+                } else {
+                    SessionInput::NotOpened(SubscribeError::Unavailable(cause))
                 })
             }
             _ => None,

@@ -26,23 +26,24 @@ impl SimFramework {
             let filters = Some(wire::Filters {
                 refuse_seconds: Some(*self.random.pick(&[0.0, 1.0, 5.0])),
             });
-            let call = match self.random.chance(500) {
-                true => scheduler::Call {
+            let call = if self.random.chance(500) {
+                scheduler::Call {
                     r#type: Some(call::Type::AcceptInverseOffers as i32),
                     accept_inverse_offers: Some(call::AcceptInverseOffers {
                         inverse_offer_ids,
                         filters,
                     }),
                     ..scheduler::Call::default()
-                },
-                false => scheduler::Call {
+                }
+            } else {
+                scheduler::Call {
                     r#type: Some(call::Type::DeclineInverseOffers as i32),
                     decline_inverse_offers: Some(call::DeclineInverseOffers {
                         inverse_offer_ids,
                         filters,
                     }),
                     ..scheduler::Call::default()
-                },
+                }
             };
             self.send_call(core, call, CallContext::Untracked);
         }

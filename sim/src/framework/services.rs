@@ -38,10 +38,11 @@ impl SimulatedScheduler for MarathonScheduler {
             failover_timeout: seconds(spec.failover_timeout_secs),
             max_instances_per_offer: Some(20),
             max_versions: 5,
-            drain_timeout: match spec.has_balancer() {
-                true => seconds(3),
+            drain_timeout: if spec.has_balancer() {
+                seconds(3)
+            } else {
                 // Without a report, every kill of a running task waits this long.
-                false => Duration::from_millis(200),
+                Duration::from_millis(200)
             },
             decline_duration: seconds(10),
             revive_interval: seconds(2),
@@ -68,9 +69,10 @@ impl SimulatedScheduler for MarathonScheduler {
             return pod_users::draw_command(random, view);
         }
         let has_volumes = spec.kind == WorkloadKind::Services { has_volumes: true };
-        match spec.is_elastic {
-            true => elastic_users::draw_command(random, has_volumes, view),
-            false => users::draw_command(random, has_volumes, view),
+        if spec.is_elastic {
+            elastic_users::draw_command(random, has_volumes, view)
+        } else {
+            users::draw_command(random, has_volumes, view)
         }
     }
 
@@ -160,9 +162,10 @@ impl SimulatedScheduler for MarathonScheduler {
                 RequestedChange::Kill { .. } | RequestedChange::CancelDeployment(_)
             )
         };
-        match command.is_some_and(is_exempt) {
-            true => Ok(()),
-            false => upgrade_invariants::check(from, to),
+        if command.is_some_and(is_exempt) {
+            Ok(())
+        } else {
+            upgrade_invariants::check(from, to)
         }
     }
 
@@ -285,9 +288,10 @@ fn unconverged_apps(view: &SchedulerView, agents: usize) -> Option<String> {
         }
         let up = instances().filter(|it| it.is_up()).count();
         let target = app.instances as usize;
-        let is_at_target = match app.daemon && target > 0 {
-            true => up >= agents,
-            false => up == target,
+        let is_at_target = if app.daemon && target > 0 {
+            up >= agents
+        } else {
+            up == target
         };
         (!is_at_target).then(|| format!("{up} instances of {id} are up, expected {target}"))
     })

@@ -45,18 +45,20 @@ impl SimFramework {
 
     /// Returns the framework's principal.
     pub fn principal(&self) -> String {
-        match self.style.kind.is_built_in() {
-            true => self.state_principal().to_owned(),
-            false => format!("principal{}", self.number),
+        if self.style.kind.is_built_in() {
+            self.state_principal().to_owned()
+        } else {
+            format!("principal{}", self.number)
         }
     }
 
     /// Picks the roles: the configured one, and for an erratic framework sometimes also a subrole.
     fn draw_roles(&mut self) -> Vec<String> {
         let first = self.style.role.clone();
-        match self.style.kind == WorkloadKind::Rough && self.random.chance(500) {
-            true => vec![format!("{first}/more"), first],
-            false => vec![first],
+        if self.style.kind == WorkloadKind::Rough && self.random.chance(500) {
+            vec![format!("{first}/more"), first]
+        } else {
+            vec![first]
         }
     }
 
@@ -87,9 +89,10 @@ impl SimFramework {
         process.roles = demand.roles.iter().cloned().collect();
         (process.suppressed_since_subscribe, process.suppressed) =
             (demand.suppressed, demand.suppressed);
-        let suppressed_roles = match demand.suppressed {
-            true => demand.roles,
-            false => Vec::new(),
+        let suppressed_roles = if demand.suppressed {
+            demand.roles
+        } else {
+            Vec::new()
         };
         let mut call = machine::call::subscribe(info, suppressed_roles);
         if let (Some(subscribe), Some(rack)) = (&mut call.subscribe, self.style.rack) {
@@ -112,16 +115,18 @@ impl SimFramework {
             self.change_roles(core);
             return;
         }
-        let toggles = match process.suppressed {
-            true => self.random.chance(400),
-            false => !core.workload_stopped && self.random.chance(100),
+        let toggles = if process.suppressed {
+            self.random.chance(400)
+        } else {
+            !core.workload_stopped && self.random.chance(100)
         };
         if !toggles {
             return;
         }
-        let call = match process.suppressed {
-            true => machine::call::revive(Vec::new()),
-            false => machine::call::suppress(Vec::new()),
+        let call = if process.suppressed {
+            machine::call::revive(Vec::new())
+        } else {
+            machine::call::suppress(Vec::new())
         };
         let demand = RoleDemand {
             // Empty means unchanged. A queued UPDATE_FRAMEWORK may replace the roles before this

@@ -11,9 +11,10 @@ use tepui_model::wire::{
 
 impl SimFramework {
     pub(super) fn schedule_reconcile(&mut self, core: &mut SimContext) {
-        let wait = match core.workload_stopped {
-            true => 3 * SECOND,
-            false => self.random.between(8 * SECOND, 20 * SECOND),
+        let wait = if core.workload_stopped {
+            3 * SECOND
+        } else {
+            self.random.between(8 * SECOND, 20 * SECOND)
         };
         if let Some(process) = &mut self.process {
             process.reconcile_at = core.now + wait;
@@ -34,9 +35,10 @@ impl SimFramework {
                 }),
             });
         // An empty list requests implicit reconciliation, which also covers tasks presumed lost.
-        let tasks: Vec<_> = match self.random.chance(500) {
-            true => Vec::new(),
-            false => tasks.collect(),
+        let tasks: Vec<_> = if self.random.chance(500) {
+            Vec::new()
+        } else {
+            tasks.collect()
         };
         let call = scheduler::Call {
             r#type: Some(call::Type::Reconcile as i32),
@@ -61,9 +63,10 @@ impl SimFramework {
             agent_id: agent_id.clone(),
             resource_provider_id: None,
         });
-        let operations = match self.random.chance(500) {
-            true => Vec::new(),
-            false => operations.collect(),
+        let operations = if self.random.chance(500) {
+            Vec::new()
+        } else {
+            operations.collect()
         };
         let call = scheduler::Call {
             r#type: Some(call::Type::ReconcileOperations as i32),

@@ -143,8 +143,9 @@ fn probe(
     let number = parse_agent_index(&hostname);
     let answers = core.net.is_connected(master, SimHost::Agent(number))
         && core.checkers.launches.running_on(number).next().is_some();
-    Some(match answers {
-        true => HostState::Serving,
-        false => HostState::Down,
+    Some(if answers {
+        HostState::Serving
+    } else {
+        HostState::Down
     })
 }

@@ -175,9 +175,10 @@ impl MasterProcess {
                 let input = MasterInput::Subscribe(SubscribeInput {
                     connection,
                     stream_id: stream_id.into(),
-                    transport: match streams_calls {
-                        true => SchedulerTransport::Grpc,
-                        false => SchedulerTransport::V1Protobuf,
+                    transport: if streams_calls {
+                        SchedulerTransport::Grpc
+                    } else {
+                        SchedulerTransport::V1Protobuf
                     },
                     principal: subscribe.framework_info.principal.clone(),
                     subscribe,

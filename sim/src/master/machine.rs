@@ -146,9 +146,10 @@ impl MasterProcess {
         master: &mut MasterHost,
         core: &mut SimContext,
     ) -> Result<(), FatalError> {
-        match generation == self.thread.generation && !self.thread.is_run_scheduled {
-            true => self.run_machine(master, core),
-            false => Ok(()),
+        if generation == self.thread.generation && !self.thread.is_run_scheduled {
+            self.run_machine(master, core)
+        } else {
+            Ok(())
         }
     }
 
@@ -242,9 +243,10 @@ impl MasterProcess {
             leader_term.can_delay_flush(now),
         );
         self.send_messages(master, core, replies);
-        match can_delay {
-            true => Ok(()),
-            false => self.flush_batch(master, core),
+        if can_delay {
+            Ok(())
+        } else {
+            self.flush_batch(master, core)
         }
     }
 

@@ -271,16 +271,15 @@ impl SimMaster {
         core.resume(host);
         // A restart also wakes a suspended host.
         self.host.clock.set_suspended(core.now, false);
-        match power_loss {
-            true => core.set_powered_off(host, true),
-            false => {
-                core.close_connections(host);
-                for other in (0..core.shape.masters).filter(|it| *it != self.host.number) {
-                    if !core.net.is_partitioned(host, SimHost::Master(other)) {
-                        let (delay, epoch) = (core.net.delay(), core.master_epoch(other));
-                        let event = MasterEvent::PeerDisconnected(self.host.id);
-                        core.schedule_after(delay, WorldEvent::Master(other, epoch, event));
-                    }
+        if power_loss {
+            core.set_powered_off(host, true)
+        } else {
+            core.close_connections(host);
+            for other in (0..core.shape.masters).filter(|it| *it != self.host.number) {
+                if !core.net.is_partitioned(host, SimHost::Master(other)) {
+                    let (delay, epoch) = (core.net.delay(), core.master_epoch(other));
+                    let event = MasterEvent::PeerDisconnected(self.host.id);
+                    core.schedule_after(delay, WorldEvent::Master(other, epoch, event));
                 }
             }
         }

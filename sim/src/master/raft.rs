@@ -256,10 +256,11 @@ impl MasterProcess {
         let Some(meta) = meta else {
             return self.send_driver_input(master, core, DriverInput::Message(message));
         };
-        match self.incoming_snapshot.is_some() || self.raft.fetched_snapshot.is_some() {
+        if self.incoming_snapshot.is_some() || self.raft.fetched_snapshot.is_some() {
             // Only one snapshot is fetched at a time; the sender will announce this one again.
-            true => self.report_snapshot_status(master, core, from, false),
-            false => self.start_snapshot_fetch(master, core, from, message, meta),
+            self.report_snapshot_status(master, core, from, false);
+        } else {
+            self.start_snapshot_fetch(master, core, from, message, meta);
         }
         Ok(())
     }
@@ -341,15 +342,14 @@ impl MasterProcess {
         let sent = core.send_raft(master.id, message);
         if meta.is_some() {
             note!(core, master.host_id(), "announces a snapshot to node {to}");
-            match sent {
-                true => self.track_announced_snapshot(master, core, to),
-                false => {
-                    let event = MasterEvent::SnapshotStatus {
-                        peer: to,
-                        delivered: false,
-                    };
-                    master.schedule(core, SECOND, event);
-                }
+            if sent {
+                self.track_announced_snapshot(master, core, to)
+            } else {
+                let event = MasterEvent::SnapshotStatus {
+                    peer: to,
+                    delivered: false,
+                };
+                master.schedule(core, SECOND, event);
             }
         }
     }
@@ -393,11 +393,10 @@ impl MasterProcess {
                 core.trace.hash_bytes(bytes);
             }
         }
-        let delay = match synced {
-            true => master.sync_latency(core),
-            false => {
-                (core.random.between(10_000, 60_000) * master.disk_slowdown).min(MAX_WRITE_LATENCY)
-            }
+        let delay = if synced {
+            master.sync_latency(core)
+        } else {
+            (core.random.between(10_000, 60_000) * master.disk_slowdown).min(MAX_WRITE_LATENCY)
         };
         master.busy_until = core.now + delay;
         master.schedule(core, delay, MasterEvent::LogWritten);

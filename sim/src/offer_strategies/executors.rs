@@ -68,19 +68,18 @@ pub(super) fn draw_launch(
         tasks.iter_mut().for_each(|it| it.command = None);
     }
     let executor = executor_info(&executor, offer);
-    let operation = match is_group {
-        true => wire::offer::Operation {
+    let operation = if is_group {
+        wire::offer::Operation {
             r#type: Some(operation::Type::LaunchGroup as i32),
             launch_group: Some(operation::LaunchGroup {
                 executor,
                 task_group: wire::TaskGroupInfo { tasks },
             }),
             ..wire::offer::Operation::default()
-        },
-        false => {
-            tasks[0].executor = Some(executor);
-            super::launch_tasks(tasks)
         }
+    } else {
+        tasks[0].executor = Some(executor);
+        super::launch_tasks(tasks)
     };
     Some((operation, ids))
 }

@@ -28,9 +28,10 @@ pub(super) const AUTOSCALER_FAILOVERS: Scenario = Scenario {
         let mut random = SimRng::new(seed, "autoscaler failovers");
         let faults = (0..16).map(|it| {
             let duration = random.between(2 * SECOND, 20 * SECOND);
-            let with = match random.chance(500) {
-                true => Interruption::Crash(duration / 10),
-                false => Interruption::Pause(duration),
+            let with = if random.chance(500) {
+                Interruption::Crash(duration / 10)
+            } else {
+                Interruption::Pause(duration)
             };
             let at = InterruptionPoint::draw(&mut random);
             (3 * it * SECOND, AutoscalerFault::Interrupt { at, with })

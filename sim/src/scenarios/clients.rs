@@ -93,15 +93,16 @@ pub(super) const RESUBSCRIPTIONS: Scenario = Scenario {
         let mut at = 2 * SECOND;
         while at < 38 * SECOND {
             let host = SimHost::Framework(random.index(3));
-            let part = match random.chance(500) {
-                true => Fault::ResetConnections { host },
+            let part = if random.chance(500) {
+                Fault::ResetConnections { host }
+            } else {
                 // Delays the framework's calls.
-                false => Fault::Partition {
+                Fault::Partition {
                     from: BTreeSet::from([host]),
                     to: (0..shape.masters).map(SimHost::Master).collect(),
                     symmetric: false,
                     duration: random.between(SECOND / 2, 8 * SECOND),
-                },
+                }
             };
             parts.push(fault(at, part));
             at += random.between(SECOND / 4, 2 * SECOND);

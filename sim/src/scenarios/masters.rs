@@ -30,9 +30,10 @@ pub(super) const STUCK_ELECTION: Scenario = Scenario {
         while at < 40 * SECOND {
             let (mut from, mut to) = (BTreeSet::new(), BTreeSet::new());
             for master in 0..shape.masters {
-                match random.chance(500) {
-                    true => from.insert(SimHost::Master(master)),
-                    false => to.insert(SimHost::Master(master)),
+                if random.chance(500) {
+                    from.insert(SimHost::Master(master));
+                } else {
+                    to.insert(SimHost::Master(master));
                 };
             }
             let lasts = random.between(SECOND / 5, 4 * SECOND);

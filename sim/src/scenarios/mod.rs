@@ -113,11 +113,12 @@ pub const ALL: &[Scenario] = &[
 // ------------------------------------------------------------ final checks
 
 fn check_at_least(actual: u64, min: u64, description: &str) -> Result<(), String> {
-    match actual >= min {
-        true => Ok(()),
-        false => Err(format!(
+    if actual >= min {
+        Ok(())
+    } else {
+        Err(format!(
             "only {actual} {description}, expected at least {min}"
-        )),
+        ))
     }
 }
 
@@ -148,11 +149,12 @@ fn count_tasks_ran_since(world: &World, framework: usize, since: u64) -> u64 {
 
 fn check_max_terms(world: &World, max: usize) -> Result<(), String> {
     let terms = world.core.checkers.history.term_count();
-    match terms <= max {
-        true => Ok(()),
-        false => Err(format!(
+    if terms <= max {
+        Ok(())
+    } else {
+        Err(format!(
             "{terms} terms, more than the injected faults explain"
-        )),
+        ))
     }
 }
 

@@ -282,11 +282,12 @@ pub(super) const WEIGHTS: Scenario = Scenario {
     check: |world| {
         let late = |framework| count_tasks_ran_since(world, framework, 30 * SECOND);
         let (light, heavy) = (late(0), late(1));
-        match light > 10 && heavy * 10 >= light * 15 {
-            true => Ok(()),
-            false => Err(format!(
+        if light > 10 && heavy * 10 >= light * 15 {
+            Ok(())
+        } else {
+            Err(format!(
                 "the role with weight 3 ran {heavy} tasks, and the role with weight 1 ran {light}"
-            )),
+            ))
         }
     },
 };

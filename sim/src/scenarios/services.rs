@@ -62,12 +62,13 @@ pub(super) fn scheduler_failovers(random: &mut SimRng) -> Vec<(u64, PlanStep)> {
     let mut steps = Vec::new();
     let mut at = 4 * SECOND;
     while at < 38 * SECOND {
-        let step = match random.chance(500) {
-            true => Fault::SchedulerFailover { framework: 0 },
-            false => Fault::CrashFramework {
+        let step = if random.chance(500) {
+            Fault::SchedulerFailover { framework: 0 }
+        } else {
+            Fault::CrashFramework {
                 framework: 0,
                 duration: random.below(SECOND),
-            },
+            }
         };
         steps.push(fault(at, step));
         at += random.between(SECOND / 20, 4 * SECOND);

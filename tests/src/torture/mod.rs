@@ -91,9 +91,10 @@ pub async fn run(options: TortureOptions) -> Result<TortureReport> {
     let (stop, stopped) = tokio::sync::watch::channel(false);
     for index in 0..options.frameworks + usize::from(options.short_tasks > 0) {
         let short_tasks_only = index == options.frameworks;
-        let (tasks, docker_percent) = match short_tasks_only {
-            true => (options.short_tasks, 0),
-            false => (options.tasks, options.docker_percent),
+        let (tasks, docker_percent) = if short_tasks_only {
+            (options.short_tasks, 0)
+        } else {
+            (options.tasks, options.docker_percent)
         };
         let settings = workload::WorkloadConfig {
             index,

@@ -235,9 +235,10 @@ impl TortureCluster {
         // The directory itself is a mount point, so only its contents are removed.
         for entry in std::fs::read_dir(&self.masters[master].work_dir)? {
             let path = entry?.path();
-            match path.is_dir() {
-                true => std::fs::remove_dir_all(path)?,
-                false => std::fs::remove_file(path)?,
+            if path.is_dir() {
+                std::fs::remove_dir_all(path)?
+            } else {
+                std::fs::remove_file(path)?
             }
         }
         Ok(())

@@ -74,9 +74,10 @@ pub async fn run(
         }
     }
     let status = child.wait().await?;
-    match status.success() {
-        true => Ok(()),
-        false => bail!("the {} framework exited with {status}", config.kind),
+    if status.success() {
+        Ok(())
+    } else {
+        bail!("the {} framework exited with {status}", config.kind)
     }
 }
 

@@ -150,9 +150,10 @@ impl WorkloadFramework {
     async fn handle_offer(&mut self, offer: &v1::Offer) {
         let capacity =
             |name, per_task: f64| (task::amount(&offer.resources, name) / per_task) as usize;
-        let (max_tasks, refuse) = match self.settings.short_tasks_only {
-            true => (usize::MAX, 0.0),
-            false => (4, 0.5),
+        let (max_tasks, refuse) = if self.settings.short_tasks_only {
+            (usize::MAX, 0.0)
+        } else {
+            (4, 0.5)
         };
         let capacity = capacity("cpus", TASK_CPUS)
             .min(capacity("mem", TASK_MEM_MB))

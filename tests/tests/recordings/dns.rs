@@ -118,9 +118,12 @@ pub fn compare_records(dns: &DnsProcess, placeholders: &Placeholders) -> Result<
 }
 
 pub fn compare_http_api(dns: &DnsProcess, placeholders: &Placeholders) -> Result<()> {
-    let response = |status: &Value, body: &Value| match body.is_array() {
-        true => json!([status, sorted(body)]),
-        false => json!([status, body]),
+    let response = |status: &Value, body: &Value| {
+        if body.is_array() {
+            json!([status, sorted(body)])
+        } else {
+            json!([status, body])
+        }
     };
     let mut expected = Results::new();
     for mut entry in placeholders.load("mesos-dns-http")? {

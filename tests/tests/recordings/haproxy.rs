@@ -92,13 +92,13 @@ fn probe(balancer: &BalancerProcess, ask: &Value) -> Result<Value> {
     for _ in 0..REQUESTS {
         let mut got = send(balancer, ask, first.get("cookie").map_or("", text))?;
         got.remove("cookie");
-        tasks.extend(
-            got.remove("task")
-                .map(|task| match first.get("task") == Some(&task) {
-                    true => "{the one that set the cookie}".to_owned(),
-                    false => text(&task).to_owned(),
-                }),
-        );
+        tasks.extend(got.remove("task").map(|task| {
+            if first.get("task") == Some(&task) {
+                "{the one that set the cookie}".to_owned()
+            } else {
+                text(&task).to_owned()
+            }
+        }));
         results.push(Value::from(got));
     }
     results.dedup();
@@ -117,9 +117,12 @@ pub fn compare_probes(balancer: &BalancerProcess, placeholders: &Placeholders) -
     for entry in &probes {
         let mut got = entry["got"].clone();
         if let Some(instances) = got.get_mut("instances") {
-            let task = |it: &Value| match text(it).starts_with('/') {
-                true => placeholders.expand(&format!("{{task:{}}}", text(it))),
-                false => text(it).to_owned(),
+            let task = |it: &Value| {
+                if text(it).starts_with('/') {
+                    placeholders.expand(&format!("{{task:{}}}", text(it)))
+                } else {
+                    text(it).to_owned()
+                }
             };
             *instances = sorted(&items(instances).iter().map(task).collect());
         }

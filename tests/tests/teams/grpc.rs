@@ -134,9 +134,10 @@ pub async fn check_all(callers: &Callers, marker: &str) -> Result<()> {
             ]);
         }
         // A call's first field is its type.
-        let messages = match path.contains("Operator") {
-            true => Vec::from_iter((1..64).map(|kind| vec![8, kind])),
-            false => vec![Vec::new()],
+        let messages = if path.contains("Operator") {
+            Vec::from_iter((1..64).map(|kind| vec![8, kind]))
+        } else {
+            vec![Vec::new()]
         };
         for message in &messages {
             let (code, _) = call(&callers.anonymous, &path, message).await?;

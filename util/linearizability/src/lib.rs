@@ -328,12 +328,13 @@ impl LinearizabilityChecker {
             (Some(version), Some((newest, WriteEffect::Value { .. }))) => *newest == version,
             (Some(_), None | Some((_, WriteEffect::Deleted))) => false,
         };
-        match is_valid {
-            true => Ok(()),
-            false => Err(format!(
+        if is_valid {
+            Ok(())
+        } else {
+            Err(format!(
                 "{call:?}: {name} had version {version:?} at revision {revision}, but the latest \
                  write up to then is {newest:?}"
-            )),
+            ))
         }
     }
 

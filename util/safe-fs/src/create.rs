@@ -172,9 +172,10 @@ impl SafeDir {
     ) -> Result<(), SafeFsError> {
         let _credentials = self.switch_to_owner()?;
         let location = self.remove_existing(path)?;
-        let kind = match is_block {
-            true => FileType::BlockDevice,
-            false => FileType::CharacterDevice,
+        let kind = if is_block {
+            FileType::BlockDevice
+        } else {
+            FileType::CharacterDevice
         };
         let (mode, number) = (Mode::from(mode), fs::makedev(number.0, number.1));
         fs::mknodat(location.parent_fd(), &location.name, kind, mode, number)?;
@@ -220,11 +221,12 @@ impl SafeDir {
     /// Resolves the location of a new entry and creates its parent directories.
     fn resolve_for_create(&self, path: &Path) -> Result<EntryLocation<'_>, SafeFsError> {
         let location = PathWalker::new(self, path, true)?.resolve_parent()?;
-        match location.is_dir_itself() {
-            true => Err(SafeFsError::Unusable(format!(
+        if location.is_dir_itself() {
+            Err(SafeFsError::Unusable(format!(
                 "the path must name an entry inside the base directory, not {path:?}"
-            ))),
-            false => Ok(location),
+            )))
+        } else {
+            Ok(location)
         }
     }
 }

@@ -88,9 +88,10 @@ impl SafeDir {
     /// Returns `None` if the process is not root or the owner is root.
     fn switch_to_owner(&self) -> Result<Option<CredentialsGuard>, Errno> {
         let (uid, gid) = self.owner;
-        match geteuid().is_root() && uid != 0 {
-            true => CredentialsGuard::switch_to(uid, gid, &[gid]).map(Some),
-            false => Ok(None),
+        if geteuid().is_root() && uid != 0 {
+            CredentialsGuard::switch_to(uid, gid, &[gid]).map(Some)
+        } else {
+            Ok(None)
         }
     }
 

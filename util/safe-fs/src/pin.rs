@@ -42,16 +42,15 @@ impl SafeDir {
             )));
         }
         // The mount point must exist and be of the same kind: directory or file.
-        match FileType::from_raw_mode(stat.st_mode).is_dir() {
-            true => fs::create_dir(&mount_point)?,
-            false => {
-                let mut options = OpenOptions::new();
-                options
-                    .write(true)
-                    .create_new(true)
-                    .mode(0o600)
-                    .open(&mount_point)?;
-            }
+        if FileType::from_raw_mode(stat.st_mode).is_dir() {
+            fs::create_dir(&mount_point)?;
+        } else {
+            let mut options = OpenOptions::new();
+            options
+                .write(true)
+                .create_new(true)
+                .mode(0o600)
+                .open(&mount_point)?;
         }
         let pin = PinnedPath { path: mount_point };
         match mount_bind(format!("/proc/self/fd/{}", fd.as_raw_fd()), &pin.path) {

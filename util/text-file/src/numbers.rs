@@ -10,9 +10,10 @@ pub fn number(value: &Value) -> Option<Value> {
         other => other.as_f64()?,
     };
     // A float holds every integer below 2^53 exactly.
-    match number.fract() == 0.0 && number.abs() < (1_u64 << 53) as f64 {
-        true => Some((number as i64).into()),
-        false => serde_json::Number::from_f64(number).map(Value::Number),
+    if number.fract() == 0.0 && number.abs() < (1_u64 << 53) as f64 {
+        Some((number as i64).into())
+    } else {
+        serde_json::Number::from_f64(number).map(Value::Number)
     }
 }
 

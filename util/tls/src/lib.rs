@@ -140,9 +140,10 @@ pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
             CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>()
         })
         .map_err(read_error(path))?;
-    match certificates.is_empty() {
-        true => Err(Error::NoCertificate(path.to_owned())),
-        false => Ok(certificates),
+    if certificates.is_empty() {
+        Err(Error::NoCertificate(path.to_owned()))
+    } else {
+        Ok(certificates)
     }
 }
 

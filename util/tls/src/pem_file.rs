@@ -19,13 +19,14 @@ fn normalize(bytes: &[u8]) -> Result<String, Error> {
     let text = tepui_text_file::decode(bytes).or_else(|error| {
         // The text around the sections may be in any encoding.
         let text = String::from_utf8_lossy(bytes).replace('\u{feff}', "");
-        match text.contains("-----BEGIN") {
-            true => Ok(text),
-            false => Err(invalid(&format!(
+        if text.contains("-----BEGIN") {
+            Ok(text)
+        } else {
+            Err(invalid(&format!(
                 "line {} is not text: expected PEM; convert DER, PKCS #12 and Java key stores \
                  with openssl or keytool",
                 error.line
-            ))),
+            )))
         }
     })?;
     // Concatenating files that lack a final newline joins two markers.

@@ -33,9 +33,12 @@ pub async fn connect(
     let config = tls.settings(protocols).map_err(io::Error::other)?;
     let connector = TlsConnector::from(Arc::new(config));
     let stream = connector.connect(name, socket).await;
-    let stream = stream.map_err(|error| match is_clear_text(&error) {
-        true => io::Error::other(Error::ClearText),
-        false => error,
+    let stream = stream.map_err(|error| {
+        if is_clear_text(&error) {
+            io::Error::other(Error::ClearText)
+        } else {
+            error
+        }
     })?;
     Ok(Box::new(stream))
 }

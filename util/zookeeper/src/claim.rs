@@ -49,13 +49,14 @@ impl PathClaim {
             return Ok(());
         };
         let is_live = fence.is_live(nodes);
-        match self.is_explicit && !is_live {
-            true => Ok(()),
-            false => Err(PathClaimedError {
+        if self.is_explicit && !is_live {
+            Ok(())
+        } else {
+            Err(PathClaimedError {
                 problem: ownership_message(path, fence),
                 raft_address: fence.raft_address.clone(),
                 is_live,
-            }),
+            })
         }
     }
 }
@@ -96,9 +97,10 @@ async fn retry_until_decided(
     let mut connector = SessionConnector::new(url, session_timeout);
     loop {
         let session = connector.connect().await;
-        let result = match write {
-            true => try_claim(&election_path, &session, claim).await,
-            false => try_check(&election_path, &session, claim).await,
+        let result = if write {
+            try_claim(&election_path, &session, claim).await
+        } else {
+            try_check(&election_path, &session, claim).await
         };
         match result {
             Ok(result) => {

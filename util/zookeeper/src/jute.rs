@@ -71,9 +71,10 @@ impl JuteReader {
 
     pub(super) fn bytes(&mut self) -> Result<Bytes, MalformedResponse> {
         let length = self.int()?.max(0) as usize;
-        match length <= self.0.len() {
-            true => Ok(self.0.split_to(length)),
-            false => Err(MalformedResponse),
+        if length <= self.0.len() {
+            Ok(self.0.split_to(length))
+        } else {
+            Err(MalformedResponse)
         }
     }
 

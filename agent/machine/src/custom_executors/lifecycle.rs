@@ -90,9 +90,10 @@ impl Machine {
                 reason: Some(Reason::ExecutorTerminated as i32),
                 ..self.executor_status(
                     task,
-                    match was_killed {
-                        true => self.killed_state(task),
-                        false => TaskState::TaskFailed,
+                    if was_killed {
+                        self.killed_state(task)
+                    } else {
+                        TaskState::TaskFailed
                     },
                 )
             },
@@ -246,9 +247,10 @@ impl Machine {
     /// Kills all custom executors without sending SHUTDOWN first.
     pub(crate) fn kill_all_executors(&mut self) {
         for key in self.state.custom_executor_keys() {
-            match self.state.is_default_executor(&key) {
-                true => self.shut_down_group(&key),
-                false => self.kill_executor(&key, None),
+            if self.state.is_default_executor(&key) {
+                self.shut_down_group(&key)
+            } else {
+                self.kill_executor(&key, None)
             }
         }
     }

@@ -258,9 +258,12 @@ async fn receive_messages(
     let mut received_any = false;
     // The agent registers as soon as it is invited.
     let mut is_registering = false;
-    let close_outcome = |is_registering| match is_registering {
-        true => LinkAttemptOutcome::ClosedWhileRegistering,
-        false => LinkAttemptOutcome::Closed(None),
+    let close_outcome = |is_registering| {
+        if is_registering {
+            LinkAttemptOutcome::ClosedWhileRegistering
+        } else {
+            LinkAttemptOutcome::Closed(None)
+        }
     };
     loop {
         let message = match (&session, received_any) {

@@ -125,9 +125,12 @@ pub(crate) fn growth_curves(all: &[(String, RunResults)]) -> String {
         for (file, results) in all {
             for (name, points) in curves(results, unit) {
                 let fit = fit_power_law(&points);
-                let exponent = fit.map_or(String::new(), |it| match it.error.is_finite() {
-                    true => format!(", size^{:.2} ± {:.2}", it.exponent, it.error),
-                    false => format!(", size^{:.2}", it.exponent),
+                let exponent = fit.map_or(String::new(), |it| {
+                    if it.error.is_finite() {
+                        format!(", size^{:.2} ± {:.2}", it.exponent, it.error)
+                    } else {
+                        format!(", size^{:.2}", it.exponent)
+                    }
                 });
                 let name = label(all, file, &name) + &exponent;
                 let line = fit.map(|it| {

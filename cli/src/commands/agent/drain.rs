@@ -58,18 +58,21 @@ pub(super) async fn run(context: &Context, api: &Api, options: DrainOptions) -> 
     for line in &notice.lines {
         eprintln!("tepui: {}", output::sanitize(line));
     }
-    let impact = match options.gone || notice.has_outage {
-        true => Impact::Irreversible,
-        false => Impact::Normal,
+    let impact = if options.gone || notice.has_outage {
+        Impact::Irreversible
+    } else {
+        Impact::Normal
     };
     confirm::prompt(context, impact, &confirmation_question("Drain", &agent))?;
-    match options.migrate {
-        true => start_graceful(api, &agent, &options).await?,
-        false => start_immediate(api, &agent, &options).await?,
+    if options.migrate {
+        start_graceful(api, &agent, &options).await?;
+    } else {
+        start_immediate(api, &agent, &options).await?;
     }
-    let state = match options.no_wait {
-        true => "draining".to_owned(),
-        false => wait_until_drained(api, &agent, options.timeout).await?,
+    let state = if options.no_wait {
+        "draining".to_owned()
+    } else {
+        wait_until_drained(api, &agent, options.timeout).await?
     };
     print_state(context, &agent, &state)
 }

@@ -112,9 +112,10 @@ impl Workload {
         }
         if let Some(constraint) = violated {
             let constraint = constraint.parts().collect::<Vec<_>>().join(":");
-            let agents = match is_any_allowed {
-                true => "no other agent with room",
-                false => "no other agent",
+            let agents = if is_any_allowed {
+                "no other agent with room"
+            } else {
+                "no other agent"
             };
             self.outcome = "constraint".to_owned();
             self.explanation =

@@ -141,13 +141,12 @@ async fn prune_images(context: &Context, api: &Api, options: PruneOptions) -> Re
 
 /// Runs `tepui agents`: like `agent list`, except that `--json` prints Mesos objects.
 pub(crate) async fn run_agents(context: &Context, options: AgentListOptions) -> Result<ExitCode> {
-    match mesos_json::is_requested(context, &options.listing) {
-        false => lists::print_list(context, &AGENTS, &options.listing, options.all).await?,
-        true => {
-            let agents = list(context.api()?.master("/slaves", &[]).await?, "slaves")?;
-            let id = |it: &Value| text(it, "id").to_owned();
-            mesos_json::print(context, &AGENTS, &options.listing, options.all, agents, id).await?;
-        }
+    if mesos_json::is_requested(context, &options.listing) {
+        let agents = list(context.api()?.master("/slaves", &[]).await?, "slaves")?;
+        let id = |it: &Value| text(it, "id").to_owned();
+        mesos_json::print(context, &AGENTS, &options.listing, options.all, agents, id).await?;
+    } else {
+        lists::print_list(context, &AGENTS, &options.listing, options.all).await?;
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -197,9 +196,10 @@ pub(crate) async fn show(context: &Context, api: &Api, mut agent: Value) -> Resu
             extras.concat()
         )
     };
-    let state = match agent["since"].is_null() {
-        true => field("state"),
-        false => format!("{}, for {}", field("state"), field("since")),
+    let state = if agent["since"].is_null() {
+        field("state")
+    } else {
+        format!("{}, for {}", field("state"), field("since"))
     };
     output::print_fields(&[
         ("agent", field("id")),

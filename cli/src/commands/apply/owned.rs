@@ -36,9 +36,10 @@ impl Existing {
     fn new<'a>(prefix: &str, all: impl Iterator<Item = (&'a str, bool)>) -> Existing {
         let mut existing = Existing::default();
         for (id, is_owned) in all.filter(|it| it.0.starts_with(prefix)) {
-            match is_owned {
-                true => existing.owned.push(id.to_owned()),
-                false => existing.foreign.push(id.to_owned()),
+            if is_owned {
+                existing.owned.push(id.to_owned())
+            } else {
+                existing.foreign.push(id.to_owned())
             }
         }
         existing
@@ -94,9 +95,10 @@ pub(super) async fn marathon(
     is_required: bool,
 ) -> Result<Option<MarathonClient>> {
     let address = options.marathon.services.as_deref();
-    match is_required || is_present(context, &MARATHON_PROFILE, address).await? {
-        true => Ok(Some(MarathonClient::connect(context, address).await?)),
-        false => Ok(None),
+    if is_required || is_present(context, &MARATHON_PROFILE, address).await? {
+        Ok(Some(MarathonClient::connect(context, address).await?))
+    } else {
+        Ok(None)
     }
 }
 
@@ -107,9 +109,10 @@ pub(super) async fn chronos(
     is_required: bool,
 ) -> Result<Option<ChronosClient>> {
     let address = options.jobs.as_deref();
-    match is_required || is_present(context, &CHRONOS, address).await? {
-        true => Ok(Some(ChronosClient::discover(context, address).await?)),
-        false => Ok(None),
+    if is_required || is_present(context, &CHRONOS, address).await? {
+        Ok(Some(ChronosClient::discover(context, address).await?))
+    } else {
+        Ok(None)
     }
 }
 

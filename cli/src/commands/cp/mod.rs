@@ -49,13 +49,15 @@ pub(crate) async fn run(context: &Context, options: CpOptions) -> Result<ExitCod
     let row = target::resolve(context, &api, name, options.container.as_deref(), None).await?;
     let task = RemoteTask { api, row };
     // The prefix keeps a path from being taken for an option.
-    let path = match path.starts_with('/') {
-        true => path.to_owned(),
-        false => format!("./{path}"),
+    let path = if path.starts_with('/') {
+        path.to_owned()
+    } else {
+        format!("./{path}")
     };
-    match is_download {
-        true => task.download(&path, destination).await?,
-        false => task.upload(source, &path).await?,
+    if is_download {
+        task.download(&path, destination).await?;
+    } else {
+        task.upload(source, &path).await?;
     }
     Ok(ExitCode::SUCCESS)
 }

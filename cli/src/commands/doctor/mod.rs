@@ -33,9 +33,10 @@ pub(crate) async fn run(context: &Context, options: DoctorOptions) -> Result<Exi
         json!({"check": it.check, "level": level(it), "problem": it.problem, "remedy": it.remedy})
     });
     let report = json!({"findings": Value::from_iter(rows)});
-    match context.json {
-        true => output::print_result(context, &report, "")?,
-        false => print(&findings, survey.has_leader())?,
+    if context.json {
+        output::print_result(context, &report, "")?;
+    } else {
+        print(&findings, survey.has_leader())?;
     }
     if let Some(path) = options.bundle {
         bundle::write(context, &survey, &report, &path).await?;
@@ -44,9 +45,10 @@ pub(crate) async fn run(context: &Context, options: DoctorOptions) -> Result<Exi
             path.display()
         );
     }
-    Ok(match findings.iter().any(|it| it.is_error) {
-        true => ExitCode::FAILURE,
-        false => ExitCode::SUCCESS,
+    Ok(if findings.iter().any(|it| it.is_error) {
+        ExitCode::FAILURE
+    } else {
+        ExitCode::SUCCESS
     })
 }
 

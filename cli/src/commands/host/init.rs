@@ -271,8 +271,9 @@ async fn print_summary(context: &Context, api: &Api, master: &str) -> Result<()>
     );
     let result =
         json!({"console": console, "user": "operator", "password": password, "join": commands});
-    match context.json {
-        true => output::print_result(context, &result, ""),
-        false => Ok(output::print_line(format_args!("{text}"))?),
+    if context.json {
+        output::print_result(context, &result, "")
+    } else {
+        Ok(output::print_line(format_args!("{text}"))?)
     }
 }

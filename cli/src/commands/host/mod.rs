@@ -101,9 +101,10 @@ fn parse_component(name: &str) -> Result<HostComponent, &'static str> {
 /// Returns the hosts, join tokens and CA of a cluster that has them.
 async fn fetch(api: &Api) -> Result<Value> {
     let hosts = api.master("/tepui/v1/hosts", &[]).await?;
-    match hosts["ca"].is_null() {
-        true => Err(FailureKind::NotFound.error(NOT_INITIALIZED)),
-        false => Ok(hosts),
+    if hosts["ca"].is_null() {
+        Err(FailureKind::NotFound.error(NOT_INITIALIZED))
+    } else {
+        Ok(hosts)
     }
 }
 

@@ -51,9 +51,10 @@ impl SetupOptions {
         &self,
         default: BTreeSet<HostComponent>,
     ) -> BTreeSet<HostComponent> {
-        match self.components.is_empty() {
-            true => default,
-            false => self.components.iter().copied().collect(),
+        if self.components.is_empty() {
+            default
+        } else {
+            self.components.iter().copied().collect()
         }
     }
 
@@ -235,12 +236,13 @@ pub(super) fn finish(host: &Host) -> Result<()> {
 
 /// Marks all units if they know none of `masters`, since they read that file only at startup.
 pub(super) fn mark_if_masters_are_new(host: &Host, masters: &[String]) -> Result<()> {
-    match identity::read_masters()?
+    if identity::read_masters()?
         .iter()
         .any(|it| masters.contains(it))
     {
-        true => Ok(()),
-        false => mark_outdated(&units::of(host)),
+        Ok(())
+    } else {
+        mark_outdated(&units::of(host))
     }
 }
 

@@ -125,9 +125,10 @@ impl Unit {
 
     /// Returns its directory of flag files, or else its environment file.
     pub(super) fn config_path(self) -> String {
-        match self.has_flag_files() {
-            true => format!("/etc/{}", self.name),
-            false => self.environment_file(),
+        if self.has_flag_files() {
+            format!("/etc/{}", self.name)
+        } else {
+            self.environment_file()
         }
     }
 
@@ -231,9 +232,12 @@ impl Unit {
         let own = own.iter().map(|it| (it.0, &it.1));
         let own = own.filter(|it| extra.iter().all(|given| given.name != it.0));
         let flags = own.chain(extra.iter().map(|it| (&*it.name, &it.value)));
-        let flags = flags.map(|(name, value)| match value.is_empty() {
-            true => format!("--{name}"),
-            false => format!("--{name}={value}"),
+        let flags = flags.map(|(name, value)| {
+            if value.is_empty() {
+                format!("--{name}")
+            } else {
+                format!("--{name}={value}")
+            }
         });
         text + &format!("TEPUI_FLAGS=\"{}\"\n", Vec::from_iter(flags).join(" "))
     }
@@ -243,9 +247,10 @@ impl Unit {
         let extra = Vec::from_iter(extra.iter().filter(|it| it.unit == self));
         let path = self.config_path();
         if !self.has_flag_files() {
-            return match files::exists(&path) && extra.is_empty() {
-                true => Ok(false),
-                false => files::write(&path, &self.environment(host, &extra), Readers::Everyone),
+            return if files::exists(&path) && extra.is_empty() {
+                Ok(false)
+            } else {
+                files::write(&path, &self.environment(host, &extra), Readers::Everyone)
             };
         }
         let readers = match self.role {

@@ -124,9 +124,10 @@ impl JobPlan {
 
     /// Prints the plan, for `--dry-run`. Fails if a definition is invalid.
     pub(super) fn print(&self, context: &Context, may_update: bool) -> Result<()> {
-        match context.json {
-            true => output::print_line(format_args!("{:#}", self.to_json()))?,
-            false => self.print_text(may_update)?,
+        if context.json {
+            output::print_line(format_args!("{:#}", self.to_json()))?;
+        } else {
+            self.print_text(may_update)?;
         }
         self.ensure_valid()
     }

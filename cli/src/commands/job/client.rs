@@ -177,12 +177,13 @@ impl ChronosClient {
     /// Creates a job, or updates it if it exists. An update preserves the job's history and the
     /// progress of its schedule, and does not enable it unless the definition says so.
     pub(super) async fn create_or_update(&self, job: &Value, exists: bool) -> Result<()> {
-        let (method, path) = match exists {
-            true => (
+        let (method, path) = if exists {
+            (
                 "PUT",
                 format!("/tepui/v1/job/{}", percent_encode(text(job, "name"))),
-            ),
-            false => ("POST", "/tepui/v1/job".to_owned()),
+            )
+        } else {
+            ("POST", "/tepui/v1/job".to_owned())
         };
         self.0
             .request(method, &path, &[("apply", "true")], job)

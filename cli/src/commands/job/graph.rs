@@ -59,16 +59,18 @@ fn render_tree(jobs: &[ListedJob]) -> Vec<String> {
     while let Some((name, prefix, child_prefix)) = stack.pop() {
         let job_children = children.get(name).map_or(&[][..], Vec::as_slice);
         let is_new = seen.insert(name);
-        let suffix = match !is_new && !job_children.is_empty() {
-            true => " (see above)",
-            false => "",
+        let suffix = if !is_new && !job_children.is_empty() {
+            " (see above)"
+        } else {
+            ""
         };
         lines.push(format!("{prefix}{name}{suffix}"));
         let expanded = if is_new { job_children } else { &[] };
         for (index, child) in expanded.iter().enumerate().rev() {
-            let (branch, indent) = match index + 1 == expanded.len() {
-                true => ("└─ ", "   "),
-                false => ("├─ ", "│  "),
+            let (branch, indent) = if index + 1 == expanded.len() {
+                ("└─ ", "   ")
+            } else {
+                ("├─ ", "│  ")
             };
             let grandchild_prefix = format!("{child_prefix}{indent}");
             stack.push((*child, format!("{child_prefix}{branch}"), grandchild_prefix));

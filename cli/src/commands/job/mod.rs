@@ -319,9 +319,10 @@ async fn start_run(
     let name = client.resolve_name(&options.one.job).await?;
     confirm::prompt(context, Impact::Normal, &format!("Run {name} now?"))?;
     let runs = format!("{}/runs", client::job_path(&name));
-    let again = match options.failed {
-        true => Some(started_run(client, &name, None).await?.decoded.id),
-        false => options.again.clone(),
+    let again = if options.failed {
+        Some(started_run(client, &name, None).await?.decoded.id)
+    } else {
+        options.again.clone()
     };
     let id = match &again {
         None => {
@@ -366,9 +367,10 @@ async fn set_disabled(
     is_disabled: bool,
 ) -> Result<()> {
     let name = client.resolve_name(job_name).await?;
-    let question = match is_disabled {
-        true => format!("Disable {name}?"),
-        false => format!("Enable {name}?"),
+    let question = if is_disabled {
+        format!("Disable {name}?")
+    } else {
+        format!("Enable {name}?")
     };
     confirm::prompt(context, Impact::Normal, &question)?;
     client.set_disabled(&name, is_disabled).await?;

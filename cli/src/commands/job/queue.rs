@@ -34,9 +34,12 @@ const COLUMNS: &[TableColumn<ListedQueuedRun>] = &[
     ("PLACE", |run| run.queue.place.to_string()),
     ("RUN", |run| run.id.clone()),
     ("OWNER", |run| run.owner.to_string()),
-    ("PRIORITY", |run| match run.high_priority {
-        true => format!("{}, high", run.priority),
-        false => run.priority.to_string(),
+    ("PRIORITY", |run| {
+        if run.high_priority {
+            format!("{}, high", run.priority)
+        } else {
+            run.priority.to_string()
+        }
     }),
     ("NEEDS", |run| {
         let each = output::format_resources(run.cpus, run.mem, run.disk, run.gpus);

@@ -83,12 +83,13 @@ pub(super) fn of_metrics(response: &Value) -> Result<Vec<Item>> {
 /// Accepts the names that Zabbix allows for a host. Of their characters, only a space needs quotes.
 pub(super) fn parse_host(name: &str) -> Result<String, &'static str> {
     let is_allowed = |it: char| it.is_ascii_alphanumeric() || " ._-".contains(it);
-    match !name.is_empty() && name.trim() == name && name.chars().all(is_allowed) {
-        true => Ok(name.to_owned()),
-        false => Err(
+    if !name.is_empty() && name.trim() == name && name.chars().all(is_allowed) {
+        Ok(name.to_owned())
+    } else {
+        Err(
             "use the host name in Zabbix, not the visible name: letters, digits, dots, hyphens, \
              underscores and inner spaces",
-        ),
+        )
     }
 }
 
@@ -101,9 +102,12 @@ pub(super) fn sender_lines(host: &str, items: &[Item]) -> String {
 
 /// Returns an object that maps the keys to their values. Whole numbers have no fraction.
 pub(super) fn to_json(items: &[Item]) -> Value {
-    let field = |(key, value): &Item| match value.fract() == 0.0 {
-        true => (key.clone(), json!(*value as i64)),
-        false => (key.clone(), json!(value)),
+    let field = |(key, value): &Item| {
+        if value.fract() == 0.0 {
+            (key.clone(), json!(*value as i64))
+        } else {
+            (key.clone(), json!(value))
+        }
     };
     items.iter().map(field).collect()
 }

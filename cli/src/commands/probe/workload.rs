@@ -148,9 +148,10 @@ pub(super) fn parse_name(name: &str) -> Result<String, &'static str> {
     let is_allowed = |it: char| matches!(it, 'a'..='z' | '0'..='9' | '-');
     let is_word =
         |it: &str| !it.is_empty() && it.trim_matches('-') == it && it.chars().all(is_allowed);
-    match name.splitn(2, ['/', '.']).all(is_word) {
-        true => Ok(name.to_owned()),
-        false => Err("use lowercase letters, digits and inner hyphens, after any TEAM/ or TEAM."),
+    if name.splitn(2, ['/', '.']).all(is_word) {
+        Ok(name.to_owned())
+    } else {
+        Err("use lowercase letters, digits and inner hyphens, after any TEAM/ or TEAM.")
     }
 }
 

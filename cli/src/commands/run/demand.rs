@@ -65,9 +65,10 @@ impl DemandReporter {
     /// Handles a subscription. An update may have been lost with the previous connection.
     pub(super) async fn subscribed(&mut self, id: v1::FrameworkId, pending: u32) {
         self.framework.id = Some(id);
-        match self.has_reported {
-            true => self.report(pending).await,
-            false => self.schedule(pending),
+        if self.has_reported {
+            self.report(pending).await
+        } else {
+            self.schedule(pending)
         }
     }
 

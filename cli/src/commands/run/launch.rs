@@ -119,8 +119,9 @@ impl TaskRunner<'_> {
 /// Formats an address as `host:port`, with IPv6 addresses in brackets.
 fn format_address(address: &v1::Address) -> Option<String> {
     let host = address.ip.as_ref().or(address.hostname.as_ref())?;
-    Some(match host.contains(':') {
-        true => format!("[{host}]:{}", address.port),
-        false => format!("{host}:{}", address.port),
+    Some(if host.contains(':') {
+        format!("[{host}]:{}", address.port)
+    } else {
+        format!("{host}:{}", address.port)
     })
 }

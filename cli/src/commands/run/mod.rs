@@ -180,9 +180,10 @@ async fn run_tasks(
         return runner.detach();
     }
     runner.tasks_done.send_replace(true);
-    let copied = match result.is_ok() {
-        true => runner.finish_output().await,
-        false => Ok(Vec::new()),
+    let copied = if result.is_ok() {
+        runner.finish_output().await
+    } else {
+        Ok(Vec::new())
     };
     // The framework exists only for these tasks. A failed teardown is ignored, because the master
     // removes the framework when the connection closes.
@@ -398,9 +399,10 @@ impl TaskRunner<'_> {
                 }
             }
             Event::Offers(offers) => {
-                match self.options.is_gang() {
-                    true => self.collect(offers).await?,
-                    false => self.launch_each(offers).await?,
+                if self.options.is_gang() {
+                    self.collect(offers).await?;
+                } else {
+                    self.launch_each(offers).await?;
                 }
                 // A framework that wants offers counts as demand for its role's guarantee.
                 if self.pending_tasks() == 0
@@ -514,11 +516,10 @@ impl TaskRunner<'_> {
         let workload = self.pending_workload();
         tokio::spawn(async move {
             let reasons = async {
-                match workload.is_gang {
-                    true => Ok(vec![gang::explain_pending(&api, &workload).await]),
-                    false => {
-                        pending_reason::explain_pending(&api, &framework, &role, requirements).await
-                    }
+                if workload.is_gang {
+                    Ok(vec![gang::explain_pending(&api, &workload).await])
+                } else {
+                    pending_reason::explain_pending(&api, &framework, &role, requirements).await
                 }
             };
             let queries =
@@ -569,17 +570,16 @@ impl TaskRunner<'_> {
     fn detach(&self) -> Result<ExitCode> {
         let mut code = 0;
         for task in &self.tasks {
-            match self.json {
-                true => {
-                    let result = json!({
-                        "id": task.id,
-                        "framework": self.framework_id,
-                        "agent": task.agent.as_ref().map(|it| &it.value),
-                        "ports": task.ports,
-                    });
-                    output::print_line(format_args!("{result}"))?;
-                }
-                false => output::print_line(format_args!("{}", task.id))?,
+            if self.json {
+                let result = json!({
+                    "id": task.id,
+                    "framework": self.framework_id,
+                    "agent": task.agent.as_ref().map(|it| &it.value),
+                    "ports": task.ports,
+                });
+                output::print_line(format_args!("{result}"))?;
+            } else {
+                output::print_line(format_args!("{}", task.id))?;
             }
             if let Some(status) = task.terminal_status.as_ref().filter(|_| code == 0) {
                 code = exit_status::exit_code(status);

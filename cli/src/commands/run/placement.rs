@@ -24,9 +24,10 @@ pub(super) fn sort_offers(
 ) {
     let needs = needs(options);
     // The default says nothing about what the task really uses.
-    let placement = match options.cpus == DEFAULT_CPUS {
-        true => Placement::Spread,
-        false => Placement::Pack,
+    let placement = if options.cpus == DEFAULT_CPUS {
+        Placement::Spread
+    } else {
+        Placement::Pack
     };
     offers.sort_by_cached_key(|offer| {
         let agent = Candidate {

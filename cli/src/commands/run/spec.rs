@@ -192,9 +192,10 @@ fn parse_volume(input: &str) -> Result<VolumeSpec, String> {
         return Err(expected());
     }
     // As in Docker, a source that starts with `.` is relative to the current directory.
-    let source = match source.starts_with('.') {
-        true => std::path::absolute(source).map_err(|it| format!("{source}: {it}"))?,
-        false => source.into(),
+    let source = if source.starts_with('.') {
+        std::path::absolute(source).map_err(|it| format!("{source}: {it}"))?
+    } else {
+        source.into()
     };
     Ok(VolumeSpec {
         source: source.display().to_string(),
@@ -558,9 +559,10 @@ fn build_container(options: &RunOptions, files: Vec<v1::Volume>) -> Option<v1::C
         }
     }
     let volumes = options.volumes.iter().map(|it| {
-        let mode = match it.is_read_only {
-            true => v1::volume::Mode::Ro,
-            false => v1::volume::Mode::Rw,
+        let mode = if it.is_read_only {
+            v1::volume::Mode::Ro
+        } else {
+            v1::volume::Mode::Rw
         };
         let mut volume = v1::Volume {
             mode: mode as i32,

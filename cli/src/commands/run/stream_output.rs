@@ -68,17 +68,16 @@ async fn copy_streams(
     interleave: bool,
     error_sender: &mpsc::Sender<anyhow::Error>,
 ) -> [(LogDestination, u64); 2] {
-    let copied = match interleave {
-        true => match source.copy_interleaved(true, &mut to).await {
+    let copied = if interleave {
+        match source.copy_interleaved(true, &mut to).await {
             Ok(lost) => lost.map(Ok),
             Err(error) => [Err(error), Ok(0)],
-        },
-        false => {
-            let [stdout, stderr] = &mut to;
-            let stdout = source.copy(LogStream::Stdout, StartPosition::Start, true, stdout);
-            let stderr = source.copy(LogStream::Stderr, StartPosition::Start, true, stderr);
-            tokio::join!(stdout, stderr).into()
         }
+    } else {
+        let [stdout, stderr] = &mut to;
+        let stdout = source.copy(LogStream::Stdout, StartPosition::Start, true, stdout);
+        let stderr = source.copy(LogStream::Stderr, StartPosition::Start, true, stderr);
+        tokio::join!(stdout, stderr).into()
     };
     let mut losses = [0; 2];
     for ((to, copied), stream) in to.iter_mut().zip(copied).zip(STREAMS) {

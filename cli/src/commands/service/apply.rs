@@ -132,9 +132,10 @@ impl ServicePlan {
     /// Prints the plan, for `--dry-run`.
     pub(crate) fn print(&self, context: &Context) -> Result<()> {
         let mut lines = format_changes(&self.changes, true);
-        match lines.is_empty() {
-            true => lines.push("no changes".to_owned()),
-            false => lines.extend(display::format_plan(&self.plan)),
+        if lines.is_empty() {
+            lines.push("no changes".to_owned());
+        } else {
+            lines.extend(display::format_plan(&self.plan));
         }
         output::print_result(context, &self.to_json(), &lines.join("\n"))
     }
@@ -191,9 +192,10 @@ impl ServicePlan {
     /// Describes what was submitted.
     pub(crate) fn message(&self, is_awaited: bool) -> String {
         let subject = subject(&self.definitions);
-        match self.changes.is_empty() {
-            true => format!("no changes to {subject}"),
-            false => deploying_message(&subject, is_awaited),
+        if self.changes.is_empty() {
+            format!("no changes to {subject}")
+        } else {
+            deploying_message(&subject, is_awaited)
         }
     }
 }
@@ -276,9 +278,10 @@ fn subject(definitions: &[Value]) -> String {
 }
 
 fn deploying_message(subject: &str, is_awaited: bool) -> String {
-    match is_awaited {
-        true => format!("deploying {subject}"),
-        false => format!("deploying {subject}; check progress with `tepui service deployments`"),
+    if is_awaited {
+        format!("deploying {subject}")
+    } else {
+        format!("deploying {subject}; check progress with `tepui service deployments`")
     }
 }
 

@@ -28,9 +28,10 @@ pub(super) async fn scale(
     let id = app.id();
     let count = output::format_count(instances, "instance");
     confirm::prompt(context, Impact::Normal, &format!("Scale {id} to {count}?"))?;
-    let (method, path) = match app.is_pod() {
-        true => ("POST", subresource_path(&app, "scale")),
-        false => ("PUT", app_path(id)),
+    let (method, path) = if app.is_pod() {
+        ("POST", subresource_path(&app, "scale"))
+    } else {
+        ("PUT", app_path(id))
     };
     let (query, body) = (options.query(), json!({ "instances": instances }));
     let response = client.request(method, &path, &query, &body).await?;

@@ -84,9 +84,12 @@ pub(crate) fn resolve_id(id: &str, group: &str) -> String {
 
 /// Returns the IDs of all apps in normalized definitions, including the members of groups.
 pub(crate) fn app_ids(definitions: &[Value]) -> Vec<String> {
-    let ids = definitions.iter().flat_map(|it| match is_group(it) {
-        true => member_ids(it, ""),
-        false => vec![text(it, "id").to_owned()],
+    let ids = definitions.iter().flat_map(|it| {
+        if is_group(it) {
+            member_ids(it, "")
+        } else {
+            vec![text(it, "id").to_owned()]
+        }
     });
     ids.collect()
 }
@@ -140,9 +143,10 @@ pub(super) fn marathon_request(definitions: &[Value], update: bool) -> Result<De
     let (method, path, body) = match definitions {
         [one] => {
             let kind = if is_group(one) { "groups" } else { "apps" };
-            match update {
-                true => ("PUT", format!("/v2/{kind}{}", text(one, "id")), one.clone()),
-                false => ("POST", format!("/v2/{kind}"), one.clone()),
+            if update {
+                ("PUT", format!("/v2/{kind}{}", text(one, "id")), one.clone())
+            } else {
+                ("POST", format!("/v2/{kind}"), one.clone())
             }
         }
         apps if update && !apps.iter().any(is_group) => ("PUT", "/v2/apps".to_owned(), apps.into()),

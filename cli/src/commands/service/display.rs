@@ -83,9 +83,10 @@ fn task_columns<'a>(is_stateful: bool) -> Vec<TableColumn<TaskRow<'a>>> {
 /// Returns the number of instances that a service should have. A daemon has one for each agent that
 /// it was launched on.
 fn desired_count(app: &AppJson) -> u32 {
-    match app.definition.daemon {
-        true => app.counts().tasks_running + app.counts().tasks_staged,
-        false => app.definition.instances,
+    if app.definition.daemon {
+        app.counts().tasks_running + app.counts().tasks_staged
+    } else {
+        app.definition.instances
     }
 }
 

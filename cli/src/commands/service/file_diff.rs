@@ -65,9 +65,10 @@ fn common_lengths(old: &[&str], new: &[&str]) -> Vec<Vec<u32>> {
     let mut table = vec![vec![0; new.len() + 1]; old.len() + 1];
     for (i, before) in old.iter().enumerate().rev() {
         for (j, after) in new.iter().enumerate().rev() {
-            table[i][j] = match before == after {
-                true => table[i + 1][j + 1] + 1,
-                false => table[i + 1][j].max(table[i][j + 1]),
+            table[i][j] = if before == after {
+                table[i + 1][j + 1] + 1
+            } else {
+                table[i + 1][j].max(table[i][j + 1])
             };
         }
     }
@@ -78,9 +79,10 @@ fn common_lengths(old: &[&str], new: &[&str]) -> Vec<Vec<u32>> {
 fn format_line(index: usize, sign: char, line: &str) -> String {
     let mut result = format!("{:>5} {sign} ", index + 1);
     for letter in line.trim_end_matches('\n').chars() {
-        match letter.is_control() && letter != '\t' {
-            true => result.extend(letter.escape_debug()),
-            false => result.push(letter),
+        if letter.is_control() && letter != '\t' {
+            result.extend(letter.escape_debug())
+        } else {
+            result.push(letter)
         }
     }
     result

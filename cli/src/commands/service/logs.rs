@@ -99,11 +99,10 @@ pub(super) async fn print(
     let selected = instances.select_containers(app, selected)?;
     let selected: Vec<&str> = selected.iter().map(String::as_str).collect();
     let Some(first) = selected.first() else {
-        return Err(FailureKind::NotFound.error(match instances.failed {
-            true => format!("{id} has no failed instance"),
-            false => {
-                format!("{id} has no instances; run `tepui service explain {id}` for the reason")
-            }
+        return Err(FailureKind::NotFound.error(if instances.failed {
+            format!("{id} has no failed instance")
+        } else {
+            format!("{id} has no instances; run `tepui service explain {id}` for the reason")
         }));
     };
     if instances.all {

@@ -78,9 +78,10 @@ pub(super) async fn finish(
 
 /// Returns the last line of a successful wait.
 pub(crate) fn closing_line(response: &Value) -> &'static str {
-    match response["outcome"] == AWAITING_PROMOTION {
-        true => "the canaries are up",
-        false => "done",
+    if response["outcome"] == AWAITING_PROMOTION {
+        "the canaries are up"
+    } else {
+        "done"
     }
 }
 
@@ -298,12 +299,13 @@ impl Watch<'_> {
     async fn describe(&self, id: &str, verdict: Verdict) -> (&'static str, String) {
         let app = self.client.fetch_app_by_id(id).await.ok();
         let is_deploying = app.iter().any(|app| !app.deployments().is_empty());
-        let remedy = match is_deploying {
-            true => format!(
+        let remedy = if is_deploying {
+            format!(
                 "the deployment continues: undo it with `tepui service rollback {id}`, or apply a \
                  fix with --force"
-            ),
-            false => "the scheduler keeps trying".to_owned(),
+            )
+        } else {
+            "the scheduler keeps trying".to_owned()
         };
         match verdict {
             Verdict::Pending | Verdict::Done => {

@@ -108,9 +108,10 @@ pub(crate) async fn run(context: &Context, options: AuthOptions) -> Result<ExitC
         AuthCommand::Whoami => {
             let caller = identify(&api).await?;
             let name = caller["principal"].as_str().unwrap_or("anonymous");
-            let message = match caller["grants"].is_null() {
-                true => format!("{name}; teams are off, so the masters' ACLs decide"),
-                false => format!("{name} ({})", grants_of(&caller)),
+            let message = if caller["grants"].is_null() {
+                format!("{name}; teams are off, so the masters' ACLs decide")
+            } else {
+                format!("{name} ({})", grants_of(&caller))
             };
             let result = json!({"principal": caller["principal"], "grants": caller["grants"]});
             output::print_result(context, &result, &message)?;
@@ -143,9 +144,10 @@ fn parse_component(text: &str) -> Result<(String, Component), &'static str> {
 /// what has been revoked stays so.
 async fn plan_with(api: &Api, components: Vec<(String, Component)>) -> Result<Value> {
     let directory = fetch_directory(api).await?;
-    let mut plan = match directory["enforced"] == true {
-        true => json!({"accounts": directory["users"], "grants": {}, "effects": []}),
-        false => api.master("/tepui/v1/teams/plan", &[]).await?,
+    let mut plan = if directory["enforced"] == true {
+        json!({"accounts": directory["users"], "grants": {}, "effects": []})
+    } else {
+        api.master("/tepui/v1/teams/plan", &[]).await?
     };
     let accounts = rows(&plan, "accounts").iter();
     let accounts = accounts.map(|it| (text(it, "name").to_owned(), grants_of(it)));
@@ -262,12 +264,13 @@ async fn can_i(
     };
     let need = Need::on(team.as_deref(), level);
     let is_permitted = grants_of(&caller).permit(need, &[]);
-    let message = match is_permitted {
-        true => "yes".to_owned(),
-        false => format!(
+    let message = if is_permitted {
+        "yes".to_owned()
+    } else {
+        format!(
             "no: {}",
             Denial::new(caller["principal"].as_str(), "that", need)
-        ),
+        )
     };
     let result = json!({"permitted": is_permitted, "needs": need.to_string()});
     output::print_result(context, &result, &message)?;

@@ -101,9 +101,10 @@ async fn wait_for_code(listener: TcpListener, state: &str) -> Result<String> {
 /// Forgets the session.
 pub(crate) fn logout(context: &Context) -> Result<ExitCode> {
     let had_session = context.session.remove()?;
-    let message = match had_session {
-        true => "signed out",
-        false => "you were not signed in",
+    let message = if had_session {
+        "signed out"
+    } else {
+        "you were not signed in"
     };
     output::print_result(context, &json!({ "removed": had_session }), message)?;
     Ok(ExitCode::SUCCESS)

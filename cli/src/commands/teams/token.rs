@@ -95,9 +95,10 @@ pub(crate) async fn run(context: &Context, options: TokenOptions) -> Result<Exit
 
 /// Returns `OWNER/NAME`. The default owner is the caller.
 async fn full_name(api: &Api, name: String) -> Result<String> {
-    Ok(match name.contains('/') {
-        true => name,
-        false => format!("{}/{name}", text(&whoami(api).await?, "principal")),
+    Ok(if name.contains('/') {
+        name
+    } else {
+        format!("{}/{name}", text(&whoami(api).await?, "principal"))
     })
 }
 

@@ -99,18 +99,20 @@ async fn set_password(
     let (name, directory) = (options.name, fetch_directory(api).await?);
     let mut users = rows(&directory, "users").iter();
     let exists = users.any(|it| it["name"] == name && it["password"] == true);
-    match is_new {
-        true => ensure!(!exists, "user {name} exists; see `tepui user password`"),
-        false => ensure!(
+    if is_new {
+        ensure!(!exists, "user {name} exists; see `tepui user password`");
+    } else {
+        ensure!(
             exists,
             FailureKind::NotFound.error(format!(
                 "you manage no user {name:?} with a stored password"
             ))
-        ),
+        );
     }
-    let password = match options.password_stdin {
-        true => read_password()?,
-        false => uuid::Uuid::new_v4().simple().to_string(),
+    let password = if options.password_stdin {
+        read_password()?
+    } else {
+        uuid::Uuid::new_v4().simple().to_string()
     };
     confirm::prompt(
         context,
@@ -123,20 +125,19 @@ async fn set_password(
         json!({"name": name, "password": password}),
     )
     .await?;
-    match options.password_stdin {
-        true => output::print_result(
+    if options.password_stdin {
+        output::print_result(
             context,
             &json!({ "name": name }),
             &format!("stored the password of {name}"),
-        ),
-        false => {
-            eprintln!("tepui: this is the password of {name}; it cannot be shown again");
-            output::print_result(
-                context,
-                &json!({"name": name, "password": password}),
-                &password,
-            )
-        }
+        )
+    } else {
+        eprintln!("tepui: this is the password of {name}; it cannot be shown again");
+        output::print_result(
+            context,
+            &json!({"name": name, "password": password}),
+            &password,
+        )
     }
 }
 

@@ -130,9 +130,10 @@ fn render_table(state: &TopState, width: usize, height: usize) -> Vec<String> {
 fn render_pager(pager: &Pager, height: usize) -> Vec<String> {
     let height = height.saturating_sub(1);
     let all = &pager.lines;
-    let first_visible = match pager.follow_tail {
-        true => all.len().saturating_sub(height + pager.scroll_offset),
-        false => pager.scroll_offset,
+    let first_visible = if pager.follow_tail {
+        all.len().saturating_sub(height + pager.scroll_offset)
+    } else {
+        pager.scroll_offset
     };
     let title = format!("{BOLD}{}{RESET}", pager.title);
     let lines = all
@@ -149,9 +150,10 @@ fn render_footer(state: &TopState) -> String {
         None if !state.status_message.is_empty() => sanitize(&state.status_message),
         None => {
             let (list, row_count) = (state.view.list_spec().singular, state.rows.len());
-            let count = match state.matched > row_count {
-                true => format!("{row_count} of {}", state.matched),
-                false => row_count.to_string(),
+            let count = if state.matched > row_count {
+                format!("{row_count} of {}", state.matched)
+            } else {
+                row_count.to_string()
             };
             let filter = match state.filter.as_str() {
                 "" => String::new(),

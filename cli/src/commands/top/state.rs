@@ -124,11 +124,12 @@ impl TopState {
     /// Returns the list query for the current view, filter and sort order.
     pub(super) fn list_query(&self) -> ListQuery {
         let list = self.view.list_spec();
-        let filter = match overrides_default_filter(&self.filter) {
-            true => self.filter.clone(),
-            false => format!("{} {}", list.live_filter, self.filter)
+        let filter = if overrides_default_filter(&self.filter) {
+            self.filter.clone()
+        } else {
+            format!("{} {}", list.live_filter, self.filter)
                 .trim()
-                .to_owned(),
+                .to_owned()
         };
         let sort = self.sort.map(|(index, descending)| {
             let sign = if descending { "-" } else { "" };
@@ -326,10 +327,7 @@ impl TopState {
         };
         let max_offset = pager.lines.len().saturating_sub(1);
         // With `follow_tail` the offset counts from the end, so the directions are reversed.
-        let (up, down) = match pager.follow_tail {
-            true => (1, -1),
-            false => (-1, 1),
-        };
+        let (up, down) = if pager.follow_tail { (1, -1) } else { (-1, 1) };
         let step = match key {
             KeyPress::Escape | KeyPress::Char('q') | KeyPress::Enter | KeyPress::Char('l') => {
                 self.pager = None;

@@ -47,20 +47,20 @@ impl<'a> ParameterFiles<'a> {
     }
 
     fn read_file(&self, path: &str) -> Result<String, String> {
-        let location = match path.starts_with('/') {
-            true => ResolvedPath::from_root(path.into()),
-            false => {
-                let location = self.resolver.resolve(path);
-                location.map_err(|_| "a file inside the sandbox")?
-            }
+        let location = if path.starts_with('/') {
+            ResolvedPath::from_root(path.into())
+        } else {
+            let location = self.resolver.resolve(path);
+            location.map_err(|_| "a file inside the sandbox")?
         };
         let content = (self.read)(&location)?;
         self.bytes_read.set(self.bytes_read.get() + content.len());
-        match self.bytes_read.get() > MAX_TOTAL_FILE_BYTES {
-            true => Err(format!(
+        if self.bytes_read.get() > MAX_TOTAL_FILE_BYTES {
+            Err(format!(
                 "files of at most {MAX_TOTAL_FILE_BYTES} bytes in total"
-            )),
-            false => Ok(content),
+            ))
+        } else {
+            Ok(content)
         }
     }
 }
@@ -117,9 +117,10 @@ pub fn apply(
         ParameterSupport::Ignored(values, reason) => {
             let boolean = values::parse_bool(value).filter(|_| values[0].parse::<bool>().is_ok());
             let normalized = boolean.map_or(value.to_owned(), |it| it.to_string());
-            match values.contains(&normalized.as_str()) {
-                true => Ok(()),
-                false => Err(invalid_value(format!("{}: {reason}", values.join(" or ")))),
+            if values.contains(&normalized.as_str()) {
+                Ok(())
+            } else {
+                Err(invalid_value(format!("{}: {reason}", values.join(" or "))))
             }
         }
     }
@@ -160,11 +161,12 @@ fn apply_option(
             if name.is_empty() {
                 return Err("NAME=value".into());
             }
-            match value.contains('=') {
-                true => request.environment.set(name.into(), content.into()),
+            if value.contains('=') {
+                request.environment.set(name.into(), content.into())
+            } else {
                 // A bare name keeps the task's value. If the task has none, it unsets the image's
                 // variable.
-                false => request.environment.declare(name.into()),
+                request.environment.declare(name.into())
             }
         }
         "env-file" => {
@@ -316,9 +318,10 @@ fn apply_option(
         }
         "device-read-bps" | "device-write-bps" | "device-read-iops" | "device-write-iops" => {
             let (path, rate) = device()?;
-            let rate = match name.ends_with("bps") {
-                true => values::parse_size(rate).ok_or("/dev/...:size, such as 10mb")?,
-                false => rate.parse().map_err(|_| "/dev/...:integer")?,
+            let rate = if name.ends_with("bps") {
+                values::parse_size(rate).ok_or("/dev/...:size, such as 10mb")?
+            } else {
+                rate.parse().map_err(|_| "/dev/...:integer")?
             };
             let host = request.host_config();
             let entries = match name {

@@ -9,9 +9,10 @@ use std::net::IpAddr;
 /// # Errors
 /// Describes the expected value.
 pub(super) fn apply_network(request: &mut CreateRequest, value: &str) -> Result<(), String> {
-    let fields = match value.contains('=') {
-        true => values::split_csv_fields(value).ok_or("comma-separated fields")?,
-        false => vec![format!("name={value}")],
+    let fields = if value.contains('=') {
+        values::split_csv_fields(value).ok_or("comma-separated fields")?
+    } else {
+        vec![format!("name={value}")]
     };
     // Endpoint settings from other parameters belong to the first network, so set them aside while
     // parsing a further one.

@@ -41,12 +41,11 @@ pub fn expose(body: &mut ContainerCreateBody, value: &str) -> Option<()> {
 /// is invalid.
 pub fn publish(body: &mut ContainerCreateBody, value: &str) -> Option<()> {
     let short;
-    let value = match value.contains('=') {
-        true => {
-            short = to_short_syntax(value)?;
-            &short
-        }
-        false => value,
+    let value = if value.contains('=') {
+        short = to_short_syntax(value)?;
+        &short
+    } else {
+        value
     };
     let (value, protocol) = split_protocol(value)?;
     let (host_ports, container_ports) = value.rsplit_once(':').unwrap_or(("", value));

@@ -194,10 +194,11 @@ pub fn parse_env_file(text: &str) -> Result<Vec<(String, Option<String>)>, Strin
                 Some((name, value)) => (name, Some(value.to_owned())),
                 None => (line.trim_end(), None),
             };
-            match name.is_empty() || name.contains(char::is_whitespace) {
-                true => Err(format!("lines of the form NAME=value, but line {number} has an empty name or a space in its name")),
-                false => Ok((name.to_owned(), value)),
-            }
+            if name.is_empty() || name.contains(char::is_whitespace) {
+Err(format!("lines of the form NAME=value, but line {number} has an empty name or a space in its name"))
+} else {
+Ok((name.to_owned(), value))
+}
         })
         .collect()
 }

@@ -109,9 +109,10 @@ pub(super) fn task(options: &Options, app: &Service, task: &Task) -> Option<Entr
     let has_own_address = task.host_ports.is_empty();
     let address = task.addresses.first().filter(|_| has_own_address);
     let address = *address.unwrap_or(&task.host_address);
-    let host = match address == task.host_address {
-        true => task.host.clone(),
-        false => address.to_string(),
+    let host = if address == task.host_address {
+        task.host.clone()
+    } else {
+        address.to_string()
     };
     let endpoints = task.endpoints.iter().filter(|it| it.address == address);
     let mut ports: Vec<_> = endpoints.map(|it| (it.index, it.port)).collect();

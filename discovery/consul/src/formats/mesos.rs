@@ -14,9 +14,10 @@ const CHECK_INTERVAL: &str = "10s";
 pub(super) fn masters(options: &Options, masters: &Masters) -> Vec<Entry> {
     let entry = |master: &Address| {
         let roles: &[&str] =
-            match (&master.host, master.port) == (&masters.leader.host, masters.leader.port) {
-                true => &["leader", "master"],
-                false => &["master"],
+            if (&master.host, master.port) == (&masters.leader.host, masters.leader.port) {
+                &["leader", "master"]
+            } else {
+                &["master"]
             };
         let host = Host {
             name: master.host.clone(),
@@ -74,10 +75,11 @@ fn server(
         tags = distinct(roles.iter().copied());
     }
     let address = format!("{}:{port}", bracketed(&host.address));
-    let check = match uses_tls {
+    let check = if uses_tls {
         // Consul may lack the certificates for an HTTPS check.
-        true => CheckKind::Tcp(address),
-        false => CheckKind::Http(format!("http://{address}/{process}/health")),
+        CheckKind::Tcp(address)
+    } else {
+        CheckKind::Http(format!("http://{address}/{process}/health"))
     };
     Registration {
         name: options.service_name.clone(),
@@ -198,9 +200,10 @@ fn tags_label(labels: &Labels) -> impl Iterator<Item = &str> {
 }
 
 fn bracketed(address: &str) -> String {
-    match address.contains(':') {
-        true => format!("[{address}]"),
-        false => address.to_owned(),
+    if address.contains(':') {
+        format!("[{address}]")
+    } else {
+        address.to_owned()
     }
 }
 

@@ -66,10 +66,13 @@ impl World {
                 let listing = entries.map(|it| (it.0.1.clone(), *it.1)).collect();
                 Outcome::Read(place, Ok(listing))
             }
-            Job::Probe(name, address) => match self.closed.contains(&address.as_str()) {
-                true => Outcome::Probe(name, Err(Failure::NoResponse(address))),
-                false => Outcome::Probe(name, Ok(())),
-            },
+            Job::Probe(name, address) => {
+                if self.closed.contains(&address.as_str()) {
+                    Outcome::Probe(name, Err(Failure::NoResponse(address)))
+                } else {
+                    Outcome::Probe(name, Ok(()))
+                }
+            }
             Job::Write(write) => {
                 let key = (write.place.clone(), write.id.clone());
                 let found = write.entry.as_ref().map(|it| Found::Ours(it.fingerprint()));

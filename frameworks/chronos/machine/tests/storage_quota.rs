@@ -135,9 +135,10 @@ fn children_of_simultaneously_due_jobs_all_run_within_quota() {
     let daily = json!({ "command": "true", "schedule": "R/2026-01-01T01:00:00Z/P1D" });
     let mut post = |name: String, mut job: Value| {
         job["name"] = name.into();
-        let request_line = match job["parents"].is_null() {
-            true => "POST /v1/scheduler/iso8601",
-            false => "POST /v1/scheduler/dependency",
+        let request_line = if job["parents"].is_null() {
+            "POST /v1/scheduler/iso8601"
+        } else {
+            "POST /v1/scheduler/dependency"
         };
         harness.request(request_line, Some(&job)).0 != 507
     };

@@ -190,9 +190,10 @@ impl WatchedSource<'_> {
                 continue;
             };
             // Disabling the job wrote back its schedule from before the run.
-            let body = match self.snapshot.is_running(job.name()) {
-                true => listed.with_schedule_advanced(self.snapshot.at),
-                false => listed.clone(),
+            let body = if self.snapshot.is_running(job.name()) {
+                listed.with_schedule_advanced(self.snapshot.at)
+            } else {
+                listed.clone()
             };
             let body = body.with_disabled(false);
             result = result.and(self.session.put_job(&self.session.source, &body).await);
@@ -211,9 +212,10 @@ impl WatchedSource<'_> {
                 .await?;
         }
         // The job may have been disabled on the source during the wait.
-        let body = job.for_target(match job.is_disabled() {
-            true => TargetState::Disabled,
-            false => TargetState::Enabled,
+        let body = job.for_target(if job.is_disabled() {
+            TargetState::Disabled
+        } else {
+            TargetState::Enabled
         });
         self.session.put_job(&self.session.target, &body).await
     }

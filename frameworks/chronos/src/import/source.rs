@@ -156,9 +156,10 @@ impl JobBody {
         if has_items(&body, "fetch") {
             body.remove("uris");
         }
-        match has_items(&body, "parents") {
-            true => drop(body.remove("schedule")),
-            false => drop(body.remove("parents")),
+        if has_items(&body, "parents") {
+            drop(body.remove("schedule"));
+        } else {
+            drop(body.remove("parents"));
         }
         JobBody(body)
     }

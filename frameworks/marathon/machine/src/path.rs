@@ -74,9 +74,10 @@ impl PathId {
     /// Appends one or more segments.
     #[must_use]
     pub fn join(&self, relative: &str) -> PathId {
-        match self.is_root() {
-            true => PathId(format!("/{relative}").into()),
-            false => PathId(format!("{}/{relative}", self.0).into()),
+        if self.is_root() {
+            PathId(format!("/{relative}").into())
+        } else {
+            PathId(format!("{}/{relative}", self.0).into())
         }
     }
 

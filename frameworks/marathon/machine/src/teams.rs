@@ -46,9 +46,10 @@ fn require_deployer(access: &Access, id: &str) -> Result<(), Denial> {
 
 /// Checks a service or group before its change is computed, whose errors could describe it.
 fn require_named(access: &Access, id: &PathId) -> Result<(), Denial> {
-    let need = match id.is_root() {
-        true => Need::Cluster(Level::Deployer),
-        false => need_on_group(access, id, Level::Deployer),
+    let need = if id.is_root() {
+        Need::Cluster(Level::Deployer)
+    } else {
+        need_on_group(access, id, Level::Deployer)
     };
     access.require(need, format_args!("changing '{id}'"))
 }
@@ -192,12 +193,13 @@ fn check_instances(
         own + added - removed,
         team_share(settings.max_instances, others),
     );
-    match needed <= share {
-        true => Ok(()),
-        false => Err(CommandRejection::Forbidden(format!(
+    if needed <= share {
+        Ok(())
+    } else {
+        Err(CommandRejection::Forbidden(format!(
             "instances: team '{team}' could have {needed}, but may have {share}, half of what the \
              others leave of --max_instances"
-        ))),
+        )))
     }
 }
 

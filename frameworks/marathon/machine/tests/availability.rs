@@ -159,9 +159,10 @@ fn crash_that_no_leader_saw_replaces_nothing() {
         let task = tasks(&world, "crash").remove(0);
         world.cluster.remove_task(&task);
         world.advance(60 * SECOND);
-        match is_failover {
-            true => world.fail_over(),
-            false => world.subscribe(),
+        if is_failover {
+            world.fail_over();
+        } else {
+            world.subscribe();
         }
         world.advance(SECOND);
         world.deliver_status_updates();
@@ -216,12 +217,13 @@ fn upgrade_prefers_a_host_without_an_old_instance() {
             let instances = after.state.instances.values().flat_map(|it| it.values());
             let locations = instances.filter_map(|it| it.location.as_ref());
             let mut seen = std::collections::BTreeSet::new();
-            match locations
+            if locations
                 .into_iter()
                 .all(|it| seen.insert(it.agent_id.clone()))
             {
-                true => Ok(()),
-                false => Err("two instances share a host".to_owned()),
+                Ok(())
+            } else {
+                Err("two instances share a host".to_owned())
             }
         });
         for release in 0..10 {

@@ -114,9 +114,10 @@ fn set_reachable(world: &mut SchedulerHarness, agents: &[&str], is_reachable: bo
 fn set_silent(world: &mut SchedulerHarness, agent: &str, is_silent: bool) {
     // A silent agent gets no offers either.
     world.cluster.agents.get_mut(agent).unwrap().is_draining = is_silent;
-    match is_silent {
-        true => world.silent_agents.insert(agent.to_owned()),
-        false => world.silent_agents.remove(agent),
+    if is_silent {
+        world.silent_agents.insert(agent.to_owned());
+    } else {
+        world.silent_agents.remove(agent);
     };
 }
 

@@ -123,9 +123,10 @@ fn random_action(world: &mut SchedulerHarness, rng: &mut SeededRng) {
         }
         24 => {
             let id = PathId::new(rng.pick(&PODS).expect("list is not empty"));
-            let change = match rng.one_in(2) {
-                true => RequestedChange::RestartPod(id),
-                false => RequestedChange::DeletePod(id),
+            let change = if rng.one_in(2) {
+                RequestedChange::RestartPod(id)
+            } else {
+                RequestedChange::DeletePod(id)
             };
             world.send_command(change, "force");
         }
@@ -223,15 +224,16 @@ fn random_task_transition(world: &mut SchedulerHarness, rng: &mut SeededRng) {
     let Some(task) = rng.pick(&tasks).filter(|it| world.is_reachable(it)) else {
         return;
     };
-    let state = match world.cluster.tasks[&task].is_killed {
-        true => TaskState::TaskKilled,
-        false => match rng.below(8) {
+    let state = if world.cluster.tasks[&task].is_killed {
+        TaskState::TaskKilled
+    } else {
+        match rng.below(8) {
             0 => TaskState::TaskStarting,
             1 => TaskState::TaskFailed,
             2 => TaskState::TaskFinished,
             3 => TaskState::TaskLost,
             _ => TaskState::TaskRunning,
-        },
+        }
     };
     world.cluster.set_task_state(&task, state, "");
     // An update may be lost in a leader change; the next leader reconciles.
@@ -286,9 +288,10 @@ fn assert_converges(world: &mut SchedulerHarness) {
         let up: Vec<_> = instances
             .filter(|it| it.goal == Goal::Running && it.is_up())
             .collect();
-        let expected = match app.daemon && app.instances > 0 {
-            true => AGENTS.len(),
-            false => app.instances as usize,
+        let expected = if app.daemon && app.instances > 0 {
+            AGENTS.len()
+        } else {
+            app.instances as usize
         };
         assert_eq!(up.len(), expected, "app {}: {up:#?}", app.id);
         tasks.extend(up.iter().flat_map(|it| it.live_task_ids()));

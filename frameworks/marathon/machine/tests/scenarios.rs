@@ -63,9 +63,10 @@ fn scenarios() {
         let after = run_scenario(&path.display().to_string(), &before);
         let has_panicked = after.contains("\npanicked\n");
         if before != after || has_panicked {
-            match update {
-                true => fs::write(path, after).expect("scenario file is writable"),
-                false => failures.push(describe_first_difference(path, &before, &after)),
+            if update {
+                fs::write(path, after).expect("scenario file is writable")
+            } else {
+                failures.push(describe_first_difference(path, &before, &after))
             }
         }
     }
@@ -349,9 +350,10 @@ impl ScenarioRunner {
 /// Returns the item at a position: 1 is the first, -1 the last.
 fn pick_by_position<T>(mut items: impl DoubleEndedIterator<Item = T>, position: &str) -> T {
     let position: isize = position.parse().expect("position is an integer");
-    let first_match = match position > 0 {
-        true => items.nth(position.unsigned_abs() - 1),
-        false => items.nth_back(position.unsigned_abs() - 1),
+    let first_match = if position > 0 {
+        items.nth(position.unsigned_abs() - 1)
+    } else {
+        items.nth_back(position.unsigned_abs() - 1)
     };
     first_match.expect("position is in range")
 }

@@ -208,9 +208,10 @@ fn lost_instances_are_replaced_while_new_launches_are_blocked() {
         .apply_writes(&[RecordWrite::Put(filler)]);
     let before = world.cluster.tasks_on_agent("a");
     for task in &before {
-        let state = match task.starts_with("web.") {
-            true => TaskState::TaskUnreachable,
-            false => TaskState::TaskFailed,
+        let state = if task.starts_with("web.") {
+            TaskState::TaskUnreachable
+        } else {
+            TaskState::TaskFailed
         };
         world.cluster.set_task_state(task, state, "");
         world.cluster.remove_task(task);

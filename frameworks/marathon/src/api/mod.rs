@@ -186,9 +186,10 @@ impl ApiState {
                 .pointer_mut("/marathon_config/mesos_leader_ui_url")
         {
             let (scheme, host, port) = (self.master_scheme, master.hostname(), master.port);
-            *url = match host.contains(':') {
-                true => format!("{scheme}://[{host}]:{port}/").into(),
-                false => format!("{scheme}://{host}:{port}/").into(),
+            *url = if host.contains(':') {
+                format!("{scheme}://[{host}]:{port}/").into()
+            } else {
+                format!("{scheme}://{host}:{port}/").into()
             };
         }
         server
@@ -291,12 +292,13 @@ impl ApiState {
             return response;
         }
         // Most requests have no body, so there is nothing to wait for.
-        let bytes = match body.is_end_stream() {
-            true => Bytes::new(),
-            false => match body::read(&parts.headers, body).await {
+        let bytes = if body.is_end_stream() {
+            Bytes::new()
+        } else {
+            match body::read(&parts.headers, body).await {
                 Ok(bytes) => bytes,
                 Err(rejection) => return *rejection,
-            },
+            }
         };
         let options = ResponseOptions::from_request(&parts);
         let client = ClientInfo {

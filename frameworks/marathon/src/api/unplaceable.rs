@@ -50,9 +50,10 @@ async fn check(state: &ApiState) -> Result<UnplaceableApps> {
     let master = format!("{}:{}", master.hostname(), master.port);
     let api = state.operator_client.first(master);
     let agents = api.call("GET_AGENTS", Value::Null).await?;
-    let roles = match view.queue.values().all(|it| it.app.role == "*") {
-        true => Value::Null,
-        false => api.call("GET_ROLES", Value::Null).await?,
+    let roles = if view.queue.values().all(|it| it.app.role == "*") {
+        Value::Null
+    } else {
+        api.call("GET_ROLES", Value::Null).await?
     };
     run_blocking(move || {
         let roles = roles["get_roles"]["roles"].as_array().into_iter().flatten();

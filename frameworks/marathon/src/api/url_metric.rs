@@ -54,9 +54,10 @@ impl Resolve for GuardedResolver {
 
 fn check_addresses(addresses: Vec<SocketAddr>) -> Result<Vec<SocketAddr>, &'static str> {
     let is_forbidden = |it: &SocketAddr| is_forbidden_metric_address(it.ip());
-    match addresses.iter().any(is_forbidden) {
-        true => Err(FORBIDDEN),
-        false => Ok(addresses),
+    if addresses.iter().any(is_forbidden) {
+        Err(FORBIDDEN)
+    } else {
+        Ok(addresses)
     }
 }
 
@@ -134,9 +135,10 @@ fn parse_number(body: &[u8], pointer: Option<&str>) -> Measured<f64> {
             number.ok_or("the response has no number at jsonPointer")?
         }
     };
-    match (0.0..=MAX_VALUE).contains(&number) {
-        true => Ok(number),
-        false => Err("the number is not between 0 and 1e18".to_owned()),
+    if (0.0..=MAX_VALUE).contains(&number) {
+        Ok(number)
+    } else {
+        Err("the number is not between 0 and 1e18".to_owned())
     }
 }
 

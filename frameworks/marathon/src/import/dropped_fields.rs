@@ -98,13 +98,14 @@ fn build_definition(body: &Value, is_pod: bool, settings: &Settings) -> Result<V
     }
     let mut state = State::default();
     state.groups.insert(PathId::root(), Arc::default());
-    let change = match is_pod {
-        true => RequestedChange::CreatePod(body.clone().into()),
-        false => RequestedChange::UpdateApps {
+    let change = if is_pod {
+        RequestedChange::CreatePod(body.clone().into())
+    } else {
+        RequestedChange::UpdateApps {
             apps: vec![body.clone().into()],
             partial: false,
             create: true,
-        },
+        }
     };
     let command = MarathonCommand {
         change,

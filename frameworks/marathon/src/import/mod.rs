@@ -37,9 +37,10 @@ const PUT_APPS: &str = "/v2/apps?partialUpdate=false";
 
 /// Returns the path at which the target stores these definitions, with the start of a query.
 fn put_path<'a>(mut apps: impl Iterator<Item = &'a SourceApp>) -> String {
-    match apps.any(SourceApp::is_pod) {
-        true => "/tepui/v1/definitions?".to_owned(),
-        false => format!("{PUT_APPS}&"),
+    if apps.any(SourceApp::is_pod) {
+        "/tepui/v1/definitions?".to_owned()
+    } else {
+        format!("{PUT_APPS}&")
     }
 }
 

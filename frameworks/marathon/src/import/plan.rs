@@ -47,9 +47,10 @@ impl ImportPolicy {
     pub fn request_body(self, app: &SourceApp, target_instances: Option<u64>) -> Value {
         let mut body = app.body.clone();
         let instances = target_instances.unwrap_or_else(|| self.initial_instances(app).0);
-        let (key, value) = match app.is_pod() {
-            true => ("scaling", json!({"kind": "fixed", "instances": instances})),
-            false => ("instances", instances.into()),
+        let (key, value) = if app.is_pod() {
+            ("scaling", json!({"kind": "fixed", "instances": instances}))
+        } else {
+            ("instances", instances.into())
         };
         body.insert(key.to_owned(), value);
         Value::Object(body)

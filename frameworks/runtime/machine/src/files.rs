@@ -104,9 +104,10 @@ fn check_content(file: &ConfigFile, total: &mut usize) -> Result<(), String> {
             "brings all files to {total} bytes, expected at most {MAX_TOTAL_BYTES}: {REMEDY}"
         ));
     }
-    match file.template {
-        true => template::check(&file.content).map_err(|it| format!("invalid template: {it}")),
-        false => Ok(()),
+    if file.template {
+        template::check(&file.content).map_err(|it| format!("invalid template: {it}"))
+    } else {
+        Ok(())
     }
 }
 
@@ -127,9 +128,10 @@ pub fn volume(
         secrets: secrets.collect(),
     };
     // An agent without mount namespaces links a file into the sandbox, and so cannot protect it.
-    let mode = match has_image || file.path.starts_with('/') {
-        true => Mode::Ro,
-        false => Mode::Rw,
+    let mode = if has_image || file.path.starts_with('/') {
+        Mode::Ro
+    } else {
+        Mode::Rw
     };
     secret_volume(volume_path(&file.path), envelope.encode().into(), mode)
 }

@@ -88,9 +88,10 @@ impl Gang {
 fn endpoints(members: &[Member], position: usize) -> String {
     let endpoints = members.iter().map(|Member { address, ports }| {
         let port = ports.get(position).unwrap_or(&0);
-        match address.contains(':') {
-            true => format!("[{address}]:{port}"),
-            false => format!("{address}:{port}"),
+        if address.contains(':') {
+            format!("[{address}]:{port}")
+        } else {
+            format!("{address}:{port}")
         }
     });
     Vec::from_iter(endpoints).join(",")

@@ -91,13 +91,14 @@ impl ClusterTotals {
                 .push_back(EmptyAgent {
                     fields,
                     free: Room::from(&usable.quantities()),
-                    port_sets: match gang.ports.iter().any(|it| *it != 0) {
-                        true => 1,
-                        false => usable
+                    port_sets: if gang.ports.iter().any(|it| *it != 0) {
+                        1
+                    } else {
+                        usable
                             .ports()
                             .count()
                             .checked_div(gang.ports.len() as u64)
-                            .unwrap_or(u64::MAX),
+                            .unwrap_or(u64::MAX)
                     },
                 });
         }

@@ -123,9 +123,10 @@ impl OfferDemand {
         if self.roles.remove(role).is_none() {
             return;
         }
-        match self.is_rejected(role) {
-            true => drop(Arc::make_mut(&mut self.rejected).remove(role)),
-            false => self.unsubscribe_role(role),
+        if self.is_rejected(role) {
+            drop(Arc::make_mut(&mut self.rejected).remove(role))
+        } else {
+            self.unsubscribe_role(role)
         }
     }
 
@@ -228,9 +229,10 @@ impl OfferDemand {
         self.last_revive_at = None;
         for demand in self.roles.values_mut() {
             demand.master_sends_offers = None;
-            match demand.wants_offers {
-                true => demand.revive_at = Some(now),
-                false => demand.suppress_at = Some(now),
+            if demand.wants_offers {
+                demand.revive_at = Some(now);
+            } else {
+                demand.suppress_at = Some(now);
             }
         }
         self.schedule_wakeup(now);

@@ -188,9 +188,10 @@ impl StorageQuota {
         let own: u64 = sizes.map(|it| it.1).sum();
         let needed = (own + added).saturating_sub(freed);
         let share = team_share(limit, self.used - own);
-        match needed > share.max(own) {
-            true => Err(StorageLimitError::ShareExceeded { needed, share }),
-            false => Ok(()),
+        if needed > share.max(own) {
+            Err(StorageLimitError::ShareExceeded { needed, share })
+        } else {
+            Ok(())
         }
     }
 
@@ -233,13 +234,14 @@ impl StorageQuota {
             Some(commits) => self.peak_usage(commits.iter().map(Vec::as_slice)),
             None => self.peak_usage([writes]),
         };
-        match is_full || peak > self.quota {
-            true => Err(StorageLimitError::QuotaExceeded {
+        if is_full || peak > self.quota {
+            Err(StorageLimitError::QuotaExceeded {
                 needed: after.max(peak).saturating_sub(self.used),
                 quota: self.quota,
                 used: self.used,
-            }),
-            false => Ok(()),
+            })
+        } else {
+            Ok(())
         }
     }
 
@@ -306,12 +308,13 @@ pub(crate) fn validate_write(write: &RecordWrite) -> Result<(), StorageLimitErro
     if name.len() > MAX_NAME_BYTES || name.chars().any(char::is_control) {
         return Err(StorageLimitError::InvalidName { name: record() });
     }
-    match bytes > MAX_VALUE_BYTES {
-        true => Err(StorageLimitError::ValueTooLarge {
+    if bytes > MAX_VALUE_BYTES {
+        Err(StorageLimitError::ValueTooLarge {
             name: record(),
             bytes,
-        }),
-        false => Ok(()),
+        })
+    } else {
+        Ok(())
     }
 }
 

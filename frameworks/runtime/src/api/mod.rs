@@ -127,9 +127,10 @@ pub enum ApiSetupError {
 /// Returns the address to listen on: the configured one, or else all interfaces if accounts exist
 /// and loopback if none do.
 pub fn listen_address(configured: Option<IpAddr>, authority: &BasicAuthenticator) -> IpAddr {
-    configured.unwrap_or(match authority.is_enabled() {
-        true => Ipv4Addr::UNSPECIFIED.into(),
-        false => Ipv4Addr::LOCALHOST.into(),
+    configured.unwrap_or(if authority.is_enabled() {
+        Ipv4Addr::UNSPECIFIED.into()
+    } else {
+        Ipv4Addr::LOCALHOST.into()
     })
 }
 

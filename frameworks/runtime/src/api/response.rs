@@ -17,9 +17,10 @@ const MAX_ERROR_BODY_BYTES: usize = 64 << 10;
 /// that, and omits the body for HEAD.
 pub fn encode_response(shape: &ResponseOptions, api_response: http::Response<Bytes>) -> Response {
     let (parts, body) = api_response.into_parts();
-    let mut response = match body.is_empty() {
-        true => Response::new(Body::empty()),
-        false => shape.body("application/json", body),
+    let mut response = if body.is_empty() {
+        Response::new(Body::empty())
+    } else {
+        shape.body("application/json", body)
     };
     *response.status_mut() = parts.status;
     response.headers_mut().extend(parts.headers);

@@ -62,9 +62,12 @@ impl WebUi {
         Router::new().fallback(move |request: Request| {
             let (ui, ui_routes, fallback) = (ui.clone(), ui_routes.clone(), fallback.clone());
             async move {
-                let handler = async |request: Request| match is_ui_path(request.uri().path()) {
-                    true => ui_routes.dispatch(ui.clone(), request).await,
-                    false => fallback(request).await,
+                let handler = async |request: Request| {
+                    if is_ui_path(request.uri().path()) {
+                        ui_routes.dispatch(ui.clone(), request).await
+                    } else {
+                        fallback(request).await
+                    }
                 };
                 web_ui::handle_with_session(&*ui, request, handler).await
             }

@@ -145,9 +145,10 @@ impl ProcessConfig {
                 default_hostname(ip, false)
             }
         };
-        match host.contains(':') {
-            true => format!("[{host}]:{}", bound.port()),
-            false => format!("{host}:{}", bound.port()),
+        if host.contains(':') {
+            format!("[{host}]:{}", bound.port())
+        } else {
+            format!("{host}:{}", bound.port())
         }
     }
 }

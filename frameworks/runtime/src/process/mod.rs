@@ -244,12 +244,13 @@ async fn serve<P: SchedulerProgram>(program: P) -> Result<()> {
              cluster; set --credentials to require it"
         );
     }
-    startup::print_line(&match address.ip().is_loopback() {
-        true => format!(
+    startup::print_line(&if address.ip().is_loopback() {
+        format!(
             "{binary} listens on {scheme}://{address}, loopback only (to accept remote \
              connections, set --credentials or --http_address=0.0.0.0)"
-        ),
-        false => format!("{binary} listens on {scheme}://{address}"),
+        )
+    } else {
+        format!("{binary} listens on {scheme}://{address}")
     });
     tepui_systemd::notify_ready();
     let signal_result = signals::wait_for_termination().await;

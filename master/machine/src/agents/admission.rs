@@ -97,12 +97,13 @@ impl Machine {
         agent_id: &AgentId,
         registration: &ValidatedRegistration,
     ) -> Result<(), RegistrationRejection> {
-        match self.is_agent_owner(agent_id, registration.principal.as_ref()) {
-            true => Ok(()),
-            false => Err(RegistrationRejection::retry(format!(
+        if self.is_agent_owner(agent_id, registration.principal.as_ref()) {
+            Ok(())
+        } else {
+            Err(RegistrationRejection::retry(format!(
                 "agent '{agent_id}' was registered by another principal: authenticate as that \
                  principal, or mark the agent gone and start with an empty work directory"
-            ))),
+            )))
         }
     }
 
@@ -177,9 +178,10 @@ impl Machine {
         // reservations, volumes and command sequence number. The agent treats a command with a
         // number it has already seen as done.
         let commands_done = registration.register.commands_done;
-        let diverged = match should_adopt {
-            true => self.find_diverged_commands(&agent_id, &registration.register),
-            false => None,
+        let diverged = if should_adopt {
+            self.find_diverged_commands(&agent_id, &registration.register)
+        } else {
+            None
         };
         let is_agent_ahead = diverged.is_some();
         let mut has_shrunk = false;
@@ -313,9 +315,10 @@ impl Machine {
         register: &link::Register,
         total: &Resources,
     ) -> Result<(), RegistrationRejection> {
-        let confirmed = match self.was_command_issued(agent_id, register.commands_done) {
-            true => register.commands_done,
-            false => 0,
+        let confirmed = if self.was_command_issued(agent_id, register.commands_done) {
+            register.commands_done
+        } else {
+            0
         };
         let mut tasks = self.unconfirmed_launches(agent_id, confirmed);
         let running = register.tasks.iter().filter(|it| !is_terminal(it.state));

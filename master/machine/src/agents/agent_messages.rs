@@ -76,14 +76,17 @@ impl Machine {
             FromAgent::Pong(_) => self.agents.record_pong(&agent_id),
             FromAgent::TaskUpdate(update) => self.handle_status_update(&agent_id, update),
             FromAgent::NextUpdate(next) => self.buffer_early_update(&agent_id, next),
-            FromAgent::CommandsDone(done) => match self.was_command_issued(&agent_id, done.up_to) {
-                true => self.confirm_commands(&agent_id, done.up_to),
-                false => self.disconnect_for_protocol_violation(
-                    connection,
-                    &agent_id,
-                    &unissued_command_message(done.up_to),
-                ),
-            },
+            FromAgent::CommandsDone(done) => {
+                if self.was_command_issued(&agent_id, done.up_to) {
+                    self.confirm_commands(&agent_id, done.up_to)
+                } else {
+                    self.disconnect_for_protocol_violation(
+                        connection,
+                        &agent_id,
+                        &unissued_command_message(done.up_to),
+                    )
+                }
+            }
             FromAgent::OperationUpdate(update) => self.handle_operation_update(&agent_id, update),
             FromAgent::Unregister(_) => {
                 self.counters.increment(Counter::MessagesUnregisterSlave);

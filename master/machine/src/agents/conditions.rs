@@ -142,9 +142,10 @@ impl Machine {
             .into_iter()
             .filter(|it| names.clone().any(|name| name == it.name().as_bytes()));
         let report = named.fold(AgentConditions::default(), |all, it| all.with(it, true));
-        match report.is_empty() {
-            true => self.conditions.reports.remove(&connection),
-            false => self.conditions.reports.insert(connection, report),
+        if report.is_empty() {
+            self.conditions.reports.remove(&connection);
+        } else {
+            self.conditions.reports.insert(connection, report);
         };
         // An agent that cannot write its checkpoint cannot register either, and only names itself.
         let named_agent = || {
@@ -182,9 +183,10 @@ impl Machine {
             return;
         }
         let table = &mut self.conditions;
-        match new.is_empty() {
-            true => table.by_agent.remove(agent_id),
-            false => table.by_agent.insert(agent_id.clone(), new),
+        if new.is_empty() {
+            table.by_agent.remove(agent_id);
+        } else {
+            table.by_agent.insert(agent_id.clone(), new);
         };
         old.iter().for_each(|it| table.counts[it as usize] -= 1);
         new.iter().for_each(|it| table.counts[it as usize] += 1);

@@ -258,22 +258,17 @@ impl Machine {
     /// Frameworks that use a deactivated agent get an inverse offer, as for maintenance that starts
     /// now and never ends.
     pub(crate) fn handle_activation_change(&mut self, agent_id: &AgentId) {
-        match self.is_deactivated(agent_id) {
-            true => {
-                let since = self.wall.to_wire();
-                let deactivated_since = &mut self.inverse_offers.deactivated_since;
-                deactivated_since.entry(agent_id.clone()).or_insert(since);
-            }
-            false => {
-                if self
-                    .inverse_offers
-                    .deactivated_since
-                    .remove(agent_id)
-                    .is_some()
-                {
-                    self.rescind_inverse_offers(agent_id);
-                }
-            }
+        if self.is_deactivated(agent_id) {
+            let since = self.wall.to_wire();
+            let deactivated_since = &mut self.inverse_offers.deactivated_since;
+            deactivated_since.entry(agent_id.clone()).or_insert(since);
+        } else if self
+            .inverse_offers
+            .deactivated_since
+            .remove(agent_id)
+            .is_some()
+        {
+            self.rescind_inverse_offers(agent_id);
         }
         self.make_inverse_offers();
     }

@@ -137,9 +137,10 @@ impl Machine {
             if self.agents.is_recovered(&agent_id) {
                 self.counters.increment(Counter::RecoverySlaveRemovals);
             }
-            let reason = match self.pending_removals.missed_pings.remove(&agent_id) {
-                true => "it did not answer pings",
-                false => "it did not register again in time",
+            let reason = if self.pending_removals.missed_pings.remove(&agent_id) {
+                "it did not answer pings"
+            } else {
+                "it did not register again in time"
             };
             self.mark_unreachable(&agent_id, reason);
         }

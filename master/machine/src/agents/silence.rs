@@ -180,9 +180,10 @@ impl Machine {
 
     fn begin_silence(&mut self, agent_id: &AgentId, since: ClusterTime, is_down: bool) {
         let timeout_at = self.to_local_instant(since + self.config.total_ping_timeout());
-        let timeout_at = match timeout_at > self.recovered_at {
-            true => timeout_at.max(self.recovered_at + ELECTION_GRACE),
-            false => timeout_at,
+        let timeout_at = if timeout_at > self.recovered_at {
+            timeout_at.max(self.recovered_at + ELECTION_GRACE)
+        } else {
+            timeout_at
         };
         let silence = Silence {
             since,

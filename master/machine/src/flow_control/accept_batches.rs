@@ -87,9 +87,10 @@ fn split_call(call: SchedulerCall, budget: usize) -> Vec<SchedulerCall> {
             stream: call.stream.clone(),
             principal: call.principal.clone(),
             call: Call::Accept {
-                offer_ids: match has_previous {
-                    true => first_offer,
-                    false => std::mem::replace(&mut offer_ids, first_offer),
+                offer_ids: if has_previous {
+                    first_offer
+                } else {
+                    std::mem::replace(&mut offer_ids, first_offer)
                 },
                 operations,
                 filters,

@@ -180,9 +180,10 @@ impl<R: Clone> FairQueue<R> {
             .min(queue.inputs.len());
         let is_closed = queue.closed;
         // Release the buffer of an empty queue, because there is one queue per agent.
-        let inputs = match length == queue.inputs.len() {
-            true => std::mem::take(&mut queue.inputs),
-            false => queue.inputs.drain(..length).collect(),
+        let inputs = if length == queue.inputs.len() {
+            std::mem::take(&mut queue.inputs)
+        } else {
+            queue.inputs.drain(..length).collect()
         };
         let freed_slots = inputs.iter().filter(|it| !is_non_final_batch(it)).count();
         let mut inputs = Vec::from(inputs);

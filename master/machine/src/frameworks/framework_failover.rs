@@ -88,11 +88,11 @@ impl Machine {
         if self.state.tasks_of_framework(framework_id).next().is_some() {
             return;
         }
-        match self.is_detached_framework(framework_id) {
-            true => self
-                .frameworks
-                .set_failover_deadline(framework_id, self.now),
-            false => self.frameworks.set_idle(framework_id, ClusterTime(since)),
+        if self.is_detached_framework(framework_id) {
+            self.frameworks
+                .set_failover_deadline(framework_id, self.now)
+        } else {
+            self.frameworks.set_idle(framework_id, ClusterTime(since))
         }
     }
 
@@ -185,9 +185,10 @@ impl Machine {
         // Older releases would mistake a partly removed framework for a disconnected one.
         let supports_incremental_removal =
             self.state.cluster_version() >= INCREMENTAL_REMOVAL_VERSION;
-        match first_over_budget.is_some() && supports_incremental_removal {
-            true => self.begin_incremental_removal(framework_id),
-            false => self.finish_framework_removal(framework_id),
+        if first_over_budget.is_some() && supports_incremental_removal {
+            self.begin_incremental_removal(framework_id);
+        } else {
+            self.finish_framework_removal(framework_id);
         }
         if let Some(session) = session {
             self.close_connection(

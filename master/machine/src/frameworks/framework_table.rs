@@ -286,9 +286,10 @@ impl FrameworkTable {
 
     /// Removes and returns the longest-disconnected idle framework, if there are more than `limit`.
     pub(crate) fn pop_idle_over_limit(&mut self, limit: usize) -> Option<FrameworkId> {
-        match self.idle_since.len() > limit {
-            true => self.idle_since.pop(),
-            false => None,
+        if self.idle_since.len() > limit {
+            self.idle_since.pop()
+        } else {
+            None
         }
     }
 

@@ -213,13 +213,14 @@ impl Machine {
             .filter(|it| *it > LARGE_FRAMEWORK_BYTES)
             .sum::<usize>()
             + size;
-        match total > MAX_LARGE_BYTES_PER_PRINCIPAL {
-            true => Err(format!(
+        if total > MAX_LARGE_BYTES_PER_PRINCIPAL {
+            Err(format!(
                 "framework_info: large frameworks of this principal would total {total} bytes; \
                  expected at most {MAX_LARGE_BYTES_PER_PRINCIPAL} (only frameworks larger than \
                  {LARGE_FRAMEWORK_BYTES} bytes count)"
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 

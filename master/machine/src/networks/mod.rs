@@ -122,9 +122,10 @@ impl Machine {
         }
         let stored = json!(table).to_string().into_bytes();
         self.write_master_variable(master_variables::NETWORKS, Some(stored));
-        let update = message(&match self.networks.is_empty() {
-            true => Update::Full(table.clone()),
-            false => table.delta_from(&self.networks.table),
+        let update = message(&if self.networks.is_empty() {
+            Update::Full(table.clone())
+        } else {
+            table.delta_from(&self.networks.table)
         });
         (self.networks.table, self.networks.full_update) = (table, None);
         let agents = self.state.agents().filter(|it| Some(it.0) != except);

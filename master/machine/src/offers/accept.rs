@@ -43,9 +43,10 @@ impl Machine {
     ) {
         for operation in operations.iter().filter(|_| !batch.has_previous) {
             if let OperationKind::Launch { tasks } = &operation.kind {
-                self.counters.increment(match tasks.is_empty() {
-                    true => Counter::MessagesDeclineOffers,
-                    false => Counter::MessagesLaunchTasks,
+                self.counters.increment(if tasks.is_empty() {
+                    Counter::MessagesDeclineOffers
+                } else {
+                    Counter::MessagesLaunchTasks
                 });
             }
         }

@@ -575,9 +575,10 @@ impl Machine {
             hostname: agent.host.hostname.clone(),
             ip: agent.address.ip.clone(),
             port: agent.address.port,
-            resources: match resources.iter().any(is_hidden) {
-                true => Arc::new(resources.filter(|it| !is_hidden(it))),
-                false => resources.clone(),
+            resources: if resources.iter().any(is_hidden) {
+                Arc::new(resources.filter(|it| !is_hidden(it)))
+            } else {
+                resources.clone()
             },
             attributes: self.offer_attributes(agent_id, &agent.host.attributes),
             executor_ids,
@@ -673,9 +674,12 @@ impl Machine {
         let is_late = tick.saturating_since(made_at) <= options.allocation_interval / 2;
         // Start just after the tick; the tick itself belongs to the previous interval.
         let filter_start = tick + Duration::from_nanos(1);
-        refuse_for.map(|it| match is_late {
-            true => it.saturating_add(filter_start.saturating_since(self.now)),
-            false => it,
+        refuse_for.map(|it| {
+            if is_late {
+                it.saturating_add(filter_start.saturating_since(self.now))
+            } else {
+                it
+            }
         })
     }
 

@@ -148,13 +148,15 @@ impl<'a> ExplainViewer<'a> {
         let info = self.machine.framework_infos.get(framework);
         let name = info.map(|it| it.name.as_str());
         let name = name.filter(|it| !it.is_empty() && self.name_counts.get(it) == Some(&1));
-        let name = match self.can_view_framework(framework) {
-            true => name.unwrap_or(framework.as_str()),
-            false => "another framework",
+        let name = if self.can_view_framework(framework) {
+            name.unwrap_or(framework.as_str())
+        } else {
+            "another framework"
         };
-        match self.is_authorized(Action::ViewRoles, role.as_str()) {
-            true => format!("{name} in role {role}"),
-            false => name.to_owned(),
+        if self.is_authorized(Action::ViewRoles, role.as_str()) {
+            format!("{name} in role {role}")
+        } else {
+            name.to_owned()
         }
     }
 }

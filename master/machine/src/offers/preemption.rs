@@ -111,11 +111,12 @@ impl Machine {
         let mut chosen = Vec::new();
         for candidate in candidates.iter().take(MAX_CANDIDATES_PER_AGENT) {
             chosen.push(candidate);
-            match reduces_shortfall(&candidate.quota_amounts, &missing)
+            if reduces_shortfall(&candidate.quota_amounts, &missing)
                 && self.preserves_guarantees(&chosen)
             {
-                true => missing.saturating_sub(&candidate.quota_amounts),
-                false => drop(chosen.pop()),
+                missing.saturating_sub(&candidate.quota_amounts)
+            } else {
+                drop(chosen.pop())
             }
         }
         chosen.into_iter().cloned().collect()
@@ -133,9 +134,10 @@ impl Machine {
         for (framework_id, task_id, task) in self.state.tasks_of_agent(agent_id) {
             let role = Role::from(task.role());
             let is_own = role == demand.room.role;
-            let is_preemptible = match is_own {
-                true => self.preempts_own_tasks(&role) && task_priority(task) < demand.priority(),
-                false => self.may_preempt(&demand.room.role, &role),
+            let is_preemptible = if is_own {
+                self.preempts_own_tasks(&role) && task_priority(task) < demand.priority()
+            } else {
+                self.may_preempt(&demand.room.role, &role)
             };
             if !holds_resources(task) || !is_preemptible {
                 continue;
@@ -213,11 +215,10 @@ impl Machine {
                 return None;
             }
             chosen.push(candidate);
-            match self.preserves_guarantees(&chosen) {
-                true => uncovered.saturating_sub(&candidate.usable_amounts),
-                false => {
-                    chosen.pop();
-                }
+            if self.preserves_guarantees(&chosen) {
+                uncovered.saturating_sub(&candidate.usable_amounts)
+            } else {
+                chosen.pop();
             }
         }
         for index in (0..chosen.len()).rev() {

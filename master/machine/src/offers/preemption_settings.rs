@@ -22,9 +22,10 @@ impl RolePriority {
     /// # Errors
     /// Names the field that cannot apply.
     pub fn validate(&self) -> Result<(), &'static str> {
-        match self.lends && !self.preempts {
-            true => Err("lends: the role could not take its guarantee back; also set preempts"),
-            false => Ok(()),
+        if self.lends && !self.preempts {
+            Err("lends: the role could not take its guarantee back; also set preempts")
+        } else {
+            Ok(())
         }
     }
 }
@@ -104,9 +105,10 @@ impl Machine {
         let roles = visible.map(|(role, setting)| {
             let mut row = json!(setting);
             row["role"] = json!(role);
-            row["source"] = json!(match overrides.roles.contains_key(role) {
-                true => "command",
-                false => "flag",
+            row["source"] = json!(if overrides.roles.contains_key(role) {
+                "command"
+            } else {
+                "flag"
             });
             row
         });

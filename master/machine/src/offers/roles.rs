@@ -144,9 +144,10 @@ impl Machine {
             quotas.insert(role.to_owned(), parse_quota(config).unwrap_or_default());
         }
         for (role, quota) in changes {
-            match quota.guarantees.is_empty() && quota.limits.0.is_empty() {
-                true => quotas.remove(role),
-                false => quotas.insert(role.clone(), quota.clone()),
+            if quota.guarantees.is_empty() && quota.limits.0.is_empty() {
+                quotas.remove(role);
+            } else {
+                quotas.insert(role.clone(), quota.clone());
             };
         }
         let mut sums: BTreeMap<&str, (Quantities, Vec<&str>)> = BTreeMap::new();

@@ -52,9 +52,12 @@ impl Demand {
         let role = &self.room.role;
         resources.filter(|resource| {
             let owner = resource.reservation_role().map_or("*", |it| it.as_str());
-            let is_accepted = accepted.is_none_or(|roles| match roles.is_empty() {
-                true => owner == "*" || owner == role.as_str(),
-                false => roles.iter().any(|it| it == owner),
+            let is_accepted = accepted.is_none_or(|roles| {
+                if roles.is_empty() {
+                    owner == "*" || owner == role.as_str()
+                } else {
+                    roles.iter().any(|it| it == owner)
+                }
             });
             // A labelled reservation belongs to another instance.
             let is_labelled = resource.reservations.iter().any(|it| it.labels.is_some());

@@ -222,9 +222,10 @@ impl Machine {
             let expected = scan.expected.entry(agent_id.clone());
             return expected.or_default().add(&demand.room.amounts);
         }
-        let wait = match plan.waits_for_kills {
-            true => self.preemption_time(),
-            false => Duration::ZERO,
+        let wait = if plan.waits_for_kills {
+            self.preemption_time()
+        } else {
+            Duration::ZERO
         };
         let claim = TimedClaim {
             room: demand.room.clone(),
@@ -233,13 +234,14 @@ impl Machine {
         };
         self.edit_claims(agent_id, |_, claims| claims.push(claim));
         for number in plan.offers {
-            match self
+            if self
                 .offers
                 .get(number)
                 .is_some_and(|it| self.is_unanswered(it))
             {
-                true => self.rescind_idle_offer(number),
-                false => self.rescind_offer(number),
+                self.rescind_idle_offer(number)
+            } else {
+                self.rescind_offer(number)
             }
         }
         for victim in plan.victims {

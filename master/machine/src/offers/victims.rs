@@ -75,9 +75,10 @@ impl Machine {
     /// Returns how long a victim may have to wait for balancers.
     fn drain_time(&self) -> Duration {
         let prefix = tepui_endpoints::balancer::PREFIX;
-        match self.stores_victims() && self.state.has_variable_with_prefix(prefix) {
-            true => DRAIN_TIMEOUT,
-            false => Duration::ZERO,
+        if self.stores_victims() && self.state.has_variable_with_prefix(prefix) {
+            DRAIN_TIMEOUT
+        } else {
+            Duration::ZERO
         }
     }
 

@@ -338,12 +338,13 @@ impl Machine {
             return Ok(());
         }
         let bytes = self.frameworks.unacknowledged_bytes(&accept.framework_id);
-        match bytes > MAX_UNACKNOWLEDGED_BYTES {
-            true => Err(format!(
+        if bytes > MAX_UNACKNOWLEDGED_BYTES {
+            Err(format!(
                 "Unacknowledged terminal tasks hold {bytes} bytes of TaskInfo, over the limit of \
                  {MAX_UNACKNOWLEDGED_BYTES}: acknowledge their last updates"
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 

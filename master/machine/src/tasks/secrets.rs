@@ -145,12 +145,13 @@ impl Machine {
             ));
         };
         accept.secret_bytes = accept.secret_bytes.saturating_add(record.value.len());
-        match accept.secret_bytes > MAX_RESOLVED_BYTES {
-            true => Err(format!(
+        if accept.secret_bytes > MAX_RESOLVED_BYTES {
+            Err(format!(
                 "the secrets of this ACCEPT total more than {MAX_RESOLVED_BYTES} bytes: launch \
                  fewer tasks per call, or use smaller secrets"
-            )),
-            false => Ok(record.value.clone()),
+            ))
+        } else {
+            Ok(record.value.clone())
         }
     }
 }

@@ -145,11 +145,12 @@ impl Machine {
         let tasks_as = |tasks: &[Arc<TaskInfo>]| {
             let tasks = tasks.iter().map(|task| {
                 let executor = task.wire.executor.as_ref();
-                match needs_user(&task.wire.command)
+                if needs_user(&task.wire.command)
                     || executor.is_some_and(|it| needs_user(&it.command))
                 {
-                    true => task_as(task, &user),
-                    false => Arc::clone(task),
+                    task_as(task, &user)
+                } else {
+                    Arc::clone(task)
                 }
             });
             tasks.collect()
@@ -159,9 +160,10 @@ impl Machine {
                 tasks: tasks_as(tasks),
             },
             OperationKind::LaunchGroup { executor, tasks } => OperationKind::LaunchGroup {
-                executor: match needs_user(&executor.wire.command) {
-                    true => executor_as(executor, &user).into(),
-                    false => Arc::clone(executor),
+                executor: if needs_user(&executor.wire.command) {
+                    executor_as(executor, &user).into()
+                } else {
+                    Arc::clone(executor)
                 },
                 tasks: tasks_as(tasks),
             },

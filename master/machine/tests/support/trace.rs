@@ -325,9 +325,10 @@ fn format_message(message: &MessageBody) -> String {
             Some(ToAgent::Ping(it)) => format!("Ping connected={}", it.connected),
             Some(ToAgent::Command(it)) => format_command(it),
             Some(ToAgent::AcknowledgeUpdate(it)) => {
-                let next = match it.next.is_empty() {
-                    true => String::new(),
-                    false => format!(", next {}", format_uuid(&it.next)),
+                let next = if it.next.is_empty() {
+                    String::new()
+                } else {
+                    format!(", next {}", format_uuid(&it.next))
                 };
                 let uuid = format_uuid(&it.uuid);
                 format!(

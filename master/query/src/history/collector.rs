@@ -196,9 +196,10 @@ impl EventCollector {
 
     /// Records that the master at `address` was added to or removed from the cluster.
     pub fn record_membership_change(&mut self, address: String, is_added: bool) {
-        self.record_out_of_band(match is_added {
-            true => RawEventKind::MasterAdded(address),
-            false => RawEventKind::MasterRemoved(address),
+        self.record_out_of_band(if is_added {
+            RawEventKind::MasterAdded(address)
+        } else {
+            RawEventKind::MasterRemoved(address)
         });
     }
 

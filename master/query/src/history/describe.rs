@@ -252,13 +252,14 @@ fn describe_kind(
             let parts: Vec<_> = parts
                 .map(|(name, it)| format!("{name} {}", format_amounts(it)))
                 .collect();
-            let text = match parts.is_empty() {
-                true => format!("the quota of role {} was removed", quota.role),
-                false => format!(
+            let text = if parts.is_empty() {
+                format!("the quota of role {} was removed", quota.role)
+            } else {
+                format!(
                     "the quota of role {} was set to {}",
                     quota.role,
                     parts.join(", ")
-                ),
+                )
             };
             ("quota_changed", Info, text)
         }

@@ -173,9 +173,10 @@ impl EventHistory {
             if event.at >= from {
                 events.push(Arc::new(event));
             }
-            match is_past_range || events.len() == limit {
-                true => ControlFlow::Break(()),
-                false => ControlFlow::Continue(()),
+            if is_past_range || events.len() == limit {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
             }
         });
         events
@@ -224,9 +225,10 @@ impl HistoryWriter {
         // It does not matter here whether the scan stopped early.
         let _ = scan_backward(segments.segments(), None, f64::INFINITY, |it| {
             recent.push_front(Arc::new(it));
-            match recent.len() < MAX_RECENT_EVENTS {
-                true => ControlFlow::Continue(()),
-                false => ControlFlow::Break(()),
+            if recent.len() < MAX_RECENT_EVENTS {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
             }
         });
         let recovered_position = recent.back().map_or(LogPosition::default(), |it| it.place);

@@ -102,9 +102,10 @@ pub(super) fn parse_events(value: &[u8], base: &HistoryEvent) -> Vec<HistoryEven
             ..base.clone()
         };
         let subject = sanitize(&reported.subject, MAX_NAME);
-        match name.starts_with("job_") {
-            true => event.job = subject,
-            false => event.service = subject,
+        if name.starts_with("job_") {
+            event.job = subject;
+        } else {
+            event.service = subject;
         }
         Some(event)
     });

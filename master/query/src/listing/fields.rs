@@ -79,12 +79,13 @@ fn optional_text<'a>(text: Option<&'a str>) -> FieldValue<'a> {
 fn ports(resources: &[wire::Resource]) -> FieldValue<'static> {
     let ranges = resources.iter().filter(|it| it.name == "ports");
     let ranges = ranges.filter_map(|it| it.ranges.as_ref());
-    let formatted = ranges
-        .flat_map(|it| &it.range)
-        .map(|it| match it.begin == it.end {
-            true => Cow::Owned(it.begin.to_string()),
-            false => Cow::Owned(format!("{}-{}", it.begin, it.end)),
-        });
+    let formatted = ranges.flat_map(|it| &it.range).map(|it| {
+        if it.begin == it.end {
+            Cow::Owned(it.begin.to_string())
+        } else {
+            Cow::Owned(format!("{}-{}", it.begin, it.end))
+        }
+    });
     match formatted.collect::<Vec<_>>() {
         empty if empty.is_empty() => FieldValue::Null,
         port_ranges => FieldValue::TextList(port_ranges),
@@ -238,9 +239,10 @@ impl ListRow for AgentRow {
         }),
         ListField::new("conditions", TextList, |_, it| {
             let names = it.conditions.iter().map(|it| Cow::from(it.name()));
-            match it.conditions.is_empty() {
-                true => FieldValue::Null,
-                false => FieldValue::TextList(names.collect()),
+            if it.conditions.is_empty() {
+                FieldValue::Null
+            } else {
+                FieldValue::TextList(names.collect())
             }
         }),
         ListField::new("drain_deadline", Time, |_, it| {

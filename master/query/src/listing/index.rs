@@ -208,9 +208,10 @@ impl ListingIndex {
     fn update_task_totals(&mut self, task: &TaskRow, is_added: bool) {
         if let Some(framework) = self.frameworks.get_mut(task.framework_slot) {
             let count = framework.tasks.entry(task.state).or_default();
-            match is_added {
-                true => *count += 1,
-                false => *count = count.saturating_sub(1),
+            if is_added {
+                *count += 1;
+            } else {
+                *count = count.saturating_sub(1);
             }
             if *count == 0 {
                 framework.tasks.remove(&task.state);

@@ -342,9 +342,10 @@ fn build_page_of<'a, R: ListRow>(
         rows: rows
             .iter()
             .map(|row| {
-                let forbidden = match includes_forbidden {
-                    true => forbidden_actions(tables, approver, *row),
-                    false => Vec::new(),
+                let forbidden = if includes_forbidden {
+                    forbidden_actions(tables, approver, *row)
+                } else {
+                    Vec::new()
                 };
                 let columns = columns.iter().copied();
                 render_page_row(tables, *row, columns, &forbidden, &mut page_bytes)

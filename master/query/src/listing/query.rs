@@ -113,12 +113,13 @@ fn tokenize(text: &str) -> Result<Vec<FilterTerm>, InvalidQuery> {
     if in_term {
         terms.push(term);
     }
-    match terms.len() > MAX_TERMS {
-        true => Err(InvalidQuery(format!(
+    if terms.len() > MAX_TERMS {
+        Err(InvalidQuery(format!(
             "where has {} conditions: expected at most {MAX_TERMS}",
             terms.len()
-        ))),
-        false => Ok(terms),
+        )))
+    } else {
+        Ok(terms)
     }
 }
 

@@ -64,9 +64,10 @@ impl TaskRow {
 /// Returns the state shown to users, which is TASK_UNREACHABLE while the task is marked
 /// unreachable.
 pub(super) fn displayed_state(record: &TaskRecord) -> i32 {
-    match record.unreachable {
-        true => wire::TaskState::TaskUnreachable as i32,
-        false => record.state,
+    if record.unreachable {
+        wire::TaskState::TaskUnreachable as i32
+    } else {
+        record.state
     }
 }
 

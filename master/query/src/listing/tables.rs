@@ -525,9 +525,10 @@ mod tests {
             7 | 8 => {
                 let id = format!("o{}", rng.random_range(0..4));
                 let exists = view.offers().any(|it| it.id.as_str() == id);
-                let change = match exists {
-                    true => ViewChange::OfferRemoved(id.as_str().into()),
-                    false => ViewChange::OfferAdded(Arc::new(offer(&id, &agent, &framework, role))),
+                let change = if exists {
+                    ViewChange::OfferRemoved(id.as_str().into())
+                } else {
+                    ViewChange::OfferAdded(Arc::new(offer(&id, &agent, &framework, role)))
                 };
                 return view.apply_change(&change);
             }
@@ -544,16 +545,17 @@ mod tests {
     fn change_random_link(rng: &mut StdRng, usages: &AgentReports) {
         let agent = format!("S{}", rng.random_range(0..3)).as_str().into();
         let link = rng.random_range(0..3);
-        match rng.random() {
-            true => usages.on_agent_connected(
+        if rng.random() {
+            usages.on_agent_connected(
                 &agent,
                 ConnectionId(link),
                 crate::agent_reports::AgentMetadata {
                     release: Some(format!("0.{link}").into()),
                     is_open: link == 0,
                 },
-            ),
-            false => usages.on_agent_disconnected(&agent, ConnectionId(link)),
+            )
+        } else {
+            usages.on_agent_disconnected(&agent, ConnectionId(link))
         }
     }
 

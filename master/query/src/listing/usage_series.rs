@@ -84,9 +84,10 @@ fn render(lists: &[Vec<Sample>], from: f64, step: u32) -> String {
             for (index, name) in SERIES_NAMES.into_iter().enumerate() {
                 it.array_field(name, |it| {
                     for (sum, count) in points.iter().map(|it| it[index]) {
-                        match count > 0.0 && sum.is_finite() {
-                            true => it.double((f64::from(sum) * 1000.0).round() / 1000.0),
-                            false => it.raw("null"),
+                        if count > 0.0 && sum.is_finite() {
+                            it.double((f64::from(sum) * 1000.0).round() / 1000.0)
+                        } else {
+                            it.raw("null")
                         }
                     }
                 });
@@ -196,9 +197,10 @@ impl ServiceUsageSeries {
 
     /// Returns the seconds between two samples.
     pub fn step(&self) -> u32 {
-        match self.is_large_cluster.load(Ordering::Relaxed) {
-            true => LARGE_CLUSTER_STEP_SECS,
-            false => STEP_SECS,
+        if self.is_large_cluster.load(Ordering::Relaxed) {
+            LARGE_CLUSTER_STEP_SECS
+        } else {
+            STEP_SECS
         }
     }
 

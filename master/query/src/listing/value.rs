@@ -43,9 +43,10 @@ impl<'a> FieldValue<'a> {
 
     /// Returns a timestamp, or null for zero, which means unset.
     pub(crate) fn time(seconds: f64) -> FieldValue<'static> {
-        match seconds > 0.0 {
-            true => FieldValue::Number(seconds),
-            false => FieldValue::Null,
+        if seconds > 0.0 {
+            FieldValue::Number(seconds)
+        } else {
+            FieldValue::Null
         }
     }
 
@@ -117,9 +118,10 @@ impl<'a> FieldValue<'a> {
             // Mismatched types can come only from a forged cursor.
             _ => Ordering::Equal,
         };
-        match is_descending {
-            true => order.reverse(),
-            false => order,
+        if is_descending {
+            order.reverse()
+        } else {
+            order
         }
     }
 }

@@ -246,9 +246,10 @@ impl View {
                 framework_id,
                 accepted,
             } => {
-                let response = match accepted {
-                    true => InverseOfferResponse::Accepted,
-                    false => InverseOfferResponse::Declined,
+                let response = if accepted {
+                    InverseOfferResponse::Accepted
+                } else {
+                    InverseOfferResponse::Declined
                 };
                 self.inverse_offer_responses
                     .insert((agent_id.clone(), framework_id.clone()), response);

@@ -40,9 +40,10 @@ pub(crate) async fn handle(
 ) -> Result<Response, HttpRejection> {
     let parts = &mut request.parts;
     respond::check_method(&parts.method, "GET")?;
-    let handshake = match forward::is_forwarded(parts) {
-        true => None,
-        false => Some(accept_handshake(parts)?),
+    let handshake = if forward::is_forwarded(parts) {
+        None
+    } else {
+        Some(accept_handshake(parts)?)
     };
     let client = Client {
         identity: request.client.clone(),

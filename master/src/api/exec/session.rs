@@ -121,12 +121,13 @@ async fn open<'a>(
         },
         client: &client.identity,
         start,
-        container: match start.attach {
-            true => parent,
-            false => ContainerId {
+        container: if start.attach {
+            parent
+        } else {
+            ContainerId {
                 value: uuid::Uuid::new_v4().to_string(),
                 parent: Some(Box::new(parent)),
-            },
+            }
         },
         outgoing,
     };
@@ -179,9 +180,10 @@ async fn find_task(
     let task = task.ok_or_else(|| {
         Reason::NotFound.error(format!("framework {framework_id} has no task {task_id}"))
     })?;
-    match task.completed || is_terminal(task.state) {
-        true => Err(Reason::NotRunning.error(format!("task {task_id} has ended"))),
-        false => Ok((task.clone(), task_container(task))),
+    if task.completed || is_terminal(task.state) {
+        Err(Reason::NotRunning.error(format!("task {task_id} has ended")))
+    } else {
+        Ok((task.clone(), task_container(task)))
     }
 }
 

@@ -76,9 +76,10 @@ impl Policy {
                     .authorize(principal, action, Some(effective_user(&user)));
             return decision.map_err(|it| Refusal::Denied(it.to_string()));
         }
-        match is_write && !caller.may_register {
-            true => Err(self.refusal(&caller.identity, service, false)),
-            false => Ok(()),
+        if is_write && !caller.may_register {
+            Err(self.refusal(&caller.identity, service, false))
+        } else {
+            Ok(())
         }
     }
 

@@ -95,9 +95,10 @@ fn passive(content_type: &HeaderValue, allows_html: bool) -> HeaderValue {
     if is_allowed && !text.contains(',') {
         return content_type.clone();
     }
-    HeaderValue::from_static(match essence.starts_with("text/") {
-        true => "text/plain; charset=utf-8",
-        false => "application/octet-stream",
+    HeaderValue::from_static(if essence.starts_with("text/") {
+        "text/plain; charset=utf-8"
+    } else {
+        "application/octet-stream"
     })
 }
 

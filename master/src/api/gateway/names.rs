@@ -81,9 +81,10 @@ impl<'a> Service<'a> {
             Kind::Jobs => DEFAULT_JOBS_NAME,
             _ => DEFAULT_SERVICES_NAME,
         };
-        match self.may_serve(default_name, pins) || pins.0.contains_key(self.name) {
-            true => kind,
-            false => Kind::Other,
+        if self.may_serve(default_name, pins) || pins.0.contains_key(self.name) {
+            kind
+        } else {
+            Kind::Other
         }
     }
 
@@ -93,9 +94,10 @@ impl<'a> Service<'a> {
 
     pub(super) fn roles(&self) -> Vec<&'a str> {
         let roles: Vec<_> = strings(self.record, field::ROLES).collect();
-        match roles.is_empty() {
-            true => vec![strings(self.record, field::ROLE).last().unwrap_or("*")],
-            false => roles,
+        if roles.is_empty() {
+            vec![strings(self.record, field::ROLE).last().unwrap_or("*")]
+        } else {
+            roles
         }
     }
 
@@ -157,9 +159,10 @@ pub(super) fn resolve<'a>(
             && it.may_serve(DEFAULT_JOBS_NAME, pins)
     });
     let scheduler = schedulers.reduce(|best, next| {
-        match best.name != DEFAULT_JOBS_NAME && next.is_older_than(&best) {
-            true => next,
-            false => best,
+        if best.name != DEFAULT_JOBS_NAME && next.is_older_than(&best) {
+            next
+        } else {
+            best
         }
     });
     scheduler.map(|it| (it, "/metronome"))

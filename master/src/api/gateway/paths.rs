@@ -54,9 +54,10 @@ fn agent_route(method: &Method, path: &str) -> Option<String> {
     let endpoint = segments.join("/");
     let endpoint = endpoint.strip_suffix(".json").unwrap_or(&endpoint);
     let is_read = matches!(*method, Method::GET | Method::HEAD);
-    Some(match is_read && endpoint != "api/v1" {
-        true => format!("/tepui/v1/agents/{id}/{endpoint}"),
-        false => format!("/agent/{id}/{endpoint}"),
+    Some(if is_read && endpoint != "api/v1" {
+        format!("/tepui/v1/agents/{id}/{endpoint}")
+    } else {
+        format!("/agent/{id}/{endpoint}")
     })
 }
 
@@ -114,9 +115,10 @@ pub(super) fn rewrite_location(
         location
     } else {
         let requested = target.split('?').next().unwrap_or_default();
-        let end = match first_segment.is_empty() {
-            true => requested.len(),
-            false => requested.rfind('/')? + 1,
+        let end = if first_segment.is_empty() {
+            requested.len()
+        } else {
+            requested.rfind('/')? + 1
         };
         return Some(format!("{prefix}{}{location}", &requested[..end]));
     };

@@ -118,9 +118,10 @@ impl CallReader {
         } else {
             // Audited up front, because a TEARDOWN ends the stream.
             if let Some(description) = audit_names::describe_scheduler_call(&call) {
-                let outcome = match session.is_for_other_framework(&call) {
-                    true => Err("the stream belongs to another framework"),
-                    false => Ok(()),
+                let outcome = if session.is_for_other_framework(&call) {
+                    Err("the stream belongs to another framework")
+                } else {
+                    Ok(())
                 };
                 record(client, description, outcome);
             }
@@ -156,11 +157,12 @@ async fn rejection_of(
         Ok(outcome) => outcome.await.err()?,
         Err(status) => status,
     };
-    Some(match is_fatal {
-        true => Rejection::Fatal(status),
-        false => Rejection::Reported(format!(
+    Some(if is_fatal {
+        Rejection::Fatal(status)
+    } else {
+        Rejection::Reported(format!(
             "call {number} was rejected: {}",
             status.message().trim_end()
-        )),
+        ))
     })
 }

@@ -80,9 +80,10 @@ impl V0Api {
             return Err(Box::new(respond::not_found()));
         }
         let key = (envelope.from.clone(), envelope.peer.ip());
-        let limit = match self.requires_authentication() && self.principal(&key).is_none() {
-            true => MAX_UNAUTHENTICATED_BYTES,
-            false => MAX_BODY,
+        let limit = if self.requires_authentication() && self.principal(&key).is_none() {
+            MAX_UNAUTHENTICATED_BYTES
+        } else {
+            MAX_BODY
         };
         let (parts, body) = request.into_parts();
         let request = envelope.read(body, limit, scheduler::to_request).await?;

@@ -107,9 +107,10 @@ pub(crate) async fn find_own_address(peers: &[String], bound: SocketAddr) -> Res
         }
     }
     // Other masters may listen on the same port on other addresses of this host.
-    let local_matches = match exact_matches.is_empty() {
-        true => local_matches,
-        false => exact_matches,
+    let local_matches = if exact_matches.is_empty() {
+        local_matches
+    } else {
+        exact_matches
     };
     match local_matches.as_slice() {
         [one] => Ok(one.clone()),

@@ -299,9 +299,10 @@ impl PeerSecurity {
         let mut connection = self.authenticate_incoming(socket).await?;
         let prefix = read_prefix(&mut connection, FORWARDING_PREAMBLE).await?;
         let mut prefix = prefix.context("the peer closed the connection without sending data")?;
-        let purpose = match prefix.starts_with(FORWARDING_PREAMBLE) {
-            true => ConnectionPurpose::Forwarding,
-            false => ConnectionPurpose::Raft,
+        let purpose = if prefix.starts_with(FORWARDING_PREAMBLE) {
+            ConnectionPurpose::Forwarding
+        } else {
+            ConnectionPurpose::Raft
         };
         if purpose == ConnectionPurpose::Forwarding {
             prefix.advance(FORWARDING_PREAMBLE.len());

@@ -194,9 +194,10 @@ async fn run_link(
 fn build_frame(items: Vec<PeerMessage>) -> Frame {
     let mut messages = Messages::default();
     for item in items {
-        match item.is_snapshot_notice {
-            true => messages.tickets.push(item.bytes),
-            false => messages.messages.push(item.bytes),
+        if item.is_snapshot_notice {
+            messages.tickets.push(item.bytes)
+        } else {
+            messages.messages.push(item.bytes)
         }
     }
     Frame {

@@ -179,9 +179,12 @@ fn next_automatic_change(
         return None;
     }
     let members = &status.members;
-    let keep_current_role = |id: NodeId| match members.voters.contains(&id) {
-        true => MemberChange::AddVoter(id),
-        false => MemberChange::AddLearner(id),
+    let keep_current_role = |id: NodeId| {
+        if members.voters.contains(&id) {
+            MemberChange::AddVoter(id)
+        } else {
+            MemberChange::AddLearner(id)
+        }
     };
     let mut advertised = peers.advertised_members.lock().clone();
     advertised.insert(own_id, peers.local_info());

@@ -216,9 +216,10 @@ impl RequestRouter {
 impl RoutedRequest {
     fn back_off(&mut self, now: Instant) -> RequestAction {
         let due = now + self.backoff.next();
-        match due < self.deadline {
-            true => RequestAction::Wait(due),
-            false => self.give_up(),
+        if due < self.deadline {
+            RequestAction::Wait(due)
+        } else {
+            self.give_up()
         }
     }
 

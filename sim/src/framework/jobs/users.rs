@@ -183,9 +183,10 @@ pub(super) fn next_contest_command(
     let is_large_due = contest == Contest::LargeTask
         && now >= Contest::LARGE_AT
         && state.runs_of(&"large".into()).next().is_none();
-    let (name, cpus) = match is_large_due {
-        true => ("large", CPUS),
-        false => ("small", 1),
+    let (name, cpus) = if is_large_due {
+        ("large", CPUS)
+    } else {
+        ("small", 1)
     };
     if !state.jobs.contains_key(name) {
         return Some(define_job(json!({

@@ -129,20 +129,21 @@ pub(super) fn draw_release(
     let is_pod = spec.kind == WorkloadKind::Pods;
     let container =
         |name| json!({"name": name, "resources": resources, "exec": {"command": {"shell": cmd}}});
-    let mut body = match is_pod {
-        true => json!({
+    let mut body = if is_pod {
+        json!({
             "containers": [container("main"), container("sidecar")],
             "executorResources": {
                 "cpus": EXECUTOR_CPUS as f64 / 1000.0, "mem": EXECUTOR_MEM, "disk": EXECUTOR_DISK,
             },
             "scaling": {"kind": "fixed", "instances": instances},
             "scheduling": {"backoff": {"backoff": 1, "maxLaunchDelay": 3}, "upgrade": upgrade},
-        }),
-        false => json!({
+        })
+    } else {
+        json!({
             "cmd": cmd, "cpus": resources["cpus"], "mem": resources["mem"],
             "instances": instances, "portDefinitions": [],
             "backoffSeconds": 1, "maxLaunchDelaySeconds": 3, "upgradeStrategy": upgrade,
-        }),
+        })
     };
     body["id"] = json!(id.as_str());
     body["stateful"] = json!(matches!(service, Members | Database));

@@ -310,15 +310,17 @@ impl Preparer {
         let dir = self.directory(path)?;
         for name in dir.names()?.iter().filter(|it| matches_any(it, entries)) {
             // Root may have linked an entry to another disk.
-            let entry = match dir.allows_renaming()? {
-                true => dir.child(name)?,
-                false => Node::reach(&std::path::absolute(path.join(name))?, &self.account, false)?,
+            let entry = if dir.allows_renaming()? {
+                dir.child(name)?
+            } else {
+                Node::reach(&std::path::absolute(path.join(name))?, &self.account, false)?
             };
             entry.iter().try_for_each(|it| it.hand_over(0))?;
         }
-        match is_default {
-            true => dir.hand_over(0),
-            false => dir.share(),
+        if is_default {
+            dir.hand_over(0)
+        } else {
+            dir.share()
         }
     }
 

@@ -140,8 +140,9 @@ fn select_handler(
             StatusCode::UNSUPPORTED_MEDIA_TYPE,
         ));
     }
-    match matches_media_type(headers, header::ACCEPT, route.response_content_type()) {
-        true => Ok(handler),
-        false => Err(ChronosApiError::StatusOnly(StatusCode::NOT_ACCEPTABLE)),
+    if matches_media_type(headers, header::ACCEPT, route.response_content_type()) {
+        Ok(handler)
+    } else {
+        Err(ChronosApiError::StatusOnly(StatusCode::NOT_ACCEPTABLE))
     }
 }

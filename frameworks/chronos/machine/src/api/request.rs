@@ -127,9 +127,12 @@ impl ApiRequest<'_> {
         if let Some(hint) = encoding_hint(body) {
             return Err(ChronosApiError::bad_request(hint));
         }
-        serde_json::from_slice(body).map_err(|error| match body.is_empty() {
-            true => ChronosApiError::bad_request("the request has no body"),
-            false => ChronosApiError::bad_request(format!("invalid request body: {error}")),
+        serde_json::from_slice(body).map_err(|error| {
+            if body.is_empty() {
+                ChronosApiError::bad_request("the request has no body")
+            } else {
+                ChronosApiError::bad_request(format!("invalid request body: {error}"))
+            }
         })
     }
 

@@ -182,9 +182,10 @@ pub(super) fn wait_reason<'a>(view: &'a ChronosView, run: &Run) -> Option<WaitRe
 /// `POST job/{name}/runs`: runs a job now and returns the run's ID. `arguments` replaces the job's
 /// arguments, and `environmentVariables` adds to its environment.
 pub(super) fn create(request: &ApiRequest<'_>) -> HandlerResult {
-    let overrides = match request.http.body().is_empty() {
-        true => RunOverrides::default(),
-        false => request.parse_body()?,
+    let overrides = if request.http.body().is_empty() {
+        RunOverrides::default()
+    } else {
+        request.parse_body()?
     };
     request.submit(
         ChronosCommand::StartRun(request.path_name(), overrides),

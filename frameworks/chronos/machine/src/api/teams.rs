@@ -136,9 +136,10 @@ pub(super) fn check_job(access: &Access, job: &Job) -> Result<(), ChronosApiErro
     let mut secrets = job.environment.iter().flat_map(|it| &it.secret);
     let mut parents = job.parents().iter();
     let checked = if is_foreign(access.team(|it| it.team_of_role(role))) {
-        match is_operator {
-            true => Ok(()),
-            false => Err(format!("role: expected '{name}', or a role below it")),
+        if is_operator {
+            Ok(())
+        } else {
+            Err(format!("role: expected '{name}', or a role below it"))
         }
     } else if let Some(secret) = secrets.find(|it| is_foreign(access.team(|d| d.team_of_path(it))))
     {

@@ -196,9 +196,10 @@ pub(super) fn replace(request: &ApiRequest<'_>) -> HandlerResult {
         let message = format!("name: expected '{name}'; a job cannot be renamed");
         return Err(ChronosApiError::bad_request(message));
     }
-    let mode = match is_apply(request) {
-        true => WriteMode::Apply,
-        false => WriteMode::ReplaceKeepingCounters,
+    let mode = if is_apply(request) {
+        WriteMode::Apply
+    } else {
+        WriteMode::ReplaceKeepingCounters
     };
     submit_definition(request, body, mode)
 }

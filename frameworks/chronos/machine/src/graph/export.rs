@@ -41,9 +41,10 @@ pub fn to_csv(graph: &DependencyGraph, mut nodes: Vec<GraphNode>) -> String {
 fn csv_field(text: &str) -> String {
     let is_formula = text.trim_start().starts_with(['=', '+', '-', '@']);
     let prefix = if is_formula { "'" } else { "" };
-    match text.contains([',', '"', '\n', '\r']) {
-        true => format!("\"{prefix}{}\"", text.replace('"', "\"\"")),
-        false => format!("{prefix}{text}"),
+    if text.contains([',', '"', '\n', '\r']) {
+        format!("\"{prefix}{}\"", text.replace('"', "\"\""))
+    } else {
+        format!("{prefix}{text}")
     }
 }
 

@@ -105,9 +105,10 @@ impl DependencyGraph {
             let edge = (edge.parent.clone(), child.clone());
             self.children.insert(edge);
         }
-        match edges.is_empty() {
-            true => drop(self.parents.remove(child)),
-            false => drop(self.parents.insert(child.clone(), edges.into())),
+        if edges.is_empty() {
+            drop(self.parents.remove(child))
+        } else {
+            drop(self.parents.insert(child.clone(), edges.into()))
         }
     }
 

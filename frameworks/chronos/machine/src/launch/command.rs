@@ -18,9 +18,10 @@ pub(super) fn build_command_info(launch: &RunLaunch<'_>) -> CommandInfo {
     let arguments = launch.overrides.arguments.as_ref();
     let arguments = arguments.unwrap_or(&job.arguments).clone();
     let is_fetched = job.command.starts_with("http") || job.command.starts_with("ftp");
-    let program = match is_fetched {
-        true => fetch_program(&job.command, &mut command.uris),
-        false => job.command.clone(),
+    let program = if is_fetched {
+        fetch_program(&job.command, &mut command.uris)
+    } else {
+        job.command.clone()
     };
     let engine = job.container.as_ref().map(|it| it.engine);
     if program.is_empty() && engine.is_some() {
@@ -40,9 +41,10 @@ pub(super) fn build_command_info(launch: &RunLaunch<'_>) -> CommandInfo {
     // Without a shell, only a fetched command is split into the program and the words that follow
     // its URI.
     let mut words = program.split_whitespace().map(str::to_owned);
-    let program = match is_fetched {
-        true => words.next().unwrap_or_default(),
-        false => program.clone(),
+    let program = if is_fetched {
+        words.next().unwrap_or_default()
+    } else {
+        program.clone()
     };
     let arguments = words.filter(|_| is_fetched).chain(arguments);
     // Docker takes only the argument list. The Mesos containerizer executes the file itself and

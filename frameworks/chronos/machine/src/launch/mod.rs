@@ -153,9 +153,10 @@ pub(crate) fn build_task_info(launch: RunLaunch<'_>) -> TaskInfo {
     }
     // A custom executor receives `executorFlags|command` as task data, unless the job sets
     // `taskInfoData`.
-    let data = match job.task_info_data.is_empty() {
-        true => format!("{}|{}", job.executor_flags, job.command),
-        false => job.task_info_data.clone(),
+    let data = if job.task_info_data.is_empty() {
+        format!("{}|{}", job.executor_flags, job.command)
+    } else {
+        job.task_info_data.clone()
     };
     TaskInfo {
         executor: Some(ExecutorInfo {

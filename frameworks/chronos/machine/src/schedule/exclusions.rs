@@ -59,9 +59,10 @@ impl ExcludedDays {
     /// # Errors
     /// An entry is invalid, or there are more than [`MAX_EXCLUSIONS`].
     pub fn parse<T: AsRef<str>>(texts: &[T]) -> Result<ExcludedDays, ScheduleError> {
-        match texts.len() > MAX_EXCLUSIONS {
-            true => Err(ScheduleError::TooManyDays),
-            false => ExcludedDays::parse_unlimited(texts),
+        if texts.len() > MAX_EXCLUSIONS {
+            Err(ScheduleError::TooManyDays)
+        } else {
+            ExcludedDays::parse_unlimited(texts)
         }
     }
 

@@ -27,16 +27,18 @@ impl PartialDateTime {
             Some((day, rest)) => (day, Some(rest)),
             None => (text.as_str(), None),
         };
-        let day = match day.is_empty() {
-            true => None,
-            false => Some(parse_date(day)?),
+        let day = if day.is_empty() {
+            None
+        } else {
+            Some(parse_date(day)?)
         };
         let rest = rest.unwrap_or_default();
         let (time_text, offset_text) =
             rest.split_at(rest.find(['Z', '+', '-']).unwrap_or(rest.len()));
-        let time = match time_text.is_empty() {
-            true => None,
-            false => Some(parse_time(time_text)?),
+        let time = if time_text.is_empty() {
+            None
+        } else {
+            Some(parse_time(time_text)?)
         };
         let offset = match offset_text {
             "" => None,

@@ -272,9 +272,10 @@ impl Schedule {
     ) -> Result<Schedule, ScheduleError> {
         let was_due = self.next_due().is_some();
         change(&mut self);
-        match was_due && self.next_due().is_none() {
-            true => Err(ScheduleError::AllDaysExcluded),
-            false => Ok(self),
+        if was_due && self.next_due().is_none() {
+            Err(ScheduleError::AllDaysExcluded)
+        } else {
+            Ok(self)
         }
     }
 
@@ -303,9 +304,10 @@ impl Schedule {
     /// its first start.
     #[must_use]
     pub fn replacing(self, old: &Schedule) -> Schedule {
-        match self.zone_name == old.zone_name && self.is_restatement_of(old) {
-            true => self.continuing(old),
-            false => self,
+        if self.zone_name == old.zone_name && self.is_restatement_of(old) {
+            self.continuing(old)
+        } else {
+            self
         }
     }
 
@@ -626,9 +628,10 @@ fn parse_start(
         Some(day) => day.to_datetime(time),
         None => {
             let today = zone.wall_time(now)?.date();
-            match zone.resolve(today.to_datetime(time))? > now {
-                true => today.to_datetime(time),
-                false => today.tomorrow().ok()?.to_datetime(time),
+            if zone.resolve(today.to_datetime(time))? > now {
+                today.to_datetime(time)
+            } else {
+                today.tomorrow().ok()?.to_datetime(time)
             }
         }
     };

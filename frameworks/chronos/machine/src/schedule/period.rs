@@ -29,15 +29,17 @@ impl Period {
         };
         let period = Period::parse_components(text).ok_or_else(|| {
             let lacks_time_designator = text.ends_with(['H', 'S']) && !text.contains('T');
-            invalid(match lacks_time_designator {
-                true => "; hours, minutes and seconds must follow a T",
-                false => "",
+            invalid(if lacks_time_designator {
+                "; hours, minutes and seconds must follow a T"
+            } else {
+                ""
             })
         })?;
         let parts = [period.months, period.days, period.millis];
-        match parts.iter().any(|it| *it < 0) && parts.iter().any(|it| *it > 0) {
-            true => Err(invalid("; positive and negative amounts cannot be mixed")),
-            false => Ok(period),
+        if parts.iter().any(|it| *it < 0) && parts.iter().any(|it| *it > 0) {
+            Err(invalid("; positive and negative amounts cannot be mixed"))
+        } else {
+            Ok(period)
         }
     }
 

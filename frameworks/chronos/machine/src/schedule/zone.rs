@@ -149,9 +149,10 @@ impl ScheduleZone {
         let offset = self.rules.to_offset(time);
         // Local mean time, in use before time zones, has offsets with seconds, which ISO 8601
         // cannot express.
-        match offset.is_zero() || offset.seconds() % 60 != 0 {
-            true => at.to_string(),
-            false => format!("{:.3}", time.display_with_offset(offset)),
+        if offset.is_zero() || offset.seconds() % 60 != 0 {
+            at.to_string()
+        } else {
+            format!("{:.3}", time.display_with_offset(offset))
         }
     }
 }

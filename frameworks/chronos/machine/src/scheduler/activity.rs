@@ -46,9 +46,10 @@ impl ChronosScheduler {
             }
             _ => (ActivityKind::JobRunFailed, describe_failure(run)),
         };
-        let cause = match run.is_manually_requested() {
-            true => ActivityCause::Scheduler,
-            false => ActivityCause::Recurring,
+        let cause = if run.is_manually_requested() {
+            ActivityCause::Scheduler
+        } else {
+            ActivityCause::Recurring
         };
         self.report(Activity::new(kind, cause, job, &text));
     }

@@ -43,9 +43,10 @@ impl ChronosScheduler {
                 cause: RunCause::Early(due),
                 ..(*run).clone()
             };
-            let early = match run.awaits_first_attempt() && !run.is_wanted {
-                true => early.into_finished(now, RunOutcome::Skipped(SkipReason::Early)),
-                false => early,
+            let early = if run.awaits_first_attempt() && !run.is_wanted {
+                early.into_finished(now, RunOutcome::Skipped(SkipReason::Early))
+            } else {
+                early
             };
             if let Some(RunOutcome::Skipped(reason)) = early.outcome() {
                 first_missed = first_missed.or(Some(due.first).filter(|it| *it <= now));

@@ -384,9 +384,10 @@ impl ChronosScheduler {
                 OrphanPolicy::Inherit => "children=detach needs less space",
                 _ => "delete some of the children first",
             };
-            let limit = match is_too_large {
-                true => format!("the limit of {MAX_JOB_BYTES} bytes per job"),
-                false => "the storage quota (--state_quota)".to_owned(),
+            let limit = if is_too_large {
+                format!("the limit of {MAX_JOB_BYTES} bytes per job")
+            } else {
+                "the storage quota (--state_quota)".to_owned()
             };
             let message =
                 format!("updating the children of job '{name}' would exceed {limit}; {remedy}");
@@ -508,11 +509,12 @@ impl ChronosScheduler {
             );
             return Err(ChronosRejection::Conflict(message));
         }
-        match self.is_quota_nearly_full() {
-            true => Err(ChronosRejection::QuotaExceeded(
+        if self.is_quota_nearly_full() {
+            Err(ChronosRejection::QuotaExceeded(
                 storage_quota::QUOTA_FULL_MESSAGE.to_owned(),
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 

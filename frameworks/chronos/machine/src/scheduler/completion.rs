@@ -273,9 +273,10 @@ impl ChronosScheduler {
     }
 
     fn prune_job_history(&mut self, job: &JobName) {
-        let max_retained = match self.quota.exceeds_percent(SHRINK_HISTORY_QUOTA_PERCENT) {
-            true => usize::from(!self.is_quota_nearly_full()),
-            false => self.settings.retained_runs,
+        let max_retained = if self.quota.exceeds_percent(SHRINK_HISTORY_QUOTA_PERCENT) {
+            usize::from(!self.is_quota_nearly_full())
+        } else {
+            self.settings.retained_runs
         };
         if self.is_quota_nearly_full() {
             self.remove_oldest_versions(job, usize::MAX);

@@ -78,9 +78,10 @@ impl Backfill {
 
     /// Returns the key by which agents are compared; smaller is better.
     pub fn cost(&self, is_collecting: bool) -> Duration {
-        match is_collecting && self.is_guess {
-            true => self.wait / SWITCH_FACTOR,
-            false => self.wait,
+        if is_collecting && self.is_guess {
+            self.wait / SWITCH_FACTOR
+        } else {
+            self.wait
         }
     }
 

@@ -75,9 +75,10 @@ impl ChronosScheduler {
                 self.mark_members_dirty(&run_id);
             }
         }
-        let max_retained = match self.quota.exceeds_percent(DROP_OUTPUT_QUOTA_PERCENT) {
-            true => 1,
-            false => MAX_RETAINED_SUCCESSES,
+        let max_retained = if self.quota.exceeds_percent(DROP_OUTPUT_QUOTA_PERCENT) {
+            1
+        } else {
+            MAX_RETAINED_SUCCESSES
         };
         if is_success && counts.retained >= max_retained && id.index != Some(0) {
             return self.remove_member(&id);

@@ -233,13 +233,14 @@ impl Scheduler for ChronosScheduler {
         if !self.dirty_jobs.is_empty() || !self.backlog.is_empty() || self.can_resume_deferred() {
             return Some(self.now.monotonic);
         }
-        let call_deadlines = match self.session.is_subscribed {
-            true => [
+        let call_deadlines = if self.session.is_subscribed {
+            [
                 self.kills.next_deadline(),
                 self.offer_demand.next_deadline(),
                 self.requests.next_deadline(),
-            ],
-            false => [None; 3],
+            ]
+        } else {
+            [None; 3]
         };
         let timer_deadlines = [
             self.timers.next_deadline(),
@@ -348,9 +349,10 @@ impl ChronosScheduler {
         let job = self.state.jobs.get(&run.id.job);
         let is_member = run.id.index.is_some();
         job.map_or_else(CompletionPolicy::default, |it| CompletionPolicy {
-            retries: match is_member && it.gang.is_some() {
-                true => 0,
-                false => u32::try_from(it.retries).unwrap_or(0),
+            retries: if is_member && it.gang.is_some() {
+                0
+            } else {
+                u32::try_from(it.retries).unwrap_or(0)
             },
             retry_delay: it
                 .retry

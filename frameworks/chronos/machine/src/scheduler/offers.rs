@@ -57,9 +57,10 @@ impl ChronosScheduler {
         }
         // If the work budget ran out before every queued run was tried, have the remaining
         // resources re-offered immediately.
-        let filters = match has_more {
-            true => NO_FILTER,
-            false => self.offer_demand.filters(),
+        let filters = if has_more {
+            NO_FILTER
+        } else {
+            self.offer_demand.filters()
         };
         let brief = Filters {
             refuse_seconds: Some(

@@ -163,9 +163,10 @@ impl ChronosScheduler {
             });
             placed[entry].1.extend(found);
             let position = self.launch_queue.positions().get(turn.run);
-            match position.is_some_and(|it| placed[entry].1.len() < it.launches as usize) {
-                true => order.repeat_turn(&turn, size),
-                false => order.end_turn(&turn, Some(size)),
+            if position.is_some_and(|it| placed[entry].1.len() < it.launches as usize) {
+                order.repeat_turn(&turn, size)
+            } else {
+                order.end_turn(&turn, Some(size))
             }
         }
         let has_more = order.next_turn().is_some();
@@ -220,9 +221,10 @@ impl ChronosScheduler {
         } = search.demand;
         let (needs, duration) = (search.needs, turn.lane.duration);
         // The default says nothing about what a job really uses.
-        let placement = match resources.cpus.as_f64() == self.settings.defaults.cpus {
-            true => Placement::Spread,
-            false => self.settings.placement,
+        let placement = if resources.cpus.as_f64() == self.settings.defaults.cpus {
+            Placement::Spread
+        } else {
+            self.settings.placement
         };
         let rank = |offer: &OpenOffer, index| {
             Reverse((self.scorer.score(needs, offer.agent, placement), index))
@@ -237,14 +239,15 @@ impl ChronosScheduler {
         {
             let offer = &mut offers[index];
             let is_held = offer.holds.iter().any(|it| !it.admits(needs, duration));
-            let outcome = match is_held || score.crowds_gpus && awaits_better {
-                true => Err(offer
+            let outcome = if is_held || score.crowds_gpus && awaits_better {
+                Err(offer
                     .remainder
-                    .mismatch_reason(resources, constraint_tracker)),
-                false => offer
+                    .mismatch_reason(resources, constraint_tracker))
+            } else {
+                offer
                     .remainder
                     .place(resources, constraint_tracker)
-                    .map_err(Some),
+                    .map_err(Some)
             };
             match outcome {
                 Ok(matched) => {
@@ -272,9 +275,10 @@ impl ChronosScheduler {
                     if reason.lacking_resource().is_some() && !offer.agent.free.covers(needs) {
                         search.too_small.push(index);
                     }
-                    let reason = match offer.remainder.hints.blames_quota(reason) {
-                        true => DeclineReason::Quota,
-                        false => DeclineReason::Mismatch(reason),
+                    let reason = if offer.remainder.hints.blames_quota(reason) {
+                        DeclineReason::Quota
+                    } else {
+                        DeclineReason::Mismatch(reason)
                     };
                     *search.declines.entry(reason).or_default() += 1;
                     continue;

@@ -115,14 +115,10 @@ impl ChronosScheduler {
                 ends: is_final,
                 ..DueTimes::at(at)
             };
-            match unfinished.len() < MAX_UNFINISHED_RUNS {
-                true => drop(self.create_run(
-                    name,
-                    RunCause::Schedule(due),
-                    None,
-                    RunOverrides::default(),
-                )),
-                false => self.record_skip(name, due, SkipReason::TooMany),
+            if unfinished.len() < MAX_UNFINISHED_RUNS {
+                drop(self.create_run(name, RunCause::Schedule(due), None, RunOverrides::default()))
+            } else {
+                self.record_skip(name, due, SkipReason::TooMany)
             }
         }
     }

@@ -37,9 +37,10 @@ impl SubscriptionState {
     /// Records whether the latest status update reports a task as unreachable.
     pub fn record_status(&mut self, task_id: &str, is_unreachable: bool) {
         self.unanswered_tasks.remove(task_id);
-        match is_unreachable {
-            true => drop(self.unreachable_tasks.insert(task_id.to_owned())),
-            false => drop(self.unreachable_tasks.remove(task_id)),
+        if is_unreachable {
+            drop(self.unreachable_tasks.insert(task_id.to_owned()))
+        } else {
+            drop(self.unreachable_tasks.remove(task_id))
         }
     }
 

@@ -112,10 +112,11 @@ impl ChronosScheduler {
     pub(super) fn archive_version(&mut self, job: Arc<Job>) {
         let name = JobName::from(job.name.as_str());
         let id = VersionId::new(name.clone(), job.version);
-        let max_versions = match self.quota.exceeds_percent(SHRINK_HISTORY_QUOTA_PERCENT) {
+        let max_versions = if self.quota.exceeds_percent(SHRINK_HISTORY_QUOTA_PERCENT) {
             // Leave the space for runs.
-            true => 0,
-            false => self.settings.retained_versions,
+            0
+        } else {
+            self.settings.retained_versions
         };
         self.state.versions.insert(id.clone(), job);
         self.changes.versions.insert(id);
@@ -218,9 +219,10 @@ impl ChronosScheduler {
             RunState::Active | RunState::Reporting => activity.running = change(activity.running),
             RunState::Over { .. } => return,
         }
-        match activity == JobActivity::default() {
-            true => drop(self.activity.remove(job)),
-            false => drop(self.activity.insert(job.clone(), activity)),
+        if activity == JobActivity::default() {
+            drop(self.activity.remove(job))
+        } else {
+            drop(self.activity.insert(job.clone(), activity))
         }
     }
 
@@ -238,9 +240,10 @@ impl ChronosScheduler {
         self.last_notification_at = Some(at);
         self.state.notifications.insert(at, Arc::new(notification));
         self.changes.notifications.insert(at);
-        let limit = match self.is_quota_nearly_full() {
-            true => notification::MAX_PENDING / 10,
-            false => notification::MAX_PENDING,
+        let limit = if self.is_quota_nearly_full() {
+            notification::MAX_PENDING / 10
+        } else {
+            notification::MAX_PENDING
         };
         while self.state.notifications.len() > limit
             && let Some((oldest, _)) = self.state.notifications.get_min().cloned()

@@ -113,9 +113,10 @@ impl ChronosScheduler {
         }
         let outcome = match run.stop {
             _ if counts.unsuccessful() + run.pending_count() == 0 => {
-                match run.stop.is_none() && self.should_delay_children(&run.id.job) {
-                    true => AttemptOutcome::AwaitingReport,
-                    false => AttemptOutcome::Success,
+                if run.stop.is_none() && self.should_delay_children(&run.id.job) {
+                    AttemptOutcome::AwaitingReport
+                } else {
+                    AttemptOutcome::Success
                 }
             }
             Some(StopReason::Killed | StopReason::Removed) => AttemptOutcome::Killed,

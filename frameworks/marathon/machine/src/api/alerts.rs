@@ -60,9 +60,10 @@ pub(super) fn of_orphans(view: &SchedulerView) -> Vec<AlertJson> {
     }
     let alerts = counts.into_iter().map(|(id, (tasks, volumes))| {
         let (tasks, volumes) = (counted(tasks, "task"), counted(volumes, "volume"));
-        let remedy = match view.state.apps.contains_key(id) {
-            true => "the service cannot use them",
-            false => "apply the service's file to adopt them",
+        let remedy = if view.state.apps.contains_key(id) {
+            "the service cannot use them"
+        } else {
+            "apply the service's file to adopt them"
         };
         let text = format!(
             "{id} has {tasks} and {volumes} that the scheduler has no record of: {remedy}; \

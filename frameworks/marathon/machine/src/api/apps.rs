@@ -61,11 +61,12 @@ pub(super) fn wildcard_group(id: &PathId) -> Option<PathId> {
 /// # Errors
 /// 404 if it does not.
 pub(super) fn require_group(ctx: &RequestContext<'_>, group: &PathId) -> Result<(), ErrorResponse> {
-    match group.is_root() || ctx.view.state.groups.contains_key(group) {
-        true => Ok(()),
-        false => Err(ErrorResponse::not_found(format!(
+    if group.is_root() || ctx.view.state.groups.contains_key(group) {
+        Ok(())
+    } else {
+        Err(ErrorResponse::not_found(format!(
             "Group '{group}' does not exist"
-        ))),
+        )))
     }
 }
 

@@ -64,9 +64,10 @@ enum MemberJson<A> {
 
 impl<A> MemberJson<A> {
     fn new<'a>(ctx: &RequestContext<'_>, app: &'a App, render: impl Fn(&'a App) -> A) -> Self {
-        match app.is_pod() {
-            true => MemberJson::Pod(pod_status_json(&ctx.view.state, app, ctx.now)),
-            false => MemberJson::App(render(app)),
+        if app.is_pod() {
+            MemberJson::Pod(pod_status_json(&ctx.view.state, app, ctx.now))
+        } else {
+            MemberJson::App(render(app))
         }
     }
 }
@@ -220,12 +221,13 @@ impl<'a> GroupIndex<'a> {
 /// # Errors
 /// 422 if the path is not a valid group ID.
 fn validate_path(ctx: &RequestContext<'_>) -> Result<(), ErrorResponse> {
-    match path::is_valid_group_id(&ctx.id) {
-        true => Ok(()),
-        false => Err(ErrorResponse::invalid_field(
+    if path::is_valid_group_id(&ctx.id) {
+        Ok(())
+    } else {
+        Err(ErrorResponse::invalid_field(
             "/",
             format!("'{}' is not a valid group id", ctx.id),
-        )),
+        ))
     }
 }
 

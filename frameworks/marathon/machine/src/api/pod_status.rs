@@ -16,9 +16,10 @@ pub(super) fn pod_status_json(state: &State, pod: &App, now: Timestamp) -> Value
     let since = launched().map(|it| it.since).max().unwrap_or(now);
     let stable = launched().filter(|it| instance_state(it).0 == "STABLE");
     // A daemon has one instance for each eligible agent, whatever its count.
-    let desired = match pod.daemon {
-        true => app_instances(state, &pod.id).count(),
-        false => pod.instances as usize,
+    let desired = if pod.daemon {
+        app_instances(state, &pod.id).count()
+    } else {
+        pod.instances as usize
     };
     json!({
         "id": pod.id,

@@ -80,11 +80,14 @@ impl RequestContext<'_> {
     pub(super) fn parse_body<T: DeserializeOwned>(&self) -> Result<T, ErrorResponse> {
         let body = self.request.body();
         let mut deserializer = serde_json::Deserializer::from_slice(body);
-        T::deserialize(&mut deserializer).map_err(|error| match body.is_empty() {
-            true => ErrorResponse::invalid_json("the request has no body"),
-            false => ErrorResponse::invalid_json(
-                encoding_hint(body).map_or(error.to_string(), str::to_owned),
-            ),
+        T::deserialize(&mut deserializer).map_err(|error| {
+            if body.is_empty() {
+                ErrorResponse::invalid_json("the request has no body")
+            } else {
+                ErrorResponse::invalid_json(
+                    encoding_hint(body).map_or(error.to_string(), str::to_owned),
+                )
+            }
         })
     }
 

@@ -32,12 +32,13 @@ pub(super) fn put(ctx: &RequestContext<'_>) -> HandlerResult {
 
 /// Deletes a secret. Running tasks keep the value that they were launched with.
 pub(super) fn delete(ctx: &RequestContext<'_>) -> HandlerResult {
-    match ctx.view.secrets.contains_key(secret_name(ctx)) {
-        true => submit_secret(ctx, None),
-        false => Err(ErrorResponse::not_found(format!(
+    if ctx.view.secrets.contains_key(secret_name(ctx)) {
+        submit_secret(ctx, None)
+    } else {
+        Err(ErrorResponse::not_found(format!(
             "Secret '{}' does not exist",
             secret_name(ctx)
-        ))),
+        )))
     }
 }
 

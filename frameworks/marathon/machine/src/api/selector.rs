@@ -101,12 +101,13 @@ fn parse_selectors(input: &str) -> Result<Vec<LabelSelector>, String> {
 
 /// Fails if adding an item would exceed [`MAX_SELECTOR_ITEMS`].
 fn check_length<T>(items: &[T]) -> Result<(), String> {
-    match items.len() < MAX_SELECTOR_ITEMS {
-        true => Ok(()),
-        false => Err(format!(
+    if items.len() < MAX_SELECTOR_ITEMS {
+        Ok(())
+    } else {
+        Err(format!(
             "the label selector is limited to {MAX_SELECTOR_ITEMS} labels and as many values per \
              label"
-        )),
+        ))
     }
 }
 
@@ -140,9 +141,10 @@ impl SelectorParser<'_> {
     }
 
     fn expect(&mut self, token: &str) -> Result<(), String> {
-        match self.eat(token) {
-            true => Ok(()),
-            false => Err(self.unexpected(&format!("'{token}'"))),
+        if self.eat(token) {
+            Ok(())
+        } else {
+            Err(self.unexpected(&format!("'{token}'")))
         }
     }
 

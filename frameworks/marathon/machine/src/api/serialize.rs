@@ -345,9 +345,10 @@ impl TaskCounts {
             counts.staged += u32::from(matches!(condition, Provisioned | Staging | Starting));
             let mut results = instance.health.iter().filter_map(|it| it.alive).peekable();
             if results.peek().is_some() {
-                match results.all(|alive| alive) {
-                    true => counts.healthy += 1,
-                    false => counts.unhealthy += 1,
+                if results.all(|alive| alive) {
+                    counts.healthy += 1;
+                } else {
+                    counts.unhealthy += 1;
                 }
             }
         }

@@ -19,10 +19,10 @@ use std::time::Duration;
 
 /// Redirects browsers to the web UI.
 pub(super) fn root(ctx: &RequestContext<'_>) -> HandlerResult {
-    Ok(match ctx.accepts("text/html") {
-        true => response::with_header(response::empty(StatusCode::FOUND), header::LOCATION, "/ui/")
-            .into(),
-        false => response::empty(StatusCode::NO_CONTENT).into(),
+    Ok(if ctx.accepts("text/html") {
+        response::with_header(response::empty(StatusCode::FOUND), header::LOCATION, "/ui/").into()
+    } else {
+        response::empty(StatusCode::NO_CONTENT).into()
     })
 }
 
@@ -103,15 +103,16 @@ pub(super) fn prometheus(_: &RequestContext<'_>) -> HandlerResult {
 
 pub(super) fn events(ctx: &RequestContext<'_>) -> HandlerResult {
     // A wildcard is not enough: a client that accepts anything does not expect an endless response.
-    match ctx
+    if ctx
         .accepted_media_types()
         .any(|it| it == "text/event-stream")
     {
-        true => Ok(ApiAction::StreamEvents(EventFilter::from_request(ctx))),
-        false => Err(ErrorResponse::new(
+        Ok(ApiAction::StreamEvents(EventFilter::from_request(ctx)))
+    } else {
+        Err(ErrorResponse::new(
             StatusCode::METHOD_NOT_ALLOWED,
             "the event stream requires the header Accept: text/event-stream",
-        )),
+        ))
     }
 }
 

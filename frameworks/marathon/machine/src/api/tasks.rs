@@ -162,12 +162,11 @@ fn render_plain_text<'a>(
 fn app_to_kill<'a>(ctx: &'a RequestContext<'_>) -> Result<&'a App, ErrorResponse> {
     let (scale, _) = parse_kill_flags(ctx)?;
     let has_instances = app_instances(&ctx.view.state, &ctx.id).next().is_some();
-    match scale && !has_instances {
-        true => {
-            let message = format!("Path '{}' does not exist", ctx.id);
-            Err(ErrorResponse::new(StatusCode::NOT_FOUND, message))
-        }
-        false => ctx.app().map(|it| &**it),
+    if scale && !has_instances {
+        let message = format!("Path '{}' does not exist", ctx.id);
+        Err(ErrorResponse::new(StatusCode::NOT_FOUND, message))
+    } else {
+        ctx.app().map(|it| &**it)
     }
 }
 

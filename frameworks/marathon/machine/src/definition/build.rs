@@ -68,12 +68,13 @@ pub(crate) fn build_app(
         check: draft.check.take().map(build_check).transpose()?,
         dependencies: build_dependencies(draft.dependencies.take()),
         upgrade,
-        unreachable: draft.unreachable.unwrap_or(match is_resident {
-            true => UnreachableStrategy::Disabled,
-            false => UnreachableStrategy::Replace {
+        unreachable: draft.unreachable.unwrap_or(if is_resident {
+            UnreachableStrategy::Disabled
+        } else {
+            UnreachableStrategy::Replace {
                 inactive_after: Duration::ZERO,
                 expunge_after: Duration::ZERO,
-            },
+            }
         }),
         ..draft.into_plain_fields()
     })
@@ -245,9 +246,10 @@ fn build_health_check(
         grace_seconds: draft.grace_seconds,
         interval_seconds: draft.interval_seconds,
         timeout_seconds: draft.timeout_seconds,
-        delay_seconds: match mesos {
-            true => draft.delay_seconds,
-            false => PLAIN_CHECK_DELAY_SECONDS,
+        delay_seconds: if mesos {
+            draft.delay_seconds
+        } else {
+            PLAIN_CHECK_DELAY_SECONDS
         },
         max_failures: draft.max_failures,
     })

@@ -209,9 +209,10 @@ pub(crate) fn string(value: &OrderedJson) -> ParseResult<String> {
 /// Parses a non-empty string.
 pub(crate) fn non_empty_string(value: &OrderedJson) -> ParseResult<String> {
     let parsed = string(value)?;
-    match parsed.is_empty() {
-        true => parse_error("must not be empty"),
-        false => Ok(parsed),
+    if parsed.is_empty() {
+        parse_error("must not be empty")
+    } else {
+        Ok(parsed)
     }
 }
 
@@ -223,9 +224,10 @@ pub(crate) fn string_matching(
 ) -> impl Fn(&OrderedJson) -> ParseResult<String> {
     move |value| {
         let parsed = string(value)?;
-        match predicate(&parsed) {
-            true => Ok(parsed),
-            false => parse_error(format!("'{parsed}' must be {expected}")),
+        if predicate(&parsed) {
+            Ok(parsed)
+        } else {
+            parse_error(format!("'{parsed}' must be {expected}"))
         }
     }
 }
@@ -353,9 +355,10 @@ fn collect_results<T>(
             break;
         }
     }
-    match errors.is_empty() {
-        true => Ok(values),
-        false => Err(errors),
+    if errors.is_empty() {
+        Ok(values)
+    } else {
+        Err(errors)
     }
 }
 

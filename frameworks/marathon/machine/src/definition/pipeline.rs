@@ -141,9 +141,10 @@ pub(crate) fn build_and_validate(
 /// # Errors
 /// Lists the validation errors.
 pub(crate) fn validate_built_app(app: &App, roles: &RoleSettings) -> Result<(), CommandRejection> {
-    match app.is_pod() {
-        true => validate::validate_pod(app, roles)?,
-        false => validate::validate_app(app, roles)?,
+    if app.is_pod() {
+        validate::validate_pod(app, roles)?;
+    } else {
+        validate::validate_app(app, roles)?;
     }
     autoscale::validate(app)?;
     validate::validate_extensions(app)?;

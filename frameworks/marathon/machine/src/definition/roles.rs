@@ -36,9 +36,10 @@ impl RoleSettings {
         let valid = self.valid.iter().map(|it| format!("'{it}'"));
         (!self.valid.contains(role)).then(|| {
             let valid: Vec<_> = valid.collect();
-            let remedy = match role == "*" || self.group.as_deref() == Some(role) {
-                true => String::new(),
-                false => format!("; only the services in the group /{role} can use it"),
+            let remedy = if role == "*" || self.group.as_deref() == Some(role) {
+                String::new()
+            } else {
+                format!("; only the services in the group /{role} can use it")
             };
             format!(
                 "'{role}' is not an allowed role for this app; expected {}{remedy}",

@@ -57,13 +57,14 @@ impl ValidationErrors {
     /// # Errors
     /// Returns all collected errors, if there are any.
     pub fn into_result(self) -> Result<(), CommandRejection> {
-        match self.fields.is_empty() {
-            true => Ok(()),
-            false => Err(CommandRejection::InvalidFields(
+        if self.fields.is_empty() {
+            Ok(())
+        } else {
+            Err(CommandRejection::InvalidFields(
                 scala_hash_order::hash_table_order(self.fields, |it| {
                     scala_hash_order::string_hash(&it.path)
                 }),
-            )),
+            ))
         }
     }
 }

@@ -177,9 +177,12 @@ pub(super) fn build_linux_info(info: &LinuxInfo) -> wire::LinuxInfo {
             profile_name: profile_name.clone(),
             unconfined: Some(*unconfined),
         }),
-        ipc_mode: info.ipc.map(|(is_private, _)| match is_private {
-            true => IpcMode::Private as i32,
-            false => IpcMode::ShareParent as i32,
+        ipc_mode: info.ipc.map(|(is_private, _)| {
+            if is_private {
+                IpcMode::Private as i32
+            } else {
+                IpcMode::ShareParent as i32
+            }
         }),
         shm_size: info.ipc.and_then(|(_, size)| size),
         ..wire::LinuxInfo::default()
@@ -193,10 +196,7 @@ pub(super) fn build_volume(
     engine: ContainerEngine,
     volume: &Volume,
 ) -> Result<Option<wire::Volume>, MissingSecret> {
-    let mode = match volume.read_only {
-        true => Mode::Ro,
-        false => Mode::Rw,
-    };
+    let mode = if volume.read_only { Mode::Ro } else { Mode::Rw };
     let base = wire::Volume {
         mode: mode as i32,
         container_path: volume.container_path.clone(),
@@ -275,12 +275,13 @@ fn build_csi_volume(
         let secrets = secrets.map(|(key, name)| Ok((key.clone(), resolve_secret(launch, name)?)));
         secrets.collect::<Result<_, MissingSecret>>()
     };
-    let access_type = match csi.block {
-        true => AccessType::Block(BlockVolume {}),
-        false => AccessType::Mount(MountVolume {
+    let access_type = if csi.block {
+        AccessType::Block(BlockVolume {})
+    } else {
+        AccessType::Mount(MountVolume {
             fs_type: csi.fs_type.clone(),
             mount_flags: csi.mount_flags.clone(),
-        }),
+        })
     };
     let access_mode = access_mode::Mode::from_str_name(&csi.access_mode);
     Ok(source::CsiVolume {

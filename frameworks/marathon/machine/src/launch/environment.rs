@@ -74,9 +74,10 @@ pub(super) fn pod_variables(
     let is_host = super::ports::network_mode(launch.app) == NetworkMode::Host;
     for (endpoint, port) in pod.endpoints().zip(ports) {
         let name = sanitize_variable_name(&endpoint.name);
-        let container_port = match is_host {
-            true => endpoint.container_port,
-            false => Some(port.container_port),
+        let container_port = if is_host {
+            endpoint.container_port
+        } else {
+            Some(port.container_port)
         };
         for (kind, number) in [
             ("ENDPOINT", Some(port.container_port)),

@@ -161,9 +161,10 @@ pub(super) fn client_address(app: &App, ports: &[AssignedPort<'_>], port: PortRe
     // host port.
     let is_only_host_port = ports.iter().any(|it| it.host_port == Some(number))
         && ports.iter().all(|it| it.container_port != number);
-    match network_mode(app) == NetworkMode::Container && !is_only_host_port {
-        true => ProbeAddress::Task(number),
-        false => ProbeAddress::Agent(number),
+    if network_mode(app) == NetworkMode::Container && !is_only_host_port {
+        ProbeAddress::Task(number)
+    } else {
+        ProbeAddress::Agent(number)
     }
 }
 

@@ -83,18 +83,22 @@ pub(super) fn build_health_probe(
     check: &HealthCheck,
 ) -> Probe {
     let is_marathon_check = !check.is_mesos_check();
-    let inner_port = |port: PortRef| match is_marathon_check {
-        true => ports::port_behind(ports, ports::client_address(app, ports, port)),
-        false => ports::resolve_check_port(ports, port),
+    let inner_port = |port: PortRef| {
+        if is_marathon_check {
+            ports::port_behind(ports, ports::client_address(app, ports, port))
+        } else {
+            ports::resolve_check_port(ports, port)
+        }
     };
     // For the checks that Marathon runs itself, it starts early and kills an instance only on the
     // failure after the last allowed one.
-    let (delay, failures) = match is_marathon_check {
-        true => (
+    let (delay, failures) = if is_marathon_check {
+        (
             check.interval_seconds.min(MAX_INITIAL_DELAY_SECONDS),
             check.max_failures.saturating_add(1),
-        ),
-        false => (check.delay_seconds, check.max_failures),
+        )
+    } else {
+        (check.delay_seconds, check.max_failures)
     };
     let mut probe = Probe {
         name: health_probe_name(index),
@@ -164,10 +168,11 @@ fn ready_statuses(check: &ReadinessCheck) -> Vec<u32> {
     let statuses = check.ready_statuses.iter();
     let statuses = statuses.filter_map(|it| u32::try_from(*it).ok());
     let statuses: Vec<u32> = statuses.filter(|it| STATUS_CODES.contains(it)).collect();
-    match statuses.is_empty() {
+    if statuses.is_empty() {
         // An empty list would accept 200 to 399, so list an unassigned code.
-        true => vec![*STATUS_CODES.end()],
-        false => statuses,
+        vec![*STATUS_CODES.end()]
+    } else {
+        statuses
     }
 }
 

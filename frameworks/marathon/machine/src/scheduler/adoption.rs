@@ -160,9 +160,10 @@ impl MarathonScheduler {
                 (ports.collect(), Vec::new())
             }
         };
-        let reservation = match orphan.has_volumes() {
-            true => Some(Arc::new(self.rebuild_reservation(orphan, current)?)),
-            false => None,
+        let reservation = if orphan.has_volumes() {
+            Some(Arc::new(self.rebuild_reservation(orphan, current)?))
+        } else {
+            None
         };
         if app.is_pod() != current.is_pod() {
             return None;
@@ -172,13 +173,14 @@ impl MarathonScheduler {
             .is_some_and(|it| it.version_info.renewed_at == current.version_info.renewed_at)
             && (current.unreachable == UnreachableStrategy::Disabled
                 || current.unreachable.is_default());
-        let (goal, condition, checks) = match is_idle {
-            true => (Goal::Stopped, Condition::Killed, 0),
-            false => (
+        let (goal, condition, checks) = if is_idle {
+            (Goal::Stopped, Condition::Killed, 0)
+        } else {
+            (
                 Goal::Running,
                 Condition::Provisioned,
                 app.health_checks.len(),
-            ),
+            )
         };
         Some(Instance {
             id: orphan.id.clone(),

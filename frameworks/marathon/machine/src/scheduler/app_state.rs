@@ -235,15 +235,14 @@ impl AppState {
         }
         if let Some(action) = &mut self.active_action {
             let uuid = instance.id.uuid;
-            match instance.is_starting() {
-                true => action.wait_for(uuid),
-                false => {
-                    // An instance that has been unreachable for too long has a replacement and is
-                    // not awaited.
-                    let is_replaced = instance.condition == Condition::UnreachableInactive;
-                    let is_staying = instance.goal == Goal::Running && !is_replaced;
-                    action.update_awaited(uuid, is_staying.then(|| instance.is_up()));
-                }
+            if instance.is_starting() {
+                action.wait_for(uuid)
+            } else {
+                // An instance that has been unreachable for too long has a replacement and is
+                // not awaited.
+                let is_replaced = instance.condition == Condition::UnreachableInactive;
+                let is_staying = instance.goal == Goal::Running && !is_replaced;
+                action.update_awaited(uuid, is_staying.then(|| instance.is_up()));
             }
         }
     }
@@ -347,16 +346,18 @@ impl AppState {
             ActionKind::Stop => self.instance_index.is_empty(),
             ActionKind::Restart => {
                 let counts = self.instance_index.instance_counts();
-                match self.is_daemon() {
-                    true => self.unfilled_agent_count() == 0 && counts.is_done(counts.new),
-                    false => counts.is_done(target_count),
+                if self.is_daemon() {
+                    self.unfilled_agent_count() == 0 && counts.is_done(counts.new)
+                } else {
+                    counts.is_done(target_count)
                 }
             }
             ActionKind::Scale => {
                 // A daemon's instance count is only known once agents have sent offers.
-                let is_at_target = match self.is_daemon() {
-                    true => action.has_seen_offers,
-                    false => self.instance_index.active_count() == target_count,
+                let is_at_target = if self.is_daemon() {
+                    action.has_seen_offers
+                } else {
+                    self.instance_index.active_count() == target_count
                 };
                 is_at_target
                     && self.instance_index.terminating_count() == 0

@@ -20,12 +20,11 @@ impl MarathonScheduler {
             let message = format!("DeploymentPlan {id} does not exist");
             return CommandReply::Rejected(CommandRejection::NotFound(message));
         }
-        match force {
-            true => {
-                self.abort_deployment(id, CANCELED_REASON);
-                CommandReply::Done
-            }
-            false => self.roll_back_deployment(id, CANCELED_REASON),
+        if force {
+            self.abort_deployment(id, CANCELED_REASON);
+            CommandReply::Done
+        } else {
+            self.roll_back_deployment(id, CANCELED_REASON)
         }
     }
 

@@ -71,13 +71,14 @@ impl MarathonScheduler {
                 instances, wipe, ..
             } => self.kill_instances(instances, *wipe),
             RequestedChange::CancelDeployment(id) => self.cancel_deployment(*id, command.force),
-            RequestedChange::ResetDelay(id) => match self.reset_launch_backoff(id) {
-                true => CommandReply::Done,
-                false => {
+            RequestedChange::ResetDelay(id) => {
+                if self.reset_launch_backoff(id) {
+                    CommandReply::Done
+                } else {
                     let message = format!("Application {id} not found in tasks queue.");
                     CommandReply::Rejected(CommandRejection::NotFound(message))
                 }
-            },
+            }
             RequestedChange::SetSecret(name, value) => self.set_secret(access, name, value.clone()),
             RequestedChange::ReportDrained { balanced, drained } => {
                 self.handle_drain_status(balanced.as_deref(), drained);
@@ -193,9 +194,10 @@ impl MarathonScheduler {
     ) -> CommandReply {
         let mut from_baselines = next.changes.clone();
         let is_forced_change = options.force && options.rollback_of.is_none();
-        let rollback_versions = match is_forced_change {
-            true => self.rebase(&mut from_baselines),
-            false => BTreeMap::new(),
+        let rollback_versions = if is_forced_change {
+            self.rebase(&mut from_baselines)
+        } else {
+            BTreeMap::new()
         };
         let steps = plan::plan_steps(&next.tree, &from_baselines);
         if options.dry_run {
@@ -242,23 +244,22 @@ impl MarathonScheduler {
         let changes = &next.changes;
         let is_removal = changes.apps.values().all(|it| it.to.is_none())
             && changes.groups.values().all(|it| it.to.is_none());
-        let admitted = match is_removal {
-            true => self.storage_quota.check_removal(&all_writes),
-            false => {
-                // A team that is over its share can still scale down.
-                let charged = changes
-                    .apps
-                    .iter()
-                    .filter(|(_, it)| match (&it.from, &it.to) {
-                        (Some(from), Some(to)) => {
-                            to.instances >= from.instances
-                                || to.version_info.configured_at != from.version_info.configured_at
-                        }
-                        (_, to) => to.is_some(),
-                    });
-                let ids = charged.map(|it| it.0).chain(changes.groups.keys());
-                self.check_storage(options.access, ids.map(PathId::as_str), &all_writes)
-            }
+        let admitted = if is_removal {
+            self.storage_quota.check_removal(&all_writes)
+        } else {
+            // A team that is over its share can still scale down.
+            let charged = changes
+                .apps
+                .iter()
+                .filter(|(_, it)| match (&it.from, &it.to) {
+                    (Some(from), Some(to)) => {
+                        to.instances >= from.instances
+                            || to.version_info.configured_at != from.version_info.configured_at
+                    }
+                    (_, to) => to.is_some(),
+                });
+            let ids = charged.map(|it| it.0).chain(changes.groups.keys());
+            self.check_storage(options.access, ids.map(PathId::as_str), &all_writes)
         };
         if let Err(error) = admitted {
             return CommandReply::Rejected(error.into());

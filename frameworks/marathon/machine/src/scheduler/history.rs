@@ -34,9 +34,10 @@ impl MarathonScheduler {
     /// Prunes an app's unreferenced definitions: those beyond the newest `max_versions` if the app
     /// exists, and all of them if it has been deleted.
     fn prune_app_versions(&mut self, id: &PathId) {
-        let max_versions = match self.state.apps.contains_key(id) {
-            true => self.settings.max_versions.max(1),
-            false => 0,
+        let max_versions = if self.state.apps.contains_key(id) {
+            self.settings.max_versions.max(1)
+        } else {
+            0
         };
         let stored = self.state.history.apps.get(id);
         let surplus = stored.map_or(0, |it| it.len().saturating_sub(max_versions));

@@ -104,10 +104,13 @@ impl InstanceIndex {
             }
             Goal::Running if instance.needs_replacement() => InstanceCategory::Outgoing,
             Goal::Running if instance.is_leftover() => InstanceCategory::Old,
-            Goal::Running => match self.renewed_at == Some(instance.app.version_info.renewed_at) {
-                true => InstanceCategory::New,
-                false => InstanceCategory::Old,
-            },
+            Goal::Running => {
+                if self.renewed_at == Some(instance.app.version_info.renewed_at) {
+                    InstanceCategory::New
+                } else {
+                    InstanceCategory::Old
+                }
+            }
             Goal::Stopped if instance.condition.is_unreachable() => {
                 InstanceCategory::StoppingUnreachable
             }

@@ -106,13 +106,13 @@ impl MarathonScheduler {
             return;
         };
         let (now, count_before) = (self.now.monotonic, vacancies.len());
-        let needed = self
-            .app_states
-            .get(id)
-            .map_or(0, |it| match it.is_daemon() {
-                true => count_before,
-                false => it.instance_index.waiting_count() as usize,
-            });
+        let needed = self.app_states.get(id).map_or(0, |it| {
+            if it.is_daemon() {
+                count_before
+            } else {
+                it.instance_index.waiting_count() as usize
+            }
+        });
         vacancies.drain(..count_before.saturating_sub(needed));
         vacancies.retain(|it| now < it.expires_at);
         let has_shrunk = vacancies.len() < count_before || vacancies.is_empty();

@@ -13,15 +13,14 @@ impl MarathonScheduler {
     pub(super) fn kill_instances(&mut self, ids: &[InstanceId], wipe: bool) -> CommandReply {
         let instances = self.find_instances(ids);
         for instance in &instances {
-            match wipe {
-                true => {
-                    self.set_goal(&instance.id, Goal::Decommissioned);
-                    // As in Marathon, this is how a client gives up an unreachable task.
-                    if instance.condition.is_unreachable() {
-                        self.expunge_instance(&instance.id);
-                    }
+            if wipe {
+                self.set_goal(&instance.id, Goal::Decommissioned);
+                // As in Marathon, this is how a client gives up an unreachable task.
+                if instance.condition.is_unreachable() {
+                    self.expunge_instance(&instance.id);
                 }
-                false => self.restart_instance(&instance.id),
+            } else {
+                self.restart_instance(&instance.id)
             }
         }
         CommandReply::Killed(instances)

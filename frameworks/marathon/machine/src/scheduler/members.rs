@@ -67,9 +67,10 @@ impl MarathonScheduler {
         if members.len() < target as usize || members.iter().any(has_second_task) {
             return;
         }
-        match is_upgrade {
-            true => self.upgrade_next_member(id, &members),
-            false => self.drain_next_member(&members),
+        if is_upgrade {
+            self.upgrade_next_member(id, &members)
+        } else {
+            self.drain_next_member(&members)
         }
     }
 

@@ -271,13 +271,14 @@ impl Scheduler for MarathonScheduler {
         {
             return Some(self.now.monotonic);
         }
-        let call_deadlines = match self.session.is_connected {
-            true => [
+        let call_deadlines = if self.session.is_connected {
+            [
                 self.kills.next_deadline(),
                 self.offer_demand.next_deadline(),
                 self.requests.next_deadline(),
-            ],
-            false => [None; 3],
+            ]
+        } else {
+            [None; 3]
         };
         call_deadlines
             .into_iter()
@@ -347,11 +348,12 @@ impl MarathonScheduler {
                 .get(app)
                 .is_some_and(|it| it.active_action.is_none())
         };
-        match had_task || has_no_active_action() {
-            true => !self
+        if had_task || has_no_active_action() {
+            !self
                 .storage_quota
-                .would_exceed_percent(RELAUNCH_QUOTA_PERCENT, bytes),
-            false => self.storage_quota.launch_blocker(bytes).is_none(),
+                .would_exceed_percent(RELAUNCH_QUOTA_PERCENT, bytes)
+        } else {
+            self.storage_quota.launch_blocker(bytes).is_none()
         }
     }
 

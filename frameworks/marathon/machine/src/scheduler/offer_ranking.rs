@@ -79,9 +79,10 @@ impl OfferRanking {
 
     /// Takes back offers that a constraint rejected before the latest launch.
     pub fn reconsider(&mut self, rejected: &mut Vec<usize>) {
-        match rejected.len() <= MAX_RECONSIDERED {
-            true => self.retry.append(rejected),
-            false => self.last_resort.append(rejected),
+        if rejected.len() <= MAX_RECONSIDERED {
+            self.retry.append(rejected)
+        } else {
+            self.last_resort.append(rejected)
         }
     }
 

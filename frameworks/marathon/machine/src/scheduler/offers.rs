@@ -127,20 +127,20 @@ impl MarathonScheduler {
         };
         let mut unused = Vec::new();
         for mut offer in offers {
-            let filters = match has_more || offer.releases_reservation {
-                true => no_filter,
-                false => self.offer_demand.filters(),
+            let filters = if has_more || offer.releases_reservation {
+                no_filter
+            } else {
+                self.offer_demand.filters()
             };
             if !offer.tasks.is_empty() {
                 offer.operations.push(call::launch(offer.tasks));
             }
-            match offer.operations.is_empty() {
-                true => unused.push(offer.remainder.id),
-                false => {
-                    let offers = vec![offer.remainder.id];
-                    let call = call::accept(offers, offer.operations, Some(filters));
-                    self.out.calls.push(call);
-                }
+            if offer.operations.is_empty() {
+                unused.push(offer.remainder.id)
+            } else {
+                let offers = vec![offer.remainder.id];
+                let call = call::accept(offers, offer.operations, Some(filters));
+                self.out.calls.push(call);
             }
         }
         self.decline_offers(
@@ -181,9 +181,10 @@ impl MarathonScheduler {
             let Some(fitting) = self.fit_reservation(offer, &instance, &app) else {
                 continue;
             };
-            let requirements = match Arc::ptr_eq(&fitting, &app) {
-                true => &*requirements,
-                false => &launch::resource_requirements(&fitting, &self.settings),
+            let requirements = if Arc::ptr_eq(&fitting, &app) {
+                &*requirements
+            } else {
+                &launch::resource_requirements(&fitting, &self.settings)
             };
             let reservation =
                 reservations::existing_reservation(&self.settings, &fitting, &instance, owner);
@@ -234,9 +235,10 @@ impl MarathonScheduler {
         reservation: Option<Reservation>,
     ) -> bool {
         // If the app has only been scaled since, the instance keeps its version.
-        let app = match is_same_task(&instance.app, target_app) {
-            true => instance.app.clone(),
-            false => target_app.clone(),
+        let app = if is_same_task(&instance.app, target_app) {
+            instance.app.clone()
+        } else {
+            target_app.clone()
         };
         let (incarnation, remainder) = (self.next_incarnation(instance), &offer.remainder);
         let now = self.now.wall;
@@ -288,9 +290,10 @@ impl MarathonScheduler {
     /// following numbers may have been used, so the count continues from the Unix time in seconds.
     fn next_incarnation(&self, instance: &Instance) -> u32 {
         let next = instance.incarnation + 1;
-        match self.inherited_instances.contains(&instance.id) {
-            true => next.max(u32::try_from(self.now.wall.0 / 1000).unwrap_or_default()),
-            false => next,
+        if self.inherited_instances.contains(&instance.id) {
+            next.max(u32::try_from(self.now.wall.0 / 1000).unwrap_or_default())
+        } else {
+            next
         }
     }
 

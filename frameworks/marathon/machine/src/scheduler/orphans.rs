@@ -171,9 +171,10 @@ impl MarathonScheduler {
         let may_be_newer = self
             .definition_of(&orphan)
             .is_none_or(|it| it.pre_deploy.is_some());
-        match may_be_lost && !is_pre_deploy && may_be_newer {
-            true => drop(self.orphans.insert(orphan.id.clone(), Arc::new(orphan))),
-            false => self.kill_orphan(&orphan),
+        if may_be_lost && !is_pre_deploy && may_be_newer {
+            drop(self.orphans.insert(orphan.id.clone(), Arc::new(orphan)))
+        } else {
+            self.kill_orphan(&orphan)
         }
     }
 

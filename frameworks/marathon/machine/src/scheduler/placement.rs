@@ -87,13 +87,11 @@ impl MarathonScheduler {
                 // on all of them.
                 continue;
             }
-            match self.place_next_instance(&mut pending, offers, &mut budget) {
-                true => {
-                    let place =
-                        pending_apps.partition_point(|it| it.precedence <= pending.precedence);
-                    pending_apps.insert(place, pending);
-                }
-                false => self.record_offer_statistics(&pending),
+            if self.place_next_instance(&mut pending, offers, &mut budget) {
+                let place = pending_apps.partition_point(|it| it.precedence <= pending.precedence);
+                pending_apps.insert(place, pending);
+            } else {
+                self.record_offer_statistics(&pending)
             }
         }
         pending_apps
@@ -208,10 +206,11 @@ impl MarathonScheduler {
         offers: &mut [OfferInUse],
         budget: &mut PlacementBudget,
     ) -> bool {
-        let instance = match pending.app.daemon {
+        let instance = if pending.app.daemon {
             // A daemon instance is created only once an offer matches.
-            true => None,
-            false => match self.next_waiting_instance(pending) {
+            None
+        } else {
+            match self.next_waiting_instance(pending) {
                 None => return false,
                 Some(it) if self.inherited_instances.contains(&it.id) => {
                     // A new instance has task IDs that cannot be in use.
@@ -219,7 +218,7 @@ impl MarathonScheduler {
                     Some(self.create_instance(&pending.app, it.id.index()))
                 }
                 instance => instance,
-            },
+            }
         };
         while let Some(index) = self.next_offer(pending, offers) {
             let offer = &mut offers[index];
@@ -267,9 +266,10 @@ impl MarathonScheduler {
             let instance = instance.unwrap_or_else(|| self.create_instance(&pending.app, None));
             let launched =
                 self.launch_instance(offer, &pending.app, &instance, placement, reservation);
-            match launched {
-                true => drop(pending.outcomes.insert(index, Ok(()))),
-                false => drop(pending.outcomes.remove(&index)),
+            if launched {
+                drop(pending.outcomes.insert(index, Ok(())));
+            } else {
+                drop(pending.outcomes.remove(&index));
             }
             if !launched && pending.app.daemon {
                 // The daemon instance was created for this offer only.

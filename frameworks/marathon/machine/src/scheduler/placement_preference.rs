@@ -43,9 +43,10 @@ impl MarathonScheduler {
         if self.departure(&offer.agent_id.value).is_some() {
             let is_replacement =
                 app_state.instance_index.waiting_count() <= app_state.migrating_count;
-            return match is_replacement {
-                true => AgentPreference::Excluded,
-                false => AgentPreference::Avoided,
+            return if is_replacement {
+                AgentPreference::Excluded
+            } else {
+                AgentPreference::Avoided
             };
         }
         let agent = &offer.agent;

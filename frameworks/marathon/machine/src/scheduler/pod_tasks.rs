@@ -75,9 +75,10 @@ impl Instance {
     /// Returns the ID of the instance's current task. A pod instance has several, so its launch as a
     /// whole is identified instead, as in the endpoint table: `shop_web.instance-<uuid>.1`.
     pub fn task_id(&self) -> String {
-        match self.app.is_pod() {
-            true => format_task_id(&self.id, None, self.incarnation).to_string(),
-            false => self.id.task_id(self.incarnation),
+        if self.app.is_pod() {
+            format_task_id(&self.id, None, self.incarnation).to_string()
+        } else {
+            self.id.task_id(self.incarnation)
         }
     }
 

@@ -97,17 +97,19 @@ impl MarathonScheduler {
             return;
         }
         let active = app_state.instance_index.active_count();
-        let overlapping = match app_state
+        let overlapping = if app_state
             .app
             .as_ref()
             .is_some_and(|it| it.must_not_overlap())
         {
-            true => app_state.instance_index.terminating_count(),
-            false => 0,
+            app_state.instance_index.terminating_count()
+        } else {
+            0
         };
-        match active < target {
-            true => self.start_instances(id, (target - active).saturating_sub(overlapping)),
-            false => self.stop_instances(id, active - target),
+        if active < target {
+            self.start_instances(id, (target - active).saturating_sub(overlapping));
+        } else {
+            self.stop_instances(id, active - target);
         }
         self.retire_replaced(id, target);
     }
@@ -155,14 +157,10 @@ impl MarathonScheduler {
             let counts = app_state.instance_index.instance_counts();
             // A daemon's target is the number of agents that have an instance, or had one that was
             // stopped for replacement.
-            let target = match app.daemon && target > 0 {
-                true => {
-                    counts.old()
-                        + counts.new
-                        + counts.terminating
-                        + app_state.unfilled_agent_count()
-                }
-                false => target,
+            let target = if app.daemon && target > 0 {
+                counts.old() + counts.new + counts.terminating + app_state.unfilled_agent_count()
+            } else {
+                target
             };
             let in_place = app.is_resident() || app.daemon || app.must_not_overlap();
             let limits = rollout::capacity_limits(target, &app.upgrade, in_place);

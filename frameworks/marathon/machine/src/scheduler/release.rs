@@ -128,10 +128,11 @@ impl MarathonScheduler {
             .get(id)
             .and_then(|it| it.active_action.as_ref());
         let release = action.and_then(|action| {
-            let phase = match action.awaits_pre_deploy {
-                true => ReleasePhase::PreDeploy(self.pre_deploy_task(id)),
-                false => (self.canary_status(id).map(ReleasePhase::Canary))
-                    .or_else(|| self.lack_of_room(id).map(ReleasePhase::Resize))?,
+            let phase = if action.awaits_pre_deploy {
+                ReleasePhase::PreDeploy(self.pre_deploy_task(id))
+            } else {
+                (self.canary_status(id).map(ReleasePhase::Canary))
+                    .or_else(|| self.lack_of_room(id).map(ReleasePhase::Resize))?
             };
             let deployment = action.deployment;
             Some(Release { deployment, phase })

@@ -84,12 +84,12 @@ impl MarathonScheduler {
         let instances = self.instances_of(id).filter(|it| it.goal == Goal::Running);
         let instances = instances.filter(|it| it.reservation.is_some() && !it.is_restoring());
         let changes = instances.filter_map(|it| {
-            let change = match is_upgrade && growth(it, &app) != [Scalar::ZERO; 3] {
-                true => ReservationChange::Needed(None),
-                false => self
-                    .reservation_changes
+            let change = if is_upgrade && growth(it, &app) != [Scalar::ZERO; 3] {
+                ReservationChange::Needed(None)
+            } else {
+                self.reservation_changes
                     .get(&it.id)
-                    .map(|_| ReservationChange::Surplus)?,
+                    .map(|_| ReservationChange::Surplus)?
             };
             Some((it.id.clone(), change))
         });
@@ -210,9 +210,10 @@ impl MarathonScheduler {
                 Some(MismatchReason::InsufficientPorts) => "free ports",
                 _ => "room",
             };
-            let meanwhile = match instance.condition.has_task() {
-                true => "; the old instance keeps running",
-                false => "",
+            let meanwhile = if instance.condition.has_task() {
+                "; the old instance keeps running"
+            } else {
+                ""
             };
             Some(format!(
                 "waiting for {lacking} on {host}, which has the volume{meanwhile}"

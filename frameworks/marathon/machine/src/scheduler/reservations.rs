@@ -159,9 +159,10 @@ pub(super) fn to_instance_reservation(
         profile: volume.profile.clone(),
         // Existing volumes are already placed, so constraints apply only to new ones. The
         // definition has been validated, so they compile.
-        constraints: match is_new {
-            true => ConstraintTracker::new(&volume.constraints).unwrap_or_default(),
-            false => ConstraintTracker::default(),
+        constraints: if is_new {
+            ConstraintTracker::new(&volume.constraints).unwrap_or_default()
+        } else {
+            ConstraintTracker::default()
         },
     });
     InstanceReservation {

@@ -54,9 +54,10 @@ impl MarathonScheduler {
         if command.dry_run {
             return CommandReply::Done;
         }
-        let reply = match self.state.apps.contains_key(id) {
-            true => CommandReply::Done,
-            false => self.create_again(&app, command),
+        let reply = if self.state.apps.contains_key(id) {
+            CommandReply::Done
+        } else {
+            self.create_again(&app, command)
         };
         let Some(app) = self.state.apps.get(id).cloned() else {
             return reply;

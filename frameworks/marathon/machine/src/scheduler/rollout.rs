@@ -78,11 +78,11 @@ impl InstanceCounts {
         // are running.
         let running = self.old_up + self.old_unhealthy + self.new_up;
         let unhealthy_to_stop = self.old_unhealthy.min(running.saturating_sub(min_up));
-        let healthy_to_stop = match unhealthy_to_stop == self.old_unhealthy {
-            true => self
-                .old_up
-                .min((self.old_up + self.new_up).saturating_sub(min_up)),
-            false => 0,
+        let healthy_to_stop = if unhealthy_to_stop == self.old_unhealthy {
+            self.old_up
+                .min((self.old_up + self.new_up).saturating_sub(min_up))
+        } else {
+            0
         };
         let stop = self.old_not_running + unhealthy_to_stop + healthy_to_stop;
         RolloutStep { start, stop }

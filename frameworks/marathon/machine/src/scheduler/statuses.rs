@@ -317,12 +317,13 @@ impl MarathonScheduler {
     ) {
         let placement = instance.location.as_ref();
         // One failure is stored per app, and a task's message can be arbitrarily long.
-        let max_len = match self
+        let max_len = if self
             .storage_quota
             .exceeds_percent(TRUNCATE_AT_QUOTA_PERCENT)
         {
-            true => TRUNCATED_MESSAGE_BYTES,
-            false => MAX_MESSAGE,
+            TRUNCATED_MESSAGE_BYTES
+        } else {
+            MAX_MESSAGE
         };
         let message = truncate_str(message, max_len).into_owned();
         let failure = TaskFailure {

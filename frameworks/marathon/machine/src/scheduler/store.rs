@@ -148,9 +148,10 @@ impl MarathonScheduler {
     /// Stops an instance if it has a reservation, which is kept, and decommissions it otherwise.
     pub(super) fn retire_instance(&mut self, id: &InstanceId) {
         let is_reserved = self.instance(id).is_some_and(|it| it.reservation.is_some());
-        let goal = match is_reserved {
-            true => Goal::Stopped,
-            false => Goal::Decommissioned,
+        let goal = if is_reserved {
+            Goal::Stopped
+        } else {
+            Goal::Decommissioned
         };
         self.set_goal(id, goal);
     }

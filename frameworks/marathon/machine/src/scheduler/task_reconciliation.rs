@@ -88,9 +88,10 @@ impl MarathonScheduler {
 
     /// Returns the earliest time at which the subscription can have lasted for `duration`.
     pub(super) fn subscribed_for(&self, duration: Duration) -> Instant {
-        match self.session.is_connected {
-            true => self.session.subscribed_at + duration,
-            false => self.now.monotonic + duration,
+        if self.session.is_connected {
+            self.session.subscribed_at + duration
+        } else {
+            self.now.monotonic + duration
         }
     }
 

@@ -42,9 +42,10 @@ impl MarathonScheduler {
                 continue;
             }
             // A full agent makes no offer, and a task that is yet to be reported hides its volumes.
-            let timeout = match own.is_empty() {
-                true => self.settings.launch_timeouts.0.max(UPDATE_BACKLOG_TIME),
-                false => UPDATE_BACKLOG_TIME,
+            let timeout = if own.is_empty() {
+                self.settings.launch_timeouts.0.max(UPDATE_BACKLOG_TIME)
+            } else {
+                UPDATE_BACKLOG_TIME
             };
             if instance.is_waiting()
                 && self.now.wall.since(instance.since) >= timeout

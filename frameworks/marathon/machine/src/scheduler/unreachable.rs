@@ -76,15 +76,17 @@ impl MarathonScheduler {
         let since = reported.map_or(now, |it| Timestamp(it.nanoseconds / 1_000_000));
         // The master's clock may be ahead; a future timestamp must not extend the timeouts.
         let since = since.min(now);
-        let (condition, since) = match before.condition.is_unreachable() {
-            true => (before.condition, before.since),
-            false => (Condition::Unreachable, since),
+        let (condition, since) = if before.condition.is_unreachable() {
+            (before.condition, before.since)
+        } else {
+            (Condition::Unreachable, since)
         };
         let is_replaced = before.is_due_for_replacement(since, now)
             && self.failed_agents.allows_replacement(&before);
-        let condition = match is_replaced {
-            true => Condition::UnreachableInactive,
-            false => condition,
+        let condition = if is_replaced {
+            Condition::UnreachableInactive
+        } else {
+            condition
         };
         if condition == before.condition {
             return;

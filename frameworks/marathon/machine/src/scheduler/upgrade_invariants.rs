@@ -33,10 +33,11 @@ pub fn check(before: &SchedulerView, after: &SchedulerView) -> Result<(), String
                 continue;
             };
             let in_place = app.is_resident() || app.must_not_overlap();
-            let limits = match app.stateful {
+            let limits = if app.stateful {
                 // An index is filled even while surplus members wait for their turn to stop.
-                true => (app.instances.saturating_sub(1), u32::MAX),
-                false => capacity_limits(app.instances, &app.upgrade, in_place),
+                (app.instances.saturating_sub(1), u32::MAX)
+            } else {
+                capacity_limits(app.instances, &app.upgrade, in_place)
             };
             let (mut old, new) = (
                 app_instances(before, &app.id),
@@ -85,11 +86,12 @@ fn check_step(
         |it: &Instance| matches!(it.condition, Condition::Scheduled | Condition::Provisioned);
     let mut added = after.values().filter(|it| !before.contains_key(&it.id));
     let has_new_instance = added.any(|it| is_created(it));
-    match has_new_instance && total > total_before.max(max_total as usize) {
-        true => Err(format!(
+    if has_new_instance && total > total_before.max(max_total as usize) {
+        Err(format!(
             "{total} instances, above the maximum of {max_total}"
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

@@ -77,12 +77,13 @@ impl AppUpdate {
             version: partial_draft.version,
             ..AppDraft::default()
         };
-        match partial_draft == id_and_version {
-            true => Ok(AppUpdate::Rollback(version)),
-            false => reject_field(
+        if partial_draft == id_and_version {
+            Ok(AppUpdate::Rollback(version))
+        } else {
+            reject_field(
                 "/",
                 "version selects a rollback and cannot be combined with any field other than id",
-            ),
+            )
         }
     }
 }
@@ -98,9 +99,10 @@ pub(super) fn update(
 ) -> Result<(), CommandRejection> {
     let roles = group_roles::roles_for_app(txn, id);
     txn.created = txn.app(id).is_none();
-    let update = match partial && !txn.created {
-        true => AppUpdate::parse_partial(body, txn.settings)?,
-        false => AppUpdate::Replace(pipeline::parse_app_with_id(body, id)?),
+    let update = if partial && !txn.created {
+        AppUpdate::parse_partial(body, txn.settings)?
+    } else {
+        AppUpdate::Replace(pipeline::parse_app_with_id(body, id)?)
     };
     if let AppUpdate::Rollback(version) = update {
         txn.set_event_group(id.parent());
@@ -127,9 +129,10 @@ pub(super) fn update_all(
     partial: bool,
     create: bool,
 ) -> Result<(), CommandRejection> {
-    let parse = match partial {
-        true => pipeline::parse_partial_app,
-        false => pipeline::parse_app,
+    let parse = if partial {
+        pipeline::parse_partial_app
+    } else {
+        pipeline::parse_app
     };
     let indexed = apps.iter().enumerate();
     let field_errors = indexed.filter_map(|(index, body)| match parse(body) {
@@ -149,9 +152,10 @@ pub(super) fn update_all(
             let error = "every app in the list must have an id, such as {\"id\": \"/shop/web\"}";
             return Err(CommandRejection::Unprocessable(error.into()));
         };
-        let update = match partial {
-            true => AppUpdate::parse_partial(body, txn.settings)?,
-            false => AppUpdate::Replace(pipeline::parse_app(body)?),
+        let update = if partial {
+            AppUpdate::parse_partial(body, txn.settings)?
+        } else {
+            AppUpdate::Replace(pipeline::parse_app(body)?)
         };
         let id = PathId::resolve(id, &PathId::root());
         let count = occurrences.entry(id.clone()).or_default();

@@ -42,9 +42,12 @@ impl DependencyNode {
                     return Vec::new();
                 };
                 let declared = app.dependencies.iter().cloned();
-                let declared = declared.map(|it| match tree.apps.contains_key(&it) {
-                    true => DependencyNode::App(it),
-                    false => DependencyNode::GroupMembers(it),
+                let declared = declared.map(|it| {
+                    if tree.apps.contains_key(&it) {
+                        DependencyNode::App(it)
+                    } else {
+                        DependencyNode::GroupMembers(it)
+                    }
                 });
                 declared.chain(inherited(id)).collect()
             }

@@ -36,15 +36,13 @@ impl GroupContent {
     ) -> Result<GroupContent, CommandRejection> {
         let settings = txn.settings;
         let is_top_level = id.segments().count() == 1;
-        let enforce_role = match is_top_level {
-            true => body
-                .enforce_role
-                .unwrap_or(settings.new_groups_enforce_role),
-            false => {
-                let top_level =
-                    group_roles::top_level_group(&id).and_then(|it| txn.tree.groups.get(&it));
-                top_level.and_then(|it| it.enforce_role).unwrap_or_default()
-            }
+        let enforce_role = if is_top_level {
+            body.enforce_role
+                .unwrap_or(settings.new_groups_enforce_role)
+        } else {
+            let top_level =
+                group_roles::top_level_group(&id).and_then(|it| txn.tree.groups.get(&it));
+            top_level.and_then(|it| it.enforce_role).unwrap_or_default()
         };
         let name = id.segments().next().filter(|_| enforce_role);
         let role = name.unwrap_or(&settings.role).to_owned();
@@ -65,9 +63,10 @@ impl GroupContent {
                     return reject_field(&format!("/groups({index})/id"), "is missing");
                 };
                 let child = PathId::resolve(child, &id);
-                match id.is_root() {
-                    true => GroupContent::new(txn, group, child),
-                    false => GroupContent::with_default_role(txn, group, child, role),
+                if id.is_root() {
+                    GroupContent::new(txn, group, child)
+                } else {
+                    GroupContent::with_default_role(txn, group, child, role)
                 }
             });
             groups.collect::<Result<Vec<_>, _>>()
@@ -151,9 +150,12 @@ fn build_app(
     let roles = group_roles::roles_in_group(txn, &id, role, is_enforced);
     let app = pipeline::build_app(draft.clone(), group, txn.settings, &roles);
     // Marathon does not say which of the group's apps is meant.
-    app.map_err(|it| match txn.options.relaxed {
-        true => prefix_with_id(&id, it),
-        false => it,
+    app.map_err(|it| {
+        if txn.options.relaxed {
+            prefix_with_id(&id, it)
+        } else {
+            it
+        }
     })
 }
 

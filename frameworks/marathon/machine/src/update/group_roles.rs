@@ -19,15 +19,16 @@ pub(super) fn roles_for_app(txn: &TreeTransaction, id: &PathId) -> RoleSettings 
     let group = txn.state.groups.get(&top_level);
     let enforce_role = group.and_then(|it| it.enforce_role);
     let name = top_level.segments().next().unwrap_or_default().to_owned();
-    match enforce_role.unwrap_or(txn.settings.new_groups_enforce_role) {
-        true => build_roles(txn, id, &name, [name.clone()], current),
-        false => build_roles(
+    if enforce_role.unwrap_or(txn.settings.new_groups_enforce_role) {
+        build_roles(txn, id, &name, [name.clone()], current)
+    } else {
+        build_roles(
             txn,
             id,
             framework_role,
             [framework_role.clone(), name],
             current,
-        ),
+        )
     }
 }
 

@@ -13,12 +13,13 @@ use crate::{
 /// # Errors
 /// Fails if the last segment is reserved by the API.
 pub(super) fn validate_id(id: Option<&str>) -> Result<(), CommandRejection> {
-    match id.is_some_and(is_reserved) {
-        true => reject_field(
+    if id.is_some_and(is_reserved) {
+        reject_field(
             "/",
             "the last segment of the group id is reserved by the API",
-        ),
-        false => Ok(()),
+        )
+    } else {
+        Ok(())
     }
 }
 
@@ -136,9 +137,10 @@ impl GroupValidator<'_, '_> {
         };
         let is_top_level = id.segments().count() == 1;
         let default_enforce_role = is_top_level && self.txn.settings.new_groups_enforce_role;
-        let requested = match self.has_content {
-            true => Some(body.enforce_role.unwrap_or(default_enforce_role)),
-            false => body.enforce_role,
+        let requested = if self.has_content {
+            Some(body.enforce_role.unwrap_or(default_enforce_role))
+        } else {
+            body.enforce_role
         };
         let error = match group.enforce_role.filter(|_| self.txn.options.relaxed) {
             Some(current) => {

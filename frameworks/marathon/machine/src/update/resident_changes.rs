@@ -25,13 +25,12 @@ pub(super) fn check(
             else {
                 continue;
             };
-            match options.relaxed {
-                true => {
-                    if let Some((field, error)) = resize_error(from, to, options.rollback) {
-                        errors.add(format!("{}: /{field}", to.id), error);
-                    }
+            if options.relaxed {
+                if let Some((field, error)) = resize_error(from, to, options.rollback) {
+                    errors.add(format!("{}: /{field}", to.id), error);
                 }
-                false => check_unchanged(from, to, kind, &format!("/{kind}({index})"), errors),
+            } else {
+                check_unchanged(from, to, kind, &format!("/{kind}({index})"), errors)
             }
         }
     }

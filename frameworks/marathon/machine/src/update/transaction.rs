@@ -319,12 +319,13 @@ fn next_version_info(
             ..old
         },
     };
-    match is_restart {
-        true => VersionInfo {
+    if is_restart {
+        VersionInfo {
             renewed_at: now,
             ..info
-        },
-        false => info,
+        }
+    } else {
+        info
     }
 }
 

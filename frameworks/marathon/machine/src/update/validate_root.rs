@@ -110,9 +110,10 @@ fn check_path_conflicts(
             Some(index) => format!("/groups({index})"),
             None => "/".to_owned(),
         };
-        let kind = match tree.apps.get(id).is_some_and(|it| it.is_pod()) {
-            true => "a pod",
-            false => "an app",
+        let kind = if tree.apps.get(id).is_some_and(|it| it.is_pod()) {
+            "a pod"
+        } else {
+            "an app"
         };
         errors.add(path, format!("'{id}' cannot be both {kind} and a group"));
     }

@@ -115,9 +115,10 @@ fn compare_with_recording(
         )];
     }
     if let Some(paths) = &step.paths {
-        return match *paths == response.paths {
-            true => Vec::new(),
-            false => vec![format!("{:?} instead of {paths:?}", response.paths)],
+        return if *paths == response.paths {
+            Vec::new()
+        } else {
+            vec![format!("{:?} instead of {paths:?}", response.paths)]
         };
     }
     let mut differences = Vec::new();

@@ -310,9 +310,10 @@ impl SchedulerHarness {
             is_busy |= self.pass_checks();
             for (id, is_killed) in in_transition {
                 is_busy = true;
-                let state = match is_killed {
-                    true => TaskState::TaskKilled,
-                    false => TaskState::TaskRunning,
+                let state = if is_killed {
+                    TaskState::TaskKilled
+                } else {
+                    TaskState::TaskRunning
                 };
                 self.cluster.set_task_state(&id, state, "");
                 self.deliver_status_updates();

@@ -192,9 +192,10 @@ impl<S: Scheduler> Journal<S> {
 
     /// Returns the number of steps whose writes are durable. They are always the earliest ones.
     pub fn durable_steps(&self) -> u64 {
-        let in_flight = match self.in_flight.commits.is_empty() {
-            true => 0,
-            false => self.in_flight_steps,
+        let in_flight = if self.in_flight.commits.is_empty() {
+            0
+        } else {
+            self.in_flight_steps
         };
         self.steps - (self.pending_steps + in_flight) as u64
     }
@@ -316,12 +317,13 @@ impl<S: Scheduler> Journal<S> {
 
     /// Flushes pending steps, unless a commit is in flight.
     fn flush_if_idle(&mut self, now: Instant, effects: JournalEffects<S>) -> JournalOutput<S> {
-        match self.in_flight.commits.is_empty() {
-            true => self.flush(now, effects),
-            false => JournalOutput {
+        if self.in_flight.commits.is_empty() {
+            self.flush(now, effects)
+        } else {
+            JournalOutput {
                 effects,
                 ..JournalOutput::default()
-            },
+            }
         }
     }
 

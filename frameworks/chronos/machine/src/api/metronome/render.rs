@@ -62,9 +62,10 @@ pub(super) fn job(job: &Job) -> Value {
         .into_iter()
         .chain(job.arguments.iter().map(String::as_str))
         .collect();
-    match job.shell && program.is_some() {
-        true => run["cmd"] = words.join(" ").trim_start().into(),
-        false => run["args"] = words.into(),
+    if job.shell && program.is_some() {
+        run["cmd"] = words.join(" ").trim_start().into();
+    } else {
+        run["args"] = words.into();
     }
     if !secrets.is_empty() {
         run["secrets"] = secrets.into();

@@ -114,9 +114,10 @@ impl<'a> Field<'a> {
 
     /// Rejects a feature that jobs lack, unless the value asks for nothing.
     fn check_unused(&self, remedy: &str) -> Result<()> {
-        match [Value::Null, json!(false), json!([]), json!({})].contains(self.value) {
-            true => Ok(()),
-            false => self.reject(format!("is not supported; {remedy}")),
+        if [Value::Null, json!(false), json!([]), json!({})].contains(self.value) {
+            Ok(())
+        } else {
+            self.reject(format!("is not supported; {remedy}"))
         }
     }
 }

@@ -24,9 +24,10 @@ fn format_java_double(number: f64) -> String {
         return format!("{number:?}");
     }
     let text = format!("{number:E}");
-    match text.contains('.') {
-        true => text,
-        false => text.replace('E', ".0E"),
+    if text.contains('.') {
+        text
+    } else {
+        text.replace('E', ".0E")
     }
 }
 

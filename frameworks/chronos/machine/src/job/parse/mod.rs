@@ -278,9 +278,10 @@ fn parse_schedule(
         return None;
     }
     let zone = fields.string("scheduleTimeZone", "");
-    let schedule = match fields.has("schedule") {
-        true => Schedule::parse(&fields.string("schedule", ""), &zone, context.now),
-        false => Ok(Schedule::once(context.now)),
+    let schedule = if fields.has("schedule") {
+        Schedule::parse(&fields.string("schedule", ""), &zone, context.now)
+    } else {
+        Ok(Schedule::once(context.now))
     };
     let schedule = fields.ok_or_reject("schedule", schedule)?;
     let schedule = schedule.with_id(fields.strict_string("scheduleId"));

@@ -18,9 +18,10 @@ fn debug(value: impl Debug) -> String {
 
 /// Makes an error of a `priority` that the parser ignores, so that the other checks apply to it.
 fn check_priority(body: &Value, parsed: Option<i32>) -> Result<(), String> {
-    match parsed.is_none() && !body["priority"].is_null() {
-        true => Err("the priority is ignored".to_owned()),
-        false => Ok(()),
+    if parsed.is_none() && !body["priority"].is_null() {
+        Err("the priority is ignored".to_owned())
+    } else {
+        Ok(())
     }
 }
 

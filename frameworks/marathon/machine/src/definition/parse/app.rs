@@ -195,9 +195,10 @@ impl AppDraft {
         let mut volumes = self.container.iter().flat_map(|it| &it.volumes);
         let holds_data =
             volumes.any(|it| matches!(it.kind, Persistent { .. } | Driver { .. } | Csi(_)));
-        match holds_data || self.stateful == Some(true) {
-            true => UpgradeStrategy::resident_default(),
-            false => UpgradeStrategy::default(),
+        if holds_data || self.stateful == Some(true) {
+            UpgradeStrategy::resident_default()
+        } else {
+            UpgradeStrategy::default()
         }
     }
 

@@ -282,9 +282,10 @@ fn network_parser(allow_any_name: bool) -> impl Fn(&OrderedJson) -> ParseResult<
         let mut fields = ObjectParser::new(value);
         let network = Network {
             mode: fields.with_default("mode", NetworkMode::Container, one_of(NETWORK_MODES)),
-            name: match allow_any_name {
-                true => fields.optional("name", string),
-                false => fields.optional("name", parse_network_name),
+            name: if allow_any_name {
+                fields.optional("name", string)
+            } else {
+                fields.optional("name", parse_network_name)
             },
             labels: fields.with_default("labels", Default::default(), map_of(string)),
         };

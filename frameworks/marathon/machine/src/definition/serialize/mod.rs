@@ -67,9 +67,10 @@ fn serialize_map_if_non_empty<M: SerializeMap, T: Serialize>(
     name: &'static str,
     entries: &BTreeMap<String, T>,
 ) -> Result<(), M::Error> {
-    match entries.is_empty() {
-        true => Ok(()),
-        false => map.serialize_entry(name, entries),
+    if entries.is_empty() {
+        Ok(())
+    } else {
+        map.serialize_entry(name, entries)
     }
 }
 

@@ -62,9 +62,10 @@ fn check_canary(app: &App, errors: &mut ValidationErrors) {
     let Some(canary) = app.upgrade.canary else {
         return;
     };
-    let path = match app.is_pod() {
-        true => "/scheduling/upgrade/canary",
-        false => "/upgradeStrategy/canary",
+    let path = if app.is_pod() {
+        "/scheduling/upgrade/canary"
+    } else {
+        "/upgradeStrategy/canary"
     };
     errors.ensure(
         app.allows_canaries(),

@@ -289,9 +289,10 @@ fn check_strategies(draft: &AppDraft, errors: &mut ValidationErrors) {
         "an app with the label MARATHON_SINGLE_INSTANCE_APP can have at most one instance",
     );
     if let Some(upgrade) = &draft.upgrade {
-        let app_kind = match is_single_instance {
-            true => "a single-instance app",
-            false => "an app with persistent volumes",
+        let app_kind = if is_single_instance {
+            "a single-instance app"
+        } else {
+            "an app with persistent volumes"
         };
         let mut require_zero = |capacity: f64, name: &str| {
             let path = format!("/upgradeStrategy/{name}");

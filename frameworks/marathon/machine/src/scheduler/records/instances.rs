@@ -64,9 +64,10 @@ struct ContainerRecord {
 
 impl ContainerRecord {
     fn new(task: &ContainerTask, staged_at: Option<Timestamp>) -> ContainerRecord {
-        let (condition, since) = match is_starting(task.condition) {
-            true => (Condition::Provisioned, staged_at.unwrap_or(task.since)),
-            false => (task.condition, task.since),
+        let (condition, since) = if is_starting(task.condition) {
+            (Condition::Provisioned, staged_at.unwrap_or(task.since))
+        } else {
+            (task.condition, task.since)
         };
         ContainerRecord {
             name: task.name.clone(),
