@@ -1,6 +1,6 @@
 //! The Raft event loop: owns the listener and executes the driver's effects.
 //!
-//! It waits for a command, a writer's progress or the next tick, passes all inputs to the driver,
+//! It waits for a command, a writer's progress or the deadline, passes all inputs to the driver,
 //! and executes the effects in the order that [`tepui_replication_node::RaftDriver`] returns them.
 //! The loop is a task on the application's single-threaded runtime, which also serves the peer
 //! connections. A peer's message and its response therefore need no cross-thread wakeup, and the
@@ -163,7 +163,7 @@ impl RaftThread {
             if !has_more {
                 let wait = self
                     .driver
-                    .next_tick()
+                    .deadline()
                     .saturating_sub(self.started_at.elapsed());
                 if let Ok(Some(command)) = timeout(wait, incoming.recv()).await {
                     self.handle_command(command);
@@ -304,15 +304,14 @@ impl RaftThread {
     fn step(&mut self) -> Result<bool, FatalReplicaError> {
         let now = Instant::now();
         let elapsed = now - self.started_at;
-        if let Some(late) = elapsed.checked_sub(self.driver.next_tick()) {
-            self.slow_ops.record_tick(now, SystemTime::now(), late);
-            if late > self.late_tick_threshold {
-                tracing::warn!(
-                    late_ms = late.as_millis(),
-                    "the Raft thread was stalled for most of an election timeout: the host or \
+        let late = elapsed.saturating_sub(self.driver.deadline());
+        self.slow_ops.record_tick(now, SystemTime::now(), late);
+        if late > self.late_tick_threshold {
+            tracing::warn!(
+                late_ms = late.as_millis(),
+                "the Raft thread was stalled for most of an election timeout: the host or \
                      its disk is overloaded"
-                );
-            }
+            );
         }
         self.inputs
             .extend(self.shared.proposal_guard().take_inputs());

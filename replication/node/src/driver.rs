@@ -1,7 +1,7 @@
 //! Drives a [`RaftNode`]: defines the order in which inputs are processed and effects are executed.
 //!
 //! The I/O shell calls [`RaftDriver::step`] whenever an input arrives, and at
-//! [`RaftDriver::next_tick`] at the latest, then executes the returned [`DriverEffect`]s in order.
+//! [`RaftDriver::deadline`] at the latest, then executes the returned [`DriverEffect`]s in order.
 //! A slow disk never blocks the driver, because write progress is reported as a [`DriverInput`].
 
 use std::{
@@ -237,6 +237,9 @@ impl<D: LogReader> RaftDriver<D> {
             node.start_leader_election();
         }
         let applied = node.applied();
+        let mut compaction =
+            LogCompactionTracker::new(node.compacted_index(), config.log_retention_bytes);
+        compaction.record_stored(node.compacted_index() + 1..=node.last_index());
         RaftDriver {
             next_tick: now + config.tick,
             leader_term: 0,
@@ -252,11 +255,11 @@ impl<D: LogReader> RaftDriver<D> {
             last_issued_write: 0,
             last_completed_write: 0,
             last_write_progress_at: now,
-            compaction: LogCompactionTracker::new(node.last_index(), config.log_retention_bytes),
             snapshot_in_transfer: None,
             flushed_index: applied,
             flushing_index: applied,
-            flushed_bytes: 0,
+            flushed_bytes: compaction.total_bytes(),
+            compaction,
             next_flush_at: now + config.flush_interval,
             node,
             config,
@@ -278,8 +281,8 @@ impl<D: LogReader> RaftDriver<D> {
     }
 
     /// Returns the time at which the next step is due even if no input arrives.
-    pub fn next_tick(&self) -> Duration {
-        self.next_tick
+    pub fn deadline(&self) -> Duration {
+        self.next_tick + self.config.tick * self.node.quiet_ticks() as u32
     }
 
     /// Returns how long pending log writes have made no progress, or zero if none is pending.
@@ -298,6 +301,7 @@ impl<D: LogReader> RaftDriver<D> {
         inputs: impl IntoIterator<Item = DriverInput>,
     ) -> DriverOutput {
         let mut output = DriverOutput::default();
+        self.count_quiet_ticks(now);
         for input in inputs {
             self.handle_input(now, input, &mut output);
         }
@@ -423,6 +427,15 @@ impl<D: LogReader> RaftDriver<D> {
     /// replay.
     pub fn final_flush(&mut self) -> Option<FlushRequest> {
         (self.node.applied() != self.flushing_index).then(|| self.begin_flush())
+    }
+
+    // These ticks passed before the step's inputs arrived, and are not part of a pause.
+    fn count_quiet_ticks(&mut self, now: Duration) {
+        let deadline = self.deadline();
+        while self.next_tick < deadline && self.next_tick <= now {
+            self.next_tick += self.config.tick;
+            self.node.tick();
+        }
     }
 
     fn advance_time(&mut self, now: Duration) {

@@ -4,7 +4,7 @@
 //! [`crate::DriverConfig::log_retention_bytes`] of newer entries follow it. The driver checks this
 //! on every step, unless a peer is loading a snapshot, and calls [`crate::RaftNode::compact_log`].
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, ops::RangeInclusive};
 
 /// Tracks cumulative byte offsets of the log, so that it can be compacted by size.
 #[derive(Debug)]
@@ -18,9 +18,11 @@ pub(crate) struct LogCompactionTracker {
 /// Resolution of the offsets within the retained bytes. A higher value would only cost memory.
 const OFFSETS_PER_RETENTION_WINDOW: u64 = 256;
 
+/// The assumed size of an entry from before a restart, which is that of a small one.
+const STORED_ENTRY_BYTES: u64 = 64;
+
 impl LogCompactionTracker {
-    /// Creates a tracker that retains about `retention_bytes` of entries. The size of the existing
-    /// entries up to `last_index` is unknown and counts as zero.
+    /// Creates a tracker that retains about `retention_bytes` of the entries after `last_index`.
     pub(crate) fn new(last_index: u64, retention_bytes: u64) -> LogCompactionTracker {
         LogCompactionTracker {
             offsets: VecDeque::from([(last_index, 0)]),
@@ -37,6 +39,14 @@ impl LogCompactionTracker {
     /// Returns the total bytes appended since the tracker was created or reset.
     pub(crate) fn total_bytes(&self) -> u64 {
         self.total_bytes
+    }
+
+    /// Records the entries that are on disk at startup. Otherwise a master that always restarts
+    /// before it has written the retained bytes would never compact its log.
+    pub(crate) fn record_stored(&mut self, indexes: RangeInclusive<u64>) {
+        for index in indexes {
+            self.record_append(index, STORED_ENTRY_BYTES);
+        }
     }
 
     /// Records that `bytes` were appended and the log now ends at `last_index`.
@@ -94,6 +104,13 @@ mod tests {
             (tracker.total_bytes(), tracker.take_compaction_index(29)),
             (0, None)
         );
+    }
+
+    #[test]
+    fn entries_from_before_a_restart_are_compacted() {
+        let mut tracker = LogCompactionTracker::new(10, 20 * STORED_ENTRY_BYTES);
+        tracker.record_stored(11..=100);
+        assert_eq!(tracker.take_compaction_index(100), Some(80));
     }
 
     #[test]

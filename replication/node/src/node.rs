@@ -68,7 +68,7 @@ impl NodeConfig {
             quorum_timeout_ticks: 300,
             max_message_bytes: 1 << 20,
             max_inflight_messages: 256,
-            cache_bytes: 32 << 20,
+            cache_bytes: 4 << 20,
             initial_members,
             applied: 0,
             require_snapshot_data: false,
@@ -438,6 +438,24 @@ impl<D: LogReader> RaftNode<D> {
         }
         for _ in 0..count {
             self.tick();
+        }
+    }
+
+    /// Returns how many of the next ticks need no timer, because it is harmless to count them late.
+    pub(crate) fn quiet_ticks(&self) -> usize {
+        let raft = &self.raw.raft;
+        if self.early_election_ticks.is_some()
+            || self.deferred_ticks > 0
+            || self.is_transferring_leadership()
+        {
+            0
+        } else if raft.state == StateRole::Leader {
+            (self.config.heartbeat_ticks).saturating_sub(raft.heartbeat_elapsed() + 1)
+        } else {
+            // A sleeping process cannot tell that it was paused, so it wakes once a heartbeat is late.
+            (self.config.heartbeat_ticks + 1)
+                .min(self.config.election_ticks / 2)
+                .saturating_sub(raft.election_elapsed)
         }
     }
 

@@ -311,3 +311,30 @@ fn removed_member_cannot_be_added_again() {
     }
     change(&mut cluster, MemberChange::AddLearner(4)).expect("a new ID is accepted");
 }
+
+#[test]
+fn idle_nodes_sleep_until_a_heartbeat_is_due_or_missed() {
+    let mut cluster = TestCluster::new(3);
+    cluster.advance_time(Duration::from_secs(1));
+    let leader = cluster.leader().expect("a leader");
+    let wake = |cluster: &mut TestCluster| {
+        let deadlines = cluster
+            .hosts
+            .iter()
+            .map(|(id, it)| (it.driver.deadline(), *id));
+        let (deadline, id) = deadlines.min().expect("hosts");
+        let slept = deadline - std::mem::replace(&mut cluster.now, deadline);
+        cluster.run_until_idle();
+        (id, slept)
+    };
+    wake(&mut cluster);
+    for _ in 0..100 {
+        assert_eq!(wake(&mut cluster), (leader, 3 * TICK));
+    }
+    cluster.host(leader).is_partitioned = true;
+    let longest_timeout = cluster.now + 30 * TICK;
+    while cluster.leader() == Some(leader) {
+        wake(&mut cluster);
+        assert!(cluster.now <= longest_timeout);
+    }
+}

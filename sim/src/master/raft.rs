@@ -120,15 +120,20 @@ impl MasterProcess {
         })
     }
 
-    /// Runs the Raft thread and schedules its next tick.
+    /// Runs the Raft thread if its deadline has passed, and schedules the next tick.
     pub(super) fn tick(
         &mut self,
         master: &mut MasterHost,
         core: &mut SimContext,
     ) -> Result<(), FatalError> {
-        self.run_raft(master, core)?;
+        let now = master.clock.now(core.now);
+        if driver_time(now) >= self.raft.driver.deadline() {
+            self.run_raft(master, core)?;
+        }
         self.notify_caught_up_readers(master, core);
-        let next = Instant(self.raft.driver.next_tick().as_nanos() as u64);
+        // An input can move the deadline to any earlier tick, so each one is checked.
+        let deadline = self.raft.driver.deadline().as_nanos() as u64;
+        let next = Instant(deadline - deadline.saturating_sub(now.0 + 1) / TICK * TICK);
         let due = master.timer_fire_time(core, next).max(self.raft.busy_until);
         core.schedule_at(
             due,
