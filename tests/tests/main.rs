@@ -50,6 +50,7 @@ mod metrics;
 mod open_access;
 mod output;
 mod oversubscription;
+mod path_access;
 mod processes;
 mod prometheus;
 mod public_api_343276d;

@@ -1,0 +1,266 @@
+//! Checks that the agent opens no file by path that a task can write to.
+
+use crate::dependency_rules::{collect_sources, workspace_root};
+use std::collections::BTreeSet;
+
+/// Agent source files that may access files by path, with the paths they access. Anything that a
+/// task can write to must be accessed through `tepui_safe_fs`.
+const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
+    (
+        "agent/src/api/v0/record.rs",
+        "a directory in the work directory that only the agent can access",
+    ),
+    ("agent/src/checkpoint.rs", "the checkpoints"),
+    ("agent/src/image_flags.rs", "looks for the Docker engine"),
+    (
+        "containerizer/src/images/accounts.rs",
+        "unpacked layers, which do not change, without following links",
+    ),
+    ("containerizer/src/images/host.rs", "the image store"),
+    (
+        "containerizer/src/images/layer.rs",
+        "a layer, from a thread whose root it is",
+    ),
+    (
+        "containerizer/src/images/root_fs.rs",
+        "a sandbox that is still root's, before its task starts",
+    ),
+    (
+        "containerizer/src/images/saved.rs",
+        "the archives in --docker_registry",
+    ),
+    ("containerizer/src/images/store.rs", "the image store"),
+    (
+        "containerizer/src/process/read_only_shim.rs",
+        "the shim's program",
+    ),
+    ("containerizer/src/docker/kernel_log.rs", "/dev/kmsg"),
+    (
+        "containerizer/src/docker/exec_processes.rs",
+        "kernel interfaces",
+    ),
+    (
+        "containerizer/src/docker/volume_owner.rs",
+        "the root of a volume",
+    ),
+    ("containerizer/src/process/oom.rs", "the runtime directory"),
+    (
+        "containerizer/src/containerizer/process_gpus.rs",
+        "the runtime directory",
+    ),
+    ("agent/src/config/containers.rs", "paths given in flags"),
+    ("agent/src/config/mod.rs", "paths given in flags"),
+    (
+        "agent/src/api/search.rs",
+        "lists an executor's runs, in a directory owned by the agent",
+    ),
+    (
+        "agent/src/shell/usage_reporter.rs",
+        "disk usage of the work directory",
+    ),
+    (
+        "agent/src/shell/group_members.rs",
+        "a group's sandbox, which no task can write to",
+    ),
+    (
+        "containerizer/src/containerizer/networks.rs",
+        "checks that a runtime directory exists",
+    ),
+    (
+        "containerizer/src/volume_plugins/client.rs",
+        "the plugins' spec files",
+    ),
+    (
+        "containerizer/src/volume_plugins/mod.rs",
+        "the records of mounts",
+    ),
+    ("agent/src/api/output.rs", "checks that a sandbox exists"),
+    ("agent/src/api/authorization.rs", "the owner of a sandbox"),
+    (
+        "agent/src/nested/recovery.rs",
+        "records in the work directory",
+    ),
+    ("agent/src/resources.rs", "kernel interfaces"),
+    ("agent/src/own_cgroup.rs", "kernel interfaces"),
+    ("agent/src/first_start.rs", "a record in the work directory"),
+    ("agent/src/overrides.rs", "a record in the work directory"),
+    ("agent/src/shell/containers.rs", "the root of a volume"),
+    (
+        "agent/src/shell/executors.rs",
+        "a key in the work directory",
+    ),
+    ("agent/src/shell/gc.rs", "parent directories of sandboxes"),
+    ("agent/src/shell/volume_gids.rs", "volume roots, records"),
+    ("agent/src/shell/volumes.rs", "volume roots"),
+    ("agent/src/shell/disk_wipes.rs", "volume roots, markers"),
+    (
+        "agent/src/shell/released_volumes.rs",
+        "volume roots, records",
+    ),
+    (
+        "containerizer/src/isolation/ipc.rs",
+        "the runtime directory",
+    ),
+    (
+        "containerizer/src/isolation/mod.rs",
+        "the operator's seccomp profiles",
+    ),
+    (
+        "containerizer/src/isolation/seccomp.rs",
+        "the operator's seccomp profiles",
+    ),
+    ("containerizer/src/fetcher/cache.rs", "the cache directory"),
+    ("containerizer/src/mpi.rs", "the shim's binary"),
+    ("containerizer/src/trash.rs", "the runtime directory"),
+    ("containerizer/src/cgroups/devices.rs", "cgroups, devices"),
+    ("containerizer/src/cgroups/mod.rs", "cgroups"),
+    ("containerizer/src/cgroups/protection.rs", "cgroups"),
+    ("containerizer/src/cgroups/slice.rs", "cgroups"),
+    ("containerizer/src/cgroups/v1.rs", "cgroups"),
+    ("containerizer/src/cgroups/v2.rs", "cgroups"),
+    ("containerizer/src/checks/mod.rs", "kernel interfaces"),
+    ("containerizer/src/checks/network.rs", "kernel interfaces"),
+    (
+        "containerizer/src/containerizer/recovery.rs",
+        "the runtime directory",
+    ),
+    (
+        "containerizer/src/docker/pull_credentials.rs",
+        "the agent's registry login",
+    ),
+    (
+        "containerizer/src/docker/supervise.rs",
+        "the runtime directory",
+    ),
+    (
+        "containerizer/src/docker/volume_pins.rs",
+        "kernel interfaces",
+    ),
+    ("containerizer/src/docker/relay.rs", "the runtime directory"),
+    ("containerizer/src/docker/volumes.rs", "host directories"),
+    ("containerizer/src/fuzzing.rs", "a private directory"),
+    (
+        "containerizer/src/docker/pause_image.rs",
+        "the shim and its libraries",
+    ),
+    (
+        "containerizer/src/network/cni_config.rs",
+        "the operator's CNI configurations",
+    ),
+    (
+        "containerizer/src/network/etc_files.rs",
+        "the state of networks",
+    ),
+    ("containerizer/src/network/mod.rs", "the state of networks"),
+    (
+        "containerizer/src/network/overlay/kernel.rs",
+        "the state of networks",
+    ),
+    ("agent/src/shell/network_copy.rs", "the state of networks"),
+    (
+        "containerizer/src/network/namespace.rs",
+        "the state of networks",
+    ),
+    (
+        "containerizer/src/network/plugins.rs",
+        "the state of networks",
+    ),
+    (
+        "containerizer/src/network/record.rs",
+        "the state of networks",
+    ),
+    ("containerizer/src/ownership_label.rs", "the work directory"),
+    ("containerizer/src/tmpfs.rs", "private directories"),
+    ("containerizer/src/runtime_dirs.rs", "the runtime directory"),
+    ("containerizer/src/process/command.rs", "the host's shell"),
+    (
+        "containerizer/src/process/mod.rs",
+        "the shim, the runtime directory",
+    ),
+    (
+        "containerizer/src/process/protocol.rs",
+        "the runtime directory",
+    ),
+    (
+        "containerizer/src/process/resolv_conf.rs",
+        "the runtime directory, the host's resolv.conf",
+    ),
+    ("containerizer/src/process/shim.rs", "the runtime directory"),
+    ("containerizer/src/process/session.rs", "kernel interfaces"),
+    ("containerizer/src/process/startup.rs", "kernel interfaces"),
+    (
+        "containerizer/src/process/task_input.rs",
+        "the runtime directory",
+    ),
+    (
+        "containerizer/src/docker/session.rs",
+        "the runtime directory",
+    ),
+    ("containerizer/src/process/orphans.rs", "kernel interfaces"),
+    ("containerizer/src/process/volumes.rs", "host directories"),
+    ("containerizer/src/readers.rs", "the runtime directory"),
+    ("containerizer/src/runtime.rs", "the runtime directory"),
+    ("containerizer/src/sandbox.rs", "sandbox roots"),
+    ("containerizer/src/secrets.rs", "a private directory"),
+    (
+        "service/src/http/files.rs",
+        "an attached log file, the host's user database",
+    ),
+];
+
+/// Calls that access a file by path.
+const PATH_ACCESS_PATTERNS: &[&str] = &[
+    "File::open",
+    "text_file::read",
+    "OpenOptions",
+    "chown(",
+    ".exists()",
+    ".is_dir()",
+    ".canonicalize()",
+    ".read_dir(",
+    ".read_link(",
+];
+
+/// Returns whether a line calls a `std::fs` function or an equivalent.
+fn accesses_by_path(line: &str) -> bool {
+    let calls = line.match_indices("fs::").any(|(at, module)| {
+        let is_fs_module = !line[..at].ends_with(|it: char| it.is_alphanumeric() || it == '_');
+        is_fs_module && line[at + module.len()..].starts_with(char::is_lowercase)
+    });
+    calls
+        || PATH_ACCESS_PATTERNS
+            .iter()
+            .any(|pattern| line.contains(pattern))
+}
+
+#[test]
+fn task_writable_files_are_not_opened_by_path() {
+    let mut actual = BTreeSet::new();
+    let mut files = vec![workspace_root().join("service/src/http/files.rs")];
+    for dir in ["agent/src", "containerizer/src"] {
+        collect_sources(&workspace_root().join(dir), &mut files);
+    }
+    for file in files {
+        let path = file
+            .strip_prefix(workspace_root())
+            .expect("file is under the workspace root");
+        let path = path.to_string_lossy().into_owned();
+        let text = std::fs::read_to_string(&file).expect("failed to read source file");
+        let code = text.split("#[cfg(test)]").next().unwrap_or_default();
+        let mut lines = code
+            .lines()
+            .map(|it| it.split("//").next().unwrap_or_default());
+        if !path.contains("tests") && lines.any(accesses_by_path) {
+            actual.insert(path);
+        }
+    }
+    let allowed: BTreeSet<String> = PATH_ACCESS_ALLOWLIST
+        .iter()
+        .map(|(path, _)| (*path).to_owned())
+        .collect();
+    assert_eq!(
+        actual, allowed,
+        "access files through `tepui_safe_fs`, or list the source file in PATH_ACCESS_ALLOWLIST \
+         with a reason"
+    );
+}
