@@ -51,8 +51,10 @@ const MAX_WRITE_ID_BYTES: usize = 64;
 /// holder from blocking other clients forever.
 const LEASE_TTL_SECONDS: std::ops::RangeInclusive<f64> = 1.0..=86_400.0;
 
-/// One input queue per principal, so that a busy principal delays only itself. The number of
-/// entries is bounded by the number of credentials.
+const KEPT_QUEUES: usize = 256;
+
+/// One input queue per principal, so that a busy principal delays only itself. Tokens come and go,
+/// so unused queues are dropped once there are [`KEPT_QUEUES`].
 #[derive(Debug, Default)]
 pub(crate) struct PrincipalQueues(Mutex<BTreeMap<Option<String>, Arc<PrincipalQueue>>>);
 
@@ -61,6 +63,14 @@ struct PrincipalQueue {
     producer: InputSender<ReplicaEvent>,
     /// Limits the number of watch snapshots being streamed at once.
     snapshot_permits: Arc<Semaphore>,
+}
+
+impl PrincipalQueue {
+    fn is_in_use(self: &Arc<Self>) -> bool {
+        Arc::strong_count(self) > 1
+            || Arc::strong_count(&self.snapshot_permits) > 1
+            || !self.producer.is_empty()
+    }
 }
 
 /// The gRPC state service.
@@ -100,6 +110,9 @@ impl StateService {
         let name = principal.map(|it| it.as_str().to_owned());
         let queues = &self.app.state_service_accounts.0;
         let mut queues = queues.lock();
+        if queues.len() >= KEPT_QUEUES && !queues.contains_key(&name) {
+            queues.retain(|_, it| it.is_in_use());
+        }
         let queue = queues.entry(name).or_insert_with(|| {
             let connection = self.app.dispatcher.new_connection_id();
             Arc::new(PrincipalQueue {

@@ -225,6 +225,11 @@ impl<C> InputSender<C> {
         self.source
     }
 
+    /// Returns whether everything that [`InputSender::send`] has queued was taken.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.permits.available_permits() >= CONNECTION_QUEUE_CAPACITY
+    }
+
     /// Queues an input, waiting while the queue is full.
     pub(crate) async fn send(&self, input: MasterInput) {
         self.send_with(|| input).await;

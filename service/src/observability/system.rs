@@ -202,7 +202,7 @@ pub fn stats_json() -> String {
     )
 }
 
-/// Disables transparent huge pages for this process, although the memory allocator requests them.
+/// Disables transparent huge pages for this process, on hosts that use them by default.
 ///
 /// Huge pages make the gaps between allocations resident, which adds 20 to 30 MB to a small process
 /// with no measured speedup. Child processes inherit the setting, so agents must not call this.
