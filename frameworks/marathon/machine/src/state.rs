@@ -35,6 +35,8 @@ pub struct State {
     pub apps: OrdMap<PathId, Arc<App>>,
     /// Service ports of all apps. Rebuilt from the apps on recovery and updated with each change.
     pub ports: ServicePorts,
+    /// The sum of `instances` over all apps, kept up to date in the same way.
+    pub instance_count: u64,
     /// Version of the root group: the time of the last change to any app or group.
     pub version: Version,
     /// Instances by app and UUID.
@@ -119,7 +121,19 @@ impl RootGroup {
     }
 }
 
+/// Returns how many instances the apps ask for.
+pub(crate) fn count_instances<'a>(apps: impl Iterator<Item = &'a Arc<App>>) -> u64 {
+    apps.map(|it| u64::from(it.instances)).sum()
+}
+
 impl State {
+    /// Returns what [`State::instance_count`] is once the changes have been made.
+    pub fn instance_count_after(&self, changes: &RootGroupChanges) -> u64 {
+        let new = changes.apps.values().flat_map(|it| &it.to);
+        let old = changes.apps.keys().filter_map(|it| self.apps.get(it));
+        (self.instance_count + count_instances(new)).saturating_sub(count_instances(old))
+    }
+
     /// Returns the root group as of `version`, or `None` if that version is not in the history.
     pub fn root_group_at(&self, version: Version) -> Option<RootGroup> {
         let changes = &self.history.changes;

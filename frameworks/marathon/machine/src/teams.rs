@@ -335,6 +335,7 @@ pub fn visible_view(access: &Access, view: SchedulerView) -> SchedulerView {
             apps: with_prefixes(&state.apps, &paths),
             // No response shows them.
             ports: state.ports.clone(),
+            instance_count: state.instance_count,
             version: state.version,
             instances: with_prefixes(&state.instances, &paths),
             deployments: filtered(&state.deployments, |_, it| can_view_deployment(access, it)),

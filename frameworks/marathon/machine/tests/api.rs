@@ -78,6 +78,7 @@ fn state_with_app(app: Value) -> State {
         origin: RequestOrigin::default(),
     };
     let next = update::compute_update(&state, &settings(), &command, Version(NOW)).unwrap();
+    state.instance_count = state.instance_count_after(&next.changes);
     state.apps = next.tree.apps;
     state.groups = next.tree.groups;
     state.version = next.version;

@@ -49,9 +49,12 @@ pub(super) fn port_requests(app: &App) -> Vec<offer_matching::PortRequest> {
         let definitions = app.port_definitions.iter().flatten();
         // An out-of-range number becomes port 0, which no host offers.
         let exact = |port: u32| Exactly(u16::try_from(port).unwrap_or(0));
-        let ports = definitions.map(|it| match app.require_ports {
-            true if it.port != 0 => exact(it.port),
-            _ => Any,
+        let ports = definitions.map(|it| {
+            if app.require_ports && it.port != 0 {
+                exact(it.port)
+            } else {
+                Any
+            }
         });
         return ports.collect();
     }

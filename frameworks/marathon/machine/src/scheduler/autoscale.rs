@@ -50,8 +50,8 @@ impl MarathonScheduler {
 
     fn set_instance_count(&mut self, app: &App, instances: u32) -> Result<(), String> {
         let limit = self.settings.max_instances;
-        let total: u64 = (self.state.apps.values().map(|it| u64::from(it.instances))).sum();
-        if instances > app.instances && total + u64::from(instances - app.instances) > limit {
+        let total = self.state.instance_count + u64::from(instances) - u64::from(app.instances);
+        if instances > app.instances && total > limit {
             return Err(format!(
                 "all services together are limited to {limit} (--max_instances)"
             ));
@@ -67,6 +67,7 @@ impl MarathonScheduler {
         let id = app.id.clone();
         let versions = self.state.history.apps.entry(id.clone()).or_default();
         versions.insert(app.version, app.clone());
+        self.state.instance_count = total;
         self.state.apps.insert(id.clone(), app.clone());
         self.set_app_target(&id, Some(app), AppTarget::Maintain(instances), None);
         Ok(())

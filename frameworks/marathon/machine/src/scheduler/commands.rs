@@ -268,6 +268,7 @@ impl MarathonScheduler {
             deployment.deadline = self.deployment_deadline(&deployment);
         }
         self.out.writes.extend(writes);
+        self.state.instance_count = self.state.instance_count_after(&next.changes);
         self.state.ports = next.ports;
         self.state.groups = next.tree.groups;
         self.state.apps = next.tree.apps;

@@ -15,6 +15,10 @@ impl MarathonScheduler {
     /// Panics if the internal tables are inconsistent, or if an app, instance or deployment is not
     /// tracked.
     pub fn check_invariants(&self) {
+        assert_eq!(
+            self.state.instance_count,
+            crate::state::count_instances(self.state.apps.values())
+        );
         self.check_instances();
         self.check_app_states();
         self.check_deployments();

@@ -172,7 +172,7 @@ impl MarathonScheduler {
             .definition_of(&orphan)
             .is_none_or(|it| it.pre_deploy.is_some());
         if may_be_lost && !is_pre_deploy && may_be_newer {
-            drop(self.orphans.insert(orphan.id.clone(), Arc::new(orphan)))
+            self.orphans.insert(orphan.id.clone(), Arc::new(orphan));
         } else {
             self.kill_orphan(&orphan)
         }

@@ -267,9 +267,9 @@ impl MarathonScheduler {
             let launched =
                 self.launch_instance(offer, &pending.app, &instance, placement, reservation);
             if launched {
-                drop(pending.outcomes.insert(index, Ok(())));
+                pending.outcomes.insert(index, Ok(()));
             } else {
-                drop(pending.outcomes.remove(&index));
+                pending.outcomes.remove(&index);
             }
             if !launched && pending.app.daemon {
                 // The daemon instance was created for this offer only.

@@ -94,6 +94,7 @@ pub(super) fn recover(
     load_definitions(&mut state, &by_kind)?;
     load_changes(&mut state, &by_kind.changes)?;
     load_groups(&mut state, &by_kind.groups)?;
+    state.instance_count = crate::state::count_instances(state.apps.values());
     state.ports = ServicePorts::from_apps(state.apps.values());
     load_instances(&mut state, &by_kind.instances)?;
     load_deployments(&mut state, &by_kind)?;

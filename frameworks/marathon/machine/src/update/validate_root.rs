@@ -11,7 +11,6 @@ use crate::{
     },
     state::{RootGroup, RootGroupChanges},
 };
-use imbl::OrdMap;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -40,11 +39,11 @@ pub(super) fn validate(
             format!("the number of apps is limited to {limit} (--max_apps)"),
         );
     }
-    let total_instances = |apps: &OrdMap<PathId, Arc<App>>| -> u64 {
-        apps.values().map(|it| u64::from(it.instances)).sum()
-    };
-    let (count, limit) = (total_instances(&txn.tree.apps), txn.settings.max_instances);
-    if count > limit.max(total_instances(&txn.state.apps)) {
+    let (count, limit) = (
+        txn.state.instance_count_after(changes),
+        txn.settings.max_instances,
+    );
+    if count > limit.max(txn.state.instance_count) {
         let message = format!(
             "instances: the total across all apps would be {count}, but the limit is {limit} \
              (--max_instances)"

@@ -186,6 +186,7 @@ impl DefinitionHarness {
                 versions.insert(app.version, app);
             }
         }
+        self.state.instance_count = self.state.instance_count_after(&next.changes);
         self.state.groups = next.tree.groups;
         self.state.apps = next.tree.apps;
         self.state.ports = next.ports;

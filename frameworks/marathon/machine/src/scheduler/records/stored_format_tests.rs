@@ -61,6 +61,7 @@ fn stored_records_are_loaded_and_written_back_unchanged() {
         apps: _,
         // Not stored.
         ports: _,
+        instance_count: _,
         releases: _,
         version: _,
     } = &scheduler.state;
