@@ -190,7 +190,12 @@ pub(crate) async fn start_program(
     Ok(process)
 }
 
-async fn start(command: &mut Command, dir: &Path, address: SocketAddr) -> Result<ServerProcess> {
+/// Starts a server with its log under `dir` and waits until it listens.
+pub(crate) async fn start(
+    command: &mut Command,
+    dir: &Path,
+    address: SocketAddr,
+) -> Result<ServerProcess> {
     let server = ServerProcess::spawn(command, dir, address)?;
     tokio::task::spawn_blocking(|| server.listening()).await?
 }

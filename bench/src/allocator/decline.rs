@@ -8,7 +8,7 @@ use super::{
 use crate::harness::{
     measurement::Measurement,
     memory,
-    parameters::{ParameterValues, number},
+    parameters::{ParameterValues, choice, number},
     random::WorkloadRng,
     result::MetricUnit,
     workload::{ALL_SIZES, GoalStatistic, PerformanceGoal, Workload},
@@ -31,12 +31,17 @@ const FILTER_BYTES: u64 = 32;
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "decline",
-    description: "agents with 24 cpus, of which 16 cpus and 16 port ranges are in use, are offered \
+    description: "agents with 24 cpus, of which some cpus and 16 port ranges are in use, are offered \
          repeatedly and declined permanently",
     parameters: &[
         fixture::agents_parameter(10_000),
         fixture::frameworks_parameter(1_000),
         fixture::roles_parameter(1),
+        choice(
+            "usage",
+            &["varied", "equal"],
+            "random CPUs and memory in use on each agent, or 16 CPUs on all",
+        ),
         number(
             "rounds",
             0,
@@ -114,7 +119,12 @@ fn build_fixture(measure: &Measurement) -> AllocatorFixture {
     let mut random = measure.random(2);
     for index in 0..agents {
         let framework = index % frameworks;
-        let mut used: Resources = fixture::parse_resources("cpus:16");
+        let mut used: Resources = if measure.values.text("usage") == "equal" {
+            fixture::parse_resources("cpus:16")
+        } else {
+            let (cpus, mem) = (1 + random.below(22), 32 + random.below(3968));
+            fixture::parse_resources(&format!("cpus:{cpus};mem:{mem}"))
+        };
         used.push(used_ports(&mut random));
         let used = used.allocate(&fixture::role(framework, roles));
         let (framework, agent) = (fixture::framework_id(framework), fixture::agent_id(index));

@@ -92,7 +92,11 @@ fn job(name: &str, kind: &str, count: u64, cpus: f64) -> Value {
 }
 
 /// Waits until the job's run has the status, and returns the run.
-async fn await_status(client: &ChronosBenchClient, name: &str, status: &str) -> Result<Value> {
+pub(super) async fn await_status(
+    client: &ChronosBenchClient,
+    name: &str,
+    status: &str,
+) -> Result<Value> {
     let (path, mut run) = (format!("job/{name}/runs"), Value::Null);
     wait_until(name, POLL_INTERVAL, async || {
         run = client.request(Method::GET, &path, None).await?.1[0].clone();

@@ -124,7 +124,8 @@ impl BenchCluster {
                 _temp_dir: temp_dir,
             });
         }
-        BenchCluster::start_local(measure, temp_dir, running_masters, kind, None).await
+        let agents = measure.number("agents");
+        BenchCluster::start_local(measure, temp_dir, running_masters, agents, kind, None).await
     }
 
     /// Starts a cluster whose tasks answer HTTP requests.
@@ -134,13 +135,25 @@ impl BenchCluster {
         servers: Arc<TaskServers>,
     ) -> Result<BenchCluster> {
         let temp_dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
-        BenchCluster::start_local(measure, temp_dir, &[], |_| profile, Some(servers)).await
+        let agents = measure.number("agents");
+        BenchCluster::start_local(measure, temp_dir, &[], agents, |_| profile, Some(servers)).await
+    }
+
+    /// Starts a cluster for a workload that chooses the number of agents itself.
+    pub(super) async fn start_sized(
+        measure: &mut Measurement,
+        agents: u64,
+        profile: AgentProfile,
+    ) -> Result<BenchCluster> {
+        let temp_dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
+        BenchCluster::start_local(measure, temp_dir, &[], agents, |_| profile, None).await
     }
 
     async fn start_local(
         measure: &mut Measurement,
         temp_dir: TempDir,
         running_masters: &[SocketAddr],
+        agents: u64,
         kind: impl Fn(u64) -> AgentProfile,
         servers: Option<Arc<TaskServers>>,
     ) -> Result<BenchCluster> {
@@ -167,17 +180,17 @@ impl BenchCluster {
         if has_teams {
             cluster.team_token = Some(teams::enable(&mut cluster.context).await?);
         }
-        cluster.start_agents(measure, kind, servers).await?;
+        cluster.start_agents(measure, agents, kind, servers).await?;
         Ok(cluster)
     }
 
     async fn start_agents(
         &mut self,
         measure: &mut Measurement,
+        count: u64,
         kind: impl Fn(u64) -> AgentProfile,
         servers: Option<Arc<TaskServers>>,
     ) -> Result<()> {
-        let count = measure.number("agents");
         let addresses = &self.addresses;
         let connections = Arc::new(ConnectionPool::new(addresses, count as usize)?);
         let counters = self.counters.clone();

@@ -17,6 +17,9 @@ const SMALL_FIRST_OFFER: &str = "first offer, small cluster";
 const DISCONNECTED: &str = "framework disconnected";
 const SUBSCRIBED: &str = "framework subscribed";
 const FIRST_OFFER: &str = "first offer";
+/// These leave out the time that the kernel takes to close the killed leader's first connection.
+const SMALL_RECOVERY: &str = "disconnected to first offer, small cluster";
+const RECOVERY: &str = "disconnected to first offer";
 const ALL_ATTACHED: &str = "all agents attached";
 const AGENT_MEMORY: &str = "leader memory per idle agent";
 
@@ -38,6 +41,12 @@ pub(super) static WORKLOAD: Workload = Workload {
             GoalStatistic::MedianRatio(SMALL_FIRST_OFFER),
             NO_LIMIT,
             1.5,
+        ),
+        goal(
+            RECOVERY,
+            GoalStatistic::MedianRatio(SMALL_RECOVERY),
+            NO_LIMIT,
+            3.0,
         ),
         PerformanceGoal {
             sizes: (0, 5_000),
@@ -84,6 +93,10 @@ async fn run(measure: &mut Measurement) -> Result<()> {
     for _ in 0..measure.repeats {
         let times = cluster.fail_over(false).await?;
         measure.record_duration(SMALL_FIRST_OFFER, times.first_offer);
+        measure.record_duration(
+            SMALL_RECOVERY,
+            times.first_offer.saturating_sub(times.disconnected),
+        );
         if !measure.finish_step() {
             return Ok(());
         }
@@ -102,6 +115,10 @@ async fn run(measure: &mut Measurement) -> Result<()> {
         measure.record_duration(DISCONNECTED, times.disconnected);
         measure.record_duration(SUBSCRIBED, times.subscribed);
         measure.record_duration(FIRST_OFFER, times.first_offer);
+        measure.record_duration(
+            RECOVERY,
+            times.first_offer.saturating_sub(times.disconnected),
+        );
         measure.record_duration(ALL_ATTACHED, times.all_attached);
         if !measure.finish_step() {
             break;

@@ -16,6 +16,7 @@ mod docker_instances;
 mod docker_launch;
 mod elasticity;
 mod external;
+mod growth;
 mod hostile;
 mod http_framework;
 mod images;
@@ -29,6 +30,7 @@ mod launch_transports;
 pub(crate) mod leader_failover;
 mod load;
 mod marathon;
+mod mesos;
 mod network;
 mod offers;
 mod parts;
@@ -71,4 +73,6 @@ pub(crate) static ALL: &[&Workload] = &[
     &docker_launch::WORKLOAD,
     &images::WORKLOAD,
     &network::WORKLOAD,
+    &growth::WORKLOAD,
+    &mesos::WORKLOAD,
 ];

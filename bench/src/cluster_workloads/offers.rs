@@ -150,7 +150,10 @@ async fn measure_turn(
     outcome
 }
 
-async fn decline_all_offers(mut client: FrameworkClient, count: Arc<AtomicU64>) -> Result<()> {
+pub(super) async fn decline_all_offers(
+    mut client: FrameworkClient,
+    count: Arc<AtomicU64>,
+) -> Result<()> {
     loop {
         if let FrameworkEvent::Offers(offers) = client.next().await? {
             count.fetch_add(offers.len() as u64, Ordering::Relaxed);

@@ -104,7 +104,7 @@ impl AgentProfile {
         }
     }
 
-    fn resources(&self) -> Vec<v1::Resource> {
+    pub(crate) fn resources(&self) -> Vec<v1::Resource> {
         use tepui_scheduler_api::task;
         vec![
             task::scalar("cpus", self.cpus),

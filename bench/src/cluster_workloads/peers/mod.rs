@@ -3,6 +3,7 @@
 
 mod cgroups;
 mod failover;
+mod idle;
 mod launch;
 mod nomad;
 mod nomad_config;
@@ -21,7 +22,7 @@ use nomad::Nomad;
 use system::{PairedMetric, TaskKind};
 use tepui::Tepui;
 
-const PARTS: [&str; 3] = ["processes", "failover", "containers"];
+const PARTS: [&str; 4] = ["processes", "failover", "containers", "idle"];
 
 /// Approximate memory of Nomad's servers and client.
 const CLUSTER_BYTES: u64 = 1 << 30;
@@ -39,7 +40,7 @@ pub(super) static WORKLOAD: Workload = Workload {
     parameters: &[
         text(
             "parts",
-            "comma-separated: processes, failover, containers (default all)",
+            "comma-separated: processes, failover, containers, idle (default all)",
         ),
         number("processes", 200, 1, 2_000, "instances that are processes"),
         number("containers", 20, 1, 200, "instances that are containers"),
@@ -54,6 +55,12 @@ pub(super) static WORKLOAD: Workload = Workload {
         no_worse_than_nomad(failover::FAILOVER),
         no_worse_than_nomad(launch::CONTAINERS_RUNNING),
         no_worse_than_nomad(launch::IMAGES_RUNNING),
+        goal(
+            idle::IDLE_CPU.tepui,
+            MedianRatio(idle::IDLE_CPU.nomad),
+            1.0,
+            0.3,
+        ),
     ],
     estimate_memory,
     run: |measure| cluster::block_on(run(measure)),
@@ -62,7 +69,9 @@ pub(super) static WORKLOAD: Workload = Workload {
 fn estimate_memory(values: &ParameterValues) -> u64 {
     // `run` reports an invalid list.
     let selected = parts::select(&PARTS, values.text("parts")).unwrap_or_default();
-    let services = selected.into_iter().filter(|it| *it != "failover");
+    let services = selected
+        .into_iter()
+        .filter(|it| matches!(*it, "processes" | "containers"));
     let tasks = services.map(|it| values.number(it)).max().unwrap_or(0);
     CLUSTER_BYTES + tasks * TASK_BYTES
 }
@@ -88,6 +97,10 @@ async fn run(measure: &mut Measurement) -> Result<()> {
     let outcome = parts::run(measure, &selected, async |measure, part| match part {
         "processes" => compare_launches(measure, TaskKind::Process, measure.number(part)).await,
         "containers" => compare_launches(measure, TaskKind::Docker, measure.number(part)).await,
+        "idle" => {
+            idle::run::<Tepui>(measure).await?;
+            idle::run::<Nomad>(measure).await
+        }
         _ => {
             failover::run::<Tepui>(measure).await?;
             failover::run::<Nomad>(measure).await
