@@ -35,6 +35,11 @@ first_failed_test() {
 }
 
 for name in $names; do
+    # Names from earlier releases.
+    case $name in
+    untold_end) name=terminal_status_lost ;;
+    hanging_disk_keeps_office) name=stalled_leader_stays ;;
+    esac
     git -C "$tree" checkout --quiet .
     "$plain/tepui-sim" mutations "$name" "$tree"
     detector=$(sed -n '3s/^test: //p' "sim/mutations/$name.txt")

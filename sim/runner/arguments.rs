@@ -129,7 +129,7 @@ impl SimArguments {
     fn parse_positional(&mut self, text: &str) -> Result<(), String> {
         if self.command == SimCommand::Mutations {
             match self.name {
-                None => self.name = Some(text.to_owned()),
+                None => self.name = Some(current_name(text)),
                 Some(_) => self.source_tree = Some(text.into()),
             }
         } else if let Some((first, last)) = text.split_once("..") {
@@ -138,7 +138,7 @@ impl SimArguments {
             let seed = parse_number("seed", text)?;
             self.seeds = seed..=seed;
         } else if self.command == SimCommand::Scenarios {
-            self.name = Some(text.to_owned());
+            self.name = Some(current_name(text));
         } else {
             return Err(format!(
                 "invalid seed {text:?}: expected SEED or FIRST..LAST"
@@ -164,4 +164,14 @@ impl SimArguments {
 fn parse_number<T: std::str::FromStr>(label: &str, text: &str) -> Result<T, String> {
     text.parse()
         .map_err(|_| format!("{label}: {text:?} is not a valid number"))
+}
+
+/// Accepts the names that a scenario or mutation has in earlier releases.
+fn current_name(name: &str) -> String {
+    String::from(match name {
+        "rough_manners" => "unruly_frameworks",
+        "untold_end" => "terminal_status_lost",
+        "hanging_disk_keeps_office" => "stalled_leader_stays",
+        name => name,
+    })
 }

@@ -372,7 +372,7 @@ impl Process {
         let checker = &mut world.core.checkers.operator_requests;
         let number = checker.on_request_sent(request);
         let verdict = checker.check_outcome(number, OperatorRequestOutcome::Unknown);
-        world.core.report_if_err("orders", verdict);
+        world.core.report_if_err("operator_requests", verdict);
         self.request = Some((open(world, OpenRequest::OperatorRequest(number)), false));
     }
 }

@@ -230,7 +230,7 @@ impl SimContainers {
         };
         if !launch.is_executor {
             let verdict = launches.check_launched(agent, &launch.framework_id, &task, &id);
-            core.report_if_err("lives", verdict);
+            core.report_if_err("tasks", verdict);
         }
         let volumes = launch.resources.iter().filter_map(|it| {
             let persistence = it.disk.as_ref()?.persistence.as_ref()?;
@@ -516,7 +516,7 @@ impl SimContainer {
                 let verdict = core
                     .checkers
                     .check_task_started(core.now, agent, &self.task, id);
-                core.report_if_err("lives", verdict);
+                core.report_if_err("tasks", verdict);
                 core.check_member_started(&self.task);
                 core.check_releases(|it, truth, services| {
                     it.check_started(truth, services, &self.task)

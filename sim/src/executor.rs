@@ -253,7 +253,7 @@ impl ExecutorProcess {
                 core.checkers
                     .check_task_started(core.now, agent, &task, container)
             });
-            core.report_if_err("lives", verdict);
+            core.report_if_err("tasks", verdict);
             let Some(plan) = core.checkers.tasks.plan(&task) else {
                 continue;
             };

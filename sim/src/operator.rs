@@ -86,7 +86,7 @@ impl SimOperator {
                 .checkers
                 .operator_requests
                 .check_outcome(number, outcome);
-            core.report_if_err("orders", verdict);
+            core.report_if_err("operator_requests", verdict);
             self.queue.pop_front();
             core.schedule_after(MILLI, WorldEvent::Operator(SimOperatorEvent::SendNext));
         }

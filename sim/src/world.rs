@@ -409,7 +409,7 @@ impl World {
                     && let Some((_, state)) = self.leader_state()
                 {
                     let verdict = self.core.checkers.operator_requests.check_persisted(state);
-                    self.core.report_if_err("orders", verdict);
+                    self.core.report_if_err("operator_requests", verdict);
                 }
             }
             SimHost::Autoscaler => {

@@ -186,8 +186,8 @@ pub(super) const HOARDERS: Scenario = Scenario {
     check: |world| check_tasks_ran_since(world, 1, 20 * SECOND, 20),
 };
 
-pub(super) const ROUGH_MANNERS: Scenario = Scenario {
-    name: "rough_manners",
+pub(super) const UNRULY_FRAMEWORKS: Scenario = Scenario {
+    name: "unruly_frameworks",
     invariant: "only offered resources are used for launches, and a framework that revives receives offers",
     plan: |seed| {
         let mut random = SimRng::new(seed, "rough manners");

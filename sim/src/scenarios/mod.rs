@@ -70,7 +70,7 @@ pub const ALL: &[Scenario] = &[
     clients::REFUSED_OFFERS,
     clients::NEVER_DECLINES,
     clients::HOARDERS,
-    clients::ROUGH_MANNERS,
+    clients::UNRULY_FRAMEWORKS,
     clients::MISTAKES,
     clients::RACKS,
     operators::DRAINS,
