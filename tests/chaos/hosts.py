@@ -101,7 +101,7 @@ class Hosts:
                 cgroup.rmdir()
         (self.dir / f"{host}.boot").write_text(f"{uuid.uuid4()}\n")
 
-    def with_boot_id(self, host: str) -> list[str]:
+    def own_mounts(self, host: str) -> list[str]:
         """Returns the prefix that runs a command with the host's own boot ID, and its own addresses of tasks."""
         boot_id = write(self.dir / f"{host}.boot", f"{uuid.uuid4()}\n")
         script = f"""set -e; mkdir -p /run/{host} /run/tepui-networks; mount --bind /run/{host} /run/tepui-networks

@@ -101,7 +101,7 @@ class Stack:
 
     def _start_agent(self, host: str, *flags: str) -> None:
         flags += (*self._host_flags(host), f"--cgroups_root={self.hosts.cgroup(host)}")
-        self._add(host, host, "server agent", *flags, prefix=self.hosts.with_boot_id(host))
+        self._add(host, host, "server agent", *flags, prefix=self.hosts.own_mounts(host))
 
     def _start_dockerd(self, host: str) -> list[str]:
         """Starts a host's own engine with the test image, and returns the agent's flags for it."""

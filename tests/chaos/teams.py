@@ -73,6 +73,8 @@ class Teams:
         say = "--", "expr", "1000000", "+", "1"
         self.completed["frameworks"] += "1000001" in client.cli("run", "--patience=10", *say, account="lab")
         self.completed["sessions"] += "1000001" in client.cli("exec", f"shop/{name}", *say, account="shop")
+        pod = client.get(MARATHON, f"/v2/pods/shop/pod-{name}::status") or {}
+        self.completed["pods"] += pod.get("status") == "STABLE"
         client.cli("logs", f"shop/{name}", account="shop")
         client.cli("secret", "delete", "--yes", f"shop/{name}", account="shop")
         client.cli("token", "revoke", "--yes", f"shop/{name}")
@@ -80,4 +82,5 @@ class Teams:
             client.call(MARATHON, f"/v2/groups/{team}?force=true", "DELETE")
         for job in client.get(CHRONOS, "/v1/scheduler/jobs") or []:
             if job["name"].startswith("lab."):
+                self.completed["arrays"] += job["successCount"]
                 client.call(CHRONOS, f"/v1/scheduler/job/{job['name']}", "DELETE")

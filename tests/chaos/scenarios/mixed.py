@@ -75,4 +75,5 @@ def mixed_growth(c: Cluster) -> None:
     teams = Teams(c)
     c.report.every(8, teams.turn_over)
     churn(c, with_kills=False)
-    c.report.check(len(+teams.completed) == 3, f"the teams' work has run: {dict(teams.completed)}")
+    for kind in "services", "pods", "arrays", "frameworks", "sessions":
+        c.report.check(teams.completed[kind] > 0, f"{teams.completed[kind]} {kind} of the teams have run")
