@@ -114,7 +114,7 @@ fn every_action_follows_its_rules() {
             _ => ("one", "other"),
         };
         // Only `a` is allowed, and only on `one` if objects can be named.
-        let object = if names_objects {
+        let object = if *names_objects {
             format!(r#"{{"values": ["{one}"]}}"#)
         } else {
             r#"{"type": "ANY"}"#.to_owned()

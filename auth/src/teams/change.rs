@@ -207,7 +207,7 @@ impl Change {
                 component,
                 granted,
             } => {
-                if granted {
+                if *granted {
                     format!("granting {component} to '{name}'")
                 } else {
                     format!("revoking {component} from '{name}'")

@@ -318,7 +318,7 @@ mod tests {
                 let state =
                     [EndpointState::Ready, EndpointState::Draining][random.random_range(0..2)];
                 if random.random_ratio(1, 3) {
-                    drop(next.tasks.remove(key))
+                    next.tasks.remove(key);
                 } else {
                     next.put_task(Task {
                         state,

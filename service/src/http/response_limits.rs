@@ -82,7 +82,7 @@ impl ResponseUsage {
         if bytes > CONNECTION_QUOTA {
             self.oversized_bytes.store(0, Relaxed);
         } else {
-            drop(self.quota_bytes.fetch_sub(bytes, Relaxed));
+            self.quota_bytes.fetch_sub(bytes, Relaxed);
         }
         self.released.notify_waiters();
     }

@@ -157,9 +157,9 @@ impl JobBody {
             body.remove("uris");
         }
         if has_items(&body, "parents") {
-            drop(body.remove("schedule"));
+            body.remove("schedule");
         } else {
-            drop(body.remove("parents"));
+            body.remove("parents");
         }
         JobBody(body)
     }

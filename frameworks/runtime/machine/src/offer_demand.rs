@@ -124,7 +124,7 @@ impl OfferDemand {
             return;
         }
         if self.is_rejected(role) {
-            drop(Arc::make_mut(&mut self.rejected).remove(role))
+            Arc::make_mut(&mut self.rejected).remove(role);
         } else {
             self.unsubscribe_role(role)
         }

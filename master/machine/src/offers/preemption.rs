@@ -116,7 +116,7 @@ impl Machine {
             {
                 missing.saturating_sub(&candidate.quota_amounts)
             } else {
-                drop(chosen.pop())
+                chosen.pop();
             }
         }
         chosen.into_iter().cloned().collect()

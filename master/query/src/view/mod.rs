@@ -246,7 +246,7 @@ impl View {
                 framework_id,
                 accepted,
             } => {
-                let response = if accepted {
+                let response = if *accepted {
                     InverseOfferResponse::Accepted
                 } else {
                     InverseOfferResponse::Declined

@@ -106,9 +106,9 @@ impl DependencyGraph {
             self.children.insert(edge);
         }
         if edges.is_empty() {
-            drop(self.parents.remove(child))
+            self.parents.remove(child);
         } else {
-            drop(self.parents.insert(child.clone(), edges.into()))
+            self.parents.insert(child.clone(), edges.into());
         }
     }
 

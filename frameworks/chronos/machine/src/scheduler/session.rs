@@ -38,9 +38,9 @@ impl SubscriptionState {
     pub fn record_status(&mut self, task_id: &str, is_unreachable: bool) {
         self.unanswered_tasks.remove(task_id);
         if is_unreachable {
-            drop(self.unreachable_tasks.insert(task_id.to_owned()))
+            self.unreachable_tasks.insert(task_id.to_owned());
         } else {
-            drop(self.unreachable_tasks.remove(task_id))
+            self.unreachable_tasks.remove(task_id);
         }
     }
 

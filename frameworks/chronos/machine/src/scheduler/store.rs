@@ -220,9 +220,9 @@ impl ChronosScheduler {
             RunState::Over { .. } => return,
         }
         if activity == JobActivity::default() {
-            drop(self.activity.remove(job))
+            self.activity.remove(job);
         } else {
-            drop(self.activity.insert(job.clone(), activity))
+            self.activity.insert(job.clone(), activity);
         }
     }
 
