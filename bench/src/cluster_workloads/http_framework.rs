@@ -96,7 +96,11 @@ pub(super) async fn subscribe(
         .into_iter()
         .next()
         .context("no master address given")?;
-    let mut url = Url::parse(&format!("{}://{master}/api/v1/scheduler", http.scheme))?;
+    // The master inside libmesos serves only the long form of the path.
+    let mut url = Url::parse(&format!(
+        "{}://{master}/master/api/v1/scheduler",
+        http.scheme
+    ))?;
     // A follower redirects to the leader. A second redirect means that the leader changed.
     for _ in 0..3 {
         let response = http.post_to_leader(&url, &subscribe).await?;

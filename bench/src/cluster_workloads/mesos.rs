@@ -206,8 +206,10 @@ async fn sample(
     let offers = Arc::new(AtomicU64::new(0));
     let mut frameworks = JoinSet::new();
     for index in 0..measure.number("frameworks") {
+        let name = format!("offers-{index}");
+        // One connection would select the client library, whose path this Mesos does not serve.
         let client =
-            FrameworkClient::subscribe(master, "http", &format!("offers-{index}"), "*").await?;
+            FrameworkClient::subscribe_with_connections(master, "http", 2, &name, "*").await?;
         frameworks.spawn(decline_all_offers(client, offers.clone()));
     }
     let warm_up = 3 * measure.number("agents");
