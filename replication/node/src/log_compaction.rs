@@ -18,7 +18,7 @@ pub(crate) struct LogCompactionTracker {
 /// Resolution of the offsets within the retained bytes. A higher value would only cost memory.
 const OFFSETS_PER_RETENTION_WINDOW: u64 = 256;
 
-/// The assumed size of an entry from before a restart, which is that of a small one.
+/// A low estimate for an entry from before a restart, so that startup need not read the log.
 const STORED_ENTRY_BYTES: u64 = 64;
 
 impl LogCompactionTracker {

@@ -35,7 +35,7 @@ pub struct State {
     pub apps: OrdMap<PathId, Arc<App>>,
     /// Service ports of all apps. Rebuilt from the apps on recovery and updated with each change.
     pub ports: ServicePorts,
-    /// The sum of `instances` over all apps, kept up to date in the same way.
+    /// How many instances all apps ask for. Counted on recovery and updated with each change.
     pub instance_count: u64,
     /// Version of the root group: the time of the last change to any app or group.
     pub version: Version,
