@@ -122,6 +122,8 @@ fn app(index: u64, instances: u64) -> Value {
 
 fn app_with_volume(index: u64) -> Value {
     let mut app = app(index, 1);
+    // An operation's cost grows with its agent's volumes, so both sizes put ten on each agent.
+    app["cpus"] = json!(2.4);
     let volume = json!({"containerPath": "data", "mode": "RW", "persistent": {"size": 1}});
     app["container"] = json!({"type": "MESOS", "volumes": [volume]});
     app
