@@ -301,7 +301,7 @@ impl<D: LogReader> RaftDriver<D> {
         inputs: impl IntoIterator<Item = DriverInput>,
     ) -> DriverOutput {
         let mut output = DriverOutput::default();
-        self.count_quiet_ticks(now);
+        self.apply_idle_ticks(now);
         for input in inputs {
             self.handle_input(now, input, &mut output);
         }
@@ -430,7 +430,7 @@ impl<D: LogReader> RaftDriver<D> {
     }
 
     // These ticks passed before the step's inputs arrived, and are not part of a pause.
-    fn count_quiet_ticks(&mut self, now: Duration) {
+    fn apply_idle_ticks(&mut self, now: Duration) {
         let deadline = self.deadline();
         while self.next_tick < deadline && self.next_tick <= now {
             self.next_tick += self.config.tick;
