@@ -3,7 +3,10 @@
 # an engine answers or can be started, as processes alone otherwise.
 set -eu
 cd "$(dirname "$0")/.."
-if scripts/docker.sh && scripts/test-image.sh; then
+if ! scripts/docker.sh; then
+    # Without options, agents run images themselves if they can.
+    set --
+elif scripts/test-image.sh; then
     set -- --demo-image=tepui-test:1
 else
     set -- --containerizers=process
