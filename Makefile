@@ -23,7 +23,7 @@ run: ## Build, start a cluster on 127.0.0.1, run a small workload, and keep runn
 	@scripts/build.sh --profile quick $(SHIPPED)
 	@scripts/run.sh
 
-test: ## Install missing dependencies and run all tests
+test: ## Install missing dependencies and run all tests but the slow suites
 	@scripts/setup.sh test
 	@scripts/docker.sh
 	@scripts/test.sh
@@ -66,7 +66,7 @@ setup:
 	@scripts/setup.sh
 
 ##@ Checks that CI runs, besides test
-.PHONY: lint lint-deploy lint-web fresh test-web test-jvm test-python
+.PHONY: lint lint-deploy lint-web test-web-quick test-python
 
 lint: setup ## Check formatting and run clippy and the Python and shell linters, as in CI
 	scripts/lint-scripts.sh
@@ -80,6 +80,28 @@ lint-deploy: ## Lint and validate the packaging, playbooks, formula and template
 lint-web: ## Lint the console, and check that web/dist is up to date; requires Node
 	@scripts/web.sh --check
 
+test-web-quick: ## Run the console's unit tests, and those of its login and cluster pages in Chromium; requires Node
+	@scripts/setup.sh web
+	@scripts/web.sh --test-quick
+
+test-python: setup ## Test the Python client, and the gRPC API with stock clients, on real clusters
+	@clients/python/test.sh
+
+##@ Slow suites
+.PHONY: release-check test-slow fresh test-web test-jvm test-upgrade test-discovery test-provisioner test-dcos test-v0 test-clients test-elasticity test-shop test-analytics test-arrays test-mpi test-chaos torture sim exact fuzz
+
+SUITES ?= test-packages test-images test-init test-shop-hosts test-deploy test-ansible test-salt test-templates test-zabbix test-cgroup2 \
+	test-slow fresh test-web test-jvm \
+	test-upgrade test-discovery test-provisioner test-dcos test-v0 test-clients test-elasticity test-shop test-analytics test-arrays test-mpi test-chaos sim exact fuzz
+
+release-check: ## Run all slow suites (or SUITES) against one make dist; run it again to resume; requires root
+	@PROFILE=$(PROFILE) scripts/release-check.sh $(SUITES)
+
+test-slow: ## Run the Rust tests that make test skips: random crashes, image builds, ZooKeeper, Prometheus and chronos-python
+	@scripts/setup.sh test
+	@scripts/docker.sh
+	@scripts/test.sh --slow
+
 fresh: ## Test the setup of `make run` and `make test`, and a build, on a minimal Debian with only make
 	@scripts/fresh.sh
 
@@ -89,18 +111,6 @@ test-web: ## Run the console's end-to-end tests in Chromium; requires Node
 
 test-jvm: setup ## Test JVM frameworks, including Spark, on real clusters
 	@scripts/jvm.sh --test
-
-test-python: setup ## Test the Python client, and the gRPC API with stock clients, on real clusters
-	@clients/python/test.sh
-
-##@ Slow suites
-.PHONY: release-check test-upgrade test-discovery test-provisioner test-dcos test-v0 test-clients test-elasticity test-shop test-analytics test-arrays test-mpi test-chaos torture sim exact fuzz
-
-SUITES ?= test-packages test-images test-init test-shop-hosts test-deploy test-ansible test-salt test-templates test-zabbix test-cgroup2 \
-	test-upgrade test-discovery test-provisioner test-dcos test-v0 test-clients test-elasticity test-shop test-analytics test-arrays test-mpi test-chaos sim exact fuzz
-
-release-check: ## Run all slow suites (or SUITES) against one make dist; run it again to resume; requires root
-	@PROFILE=$(PROFILE) scripts/release-check.sh $(SUITES)
 
 # FROM=COMMIT selects a release from tests/releases/releases.txt (default: the newest).
 test-upgrade: ## Test a rolling upgrade under load, from the previous release to the working tree

@@ -41,9 +41,9 @@ case ${1:-} in
     diff -rq dist "$scratch/dist" || stop "web/dist is out of date; run make web and commit the result"
     echo "web/dist is up to date"
     ;;
---test)
+--test | --test-quick)
     ../scripts/build-dev.sh
-    npm run --silent test
+    npm run --silent "${1#--}"
     ;;
-*) stop "unknown argument '$1'; expected --check, --test or no argument" ;;
+*) stop "unknown argument '$1'; expected --check, --test, --test-quick or no argument" ;;
 esac
