@@ -80,7 +80,7 @@ lint-deploy: ## Lint and validate the packaging, playbooks, formula and template
 lint-web: ## Lint the console, and check that web/dist is up to date; requires Node
 	@scripts/web.sh --check
 
-test-web-quick: ## Run the console's unit tests, and those of its login and cluster pages in Chromium; requires Node
+test-web-quick: ## Test the console's login and cluster pages in Chromium; requires Node
 	@scripts/setup.sh web
 	@scripts/web.sh --test-quick
 
