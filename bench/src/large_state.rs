@@ -128,7 +128,8 @@ pub(crate) fn put_agent_op(agent_id: &str, index: usize) -> Result<Kind> {
         agent_id: agent_id.to_owned(),
         state: log::AgentState::Admitted as i32,
         info_payload: info.encode_to_vec().into(),
-        address: format!("10.{a}.{b}.{c}:5051"),
+        // The leader probes the hosts of silent agents, so this is a loopback port without a server.
+        address: format!("127.{a}.{b}.{c}:1"),
         version: "1.12.0".into(),
         capabilities: vec!["MULTI_ROLE".into(), "HIERARCHICAL_ROLE".into()],
         boot_id: format!("boot-{index}"),
