@@ -18,6 +18,8 @@ pub const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 pub const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The agents of a larger cluster take turns, which bounds the cost of pings.
 const PINGS_PER_ROUND: usize = 3000;
+/// The most probes that are unfinished at once. More silent hosts than that take turns too.
+const MAX_PROBES: usize = 1000;
 /// An agent is silent once a ping has been unanswered for this many rounds.
 const SILENT_ROUNDS: usize = 3;
 /// A host has failed after this many failed probes in a row: at most 1 + 3 + 2 x 2 seconds after its
@@ -70,6 +72,8 @@ struct Host {
     /// The rounds since the oldest unanswered ping, if there is one.
     unanswered: Option<usize>,
     is_probing: bool,
+    /// The round in which its latest probe started.
+    probed_in: usize,
     /// The latest probes in a row that found the host not serving, and that found it down.
     failed_probes: u32,
     down_probes: u32,
@@ -107,10 +111,16 @@ impl HostMonitor {
         }
     }
 
-    /// Stops monitoring the silent agents that are no longer admitted.
-    pub fn retain_admitted(&mut self, is_admitted: impl Fn(&AgentId) -> bool) {
-        self.hosts
-            .retain(|id, host| !host.is_silent_for(0) || is_admitted(id));
+    /// Removes the agents that are no longer admitted from a round's `probes`, and stops monitoring
+    /// them.
+    pub fn retain_admitted(
+        &mut self,
+        probes: &mut Vec<AgentId>,
+        is_admitted: impl Fn(&AgentId) -> bool,
+    ) {
+        for agent in probes.extract_if(.., |it| !is_admitted(it)) {
+            self.hosts.remove(&agent);
+        }
     }
 
     /// Returns the number of rounds in which every agent is pinged once.
@@ -122,15 +132,23 @@ impl HostMonitor {
     pub fn next_round(&mut self) -> Round {
         let (period, mut round) = (self.ping_period(), Round::default());
         self.round += 1;
+        let (mut waiting, mut unfinished) = (Vec::new(), 0);
         for (index, (id, host)) in self.hosts.iter_mut().enumerate() {
             let is_turn = (self.round + index).is_multiple_of(period);
             host.unanswered = host.unanswered.map(|it| it + 1).or(is_turn.then_some(0));
             if is_turn {
                 round.pings.push(id.clone());
             }
-            if host.is_silent_for(0) && !std::mem::replace(&mut host.is_probing, true) {
-                round.probes.push(id.clone());
+            if host.is_probing {
+                unfinished += 1;
+            } else if host.is_silent_for(0) {
+                waiting.push((id, host));
             }
+        }
+        waiting.sort_by_key(|(_, host)| host.probed_in);
+        for (id, host) in waiting.into_iter().take(MAX_PROBES - unfinished) {
+            (host.is_probing, host.probed_in) = (true, self.round);
+            round.probes.push(id.clone());
         }
         round
     }
@@ -198,6 +216,26 @@ mod tests {
             }
         }
         assert_eq!(monitor.silent().len(), 15_000);
+    }
+
+    #[test]
+    fn many_silent_hosts_take_turns_and_removed_ones_are_forgotten() {
+        let mut monitor = HostMonitor::default();
+        (0..3 * MAX_PROBES).for_each(|it| monitor.record_heard(&it.to_string().as_str().into()));
+        (0..SILENT_ROUNDS).for_each(|_| drop(monitor.next_round()));
+        for _ in 0..3 * FAILED_PROBES {
+            let probes = monitor.next_round().probes;
+            assert_eq!(probes.len(), MAX_PROBES);
+            assert!(monitor.next_round().probes.is_empty());
+            for due in probes {
+                monitor.record_probe(&due, HostState::Down);
+            }
+        }
+        assert_eq!(monitor.not_serving().len(), 3 * MAX_PROBES);
+        let mut probes = monitor.next_round().probes;
+        monitor.retain_admitted(&mut probes, |_| false);
+        assert!(probes.is_empty());
+        assert_eq!(monitor.silent().len(), 2 * MAX_PROBES);
     }
 
     #[test]

@@ -139,12 +139,12 @@ async fn monitor_term(app: &AppContext, producer: &InputSender<ReplicaEvent>) ->
         for (agent, state) in std::iter::from_fn(|| probes.try_join_next()).flatten() {
             monitor.record_probe(&agent, state);
         }
-        let due = ping_agents(app, &mut monitor);
+        let mut due = ping_agents(app, &mut monitor);
         // While all agents answer, the view's thread is left asleep.
         if !due.is_empty() {
             let view = app.view.snapshot().await?;
-            monitor.retain_admitted(|it| is_admitted(&view, it));
-            for agent in due.into_iter().filter(|it| is_admitted(&view, it)) {
+            monitor.retain_admitted(&mut due, |it| is_admitted(&view, it));
+            for agent in due {
                 let (view, permits) = (view.clone(), permits.clone());
                 probes.spawn(async move {
                     let _permit = permits.acquire().await;

@@ -104,8 +104,10 @@ impl MasterProcess {
                 monitor.hosts.record_heard(agent);
             }
         }
-        let round = monitor.hosts.next_round();
-        monitor.hosts.retain_admitted(|it| is_admitted(state, it));
+        let mut round = monitor.hosts.next_round();
+        monitor
+            .hosts
+            .retain_admitted(&mut round.probes, |it| is_admitted(state, it));
         for agent in round.probes {
             let result = probe(core, master.host_id(), state, &agent);
             monitor.probes.extend(result.map(|it| (agent, it)));
