@@ -1,7 +1,7 @@
 //! A cluster of the built binaries on loopback, with real tasks, and a browser that looks at it.
 
 import { spawn } from 'node:child_process';
-import { chmodSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { chmodSync, mkdtempSync, openSync, readdirSync, readFileSync, readlinkSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -208,6 +208,14 @@ export class Cluster {
     for (const address of [...(this.services ?? []), ...(this.jobs ?? [])]) if (this.processes.has(address)) this.kill(address);
     await this.empty().catch((problem) => console.error(`tasks may be left: ${problem}`));
     for (const child of this.processes.values()) child.kill('SIGKILL');
+    // A teardown ends tasks at the master first, and those in their grace period would outlive the agents.
+    for (const pid of readdirSync('/proc').filter(Number)) {
+      try {
+        if (readlinkSync(`/proc/${pid}/cwd`).startsWith(`${this.folder}/`)) process.kill(Number(pid), 'SIGKILL');
+      } catch {
+        // It has exited, or is another user's.
+      }
+    }
     // Who watches over a task still writes down how that ended.
     await until('the removal of its folder', () => {
       rmSync(this.folder, { recursive: true, force: true });
