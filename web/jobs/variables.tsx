@@ -12,7 +12,7 @@ export function Variables({ draft }: { draft: Draft }) {
       show={(at) => (
         <>
           <Text draft={draft} at={[...at, 'name']} label="Variable name" isKept />
-          <Text draft={draft} at={[...at, 'value']} label="Variable value" isKept />
+          <Text draft={draft} at={[...at, 'value']} label="Variable value" lines={1} isKept />
         </>
       )}
     />

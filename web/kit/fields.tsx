@@ -74,16 +74,20 @@ export function Part({ title, hint, children }: { title: string; hint?: string; 
 /** For names and commands. */
 export const plainText = { spellcheck: false, autocomplete: 'off' } as const;
 
-/** The field is left out while nothing is written, unless `isKept`: an empty text is one, too. */
-export function Text({ lines = 1, isKept, ...it }: Common & { lines?: number; isKept?: boolean }) {
+const MAX_ROWS = 8;
+
+const rowsFor = (text: string): number => Math.min(MAX_ROWS, text.split('\n').length);
+
+/** The field is left out while it is empty, unless `isKept`. Set `lines` if it may hold line breaks: an `<input>` drops them. */
+export function Text({ lines, isKept, ...it }: Common & { lines?: number; isKept?: boolean }) {
   const value = read(it.draft.value, it.at);
   const common = { ...plainText, value: typeof value === 'string' ? value : '' };
   const take = (text: string) => put(it.draft, [it.at, text || isKept ? text : undefined]);
   return (
     <Labelled {...it}>
       {(marks) =>
-        lines > 1 ? (
-          <textarea {...common} {...marks} rows={lines} onInput={(event) => take(event.currentTarget.value)} />
+        lines ? (
+          <textarea {...common} {...marks} rows={Math.max(lines, rowsFor(common.value))} onInput={(event) => take(event.currentTarget.value)} />
         ) : (
           <input {...common} {...marks} onInput={(event) => take(event.currentTarget.value)} />
         )
@@ -173,8 +177,9 @@ export function NamedValues({ draft, at, what }: PairsProps) {
             value={name}
             onInput={(event) => replace(index, [event.currentTarget.value, value])}
           />
-          <input
+          <textarea
             {...plainText}
+            rows={typeof value === 'string' ? rowsFor(value) : 1}
             aria-label={`${title} value`}
             placeholder="Value"
             disabled={typeof value !== 'string'}

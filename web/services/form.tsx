@@ -150,7 +150,7 @@ function HealthChecks({ draft }: { draft: Draft }) {
             <>
               <Choice draft={draft} at={[...at, 'protocol']} label="Check type" of={CHECKS} onChange={(now) => takeProtocol(draft, at, now)} />
               {protocol.includes('HTTP') && <Text draft={draft} at={[...at, 'path']} label="Path" />}
-              {protocol === 'COMMAND' ? <Text draft={draft} at={[...at, 'command', 'value']} label="Check command" /> : seconds(at, 'portIndex', 'Port index')}
+              {protocol === 'COMMAND' ? <Text draft={draft} at={[...at, 'command', 'value']} label="Check command" lines={1} /> : seconds(at, 'portIndex', 'Port index')}
               {seconds(at, 'gracePeriodSeconds', 'Grace period (seconds)')}
               {seconds(at, 'intervalSeconds', 'Interval (seconds)')}
               {seconds(at, 'timeoutSeconds', 'Timeout (seconds)')}

@@ -231,12 +231,13 @@ test('why does it not start?', async () => {
 });
 
 test('a form changes what it shows, and nothing else', async () => {
-  await define({ name: 'kept', command: 'true', fetch: [{ uri: 'file:///etc/hostname' }], highPriority: true, retryBackoff: 2, environmentVariables: [{ name: 'LEVEL', value: 'info' }] });
+  await define({ name: 'kept', command: 'true', fetch: [{ uri: 'file:///etc/hostname' }], highPriority: true, retryBackoff: 2, environmentVariables: [{ name: 'LEVEL', value: 'info\ndebug' }] });
   await cluster.jobAsk('job/kept', 'PUT');
   await until('a success', async () => (await job('kept')).successCount === 1);
   const before = await job('kept');
   await link('kept').click();
   await button('Edit').click();
+  assert.equal(await label('Variable value').inputValue(), 'info\ndebug');
   await label('Memory (MB)').fill('32');
   await button('Preview').click();
   await page.getByRole('region', { name: 'Diff' }).getByText('"mem": 32').waitFor();
