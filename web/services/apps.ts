@@ -54,7 +54,7 @@ function add(to: Totals, it: App): void {
   to.apps += 1;
   to.instances += wanted;
   to.running += Math.min(it.running, wanted);
-  to.healthy += it.healthy;
+  to.healthy += Math.min(it.healthy, wanted);
   to.unhealthy += it.unhealthy;
   to.checked ||= it.checked ?? false;
   to.cpus += it.cpus * wanted;

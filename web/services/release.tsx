@@ -28,7 +28,7 @@ function CanaryFacts({ of }: { of: Canary }): JSX.Element {
 }
 
 /** The scheduler's text marks commands with backticks. */
-function Sentence({ text }: { text: string }): JSX.Element {
+export function Sentence({ text }: { text: string }): JSX.Element {
   const parts = `${text.charAt(0).toUpperCase()}${text.slice(1)}.`.split('`');
   return <>{parts.map((it, index) => (index % 2 === 1 ? <code key={index}>{it}</code> : it))}</>;
 }

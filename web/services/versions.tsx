@@ -3,7 +3,7 @@
 import { useEffect, useState } from 'preact/hooks';
 import { usePlace } from '../kit/address';
 import { ask } from '../kit/api';
-import type { Definition } from '../kit/definition';
+import { without, type Definition } from '../kit/definition';
 import { Act } from '../kit/dialog';
 import { changed, Diff } from '../kit/diff';
 import { Loading, Problem } from '../kit/notice';
@@ -21,9 +21,16 @@ const SHOWN = 10;
 /** A version never changes. */
 const read = new Map<string, Promise<Definition>>();
 
+/** Any update, even scaling, makes the default port of a health check explicit. That is not a change. */
+function withoutDefaultPorts(app: Definition): Definition {
+  if (!Array.isArray(app.healthChecks)) return app;
+  const checks = app.healthChecks as Definition[];
+  return { ...app, healthChecks: checks.map((it) => (it.portIndex === 0 && it.port === undefined ? without(it, ['portIndex']) : it)) };
+}
+
 function definitionOf(app: string, version: string): Promise<Definition> {
   const address = call(pathOf(app, `versions/${version}`));
-  const known = read.get(address) ?? ask<object>(address).then(plain);
+  const known = read.get(address) ?? ask<object>(address).then(plain).then(withoutDefaultPorts);
   read.set(address, known);
   known.catch(() => read.delete(address));
   return known;

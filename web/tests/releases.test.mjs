@@ -175,6 +175,10 @@ test('a release runs its preDeploy command, and waits for the promotion of its c
   await button('Edit').click();
   await button('JSON or YAML').click();
   assert.equal(JSON.parse(await label('JSON or YAML definition').inputValue()).release, undefined);
+  await visit('');
+  await text(/1 of 1 instance running:\s*1 healthy/).waitFor();
+  await visit('deployments');
+  await text('/shop/web waits for promotion').waitFor();
   await visit('apps/shop/web');
   await button('Promote', release()).click();
   await button('Promote', dialog()).click();
@@ -242,6 +246,30 @@ test('YAML keeps text as typed, and its errors name the line', async () => {
   await heading('/typed').waitFor();
   const { cmd, mem, env } = await app('/typed');
   assert.deepEqual({ cmd, mem, env }, { cmd: 'true', mem: 1536, env: { VERSION: '1.10', MODE: '0755', mem: '1G' } });
+});
+
+test('a variable keeps its line breaks when it is edited and shown', async () => {
+  await define({ id: '/lines', cmd: 'true', instances: 0, env: { EDITED: 'a\nb', KEPT: 'c\r\nd\n' } });
+  await visit('edit/lines');
+  await label('Variable value').first().press('Control+End');
+  await page.keyboard.type('!');
+  await button('Save changes').click();
+  await heading('/lines').waitFor();
+  assert.deepEqual((await app('/lines')).env, { EDITED: 'a\nb!', KEPT: 'c\r\nd\n' });
+  await visit('apps/lines?tab=configuration');
+  assert.equal(await text('EDITED=').innerText(), 'EDITED=a\nb!');
+});
+
+test('a failing service is down in Routes until it is scaled to zero, which changes only its instances', async () => {
+  await define({ id: '/failing', cmd: 'exit 3', backoffSeconds: 300, healthChecks: [{ protocol: 'MESOS_HTTP' }] });
+  await until('a failure', async () => (await app('/failing')).lastTaskFailure);
+  await page.goto(`http://${cluster.masters[0]}/ui/routes`);
+  const route = page.getByRole('row').filter({ hasText: '/failing' }).filter({ hasText: '0 of 0 ready' });
+  await text('down', route).waitFor();
+  await cluster.serviceAsk('v2/apps/failing?force=true', 'PUT', { instances: 0 });
+  await text('idle', route).waitFor();
+  await visit('apps/failing?tab=versions');
+  await page.getByRole('cell', { name: 'instances', exact: true }).waitFor();
 });
 
 // The last, because its task cannot start: the agent runs no containers.

@@ -12,6 +12,7 @@ import { Command, Shape, State, type Mark } from '../../kit/small';
 import { ExternalLink } from '../../kit/url';
 import { serviceAddress } from '../../services/links';
 import type { Route, Routes } from '../rows';
+import { useSummary } from '../schedulers';
 
 const POLL_SECONDS = 3;
 
@@ -25,15 +26,16 @@ interface RouteRow extends Route {
 
 const backendsOf = (it: Route): number => it.ready + it.starting + it.draining + it.unreachable;
 
-function stateOf(it: Route): string {
+/** `wanted` has the services that should have instances. One that keeps failing has no backends between its launches. */
+function stateOf(it: Route, wanted: Set<string>): string {
   if (it.errors?.length && !it.urls?.length) return 'disabled';
-  if (backendsOf(it) === 0 && !it.urls?.length) return 'idle';
+  if (backendsOf(it) === 0 && !it.urls?.length && !wanted.has(it.service ?? '')) return 'idle';
   if (it.ready === 0) return 'down';
   return it.starting + it.unreachable > 0 ? 'degraded' : 'ready';
 }
 
-const rowsOf = (it: Route): RouteRow[] =>
-  (it.urls?.length ? it.urls : [undefined]).map((url, at) => ({ ...it, key: `${it.key} ${at}`, url, state: stateOf(it) }));
+const rowsOf = (it: Route, wanted: Set<string>): RouteRow[] =>
+  (it.urls?.length ? it.urls : [undefined]).map((url, at) => ({ ...it, key: `${it.key} ${at}`, url, state: stateOf(it, wanted) }));
 
 function Name({ of }: { of: Route }): JSX.Element {
   const address = of.service ? serviceAddress(of.service) : to(['tasks'], { where: `framework=${of.framework} name=${quoted(of.name)}` });
@@ -95,6 +97,8 @@ export default function Page(): JSX.Element {
   const isNarrowed = q !== undefined && isCapped(all.value.value);
   const narrowed = useAnswer<Routes>(isNarrowed ? call('tepui/v1/routes', { q }) : undefined, POLL_SECONDS);
   const { value, problem } = isNarrowed ? narrowed : all;
+  const services = useSummary('services') ?? [];
+  const wanted = new Set(services.filter((it) => it.mark !== 'ended').map((it) => it.name));
   const table = value.value;
   const errors = table?.routes.flatMap((route) => (route.errors ?? []).map((text) => ({ route, text }))) ?? [];
   return (
@@ -118,7 +122,7 @@ export default function Page(): JSX.Element {
       )}
       <Browse<RouteRow>
         title="Routes"
-        list={{ rows: table?.routes.flatMap(rowsOf), problem: problem.value }}
+        list={{ rows: table?.routes.flatMap((it) => rowsOf(it, wanted)), problem: problem.value }}
         example="shop, state=down"
         columns={columns}
         always={[]}

@@ -146,6 +146,7 @@ function Members({ directory }: { directory: Directory }) {
           },
         ]}
       />
+      {rows.length === 0 && <Notice title="No members that you manage" />}
       {provider && (
         <Facts
           of={[

@@ -11,6 +11,7 @@ import { useEvents } from '../happened';
 import { call } from '../links';
 import { apps, deployments, useFollowed, type App } from '../live';
 import { Actions, targetOf, type Action, type Step } from '../plan';
+import { Sentence } from '../release';
 import { timeOf } from '../rows';
 import { AppLink } from '../small';
 
@@ -70,7 +71,8 @@ function Steps({ of, known }: { of: Deployment; known: Map<string, App> }) {
 }
 
 function One({ of, known }: { of: Deployment; known: Map<string, App> }) {
-  const name = nameOf([...of.affectedApps, ...of.affectedPods]);
+  const ids = [...of.affectedApps, ...of.affectedPods];
+  const name = nameOf(ids);
   const more = deployments.value.find((it) => it.id === of.id);
   const waits = (more?.waits_for ?? []).length > 0;
   return (
@@ -97,6 +99,16 @@ function One({ of, known }: { of: Deployment; known: Map<string, App> }) {
         </div>
       </div>
       <Steps of={of} known={known} />
+      {ids.map((id) => {
+        const release = known.get(id)?.release;
+        if (release?.deployment !== of.id) return null;
+        const { canary } = release;
+        return (
+          <p key={id}>
+            <strong>{canary && canary.ready >= canary.instances ? `${id} waits for promotion` : id}:</strong> <Sentence text={release.text} />
+          </p>
+        );
+      })}
     </article>
   );
 }

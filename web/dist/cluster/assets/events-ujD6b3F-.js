@@ -1,1 +1,0 @@
-import{I as e}from"./index-DnBEchxt.js";import{Events as t}from"./events-CqmWAYdd.js";import{t as n}from"./preact-DvbPBA2G.js";function r(){return n(`div`,{class:`page full`,children:[n(e,{title:`Events`}),n(t,{})]})}export{r as default};
