@@ -92,8 +92,8 @@ export function Pane({ source, stream, at, title, of, kept }: PaneProps) {
   useLayoutEffect(() => {
     if (!follows.current) frame.current?.querySelector('.marked')?.scrollIntoView({ block: 'center' });
   }, [at, blocks.length > 0]);
-  const scroll = async () => {
-    const element = frame.current!;
+  const scroll = async (event: Event) => {
+    const element = event.currentTarget as HTMLElement;
     const isUp = element.scrollTop < last.current - 2;
     last.current = element.scrollTop;
     if (element.scrollHeight - element.scrollTop - element.clientHeight < 24) follows.current = output.isAtEnd;

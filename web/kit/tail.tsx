@@ -49,8 +49,8 @@ export function Tail({ label, address }: { label: string; address: (offset: numb
   useLayoutEffect(() => {
     if (follows.current && frame.current) frame.current.scrollTop = frame.current.scrollHeight;
   }, [text]);
-  const scroll = () => {
-    const { scrollHeight, scrollTop, clientHeight } = frame.current!;
+  const scroll = (event: Event) => {
+    const { scrollHeight, scrollTop, clientHeight } = event.currentTarget as HTMLElement;
     follows.current = scrollHeight - scrollTop - clientHeight < 24;
   };
   if (problem?.status === 404 && !text) {

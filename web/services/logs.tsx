@@ -59,8 +59,8 @@ function Lines({ tasks, filter }: { tasks: [task: string, agent: string][]; filt
     if (!paused && frame.current) frame.current.scrollTop = frame.current.scrollHeight;
   }, [all, wanted, paused, wrap.value]);
   useEffect(() => setPaused(undefined), [wanted]);
-  const scroll = () => {
-    const { scrollHeight, scrollTop, clientHeight } = frame.current!;
+  const scroll = (event: Event) => {
+    const { scrollHeight, scrollTop, clientHeight } = event.currentTarget as HTMLElement;
     setPaused(scrollHeight - scrollTop - clientHeight < 24 ? undefined : all);
   };
   const [problem] = tails.problems.value;
