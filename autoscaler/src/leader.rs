@@ -77,12 +77,12 @@ struct Leader<'a> {
 
 impl Leader<'_> {
     async fn run(mut self) -> Result<Infallible> {
-        let (config, api, metrics) = (self.config, &self.cluster.api, self.metrics);
-        let masters = self.cluster.state.masters.join(",");
+        let (config, metrics) = (self.config, self.metrics);
+        let masters = &self.cluster.state.masters.join(",");
         let mut provider_calls = FuturesUnordered::new();
         let mut agent_actions = Vec::new();
         let mut read_error = None;
-        let mut cycle = Box::pin(Poller::new().poll(api, Vec::new()));
+        let mut cycle = Box::pin(Poller::new().poll(self.api(), Vec::new()));
         loop {
             let mut idle_poller = None;
             let input = tokio::select! {
@@ -100,16 +100,26 @@ impl Leader<'_> {
             if let Some(input) = input {
                 for action in self.step(input).await? {
                     match ProviderCall::new(config, &action) {
-                        Some(call) => provider_calls.push(call.run(api, &masters, metrics)),
+                        Some(call) => {
+                            let api = self.api();
+                            let run = async move { call.run(&api, masters, metrics).await };
+                            provider_calls.push(run);
+                        }
                         None => agent_actions.push(action),
                     }
                 }
             }
             if let Some(poller) = idle_poller {
-                cycle = Box::pin(poller.poll(api, std::mem::take(&mut agent_actions)));
+                cycle = Box::pin(poller.poll(self.api(), std::mem::take(&mut agent_actions)));
             }
             self.update_status(read_error.clone());
         }
+    }
+
+    /// Returns a client for the current masters, which may have replaced the configured ones.
+    fn api(&self) -> Api {
+        let known = self.term.state.masters().into_iter().rev();
+        known.fold(self.cluster.api.clone(), |api, master| api.first(master))
     }
 
     /// Steps the state machine, stores its writes, reports its events and returns its actions.
@@ -172,19 +182,19 @@ impl Poller {
     }
 
     /// Sends `actions` to the masters, and then makes the next observation.
-    async fn poll(mut self, api: &Api, actions: Vec<Action>) -> (Poller, Result<Observation>) {
-        self.calls.send(api, &actions).await;
+    async fn poll(mut self, api: Api, actions: Vec<Action>) -> (Poller, Result<Observation>) {
+        self.calls.send(&api, &actions).await;
         tokio::time::sleep_until(self.next_observation.into()).await;
         let started = Instant::now();
         self.next_observation = started + OBSERVATION_INTERVAL;
-        let mut result = observer::read_agents_and_quotas(api).await;
+        let mut result = observer::read_agents_and_quotas(&api).await;
         if let Ok(observation) = &mut result {
             // Keep the masters of a large cluster busy for at most a third of the time. One read
             // that waited for an election must not cause a long pause.
             let interval = (3 * started.elapsed()).min(Duration::from_secs(10));
             self.next_observation = self.next_observation.max(started + interval);
             observation.warnings.extend(self.calls.warnings());
-            if let Err(error) = observer::read_workloads(api, observation).await {
+            if let Err(error) = observer::read_workloads(&api, observation).await {
                 result = Err(error);
             }
         }

@@ -58,6 +58,7 @@ mod public_api_7a815cf6;
 mod release_commands;
 mod released_volumes;
 mod releases;
+mod replaced_masters;
 mod restarts;
 mod restored_services;
 mod run_steps;

@@ -12,6 +12,7 @@ use tepui_framework_machine::{
     feature_gate::{self, Candidates},
 };
 use tepui_operator_api::Api;
+use tepui_scheduler_api::state::State;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A new leader waits for the first list, so this can delay a failover.
@@ -46,6 +47,7 @@ pub(crate) fn supported_version<S: Scheduler>() -> u32 {
 /// Returns a stream that asks the masters for the candidates for as long as it is polled.
 pub(crate) fn poll_candidates<T>(
     options: &RuntimeOptions<T>,
+    state: &State,
     keys: &StateKeys,
 ) -> anyhow::Result<CandidateStream> {
     let api = operator_client(
@@ -53,12 +55,15 @@ pub(crate) fn poll_candidates<T>(
         options.tls.as_ref(),
         options.credentials.as_ref(),
     )?;
-    let start = (api, keys.leader.clone(), Duration::ZERO);
-    let lists = stream::unfold(start, |(api, leader_key, delay)| async move {
+    let start = (api, state.clone(), keys.leader.clone(), Duration::ZERO);
+    let lists = stream::unfold(start, |(api, state, leader_key, delay)| async move {
         tokio::time::sleep(delay).await;
-        let list = list_candidates(&api, &leader_key).await;
+        // The configured masters may have been replaced.
+        let known = state.masters().into_iter().rev();
+        let current = known.fold(api.clone(), |api, master| api.first(master));
+        let list = list_candidates(&current, &leader_key).await;
         let list = list.map_err(|error| format!("{error:#}"));
-        Some((list, (api, leader_key, POLL_INTERVAL)))
+        Some((list, (api, state, leader_key, POLL_INTERVAL)))
     });
     Ok(lists.boxed())
 }

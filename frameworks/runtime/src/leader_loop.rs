@@ -163,7 +163,7 @@ impl<S: SendScheduler> LeaderLoop<S> {
                 .await
                 .map_err(commit_error_to_term_end)?;
         }
-        let mut candidates = features::poll_candidates(options, &writer.keys)
+        let mut candidates = features::poll_candidates(options, &writer.state, &writer.keys)
             .map_err(|error| TermEnd::Failed(format!("{error:#}")))?;
         if journal.feature_gate().has_pending_features()
             && let Some(list) = candidates.next().await

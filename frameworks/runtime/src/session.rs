@@ -163,6 +163,7 @@ impl MasterSession {
 
     fn subscribe(&mut self, info: wire::FrameworkInfo) -> Result<Session> {
         self.roles.clone_from(&info.roles);
+        self.options.masters = self.writer.state.masters();
         let mut options = self.options.clone();
         let principal = options.credentials.as_ref().map(|it| it.principal.clone());
         let value = self.framework_id.clone();
@@ -208,6 +209,12 @@ impl MasterSession {
                 // Drop queued calls: the offers and tasks they refer to may be stale after
                 // reconnecting.
                 self.calls.clear();
+                // A session learns of masters only when it subscribes, whereas the state client does
+                // with each renewal of the lease.
+                let masters = self.writer.state.masters();
+                if masters.iter().any(|it| !self.options.masters.contains(it)) {
+                    (self.session, self.pending_update) = (None, None);
+                }
                 SchedulerInput::Disconnected
             }
             Event::Offers(offers) => SchedulerInput::Offers(offers),

@@ -526,7 +526,7 @@ struct LinkWriter {
     /// The permit and deadline of a pending invitation. It is released when the agent is registered
     /// or rejected, or at the deadline.
     invitation: Option<(OwnedSemaphorePermit, Instant)>,
-    /// The leader information last sent while the link was idle.
+    /// The leader information last sent.
     announced_leader: Option<Leader>,
     /// Whether the final message has been produced.
     is_closed: bool,
@@ -545,6 +545,9 @@ impl LinkWriter {
     /// Returns `None` when the link ends.
     async fn next_batch(&mut self) -> Option<Vec<u8>> {
         let mut batch = Vec::new();
+        if let Some(message) = self.announce_changed_masters() {
+            grpc_framing::append_message(&message, &mut batch);
+        }
         while !self.is_closed
             && (batch.is_empty() || batch.len() < links::BATCH_BYTES && self.has_queued_message())
         {
@@ -560,6 +563,24 @@ impl LinkWriter {
             }
         }
         (!batch.is_empty()).then_some(batch)
+    }
+
+    /// Repeats a session's invitation if the masters have changed, so that the agent links to those
+    /// that may lead next. It follows the next message or ping, which spreads the new connections.
+    fn announce_changed_masters(&mut self) -> Option<MasterMessage> {
+        let (_, term) = self.active_stream.as_ref().filter(|_| !self.is_closed)?;
+        let leader = self.announced_leader.as_mut()?;
+        let leadership = self.leadership.borrow();
+        if leader.masters == leadership.masters {
+            return None;
+        }
+        leader.masters.clone_from(&leadership.masters);
+        drop(leadership);
+        let fence = self.term_fence.borrow().clone();
+        Some(MasterMessage {
+            fence: Some(fence.filter(|fence| fence.term == *term)?),
+            kind: Some(Kind::Leader(leader.clone())),
+        })
     }
 
     /// Returns whether another message from the state machine is already queued.
@@ -742,6 +763,7 @@ impl LinkWriter {
             masters: self.leadership.borrow().masters.clone(),
             own: own_address,
         };
+        self.announced_leader = Some(leader.clone());
         Some(Box::new(MasterMessage {
             fence: Some(fence),
             kind: Some(Kind::Leader(leader)),

@@ -12,6 +12,7 @@ use crate::{
     flow_control::input_queue::{ConnectionClass, InputSender},
     shell::{
         dispatcher::{WatchItem, WatchReceiver},
+        leadership::LeadershipStatus,
         machine_thread::ReplicaEvent,
     },
 };
@@ -492,6 +493,7 @@ impl State for StateService {
                 .connect(connection, ConnectionClass::Client),
             events,
             snapshot: None,
+            masters: self.app.leadership.borrow().masters.clone(),
         };
         let watchers = &self.app.state_watchers;
         watchers.insert(connection, principal.clone(), prefix.clone(), &request);
@@ -586,12 +588,14 @@ struct WatchSession {
     events: WatchReceiver,
     /// Remaining parts of the initial snapshot; `None` once the last part has been sent.
     snapshot: Option<mpsc::Receiver<wire::SnapshotPart>>,
+    /// The cluster's masters when the watch began.
+    masters: Vec<String>,
 }
 
 impl WatchSession {
     /// Waits for the initial snapshot, which is always the first event.
     async fn await_snapshot(&mut self, permit: OwnedSemaphorePermit) -> Result<(), Status> {
-        let first = self.recv_event().await?;
+        let first = to_event(self.events.recv().await)?;
         let StateEvent::Snapshot {
             variables,
             revision,
@@ -615,7 +619,7 @@ impl WatchSession {
             set,
             expunged,
             revision,
-        } = self.recv_event().await?
+        } = self.recv_change().await?
         {
             Kind::Change(wire::Change {
                 revision,
@@ -628,18 +632,32 @@ impl WatchSession {
         Ok(wire::WatchEvent { kind: Some(kind) })
     }
 
-    async fn recv_event(&mut self) -> Result<StateEvent, Status> {
-        match self.events.recv().await {
-            Ok(WatchItem::Event(event)) => Ok(event),
-            Ok(WatchItem::Close(status, reason)) => {
-                let ended = || Status::unavailable("the watch was closed: restart the watch");
-                Err(stream_close_status(status, &reason).unwrap_or_else(ended))
+    /// Ends the watch when a master joins. Only a response's metadata names the masters, and a
+    /// standby may make no other request before all those that it knows are gone.
+    async fn recv_change(&mut self) -> Result<StateEvent, Status> {
+        let mut leadership = self.app.leadership.clone();
+        let has_new_master =
+            |status: &LeadershipStatus| status.masters.iter().any(|it| !self.masters.contains(it));
+        tokio::select! {
+            item = self.events.recv() => to_event(item),
+            true = async { leadership.wait_for(has_new_master).await.is_ok() } => {
+                Err(Status::unavailable("a master has joined: restart the watch"))
             }
-            Err(true) => Err(slow_reader_error()),
-            Err(false) => Err(Status::unavailable(
-                "this master lost leadership: restart the watch",
-            )),
         }
+    }
+}
+
+fn to_event(item: Result<WatchItem, bool>) -> Result<StateEvent, Status> {
+    match item {
+        Ok(WatchItem::Event(event)) => Ok(event),
+        Ok(WatchItem::Close(status, reason)) => {
+            let ended = || Status::unavailable("the watch was closed: restart the watch");
+            Err(stream_close_status(status, &reason).unwrap_or_else(ended))
+        }
+        Err(true) => Err(slow_reader_error()),
+        Err(false) => Err(Status::unavailable(
+            "this master lost leadership: restart the watch",
+        )),
     }
 }
 

@@ -59,7 +59,7 @@ use crate::{
 };
 use bytes::Bytes;
 use parking_lot::MutexGuard;
-use std::{future::Future, sync::Arc, time::Duration};
+use std::{collections::HashSet, future::Future, sync::Arc, time::Duration};
 use tepui_proto::tepui::state::v1::{
     self as wire, state_client::StateClient, write_response::Outcome,
 };
@@ -209,6 +209,9 @@ struct StateInner {
     request_timeout: Duration,
     clock: Clock,
     clock_skew_monitor: clock_skew::ClockSkewMonitor,
+    configured_masters: Vec<String>,
+    /// The master that responded last, and then those that it named.
+    reported_masters: parking_lot::Mutex<Vec<String>>,
     /// Never held across an `await`.
     router: parking_lot::Mutex<RequestRouter>,
     /// The current generation and the result of connecting in it. Concurrent requests wait on the
@@ -301,7 +304,20 @@ impl State {
             clock_skew_monitor: clock_skew::ClockSkewMonitor::default(),
             router: parking_lot::Mutex::new(RequestRouter::new(&options.masters, rand::random())?),
             connection: tokio::sync::Mutex::default(),
+            configured_masters: options.masters,
+            reported_masters: parking_lot::Mutex::default(),
         })))
+    }
+
+    /// Returns the masters that this client knows: the last leader, the others that it named, and
+    /// the configured ones. Give them to a client that starts later, such as the session of a
+    /// standby that was elected, because the configured masters may be gone by then.
+    pub fn masters(&self) -> Vec<String> {
+        let mut masters = self.0.reported_masters.lock().clone();
+        masters.extend_from_slice(&self.0.configured_masters);
+        let mut seen = HashSet::new();
+        masters.retain(|master| seen.insert(master.clone()));
+        masters
     }
 
     /// Returns the current value of a variable, or `None` if it does not exist.
@@ -521,8 +537,10 @@ impl State {
                 self.0.clock_skew_monitor.check(response.metadata());
                 let masters = response.metadata().get(MASTERS_HEADER);
                 if let Some(masters) = masters.and_then(|it| it.to_str().ok()) {
-                    self.router()
-                        .update_masters(generation, &transport::parse_master_list(masters));
+                    let mut masters = transport::parse_master_list(masters);
+                    self.router().update_masters(generation, &masters);
+                    masters.insert(0, attempt.master);
+                    *self.0.reported_masters.lock() = masters;
                 }
                 return Ok(response.into_inner());
             }
