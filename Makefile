@@ -195,7 +195,7 @@ test-packages: ## Check the archive, the deb and the rpm, and their units on a t
 test-images: ## Test the container images and the Compose cluster; requires root and make dist
 	@tests/deploy/images/run.sh
 
-# STAGES="certificates rotation attribute images autoscaler replacement restore reinstall expiry gone alone" selects what runs after the installation (default: all).
+# STAGES="outage certificates rotation attribute images autoscaler replacement restore reinstall expiry gone alone" selects what runs after the installation (default: all).
 test-init: ## Start a cluster with `tepui init` and `join` on bare test hosts, and look after it; requires root and make dist
 	@scripts/docker.sh
 	@tests/deploy/init.sh $(STAGES)

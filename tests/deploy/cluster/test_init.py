@@ -183,6 +183,17 @@ def install():
     on("edge", "tepui agent list")
 
 
+def outage():
+    """The servers of the other hosts have started with only the first host's address."""
+    run("docker", "pause", container("m1"))
+    try:
+        wait_until("other schedulers lead", lambda: on("m2", "tepui service list; tepui job list; echo yes"))
+        assert on("m2", "tepui run -- echo hello") == "hello"
+    finally:
+        run("docker", "unpause", container("m1"))
+    wait_until("the doctor finds nothing", is_healthy)
+
+
 def certificates():
     def certificate():
         return on("edge", "cat /etc/tepui/host/lb.pem")
@@ -391,7 +402,7 @@ def gone():
 
 
 def main():
-    stages = {it.__name__: it for it in [certificates, rotation, attribute, images, autoscaler, replacement, restore, reinstall, expiry, gone, alone]}
+    stages = {it.__name__: it for it in [outage, certificates, rotation, attribute, images, autoscaler, replacement, restore, reinstall, expiry, gone, alone]}
     unknown = set(sys.argv[1:]) - set(stages)
     assert not unknown, f"unknown stages {unknown}; expected {list(stages)}"
     try:
