@@ -349,6 +349,26 @@ fn instances_newer_than_the_backup_are_replaced_as_in_an_upgrade() {
 }
 
 #[test]
+fn restored_deployment_does_not_wait_for_a_check_that_a_newer_task_lacks() {
+    for is_stateful in [false, true] {
+        let mut world = cluster();
+        let first = json!({"cmd": "serve", "cpus": 0.1, "mem": 16, "stateful": is_stateful,
+            "healthChecks": [{"protocol": "TCP"}]});
+        world.put_app("/web", first, "");
+        let backup = world.records.clone();
+        let next = json!({"cmd": "next", "healthChecks": []});
+        deploy(&mut world, "/web", next);
+        run_for(&mut world, 10);
+        restore(&mut world, backup);
+        run_for(&mut world, 60);
+        assert!(world.scheduler.view().state.deployments.is_empty());
+        let commands = world.cluster.tasks.values();
+        let commands = commands.map(|it| it.info.command.as_ref().unwrap().value());
+        assert_eq!(Vec::from_iter(commands), ["serve"]);
+    }
+}
+
+#[test]
 fn tasks_relaunched_since_the_backup_stay() {
     let mut world = cluster();
     deploy(&mut world, "/web", web());
