@@ -119,7 +119,8 @@ up:*)
     ;;
 ssh-config:1) make_key && echo "$keys/ssh_config" ;;
 down:2)
-    docker ps -aq --filter "label=tepui.hosts=$2" | xargs -r docker rm -f -v >/dev/null
+    # One at a time: Docker 20.10 can miscount endpoints that go together, and then refuses to remove the network.
+    docker ps -aq --filter "label=tepui.hosts=$2" | xargs -r -n 1 docker rm -f -v >/dev/null
     ! docker network inspect "$2" >/dev/null 2>&1 || docker network rm "$2" >/dev/null
     ;;
 *) stop "usage: $0 image | up NETWORK NAME... | ssh-config | down NETWORK" ;;
