@@ -119,7 +119,7 @@ up:*)
     ;;
 ssh-config:1) make_key && echo "$keys/ssh_config" ;;
 down:2)
-    # One at a time: Docker 20.10 can miscount endpoints that go together, and then refuses to remove the network.
+    # One at a time: Docker 20.10 can miscount containers that are removed together, and then keeps their network.
     docker ps -aq --filter "label=tepui.hosts=$2" | xargs -r -n 1 docker rm -f -v >/dev/null
     ! docker network inspect "$2" >/dev/null 2>&1 || docker network rm "$2" >/dev/null
     ;;

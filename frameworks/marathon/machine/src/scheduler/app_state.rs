@@ -239,11 +239,12 @@ impl AppState {
                 action.wait_for(uuid)
             } else {
                 // An instance that has been unreachable for too long has a replacement and is
-                // not awaited. Nor is a leftover, whose task may lack the checks of its `app`, and
-                // which is replaced only after the action.
-                let is_replaced =
-                    instance.condition == Condition::UnreachableInactive || instance.is_leftover();
-                let is_staying = instance.goal == Goal::Running && !is_replaced;
+                // not awaited.
+                let is_replaced = instance.condition == Condition::UnreachableInactive;
+                // An adopted task of another version may lack the health checks of this one, and
+                // never count as up. It is replaced once the action has ended.
+                let is_staying =
+                    instance.goal == Goal::Running && !is_replaced && !instance.is_leftover();
                 action.update_awaited(uuid, is_staying.then(|| instance.is_up()));
             }
         }
