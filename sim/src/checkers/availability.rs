@@ -178,6 +178,15 @@ impl AvailabilityChecker {
                 (launch.is_forgotten, launch.drains_until) = (true, 0);
             }
         }
+        // A restore may undo a promotion, and with it the new version's requirement.
+        for deployment in view.state.deployments.values().filter(|_| self.is_restored) {
+            let changes = deployment.changes.apps.iter();
+            for (id, change) in changes.filter(|it| deployment.holds_back(it.0)) {
+                if let (Some(stable), Some(required)) = (&change.from, self.required.get_mut(id)) {
+                    *required = required_instances(stable).min(*required);
+                }
+            }
+        }
         self.follow_view(truth, view, view, 0);
     }
 
