@@ -10,6 +10,7 @@ mod failover;
 mod kept_room;
 mod random;
 mod releases;
+mod restored_backups;
 mod scale;
 mod scenarios;
 mod spreading;

@@ -5,8 +5,9 @@ use crate::releases::{
     apply, cluster, end, is_settled, outcome, phase, submit, used_features, with,
 };
 use crate::stateful::members;
-use crate::support::SchedulerHarness;
+use crate::support::{CrashPoint, SchedulerHarness};
 use serde_json::{Value, json};
+use std::time::Duration;
 use tepui_framework_machine::Scheduler as _;
 use tepui_marathon_machine::{
     PathId,
@@ -49,7 +50,7 @@ fn only_task(world: &SchedulerHarness) -> String {
     task
 }
 
-fn has_idle_reservation(world: &SchedulerHarness) -> bool {
+pub fn has_idle_reservation(world: &SchedulerHarness) -> bool {
     let mut free = world.cluster.agents.values().flat_map(|it| it.free.iter());
     free.any(|it| !it.is_unreserved())
 }
@@ -223,6 +224,21 @@ fn restore_works_before_and_after_the_service_is_created_again() {
             .unwrap_err()
             .contains("its own volumes")
     );
+}
+
+#[test]
+fn restore_goes_on_if_only_its_reservation_was_made() {
+    let world = &mut cluster(&[("a", 4)]);
+    apply(world, &db(1, 10), "");
+    let old = [released(world, &only_task(world))];
+    delete(world);
+    restore(world, &old).unwrap();
+    world.advance(Duration::from_secs(6));
+    world.crash = Some(CrashPoint::AfterFirstOperation);
+    assert!(world.send_offers() && has_idle_reservation(world));
+    run_for(world, 10);
+    assert_eq!(released(world, &only_task(world)).volumes, old[0].volumes);
+    assert!(is_settled(world) && !has_idle_reservation(world));
 }
 
 #[test]

@@ -77,13 +77,14 @@ impl MarathonScheduler {
             .set(backoff.until, SchedulerTimer::Backoff(id.clone()));
     }
 
-    /// Handles the end of a backoff. Beside canaries, the other side may have kept offers coming,
-    /// and declined them.
+    /// Handles the end of a backoff. Offers may have kept coming for the other side of a canary
+    /// release or for a change of a reservation, and have been declined.
     pub(super) fn end_launch_backoff(&mut self, id: PathId) {
         if self
             .app_states
             .get(&id)
             .is_some_and(|it| it.canary.is_some())
+            || self.has_open_reservation_change(&id)
         {
             self.request_offers_again(&id);
         }

@@ -12,7 +12,8 @@ use std::{sync::Arc, time::Duration};
 use tepui_framework_machine::{
     call,
     offer_matching::{
-        InstanceReservation, MatchContext, OfferMatch, OfferRemainder, ResourceRequirements,
+        InstanceReservation, MatchContext, OfferMatch, OfferRemainder, ReservationOwner,
+        ResourceRequirements,
     },
     room::Room,
 };
@@ -46,6 +47,20 @@ impl OfferInUse {
         let (location, reservation) = (instance.location.as_ref(), instance.reservation.as_ref());
         location.is_some_and(|it| it.agent_id == self.remainder.agent_id.value)
             && reservation.is_some_and(|it| it.role == self.remainder.role.as_str())
+    }
+
+    /// Returns whether the offer has volumes of `owner`. A reservation may come without them: a task
+    /// uses them, or the master failed between RESERVE and CREATE.
+    pub fn has_volumes_of(&self, owner: &ReservationOwner) -> bool {
+        let reserved = self.remainder.reserved_for(owner);
+        reserved.volume_ids().next().is_some()
+    }
+
+    /// Adds the operations that destroy the volumes of `owner` and unreserve its resources.
+    pub fn release_reservation(&mut self, owner: &ReservationOwner) {
+        let operations = self.remainder.release_reservation(owner);
+        self.operations.extend(operations);
+        self.releases_reservation = true;
     }
 
     /// Returns whether the offer has reached its limit on task count or size.

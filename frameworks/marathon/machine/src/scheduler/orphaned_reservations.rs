@@ -108,10 +108,7 @@ impl MarathonScheduler {
                 self.keep_offered_volumes(orphan);
                 continue;
             }
-            offer
-                .operations
-                .extend(offer.remainder.release_reservation(&owner));
-            offer.releases_reservation = true;
+            offer.release_reservation(&owner);
             offered.extend(id);
         }
         let remainder = &offer.remainder;

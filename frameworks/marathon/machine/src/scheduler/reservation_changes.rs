@@ -126,16 +126,11 @@ impl MarathonScheduler {
             return;
         };
         let reservation = self.reservation_of(instance, &app);
-        let remainder = &mut offer.remainder;
         // Its tasks have ended, and the status update is on its way.
-        if remainder
-            .reserved_for(&reservation.owner)
-            .volume_ids()
-            .next()
-            .is_some()
-        {
+        if offer.has_volumes_of(&reservation.owner) {
             return;
         }
+        let remainder = &mut offer.remainder;
         self.dirty_apps.insert(app.id.clone());
         let (unused, growth) = (unused(instance), growth(instance, &app));
         if change == ReservationChange::Surplus {

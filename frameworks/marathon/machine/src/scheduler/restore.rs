@@ -236,13 +236,15 @@ impl MarathonScheduler {
             return;
         };
         let mut reservation = self.reservation_of(instance, &app);
-        if !instance.is_waiting()
-            || offer
-                .remainder
-                .reservation_owners()
-                .contains(&reservation.owner)
-        {
+        let owner = &reservation.owner;
+        if !instance.is_waiting() || offer.has_volumes_of(owner) {
             return;
+        }
+        if offer.remainder.reservation_owners().contains(owner) {
+            // The CREATE was lost or refused, so start over.
+            offer.release_reservation(owner);
+            self.dirty_apps.insert(app.id.clone());
+            return self.increase_launch_backoff(instance);
         }
         (reservation.is_new, reservation.is_restored) = (true, true);
         let roots = instance

@@ -23,8 +23,8 @@ impl Instance {
 }
 
 impl MarathonScheduler {
-    /// Confirms the reservations that are offered, and replaces the instances that have waited too
-    /// long. Nothing is released, so a volume that shows up after all is an orphan.
+    /// Confirms the reservations whose volumes are offered, and replaces the instances that have
+    /// waited too long. Nothing is released, so a volume that shows up after all is an orphan.
     pub(super) fn confirm_reservations(&mut self, offers: &[OfferInUse]) {
         for id in std::mem::take(&mut self.unconfirmed_reservations) {
             let instance = self.instance(&id).cloned();
@@ -37,8 +37,7 @@ impl MarathonScheduler {
                     .iter()
                     .filter(|it| it.is_for_reservation_of(&instance)),
             );
-            let is_offered = |it: &&OfferInUse| it.remainder.reservation_owners().contains(&owner);
-            if instance.is_waiting() && own.iter().any(is_offered) {
+            if instance.is_waiting() && own.iter().any(|it| it.has_volumes_of(&owner)) {
                 continue;
             }
             // A full agent makes no offer, and a task that is yet to be reported hides its volumes.

@@ -92,6 +92,8 @@ impl Drop for StepLog {
 pub enum CrashPoint {
     BeforeStoring,
     BeforeSending,
+    /// The master fails too, having committed only the first operation of each ACCEPT.
+    AfterFirstOperation,
 }
 
 /// 2026-01-01T00:00:00Z
@@ -149,6 +151,16 @@ impl SchedulerHarness {
                 self.activity.extend(self.scheduler.take_activity());
             }
             Some(CrashPoint::BeforeStoring) => self.fail_over(),
+            Some(CrashPoint::AfterFirstOperation) => {
+                self.store(&output.writes);
+                for mut call in output.calls {
+                    if let Some(accept) = &mut call.accept {
+                        accept.operations.truncate(1);
+                    }
+                    self.send_call(&call);
+                }
+                self.fail_over();
+            }
             Some(CrashPoint::BeforeSending) => {
                 self.store(&output.writes);
                 self.fail_over();
