@@ -1,26 +1,34 @@
 #!/bin/sh
 # Plants every bug of sim/mutations, one at a time, in a copy of the sources, and says how many
 # seeds the simulator needs to find it and which checker does. NAMES limits it to some, SEEDS to
-# how many seeds are tried.
+# how many seeds are tried. Fails if a bug is not found.
 set -eu
 cd "$(dirname "$0")/.."
 cargo=${CARGO:-cargo}
-seeds=${SEEDS:-25}
+seeds=${SEEDS:-100}
 # Nothing that is built here may be taken for what is built from the sources as they are.
 target=${CARGO_TARGET_DIR:-$PWD/target}/mutations
 export CARGO_TARGET_DIR="$target"
 # Quick to build: there are many of them.
 fast='--config profile.dev.package.tepui-sim.opt-level=0 --config profile.dev.debug=0'
-$cargo build --quiet -p tepui-sim $fast
 plain=$(mktemp -d)
-cp "$target/debug/tepui-sim" "$plain/"
 # A fixed place: what was built there once need not be built again.
 tree=$target/tree
 rm -rf "$tree" # of a run that was killed
 git worktree prune
 git worktree add --quiet --detach "$tree" HEAD
 trap 'git worktree remove --force "$tree"; rm -rf "$plain"' EXIT
-names=${NAMES:-$("$plain/tepui-sim" mutations | cut -d' ' -f1)}
+# Unoptimized, a search takes far longer than a build.
+build_simulator() {
+    (cd "$tree" && CARGO_INCREMENTAL=1 $cargo build --quiet -p tepui-sim \
+        --config profile.dev.opt-level=1 --config 'profile.dev.lto="off"' --config profile.dev.debug=0)
+}
+
+build_simulator
+cp "$target/debug/tepui-sim" "$plain/"
+# Ordered by the file that they change, so that the fewest crates are built again.
+names=${NAMES:-$(cd "$tree/sim/mutations" && awk 'FNR == 2 { print $0, FILENAME }' ./*.txt | sort | sed 's,.*/,,; s/\.txt$//')}
+missed=
 echo '| bug | seeds | checker | message |'
 echo '|---|---|---|---|'
 # The first failure of what is run.
@@ -42,38 +50,46 @@ for name in $names; do
     esac
     git -C "$tree" checkout --quiet .
     "$plain/tepui-sim" mutations "$name" "$tree"
-    detector=$(sed -n '3s/^test: //p' "sim/mutations/$name.txt")
+    detector=$(sed -n '3s/^test: //p' "$tree/sim/mutations/$name.txt")
     if [ -n "$detector" ]; then
         found=$(first_failed_test "$detector")
+        [ -n "$found" ] || missed="$missed $name"
         echo "| \`$name\` | ${found:-not found, or does not build} | $detector | |"
         continue
     fi
-    if ! (cd "$tree" && $cargo build --quiet -p tepui-sim $fast 2>"$plain/errors"); then
+    if ! build_simulator 2>"$plain/errors"; then
+        missed="$missed $name"
         echo "| \`$name\` | does not build | | $(grep -m1 '^error' "$plain/errors") |"
         continue
     fi
-    # A few seeds, every scenario, the other seeds, and the scenarios with other seeds.
-    where=
-    found=$(first_of run "1..5" --threads 1 --first --no-shrink)
+    # The kind of cluster that runs the changed code.
+    case $(sed -n 2p "$tree/sim/mutations/$name.txt") in
+    autoscaler/*) kind=--autoscaler ;;
+    frameworks/chronos/*) kind=--jobs ;;
+    frameworks/* | discovery/*) kind=--services ;;
+    *) kind= ;;
+    esac
+    options="$kind --threads 1 --first --no-shrink"
+    for search in "run 1..5 $options" "scenarios 1..2" "run 6..$seeds $options" "scenarios 3..20"; do
+        found=$(first_of $search)
+        [ -z "$found" ] || break
+    done
     if [ -z "$found" ]; then
-        found=$(first_of scenarios 1..2)
-        where='scenario '
-    fi
-    if [ -z "$found" ]; then
-        found=$(first_of run "6..$seeds" --threads 1 --first --no-shrink)
-        where=
-    fi
-    if [ -z "$found" ]; then
-        found=$(first_of scenarios 3..20)
-        where='scenario '
-    fi
-    if [ -z "$found" ]; then
+        missed="$missed $name"
         echo "| \`$name\` | not found in $seeds | | |"
         continue
     fi
+    case $search in
+    scenarios*) where='scenario ' ;;
+    *) where=${kind:+$kind } ;;
+    esac
     which=$(echo "$found" | sed 's/ FAILED:.*//; s/ (seed [12])//; s/^seed //')
     rest=$(echo "$found" | sed 's/.*FAILED: //')
     checker=${rest%% *}
     words=$(echo "$rest" | sed 's/^[^:]*: //' | cut -c1-90 | tr '|' '/')
     echo "| \`$name\` | $where$which | $checker | $words |"
 done
+[ -z "$missed" ] || {
+    echo "not found:$missed" >&2
+    exit 1
+}
