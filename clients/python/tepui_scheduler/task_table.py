@@ -62,7 +62,7 @@ class TaskTable:
         return None if task_id in self._ended else self._active.setdefault(task_id, _ActiveTask(agent_id))
 
     def record_update(self, update: Update) -> tuple[bool, list[Call]]:
-        """Returns whether to deliver the update, and the calls that answer it otherwise."""
+        """Returns whether to deliver the update, and the calls that answer it."""
         task_id, status = update.task_id, update.status
         self.in_doubt.discard(task_id)
         if ended := self._ended.get(task_id):
@@ -82,6 +82,9 @@ class TaskTable:
         else:
             active = self._active.setdefault(task_id, _ActiveTask(""))
             active.agent_id, active.has_update = status.agent_id.value or active.agent_id, True
+            # The master drops the KILL of an unreachable task.
+            if active.kill and status.reason == mesos.TaskStatus.REASON_AGENT_REREGISTERED:
+                return True, [active.kill]
         return True, []
 
     def acknowledge(self, update: Update) -> list[Call]:

@@ -150,6 +150,18 @@ class MachineTest(unittest.TestCase):
         self.assertEqual([it.task_id for it in self.events()], ["unreachable"])
         self.assertEqual(self.call_types(), ["KILL", "ACKNOWLEDGE"])
 
+    def test_a_kill_is_repeated_when_its_unreachable_task_returns(self):
+        self.subscribe()
+        self.submit(Call(type="KILL", kill={"task_id": {"value": "killed"}}))
+        kill = self.calls()
+        self.update("killed", "TASK_UNREACHABLE")
+        self.assertEqual(self.calls(), [])
+        for task_id in ["killed", "kept"]:
+            status = {"task_id": {"value": task_id}, "state": "TASK_RUNNING", "reason": "REASON_AGENT_REREGISTERED"}
+            self.receive(type="UPDATE", update={"status": status})
+        self.assertEqual(self.calls(), kill)
+        self.assertEqual([it.task_id for it in self.events(Update)], ["killed", "killed", "kept"])
+
     def test_a_disconnection_drops_offers_and_keeps_updates(self):
         self.subscribe()
         self.receive(type="OFFERS")
