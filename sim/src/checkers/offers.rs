@@ -9,9 +9,13 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use tepui_master_machine::output::{MasterOutput, MessageBody, ViewChange};
+use tepui_master_machine::{
+    input::MasterInput,
+    output::{MasterOutput, MessageBody, ViewChange},
+};
 use tepui_model::{
-    AgentId, FrameworkId, OfferId, event::Event, log::operation::Kind, offer::Offer, wire,
+    AgentId, FrameworkId, OfferId, call::Call, event::Event, log::operation::Kind, offer::Offer,
+    wire,
 };
 use tepui_state::ClusterState;
 
@@ -79,6 +83,8 @@ pub struct OfferChecker {
     answered_ids: BTreeSet<String>,
     // The answered offers whose call a master acknowledged.
     acknowledged_ids: BTreeSet<String>,
+    // By master and ID, the offers of split ACCEPTs whose last batch is still queued.
+    partly_accepted: BTreeMap<(usize, OfferId), OutstandingOffer>,
     offer_count: u64,
     /// Number of inverse offers made.
     pub inverse_offer_count: u64,
@@ -94,6 +100,22 @@ impl OfferChecker {
     /// Clears a master's offers when its state machine is created or discarded.
     pub fn reset_master(&mut self, master: usize) {
         self.outstanding.remove(&master);
+        self.partly_accepted.retain(|it, _| it.0 != master);
+    }
+
+    /// Follows the batches of a split ACCEPT, between which its framework keeps the offer.
+    pub fn on_input(&mut self, master: usize, input: &MasterInput) {
+        if let MasterInput::SchedulerCall(call) = input
+            && let Call::Accept { offer_ids, .. } = &call.call
+            && let Some(id) = offer_ids.first()
+        {
+            let key = (master, id.clone());
+            if !call.batch.has_next {
+                self.partly_accepted.remove(&key);
+            } else if let Some(offer) = self.outstanding.get(&master).and_then(|it| it.get(id)) {
+                self.partly_accepted.insert(key, offer.clone());
+            }
+        }
     }
 
     /// Returns the number of offers made.
@@ -366,7 +388,11 @@ impl OfferChecker {
                 .any(|(owner, _, _)| owner.as_str() == framework)
             || self
                 .outstanding(master)
-                .any(|(owner, agent_id)| owner == framework && *agent_id == id);
+                .any(|(owner, agent_id)| owner == framework && *agent_id == id)
+            || self
+                .partly_accepted
+                .iter()
+                .any(|(key, it)| key.0 == master && it.framework == framework && it.agent == id);
         if scheduled && uses {
             Ok(())
         } else {

@@ -34,11 +34,13 @@ impl SimFramework {
             crate::checkers::updates::is_terminal(state) || state == TaskState::TaskUnknown;
         if let Some(known) = self.store.tasks.get_mut(&task) {
             known.state = Some(state);
-            // A KILL without an agent id gets TASK_UNKNOWN while the agent is unreachable.
+            // A KILL without an agent id gets TASK_UNKNOWN while the agent is unreachable. While
+            // other agents recover it gets no reply, and only the task's return shows its loss.
             if matches!(
                 state,
                 TaskState::TaskUnreachable | TaskState::TaskLost | TaskState::TaskUnknown
-            ) {
+            ) || reason == Some(Reason::AgentReregistered)
+            {
                 known.kill_acknowledged = false;
                 core.checkers.tasks.invalidate_kill(&task);
             }

@@ -344,6 +344,7 @@ impl MasterProcess {
         };
         let (now, wall) = (master.clock.now(core.now), master.clock.wall(core.now));
         let seen = leader_term.pending_outputs().len();
+        core.checkers.offers.on_input(master.number, &input);
         leader_term.step(now, wall, input);
         if core.should_check_invariants() {
             leader_term.machine().check_invariants();
