@@ -369,7 +369,10 @@ impl ReleaseChecker {
     ) -> Result<(), String> {
         self.counts.migrations += 1;
         let history = self.history(build);
-        history.migrations.push(task.to_owned());
+        // `LaunchOnceChecker` judges whether one task may start again.
+        if !history.migrations.iter().any(|it| it == task) {
+            history.migrations.push(task.to_owned());
+        }
         // A teardown takes the masters' knowledge of a task with it.
         let requests = history.migrations.iter();
         let requests = requests.filter_map(|it| truth.tasks.get(it));
