@@ -44,6 +44,14 @@ pub fn check(before: &SchedulerView, after: &SchedulerView) -> Result<(), String
                 app_instances(after, &app.id),
             );
             old.retain(|id, _| id.index().is_none_or(|it| u32::from(it) < app.instances));
+            // Of two tasks of one index, the one that may have started empty has to stop at once.
+            old.retain(|id, _| {
+                let mut staying = new
+                    .values()
+                    .filter(|it| it.goal == Goal::Running && it.condition.has_task());
+                id.index().is_none()
+                    || !staying.any(|it| it.id != **id && it.id.index() == id.index())
+            });
             check_step(&old, &new, limits).map_err(|it| format!("{} has {it}", app.id))?;
         }
     }
