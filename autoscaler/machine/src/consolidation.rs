@@ -5,8 +5,8 @@
 //!
 //! - Its pool has not grown, and the other agents could have held all tasks, for the idle timeout.
 //! - Each of its tasks can move or will finish, and fits on another agent that is in use.
-//! - If the demand is exactly what it was at the previous attempt, that attempt saved a node, or
-//!   failed because of another node.
+//! - The previous attempt saved a node or failed because of another node, or the demand has since
+//!   been different for the longest idle timeout.
 
 use crate::{
     Amounts, Autoscaler, NodePhase, Output,
@@ -118,10 +118,9 @@ impl Autoscaler {
         let history = &mut self.consolidation;
         let retention = timeouts.max().unwrap_or_default();
         history.record(now.monotonic, total, demand, retention);
-        if history
-            .last_attempt
-            .is_some_and(|it| it.demand == demand && it.size <= size)
-        {
+        // A brief change of demand does not count: masters and schedulers are read at different
+        // moments, so even a daemon that starts or stops looks like one.
+        if history.last_attempt.is_some_and(|it| it.size <= size) {
             return;
         }
         let candidates = self.candidates(snapshot, &plan, demand, now);

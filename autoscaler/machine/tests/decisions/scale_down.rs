@@ -129,6 +129,23 @@ fn daemons_do_not_make_the_autoscaler_repeat_a_futile_consolidation() {
 }
 
 #[test]
+fn only_a_lasting_change_of_demand_repeats_a_futile_consolidation() {
+    let mut cluster = Cluster::with_nodes(2);
+    cluster.place(with_outcome(DrainOutcome::Finishes), &[0, 0, 1]);
+    cluster.run(20 * MINUTE);
+    cluster.workloads.push(workload("new", 3.0, 1));
+    cluster.run(5);
+    assert_eq!(cluster.states(), [Active, Active]);
+    for (seconds, drains) in [(2, 1), (11 * MINUTE, 2)] {
+        cluster.workloads.pop();
+        cluster.run(20 * MINUTE);
+        cluster.place(workload("small", 0.1, 0), &[0]);
+        cluster.run(seconds);
+        assert_eq!(cluster.texts(EventKind::NodeDraining).len(), drains);
+    }
+}
+
+#[test]
 fn job_runs_may_finish_and_new_demand_takes_the_draining_node() {
     let mut cluster = Cluster::with_nodes(2);
     cluster.place(with_outcome(DrainOutcome::Finishes), &[0, 0, 1]);
