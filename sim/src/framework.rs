@@ -228,7 +228,7 @@ struct SchedulerProcess {
     acknowledged_demand: RoleDemand,
     /// Number of calls that change the demand and await a response.
     pending_changes: usize,
-    /// Whether such a call was sent while events were unread, so that they may predate it.
+    /// Whether such a call was sent or answered while events were unread, so that they may predate it.
     changed_while_slow: bool,
 }
 
@@ -546,6 +546,7 @@ impl SimFramework {
             CallContext::DemandChange(demand) => {
                 if let Some(process) = &mut self.process {
                     process.pending_changes = process.pending_changes.saturating_sub(1);
+                    process.changed_while_slow |= self.is_slow_reader;
                     match accepted {
                         true if demand.roles.is_empty() => {
                             process.acknowledged_demand.suppressed = demand.suppressed;
