@@ -228,7 +228,7 @@ struct SchedulerProcess {
     acknowledged_demand: RoleDemand,
     /// Number of calls that change the demand and await a response.
     pending_changes: usize,
-    /// Whether such a call was sent or answered while events were unread, so that they may predate it.
+    /// Whether such a call was answered while events were unread, so that they may predate it.
     changed_while_slow: bool,
 }
 

@@ -148,7 +148,6 @@ impl SimFramework {
             process.roles.extend(demand.roles.iter().cloned());
             (process.suppressed_since_subscribe, process.suppressed) = (false, demand.suppressed);
             process.pending_changes += 1;
-            process.changed_while_slow |= self.is_slow_reader;
         }
         self.send_call(core, call, CallContext::DemandChange(demand));
     }
