@@ -22,7 +22,7 @@ APP = {
     "healthChecks": [
         {"protocol": "MESOS_HTTP", "path": "/", "delaySeconds": 0, "intervalSeconds": 1, "maxConsecutiveFailures": 30}
     ],
-    # The two youngest of five instances are on different nodes, so one has to move when only they remain.
+    # The four youngest of five instances are on three nodes, so one has to move when only they remain.
     "killSelection": "OLDEST_FIRST",
     "autoscale": {"min": 1, "max": 5, "requestsPerSecond": 10, "stabilizationSeconds": 15},
 }
@@ -98,9 +98,11 @@ class Service(harness.ClusterTest):
         self.wait_for_size(instances=5, nodes=3)
         at_peak = {it["id"] for it in running()}
 
+        load.rate = 35
+        self.wait_for_size(instances=4, nodes=2)
+        moved = {it["id"] for it in running()} - at_peak
         load.rate = 14
         self.wait_for_size(instances=2, nodes=1)
-        moved = {it["id"] for it in running()} - at_peak
         load.rate = 4
         self.wait_for_size(instances=1, nodes=1)
 
