@@ -80,7 +80,10 @@ fn crash_during_launches(is_native: bool) -> Result<()> {
             let statuses = run_groups(&mut scheduler, &plugin, is_native, trigger);
             (statuses, killer.join().expect("the killer does not panic"))
         });
-        let (statuses, crashes) = (statuses?, crashes?);
+        // A failed restart also stalls the launches, so it is reported first.
+        let agent_log = || cluster.agents[0].log_tail();
+        let crashes = crashes.with_context(agent_log)?;
+        let statuses = statuses.with_context(agent_log)?;
         println!("{crashes} crashes");
         ensure!(crashes > 0);
         for number in 0..GROUPS {
