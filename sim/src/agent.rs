@@ -116,6 +116,9 @@ struct MasterLink {
 #[derive(Debug)]
 struct AgentProcess {
     barrier: CheckpointBarrier,
+    /// The containers to recover, as of the checkpoint. A task that ends later keeps its container,
+    /// because its end may never reach the disk.
+    expected_containers: Vec<String>,
     master_links: Vec<MasterLink>,
     master_by_conn: BTreeMap<ConnId, usize>,
     links: BTreeMap<LinkId, ConnId>,
@@ -359,6 +362,7 @@ impl SimAgent {
             has_mandatory_delay: false,
         };
         self.process = Some(AgentProcess {
+            expected_containers: barrier.machine().expected_containers(),
             barrier,
             master_links: (0..core.shape.masters).map(|_| new_link()).collect(),
             master_by_conn: BTreeMap::new(),
@@ -451,8 +455,8 @@ impl SimAgent {
 
     fn recover(&mut self, core: &mut SimContext) {
         let Some(process) = &self.process else { return };
-        let expected = process.barrier.machine().expected_containers();
-        let containers = self.containers.recover(core, self.number, &expected);
+        let expected = &process.expected_containers;
+        let containers = self.containers.recover(core, self.number, expected);
         self.enqueue_input(core, AgentInput::Recovered { containers });
         for master in 0..core.shape.masters {
             let delay = core.random.below(INITIAL_BACKOFF);
