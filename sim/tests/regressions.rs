@@ -4,7 +4,7 @@
 use tepui_sim::{
     clock::{MILLI, SECOND},
     network::SimHost,
-    plan::{ClusterSpec, Fault, PlanStep, SimPlan},
+    plan::{ClusterSpec, Fault, OperatorAction, PlanStep, SimPlan},
     workload::{FrameworkSpec, WorkloadKind},
     world::{RunOptions, run},
 };
@@ -81,4 +81,27 @@ fn a_slow_framework_may_read_offers_that_predate_its_suppress() {
         }
     }
     assert_no_violation(cluster, faults);
+}
+
+/// A teardown frees the resources of a large framework in batches. Another framework's tasks start
+/// there before the last batch, while the killed ones still run.
+#[test]
+fn a_framework_is_removed_from_the_first_batch_of_its_teardown() {
+    for seed in 1..=4 {
+        let hungry = |it| FrameworkSpec {
+            max_tasks: 200,
+            ..it
+        };
+        let cluster = ClusterSpec {
+            agents: 20,
+            frameworks: vec![hungry(FrameworkSpec::service(200)); 2],
+            duration: 15 * SECOND,
+            ..ClusterSpec::healthy(seed)
+        };
+        let teardown = PlanStep::Action(OperatorAction::Teardown { framework: 0 });
+        let steps = vec![(10 * SECOND, teardown)];
+        if let Some(violation) = run(SimPlan { cluster, steps }, RunOptions::FAST).violation {
+            panic!("{violation}");
+        }
+    }
 }

@@ -23,7 +23,7 @@ use tepui_replication_node::{
     CommittedEntry, DriverConfig, DriverEffect, DriverInput, LogWrite, NodeConfig, NodeId,
     OutgoingMessage, ProposalGuard, RaftDriver, RaftEvent, RaftNode, SnapshotMeta, StepError,
 };
-use tepui_state::{ClusterState, EncodedEntry, decode_entry};
+use tepui_state::{ClusterState, EncodedEntry, REMOVAL_IN_PROGRESS, decode_entry};
 
 /// Maximum number of batches written with one fsync.
 const MAX_BATCHES_PER_SYNC: usize = 256;
@@ -303,9 +303,8 @@ impl MasterProcess {
                     let verdict = core.checkers.tasks.check_launch_committed(&task.task_id);
                     core.report_if_err("history", verdict);
                 }
-                if let Some(Kind::RemoveFramework(it)) = &operation.kind {
-                    let (now, id) = (core.now, &it.framework_id);
-                    core.checkers.tasks.on_framework_removed(now, id);
+                if let Some(id) = operation.kind.as_ref().and_then(removed_framework) {
+                    core.checkers.tasks.on_framework_removed(core.now, id);
                 }
             }
             let verdict =
@@ -512,5 +511,16 @@ fn trace_raft_event(master: &MasterHost, core: &mut SimContext, event: RaftEvent
             StepError::UnknownPeer { .. } | StepError::WrongRecipient { .. },
         ) => {}
         RaftEvent::MessageDropped(error) => core.report_violation("raft", error.to_string()),
+    }
+}
+
+/// Returns the framework that an operation removes, or starts to remove in batches.
+fn removed_framework(operation: &Kind) -> Option<&str> {
+    match operation {
+        Kind::RemoveFramework(it) => Some(&it.framework_id),
+        Kind::FrameworkDisconnected(it) if it.cluster_time_ns == REMOVAL_IN_PROGRESS => {
+            Some(&it.framework_id)
+        }
+        _ => None,
     }
 }
