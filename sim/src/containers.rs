@@ -367,7 +367,8 @@ impl SimContainers {
                     }),
                     healthy => {
                         // The health check has failed too often, so the agent kills the task.
-                        let kill = healthy == 1 && core.random.chance(200);
+                        let kill =
+                            healthy == 1 && core.random.chance(200) && !core.workload_stopped;
                         if kill {
                             core.checkers.tasks.on_kill_requested(&container.task);
                         }
