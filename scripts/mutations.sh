@@ -9,8 +9,8 @@ seeds=${SEEDS:-100}
 # Nothing that is built here may be taken for what is built from the sources as they are.
 target=${CARGO_TARGET_DIR:-$PWD/target}/mutations
 export CARGO_TARGET_DIR="$target"
-# Quick to build: there are many of them.
-fast='--config profile.dev.package.tepui-sim.opt-level=0 --config profile.dev.debug=0'
+# There are many builds.
+quick_build='--config profile.dev.package.tepui-sim.opt-level=0 --config profile.dev.debug=0'
 plain=$(mktemp -d)
 # A fixed place: what was built there once need not be built again.
 tree=$target/tree
@@ -38,7 +38,7 @@ first_of() {
 
 # The first test that fails among those of "PACKAGE FILTER".
 first_failed_test() {
-    (cd "$tree" && $cargo test $fast --tests -p "${1% *}" "${1#* }" 2>&1) |
+    (cd "$tree" && $cargo test $quick_build --tests -p "${1% *}" "${1#* }" 2>&1) |
         sed -n 's/^\(test .*\) \.\.\. FAILED$/\1/p' | head -n 1
 }
 
