@@ -31,9 +31,9 @@ names=${NAMES:-$(cd "$tree/sim/mutations" && awk 'FNR == 2 { print $0, FILENAME 
 missed=
 echo '| bug | seeds | checker | message |'
 echo '|---|---|---|---|'
-# The first failure of what is run.
+# The first failure of what is run. A bug that allocates in a loop may take 4 GB, not all memory.
 first_of() {
-    "$target/debug/tepui-sim" "$@" | grep -m1 FAILED || true
+    prlimit --data=4000000000 "$target/debug/tepui-sim" "$@" | grep -m1 FAILED || true
 }
 
 # The first test that fails among those of "PACKAGE FILTER".
