@@ -70,7 +70,9 @@ for name in $names; do
     *) kind= ;;
     esac
     options="$kind --threads 1 --first --no-shrink"
-    for search in "run 1..5 $options" "scenarios 1..2" "run 6..$seeds $options" "scenarios 3..20"; do
+    scenario=$(sed -n '3s/^scenario: //p' "$tree/sim/mutations/$name.txt")
+    for search in ${scenario:+"scenarios $scenario 1..3"} "run 1..5 $options" "scenarios 1..2" \
+        "run 6..$seeds $options" "scenarios 3..20"; do
         found=$(first_of $search)
         [ -z "$found" ] || break
     done

@@ -2,7 +2,7 @@
 //!
 //! A mutation is a file in `sim/mutations`. It holds a description of the bug, the path of a source
 //! file, a snippet that must occur exactly once in that file, and the snippet's replacement. An
-//! optional third line, `test: PACKAGE FILTER`, is for `scripts/mutations.sh`.
+//! optional third line, `test: PACKAGE FILTER` or `scenario: NAME`, is for `scripts/mutations.sh`.
 
 use std::path::{Path, PathBuf};
 
