@@ -41,6 +41,12 @@ fn offer_amounts(offer: &wire::Offer) -> OfferAmounts {
     (scalars, ports.flat_map(|it| it.begin..=it.end).collect())
 }
 
+/// Returns whether a filter covers an offer. An offer with more of any resource passes it.
+fn covers(declined: &OfferAmounts, offered: &OfferAmounts) -> bool {
+    let mut pairs = offered.0.iter().zip(declined.0);
+    pairs.all(|(now, before)| *now <= before) && offered.1.is_subset(&declined.1)
+}
+
 /// Grace period for offers that were already in flight when a DECLINE was acknowledged.
 const IN_FLIGHT_GRACE: u64 = 2 * SECOND;
 
@@ -105,8 +111,13 @@ impl FrameworkChecker {
     /// Records that the master acknowledged a DECLINE with a one-hour filter.
     pub fn on_declined(&mut self, now: u64, framework: usize, offer: &wire::Offer) {
         let key = (framework, offer.agent_id.value.clone());
-        self.decline_filters
-            .insert(key, (now + IN_FLIGHT_GRACE, offer_amounts(offer)));
+        let declined = offer_amounts(offer);
+        // Repeated offers of the same resources must not extend the grace period.
+        let earlier = self.decline_filters.get(&key);
+        if !earlier.is_some_and(|(_, it)| covers(it, &declined)) {
+            self.decline_filters
+                .insert(key, (now + IN_FLIGHT_GRACE, declined));
+        }
     }
 
     /// Checks that an offer is not covered by a decline filter.
@@ -122,10 +133,7 @@ impl FrameworkChecker {
             return Ok(());
         };
         let offered = offer_amounts(offer);
-        // An offer with more of any resource than was declined passes the filter.
-        let mut pairs = offered.0.iter().zip(declined.0);
-        let is_covered = pairs.all(|(now, before)| *now <= before);
-        if is_covered && offered.1.is_subset(&declined.1) && now >= *from {
+        if covers(declined, &offered) && now >= *from {
             Err(format!(
                 "framework {framework} was offered {offered:?} on agent {} despite declining \
                  {declined:?} for an hour",
