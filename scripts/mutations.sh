@@ -36,6 +36,12 @@ first_of() {
     prlimit --data=4000000000 "$target/debug/tepui-sim" "$@" | grep -m1 FAILED || true
 }
 
+# Whether the seed of such a failure passes without the bug.
+passes_without_bug() {
+    same=$(echo "$1" | sed -E "s/ FAILED:.*//; s/^(.*) \(seed (.*)\)$/scenarios \1 \2/; s/^seed (.*)/run \1 $options/")
+    "$plain/tepui-sim" $same >/dev/null
+}
+
 # The first test that fails among those of "PACKAGE FILTER".
 first_failed_test() {
     (cd "$tree" && $cargo test $quick_build --tests -p "${1% *}" "${1#* }" 2>&1) |
@@ -74,7 +80,8 @@ for name in $names; do
     for search in ${scenario:+"scenarios $scenario 1..3"} "run 1..5 $options" "scenarios 1..2" \
         "run 6..$seeds $options" "scenarios 3..20"; do
         found=$(first_of $search)
-        [ -z "$found" ] || break
+        if [ -n "$found" ] && passes_without_bug "$found"; then break; fi
+        found=
     done
     if [ -z "$found" ]; then
         missed="$missed $name"
