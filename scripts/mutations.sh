@@ -77,7 +77,7 @@ for name in $names; do
     esac
     options="$kind --threads 1 --first --no-shrink"
     scenario=$(sed -n '3s/^scenario: //p' "$tree/sim/mutations/$name.txt")
-    for search in ${scenario:+"scenarios $scenario 1..3"} "run 1..5 $options" "scenarios 1..2" \
+    for search in ${scenario:+"scenarios $scenario 1..20"} "run 1..5 $options" "scenarios 1..2" \
         "run 6..$seeds $options" "scenarios 3..20"; do
         found=$(first_of $search)
         if [ -n "$found" ] && passes_without_bug "$found"; then break; fi
