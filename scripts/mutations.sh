@@ -9,7 +9,7 @@ seeds=${SEEDS:-100}
 # Nothing that is built here may be taken for what is built from the sources as they are.
 target=${CARGO_TARGET_DIR:-$PWD/target}/mutations
 export CARGO_TARGET_DIR="$target"
-# There are many builds.
+# The tests are built again for each bug that names one, so build time matters most.
 quick_build='--config profile.dev.package.tepui-sim.opt-level=0 --config profile.dev.debug=0'
 plain=$(mktemp -d)
 # A fixed place: what was built there once need not be built again.
@@ -31,15 +31,15 @@ names=${NAMES:-$(cd "$tree/sim/mutations" && awk 'FNR == 2 { print $0, FILENAME 
 missed=
 echo '| bug | seeds | checker | message |'
 echo '|---|---|---|---|'
-# The first failure of what is run. A bug that allocates in a loop may take 4 GB, not all memory.
+# The simulator's first line of failure. The memory limit stops a bug that allocates in a loop.
 first_of() {
     prlimit --data=4000000000 "$target/debug/tepui-sim" "$@" | grep -m1 FAILED || true
 }
 
-# Whether the seed of such a failure passes without the bug.
+# Runs the seed of a line "SCENARIO (seed N) FAILED: ..." or "seed N FAILED: ..." without the bug.
 passes_without_bug() {
-    same=$(echo "$1" | sed -E "s/ FAILED:.*//; s/^(.*) \(seed (.*)\)$/scenarios \1 \2/; s/^seed (.*)/run \1 $options/")
-    "$plain/tepui-sim" $same >/dev/null
+    same_run=$(echo "$1" | sed -E "s/ FAILED:.*//; s/^(.*) \(seed (.*)\)$/scenarios \1 \2/; s/^seed (.*)/run \1 $options/")
+    "$plain/tepui-sim" $same_run >/dev/null
 }
 
 # The first test that fails among those of "PACKAGE FILTER".
