@@ -13,6 +13,11 @@ use crate::{dirty_tracking::AnyRecord, encoded::parse_fields};
 /// Field number of `sequence`. All other fields are variants of the `kind` oneof.
 const SEQUENCE_FIELD: u32 = 1;
 
+/// Stands for `RunTask.executor_runs` at cluster version 1, as a prefix of `executor_info_payload`.
+/// Older masters store a payload unchanged, so all state hashes agree. Older decoders skip the
+/// prefix as an unknown field: it has the highest field number, with the value 1.
+const EXECUTOR_RUNS_MARK: [u8; 6] = [0xf8, 0xff, 0xff, 0xff, 0x0f, 1];
+
 /// The replicated record of a pending command for an agent.
 #[derive(Clone, PartialEq, Eq)]
 pub struct CommandRecord {
@@ -39,10 +44,39 @@ impl CommandRecord {
 
     /// Decodes the full protobuf message.
     pub fn decode(&self) -> log::Command {
-        log::Command {
+        let mut command = log::Command {
             sequence: self.sequence,
             ..log::Command::decode(&self.kind[..]).unwrap_or_default()
+        };
+        if let Some(run) = first_launch(&mut command)
+            && run.executor_info_payload.starts_with(&EXECUTOR_RUNS_MARK)
+        {
+            run.executor_runs = true;
+            run.executor_info_payload = run.executor_info_payload.slice(EXECUTOR_RUNS_MARK.len()..);
         }
+        command
+    }
+}
+
+/// Copies `executor_runs` into a form that cluster version 1 can store, and that
+/// [`CommandRecord::decode`] reads back. Without it, a resent launch would restart an executor
+/// that the master has recorded as exited.
+pub(crate) fn mark_executor_runs(command: &mut log::Command) {
+    if let Some(run) = first_launch(command)
+        && run.executor_runs
+        && !run.executor_info_payload.is_empty()
+    {
+        let marked = [&EXECUTOR_RUNS_MARK[..], &run.executor_info_payload].concat();
+        run.executor_info_payload = marked.into();
+    }
+}
+
+/// Returns the task that carries the executor, if the command is a launch.
+fn first_launch(command: &mut log::Command) -> Option<&mut log::RunTask> {
+    match command.kind.as_mut()? {
+        log::command::Kind::RunTask(run) => Some(run),
+        log::command::Kind::RunTaskGroup(group) => group.tasks.first_mut(),
+        _ => None,
     }
 }
 

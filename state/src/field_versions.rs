@@ -19,6 +19,7 @@ use tepui_model::{
 
 use crate::{
     apply::ApplyError,
+    command::mark_executor_runs,
     state::{ClusterState, SYNTHETIC_VERSION},
 };
 
@@ -58,6 +59,12 @@ impl ClusterState {
         &self,
         operation: &mut log::Operation,
     ) -> Result<(), ApplyError> {
+        if !self.can_write("tepui.log.v1.RunTask", "executor_runs")
+            && let Some(Kind::LaunchTask(launch)) = &mut operation.kind
+            && let Some(command) = &mut launch.command
+        {
+            mark_executor_runs(command);
+        }
         let message = registry().message("tepui.log.v1.Operation");
         let message = message.expect("the descriptor set contains the log");
         let permitted = self.permitted_fields(message, &operation.encode_to_vec())?;

@@ -2,8 +2,9 @@
 
 use prost::Message;
 use tepui_model::{
-    log::{self, operation::Kind},
+    log::{self, command::Kind as CommandKind, operation::Kind},
     probes::ProbeStatus,
+    wire,
 };
 use tepui_state::{ApplyError, ClusterState};
 
@@ -54,6 +55,10 @@ fn launch_group(executor_runs: bool) -> Kind {
         framework_id: "f".into(),
         tasks: vec![run; 2],
     };
+    launch(CommandKind::RunTaskGroup(group))
+}
+
+fn launch(command: CommandKind) -> Kind {
     Kind::LaunchTask(Box::new(log::LaunchTask {
         task: Some(log::Task {
             framework_id: "f".into(),
@@ -64,7 +69,7 @@ fn launch_group(executor_runs: bool) -> Kind {
         executor: None,
         command: Some(log::Command {
             sequence: 1,
-            kind: Some(log::command::Kind::RunTaskGroup(group)),
+            kind: Some(command),
         }),
     }))
 }
@@ -92,6 +97,47 @@ fn fields_of_version_2_are_written_from_version_2_on() {
     ] {
         assert_eq!(replicate(&mut old, full.clone()), without_new_fields);
         assert_eq!(replicate(&mut new, full.clone()), full);
+    }
+}
+
+#[test]
+fn a_launch_at_version_1_keeps_executor_runs_without_writing_the_field() {
+    let executor = wire::ExecutorInfo {
+        name: Some("e".into()),
+        ..Default::default()
+    };
+    let run = |executor_runs| log::RunTask {
+        executor_info_payload: executor.encode_to_vec().into(),
+        executor_runs,
+        ..Default::default()
+    };
+    let single: fn(log::RunTask) -> CommandKind = CommandKind::RunTask;
+    let group: fn(log::RunTask) -> CommandKind = |first| {
+        CommandKind::RunTaskGroup(log::RunTaskGroup {
+            framework_id: "f".into(),
+            tasks: vec![first, log::RunTask::default()],
+        })
+    };
+    for (command, executor_runs) in [(single, true), (single, false), (group, true)] {
+        let mut state = at_version(1);
+        replicate(&mut state, put_agent("", "b"));
+        let command = command(run(executor_runs));
+        let Kind::LaunchTask(logged) = replicate(&mut state, launch(command.clone())) else {
+            panic!("expected a launch");
+        };
+        // What an older master stores, and resends to the agent.
+        let logged = match logged.command.and_then(|it| it.kind) {
+            Some(CommandKind::RunTask(it)) => it,
+            Some(CommandKind::RunTaskGroup(mut it)) => it.tasks.remove(0),
+            other => panic!("{other:?}"),
+        };
+        assert!(!logged.executor_runs);
+        let decoded = wire::ExecutorInfo::decode(logged.executor_info_payload);
+        assert_eq!(decoded.unwrap(), executor);
+
+        let pending = state.pending_commands(&"a".into());
+        let pending: Vec<_> = pending.map(|it| it.decode().kind).collect();
+        assert_eq!(pending, [Some(command)]);
     }
 }
 

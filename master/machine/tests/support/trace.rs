@@ -223,7 +223,12 @@ fn format_command(command: &log::Command) -> String {
                 !it.without_starting,
                 "older agents would skip TASK_STARTING"
             );
-            format!("RunTask {}/{}", it.framework_id, it.task_id)
+            let executor = if it.executor_runs {
+                " executor_runs"
+            } else {
+                ""
+            };
+            format!("RunTask {}/{}{executor}", it.framework_id, it.task_id)
         }
         Some(Kind::RunTaskGroup(it)) => format!(
             "RunTaskGroup {} {:?}",
