@@ -472,9 +472,12 @@ impl SimFramework {
             FrameworkEvent::RespondToHeldOffers => self.respond_to_held_offers(core),
             FrameworkEvent::ResumeReading => {
                 if let SchedulerClient::ThirdParty(client) = &mut process.client {
+                    // Buffered events may be from a former leader, so they prove no contact now.
+                    let contact = core.checkers.frameworks.last_event_at(self.number);
                     for (conn, frame) in client.take_unread() {
                         self.handle_frame(core, conn, frame);
                     }
+                    core.checkers.frameworks.on_event(contact, self.number);
                 }
             }
         }

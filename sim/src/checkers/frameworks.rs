@@ -69,6 +69,12 @@ impl FrameworkChecker {
         self.activity.entry(framework).or_default().last_event_at = now;
     }
 
+    /// Returns when a framework last received an event from a master.
+    pub fn last_event_at(&self, framework: usize) -> u64 {
+        let activity = self.activity.get(&framework);
+        activity.map_or(0, |it| it.last_event_at)
+    }
+
     /// Records that a framework subscribed under `id`.
     pub fn on_subscribed(&mut self, now: u64, framework: usize, id: &str) {
         self.on_event(now, framework);
@@ -87,8 +93,7 @@ impl FrameworkChecker {
 
     /// Checks that a framework's removal was requested or follows its failover timeout.
     pub fn check_removed(&mut self, now: u64, framework: usize, id: &str) -> Result<(), String> {
-        let activity = self.activity.get(&framework).copied().unwrap_or_default();
-        let disconnected_for = now.saturating_sub(activity.last_event_at);
+        let disconnected_for = now.saturating_sub(self.last_event_at(framework));
         let failover = self.failover_timeouts.get(&framework).copied().unwrap_or(0) * SECOND;
         let min_timeout =
             failover - (failover as u128 * self.drift as u128 / SECOND as u128) as u64;
