@@ -4,7 +4,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>tepui</groupId>
   <artifactId>tepui-java</artifactId>
-  <version>0.2.0</version>
+  <version>0.3.0</version>
   <packaging>pom</packaging>
   <description>Frameworks on the JVM that were written for libmesos</description>
 

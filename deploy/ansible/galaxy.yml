@@ -1,7 +1,7 @@
 ---
 namespace: tepui
 name: cluster
-version: 0.2.0
+version: 0.3.0
 readme: README.md
 authors: [The Tepui authors]
 description: Installs and operates a highly available Tepui cluster

@@ -15,7 +15,7 @@ dsl_definitions:
   artifacts: &artifacts
     collection:
       type: tosca.artifacts.AnsibleGalaxy.collection
-      file: tepui-cluster-0.2.0.tar.gz
+      file: tepui-cluster-0.3.0.tar.gz
 
 artifact_types:
   tosca.artifacts.AnsibleGalaxy.collection:

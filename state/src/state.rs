@@ -22,7 +22,10 @@ use crate::{
 /// The newest version of the log and record format that this release supports. It is incremented by
 /// every release that adds a field or operation (see `field_versions.txt`) or changes an
 /// operation's behavior.
-pub const VERSION: u64 = 4;
+pub const VERSION: u64 = 5;
+/// The first cluster version in which all masters keep the settings of the cluster's hosts and the
+/// clients of its identity provider. An older master would drop them when it rewrites their variable.
+pub const CLUSTER_SETTINGS_VERSION: u64 = 5;
 /// The first cluster version in which all masters read [`crate::master_variables`].
 pub const MASTER_VARIABLES_VERSION: u64 = 4;
 /// The first cluster version in which all masters understand [`crate::GRACEFUL_DRAIN`].

@@ -483,7 +483,7 @@ fn version_upgrade_fails_on_older_releases() {
     let error = old.apply(&raise(SYNTHETIC_VERSION)).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "the cluster was upgraded to version 5, but this release supports versions up to 4; run \
+        "the cluster was upgraded to version 6, but this release supports versions up to 5; run \
          a newer release"
     );
     let unknown = old.apply(&synthetic).unwrap_err();
@@ -501,7 +501,7 @@ fn version_upgrade_fails_on_older_releases() {
     let error = ClusterState::load(records.clone()).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "the stored state has cluster version 5, but this release supports versions up to 4; run \
+        "the stored state has cluster version 6, but this release supports versions up to 5; run \
          a newer release"
     );
     let mut loaded = ClusterState::load_supporting(SYNTHETIC_VERSION, records).unwrap();

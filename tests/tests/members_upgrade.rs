@@ -8,14 +8,14 @@ use tepui_tests::masters::{MultiMasterCluster, run_master_command};
 fn install_next_release(masters: &mut MultiMasterCluster, index: usize) -> Result<()> {
     masters.set_environment(
         index,
-        &[("TEPUI_TEST", "1"), ("TEPUI_TEST_CLUSTER_VERSION", "5")],
+        &[("TEPUI_TEST", "1"), ("TEPUI_TEST_CLUSTER_VERSION", "6")],
     );
     masters.restart(index)?;
     masters.wait_for_follower(index)
 }
 
 fn assert_upgrade_rejected(masters: &MultiMasterCluster, reason: &str) -> Result<()> {
-    let error = run_master_command(&masters.addresses(), &["upgrade", "--to", "5"]);
+    let error = run_master_command(&masters.addresses(), &["upgrade", "--to", "6"]);
     let error = error
         .err()
         .context("the upgrade should have been rejected")?
@@ -28,11 +28,11 @@ fn assert_upgrade_rejected(masters: &MultiMasterCluster, reason: &str) -> Result
 fn rolling_upgrade_raises_cluster_version() -> Result<()> {
     let mut masters = MultiMasterCluster::start(3, &[])?;
     masters.set_weight("before")?;
-    assert_upgrade_rejected(&masters, "versions up to 4")?;
+    assert_upgrade_rejected(&masters, "versions up to 5")?;
     let leader = masters.wait_for_leader()?;
     let followers = [(leader + 1) % 3, (leader + 2) % 3];
     install_next_release(&mut masters, followers[0])?;
-    assert_upgrade_rejected(&masters, "versions up to 4")?;
+    assert_upgrade_rejected(&masters, "versions up to 5")?;
     install_next_release(&mut masters, followers[1])?;
     // Upgrade the leader last. It is now the only master on the old release.
     assert_upgrade_rejected(&masters, "version")?;
@@ -40,7 +40,7 @@ fn rolling_upgrade_raises_cluster_version() -> Result<()> {
     run_master_command(&masters.addresses(), &["transfer"])?;
     install_next_release(&mut masters, leader)?;
     let stdout = run_master_command(&masters.addresses(), &["upgrade"])?;
-    ensure!(stdout.contains("the cluster is at version 5"), "{stdout}");
+    ensure!(stdout.contains("the cluster is at version 6"), "{stdout}");
     // Each new leader term logs an operation that only the new release knows; all masters keep
     // running.
     for round in 0..2 {

@@ -5,7 +5,7 @@
   <parent>
     <groupId>tepui</groupId>
     <artifactId>tepui-java</artifactId>
-    <version>0.2.0</version>
+    <version>0.3.0</version>
   </parent>
   <artifactId>tepui-mesos-driver</artifactId>
   <description>The classes of mesos.jar that load libmesos, without it</description>

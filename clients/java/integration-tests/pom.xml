@@ -5,7 +5,7 @@
   <parent>
     <groupId>tepui</groupId>
     <artifactId>tepui-java</artifactId>
-    <version>0.2.0</version>
+    <version>0.3.0</version>
   </parent>
   <artifactId>integration-tests</artifactId>
   <description>Frameworks that were built against some version of Mesos, on real clusters</description>

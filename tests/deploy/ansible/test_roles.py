@@ -144,7 +144,7 @@ class Containers(Cluster):
         rig = self.rig
         if "IMAGES" not in os.environ:
             run("env", f"FROM_DIR={next(DIST.glob('*/bin'))}", CHECKOUT / "scripts/images.sh")
-            rig.shell("docker save -o images.tar tepui/{master,agent,marathon,chronos,dns,consul,lb}:0.2.0")
+            rig.shell("docker save -o images.tar tepui/{master,agent,marathon,chronos,dns,consul,lb}:0.3.0")
 
         self.play("tepui.cluster.cluster")
         self.check_app(masters[1], worker)

@@ -104,10 +104,10 @@ def boot(*hosts):
 def install():
     boot(*MASTERS, *AGENTS, *BALANCERS)
     guide("ansible-galaxy collection install deploy/ansible")
-    guide('export PATH="$PWD/target/dist/tepui-0.2.0-linux-x86_64/bin:$PATH"')
+    guide('export PATH="$PWD/target/dist/tepui-0.3.0-linux-x86_64/bin:$PATH"')
     guide("mkdir ~/cluster")
     guide(
-        "cp target/dist/tepui_0.2.0-1_amd64.deb deploy/tosca/examples/app.yaml deploy/tosca/examples/jobs.yaml ~/cluster"
+        "cp target/dist/tepui_0.3.0-1_amd64.deb deploy/tosca/examples/app.yaml deploy/tosca/examples/jobs.yaml ~/cluster"
     )
     guide("cd ~/cluster")
     consul = json.dumps(os.path.realpath(os.environ["CONSUL"]))
@@ -173,15 +173,15 @@ def failover():
 
 
 def upgrade():
-    shutil.copy(CHECKOUT / "target/dist-next/tepui_0.2.0-2_amd64.deb", rig.home / "cluster")
-    edit_inventory("0.2.0-1", "0.2.0-2")
+    shutil.copy(CHECKOUT / "target/dist-next/tepui_0.3.0-2_amd64.deb", rig.home / "cluster")
+    edit_inventory("0.3.0-1", "0.3.0-2")
     [leader], before = masters("leader"), instances()
     with load() as requests:
         guide("ansible-playbook -i inventory.ini --forks 10 tepui.cluster.upgrade")
     assert_no_failure(requests)
     assert instances() == before
     for host in MASTERS + AGENTS + BALANCERS:
-        assert rig.on(host, "dpkg-query -W tepui") == "tepui\t0.2.0-2"
+        assert rig.on(host, "dpkg-query -W tepui") == "tepui\t0.3.0-2"
         # A process of the old package would show "/usr/bin/tepui (deleted)".
         programs = rig.on(
             host, "for pid in $(systemctl show -P MainPID 'tepui-*.service'); do readlink /proc/$pid/exe; done"

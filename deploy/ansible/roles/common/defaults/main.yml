@@ -10,7 +10,7 @@ tepui_package_checksum: ""
 # The images are [REGISTRY/]tepui/COMPONENT:TAG. Name a registry, or an archive of `docker save` on the controller.
 tepui_image_registry: ""
 tepui_image_archive: ""
-tepui_image_tag: 0.2.0
+tepui_image_tag: 0.3.0
 # Whether hosts get their identities from `tepui init` and `tepui join`. Set it for all hosts, before the first run.
 tepui_join: false
 
