@@ -1,15 +1,24 @@
 #!/bin/sh
 # Packs a build as an archive, a deb and an rpm, with checksums (`make dist`).
-# Usage: [BUILT=DIR] [REVISION=N] [MAINTAINER='Name <address>'] scripts/package.sh [OUT_DIR]
+# Usage: [BUILT=DIR] [REVISION=N] [MAINTAINER='Name <address>'] scripts/package.sh [--test-deb] [OUT_DIR]
 # DIR holds tepui and tepui-shim. The unpacked archive stays in OUT_DIR.
+# --test-deb takes seconds: it packs target/debug into target/test-deb, as an uncompressed deb without the JVM driver,
+# and prints its path. The tests on hosts take that as DEB.
 set -eu
 umask 022
 checkout=$(cd "$(dirname "$0")/.." && pwd)
-target=$(cd "$checkout" && realpath -m "${CARGO_TARGET_DIR:-target}")
-out=$(realpath -m "${1:-$target/dist}")
-BUILT=$(realpath -m "${BUILT:-$target/portable/release}")
-export BUILT
+only_deb=
+[ "${1:-}" != --test-deb ] || { only_deb=1 && shift; }
+out=${1:+$(realpath -m "$1")}
+BUILT=${BUILT:+$(realpath -m "$BUILT")}
 cd "$checkout"
+. scripts/lib.sh
+if [ -n "$only_deb" ]; then
+    : "${out:=$target/test-deb}" "${BUILT:=$target/debug}"
+else
+    : "${out:=$target/dist}" "${BUILT:=$target/portable/release}"
+fi
+export BUILT
 
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
 revision=${REVISION:-1}
@@ -21,19 +30,21 @@ deb=tepui_$version-${revision}_$arch.deb
 rpm=tepui-$version-$revision.$machine.rpm
 
 nfpm=$(scripts/deploy-tools.sh nfpm)/nfpm
-jar=$target/jvm/tepui-mesos-driver.jar
-if [ ! -f "$jar" ] || [ -n "$(find clients/java proto -name target -prune -o -type f -newer "$jar" -print)" ]; then
-    scripts/jvm.sh >/dev/null
-fi
-
 mkdir -p "$out"
 work=$(mktemp -d "$out/.package.XXXXXX")
 trap 'rm -rf "$work"' EXIT
 
+build_jars() {
+    jar=$target/jvm/tepui-mesos-driver.jar
+    if [ ! -f "$jar" ] || [ -n "$(find clients/java proto -name target -prune -o -type f -newer "$jar" -print)" ]; then
+        scripts/jvm.sh >/dev/null
+    fi
+}
+
 # lay_out PREFIX: installs everything below $work/PREFIX.
 lay_out() {
     DESTDIR=$work PREFIX=$1 scripts/install.sh >/dev/null
-    install -D -m 644 -t "$work$1/share/java" "$target"/jvm/*.jar
+    [ -n "$only_deb" ] || install -D -m 644 -t "$work$1/share/java" "$target"/jvm/*.jar
 }
 
 # fill FILE: prints a file of packaging/ with the values of this build.
@@ -42,12 +53,14 @@ fill() {
         s|@GLIBC@|$glibc|; s|@MAINTAINER@|$(printf %s "$maintainer" | sed 's/[&|\\]/\\&/g')|" "packaging/$1"
 }
 
-lay_out /usr/local
-glibc=$(objdump -p "$work/usr/local/bin/tepui" "$work/usr/local/bin/tepui-shim" |
-    sed -n 's/.* GLIBC_\([0-9.]*\)$/\1/p' | sort -uV | tail -n 1)
-fill README >"$work/usr/local/README"
-rm -rf "${out:?}/$name"
-mv "$work/usr/local" "$out/$name"
+glibc=$(objdump -p "$BUILT/tepui" "$BUILT/tepui-shim" | sed -n 's/.* GLIBC_\([0-9.]*\)$/\1/p' | sort -uV | tail -n 1)
+if [ -z "$only_deb" ]; then
+    build_jars
+    lay_out /usr/local
+    fill README >"$work/usr/local/README"
+    rm -rf "${out:?}/$name"
+    mv "$work/usr/local" "$out/$name"
+fi
 
 lay_out /usr
 gzip -9n "$work"/usr/share/man/man1/*
@@ -58,6 +71,8 @@ rm "$work/usr/lib/systemd/system/tepui-users.service"
 sed -i 's/ tepui-users.service//' "$work"/usr/lib/systemd/system/*
 cp packaging/copyright packaging/postinstall packaging/preremove packaging/postremove "$work"
 fill nfpm.yaml >"$work/nfpm.yaml"
+rocksdb=$(rocksdb_package "$BUILT/tepui")
+[ -z "$rocksdb" ] || sed -i "s/\"libc6 /$rocksdb, &/" "$work/nfpm.yaml"
 # An rpm marks each page as documentation, a type that nfpm leaves out of a deb.
 for page in "$work"/man1/*; do
     page=man1/${page##*/}
@@ -73,6 +88,13 @@ cat >"$work/changelog.yaml" <<END
 END
 
 cd "$work"
+if [ -n "$only_deb" ]; then
+    sed -i 's/compression: gzip/compression: none/' nfpm.yaml
+    "$nfpm" package --packager deb --target "$deb" >/dev/null
+    mv "$deb" "$out"
+    echo "$out/$deb"
+    exit
+fi
 tar -C "$out" --owner=0 --group=0 -czf "$name.tar.gz" "$name" &
 archiving=$!
 "$nfpm" package --packager deb --target "$deb" >/dev/null

@@ -3,11 +3,7 @@
 # the directory, whose bin/portable-cc is the compiler and linker. Both are cached between builds.
 set -eu
 cd "$(dirname "$0")/.."
-
-stop() {
-    echo "portable-toolchain: $*" >&2
-    exit 1
-}
+. scripts/lib.sh
 
 machine=$(uname -m)
 case $machine in
@@ -46,7 +42,8 @@ write_wrapper() {
 #!/bin/sh
 # Each crate has its own copy of generic code, and lld can keep one of those that are identical.
 case " \$* " in *" -fuse-ld=lld "*) set -- "\$@" -Wl,--icf=all ;; esac
-exec "$tools-gcc" -L"$prefix/static" "\$@"
+# A backtrace finds the symbols of a stripped program by its build ID.
+exec "$tools-gcc" -L"$prefix/static" -Wl,--build-id=sha1 "\$@"
 END
     chmod +x "$prefix/bin/portable-cc.new"
     mv "$prefix/bin/portable-cc.new" "$prefix/bin/portable-cc"

@@ -3,15 +3,11 @@
 # Usage: [KEEP=1] [CONSUL=PROGRAM] tests/deploy/run.sh [failover] [upgrade] [hosts] [spark]     (default: all stages)
 set -eu
 cd "$(dirname "$0")/../.."
-
-stop() {
-    echo "test-deploy: $*" >&2
-    exit 1
-}
+. scripts/lib.sh
 
 [ $# -gt 0 ] || set -- failover upgrade hosts spark
-[ "$(id -u)" = 0 ] || stop "the test hosts need root"
-[ -f target/dist/SHA256SUMS ] || stop "target/dist has no packages; run: make dist"
+need_deb
+need_test_hosts
 for stage; do
     case $stage in
     failover | hosts) ;;
@@ -26,9 +22,9 @@ for stage; do
 done
 
 CONSUL=$(tests/deploy/consul.sh)
-command -v busybox >/dev/null 2>&1 || scripts/packages.sh busybox-static
+need_program busybox busybox-static
 scripts/test-image.sh
-tests/deploy/hosts.sh image
 tools=$(scripts/deploy-tools.sh ansible)
 export CONSUL PYSPARK
-PATH=$tools:$PATH exec python3 -B -u tests/deploy/cluster/test_guide.py "$@"
+PATH=$tools:$PATH
+run_python tests/deploy/cluster/test_guide.py "$@"

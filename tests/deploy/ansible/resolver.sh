@@ -22,7 +22,7 @@ fi
 tools=$(scripts/deploy-tools.sh ansible)
 # The shell is PID 1, and reaps orphans.
 # shellcheck disable=SC2016 # The inner shell expands the variables.
-env -i PATH="$tools:/usr/sbin:/usr/bin:/sbin:/bin" LC_ALL=C.UTF-8 HOME="$work" RESOLVED="$resolved" \
+env -i PATH="$tools:/usr/sbin:/usr/bin:/sbin:/bin" LC_ALL=C.UTF-8 HOME="$work" RESOLVED="$resolved" PYTHONPATH="$PWD/tests" \
     unshare --net --mount --pid --fork --kill-child --mount-proc sh -ec '
         ip link set lo up
         # systemd-resolved sends no query unless a link besides loopback is up.

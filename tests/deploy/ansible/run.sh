@@ -3,11 +3,14 @@
 # Usage: [KEEP=1] [CONSUL=PROGRAM] [IMAGES=ARCHIVE] tests/deploy/ansible/run.sh [Indigo] [Containers]
 set -eu
 cd "$(dirname "$0")/../../.."
-[ -f target/dist/SHA256SUMS ] || { echo "test-ansible: target/dist has no packages; run: make dist" >&2; exit 1; }
+. scripts/lib.sh
+
+need_deb
+need_test_hosts
 CONSUL=$(tests/deploy/consul.sh)
 export CONSUL
 [ $# -gt 0 ] || tests/deploy/ansible/resolver.sh
 scripts/test-image.sh
-tests/deploy/hosts.sh image
 tools=$(scripts/deploy-tools.sh ansible)
-PATH=$tools:$PATH exec python3 -B -u tests/deploy/ansible/test_roles.py -v "$@"
+PATH=$tools:$PATH
+run_python tests/deploy/ansible/test_roles.py -v "$@"

@@ -8,8 +8,9 @@ import sys
 import unittest
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "cluster"))
-from rig import CHECKOUT, run, wait_until
+from rig import CHECKOUT
+from rig.commands import run
+from rig.waiting import wait_until
 
 HOME = Path.home()
 RESOLVED = Path(os.environ["RESOLVED"])

@@ -7,15 +7,16 @@ import re
 import shlex
 import shutil
 import ssl
-import sys
 import tempfile
 import unittest
 import urllib.error
 import urllib.request
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "cluster"))
-from rig import CHECKOUT, VIRTUAL_IP, CommandError, Rig, run, wait_until
+from rig import CHECKOUT
+from rig.commands import CommandError, run
+from rig.controller import VIRTUAL_IP, Controller
+from rig.waiting import wait_until
 
 DIST = CHECKOUT / "target/dist"
 PASSWORD = "a \"b\" 'c' $d %e #f {{ g }} \\h é"
@@ -36,7 +37,7 @@ APP = {
 class Cluster(unittest.TestCase):
     def prepare(self, groups, variables):
         home = Path(tempfile.mkdtemp(prefix="tepui-ansible-"))
-        self.rig = rig = Rig(f"ansible-{type(self).__name__.lower()}", home)
+        self.rig = rig = Controller(f"ansible-{type(self).__name__.lower()}", home)
         rig.remove()
         if not os.environ.get("KEEP"):
             self.addCleanup(shutil.rmtree, home)

@@ -1,4 +1,6 @@
 #!/bin/sh
 # Checks that `make test-deploy` runs exactly the commands of docs/operate/deploy.md.
 set -eu
-exec python3 -B "$(dirname "$0")/test_guide.py" --compare
+cd "$(dirname "$0")/../../.."
+. scripts/lib.sh
+run_python tests/deploy/cluster/test_guide.py --compare

@@ -10,8 +10,11 @@ import tempfile
 import time
 from pathlib import Path
 
-from rig import CHECKOUT, VIRTUAL_IP, CommandError, Rig, wait_until
-from traffic import requesting
+from rig import CHECKOUT
+from rig.commands import CommandError
+from rig.controller import VIRTUAL_IP, Controller
+from rig.traffic import requesting
+from rig.waiting import wait_until
 
 GUIDE = (CHECKOUT / "docs/operate/deploy.md").read_text()
 INVENTORY, SPARK_INVENTORY = re.findall(r"```ini\n(.*?)```", GUIDE, re.DOTALL)
@@ -253,7 +256,7 @@ if __name__ == "__main__":
     compare_with_guide()
     if sys.argv[1:] == ["--compare"]:
         sys.exit()
-    rig = Rig(f"deploy-test-{os.getpid()}", Path(tempfile.mkdtemp(prefix="deploy-test-")))
+    rig = Controller(f"deploy-test-{os.getpid()}", Path(tempfile.mkdtemp(prefix="deploy-test-")))
     print(f"The output of all commands goes to {rig.home}/log")
     try:
         for stage in [install, workloads, *(it for it in [failover, upgrade, hosts, spark] if it.__name__ in sys.argv)]:
@@ -262,7 +265,7 @@ if __name__ == "__main__":
         print("==> passed")
     finally:
         if os.environ.get("KEEP"):
-            print(f"To remove the hosts, run: tests/deploy/hosts.sh down {rig.network}")
+            print(f"To remove the hosts, run: tests/deploy/hosts.sh down {rig.network.name}")
         else:
             rig.remove()
     if not os.environ.get("KEEP"):

@@ -11,8 +11,11 @@ import time
 from contextlib import contextmanager
 from pathlib import Path
 
-from rig import CHECKOUT, VIRTUAL_IP, CommandError, Rig, wait_until
-from traffic import requesting
+from rig import CHECKOUT
+from rig.commands import CommandError
+from rig.controller import VIRTUAL_IP, Controller
+from rig.traffic import requesting
+from rig.waiting import wait_until
 
 A, B, C, D = "10.0.0.11", "10.0.0.12", "10.0.0.13", "10.0.0.14"
 PAGE = "Hello from TOSCA\n"
@@ -176,15 +179,12 @@ def remove_a_host():
 
 
 def install_previous_release():
-    previous = Path(os.environ["PREVIOUS"])
+    previous = Path(os.environ["PREVIOUS_DEB"])
     boot(A, B, C, D)
-    # That release is built against this machine's RocksDB.
-    linked = rig.shell(f"ldd {shlex.quote(str(previous))}/target/dist/tepui-*/bin/tepui")
-    for host in [A, B, C, D]:
-        for library in re.findall(r"lib(?:rocksdb|snappy|gflags)\S* => (\S+)", linked):
-            rig.shell(f"ssh {host} 'cat >{library}' <{library}")
-    use_collection(previous)
-    inventory([A, B, C], [A, D], [C, D], consul_binary=os.environ["CONSUL"], tepui_package=package(previous))
+    # The deb is named after the release's commit.
+    rig.shell(f"mkdir ~/previous && git archive {previous.stem} deploy/ansible | tar -x -C ~/previous")
+    use_collection(rig.home / "previous")
+    inventory([A, B, C], [A, D], [C, D], consul_binary=os.environ["CONSUL"], tepui_package=str(previous))
     play("cluster")
     serve()
 
@@ -266,7 +266,7 @@ STAGES = {
 
 if __name__ == "__main__":
     for stage in sys.argv[1:]:
-        rig = Rig(f"{stage}-{os.getpid()}", Path(tempfile.mkdtemp(prefix="playbooks-test-")))
+        rig = Controller(f"{stage}-{os.getpid()}", Path(tempfile.mkdtemp(prefix="playbooks-test-")))
         print(f"The output of all commands goes to {rig.home}/log")
         try:
             for step in STAGES[stage]:
@@ -274,7 +274,7 @@ if __name__ == "__main__":
                 step()
         finally:
             if os.environ.get("KEEP"):
-                print(f"To remove the hosts, run: tests/deploy/hosts.sh down {rig.network}")
+                print(f"To remove the hosts, run: tests/deploy/hosts.sh down {rig.network.name}")
             else:
                 rig.remove()
         if not os.environ.get("KEEP"):
