@@ -112,7 +112,7 @@ mod tests {
             ("- id: a\n- cmd: b", "line 2: expected a service or pod"),
             ("just text", "expected a service or pod"),
             ("apiVersion: v1\nkind: Pod", "Kubernetes manifests"),
-            ("name: a\ncmd: b", "did you mean \"command\"?"),
+            ("name: a\nscript: b", "did you mean \"command\"?"),
             ("# nothing", "the file has no definition"),
         ] {
             let errors = read(text).unwrap_err();

@@ -15,7 +15,7 @@ const SYNONYMS: &[(&str, &[&str])] = &[
     ("endpoints", &["ports", "portdefinitions", "portmappings"]),
     ("env", &["environment", "environmentvariables"]),
     ("environment", &["env", "environmentvariables"]),
-    ("environmentVariables", &["env", "environment"]),
+    ("environmentVariables", &["environment"]),
     ("exec", &["args", "cmd", "entrypoint"]),
     ("healthCheck", &["livenessprobe"]),
     ("healthChecks", &["livenessprobe"]),

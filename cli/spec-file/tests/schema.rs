@@ -91,7 +91,10 @@ fn mistakes_are_invalid() {
     ];
     assert_validity(&schema::service(), &services, false);
     assert_validity(&schema::pod(), &[json!({"id": "a"})], false);
-    let jobs = [json!({"command": "a"}), json!([{"name": "a", "cmd": "b"}])];
+    let jobs = [
+        json!({"command": "a"}),
+        json!([{"name": "a", "script": "b"}]),
+    ];
     assert_validity(&schema::job(), &jobs, false);
 }
 

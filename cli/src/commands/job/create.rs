@@ -125,10 +125,11 @@ pub(crate) fn parse_job_list(body: Value) -> Result<Vec<Value>> {
 
 fn runs_nothing(job: &Value) -> bool {
     let arguments = job["arguments"].as_array();
-    ["command", "executor"]
+    ["command", "cmd", "executor"]
         .iter()
         .all(|it| text(job, it).trim().is_empty())
         && text(&job["container"], "image").is_empty()
+        && text(&job["container"]["docker"], "image").is_empty()
         && arguments.is_none_or(Vec::is_empty)
 }
 

@@ -68,6 +68,9 @@ pub(super) fn definition_fields(job: &Job) -> Map<String, Value> {
     match serde_json::to_value(json) {
         Ok(Value::Object(mut fields)) => {
             STATUS_FIELDS.iter().for_each(|it| drop(fields.remove(*it)));
+            if job.runs_as_image_user() {
+                fields.remove("runAsUser");
+            }
             if let Some(schedule) = job.schedule() {
                 // Use the schedule as submitted: the serialized one also reflects its progress.
                 fields.insert("schedule".into(), schedule.original_expression().into());

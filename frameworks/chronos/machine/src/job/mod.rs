@@ -39,6 +39,9 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tepui_framework_machine::{Feature, Timestamp, feature_gate::has_field, files::ConfigFile};
 
+/// The default user of jobs, which Chronos shows for one that names none.
+const ROOT: &str = "root";
+
 /// The fields and records that an older release would drop or ignore. See "Gate a new feature" in
 /// `CONTRIBUTING.md`.
 pub(crate) const FEATURES: &[Feature] = &[
@@ -154,7 +157,8 @@ pub struct Job {
     /// Within their role, runs with a higher value start first and are preempted last.
     #[serde(default, skip_serializing_if = "is_default")]
     pub priority: i32,
-    /// The user that the tasks run as.
+    /// The user that the tasks run as. If it is empty, that is the framework's user, or the `USER` of the
+    /// image in a container of type `MESOS`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub run_as_user: String,
     /// URIs to fetch into the sandbox, in the format of Chronos 2.
@@ -346,6 +350,25 @@ impl Job {
         match &self.trigger {
             JobTrigger::Schedule(_) => &[],
             JobTrigger::Parents(parents) => &parents.names,
+        }
+    }
+
+    pub(crate) fn has_mesos_container(&self) -> bool {
+        let container = self.container.as_ref();
+        container.is_some_and(|container| container.engine == ContainerEngine::Mesos)
+    }
+
+    /// Returns whether the job names no user, so that its image chooses one.
+    pub fn runs_as_image_user(&self) -> bool {
+        self.run_as_user.is_empty() && self.has_mesos_container()
+    }
+
+    /// Returns the user that Chronos shows, which fills in the default.
+    pub fn shown_user(&self) -> &str {
+        if self.runs_as_image_user() {
+            ROOT
+        } else {
+            &self.run_as_user
         }
     }
 

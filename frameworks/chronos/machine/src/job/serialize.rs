@@ -67,7 +67,7 @@ impl Serialize for JobJson<'_> {
             max_completion_time,
             high_priority,
             priority,
-            run_as_user,
+            run_as_user: _,
             uris,
             fetch,
             files,
@@ -119,7 +119,7 @@ impl Serialize for JobJson<'_> {
         map.serialize_entry("environmentVariables", environment)?;
         map.serialize_entry("arguments", arguments)?;
         map.serialize_entry("highPriority", high_priority)?;
-        map.serialize_entry("runAsUser", run_as_user)?;
+        map.serialize_entry("runAsUser", self.job.shown_user())?;
         map.serialize_entry("concurrent", concurrent)?;
         if let Some(container) = container {
             match self.api_version {

@@ -8,7 +8,7 @@ impl ChronosScheduler {
     /// Reports an event of a job that exists.
     fn report(&mut self, activity: Activity) {
         let job = self.state.jobs.get(&*activity.subject);
-        let user = job.map(|it| &*it.run_as_user);
+        let user = job.map(|job| job.shown_user());
         self.reports.push(activity.with_user(user));
     }
 

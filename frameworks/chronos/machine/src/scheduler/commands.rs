@@ -148,7 +148,13 @@ impl ChronosScheduler {
             None => job,
         };
         match (options.mode, &old) {
-            (WriteMode::ReplaceKeepingCounters, Some(old)) => job.tally = old.tally.clone(),
+            (WriteMode::ReplaceKeepingCounters, Some(old)) => {
+                job.tally = old.tally.clone();
+                // An editor sends back the user that it was shown.
+                if job.has_mesos_container() && job.run_as_user == old.shown_user() {
+                    job.run_as_user.clone_from(&old.run_as_user);
+                }
+            }
             (WriteMode::Apply, Some(old)) => job = job.applied_to(old, body),
             _ => {}
         }

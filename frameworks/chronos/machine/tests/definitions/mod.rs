@@ -3,3 +3,4 @@
 mod extensions;
 mod harness;
 mod recorded;
+mod service_spelling;

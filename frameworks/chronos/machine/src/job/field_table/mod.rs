@@ -5,10 +5,10 @@
 mod tests;
 
 use tepui_fields::{
-    CONSTRAINTS, KEY_VALUE_PAIRS, TEXT_MAP, TEXTS,
+    CONSTRAINTS, Condition, KEY_VALUE_PAIRS, TEXT_MAP, TEXTS,
     Type::{
-        self, Boolean, Command, Integer, List, Megabytes, Number, Object, PairValue, Status, Text,
-        Zone,
+        self, Boolean, Choice, Command, Integer, List, Map, Megabytes, Number, Object, PairValue,
+        Status, Text, Zone,
     },
     field,
 };
@@ -28,7 +28,8 @@ pub static JOB: Type = Object(&[
         .doc("Shell command, or a program if `shell` is `false`. If it is empty, the container \
               image's entry point runs."),
     field("runAsUser", Text).if_omitted("`--user` (`root`)").section("command")
-        .doc("User to run as."),
+        .doc("User to run as. In a container of type `MESOS`, it may be an account of the image or a \
+              number, and a new job without one runs as the image's `USER`."),
     field("role", Text).if_omitted("`--mesos_role` (`*`)").extension().section("resources")
         .doc("Role to allocate from."),
     field("executor", Text).if_omitted("empty").section("command")
@@ -138,10 +139,52 @@ pub static JOB: Type = Object(&[
         .doc("Makes each run an [array](../run/arrays.md) of independent tasks."),
     field("gang", GANG).extension().section("tasks")
         .doc("Makes each run a [gang](../run/gangs.md) of tasks that start and fail together."),
+    field("cmd", Command).extension().section("service_spelling")
+        .doc("The same as `command`."),
+    field("env", Map(&ENV_VALUE)).extension().collapsed().section("service_spelling")
+        .doc("Environment variables by name. A value is a string, or `{secret: NAME}`."),
+    field("secrets", Map(&SECRET)).extension().collapsed().section("service_spelling")
+        .doc("The secrets that `env` uses, by name. Each is `{source: PATH}`."),
+    field("networks", List(&SERVICE_NETWORK)).extension().section("service_spelling")
+        .doc("The networks of the job's container."),
     // Added by `tepui job show --json`.
     field("state", Status),
     field("coming", Status),
     field("runs", Status),
+]);
+
+const ENV_VALUE: Type = Choice(Condition::IsMap, &SECRET_REFERENCE, &Text);
+
+#[rustfmt::skip]
+const SECRET_REFERENCE: Type = Object(&[
+    field("secret", Text).required()
+        .doc("A name from `secrets`."),
+]);
+
+#[rustfmt::skip]
+const SECRET: Type = Object(&[
+    field("source", Text).required()
+        .doc("Name of a [secret](../run/secrets.md)."),
+]);
+
+#[rustfmt::skip]
+const SERVICE_NETWORK: Type = Object(&[
+    field("mode", Text).default("container").one_of(&["container", "container/bridge", "host"])
+        .doc("A named network, the host's bridge, or the host's own network."),
+    field("name", Text)
+        .doc("Name of the network, with the mode `container`."),
+    field("labels", TEXT_MAP).if_omitted("empty")
+        .doc("Labels for the network."),
+]);
+
+#[rustfmt::skip]
+const DOCKER: Type = Object(&[
+    field("image", Text).required()
+        .doc("The same as `container.image`."),
+    field("forcePullImage", Boolean).default("false")
+        .doc("The same as `container.forcePullImage`."),
+    field("parameters", KEY_VALUE_PAIRS).if_omitted("empty").collapsed()
+        .doc("The same as `container.parameters`."),
 ]);
 
 #[rustfmt::skip]
@@ -203,9 +246,12 @@ const FETCH: Type = Object(&[
 #[rustfmt::skip]
 const CONTAINER: Type = Object(&[
     field("type", Text).default("DOCKER").one_of(&["DOCKER", "MESOS"])
-        .doc("Both types run in the Docker engine; see [Task fields](task-fields.md)."),
-    field("image", Text).required()
-        .doc("Docker image."),
+        .doc("Both types run an [image](../operate/images.md). They differ in its user and its \
+              working directory."),
+    field("image", Text)
+        .doc("Docker image. Required, unless `docker` names it."),
+    field("docker", DOCKER).extension()
+        .doc("The image, as a service names it."),
     field("network", Text).default("HOST").one_of(&["BRIDGE", "HOST", "USER"])
         .doc("Network mode, in capitals."),
     field("networkName", Text)

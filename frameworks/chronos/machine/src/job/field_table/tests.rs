@@ -41,6 +41,8 @@ fn job_table_agrees_with_the_parser() {
             ".schedule": "0 2 * * *",
             ".scheduleEnd": "2030-01-01",
             ".excludedDays": ["SUN"],
+            ".env": {"A": "b"},
+            ".networks": [{"name": "a"}],
             ".hostPath": "/srv",
             ".excludedCalendars": [],
             ".constraints": [["rack", "EQUALS", "a"]],
@@ -49,10 +51,14 @@ fn job_table_agrees_with_the_parser() {
             ".array.*": {"count": 1},
             ".gang": {"command": "a"},
             ".gang.count": {"mpi": false},
+            ".container.*": {"image": "a"},
+            ".container.docker": {},
+            ".networks": {"container": {"image": "a"}},
             ".parentRule": {"parents": ["b"]},
             ".environmentVariables.*": {"value": ""},
         }),
-        opaque: &[],
+        // Their fields depend on each other; `definitions::service_spelling` tests them.
+        opaque: &[".env", ".secrets", ".networks"],
     };
     assert_eq!(parser.disagreements(&JOB), [""; 0]);
 }

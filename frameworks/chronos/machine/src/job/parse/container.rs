@@ -1,6 +1,6 @@
 //! Parses the container of a job.
 
-use super::fields::FieldReader;
+use super::{fields::FieldReader, service_spelling};
 use crate::job::{
     ContainerEngine, IpVersion, JobContainer, JobExternalVolume, JobNetwork, JobNetworkMode,
     JobPortMapping, JobVolume, JobVolumeMode, KeyValuePair,
@@ -8,7 +8,7 @@ use crate::job::{
 
 /// Parses the optional `container` field. As in Chronos, a container without an image is ignored.
 pub(super) fn parse_container(fields: &mut FieldReader<'_, '_>) -> Option<JobContainer> {
-    if fields.lacks_subfield("container", "image") {
+    if fields.lacks_subfields("container", &["/image", "/docker/image"]) {
         fields.warn("container", "ignored because it has no image");
         return None;
     }
@@ -25,7 +25,7 @@ fn parse_container_fields(fields: &mut FieldReader<'_, '_>) -> JobContainer {
         ("HOST", JobNetworkMode::Host),
         ("USER", JobNetworkMode::User),
     ];
-    JobContainer {
+    let mut container = JobContainer {
         engine: fields
             .keyword("type", &engines, str::eq_ignore_ascii_case)
             .unwrap_or(ContainerEngine::Docker),
@@ -40,7 +40,9 @@ fn parse_container_fields(fields: &mut FieldReader<'_, '_>) -> JobContainer {
         volumes: fields.objects("volumes", parse_volume),
         force_pull_image: fields.boolean_from_string("forcePullImage"),
         parameters: fields.objects("parameters", parse_key_value),
-    }
+    };
+    service_spelling::apply_docker(fields, &mut container);
+    container
 }
 
 fn parse_network(fields: &mut FieldReader<'_, '_>) -> JobNetwork {
@@ -94,7 +96,7 @@ fn parse_volume(fields: &mut FieldReader<'_, '_>) -> JobVolume {
     volume
 }
 
-fn parse_key_value(fields: &mut FieldReader<'_, '_>) -> KeyValuePair {
+pub(super) fn parse_key_value(fields: &mut FieldReader<'_, '_>) -> KeyValuePair {
     KeyValuePair {
         key: fields.required_string("key"),
         value: fields.required_string("value"),

@@ -66,10 +66,20 @@ impl<'a, 'r> FieldReader<'a, 'r> {
         self.get_non_null(name).is_some()
     }
 
-    /// Returns whether the field is present and not `null`, but has no subfield `inner`.
-    pub fn lacks_subfield(&mut self, name: &'static str, inner: &str) -> bool {
-        let value = self.get(name).filter(|it| !it.is_null());
-        value.is_some_and(|it| it.get(inner).is_none())
+    /// Returns whether the field is present and not `null`, but has nothing at any of the JSON `pointers`.
+    pub fn lacks_subfields(&mut self, name: &'static str, pointers: &[&str]) -> bool {
+        let value = self.get_non_null(name);
+        value.is_some_and(|value| pointers.iter().all(|inner| value.pointer(inner).is_none()))
+    }
+
+    /// Reads an object with keys of the author's choice. Any other value is ignored with a warning.
+    pub fn map_or_ignore(&mut self, name: &'static str) -> Option<&'a Map<String, Value>> {
+        let value = self.bounded_list(name).filter(|value| !value.is_null())?;
+        if !value.is_object() {
+            let value = abbreviate(value);
+            self.warn(name, format!("{value} is ignored: use an object"));
+        }
+        value.as_object()
     }
 
     /// Returns whether the field is a list in which an item has one of the subfields `inner`. Any

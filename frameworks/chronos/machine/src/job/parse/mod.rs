@@ -4,11 +4,12 @@ mod coerce;
 mod constraints;
 mod container;
 mod fields;
+mod service_spelling;
 mod task_set;
 
 use super::{
     EnvironmentVariable, FetchUri, FieldIssue, Job, JobCounters, JobTrigger, JobValidationError,
-    ParentJobs, ParentRule, RetryPolicy,
+    ParentJobs, ParentRule, ROOT, RetryPolicy,
 };
 use crate::{
     Schedule,
@@ -179,9 +180,9 @@ fn parse_job_fields(
     let defaults = context.defaults;
     // Zero counts as unset.
     let or_default = |amount: f64, default| if amount == 0.0 { default } else { amount };
-    let job = Job {
+    let mut job = Job {
         name,
-        command: fields.string("command", ""),
+        command: service_spelling::parse_command(fields),
         shell: fields.boolean("shell", true),
         arguments: fields.strings("arguments"),
         executor: fields.string("executor", ""),
@@ -230,8 +231,32 @@ fn parse_job_fields(
         version: context.now,
         trigger: trigger?,
     };
+    service_spelling::add_env(fields, &mut job.environment);
+    service_spelling::apply_networks(fields, job.container.as_mut());
+    if leaves_user_to_image(fields, &job, context) {
+        job.run_as_user.clear();
+    }
     task_set::validate(fields, &job);
     Some(job)
+}
+
+/// Returns whether the definition asks for no user where that means its image's `USER`.
+fn leaves_user_to_image(
+    fields: &mut FieldReader<'_, '_>,
+    job: &Job,
+    context: &JobParseContext<'_>,
+) -> bool {
+    if !job.has_mesos_container() || job.run_as_user != ROOT {
+        return false;
+    }
+    if fields.has("runAsUser") {
+        // A client sends back what it has read, with the counters and with root as the user.
+        fields.has("successCount") && context.existing.is_some_and(Job::runs_as_image_user)
+    } else {
+        // A job that runs as root in its image may have written files as root.
+        let runs_as_root = |old: &Job| old.has_mesos_container() && old.run_as_user == ROOT;
+        !context.existing.is_some_and(runs_as_root)
+    }
 }
 
 /// Parses `async` and `epsilon`. Version 3 clients often still send these fields but cannot change
