@@ -70,7 +70,7 @@ flags! {
         /// listen on.
         pub container_ports_watch_interval: Duration = "30secs" from "100ms",
         /// Comma-separated list of containerizers: docker, process (alias mesos). By default,
-        /// process is used, and docker too if the Docker engine is reachable.
+        /// process is used, and docker too if the host has a Docker engine.
         pub containerizers: ContainerizerSelection,
         /// File with the credential for authenticating to masters: `principal secret`, or JSON.
         pub credential: Option<PathBuf>,
@@ -168,7 +168,8 @@ flags! {
         /// they are removed only when the disk is nearly full.
         pub image_gc_config: Option<ImageGcFlag>,
         /// What runs containers of type MESOS that have an image: `docker`, the Docker engine, or
-        /// `native`, the agent itself, which needs root and overlayfs.
+        /// `native`, the agent itself, which needs root and overlayfs. On a host without an engine,
+        /// `native` also runs containers of type DOCKER.
         pub image_runtime: ImageRuntime = "docker",
         /// IP address to listen on; 0.0.0.0 for all interfaces.
         pub ip: IpAddr = "127.0.0.1",

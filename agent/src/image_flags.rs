@@ -5,6 +5,7 @@ use anyhow::{Result, anyhow, ensure};
 use std::path::{Path, PathBuf};
 use tepui_containerizer::{
     DockerConfig,
+    docker::is_engine_installed,
     images::{ImageConfig, check_host},
 };
 use tepui_service::flags::{FlagValue, FlagValueError};
@@ -12,7 +13,8 @@ use tepui_service::flags::{FlagValue, FlagValueError};
 /// The default place of the store in the work directory.
 const STORE_DIR: &str = "images";
 
-/// What runs containers of type `MESOS` that have an image.
+/// What runs containers of type `MESOS` that have an image, and those of type `DOCKER` on a host without
+/// an engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ImageRuntime {
     /// The Docker engine.
@@ -34,10 +36,7 @@ impl FlagValue for ImageRuntime {
 /// Returns whether a new agent with this work directory should get `--image_runtime=native`: Docker
 /// is not installed, and the host can run images without it. Blocks.
 pub fn should_run_images_natively(work_dir: &Path) -> bool {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let mut dirs = std::env::split_paths(&path).chain(["/usr/sbin".into()]);
-    let has_docker =
-        DockerConfig::default().socket.exists() || dirs.any(|it| it.join("dockerd").is_file());
+    let has_docker = is_engine_installed(&DockerConfig::default().socket);
     !has_docker && check_host(&work_dir.join(STORE_DIR)).is_ok()
 }
 

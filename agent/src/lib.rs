@@ -371,7 +371,11 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
 
     let (inbox, events) = machine_thread::channel();
     let counters = Arc::new(AgentCounters::default());
-    let (condition_sender, conditions) = watch::channel(HostConditions::default());
+    let runtimes = containerizer.runtimes();
+    let (condition_sender, conditions) = watch::channel(HostConditions {
+        runtimes,
+        ..HostConditions::default()
+    });
     let links = MasterLinks::new(
         inbox.clone(),
         settings.authorization.clone(),
@@ -381,12 +385,14 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
         directory,
         networks.clone(),
     );
+    links.report_conditions(*conditions.borrow());
     let (exit, exited) = watch::channel(None);
     let volumes = VolumeManager::new(&settings.work_dir, settings.flags.volume_retention);
     let volumes = Arc::new(volumes);
     let executors = ExecutorRegistry::new(&settings.work_dir).context("--work_dir")?;
     let executors = Arc::new(executors);
-    let context = ContainerLaunchContext::new(&settings, identity.address, executors.clone());
+    let context =
+        ContainerLaunchContext::new(&settings, identity.address, runtimes, executors.clone());
     let nested = NestedContainers::new(containerizer.clone(), context.clone(), collector.clone());
     let nested = Arc::new(nested);
     expected.extend(

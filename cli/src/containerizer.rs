@@ -4,9 +4,9 @@
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum, serde::Serialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub(crate) enum Containerizer {
-    /// The Docker engine
+    /// As in Docker, with or without its engine
     #[default]
     Docker,
-    /// The agent's image runtime, which may do without Docker
+    /// As in Mesos, starting in the sandbox
     Mesos,
 }

@@ -415,6 +415,7 @@ pub(crate) fn describe_decline_reason(reason: &str) -> &str {
         "UnfulfilledConstraint" => "placement constraint not satisfied",
         "NoCorrespondingReservationFound" => "persistent volumes are on another agent",
         "AgentMaintenance" => "host is in or scheduled for maintenance, or its Docker is down",
+        "NoDockerEngine" => "it needs the Docker engine, which the host lacks",
         "InsufficientCpus" => "insufficient CPU",
         "InsufficientMemory" => "insufficient memory",
         "InsufficientDisk" => "insufficient disk",

@@ -81,6 +81,7 @@ async fn measure(shim: &std::path::Path, namespaces: bool, cgroups: bool) {
         has_image_members: false,
         open_stdin: false,
         volume_gids: Vec::new(),
+        docker_options: None,
     };
 
     let (mut started, mut exited) = (Vec::new(), Vec::new());

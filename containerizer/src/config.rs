@@ -37,6 +37,8 @@ impl Default for LogLimits {
 pub struct DockerConfig {
     /// The engine's socket (`--docker_socket`).
     pub socket: PathBuf,
+    /// Whether an agent that runs images itself does without an engine, if none is installed.
+    pub is_optional: bool,
     /// Timeout for engine calls that should be quick; pulls use
     /// [`DockerConfig::pull_idle_timeout`].
     pub call_timeout: Duration,
@@ -68,6 +70,7 @@ impl Default for DockerConfig {
     fn default() -> DockerConfig {
         DockerConfig {
             socket: PathBuf::from("/var/run/docker.sock"),
+            is_optional: false,
             call_timeout: Duration::from_secs(30),
             pull_idle_timeout: Duration::from_secs(60),
             sandbox_directory: "/mnt/mesos/sandbox".into(),

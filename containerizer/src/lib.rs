@@ -27,6 +27,7 @@
 //! readers.rs              tracks the active readers of task output
 //! ownership_label.rs      identifies the agent that owns a container
 //! sandbox.rs              sandbox directory layout
+//! sandbox_access.rs       opens a sandbox to the accounts of an image
 //! sandbox_paths.rs        resolves sandbox paths through persistent volumes
 //! fetcher/                fetches and caches URIs
 //! archive.rs              extracts archives
@@ -89,6 +90,7 @@ mod readers;
 mod runtime;
 mod runtime_dirs;
 pub mod sandbox;
+mod sandbox_access;
 pub mod sandbox_paths;
 mod secrets;
 mod session;
@@ -115,6 +117,7 @@ pub use session::{
     Session, SessionInput, SessionOutput, SessionRequest, SessionSender, WindowSize,
 };
 pub use spec::{ContainerSpec, ContainerizerKind, ResourceAmounts, ResourceLimit};
+pub use tepui_image_runtimes::AgentRuntimes;
 
 #[cfg(test)]
 mod stored_format_tests;

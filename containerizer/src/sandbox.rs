@@ -5,7 +5,7 @@
 //! and is owned by the task's user. The sandbox of a task in a group, `runs/<group>.<container>`, is
 //! next to the group's and not inside it, so that no task controls the path to another's.
 
-use crate::{output_interleaved, users::User};
+use crate::{output_interleaved, sandbox_access, users::User};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::{
     fs,
@@ -61,6 +61,11 @@ pub(crate) fn create_private(sandbox: &Path) -> io::Result<()> {
     fs::set_permissions(sandbox, fs::Permissions::from_mode(0o700))
 }
 
+/// Lets the sandbox's group write to it.
+pub(crate) fn open_to_group(sandbox: &Path) -> io::Result<()> {
+    fs::set_permissions(sandbox, fs::Permissions::from_mode(0o770))
+}
+
 /// Creates the sandbox with its output files, and points `runs/latest` at it. Idempotent.
 ///
 /// # Errors
@@ -94,6 +99,9 @@ pub(crate) fn create_dir(sandbox: &Path, user: Option<&User>) -> io::Result<()> 
     fs::set_permissions(sandbox, fs::Permissions::from_mode(0o750))?;
     if let Some(user) = user {
         chown(sandbox, Some(user.uid), Some(user.gid))?;
+        if user.uid != 0 {
+            sandbox_access::admit_owner(sandbox)?;
+        }
     }
     // The symlink target is absolute, as in Mesos.
     let (runs, name) = (sandbox.parent(), sandbox.file_name());

@@ -3,7 +3,7 @@
 //! The containerizer checkpoints it in its own runtime directory, so the agent does not need to
 //! keep it for recovery.
 
-use crate::runtime::wire_field;
+use crate::{images::DockerOptions, runtime::wire_field};
 use serde::{Deserialize, Serialize};
 use std::{path::PathBuf, time::Duration};
 use tepui_model::{probes::Probe, secrets::redact_container, wire};
@@ -132,12 +132,34 @@ pub struct ContainerSpec {
     /// Supplementary groups that give access to the volumes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volume_gids: Vec<u32>,
+    /// Set for a process task that stands for a container of type `DOCKER`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub docker_options: Option<Box<DockerOptions>>,
 }
 
 impl ContainerSpec {
     /// Returns the name of the Docker container: `mesos-<container id>`.
     pub fn docker_name(&self) -> String {
         format!("mesos-{}", self.container_id)
+    }
+
+    /// Returns whether the container has Docker's meaning of a user: its image or a parameter chooses
+    /// one, and the task's user on the host only owns the sandbox.
+    pub fn has_docker_user(&self) -> bool {
+        match &self.docker_options {
+            Some(options) => !options.is_confined,
+            None => self.kind == ContainerizerKind::Docker && !crate::docker::is_unified(self),
+        }
+    }
+
+    /// Returns whether the container has an image, whatever runs it.
+    pub fn has_image(&self) -> bool {
+        self.kind == ContainerizerKind::Docker || crate::images::image_of(self).is_some()
+    }
+
+    /// Returns the user of the command, or else that of the framework.
+    pub(crate) fn user_name(&self) -> Option<&str> {
+        self.command.user.as_deref().or(self.user.as_deref())
     }
 
     pub(crate) fn has_terminal(&self) -> bool {

@@ -39,9 +39,6 @@ impl User {
 
     /// Returns an unprivileged stand-in for a user that does not exist on this host.
     pub(crate) fn unknown() -> User {
-        // No system assigns this ID to an account. `nobody` is unsuitable, because tasks that run
-        // as `nobody` could read the files fetched for other users.
-        const UNKNOWN: u32 = 65_533;
         User {
             uid: UNKNOWN,
             gid: UNKNOWN,
@@ -50,7 +47,16 @@ impl User {
             name: "unknown".to_owned(),
         }
     }
+
+    /// Returns whether this is the result of [`User::unknown`].
+    pub(crate) fn is_unknown(&self) -> bool {
+        self.uid == UNKNOWN && self.name == "unknown"
+    }
 }
+
+/// The ID of [`User::unknown`], which no system assigns to an account. `nobody` is unsuitable, because
+/// tasks that run as `nobody` could read the files fetched for other users.
+const UNKNOWN: u32 = 65_533;
 
 /// Maximum size of a passwd entry. Directory services can return large ones.
 const MAX_PASSWD_ENTRY_BYTES: usize = 1 << 20;

@@ -1,6 +1,9 @@
 //! Tests of process tasks with images, which Docker builds. Its containers are the reference.
 
 mod confinement;
+mod docker_type;
+mod engine_presence;
+mod habits;
 mod pulls;
 mod running;
 

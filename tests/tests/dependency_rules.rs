@@ -33,6 +33,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("tepui-proto", &[]),
     ("tepui-model", &["tepui-proto"]),
     ("tepui-auth", &["tepui-model"]),
+    ("tepui-image-runtimes", &["tepui-model"]),
     ("tepui-certificates", &["tepui-auth"]),
     ("tepui-allocator", &["tepui-model"]),
     ("tepui-state", &["tepui-model"]),
@@ -92,6 +93,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "tepui-safe-fs",
             "tepui-config-file",
             "tepui-errors",
+            "tepui-image-runtimes",
             "tepui-model",
             "tepui-tls",
         ],
@@ -141,6 +143,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         "tepui-framework-machine",
         &[
             "tepui-config-file",
+            "tepui-image-runtimes",
             "tepui-model",
             "tepui-scheduler-machine",
         ],
@@ -316,6 +319,7 @@ const TOP_LEVEL_CRATES: &[&str] = &["tepui-bench", "tepui-fuzz", "tepui-tests"];
 const PURE_CRATES: &[(&str, &str)] = &[
     ("tepui-config-file", "util/config-file"),
     ("tepui-errors", "util/errors"),
+    ("tepui-image-runtimes", "util/image-runtimes"),
     ("tepui-linearizability", "util/linearizability"),
     ("tepui-fields", "frameworks/fields"),
     ("tepui-model", "model"),

@@ -11,7 +11,18 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
         "a directory in the work directory that only the agent can access",
     ),
     ("agent/src/checkpoint.rs", "the checkpoints"),
-    ("agent/src/image_flags.rs", "looks for the Docker engine"),
+    (
+        "containerizer/src/docker/presence.rs",
+        "looks for the Docker engine, and notes it in the runtime directory",
+    ),
+    (
+        "containerizer/src/images/docker_options.rs",
+        "the name files of the host or a network, and their copies in the image store",
+    ),
+    (
+        "containerizer/src/sandbox_access.rs",
+        "an executor's runs and the mode of a sandbox, in a directory owned by the agent",
+    ),
     (
         "containerizer/src/images/accounts.rs",
         "unpacked layers, which do not change, without following links",

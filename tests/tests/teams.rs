@@ -2,6 +2,7 @@
 
 mod components;
 mod grpc;
+mod images;
 mod routes;
 pub(crate) mod site;
 

@@ -95,6 +95,7 @@ impl AgentSettings {
         config.docker = if selection.docker {
             Some(containerizer::DockerConfig {
                 socket: flags.docker_socket.clone(),
+                is_optional: selection.docker_optional,
                 sandbox_directory: flags.sandbox_directory.clone(),
                 registry_config: read_docker_config(flags.docker_config.as_ref())?,
                 login_config_path,

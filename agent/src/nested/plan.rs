@@ -193,7 +193,8 @@ impl NestedContainers {
         if command.value.is_none() {
             return Err("expecting 'command.value' to be present".to_owned());
         }
-        let is_docker = parent.container.kind == ContainerizerKind::Docker;
+        let is_docker = parent.container.kind == ContainerizerKind::Docker
+            || self.containerizer.has_docker_user(&parent.runtime_id);
         let default_user = if is_docker {
             self.containerizer.docker_user(&parent.runtime_id)
         } else {
@@ -267,8 +268,7 @@ impl NestedContainers {
             group: None,
         };
         let mut spec = container_spec::build_spec(&request, &self.context)?;
-        let has_image = spec.kind == ContainerizerKind::Docker
-            || tepui_containerizer::images::image_of(&spec).is_some();
+        let has_image = spec.has_image();
         if !has_image && spec.command.value.is_none() {
             return Err("expecting 'command.value' or an image to be present".to_owned());
         }

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use tepui_agent_machine::model::link::{AgentMessage, ExecutorMessage, agent_message::Kind};
 use tokio::{sync::watch, time::sleep};
 
-/// A fault is reported again at this interval, for a master that has recovered from a panic.
+/// A report that is not empty is sent again at this interval, for a master that has recovered from a panic.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Builds a report: an executor message without a framework, which masters of earlier releases drop.
@@ -15,12 +15,14 @@ pub(super) fn build_report(conditions: HostConditions, agent_id: &str) -> AgentM
     let HostConditions {
         disk_pressure,
         engine_down,
+        runtimes,
     } = conditions;
     let names = [
         ("disk_pressure", disk_pressure),
         ("engine_down", engine_down),
     ];
-    let names: Vec<_> = names.iter().filter(|it| it.1).map(|it| it.0).collect();
+    let mut names: Vec<_> = names.iter().filter(|it| it.1).map(|it| it.0).collect();
+    names.extend(runtimes.name());
     AgentMessage {
         kind: Some(Kind::ExecutorMessage(ExecutorMessage {
             framework_id: String::new(),
@@ -33,12 +35,12 @@ pub(super) fn build_report(conditions: HostConditions, agent_id: &str) -> AgentM
 /// Reports every change, until the agent exits.
 pub(crate) async fn run(links: Arc<MasterLinks>, mut conditions: watch::Receiver<HostConditions>) {
     loop {
-        let is_healthy = *conditions.borrow() == HostConditions::default();
+        let is_empty = *conditions.borrow() == HostConditions::default();
         tokio::select! {
             changed = conditions.changed() => if changed.is_err() {
                 return;
             },
-            () = sleep(REPEAT_INTERVAL), if !is_healthy => {}
+            () = sleep(REPEAT_INTERVAL), if !is_empty => {}
         }
         let current = *conditions.borrow_and_update();
         links.report_conditions(current);

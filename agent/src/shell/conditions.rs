@@ -9,7 +9,7 @@ use std::{
     },
     time::Duration,
 };
-use tepui_containerizer::{Containerizer, ContainerizerKind};
+use tepui_containerizer::{AgentRuntimes, Containerizer};
 use tokio::{sync::watch, time::sleep};
 
 /// Interval between measurements of free space. Each is one system call for each file system.
@@ -19,7 +19,7 @@ const ENGINE_INTERVAL: Duration = Duration::from_secs(1);
 /// Consecutive failed pings after which the engine is down. A busy one can miss a single ping.
 const ENGINE_FAILURES: u32 = 2;
 
-/// What is wrong with the host.
+/// What is wrong with the host, and what it can run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HostConditions {
     /// The file system of the work directory or of Docker's data root is nearly full, or
@@ -27,6 +27,8 @@ pub(crate) struct HostConditions {
     pub(crate) disk_pressure: bool,
     /// The agent uses a Docker engine, which does not answer.
     pub(crate) engine_down: bool,
+    /// What runs images. It does not change while the agent runs.
+    pub(crate) runtimes: AgentRuntimes,
 }
 
 /// Keeps [`HostConditions`] up to date.
@@ -76,11 +78,7 @@ impl ConditionMonitor {
     }
 
     async fn watch_engine(&self) {
-        // Docker is optional by default, and a host that never had it is healthy.
-        let reason = self
-            .containerizer
-            .unavailable_reason(ContainerizerKind::Docker);
-        let mut is_used = reason.is_none();
+        let mut is_used = self.containerizer.expects_engine();
         let mut failures = 0_u32;
         while let Some(answers) = self.containerizer.ping_engine().await {
             is_used |= answers;

@@ -2,7 +2,6 @@
 
 use crate::{
     config::AgentSettings,
-    image_flags::ImageRuntime,
     isolation_flags::gpu_environment,
     shell::{
         executors::ExecutorRegistry, group_members, ignored_fields, task_field_support,
@@ -27,7 +26,8 @@ use tepui_agent_machine::{
     output::{GroupRole, LaunchRequest},
 };
 use tepui_containerizer::{
-    ContainerSpec, ContainerizerKind, ResourceAmounts, ResourceLimit, sandbox,
+    AgentRuntimes, ContainerSpec, ContainerizerKind, ResourceAmounts, ResourceLimit,
+    docker::to_native_spec, sandbox,
 };
 use tepui_service::{
     auth::{
@@ -57,8 +57,8 @@ pub(crate) struct ContainerLaunchContext {
     pub(super) volume_gids: Option<Arc<VolumeGids>>,
     /// `--executor_shutdown_grace_period`.
     pub(crate) kill_grace: Duration,
-    /// `--image_runtime`.
-    pub(crate) image_runtime: ImageRuntime,
+    /// What runs images.
+    pub(crate) runtimes: AgentRuntimes,
     /// `--switch_user`.
     pub(crate) switch_user: bool,
     /// Value of `MESOS_RECOVERY_TIMEOUT`: how long an executor should wait for the agent to return.
@@ -82,6 +82,7 @@ impl ContainerLaunchContext {
     pub(crate) fn new(
         settings: &AgentSettings,
         address: SocketAddr,
+        runtimes: AgentRuntimes,
         executors: Arc<ExecutorRegistry>,
     ) -> ContainerLaunchContext {
         let flags = &settings.flags;
@@ -101,7 +102,7 @@ impl ContainerLaunchContext {
             gpu_environment: gpu_environment(flags),
             volume_gids: gid_ranges.map(|it| Arc::new(VolumeGids::new(&settings.work_dir, it.0))),
             kill_grace: flags.executor_shutdown_grace_period,
-            image_runtime: flags.image_runtime,
+            runtimes,
             switch_user: flags.switch_user,
             // The Mesos default. The agent does not enforce it, because tasks are unaffected by
             // agent downtime.
@@ -141,6 +142,21 @@ impl ContainerLaunchContext {
             let reason = forbidden.to_string();
             audit::record(&client, operation, Err(&reason));
             reason
+        })
+    }
+
+    /// Returns whether a task belongs to a team without `--allow_root`, by its role or its user. A team
+    /// that this agent has not heard of yet counts as one.
+    fn denies_root(&self, resources: &Resources, user: &str) -> bool {
+        let authorizer = self.authorizer.current();
+        let directory = authorizer.teams();
+        let mut roles = resources
+            .iter()
+            .filter_map(|resource| resource.allocation_role.as_ref());
+        let of_role = roles.find_map(|role| directory?.team_of_role(role.as_str()));
+        of_role.or(team_of_unix_user(user)).is_some_and(|name| {
+            let team = directory.and_then(|directory| directory.teams.get(name));
+            !team.is_some_and(|team| team.root)
         })
     }
 
@@ -194,10 +210,11 @@ pub(crate) fn output_reader(task: &wire::TaskInfo) -> Option<&str> {
     (!name.is_empty() && name.len() <= 64 && name.chars().all(is_allowed)).then_some(name)
 }
 
-/// Returns whether the task runs in the Docker engine or as a process.
-fn containerizer_kind(task: &wire::TaskInfo, runtime: ImageRuntime) -> ContainerizerKind {
+/// Returns whether the task is a Docker container or a process. An agent without an engine turns the
+/// former into the latter afterwards.
+fn containerizer_kind(task: &wire::TaskInfo, runtimes: AgentRuntimes) -> ContainerizerKind {
     let has_image = task_field_support::mesos_container_image(task).is_some();
-    if is_docker_type(task) || (has_image && runtime == ImageRuntime::Docker) {
+    if is_docker_type(task) || (has_image && runtimes == AgentRuntimes::Engine) {
         ContainerizerKind::Docker
     } else {
         ContainerizerKind::Process
@@ -283,7 +300,7 @@ pub(crate) fn build_spec(
     let kind = if is_group(launch) {
         ContainerizerKind::Group
     } else {
-        containerizer_kind(task, context.image_runtime)
+        containerizer_kind(task, context.runtimes)
     };
     task_field_support::validate_task_fields(task, kind)?;
     for rule in ignored {
@@ -292,9 +309,12 @@ pub(crate) fn build_spec(
             .log_once(rule, &launch.framework_id, &task.task_id.value);
     }
     let user = command.user.as_ref().unwrap_or(&launch.framework.user);
+    let lacks_engine =
+        kind == ContainerizerKind::Docker && context.runtimes == AgentRuntimes::Native;
+    let is_confined = lacks_engine && context.denies_root(&resources, user);
+    let is_team_process = kind == ContainerizerKind::Process && team_of_unix_user(user).is_some();
     if !context.switch_user
-        && kind == ContainerizerKind::Process
-        && team_of_unix_user(user).is_some()
+        && (is_team_process || is_confined)
         && tepui_containerizer::users::is_root()
     {
         return Err("a team's task would run as root: start this agent with --switch_user".into());
@@ -306,7 +326,7 @@ pub(crate) fn build_spec(
         .kill_policy
         .as_ref()
         .and_then(|it| it.grace_period.as_ref());
-    Ok(ContainerSpec {
+    let spec = ContainerSpec {
         container_id: launch.container_id.clone(),
         framework_id: launch.framework_id.clone(),
         executor_id: launch.executor_id.clone(),
@@ -349,11 +369,17 @@ pub(crate) fn build_spec(
         labels: probe_address_labels(task),
         last_output: last_output_bytes(task),
         parent,
-        has_image_members: context.image_runtime == ImageRuntime::Docker
+        has_image_members: context.runtimes == AgentRuntimes::Engine
             && launch.group == Some(GroupRole::Executor { has_images: true }),
         open_stdin: label_value(task, STDIN) == Some("true"),
         volume_gids: Vec::new(),
-    })
+        docker_options: None,
+    };
+    if lacks_engine {
+        to_native_spec(spec, is_confined)
+    } else {
+        Ok(spec)
+    }
 }
 
 /// Converts the total resources of an executor and its tasks into new container limits.
@@ -477,7 +503,7 @@ fn build_environment(
         add("MESOS_EXECUTOR_AUTHENTICATION_TOKEN", token);
     }
     // The Docker engine exposes only the GPUs that a container is assigned.
-    if containerizer_kind(&launch.task, context.image_runtime) == ContainerizerKind::Process {
+    if containerizer_kind(&launch.task, context.runtimes) == ContainerizerKind::Process {
         for (name, value) in &context.gpu_environment {
             add(name, value.clone());
         }
@@ -527,7 +553,7 @@ mod tests {
 
     fn context() -> ContainerLaunchContext {
         ContainerLaunchContext {
-            image_runtime: ImageRuntime::Docker,
+            runtimes: AgentRuntimes::Engine,
             work_dir: "/w".into(),
             address: "127.0.0.1:5051".parse().unwrap(),
             environment: vec![("FROM_FLAG".into(), "1".into())],

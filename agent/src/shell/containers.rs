@@ -220,14 +220,19 @@ impl ContainerManager {
                     lookup.map_err(|it| failed(it.to_string()))?
                 }
             };
-            if spec.kind == containerizer::ContainerizerKind::Docker && users::is_root() {
+            let is_in_engine = spec.kind == containerizer::ContainerizerKind::Docker;
+            let follows_image = is_in_engine || spec.has_docker_user();
+            if follows_image && users::is_root() {
                 let user = lookup.as_ref().ok().and_then(Option::as_ref);
                 team_gid = team_of_unix_user(&name).and(user.map(|it| it.gid));
             }
-            owner = volume_owner(spec.kind, &name, lookup)
+            let source = match (follows_image, spec.has_image()) {
+                (true, _) => UserSource::Image,
+                (false, true) => UserSource::HostOrImage,
+                (false, false) => UserSource::Host,
+            };
+            owner = volume_owner(source, &name, lookup)
                 .map_err(|it| (it, LaunchFailureCause::UnknownUser))?;
-            // Root must not take a volume away from the accounts of an image.
-            owner.take_if(|it| it.uid == 0 && containerizer::images::image_of(&spec).is_some());
         }
         if let Some(group_id) = spec.parent.clone() {
             let spec = spec.clone();
@@ -495,27 +500,37 @@ fn has_delayed_removal(spec: &ContainerSpec) -> bool {
         && !parameters::removes_on_exit(spec.container.as_ref())
 }
 
+/// Where the accounts that a task runs as come from.
+#[derive(Clone, Copy)]
+enum UserSource {
+    /// A process on the host's file system.
+    Host,
+    /// A `MESOS` container that the agent runs itself: the host, unless it lacks the task's user.
+    HostOrImage,
+    /// A Docker container.
+    Image,
+}
+
 /// Returns the new owner of a task's persistent volumes, given the result of looking up its user.
 ///
-/// For a Docker task, the image determines the user and may have accounts that the host lacks, so
-/// an unknown user is not an error. Root can write anywhere, so it does not take volumes away from
-/// those accounts. Neither does a team's user, which no image has.
+/// An image may have accounts that the host lacks, so an unknown user is not an error there. Root can
+/// write anywhere, so it does not take volumes away from those accounts. Neither does a team's user
+/// that only owns a Docker container's sandbox.
 fn volume_owner(
-    kind: containerizer::ContainerizerKind,
+    source: UserSource,
     name: &str,
     lookup: std::io::Result<Option<users::User>>,
 ) -> Result<Option<users::User>, String> {
-    match (kind, lookup) {
-        (containerizer::ContainerizerKind::Docker, lookup) => {
+    match (source, lookup) {
+        (UserSource::Image, lookup) => {
             let is_of_team = team_of_unix_user(name).is_some();
-            Ok(lookup
-                .ok()
-                .flatten()
-                .filter(|it| it.uid != 0 && !is_of_team))
+            let user = lookup.ok().flatten();
+            Ok(user.filter(|user| user.uid != 0 && !is_of_team))
         }
-        (_, Ok(None)) => Err(format!("user {name:?} does not exist on this host")),
         (_, Err(error)) => Err(format!("cannot look up user {name:?}: {error}")),
-        (_, lookup) => Ok(lookup.ok().flatten()),
+        (UserSource::HostOrImage, Ok(user)) => Ok(user.filter(|user| user.uid != 0)),
+        (UserSource::Host, Ok(None)) => Err(format!("user {name:?} does not exist on this host")),
+        (UserSource::Host, Ok(user)) => Ok(user),
     }
 }
 
@@ -636,7 +651,7 @@ fn convert_recovered_state(state: containerizer::RecoveredState) -> Option<Recov
 #[cfg(test)]
 mod tests {
     use super::*;
-    use containerizer::ContainerizerKind::{Docker, Process};
+    use UserSource::{Host, HostOrImage, Image};
 
     #[test]
     fn volume_owner_is_the_task_user() {
@@ -645,11 +660,14 @@ mod tests {
             owner.map(|it| it.map(|it| it.name))
         };
         let name = |it: &str| Ok(Some(it.to_owned()));
-        assert_eq!(owner(Process, "nobody"), name("nobody"));
-        assert_eq!(owner(Docker, "nobody"), name("nobody"));
-        assert_eq!(owner(Process, "root"), name("root"));
-        assert_eq!(owner(Docker, "root"), Ok(None));
-        assert!(owner(Process, "nobody-at-all").is_err());
-        assert_eq!(owner(Docker, "nobody-at-all"), Ok(None));
+        assert_eq!(owner(Host, "nobody"), name("nobody"));
+        assert_eq!(owner(Image, "nobody"), name("nobody"));
+        assert_eq!(owner(Host, "root"), name("root"));
+        assert_eq!(owner(Image, "root"), Ok(None));
+        assert!(owner(Host, "nobody-at-all").is_err());
+        assert_eq!(owner(Image, "nobody-at-all"), Ok(None));
+        assert_eq!(owner(HostOrImage, "nobody"), name("nobody"));
+        assert_eq!(owner(HostOrImage, "root"), Ok(None));
+        assert_eq!(owner(HostOrImage, "nobody-at-all"), Ok(None));
     }
 }

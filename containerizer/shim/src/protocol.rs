@@ -20,6 +20,11 @@
 //! | `shm_bytes` | the size of that namespace's `/dev/shm`; 64 MiB by default |
 //! | `layer` | repeated: a lower directory of the overlay, topmost first |
 //! | `stop_signal` | a kill request sends this number to the main process, and SIGTERM to the others after its exit |
+//! | `image_volume` | repeated: a directory of the image that is created if necessary, and stays writable |
+//! | `own_image_volumes` | `1`: these directories belong to `user` |
+//! | `tmpfs`, `to` | two records per tmpfs in an image: its mount options, and its path |
+//! | `read_only_root` | `1`: the image is read-only |
+//! | `sysctl`, `to` | two records per setting of `net_namespace`: a path below `/proc/sys`, and its value |
 //! | `log_dir` | directory of the files `stdout` and `stderr` (the sandbox) |
 //! | `log_bytes`, `log_rotated` | size at which a file is rotated; number of rotated files to keep |
 //! | `user` | `uid:gid`; defaults to the shim's user |
@@ -139,6 +144,13 @@ pub struct ShimSpec<'a> {
     pub shm_bytes: Option<u64>,
     pub layers: Vec<&'a CStr>,
     pub stop_signal: Option<i32>,
+    pub image_volumes: Vec<&'a CStr>,
+    pub owns_image_volumes: bool,
+    /// Mount options, and paths.
+    pub tmpfs: Vec<(&'a CStr, &'a CStr)>,
+    pub read_only_root: bool,
+    /// Paths below `/proc/sys`, and values.
+    pub sysctls: Vec<(&'a CStr, &'a CStr)>,
     pub log_dir: Option<&'a CStr>,
     pub log_bytes: u64,
     pub log_rotated: u32,
@@ -229,10 +241,22 @@ pub fn parse(bytes: &[u8]) -> Result<ShimSpec<'_>, String> {
             b"cgroup" => spec.cgroups.push(value),
             b"cgroup_folder" => spec.cgroup_dir = Some(value),
             b"cgroup_kill" => spec.cgroup_kill = Some(value),
-            b"cgroup_view" => match records.next().transpose()?.map(split_record) {
-                Some(Ok((b"to", target))) => spec.cgroup_views.push((value, target)),
-                _ => return Err("spec: cgroup_view must be followed by to".into()),
-            },
+            b"cgroup_view" | b"tmpfs" | b"sysctl" => {
+                let Some(Ok((b"to", second))) = records.next().transpose()?.map(split_record)
+                else {
+                    let key = key.escape_ascii();
+                    return Err(format!("spec: {key} must be followed by to"));
+                };
+                let pairs = match key {
+                    b"tmpfs" => &mut spec.tmpfs,
+                    b"sysctl" => &mut spec.sysctls,
+                    _ => &mut spec.cgroup_views,
+                };
+                pairs.push((value, second));
+            }
+            b"image_volume" => spec.image_volumes.push(value),
+            b"own_image_volumes" => spec.owns_image_volumes = value.to_bytes() == b"1",
+            b"read_only_root" => spec.read_only_root = value.to_bytes() == b"1",
             b"pid_namespace" => spec.pid_namespace = value.to_bytes() == b"1",
             b"mount_namespace" => spec.mount_namespace = value.to_bytes() == b"1",
             b"bind" => {

@@ -20,7 +20,7 @@ use std::{
     fs, io,
     os::{
         fd::{AsRawFd, OwnedFd},
-        unix::fs::symlink,
+        unix::fs::{MetadataExt, chown, symlink},
     },
     path::Path,
 };
@@ -95,6 +95,11 @@ pub fn enter(spec: &ShimSpec<'_>, dir: &CStr) -> Result<(), Failure> {
         // As in Docker, any user may listen on the low ports of a network of its own. Best effort.
         let _ = fs::write("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0");
     }
+    for (name, value) in spec.sysctls.iter().filter(|_| spec.net_namespace.is_some()) {
+        let file = Path::new("/proc/sys").join(path(name));
+        let written = fs::write(&file, value.to_bytes());
+        written.map_err(|error| (format!("cannot set {}", file.display()), error))?;
+    }
     // From here on, the number of a descriptor is also its relative path.
     sys::trampoline(PROC_SELF_FD).map_err(failed("open /proc"))?;
     let system = copy_system_mounts(spec).map_err(failed("read the host's /dev or /etc"))?;
@@ -103,6 +108,17 @@ pub fn enter(spec: &ShimSpec<'_>, dir: &CStr) -> Result<(), Failure> {
     change_root(spec, dir).map_err(failed("mount the image"))?;
     mount_dev(spec).map_err(failed("mount /dev"))?;
     mount_sys(&cgroups).map_err(failed("mount /sys"))?;
+    link_mtab();
+    for dir in &spec.image_volumes {
+        prepare_image_volume(spec, dir).map_err(mount_error(dir))?;
+    }
+    let is_in_volume = |target: &CStr| {
+        let mut targets = spec.binds.iter().map(|bind| path(bind.to));
+        targets.any(|volume| path(target).starts_with(volume))
+    };
+    let tmpfs = spec.tmpfs.iter();
+    let (inner, outer): (Vec<_>, Vec<_>) = tmpfs.partition(|(_, target)| is_in_volume(target));
+    outer.into_iter().try_for_each(mount_tmpfs)?;
     for mount in &system {
         // Images often link `resolv.conf` to a file that does not exist.
         if path(mount.target).is_symlink() {
@@ -113,10 +129,14 @@ pub fn enter(spec: &ShimSpec<'_>, dir: &CStr) -> Result<(), Failure> {
     for mount in &volumes {
         mount.attach().map_err(mount_error(mount.target))?;
     }
+    inner.into_iter().try_for_each(mount_tmpfs)?;
     if let Some(dir) = spec.image_cwd {
         fs::create_dir_all(path(dir)).map_err(failed("create the working directory"))?;
     }
     mount_proc(&system[0].tree).map_err(failed("mount /proc"))?;
+    if spec.read_only_root {
+        sys::add_mount_flags(c"/", MS_RDONLY).map_err(failed("make the image read-only"))?;
+    }
     drop((system, cgroups, volumes));
     close_directories().map_err(failed("close the host's directories"))
 }
@@ -277,6 +297,47 @@ fn change_root(spec: &ShimSpec<'_>, dir: &CStr) -> io::Result<()> {
         sys::check_errno(libc::umount2(here, libc::MNT_DETACH))?;
         sys::check_errno(libc::fchdir(descriptors.as_raw_fd())).map(drop)
     }
+}
+
+/// As in Docker, `/etc/mtab` lists the task's mounts. Few programs need it, so a failure is ignored.
+fn link_mtab() {
+    let _ = fs::create_dir_all("/etc");
+    let _ = fs::remove_file("/etc/mtab");
+    let _ = symlink("/proc/mounts", "/etc/mtab");
+}
+
+/// Makes a directory of the overlay stand for an anonymous volume. Both start with the image's content,
+/// and end with the task.
+fn prepare_image_volume(spec: &ShimSpec<'_>, dir: &CStr) -> io::Result<()> {
+    if !path(dir).exists() {
+        fs::create_dir_all(path(dir))?;
+    }
+    // Only on the overlay: a link may lead to `/dev` or `/sys`.
+    let is_in_image = fs::metadata(path(dir))?.dev() == fs::metadata("/")?.dev();
+    if let Some((uid, gid)) = spec.user.filter(|_| spec.owns_image_volumes && is_in_image) {
+        chown(path(dir), Some(uid), Some(gid))?;
+    }
+    if spec.read_only_root {
+        child::bind_mount(dir, dir)?;
+    }
+    Ok(())
+}
+
+/// Mounts a tmpfs with the options of `docker run --tmpfs`. It is always `nodev`.
+fn mount_tmpfs((options, target): &(&CStr, &CStr)) -> Result<(), Failure> {
+    let (options, mut flags, mut data) = (options.to_string_lossy(), INERT, Vec::new());
+    for option in options.split(',') {
+        match option {
+            "exec" => flags &= !MS_NOEXEC,
+            "suid" => flags &= !MS_NOSUID,
+            "ro" => flags |= MS_RDONLY,
+            "" | "rw" | "noexec" | "nosuid" | "nodev" | "noatime" | "relatime" => {}
+            other => data.push(other),
+        }
+    }
+    let mounted = fs::create_dir_all(path(target))
+        .and_then(|()| mount(c"tmpfs", target, flags, &CString::new(data.join(","))?));
+    mounted.map_err(mount_error(target))
 }
 
 fn mount_dev(spec: &ShimSpec<'_>) -> io::Result<()> {

@@ -264,6 +264,23 @@ impl Cgroup {
         }
     }
 
+    /// Adds the v1 `cpuset` cgroup, which a task inherits from its agent, to the result of
+    /// [`mounted_dirs`](Self::mounted_dirs). A JVM that lacks it ignores its memory limit too.
+    pub fn add_inherited_dirs(&self, hierarchy: &Path, dirs: &mut BTreeMap<PathBuf, PathBuf>) {
+        let (Cgroup::V1(_), Ok(mount_point)) = (self, hierarchy.join("cpuset").canonicalize())
+        else {
+            return;
+        };
+        if dirs.values().any(|shown| *shown == mount_point) {
+            return;
+        }
+        let own = std::fs::read_to_string("/proc/self/cpuset").unwrap_or_default();
+        let dir = mount_point.join(own.trim().trim_start_matches('/'));
+        // In a container, the mount may already be the agent's cgroup.
+        let dir = Some(dir).filter(|dir| dir.is_dir());
+        dirs.insert(dir.unwrap_or_else(|| mount_point.clone()), mount_point);
+    }
+
     /// Creates the cgroup with these limits.
     ///
     /// # Errors

@@ -1,7 +1,10 @@
 //! Describes a container to callers that run commands in it or nest containers under it.
 
 use super::Containerizer;
-use crate::spec::{ContainerizerKind, ResourceAmounts};
+use crate::{
+    isolation::Restrictions,
+    spec::{ContainerizerKind, ResourceAmounts},
+};
 use std::path::PathBuf;
 
 /// A container that has not been removed. Most fields repeat its
@@ -43,10 +46,25 @@ impl Containerizer {
         })
     }
 
+    /// Returns whether the container runs as a user that its image or a Docker parameter chose.
+    pub fn has_docker_user(&self, id: &str) -> bool {
+        let handle = self.inner.handle(id);
+        handle.is_ok_and(|handle| handle.spec.has_docker_user())
+    }
+
     /// Returns the user that a running Docker container runs as, in the form `USER[:GROUP]` and
     /// empty for root. Returns `None` if the engine has not reported it.
     pub fn docker_user(&self, id: &str) -> Option<String> {
-        let started = self.inner.handle(id).ok()?.require_running().ok()?;
+        let handle = self.inner.handle(id).ok()?;
+        let started = handle.require_running().ok()?;
+        if handle.spec.docker_options.is_some() {
+            let user = Restrictions::read(&handle.container_dir).ok()?.image?.user;
+            return Some(if user.uid == 0 {
+                String::new()
+            } else {
+                user.name
+            });
+        }
         let inspect: serde_json::Value = serde_json::from_str(&started.inspect?).ok()?;
         Some(inspect.pointer("/0/Config/User")?.as_str()?.to_owned())
     }

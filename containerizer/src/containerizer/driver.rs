@@ -1,7 +1,7 @@
 //! The per-container driver task: launches the container, watches it until it exits, and emits an
 //! event for both.
 
-use super::{ContainerHandle, ContainerPhase, ContainerizerInner, kind_name, nesting, networks};
+use super::{ContainerHandle, ContainerPhase, ContainerizerInner, nesting, networks};
 use crate::{
     cgroups::Cgroup,
     checks, config_files,
@@ -56,8 +56,7 @@ impl ContainerizerInner {
     /// the launch fails.
     pub(super) async fn run_container(self: Arc<Self>, handle: Arc<ContainerHandle>) {
         let id = handle.spec.container_id.clone();
-        let launched = Box::pin(self.launch(&handle)).await;
-        match launched.map_err(|error| self.suggest_native_image(&handle.spec, error)) {
+        match Box::pin(self.launch(&handle)).await {
             Ok(running) => {
                 let started = match &running {
                     RunningContainer::Docker(attached) => attached.started.clone(),
@@ -97,6 +96,10 @@ impl ContainerizerInner {
                     tracing::warn!(container = id, %error, "failed to write the launch error to the sandbox");
                 }
                 *handle.phase.lock() = ContainerPhase::Ended;
+                let engine = self.docker.as_ref();
+                if engine.is_some_and(|engine| !engine.may_have_created(&id)) {
+                    handle.is_unknown_to_engine.store(true, Relaxed);
+                }
                 match self.delete_container(&handle).await {
                     Ok(()) => drop(self.containers.lock().remove(&id)),
                     // Keep the entry, so that a later `remove` retries the cleanup.
@@ -115,15 +118,6 @@ impl ContainerizerInner {
         }
     }
 
-    /// Adds a remedy to the error of a Docker task on a host that runs images without Docker.
-    fn suggest_native_image(&self, spec: &ContainerSpec, mut error: LaunchError) -> LaunchError {
-        let lacks_engine = self.unavailable.contains_key(kind_name(spec.kind));
-        if spec.kind == ContainerizerKind::Docker && self.config.images.is_some() && lacks_engine {
-            error.message += "; to run the image without Docker, use the container type MESOS (--containerizer mesos)";
-        }
-        error
-    }
-
     async fn launch(&self, handle: &Arc<ContainerHandle>) -> Result<RunningContainer, LaunchError> {
         let spec = &handle.spec;
         let mut kill = handle.kill.subscribe();
@@ -139,7 +133,7 @@ impl ContainerizerInner {
             fetched = self.prepare_sandbox(spec) => fetched?,
             _ = kill.wait_for(Option::is_some) => return Err(LaunchError::killed()),
         };
-        let root_fs = Box::pin(self.provision(handle, user.as_ref())).await?;
+        let mut root_fs = Box::pin(self.provision(handle, user.as_ref())).await?;
         let image = root_fs.as_ref().map(|it| &it.context);
         let (host_user, user) = (user.clone(), image.map(|it| it.user.clone()).or(user));
         let mut move_files = pin!(self.move_fetched_files_into_volumes(spec));
@@ -155,6 +149,12 @@ impl ContainerizerInner {
         // A kill does not abort this: the plugins would allocate the address anyway.
         let network = Box::pin(self.join_network(handle)).await?;
         let network = network.as_ref();
+        if let Some(root_fs) = &mut root_fs {
+            let options = spec.docker_options.as_ref();
+            let name = network.map(|network| network.hostname.clone());
+            let name = name.or_else(|| options?.hostname.clone());
+            root_fs.set_host_name(name.or_else(|| mpi::host_name(spec)));
+        }
         let in_network = network.map(|_| networks::without_network_settings(spec));
         let spec = in_network.as_ref().unwrap_or(spec);
         let spec = tokio::select! {
@@ -234,7 +234,7 @@ impl ContainerizerInner {
 
     /// Resolves the task's user, creates the sandbox and fetches the URIs. Returns the user.
     async fn prepare_sandbox(&self, spec: &ContainerSpec) -> Result<Option<User>, LaunchError> {
-        let mesos_semantics = has_mesos_semantics(spec);
+        let mesos_semantics = !spec.has_docker_user();
         let user = if mesos_semantics {
             process::resolve_user(spec, self.switches_users()).await?
         } else {
@@ -250,6 +250,15 @@ impl ContainerizerInner {
         } else {
             sandbox::create(&spec.sandbox, user.as_ref())
         };
+        // The engine runs an account of the image, which has only the stand-in's group.
+        let is_shared = docker::is_unified(spec) && user.as_ref().is_some_and(User::is_unknown);
+        let created = created.and_then(|()| {
+            if is_shared {
+                sandbox::open_to_group(&spec.sandbox)
+            } else {
+                Ok(())
+            }
+        });
         created.map_err(|error| {
             LaunchError::runtime(format!(
                 "Failed to create the sandbox {}: {error}",
@@ -279,7 +288,7 @@ impl ContainerizerInner {
             }
             _ => process::task_environment(spec, root_fs.map(|it| &it.context)),
         };
-        let owner = user.filter(|_| has_mesos_semantics(spec));
+        let owner = user.filter(|user| !spec.has_docker_user() && !user.is_unknown());
         let is_linked = spec.kind == ContainerizerKind::Process
             && self.process.as_ref().is_some_and(|it| it.links_volumes());
         let mut spec = config_files::render(spec, environment).await?;
@@ -583,6 +592,8 @@ impl ContainerizerInner {
         self.ipc_namespaces.release(id).await;
         self.secrets.remove(&handle.spec);
         match (handle.spec.kind, &self.docker, &self.process) {
+            // The engine may be down or absent, and has nothing to remove.
+            (ContainerizerKind::Docker, ..) if handle.is_unknown_to_engine.load(Relaxed) => {}
             (ContainerizerKind::Docker, Some(engine), _) => {
                 engine
                     .remove(id)
@@ -606,12 +617,6 @@ impl ContainerizerInner {
         self.volume_plugins.release(id).await;
         Ok(())
     }
-}
-
-/// Returns whether the task follows the semantics of the Mesos containerizer: it is a process, or a
-/// `MESOS` container with an image.
-fn has_mesos_semantics(spec: &ContainerSpec) -> bool {
-    spec.kind == ContainerizerKind::Process || docker::is_unified(spec)
 }
 
 struct AbortOnDrop(AbortHandle);

@@ -30,6 +30,8 @@ pub(crate) struct ContainerHandle {
     pub(super) amounts: Mutex<ResourceAmounts>,
     /// Whether `amounts` has been set since the launch or the recovery.
     pub(super) was_resized: AtomicBool,
+    /// Whether the launch failed before it asked the Docker engine for a container.
+    pub(super) is_unknown_to_engine: AtomicBool,
     /// Disk usage of the sandbox in bytes, as of the last measurement.
     pub(super) disk_used: AtomicU64,
     pub container_dir: ContainerDir,
@@ -69,6 +71,7 @@ impl ContainerHandle {
             container_dir,
             amounts: Mutex::new(spec.amounts.clone()),
             was_resized: AtomicBool::new(false),
+            is_unknown_to_engine: AtomicBool::new(false),
             disk_used: AtomicU64::new(0),
             spec,
             kill: watch::channel(None).0,

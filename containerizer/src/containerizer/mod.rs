@@ -25,7 +25,7 @@ pub(crate) use handle::ContainerHandle;
 use crate::{
     cgroups::{protection::MemoryProtection, shared_parent::SharedParent},
     config::ContainerizerConfig,
-    docker::{DockerBackend, PauseContainers},
+    docker::{self, DockerBackend, PauseContainers},
     error::ContainerizerError,
     event::{ContainerEvent, Exit},
     fetcher::Fetcher,
@@ -54,6 +54,7 @@ use std::{
     },
     time::{Duration, Instant},
 };
+use tepui_image_runtimes::AgentRuntimes;
 use tepui_model::wire;
 use tokio::sync::{OnceCell, mpsc};
 
@@ -75,6 +76,7 @@ pub(crate) struct ContainerizerInner {
     events: mpsc::Sender<ContainerEvent>,
     containers: Mutex<BTreeMap<String, Arc<ContainerHandle>>>,
     docker: Option<DockerBackend>,
+    expects_engine: bool,
     process: Option<ProcessLauncher>,
     provisioner: Option<Provisioner>,
     /// `None` without cgroup v2.
@@ -103,13 +105,22 @@ impl Containerizer {
     /// # Errors
     /// Fails if the runtime directory cannot be created, or the host cannot run the provisioner.
     pub async fn new(
-        config: ContainerizerConfig,
+        mut config: ContainerizerConfig,
         events: mpsc::Sender<ContainerEvent>,
     ) -> Result<Containerizer, ContainerizerError> {
         let runtime_dirs = RuntimeDirs::create(&config)
             .map_err(ContainerizerError::file("create", &config.runtime_dir))?;
         let runtime_dirs = Arc::new(runtime_dirs);
         let mut unavailable = BTreeMap::new();
+        if let Some(docker) = &config.docker
+            && !docker::detect_engine(&docker.socket, &runtime_dirs)?
+            && docker.is_optional
+            && config.images.is_some()
+        {
+            let reason = "no Docker engine was installed when the agent started";
+            unavailable.insert("docker", reason.to_owned());
+            config.docker = None;
+        }
         let shim = match &config.process {
             Some(process) => process.shim.clone(),
             None => process::default_shim(),
@@ -135,7 +146,8 @@ impl Containerizer {
         });
         match docker.as_ref().zip(config.docker.as_ref()) {
             None => {
-                unavailable.insert("docker", "disabled by --containerizers".to_owned());
+                let reason = unavailable.entry("docker");
+                reason.or_insert_with(|| "disabled by --containerizers".to_owned());
             }
             Some((engine, docker_config)) => {
                 match tokio::time::timeout(PING_TIMEOUT, engine.ping()).await {
@@ -161,6 +173,10 @@ impl Containerizer {
             tracing::warn!(reason, "recovering Docker tasks without their engine");
             unavailable.remove("docker");
         }
+        // Beside native images, the backend exists only if an engine does. Otherwise Docker is
+        // optional, and a host on which it has never answered is healthy.
+        let expects_engine =
+            docker.is_some() && (config.images.is_some() || !unavailable.contains_key("docker"));
         let mut process = None;
         match &config.process {
             None => {
@@ -223,6 +239,7 @@ impl Containerizer {
                 events,
                 containers: Mutex::default(),
                 docker,
+                expects_engine,
                 process,
                 provisioner,
                 memory_protection,
@@ -239,6 +256,20 @@ impl Containerizer {
     /// Returns why the containerizer of this kind is unavailable, or `None` if it is available.
     pub fn unavailable_reason(&self, kind: ContainerizerKind) -> Option<String> {
         self.inner.unavailable.get(kind_name(kind)).cloned()
+    }
+
+    /// Returns what runs images on this agent.
+    pub fn runtimes(&self) -> AgentRuntimes {
+        match (&self.inner.provisioner, &self.inner.docker) {
+            (None, _) => AgentRuntimes::Engine,
+            (Some(_), Some(_)) => AgentRuntimes::Both,
+            (Some(_), None) => AgentRuntimes::Native,
+        }
+    }
+
+    /// Returns whether the agent has an engine at which it expects an answer.
+    pub fn expects_engine(&self) -> bool {
+        self.inner.expects_engine
     }
 
     /// Returns whether the Docker engine answers within a few seconds, or `None` if Docker is disabled.

@@ -58,6 +58,11 @@ impl EventHub {
             .subscribe()
     }
 
+    /// Returns whether a container is registered.
+    pub fn is_registered(&self, id: &str) -> bool {
+        self.lock().contains_key(id)
+    }
+
     /// Removes a container's registration.
     pub fn unregister(&self, id: &str) {
         self.lock().remove(id);

@@ -53,6 +53,7 @@ fn spec() -> ContainerSpec {
         has_image_members: false,
         open_stdin: false,
         volume_gids: Vec::new(),
+        docker_options: None,
     }
 }
 

@@ -15,10 +15,12 @@ mod logs;
 pub mod mapping;
 #[cfg(test)]
 mod mock_engine_tests;
+mod native;
 pub mod parameters;
 mod pause;
 mod pause_image;
 mod placement;
+mod presence;
 mod pull;
 mod pull_credentials;
 mod pull_times;
@@ -35,7 +37,11 @@ mod volumes;
 pub(crate) use engine::EngineError;
 pub(crate) use launch::StartError;
 pub(crate) use mapping::check_host_port;
+pub(crate) use native::read_env_files;
+pub use native::to_native_spec;
 pub(crate) use pause::{PAUSE_SUFFIX, PauseContainers};
+pub(crate) use presence::detect_engine;
+pub use presence::is_engine_installed;
 pub(crate) use pull::{DOCKER_HUB, parse_reference};
 pub(crate) use pull_credentials::PullCredentials;
 pub(crate) use pull_times::PullTimes;
@@ -184,6 +190,11 @@ impl DockerBackend {
         let pid = inspect.state.and_then(|it| it.pid).unwrap_or(0) as u32;
         self.correct_cpu_weight(&name, pid, update.cpu_shares).await;
         Ok(())
+    }
+
+    /// Returns whether a launch in this process has got as far as creating its container.
+    pub fn may_have_created(&self, id: &str) -> bool {
+        self.events.is_registered(id)
     }
 
     /// Unregisters a container from events.

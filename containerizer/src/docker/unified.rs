@@ -39,12 +39,12 @@ pub(crate) fn to_docker_spec<'a>(
         return Ok(spec);
     }
     let mut spec = spec.into_owned();
+    let mut parameters = user_parameters(&spec, user);
     let container = spec.container.get_or_insert_default();
     let image = container.mesos.clone().and_then(|it| it.image);
     let image = image.unwrap_or_default();
     let missing = || LaunchError::invalid("container.mesos.image.docker is missing");
     let name = image.docker.as_ref().ok_or_else(missing)?.name.clone();
-    let mut parameters = user_parameters(user);
     let command = &mut spec.command;
     if !command.shell() && command.value.is_some() {
         // Override the entrypoint, so that the image's own does not wrap the command.
@@ -94,12 +94,19 @@ pub(super) async fn set_default_working_dir(
     Ok(())
 }
 
-/// Returns the `user` and `group-add` parameters for the host user that the task runs as.
-fn user_parameters(user: Option<&User>) -> Vec<(&'static str, String)> {
+/// Returns the `user` and `group-add` parameters for the host user that the task runs as. The engine
+/// looks for one that the host lacks in the image.
+fn user_parameters(spec: &ContainerSpec, user: Option<&User>) -> Vec<(&'static str, String)> {
     let Some(user) = user else {
         let (uid, gid) = (rustix::process::geteuid(), rustix::process::getegid());
         return vec![("user", format!("{}:{}", uid.as_raw(), gid.as_raw()))];
     };
+    if user.is_unknown() {
+        // The stand-in's group has the sandbox.
+        let name = ("user", spec.user_name().unwrap_or_default().to_owned());
+        let groups = user.groups.iter().map(|gid| ("group-add", gid.to_string()));
+        return [name].into_iter().chain(groups).collect();
+    }
     let extra_groups = user.groups.iter().filter(|it| **it != user.gid);
     let extra_groups = extra_groups.map(|it| ("group-add", it.to_string()));
     let primary = ("user", format!("{}:{}", user.uid, user.gid));

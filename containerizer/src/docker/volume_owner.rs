@@ -35,7 +35,8 @@ impl DockerBackend {
         let writable = spec.volumes.iter().filter(|(_, _, read_only)| !read_only);
         let dirs: Vec<_> = writable.map(|it| it.0.clone()).collect();
         // A `MESOS` container runs as the host's user, and groups give access to shared volumes.
-        let has_access = is_unified(spec) || !spec.volume_gids.is_empty();
+        let is_host_user = is_unified(spec) && !host_user.is_some_and(User::is_unknown);
+        let has_access = is_host_user || !spec.volume_gids.is_empty();
         if dirs.is_empty() || has_access || !crate::users::is_root() {
             return Ok(());
         }

@@ -57,8 +57,19 @@ fn entries(file: &str) -> impl Iterator<Item = [&str; 6]> {
     })
 }
 
-/// Reads a file as the overlay of the layers would show it. Links are resolved within the image.
-fn read_file(layers: &[PathBuf], mut path: PathBuf) -> Option<String> {
+/// Reads a file as the overlay of the layers would show it.
+fn read_file(layers: &[PathBuf], path: PathBuf) -> Option<String> {
+    let file = File::open(find_file(layers, path)?).ok()?;
+    let mut content = Vec::new();
+    file.take(MAX_ACCOUNT_FILE_BYTES as u64)
+        .read_to_end(&mut content)
+        .ok()?;
+    Some(String::from_utf8_lossy(&content).into_owned())
+}
+
+/// Returns the regular file that the overlay of the layers would show at `path`. Links are resolved
+/// within the image.
+pub(super) fn find_file(layers: &[PathBuf], mut path: PathBuf) -> Option<PathBuf> {
     const MAX_LINKS: usize = 16;
     'restart: for _ in 0..MAX_LINKS {
         let (mut visible, mut walked) = (layers.to_vec(), PathBuf::new());
@@ -76,12 +87,7 @@ fn read_file(layers: &[PathBuf], mut path: PathBuf) -> Option<String> {
             }
             walked.push(name);
         }
-        let file = File::open(visible.first().filter(|it| it.is_file())?).ok()?;
-        let mut content = Vec::new();
-        file.take(MAX_ACCOUNT_FILE_BYTES as u64)
-            .read_to_end(&mut content)
-            .ok()?;
-        return Some(String::from_utf8_lossy(&content).into_owned());
+        return visible.into_iter().next().filter(|file| file.is_file());
     }
     None
 }

@@ -5,6 +5,7 @@
 
 pub(crate) mod accounts;
 mod digest;
+mod docker_options;
 mod host;
 pub(crate) mod layer;
 mod pull;
@@ -15,7 +16,10 @@ mod saved;
 mod settings;
 mod single_flight;
 mod store;
+mod task_user;
 
+pub use docker_options::DockerOptions;
+pub(crate) use docker_options::NameFiles;
 pub use host::check_host;
 pub(crate) use host::in_mount_namespace;
 pub use registry::{ImageSource, Registry};

@@ -23,6 +23,9 @@ pub(super) struct RunSettings {
     /// Empty if the image sets none.
     pub working_dir: String,
     pub stop_signal: i32,
+    /// The paths of `VOLUME`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<String>,
 }
 
 /// Parses the configuration of the image `reference`.
@@ -50,6 +53,8 @@ pub(super) fn parse(reference: String, json: &[u8]) -> Result<Image, String> {
         .flatten()
         .filter_map(|it| it.split_once('='));
     let signal = config.stop_signal().as_deref().unwrap_or_default();
+    let mut volumes = config.volumes().clone().unwrap_or_default();
+    volumes.sort_unstable();
     Ok(Image {
         reference,
         layers: layers.collect::<Result<_, _>>()?,
@@ -65,11 +70,12 @@ pub(super) fn parse(reference: String, json: &[u8]) -> Result<Image, String> {
             working_dir: config.working_dir().clone().unwrap_or_default(),
             stop_signal: parse_signal(signal)
                 .ok_or_else(|| format!("its STOPSIGNAL '{signal}' is not a signal"))?,
+            volumes,
         },
     })
 }
 
-fn parse_signal(text: &str) -> Option<i32> {
+pub(super) fn parse_signal(text: &str) -> Option<i32> {
     let text = text.to_ascii_uppercase();
     let name = text.strip_prefix("SIG").unwrap_or(&text);
     let number = match name.split_at_checked(5) {

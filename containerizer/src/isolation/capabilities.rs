@@ -34,7 +34,40 @@ impl CapabilitySet {
         Ok(CapabilitySet(bits))
     }
 
-    pub(super) fn to_wire(self) -> CapabilityInfo {
+    /// Applies Docker's `cap-drop` and `cap-add` to `base`, or else to Docker's default set.
+    pub(crate) fn from_docker(
+        base: Option<&CapabilityInfo>,
+        added: &[String],
+        dropped: &[String],
+    ) -> Result<CapabilitySet, String> {
+        let is_all = |name: &String| name.eq_ignore_ascii_case("ALL");
+        let named_bits = |key: &str, names: &[String]| {
+            let mut bits = 0;
+            for name in names.iter().filter(|name| !is_all(name)) {
+                let upper = name.to_ascii_uppercase();
+                let capability = Capability::from_str_name(upper.trim_start_matches("CAP_"));
+                let capability = capability.filter(|known| *known != Capability::Unknown);
+                let capability = capability.ok_or_else(|| {
+                    format!("invalid docker parameter {key}={name:?}: expected a name like NET_RAW")
+                })?;
+                bits |= 1_u64 << (i32::from(capability) - WIRE_OFFSET);
+            }
+            Ok::<u64, String>(bits)
+        };
+        let added_bits = named_bits("cap-add", added)?;
+        let dropped_bits = named_bits("cap-drop", dropped)?;
+        if added.iter().any(is_all) {
+            return Ok(CapabilitySet(!dropped_bits));
+        }
+        let kept = if dropped.iter().any(is_all) {
+            0
+        } else {
+            base.map_or(Ok(DOCKER_DEFAULT), CapabilitySet::from_wire)?.0 & !dropped_bits
+        };
+        Ok(CapabilitySet(kept | added_bits))
+    }
+
+    pub(crate) fn to_wire(self) -> CapabilityInfo {
         CapabilityInfo {
             capabilities: self.iter().map(i32::from).collect(),
         }

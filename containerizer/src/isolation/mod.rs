@@ -242,13 +242,16 @@ impl<'a> IsolationRequest<'a> {
             Some(owner) => self.namespaces.shm(&owner.container_id),
             None => PathBuf::from("/dev/shm"),
         });
+        // Otherwise a setuid program of the image would make any user root.
+        let is_confined = !self.spec.has_docker_user() && host_user.is_some_and(|it| it.uid != 0);
+        let options = self.spec.docker_options.as_ref();
+        let no_new_privs = options.is_some_and(|options| options.no_new_privs);
         Ok(ProcessIsolation {
             restrictions: Restrictions {
                 bounding: Some(set),
                 ambient: None,
                 seccomp: seccomp.transpose().map_err(LaunchError::invalid)?,
-                // Otherwise a setuid program of the image would make any user root.
-                no_new_privs: self.config.no_new_privs || host_user.is_some_and(|it| it.uid != 0),
+                no_new_privs: self.config.no_new_privs || no_new_privs || is_confined,
                 image: Some(root_fs.context.clone()),
             },
             ipc_namespace: owner.map(|it| self.namespaces.pin(&it.container_id)),

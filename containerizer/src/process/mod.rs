@@ -25,6 +25,7 @@ use crate::{
     config::{LogLimits, ProcessConfig},
     containerizer::ContainerHandle,
     event::{Exit, FailureClass, Limitation, StartedContainer, Termination, TotalUsage},
+    images::NameFiles,
     isolation::ProcessIsolation,
     network::JoinedNetwork,
     runtime::{ContainerDir, now_ms},
@@ -271,9 +272,6 @@ impl ProcessLauncher {
         let image = isolation.restrictions.image.as_ref();
         command::put_environment(&mut out, spec, image, &spec.command)?;
         command::put_working_dir(&mut out, spec, image);
-        if let Some(root_fs) = &isolation.root_fs {
-            root_fs.put(&mut out);
-        }
         out.put("log_dir", &spec.sandbox);
         out.put("log_bytes", self.logs.bytes.to_string());
         out.put("log_rotated", self.logs.rotated.to_string());
@@ -290,7 +288,11 @@ impl ProcessLauncher {
             if let (Some(group), Some(hierarchy)) = (group, &self.config.cgroups_hierarchy)
                 && (image.is_some() || !volumes::mounts_sys(spec))
             {
-                for (dir, mount_point) in group.mounted_dirs(hierarchy) {
+                let mut dirs = group.mounted_dirs(hierarchy);
+                if image.is_some() {
+                    group.add_inherited_dirs(hierarchy, &mut dirs);
+                }
+                for (dir, mount_point) in dirs {
                     out.put("cgroup_view", dir).put("to", mount_point);
                 }
             }
@@ -309,6 +311,15 @@ impl ProcessLauncher {
             resolv_conf::put_network(&mut out, network);
         } else if let Some(file) = &self.resolv_conf {
             out.put("resolv_conf", file);
+        }
+        if let Some(root_fs) = &isolation.root_fs {
+            let file =
+                |key, of_host: &str| out.last_path(key).unwrap_or(of_host.as_ref()).to_owned();
+            let files = NameFiles {
+                resolv_conf: file("resolv_conf", "/etc/resolv.conf"),
+                hosts: file("hosts_file", "/etc/hosts"),
+            };
+            root_fs.put(&mut out, spec, &files)?;
         }
         isolation.restrictions.put(&mut out, true);
         if let Some(pin) = &isolation.ipc_namespace {
@@ -489,7 +500,8 @@ impl ProcessLauncher {
 }
 
 /// Resolves the host user that a task runs as. `None` means the agent's user, which is always the
-/// case without `--switch_user`.
+/// case without `--switch_user`. For a user that only the task's image may know, the result is
+/// [`User::unknown`].
 ///
 /// # Errors
 /// The user does not exist, or the lookup failed.
@@ -497,13 +509,18 @@ pub(crate) async fn resolve_user(
     spec: &ContainerSpec,
     switch: bool,
 ) -> Result<Option<User>, LaunchError> {
-    let name = spec.command.user.as_deref().or(spec.user.as_deref());
+    let name = spec.user_name();
     let switch = |name: &&str| !name.is_empty() && switch && users::is_root();
     let Some(name) = name.filter(switch) else {
         return Ok(None);
     };
     match users::find_async(name).await {
         Ok(Some(mut user)) => {
+            user.groups.extend(&spec.volume_gids);
+            Ok(Some(user))
+        }
+        Ok(None) if spec.has_image() => {
+            let mut user = User::unknown();
             user.groups.extend(&spec.volume_gids);
             Ok(Some(user))
         }

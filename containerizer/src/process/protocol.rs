@@ -30,6 +30,14 @@ impl SpecWriter {
         self
     }
 
+    /// Returns the path that the shim would take for `key` so far.
+    pub fn last_path(&self, key: &str) -> Option<&Path> {
+        let mut records = self.bytes.rsplit(|byte| *byte == 0);
+        let value =
+            records.find_map(|record| record.strip_prefix(key.as_bytes())?.strip_prefix(b"="));
+        value.map(|bytes| Path::new(OsStr::from_bytes(bytes)))
+    }
+
     /// Returns the serialized spec, or an error naming the first key whose value contains a NUL
     /// byte.
     pub fn finish(mut self) -> Result<Vec<u8>, String> {

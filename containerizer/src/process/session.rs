@@ -112,6 +112,12 @@ impl ProcessLauncher {
         let task_user = task_user.map_err(|it| it.message)?;
         let restrictions = Restrictions::read(&container.container_dir)?;
         let image = restrictions.image.as_ref();
+        // The user whose rights the task is confined to.
+        let task_user = match (task_user, image) {
+            _ if spec.has_docker_user() => None,
+            (Some(user), Some(image)) if user.is_unknown() => Some(image.user.clone()),
+            (user, _) => user,
+        };
         let user = match request.command.user.as_deref() {
             Some(name) if !name.is_empty() && self.config.switch_user && users::is_root() => {
                 Some(find_user(name, image).await?)

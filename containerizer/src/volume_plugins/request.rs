@@ -72,7 +72,11 @@ pub(super) fn collect(
     }
     let is_process = spec.kind == ContainerizerKind::Process;
     let sees_host = is_process && crate::images::image_of(spec).is_none();
-    let mut requests = from_variables(&spec.command, sees_host)?;
+    // The variables mean nothing to a container of type `DOCKER`.
+    let mut requests = match spec.docker_options {
+        Some(_) => Vec::new(),
+        None => from_variables(&spec.command, sees_host)?,
+    };
     let volumes = container.map(|it| &it.volumes);
     for (index, volume) in volumes.into_iter().flatten().enumerate() {
         let Some(source) = volume

@@ -148,6 +148,7 @@ impl TestEnv {
             has_image_members: false,
             open_stdin: false,
             volume_gids: Vec::new(),
+            docker_options: None,
         }
     }
 

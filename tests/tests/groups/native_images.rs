@@ -141,7 +141,11 @@ fn command_line_runs_and_prunes_images_on_a_host_without_docker() -> Result<()> 
         ensure!(text.contains(expected), "{line}: {text}");
         Ok(())
     };
-    run("", "true", "use the container type MESOS")?;
+    run(
+        "",
+        "echo $VIA $(id -un) in $PWD.",
+        "entry-point daemon in /.",
+    )?;
     let append = "echo $VIA $(id -un) >>note; echo $(cat note)";
     run(
         "--containerizer mesos --file note",

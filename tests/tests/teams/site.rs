@@ -177,17 +177,22 @@ impl Site {
     }
 
     pub fn start_with(containerizers: &str, scheduler_flags: &[&str]) -> Result<Site> {
+        let containerizers = format!("--containerizers={containerizers}");
+        Site::start_with_agent(&[&containerizers], scheduler_flags)
+    }
+
+    pub fn start_with_agent(own_flags: &[&str], scheduler_flags: &[&str]) -> Result<Site> {
         let files = tempfile::tempdir()?;
         let file = |flag, content: &str| private_file(files.path(), flag, content);
         let accounts = ACCOUNTS.map(|it| format!("{it} secret-of-{it}\n")).concat();
         let mut cluster = Cluster::start(&[&file("credentials", &accounts)?, "--operators=ops"])?;
         // The teams' users must reach their sandboxes.
         fs::set_permissions(cluster.dir(), fs::Permissions::from_mode(0o755))?;
-        let agent_flags = vec![
+        let mut agent_flags = vec![
             file("credential", "agent secret-of-agent")?,
-            format!("--containerizers={containerizers}"),
             resources_with_free_ports("cpus:8;mem:2048;disk:1000")?,
         ];
+        agent_flags.extend(own_flags.iter().map(|flag| (*flag).to_owned()));
         cluster.start_agent(&Vec::from_iter(agent_flags.iter().map(String::as_str)))?;
         let master = cluster.master.address;
         let scheduler = |name: &str, more: &[&str]| {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use tepui_framework_machine::{
     demand::{DEMAND_LABEL, WorkloadDemand},
     request::{WorkloadRequest, request_call},
+    runtimes::RuntimeNeed,
 };
 use tepui_operator_api::Api;
 use tepui_scheduler_api::{Driver, call, v1};
@@ -27,7 +28,7 @@ pub(super) struct DemandReporter {
     framework: v1::FrameworkInfo,
     /// The value of the label. Its `pending` is what was sent last.
     demand: WorkloadDemand,
-    needs_engine: bool,
+    runtime: RuntimeNeed,
     networks: Vec<String>,
     priority: i32,
     has_reported: bool,
@@ -42,13 +43,14 @@ impl DemandReporter {
         driver: Driver,
         framework: v1::FrameworkInfo,
         demand: WorkloadDemand,
+        runtime: RuntimeNeed,
         options: &RunOptions,
     ) -> Self {
         DemandReporter {
             driver,
             framework,
             demand,
-            needs_engine: options.image.is_some(),
+            runtime,
             networks: options.network.iter().cloned().collect(),
             priority: options.priority.unwrap_or(0),
             has_reported: false,
@@ -96,7 +98,8 @@ impl DemandReporter {
         self.requested = pending;
         let workload = (pending > 0).then(|| WorkloadRequest {
             demand: self.demand.clone(),
-            needs_engine: self.needs_engine,
+            needs_engine: self.runtime.has_image(),
+            runtime: Some(self.runtime).filter(|need| need.has_image()),
             networks: self.networks.clone(),
             priority: self.priority.into(),
             ..WorkloadRequest::default()

@@ -148,6 +148,7 @@ async fn run_tasks(
         session.driver.clone(),
         framework,
         spec.demand(options, name),
+        spec.runtime_need(),
         options,
     );
     // Each task has two streams, and each stream can report one read error and one write error.
@@ -165,6 +166,7 @@ async fn run_tasks(
         json: context.json,
         framework_id: String::new(),
         agent_port_ranges: BTreeMap::new(),
+        engine_obstacle: None,
         error_sender,
         error_receiver,
         tasks_done: watch::channel(false).0,
@@ -291,6 +293,8 @@ struct TaskRunner<'a> {
     /// Cached port ranges that each agent manages. A port in these ranges that is missing from an
     /// offer is held by another task or framework.
     agent_port_ranges: BTreeMap<String, Vec<(u64, u64)>>,
+    /// Why the last agent that could not run the image could not.
+    engine_obstacle: Option<String>,
     error_sender: mpsc::Sender<anyhow::Error>,
     /// Fatal errors from streaming the output, such as a closed stdout pipe.
     error_receiver: mpsc::Receiver<anyhow::Error>,
@@ -365,6 +369,7 @@ impl TaskRunner<'_> {
                     let RunOptions { cpus, mem, gpus, patience: deadline, .. } = self.options;
                     let gpus = if *gpus > 0 { format!("{gpus} gpus, ") } else { String::new() };
                     let hint = demand::autoscaler_hint(&self.api, *deadline).await;
+                    let hint = self.engine_obstacle.clone().or(hint);
                     let hint = hint.as_deref().unwrap_or("run `tepui agents` to see the available resources");
                     if self.options.is_gang() {
                         let reason = gang::explain_pending(&self.api, &self.pending_workload()).await;
@@ -448,6 +453,9 @@ impl TaskRunner<'_> {
                 .unwrap_or_default();
             self.agent_port_ranges.insert(agent.clone(), ports);
         }
+        if let Some(obstacle) = self.spec.describe_engine_obstacle(offer) {
+            self.engine_obstacle = Some(obstacle);
+        }
         let port_ranges = self
             .agent_port_ranges
             .get(agent)
@@ -514,6 +522,7 @@ impl TaskRunner<'_> {
         );
         let (mut tasks_done, patience) = (self.tasks_done.subscribe(), self.options.patience);
         let workload = self.pending_workload();
+        let obstacle = self.engine_obstacle.clone();
         tokio::spawn(async move {
             let reasons = async {
                 if workload.is_gang {
@@ -526,7 +535,7 @@ impl TaskRunner<'_> {
                 futures_util::future::join(reasons, demand::autoscaler_hint(&api, patience));
             let lines: Vec<String> = tokio::select! {
                 // A query that fails prints nothing.
-                (reasons, hint) = queries => reasons.into_iter().flatten().chain(hint).collect(),
+                (reasons, hint) = queries => obstacle.into_iter().chain(reasons.into_iter().flatten()).chain(hint).collect(),
                 _ = tasks_done.changed() => return,
             };
             for (index, line) in lines.iter().enumerate() {

@@ -12,6 +12,9 @@ use std::ops::RangeInclusive;
 use tepui_framework_machine::offer_matching::{
     ENGINE_DOWN_ATTRIBUTE, NETWORKS_DOWN_ATTRIBUTE, lacks_network,
 };
+use tepui_framework_machine::runtimes::{
+    AgentRuntimes, EngineObstacle, RUNTIMES_ATTRIBUTE, RuntimeNeed, find_engine_setting,
+};
 use tepui_framework_machine::{demand::WorkloadDemand, gang};
 use tepui_operator_api::{Api, list};
 use tepui_scheduler_api::{task, v1};
@@ -324,27 +327,41 @@ impl TaskSpec {
         ports.any(|it| task::take_port(&offer.resources, Some(it), &[]).is_none())
     }
 
+    /// Returns what the task needs to run its image.
+    pub(super) fn runtime_need(&self) -> RuntimeNeed {
+        let container = self.container.as_ref();
+        container.map_or(RuntimeNeed::Nothing, |container| {
+            RuntimeNeed::of(container, self.gpus > 0.0)
+        })
+    }
+
+    fn engine_obstacle(&self, offer: &v1::Offer) -> Option<EngineObstacle> {
+        let runtimes = AgentRuntimes::from_name(text_attribute(offer, RUNTIMES_ATTRIBUTE));
+        let is_down = text_attribute(offer, ENGINE_DOWN_ATTRIBUTE).is_some();
+        self.runtime_need().obstacle(runtimes, is_down)
+    }
+
+    /// Says why the offer's agent cannot run the task's image, if it cannot.
+    pub(super) fn describe_engine_obstacle(&self, offer: &v1::Offer) -> Option<String> {
+        let host = &offer.hostname;
+        Some(match self.engine_obstacle(offer)? {
+            EngineObstacle::Down => format!("the Docker engine of {host} does not answer"),
+            EngineObstacle::Absent => {
+                let setting = find_engine_setting(self.container.as_ref()?, self.gpus > 0.0)?;
+                format!("{setting} needs the Docker engine, and {host} has none")
+            }
+        })
+    }
+
     /// Returns whether one task fits in the offer.
     ///
     /// A host port within `agent_port_ranges` must be in the offer. Any other port is not managed
     /// by the agent and is assumed to be free.
     pub(super) fn fits(&self, offer: &v1::Offer, agent_port_ranges: &[(u64, u64)]) -> bool {
         let has = |name, required| task::amount(&offer.resources, name) >= required;
-        let needs_engine = self
-            .container
-            .as_ref()
-            .is_some_and(|container| container.docker.is_some() || container.mesos.is_some());
-        let lacks_engine = offer
-            .attributes
-            .iter()
-            .any(|it| it.name == ENGINE_DOWN_ATTRIBUTE);
-        let networks_down = offer
-            .attributes
-            .iter()
-            .find(|it| it.name == NETWORKS_DOWN_ATTRIBUTE);
-        let networks_down = networks_down.and_then(|it| Some(it.text.as_ref()?.value.as_str()));
+        let networks_down = text_attribute(offer, NETWORKS_DOWN_ATTRIBUTE);
         has("cpus", self.cpus)
-            && !(needs_engine && lacks_engine)
+            && self.engine_obstacle(offer).is_none()
             && !lacks_network(networks_down, self.network.as_slice())
             && has("mem", self.mem)
             && has("gpus", self.gpus)
@@ -462,6 +479,14 @@ fn publish_port(
         key: "publish".to_owned(),
         value: format!("{host_port}:{}/{protocol}", port.container_port),
     });
+}
+
+fn text_attribute<'a>(offer: &'a v1::Offer, name: &str) -> Option<&'a str> {
+    let attribute = offer
+        .attributes
+        .iter()
+        .find(|attribute| attribute.name == name)?;
+    Some(&attribute.text.as_ref()?.value)
 }
 
 fn env_variable(name: String, value: String) -> v1::environment::Variable {

@@ -118,3 +118,18 @@ fn only_process_jobs_run_on_an_agent_whose_engine_is_down() {
     assert_eq!(counts, [1, 0]);
     assert!(harness.runs("image")[0].attempts.is_empty());
 }
+
+#[test]
+fn images_that_the_agent_runs_itself_ignore_its_engine() {
+    let mut harness = with_due_runs(&[]);
+    let attributes = "tepui_engine_down:true;tepui_image_runtimes:native_and_docker";
+    (harness.cluster).add_agent("one", "cpus:8;mem:8192;disk:8192", attributes);
+    for kind in ["MESOS", "DOCKER"] {
+        let container = json!({"type": kind, "image": "busybox"});
+        harness.post_job(json!({"name": kind, "schedule": "R1//PT1H", "container": container}));
+    }
+    harness.advance(2 * SECOND);
+    harness.launch_pending();
+    let counts = ["MESOS", "DOCKER"].map(|name| harness.tasks_of(name).len());
+    assert_eq!(counts, [1, 0]);
+}

@@ -64,6 +64,8 @@ pub use scheduler::{
     InvalidRecord, RecordWrite, RequestId, Scheduler, SchedulerInput, SchedulerOutput, StoredRecord,
 };
 pub use storage_quota::{StorageLimitError, StorageQuota};
+/// Which agents can run which images.
+pub use tepui_image_runtimes as runtimes;
 /// Protobuf messages exchanged with the masters, UUIDs, and the monotonic time that timers use.
 pub use tepui_model::{Uuid, time::Instant, wire};
 /// Constructors for scheduler API calls.

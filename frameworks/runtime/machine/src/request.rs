@@ -3,7 +3,10 @@
 //! A Mesos `Request` has no labels, so a [`WorkloadRequest`] travels as JSON in a set resource. A
 //! master that does not know it sees a request for no amounts, and ignores it.
 
-use crate::demand::{DEMAND_LABEL, WorkloadDemand};
+use crate::{
+    demand::{DEMAND_LABEL, WorkloadDemand},
+    runtimes::RuntimeNeed,
+};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tepui_model::{
@@ -39,8 +42,11 @@ pub struct WorkloadRequest {
     /// Its size, count and constraints. `placed` is needed only with constraints.
     #[serde(flatten)]
     pub demand: WorkloadDemand,
-    /// Whether it runs an image, which takes the agent's container engine.
+    /// Whether it runs an image. Older releases state and read only this.
     pub needs_engine: bool,
+    /// What runs its images.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub runtime: Option<RuntimeNeed>,
     /// The named networks that it joins.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub networks: Vec<String>,
@@ -54,6 +60,14 @@ pub struct WorkloadRequest {
     pub held: Option<String>,
     /// The label [`PRIORITY_LABEL`] that its tasks will have.
     pub priority: i64,
+}
+
+impl WorkloadRequest {
+    /// Returns what the workload needs to run its images.
+    pub fn runtime_need(&self) -> RuntimeNeed {
+        let of_older_release = self.needs_engine.then_some(RuntimeNeed::DockerImage);
+        self.runtime.or(of_older_release).unwrap_or_default()
+    }
 }
 
 /// Returns the JSON of the workload that a request carries, if it carries one.

@@ -1,11 +1,12 @@
 //! Agent conditions: what is wrong with an admitted agent, and what it may still be offered for.
 //!
 //! The agent reports disk pressure and a failed container engine. [`silence`](super::silence) sets
-//! the other conditions. None of them is replicated.
+//! the other conditions. None of them is replicated. The same report says what runs the agent's images.
 
 use std::collections::BTreeMap;
 
 use tepui_framework_machine::offer_matching::{ENGINE_DOWN_ATTRIBUTE, NETWORKS_DOWN_ATTRIBUTE};
+use tepui_framework_machine::runtimes::{AgentRuntimes, RUNTIMES_ATTRIBUTE};
 use tepui_model::attribute::{Attribute, AttributeValue, Attributes};
 use tepui_model::id::{AgentId, Principal};
 use tepui_model::link;
@@ -97,12 +98,37 @@ impl AgentConditions {
     }
 }
 
+/// What an agent says of itself.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+struct AgentReport {
+    conditions: AgentConditions,
+    runtimes: AgentRuntimes,
+}
+
+impl AgentReport {
+    /// Reads names that are separated by spaces. Those that this release does not know are ignored.
+    fn parse(data: &[u8]) -> AgentReport {
+        let mut report = AgentReport::default();
+        for name in String::from_utf8_lossy(data).split(' ') {
+            let mut conditions = AgentCondition::ALL.into_iter();
+            if let Some(condition) = conditions.find(|condition| condition.name() == name) {
+                report.conditions = report.conditions.with(condition, true);
+            } else if report.runtimes == AgentRuntimes::default() {
+                report.runtimes = AgentRuntimes::from_name(Some(name));
+            }
+        }
+        report
+    }
+}
+
 /// The conditions in this term. Healthy agents have no entries.
 #[derive(Debug, Default)]
 pub(crate) struct ConditionTable {
     by_agent: BTreeMap<AgentId, AgentConditions>,
     /// The latest report on each link. It precedes the registration, so that no offer slips through.
-    reports: BTreeMap<ConnectionId, AgentConditions>,
+    reports: BTreeMap<ConnectionId, AgentReport>,
+    /// The agents that run images themselves.
+    runtimes: BTreeMap<AgentId, AgentRuntimes>,
     /// The number of agents with each of [`AgentCondition::ALL`].
     pub(crate) counts: [usize; 4],
 }
@@ -110,6 +136,10 @@ pub(crate) struct ConditionTable {
 impl ConditionTable {
     pub(crate) fn get(&self, agent_id: &AgentId) -> AgentConditions {
         self.by_agent.get(agent_id).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn runtimes(&self, agent_id: &AgentId) -> AgentRuntimes {
+        self.runtimes.get(agent_id).copied().unwrap_or_default()
     }
 
     pub(crate) fn forget_link(&mut self, connection: ConnectionId) {
@@ -121,13 +151,13 @@ impl ConditionTable {
 ///
 /// The link protocol cannot be extended without breaking the Rust API, so a report is an executor
 /// message without a framework, which masters of earlier releases drop. `data` lists the names of
-/// the conditions, separated by spaces. `executor_id` is the agent's ID, if it knows that.
+/// the conditions and of the runtimes, separated by spaces. `executor_id` is the agent's ID, if it knows that.
 pub fn is_condition_report(message: &link::ExecutorMessage) -> bool {
     message.framework_id.is_empty()
 }
 
 impl Machine {
-    /// Handles an agent's report. Names that this release does not know are ignored.
+    /// Handles an agent's report.
     pub(crate) fn handle_condition_report(
         &mut self,
         connection: ConnectionId,
@@ -137,12 +167,8 @@ impl Machine {
         if message.data.len() > MAX_REPORT_BYTES {
             return;
         }
-        let names = message.data.split(|it| *it == b' ');
-        let named = AgentCondition::ALL
-            .into_iter()
-            .filter(|it| names.clone().any(|name| name == it.name().as_bytes()));
-        let report = named.fold(AgentConditions::default(), |all, it| all.with(it, true));
-        if report.is_empty() {
+        let report = AgentReport::parse(&message.data);
+        if report == AgentReport::default() {
             self.conditions.reports.remove(&connection);
         } else {
             self.conditions.reports.insert(connection, report);
@@ -157,8 +183,12 @@ impl Machine {
         };
         let bound = self.agents.find_by_connection(connection).cloned();
         if let Some(agent_id) = bound.or_else(named_agent) {
-            let conditions = self.conditions.get(&agent_id).with_report(report);
+            let conditions = self
+                .conditions
+                .get(&agent_id)
+                .with_report(report.conditions);
             self.set_conditions(&agent_id, conditions);
+            self.set_runtimes(&agent_id, report.runtimes);
         }
     }
 
@@ -166,14 +196,30 @@ impl Machine {
     pub(crate) fn reset_conditions(&mut self, agent_id: &AgentId, connection: ConnectionId) {
         self.end_silence(agent_id);
         let report = self.conditions.reports.get(&connection).copied();
-        let conditions = AgentConditions::default().with_report(report.unwrap_or_default());
+        let report = report.unwrap_or_default();
+        let conditions = AgentConditions::default().with_report(report.conditions);
         self.set_conditions(agent_id, conditions);
+        self.set_runtimes(agent_id, report.runtimes);
     }
 
     /// Forgets the conditions of an agent that is no longer admitted.
     pub(crate) fn clear_conditions(&mut self, agent_id: &AgentId) {
         self.end_silence(agent_id);
         self.set_conditions(agent_id, AgentConditions::default());
+        self.conditions.runtimes.remove(agent_id);
+    }
+
+    fn set_runtimes(&mut self, agent_id: &AgentId, new: AgentRuntimes) {
+        if self.conditions.runtimes(agent_id) == new {
+            return;
+        }
+        let table = &mut self.conditions.runtimes;
+        if new == AgentRuntimes::default() {
+            table.remove(agent_id);
+        } else {
+            table.insert(agent_id.clone(), new);
+        }
+        self.renew_offer_attributes(agent_id);
     }
 
     /// Replaces an agent's conditions, and brings its offers and the read view into line.
@@ -211,12 +257,14 @@ impl Machine {
             .get(agent_id)
             .has(AgentCondition::EngineDown);
         let networks = self.networks_down(agent_id);
-        if !is_engine_down && networks.is_none() {
+        let runtimes = self.conditions.runtimes(agent_id).name();
+        if !is_engine_down && networks.is_none() && runtimes.is_none() {
             return own.clone();
         }
         let markers = [
             is_engine_down.then_some((ENGINE_DOWN_ATTRIBUTE, "true")),
             networks.as_deref().map(|it| (NETWORKS_DOWN_ATTRIBUTE, it)),
+            runtimes.map(|name| (RUNTIMES_ATTRIBUTE, name)),
         ];
         let markers = markers.into_iter().flatten().map(|(name, text)| Attribute {
             name: name.into(),

@@ -94,7 +94,7 @@ impl Demand {
                     &it.demand.constraints,
                     &it.demand.ports,
                     &it.networks,
-                    (it.needs_engine, it.priority, it.demand.is_gang),
+                    (it.runtime_need(), it.priority, it.demand.is_gang),
                 )
             });
             (&it.room, &it.agent_id, details)

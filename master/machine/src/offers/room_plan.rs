@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use tepui_framework_machine::constraint::AgentFields;
-use tepui_framework_machine::offer_matching::{ENGINE_DOWN_ATTRIBUTE, lacks_network};
+use tepui_framework_machine::offer_matching::lacks_network;
 use tepui_model::id::AgentId;
 use tepui_model::resources::{Quantities, Ranges, Resources};
 
+use crate::agents::conditions::AgentCondition;
 use crate::machine::Machine;
 use crate::offers::claims::ClaimPurpose;
 use crate::offers::demand::Demand;
@@ -96,7 +97,11 @@ impl Machine {
         let (Some(workload), Some(agent)) = (&demand.workload, self.agents.get(agent_id)) else {
             return false;
         };
-        let attributes = self.offer_attributes(agent_id, &agent.host.attributes);
+        let runtimes = self.conditions.runtimes(agent_id);
+        let is_engine_down = self
+            .conditions
+            .get(agent_id)
+            .has(AgentCondition::EngineDown);
         let regions = (agent.host.domain.as_ref()).zip(self.config.allocator.region.as_ref());
         let is_remote = regions.is_some_and(|(domain, local)| *domain.region != **local);
         let is_in_maintenance = self.offer_unavailability(agent).is_some_and(|it| {
@@ -110,7 +115,10 @@ impl Machine {
             && !workload.demand.may_use_gpu_agents
             && !agent.capabilities.detected_gpus;
         is_in_maintenance
-            || workload.needs_engine && attributes.get(ENGINE_DOWN_ATTRIBUTE).is_some()
+            || workload
+                .runtime_need()
+                .obstacle(runtimes, is_engine_down)
+                .is_some()
             || lacks_network(self.networks_down(agent_id).as_deref(), &workload.networks)
             || is_remote && !demand.progress.constraints.has_fault_domain_constraint()
             || avoids_gpus && agent.total.gpus().is_some_and(|it| !it.is_zero())

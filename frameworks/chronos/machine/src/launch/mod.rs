@@ -16,6 +16,7 @@ use tepui_framework_machine::{
     gang,
     offer_matching::{OfferRemainder, PortRequest, ResourceRequirements},
     request::PRIORITY_LABEL,
+    runtimes::RuntimeNeed,
 };
 use tepui_model::{
     Role, Scalar,
@@ -73,10 +74,7 @@ pub(crate) fn requirements(
             })
             .cloned()
             .collect(),
-        needs_engine: job
-            .container
-            .as_ref()
-            .is_some_and(|it| !it.image.is_empty()),
+        runtime: runtime_need(job, resources.gpus > 0),
         ..ResourceRequirements::new(Role::from(role.as_str()))
     };
     let mappings = job.container.iter().flat_map(container::all_port_mappings);
@@ -94,6 +92,16 @@ pub(crate) fn requirements(
         .iter()
         .flat_map(|it| it.to_marathon_constraints());
     (demand, constraints.collect())
+}
+
+fn runtime_need(job: &Job, has_gpus: bool) -> RuntimeNeed {
+    let with_image = job
+        .container
+        .clone()
+        .filter(|given| !given.image.is_empty());
+    with_image.map_or(RuntimeNeed::Nothing, |given| {
+        RuntimeNeed::of(&container::build_container_info(given, &[]), has_gpus)
+    })
 }
 
 /// Returns the parts of a job's tasks that a team's settings restrict, so that they can be checked

@@ -7,6 +7,7 @@ use tepui_framework_machine::{
     Timestamp,
     constraint::{Constraint, ConstraintTracker},
     offer_matching::{MismatchReason, PortRequest, ResourceRequirements},
+    runtimes::RuntimeNeed,
 };
 use tepui_model::Scalar;
 
@@ -25,7 +26,7 @@ pub(super) struct DemandKey {
     /// `cpus`, `mem`, `disk` and `gpus`.
     amounts: [Scalar; 4],
     ports: Vec<PortRequest>,
-    needs_engine: bool,
+    runtime: RuntimeNeed,
     networks: Vec<String>,
     pub gang_size: Option<u32>,
     constraints: Vec<Constraint>,
@@ -118,7 +119,7 @@ impl DemandCache {
                 resources.gpus,
             ],
             ports: resources.ports.clone(),
-            needs_engine: resources.needs_engine,
+            runtime: resources.runtime,
             networks: resources.networks.clone(),
             gang_size: job.gang.map(|it| it.count),
             constraints,

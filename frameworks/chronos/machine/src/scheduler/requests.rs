@@ -68,7 +68,8 @@ impl ChronosScheduler {
                     on_drain: DrainOutcome::Finishes,
                     ..shape_of(job, &self.settings)
                 },
-                needs_engine: group.demand.resources.needs_engine,
+                needs_engine: group.demand.resources.runtime.has_image(),
+                runtime: Some(group.demand.resources.runtime).filter(|need| need.has_image()),
                 networks: group.demand.resources.networks.clone(),
                 held: held.take(),
                 priority: priority.into(),

@@ -42,6 +42,8 @@ fn rejection_funnel(
     MismatchReason::ALL
         .into_iter()
         .zip(mismatches)
+        // Marathon's clients see this reason only where it applies.
+        .filter(|(reason, declined)| *reason != MismatchReason::NoDockerEngine || *declined > 0)
         .map(step)
         .collect()
 }

@@ -23,7 +23,9 @@ use imbl::OrdMap;
 use ports::AssignedPort;
 use std::{collections::BTreeMap, time::Duration};
 use tepui_framework_machine::request::PRIORITY_LABEL;
-use tepui_framework_machine::{call, files, offer_matching::ResourceRequirements};
+use tepui_framework_machine::{
+    call, files, offer_matching::ResourceRequirements, runtimes::RuntimeNeed,
+};
 use tepui_model::{
     Role, Scalar, hash, time,
     wire::{self, CommandInfo, DiscoveryInfo, TaskInfo, command_info::Uri},
@@ -117,12 +119,7 @@ pub(crate) fn resource_requirements(app: &App, settings: &Settings) -> ResourceR
             .iter()
             .filter_map(|it| it.name.clone())
             .collect(),
-        needs_engine: app.container.as_ref().is_some_and(Container::has_image)
-            || app
-                .pod
-                .iter()
-                .flat_map(|it| &it.containers)
-                .any(|it| it.image.is_some()),
+        runtime: runtime_need(app, settings),
         cpus,
         mem,
         disk,
@@ -130,6 +127,23 @@ pub(crate) fn resource_requirements(app: &App, settings: &Settings) -> ResourceR
         ports: ports::port_requests(app),
         ..defaults
     }
+}
+
+/// Returns what runs the images of `app`.
+fn runtime_need(app: &App, settings: &Settings) -> RuntimeNeed {
+    let mut members = app.pod.iter().flat_map(|pod| &pod.containers);
+    if members.any(|member| member.image.is_some()) {
+        return RuntimeNeed::MesosImage;
+    }
+    if !app.container.as_ref().is_some_and(Container::has_image) {
+        return RuntimeNeed::Nothing;
+    }
+    // An app whose task cannot be built fails at its launch, with the reason.
+    let (tasks, _) = sample_tasks(app, settings, |_| true).unwrap_or_default();
+    let container = tasks.first().and_then(|task| task.container.as_ref());
+    container.map_or(RuntimeNeed::DockerImage, |container| {
+        RuntimeNeed::of(container, app.gpus > 0)
+    })
 }
 
 /// Builds the task for a LAUNCH operation.

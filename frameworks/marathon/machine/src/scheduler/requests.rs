@@ -51,9 +51,11 @@ impl MarathonScheduler {
             demand.placed = placed.collect();
         }
         let vacancies = self.kept_room.by_app.get(id).into_iter().flatten();
+        let runtime = app_state.requirements.as_ref()?.runtime;
         Some(WorkloadRequest {
             demand,
-            needs_engine: app_state.requirements.as_ref()?.needs_engine,
+            needs_engine: runtime.has_image(),
+            runtime: runtime.has_image().then_some(runtime),
             networks: app_state.requirements.as_ref()?.networks.clone(),
             is_delayed: self.launch_requirements(id).is_none()
                 || !self.has_quota_for_launch(id, None),

@@ -15,6 +15,8 @@ pub enum MismatchReason {
     /// The host is in maintenance or soon will be, or the container engine that the instance needs is
     /// down. Marathon's API has no other reason for that.
     AgentMaintenance,
+    /// The instance needs the Docker engine, and the agent has none. Marathon lacks this reason.
+    NoDockerEngine,
     /// Not enough CPU.
     InsufficientCpus,
     /// Not enough memory.
@@ -31,11 +33,12 @@ pub enum MismatchReason {
 
 impl MismatchReason {
     /// All reasons, in the order in which they are checked.
-    pub const ALL: [MismatchReason; 10] = [
+    pub const ALL: [MismatchReason; 11] = [
         MismatchReason::UnfulfilledRole,
         MismatchReason::UnfulfilledConstraint,
         MismatchReason::NoCorrespondingReservationFound,
         MismatchReason::AgentMaintenance,
+        MismatchReason::NoDockerEngine,
         MismatchReason::InsufficientCpus,
         MismatchReason::InsufficientMemory,
         MismatchReason::InsufficientDisk,
@@ -62,6 +65,7 @@ impl MismatchReason {
             MismatchReason::UnfulfilledConstraint => "UnfulfilledConstraint",
             MismatchReason::NoCorrespondingReservationFound => "NoCorrespondingReservationFound",
             MismatchReason::AgentMaintenance => "AgentMaintenance",
+            MismatchReason::NoDockerEngine => "NoDockerEngine",
             MismatchReason::InsufficientCpus => "InsufficientCpus",
             MismatchReason::InsufficientMemory => "InsufficientMemory",
             MismatchReason::InsufficientDisk => "InsufficientDisk",

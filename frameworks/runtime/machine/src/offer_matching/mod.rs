@@ -26,6 +26,7 @@ pub use requirements::{
 use crate::{
     Timestamp,
     constraint::{AgentFields, ConstraintTracker},
+    runtimes::{AgentRuntimes, EngineObstacle, RUNTIMES_ATTRIBUTE},
 };
 use plan::MatchPlan;
 use std::{sync::Arc, time::Duration};
@@ -84,6 +85,7 @@ pub struct OfferRemainder {
     is_remote_region: bool,
     is_draining: bool,
     is_engine_down: bool,
+    runtimes: AgentRuntimes,
     networks_down: Option<String>,
     has_gpus: bool,
     pools: Vec<ResourcePool>,
@@ -136,6 +138,7 @@ impl OfferRemainder {
             .and_then(|it| serde_json::from_str(&it).ok())
             .unwrap_or_default();
         let is_engine_down = agent.attributes.remove(ENGINE_DOWN_ATTRIBUTE).is_some();
+        let runtimes = agent.attributes.remove(RUNTIMES_ATTRIBUTE);
         let is_remote_region = match (&context.region, &agent.region) {
             (Some(local_region), Some(region)) => **region != **local_region,
             _ => false,
@@ -146,6 +149,7 @@ impl OfferRemainder {
             freed_ports: None,
             is_remote_region,
             is_engine_down,
+            runtimes: AgentRuntimes::from_name(runtimes.as_deref()),
             networks_down: agent
                 .attributes
                 .remove(NETWORKS_DOWN_ATTRIBUTE)
@@ -243,11 +247,17 @@ impl OfferRemainder {
         {
             return Err(MismatchReason::UnfulfilledConstraint);
         }
+        let obstacle = requirements
+            .runtime
+            .obstacle(self.runtimes, self.is_engine_down);
         if self.is_draining
-            || self.is_engine_down && requirements.needs_engine
+            || obstacle == Some(EngineObstacle::Down)
             || lacks_network(self.networks_down.as_deref(), &requirements.networks)
         {
             return Err(MismatchReason::AgentMaintenance);
+        }
+        if obstacle == Some(EngineObstacle::Absent) {
+            return Err(MismatchReason::NoDockerEngine);
         }
         plan.match_scalar("cpus", requirements.cpus, MismatchReason::InsufficientCpus)?;
         plan.match_scalar("mem", requirements.mem, MismatchReason::InsufficientMemory)?;
@@ -280,7 +290,7 @@ impl OfferRemainder {
         let mut part = self.clone();
         part.pools.retain(|it| it.owner.as_ref() == Some(owner));
         (part.is_remote_region, part.is_draining, part.is_engine_down) = (false, false, false);
-        part.networks_down = None;
+        (part.runtimes, part.networks_down) = (AgentRuntimes::Engine, None);
         part
     }
 

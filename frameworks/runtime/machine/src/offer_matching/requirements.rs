@@ -1,6 +1,6 @@
 //! The resources that an instance requires from an offer.
 
-use crate::constraint::ConstraintTracker;
+use crate::{constraint::ConstraintTracker, runtimes::RuntimeNeed};
 use std::collections::BTreeSet;
 use tepui_model::{
     PersistenceId, Principal, Role, Scalar,
@@ -30,8 +30,8 @@ pub struct ResourceRequirements {
     pub ports: Vec<PortRequest>,
     /// Whether the instance may use an offer that has GPUs although it needs none.
     pub may_waste_gpus: bool,
-    /// Whether the instance runs an image, which takes the agent's container engine.
-    pub needs_engine: bool,
+    /// What the instance needs to run its images.
+    pub runtime: RuntimeNeed,
     /// The named networks that it joins.
     pub networks: Vec<String>,
     /// The instance's own reservation. An instance without one never uses those of other instances.
@@ -118,7 +118,7 @@ impl ResourceRequirements {
             gpus: Scalar::ZERO,
             ports: Vec::new(),
             may_waste_gpus: false,
-            needs_engine: false,
+            runtime: RuntimeNeed::Nothing,
             networks: Vec::new(),
             reservation: None,
         }

@@ -54,7 +54,7 @@ pub static SERVICE: Type = Object(&[
     field("uris", TEXTS).section("deprecated")
         .doc("Replaced by `fetch`."),
     field("user", Text).if_omitted("`--mesos_user`")
-        .doc("User to run as. A `DOCKER` container runs as its image's user instead, or as the Docker parameter `user`."),
+        .doc("User to run as, which may be an account of the image or a number. A `DOCKER` container runs as its image's user instead, or as the Docker parameter `user`."),
     field("role", Text).if_omitted("`--mesos_role`").section("resources")
         .doc("Role to allocate from. It can also be the name of the service's top-level group."),
     field("executor", Text).if_omitted("empty")
