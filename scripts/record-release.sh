@@ -4,16 +4,19 @@
 # Usage: scripts/record-release.sh [COMMIT]     (default: the last line of tests/releases/releases.txt)
 set -eu
 cd "$(dirname "$0")/.."
+. scripts/lib.sh
 list=tests/releases/releases.txt
 release=${1:-$(tail -n 1 "$list")}
-grep -qx "$release" "$list" || {
-    echo "record-release: add $release to $list first" >&2
-    exit 1
-}
+grep -qx "$release" "$list" || stop "add $release to $list first"
 previous=$(grep -x -B 1 "$release" "$list" | head -n 1)
 binaries=$(scripts/build-release.sh "$release")
-scripts/docker.sh --quiet
+need_test_hosts
 scripts/test-image.sh
+
+if "$binaries/tepui" init --help >/dev/null 2>&1; then
+    DEB=$(scripts/build-release.sh --deb "$release")
+    export DEB
+fi
 
 boot_id=$(mktemp)
 trap 'rm -f "$boot_id"' EXIT
@@ -23,7 +26,7 @@ echo 00000000-0000-0000-0000-000000000000 >"$boot_id"
 record() {
     echo "==> recording $1"
     # shellcheck disable=SC2016 # The inner shell expands its own arguments.
-    TMPDIR=/tmp unshare --mount --uts sh -euc '
+    TMPDIR=/tmp PYTHONPATH=$PWD/tests unshare --mount --uts sh -euc '
         hostname localhost
         mount --bind "$0" /proc/sys/kernel/random/boot_id
         exec python3 tests/releases/record.py "$@"

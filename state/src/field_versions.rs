@@ -138,7 +138,7 @@ mod tests {
 
     /// The newest cluster version of any release, and the digest of the declarations up to it.
     /// Change both only when a release raises the version.
-    const RELEASED: (u64, u64) = (3, 5_446_262_627_262_722_911);
+    const RELEASED: (u64, u64) = (4, 5_446_262_627_262_722_911);
 
     /// Every field of `tepui.log.v1` and of the messages that it embeds.
     fn replicated_fields() -> BTreeSet<(&'static str, &'static str)> {

@@ -11,6 +11,7 @@ import signal
 import socket
 import ssl
 import subprocess
+import tarfile
 import tempfile
 import time
 from collections.abc import Callable
@@ -61,6 +62,11 @@ def has_autoscaler(binaries: Path) -> bool:
     return bool(help_text(binaries / "tepui", "autoscaler"))
 
 
+def has_teams(binaries: Path) -> bool:
+    """Releases with teams also have `tepui init`, virtual networks, encryption, images and released volumes."""
+    return bool(help_text(binaries / "tepui", "team"))
+
+
 @dataclass(eq=False)
 class Server:
     """A server that keeps its port, flags and directory across restarts."""
@@ -97,6 +103,10 @@ class Server:
             except subprocess.TimeoutExpired:
                 process.kill()
                 process.wait()
+
+    def current_log(self) -> str:
+        """Returns what the server has logged since its last start."""
+        return self.log.read_text().rpartition(f"starting {self.binaries}")[2]
 
     def log_tail(self) -> str:
         lines = self.log.read_text(errors="replace").splitlines() if self.log.exists() else []
@@ -158,15 +168,40 @@ class Cluster:
         path.write_text(text)
         return path
 
+    def extract(self, archive: tarfile.TarFile) -> None:
+        """Unpacks a fixture into the directory, as the present user."""
+        for member in archive:
+            path = self.directory / member.name
+            path.parent.mkdir(parents=True, exist_ok=True)
+            if member.issym():
+                path.symlink_to(member.linkname)
+            elif content := archive.extractfile(member):
+                path.touch(member.mode)
+                path.write_bytes(content.read())
+            else:
+                path.mkdir(member.mode, exist_ok=True)
+
+    def without_ports(self, snapshot: dict[str, Any]) -> dict[str, Any]:
+        """Replaces the servers' addresses in links, whose ports differ between runs."""
+        text = json.dumps(snapshot)
+        for server in self.servers:
+            text = text.replace(f"//{server.address}/", f"//{server.name}/")
+        return dict(json.loads(text))
+
+    def openssl(self, *arguments: str | Path) -> str:
+        result = subprocess.run(["openssl", *arguments], cwd=self.directory, capture_output=True, text=True, check=False)
+        require(result.returncode == 0, f"openssl {arguments[0]}: {result.stderr}")
+        return result.stdout
+
     def create_certificates(self) -> None:
         ca, cert, key = (self.directory / f"{name}.pem" for name in ("ca", "cert", "key"))
-        request = "openssl req -x509 -nodes -days 2 -newkey ec -pkeyopt ec_paramgen_curve:P-256"
+        request = "req -x509 -nodes -days 2 -newkey ec -pkeyopt ec_paramgen_curve:P-256"
         extensions = f"-addext basicConstraints=CA:FALSE -addext subjectAltName=IP:{HOST}"
         for arguments in (
             "-subj /CN=ca -out ca.pem -keyout ca-key.pem -addext keyUsage=keyCertSign",
             f"-subj /CN=server -out cert.pem -keyout key.pem -CA ca.pem -CAkey ca-key.pem {extensions}",
         ):
-            subprocess.run(f"{request} {arguments}".split(), cwd=self.directory, capture_output=True, check=True)
+            self.openssl(*f"{request} {arguments}".split())
         self.tls_context = ssl.create_default_context(cafile=ca)
         self.tls_flags = [f"--tls_ca_file={ca}", f"--tls_cert_file={cert}", f"--tls_key_file={key}"]
 
@@ -223,14 +258,14 @@ class Cluster:
         """Sets the account of agents that start from now on."""
         return self.write("agent-credential.json", json.dumps({"principal": principal, "secret": SECRET}))
 
-    def add_scheduler(self, name: str, *flags: str) -> Server:
+    def add_scheduler(self, name: str, *flags: str, principal: str = "framework") -> Server:
         port = self.reserve_port()
         common = [
             f"--master={self.master_addresses()}",
             f"--http_address={HOST}",
             f"--http_port={port}",
             f"--credentials={self.credentials}",
-            "--mesos_authentication_principal=framework",
+            f"--mesos_authentication_principal={principal}",
             f"--mesos_authentication_secret_file={self.write('secret', SECRET)}",
             "--failover_timeout=2000000000",
         ]

@@ -54,8 +54,7 @@ class GateCheck:
 
     def wait_for_log(self, server: Server, *texts: str) -> None:
         def is_logged() -> bool:
-            log = server.log.read_text().rpartition(f"starting {server.binaries}")[2]
-            return any(text in log for text in texts)
+            return any(text in server.current_log() for text in texts)
 
         self.cluster.wait_for(f"{server.name} to log one of {texts}", is_logged)
 

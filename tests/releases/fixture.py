@@ -16,8 +16,10 @@ import zlib
 from pathlib import Path
 from typing import Any
 
+import initialized
 import node_pool
 import plugins
+import retained
 from cluster import CheckError, Cluster, Server, StatusError, require
 from framework import Framework
 from snapshot import Snapshot, read_jobs, read_pods, read_services, read_settings, require_unchanged
@@ -44,7 +46,7 @@ def add_servers(cluster: Cluster, containerizers: str) -> tuple[Server, Server]:
 
 
 def replace_in_agent_files(work_dir: Path, checkpoint: dict[bytes, bytes], runtime: dict[bytes, bytes]) -> None:
-    """Replaces host-specific values in the checkpoint log and in the runtime records."""
+    """Replaces host-specific values in the checkpoint log, and in the records of tasks and released volumes."""
     path = work_dir / "meta/checkpoint.log"
     log = path.read_bytes()
     require(log.startswith(b"TEPUIAG1"), f"{path} has a new format: add it to replace_in_agent_files")
@@ -59,7 +61,7 @@ def replace_in_agent_files(work_dir: Path, checkpoint: dict[bytes, bytes], runti
         offset += 8 + length
     path.write_bytes(b"".join(frames))
     path.with_suffix(".mirror").unlink(missing_ok=True)
-    for record in (work_dir / "runtime").rglob("*"):
+    for record in [*(work_dir / "runtime").rglob("*"), *work_dir.glob("volumes/.released/*.json")]:
         if record.is_file():
             for old, new in runtime.items():
                 record.write_bytes(record.read_bytes().replace(old, new))
@@ -67,16 +69,7 @@ def replace_in_agent_files(work_dir: Path, checkpoint: dict[bytes, bytes], runti
 
 def unpack(cluster: Cluster, fixture: Path) -> None:
     with tarfile.open(fixture / "data.tar.gz") as archive:
-        for member in archive:
-            path = cluster.directory / member.name
-            path.parent.mkdir(parents=True, exist_ok=True)
-            if member.issym():
-                path.symlink_to(member.linkname)
-            elif content := archive.extractfile(member):
-                path.touch(member.mode)
-                path.write_bytes(content.read())
-            else:
-                path.mkdir(member.mode, exist_ok=True)
+        cluster.extract(archive)
     # The agent must see no reboot, and must connect to no master but this test's.
     checkpoint = {
         RECORDED_BOOT_ID: BOOT_ID_FILE.read_bytes().strip(),
@@ -182,6 +175,9 @@ def read_fixture(binaries: Path, fixture: Path) -> Snapshot:
         if mount := manifest.get("volume_mount"):
             agent.flags += plugins.install_cni_plugin(cluster)
             plugins.rename_driver(cluster)
+        if manifest.get("retained"):
+            agent.flags.append(retained.RETENTION_FLAG)
+            agent.flags += retained.image_flags(cluster) if retained.can_run_images() else []
         if manifest["agent_principal"]:
             require_principal_enforced(cluster, agent, binaries)
         agent.start(binaries)
@@ -191,6 +187,10 @@ def read_fixture(binaries: Path, fixture: Path) -> Snapshot:
         if mount:
             snapshot["network"] = plugins.read_network_release(cluster)
             plugins.require_volume_release(cluster, mount)
+        if manifest.get("retained"):
+            retained.require_image_stored(cluster, manifest["framework_id"])
+            snapshot["released volume"] = retained.read_released_volume(cluster)
+            retained.require_volume_restored(cluster, binaries, marathon)
         agent.stop()
         master.stop()
 
@@ -199,11 +199,9 @@ def read_fixture(binaries: Path, fixture: Path) -> Snapshot:
         cluster.cli(binaries, "master", "restore", f"--input={cluster.directory}/backup", f"--work-dir={work_dir}")
         master.start(binaries)
         snapshot["backup"] = read_master(cluster, binaries)
-    # Links contain the port of the server that generated them.
-    text = json.dumps(snapshot)
-    for server in cluster.servers:
-        text = text.replace(f"//{server.address}/", f"//{server.name}/")
-    return dict(json.loads(text))
+    if (fixture / initialized.ARCHIVE).exists():
+        snapshot["initialized"] = initialized.read(binaries, fixture)
+    return cluster.without_ports(snapshot)
 
 
 if __name__ == "__main__":

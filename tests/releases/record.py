@@ -3,11 +3,13 @@
 Usage: record.py FIXTURE BINARIES [OLDER_BINARIES]
 
 With OLDER_BINARIES, the older release creates the cluster, so that it stays at the older cluster version.
+Without them, DEB names the package of a release that has `tepui init`.
 scripts/record-release.sh runs this in namespaces that hide the host name and the boot id.
 """
 
 import contextlib
 import json
+import os
 import shutil
 import signal
 import socket
@@ -18,10 +20,12 @@ import time
 from pathlib import Path
 from typing import Any
 
+import initialized
 import node_pool
 import plugins
+import retained
 import workload
-from cluster import CheckError, Cluster, has_autoscaler, has_schedulers, require
+from cluster import CheckError, Cluster, has_autoscaler, has_schedulers, has_teams, require
 from fixture import (
     BOOT_ID_FILE,
     FIXTURES,
@@ -94,6 +98,8 @@ def write_fixture(fixture: Path, binaries: Path, older: Path | None) -> None:
         workload.create_completed_tasks(cluster, framework, agent_id)
         if has_autoscaler(binaries):
             agent.flags += plugins.install_cni_plugin(cluster)
+        if has_teams(binaries):
+            agent.flags += retained.image_flags(cluster)
         # After a restart the store has both table files and a write-ahead log.
         for server in (master, agent):
             server.stop()
@@ -110,6 +116,10 @@ def write_fixture(fixture: Path, binaries: Path, older: Path | None) -> None:
             if has_autoscaler(binaries):
                 workload.create_pods(cluster, marathon)
                 manifest["pods"] = True
+            if has_teams(binaries):
+                retained.pull_image(cluster, framework)
+                retained.release_volume(cluster, marathon)
+                manifest["retained"] = True
             marathon.stop()
             chronos.stop()
         if has_autoscaler(binaries):
@@ -140,6 +150,8 @@ def record(fixture: Path, binaries: Path, older: Path | None) -> None:
     is_anonymous = BOOT_ID_FILE.read_bytes().strip() == RECORDED_BOOT_ID and socket.gethostname() == "localhost"
     require(is_anonymous, "run scripts/record-release.sh, which hides the host name and the boot id")
     write_fixture(fixture, binaries, older)
+    if has_teams(binaries) and not older:
+        initialized.record(fixture, Path(os.environ["DEB"]))
     expected = read_fixture(binaries, fixture)
     # A second reading exposes values that depend on time or ports, which read_fixture must leave out.
     require_unchanged(expected, read_fixture(binaries, fixture))

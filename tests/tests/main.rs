@@ -55,6 +55,7 @@ mod processes;
 mod prometheus;
 mod public_api_343276d;
 mod public_api_7a815cf6;
+mod public_api_bf230227;
 mod release_commands;
 mod released_volumes;
 mod releases;

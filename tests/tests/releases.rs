@@ -17,8 +17,10 @@ fn releases_directory() -> PathBuf {
 
 /// Runs a script on the binaries of the working tree.
 fn run_script(script: &str, arguments: &[&str]) -> Result<()> {
-    if Command::new("python3").arg("--version").output().is_err() {
-        install_packages(&["python3"])?;
+    for program in ["python3", "openssl"] {
+        if Command::new(program).arg("--version").output().is_err() {
+            install_packages(&[program])?;
+        }
     }
     let output = Command::new("python3")
         .arg(releases_directory().join(script))
