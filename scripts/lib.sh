@@ -24,19 +24,20 @@ need_program() {
     scripts/packages.sh "$@"
 }
 
-# dist_file SUFFIX: prints the path of the file of `make dist` that ends so. DIST names another directory than target/dist.
+# dist_file PATTERN: prints the path of the file of `make dist` that matches. DIST names another directory than target/dist.
 dist_file() (
     dist=$(realpath -m "${DIST:-$target/dist}")
     [ -f "$dist/SHA256SUMS" ] || stop "$dist has no packages; run: make dist"
     while read -r _ file; do
-        case $file in *"$1") echo "$dist/$file" && exit ;; esac
+        # shellcheck disable=SC2254 # A pattern.
+        case $file in $1) echo "$dist/$file" && exit ;; esac
     done <"$dist/SHA256SUMS"
-    stop "$dist has no file that ends with $1; run: make dist"
+    stop "$dist has no file that matches $1; run: make dist"
 )
 
 # need_deb: exports DEB, the package to test. It is that of `make dist`, unless the variable is set already.
 need_deb() {
-    [ -n "${DEB:-}" ] || DEB=$(dist_file .deb) || exit
+    [ -n "${DEB:-}" ] || DEB=$(dist_file '*.deb') || exit
     [ -f "$DEB" ] || stop "DEB names $DEB, which is not a file"
     DEB=$(realpath "$DEB")
     export DEB
@@ -47,11 +48,32 @@ rocksdb_package() {
     objdump -p "$1" | sed -n 's/^ *NEEDED *librocksdb\.so\./librocksdb/p'
 }
 
+# debian_root DIRECTORY OPTION...: runs mmdebstrap with the options, for this machine's release and from its mirrors.
+debian_root() (
+    root=$1
+    shift
+    apt-config dump Acquire >"$root.conf"
+    # shellcheck disable=SC2016 # apt expands the fields.
+    apt-get indextargets --format 'deb $(REPO_URI) $(RELEASE) main' 'Created-By: Packages' 'Origin: Debian' 'Component: main' |
+        sort -u >"$root.list"
+    mmdebstrap --quiet --aptopt="$root.conf" "$@" "$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)" "$root" "$root.list"
+)
+
 # need_test_hosts: starts Docker, and builds the images of the test hosts unless they are up to date.
 need_test_hosts() {
     need_root "the test hosts are containers with systemd"
     scripts/docker.sh --quiet
     tests/deploy/hosts.sh image
+}
+
+# sources_digest: prints a short hash of PROFILE, the commit, and all changes to it. Results of checks are kept under it.
+sources_digest() {
+    {
+        echo "${PROFILE:-release}"
+        git rev-parse HEAD
+        git diff HEAD
+        git ls-files -z --others --exclude-standard | xargs -0 -r sha256sum
+    } | sha256sum | cut -c 1-12
 }
 
 # run_python FILE [ARGUMENT...]: runs a system test, which can import the package tests/rig.

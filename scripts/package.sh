@@ -1,5 +1,5 @@
 #!/bin/sh
-# Packs a build as an archive, a deb and an rpm, with checksums (`make dist`).
+# Packs a build as an archive, a deb and an rpm, with its symbols and checksums (`make dist`).
 # Usage: [BUILT=DIR] [REVISION=N] [MAINTAINER='Name <address>'] scripts/package.sh [--test-deb] [OUT_DIR]
 # DIR holds tepui and tepui-shim. The unpacked archive stays in OUT_DIR.
 # --test-deb takes seconds: it packs target/debug into target/test-deb, as an uncompressed deb without the JVM driver,
@@ -26,6 +26,7 @@ maintainer=${MAINTAINER:-Tepui maintainers <maintainers@tepui.invalid>}
 machine=$(uname -m)
 case $machine in x86_64) arch=amd64 ;; aarch64) arch=arm64 ;; *) arch=$machine ;; esac
 name=tepui-$version-linux-$machine
+symbols=tepui-symbols-$version-linux-$machine.tar.gz
 deb=tepui_$version-${revision}_$arch.deb
 rpm=tepui-$version-$revision.$machine.rpm
 
@@ -47,6 +48,21 @@ lay_out() {
     [ -n "$only_deb" ] || install -D -m 644 -t "$work$1/share/java" "$target"/jvm/*.jar
 }
 
+# Packs the symbols that install.sh strips, under the paths at which backtraces and debuggers look for them.
+pack_symbols() {
+    set --
+    for program in tepui tepui-shim; do
+        id=$(readelf --notes "$BUILT/$program" | sed -n 's|^ *Build ID: \(..\)|\1/|p')
+        [ -n "$id" ] || stop "$BUILT/$program has no build ID; link it with -Wl,--build-id"
+        file=usr/lib/debug/.build-id/$id.debug
+        mkdir -p "$work/symbols/${file%/*}"
+        objcopy --only-keep-debug "$BUILT/$program" "$work/symbols/$file"
+        set -- "$@" "$file"
+    done
+    # The archive has no directories, so that unpacking it changes none of the host's.
+    tar -C "$work/symbols" --owner=0 --group=0 --mode=644 -czf "$work/$symbols" "$@"
+}
+
 # fill FILE: prints a file of packaging/ with the values of this build.
 fill() {
     sed "s|@VERSION@|$version|; s|@REVISION@|$revision|; s|@MACHINE@|$machine|; s|@ARCH@|$arch|; s|@NAME@|$name|
@@ -56,6 +72,7 @@ fill() {
 glibc=$(objdump -p "$BUILT/tepui" "$BUILT/tepui-shim" | sed -n 's/.* GLIBC_\([0-9.]*\)$/\1/p' | sort -uV | tail -n 1)
 if [ -z "$only_deb" ]; then
     build_jars
+    pack_symbols
     lay_out /usr/local
     fill README >"$work/usr/local/README"
     rm -rf "${out:?}/$name"
@@ -102,8 +119,8 @@ archiving=$!
 wait "$archiving"
 # rpmlint looks for this file beside the package.
 cp "$checkout/packaging/tepui.rpmlintrc" "$out"
-sha256sum "$name.tar.gz" "$deb" "$rpm" >SHA256SUMS
-for file in "$name.tar.gz" "$deb" "$rpm" SHA256SUMS; do
+sha256sum "$name.tar.gz" "$deb" "$rpm" "$symbols" >SHA256SUMS
+for file in "$name.tar.gz" "$deb" "$rpm" "$symbols" SHA256SUMS; do
     mv "$file" "$out"
     echo "$out/$file ($(du -h "$out/$file" | cut -f 1))"
 done

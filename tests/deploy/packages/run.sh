@@ -1,46 +1,44 @@
 #!/bin/sh
 # Tests the archive, the deb and the rpm of `make dist`: their contents here, and their use on a host with systemd.
 # Run as root. DIST names their directory, and OLD one with the binaries of the release that ran everything as root.
+# PROFILE names the profile that `make dist` had, if that was not release.
 set -eu
 cd "$(dirname "$0")/../../.."
-dist=$(realpath "${DIST:-${CARGO_TARGET_DIR:-target}/dist}")
+. scripts/lib.sh
+archive=$(dist_file 'tepui-[0-9]*.tar.gz')
+symbols=$(dist_file 'tepui-symbols-*')
+deb=$(dist_file '*.deb')
+rpm=$(dist_file '*.rpm')
 release=343276d
 host=packages-$$
 work=$(mktemp -d)
 trap 'tests/deploy/hosts.sh down "$host"; rm -rf "$work"' EXIT
 trap 'exit 130' INT TERM
 
-stop() {
-    echo "packages: $*" >&2
-    exit 1
-}
-
-# listed SUFFIX: prints the path of the latest build's file of that kind.
-listed() {
-    echo "$dist/$(sed -n "s/^[0-9a-f]*  \(.*\.$1\)$/\1/p" "$dist/SHA256SUMS")"
-}
-
 echo "==> checksums and linters"
 for tool in lintian rpmlint rpm patchelf; do
-    command -v $tool >/dev/null || scripts/packages.sh $tool
+    need_program $tool
 done
-(cd "$dist" && sha256sum --check --quiet SHA256SUMS)
-lintian --allow-root --fail-on error --display-level '>=error' "$(listed deb)"
-rpmlint "$(listed rpm)" >"$work/rpmlint" || stop "$(grep ' E: ' "$work/rpmlint")"
-[ "$(rpm -qp --qf '%{PAYLOADCOMPRESSOR}' "$(listed rpm)")" = gzip ] || stop "CentOS 7 may be unable to unpack the rpm"
+(cd "${deb%/*}" && sha256sum --check --quiet SHA256SUMS)
+lintian --allow-root --fail-on error --display-level '>=error' "$deb"
+rpmlint "$rpm" >"$work/rpmlint" || stop "$(grep ' E: ' "$work/rpmlint")"
+[ "$(rpm -qp --qf '%{PAYLOADCOMPRESSOR}' "$rpm")" = gzip ] || stop "CentOS 7 may be unable to unpack the rpm"
 
 echo "==> size and libraries"
+for download in "$archive" "$deb" "$rpm"; do
+    bytes=$(wc -c <"$download")
+    echo "${download##*/}: $bytes bytes"
+    # Other profiles are not optimized, and are not shipped.
+    [ "${PROFILE:-release}" != release ] || [ "$bytes" -le 60000000 ] || stop "${download##*/} is larger than 60 MB"
+done
 files=$work/files
 mkdir -p "$files/archive" "$files/rpm" "$files/old" "$files/glibc"
-cp "$(listed tar.gz)" "$files/tepui.tar.gz"
-cp "$(listed deb)" "$files/tepui.deb"
+cp "$archive" "$files/tepui.tar.gz"
+cp "$deb" "$files/tepui.deb"
 tar -C "$files/archive" --strip-components=1 -xzf "$files/tepui.tar.gz"
 dpkg-deb --extract "$files/tepui.deb" "$files/deb"
-rpm --root "$files/rpm" --install --nodeps --noscripts "$(listed rpm)" 2>"$work/rpm" || stop "$(cat "$work/rpm")"
+rpm --root "$files/rpm" --install --nodeps --noscripts "$rpm" 2>"$work/rpm" || stop "$(cat "$work/rpm")"
 for tree in archive deb/usr rpm/usr; do
-    bytes=$(du -sb "$files/$tree" | cut -f 1)
-    echo "$tree: $bytes bytes"
-    [ "$bytes" -le 80000000 ] || stop "$tree takes more than 80 MB"
     [ -s "$files/$tree/share/java/tepui-mesos-driver.jar" ] || stop "$tree lacks the JVM driver"
     tests/deploy/packages/protos.sh "$files/$tree"
     objdump -p "$files/$tree/bin/tepui" "$files/$tree/bin/tepui-shim" >"$work/headers"
@@ -70,9 +68,11 @@ for unit in tepui-master tepui-agent tepui-marathon tepui-chronos; do
 done
 ldd "$old/tepui" | sed -nE 's/.*lib(rocksdb|snappy|gflags).* => ([^ ]*) .*/\2/p' | xargs cp -L -t "$files/old/lib"
 
-tests/deploy/hosts.sh image
+need_test_hosts
 tests/deploy/hosts.sh up "$host" "$host" >/dev/null
-cp tests/deploy/packages/on-host.sh "$files"
+cp tests/deploy/packages/on-host.sh tests/deploy/packages/symbols.sh "$files"
+cp "$symbols" "$files/symbols.tar.gz"
 docker cp "$files" "$host:/opt/test"
+docker exec "$host" /opt/test/symbols.sh /opt/test/deb/usr/bin /opt/test/symbols.tar.gz
 docker exec "$host" /opt/test/on-host.sh
 echo "packages: all checks passed"
