@@ -16,7 +16,9 @@ from rig.stages import run_stages
 from rig.traffic import requesting
 from rig.waiting import wait_until
 
-SERVICE = re.search(r"```yaml\n(# web.yaml.*?)```", (CHECKOUT / "README.md").read_text(), re.DOTALL)[1]
+README_SERVICE = re.search(r"```yaml\n(# web.yaml.*?)```", (CHECKOUT / "README.md").read_text(), re.DOTALL)[1]
+# The clients ask for a service port, since they send no host name.
+SERVICE = README_SERVICE + "portDefinitions: [{port: 10001}]\nlabels: {HAPROXY_GROUP: external, HAPROXY_0_MODE: http}\n"
 # The README's page names its instance, so the clients could not compare it.
 STEADY_SERVICE = SERVICE.replace(" from $MESOS_TASK_ID", "")
 PAGE, PORT = b"Hello\n", 10001

@@ -1,0 +1,3 @@
+#!/bin/sh
+# The original runs configuration scripts here, and starts nginx as root.
+exec "$@"

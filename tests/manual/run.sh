@@ -1,0 +1,22 @@
+#!/bin/sh
+# Runs the examples of the manual on test hosts (`make test-manual`). Needs root and `make dist`.
+# Usage: [KEEP=1] [DEB=FILE] tests/manual/run.sh [--variant=bare|docker]... [PAGE...]     (default: everything)
+# With --check alone, it only checks that every example is run or marked, and needs no hosts (`make lint-manual`).
+set -eu
+cd "$(dirname "$0")/../.."
+. scripts/lib.sh
+
+if [ "$*" = --check ]; then
+    run_python -m unittest --quiet manual.test_pages
+    run_python -m manual --check
+    exit
+fi
+run_python -m manual --check "$@"
+need_deb
+need_test_hosts
+need_program rclone
+REGISTRY_PROGRAM=$(scripts/registry.sh)/docker-registry
+REGISTRY_DATA=$(tests/manual/images.sh)
+LOGS=$target/manual/logs
+export REGISTRY_PROGRAM REGISTRY_DATA LOGS
+run_python -m manual "$@"
