@@ -15,7 +15,7 @@ SHIPPED := -p tepui-cli -p tepui-shim --bin tepui --bin tepui-shim
 PRODUCT := --bin tepui --bin tepui-master --bin tepui-agent --bin tepui-shim --bin tepui-marathon --bin tepui-chronos
 
 ##@ Start
-.PHONY: run test help
+.PHONY: run test check help
 
 run: ## Build, start a cluster on 127.0.0.1, run a small workload, and keep running until Ctrl-C
 	@scripts/setup.sh run
@@ -27,6 +27,10 @@ test: ## Install missing dependencies and run all tests but the slow suites
 	@scripts/setup.sh test
 	@scripts/docker.sh
 	@scripts/test.sh
+
+# BASE=COMMIT names what to compare with (default: the upstream branch). DRY_RUN=1 only prints the selection.
+check: ## Run the steps of CI, and the slow suites that your changes need; run it again to resume
+	@BASE='$(BASE)' DRY_RUN='$(DRY_RUN)' scripts/check.sh
 
 help: ## List these targets
 	@awk '/^##@/ { print "\n" substr($$0, 5) } /^[a-z0-9-]+:.*## / { name = $$1; sub(/:/, "", name); sub(/.*## /, ""); printf "  %-16s %s\n", name, $$0 }' Makefile
@@ -42,7 +46,7 @@ install: setup ## Install binaries, completions and systemd units into PREFIX (/
 	@scripts/build.sh --profile $(PROFILE) $(SHIPPED)
 	@PROFILE=$(PROFILE) scripts/install.sh
 
-dist: ## Build an archive, a deb and an rpm for glibc 2.17 into target/dist; requires micromamba
+dist: ## Build an archive, a deb, an rpm and their symbols for glibc 2.17 into target/dist; requires micromamba
 	@scripts/setup.sh dist
 	@scripts/build-portable.sh --profile $(PROFILE)
 	@BUILT=$(or $(CARGO_TARGET_DIR),target)/portable/$(patsubst dev,debug,$(PROFILE)) scripts/package.sh
@@ -66,7 +70,7 @@ setup:
 	@scripts/setup.sh
 
 ##@ Checks that CI runs, besides test
-.PHONY: lint lint-deploy lint-web test-web-quick test-python
+.PHONY: lint lint-deploy lint-manual lint-web test-web-quick test-python
 
 lint: setup ## Check formatting and run clippy and the Python and shell linters, as in CI
 	scripts/lint-scripts.sh
@@ -76,6 +80,9 @@ lint: setup ## Check formatting and run clippy and the Python and shell linters,
 
 lint-deploy: ## Lint and validate the packaging, playbooks, formula and templates, as in CI
 	@set -e; for script in tests/deploy/*/lint.sh; do echo "==> $$script"; $$script; done
+
+lint-manual: ## Check that test-manual runs every example of its pages, or that the page says why not
+	@tests/manual/run.sh --check
 
 lint-web: ## Lint the console, and check that web/dist is up to date; requires Node
 	@scripts/web.sh --check
@@ -90,7 +97,7 @@ test-python: setup ## Test the Python client, and the gRPC API with stock client
 ##@ Slow suites
 .PHONY: release-check test-slow fresh test-web test-jvm test-upgrade test-discovery test-provisioner test-dcos test-v0 test-clients test-elasticity test-shop test-analytics test-arrays test-mpi test-chaos torture sim exact fuzz
 
-SUITES ?= test-packages test-images test-init test-shop-hosts test-deploy test-ansible test-salt test-templates test-zabbix test-cgroup2 \
+SUITES ?= test-packages test-images test-manual test-init test-shop-hosts test-deploy test-ansible test-salt test-templates test-zabbix test-cgroup2 \
 	test-slow fresh test-web test-jvm \
 	test-upgrade test-discovery test-provisioner test-dcos test-v0 test-clients test-elasticity test-shop test-analytics test-arrays test-mpi test-chaos sim exact fuzz
 
@@ -186,7 +193,7 @@ fuzz: ## Fuzz every parser of untrusted input for SECONDS_EACH (60) seconds each
 	@scripts/fuzz.sh
 
 ##@ Slow suites that install the packages
-.PHONY: test-packages test-images test-init test-shop-hosts test-deploy test-ansible test-salt test-templates test-zabbix test-cgroup2
+.PHONY: test-packages test-images test-manual test-init test-shop-hosts test-deploy test-ansible test-salt test-templates test-zabbix test-cgroup2
 
 test-packages: ## Check the archive, the deb and the rpm, and their units on a test host; requires root and make dist
 	@scripts/docker.sh
@@ -194,6 +201,10 @@ test-packages: ## Check the archive, the deb and the rpm, and their units on a t
 
 test-images: ## Test the container images and the Compose cluster; requires root and make dist
 	@tests/deploy/images/run.sh
+
+# PAGES="services jobs" and VARIANTS="bare docker" select what runs (default: all). tests/manual/README.md has more options.
+test-manual: ## Install a cluster by the README, without and with Docker, and run the manual's examples; requires root and make dist
+	@tests/manual/run.sh $(addprefix --variant=,$(VARIANTS)) $(PAGES)
 
 # STAGES="outage certificates rotation attribute images autoscaler replacement restore reinstall expiry gone alone" selects what runs after the installation (default: all).
 test-init: ## Start a cluster with `tepui init` and `join` on bare test hosts, and look after it; requires root and make dist

@@ -3,15 +3,8 @@
 # Results are kept for each state of the sources, so a second run repeats only what failed or did not finish.
 set -eu
 cd "$(dirname "$0")/.."
-target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
-commit=$(git rev-parse HEAD)
-sources=$({
-    echo "${PROFILE:-release}"
-    echo "$commit"
-    git diff HEAD
-    git ls-files -z --others --exclude-standard | xargs -0 -r sha256sum
-} | sha256sum | cut -c 1-12)
-results=$target/release-check/$sources
+. scripts/lib.sh
+results=$target/release-check/$(sources_digest)
 
 # Results hold only for the packages that they were obtained with.
 if ! cmp -s "$target/dist/SHA256SUMS" "$results/SHA256SUMS"; then

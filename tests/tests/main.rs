@@ -72,6 +72,7 @@ mod secrets;
 mod service_commands;
 mod services;
 mod setup;
+mod slow_suites;
 mod startup;
 mod state_divergence;
 mod state_service;
