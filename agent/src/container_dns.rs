@@ -1,13 +1,17 @@
-//! Parses `--default_container_dns`, the JSON form of Mesos' `ContainerDNSInfo`.
+//! Parses `--default_container_dns`, the JSON form of Mesos' `ContainerDNSInfo`, and the values of
+//! the flags that go with `--cluster_dns`.
 
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value as Json;
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::SocketAddr};
 use tepui_containerizer::{DefaultDns, DnsNetwork, DnsSettings};
 use tepui_service::{
-    flags::{FlagValue, FlagValueError, ValueKind},
+    flags::{FlagValue, FlagValueError, ValueKind, value::split_list},
     text_file::JsonFile,
 };
+
+/// A query may have a socket for each.
+const MAX_DNS_SERVERS: usize = 16;
 
 /// The value of `--default_container_dns`.
 #[derive(Debug, Clone, Default)]
@@ -18,6 +22,34 @@ impl FlagValue for ContainerDns {
 
     fn parse(text: &str) -> Result<ContainerDns, FlagValueError> {
         Ok(ContainerDns(parse(text)?))
+    }
+}
+
+/// The value of `--cluster_dns_domain`.
+#[derive(Debug, Clone)]
+pub(crate) struct DnsDomain(pub(crate) String);
+
+impl FlagValue for DnsDomain {
+    const KIND: ValueKind = <String as FlagValue>::KIND;
+
+    fn parse(text: &str) -> Result<DnsDomain, FlagValueError> {
+        Ok(DnsDomain(tepui_dns::domain_name(text.to_owned())?))
+    }
+}
+
+/// The value of `--cluster_dns_servers`.
+#[derive(Debug, Clone)]
+pub(crate) struct DnsServers(pub(crate) Vec<SocketAddr>);
+
+impl FlagValue for DnsServers {
+    const KIND: ValueKind = ValueKind::List;
+
+    fn parse(text: &str) -> Result<DnsServers, FlagValueError> {
+        let servers = tepui_dns::resolvers(split_list(text).map(str::to_owned).collect())?;
+        if !(1..=MAX_DNS_SERVERS).contains(&servers.len()) {
+            return Err(format!("expected 1 to {MAX_DNS_SERVERS} servers").into());
+        }
+        Ok(DnsServers(servers))
     }
 }
 

@@ -1,7 +1,7 @@
 //! The agent's flags. Names, defaults and formats follow Mesos wherever the flag applies to Tepui.
 
 use crate::{
-    container_dns::ContainerDns,
+    container_dns::{ContainerDns, DnsDomain, DnsServers},
     entries::{AttributesFlag, ResourcesFlag},
     flag_values::{
         ContainerizerSelection, EnvironmentVariables, MasterList, NumberRanges, PolicyFlag,
@@ -62,6 +62,14 @@ flags! {
         pub cgroups_root: Option<String> = "tepui",
         /// With --isolation=network/ports, check only the ports in the agent's resources.
         pub check_agent_port_range_only: bool = "false",
+        /// Let every task resolve the cluster's names, through a relay on this host. A task's own
+        /// settings and --default_container_dns take precedence.
+        pub cluster_dns: bool = "false",
+        /// With --cluster_dns, the --domain of the cluster's DNS servers.
+        pub cluster_dns_domain: DnsDomain = "mesos",
+        /// With --cluster_dns, the cluster's DNS servers (IP or IP:PORT), separated by commas. By
+        /// default, those of `tepui init` and `tepui join`.
+        pub cluster_dns_servers: Option<DnsServers>,
         /// Interval between checks of each task's disk usage.
         pub container_disk_watch_interval: Duration = "15secs",
         /// With --isolation=network/ports, check only these ports, such as [1-32767].

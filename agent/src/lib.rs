@@ -314,16 +314,24 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
     let (events, container_events) = mpsc::channel(containers::EVENT_QUEUE_CAPACITY);
     let identity = settings.identity(listener.address());
     let containerizer = create_containerizer(&settings, &identity, events).await?;
-    let networks = NetworkCopy::load(&settings.work_dir, containerizer.virtual_networks());
+    let virtual_networks = containerizer.virtual_networks();
+    let relay = shell::dns_relay::DnsRelay::new(
+        &settings.flags,
+        identity.address.ip(),
+        virtual_networks.clone(),
+    );
+    let networks = NetworkCopy::load(&settings.work_dir, virtual_networks, relay);
     if settings.flags.recover == RecoverMode::Cleanup {
         containerizer
             .recover(&[])
             .await
             .context("cannot destroy the containers of the previous run")?;
-        containerizer.virtual_networks().leave().await;
+        networks.leave().await;
         containerizer.detach();
         return Ok(None);
     }
+    // Running tasks are waiting for it.
+    networks.start_relay().await;
     if !stored_log.is_confirmed() {
         let mut running = containerizer.find_running().await?;
         // Containers that were launched through the API have records of their own.
@@ -435,7 +443,7 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
         .abort_handle(),
         tokio::spawn(collector.clone().run(settings.disk_watch_interval)).abort_handle(),
         tokio::spawn(monitor.run()).abort_handle(),
-        tokio::spawn(networks.run(links.clone(), counters.clone())).abort_handle(),
+        tokio::spawn(networks.clone().run(links.clone(), counters.clone())).abort_handle(),
     ];
     let recovery_start = std::time::Instant::now();
     let shutdown_signal = ShutdownSignal::new();
@@ -519,6 +527,7 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
         links,
         containers,
         nested,
+        networks,
         exited,
         thread,
         tasks,
@@ -592,6 +601,7 @@ pub struct AgentHandle {
     links: Arc<MasterLinks>,
     containers: Arc<ContainerManager>,
     nested: Arc<NestedContainers>,
+    networks: Arc<NetworkCopy>,
     exited: watch::Receiver<Option<AgentExit>>,
     thread: std::thread::JoinHandle<()>,
     tasks: Vec<AbortHandle>,
@@ -646,11 +656,7 @@ impl AgentHandle {
         }
         self.flush_master_links().await;
         if self.has_left() {
-            self.containers
-                .containerizer
-                .virtual_networks()
-                .leave()
-                .await;
+            self.networks.leave().await;
         }
         self.shutdown().await;
     }
@@ -679,6 +685,7 @@ impl AgentHandle {
             task.abort();
         }
         self.containers.detach();
+        self.networks.stop_relay().await;
         self.shutdown_signal.stop();
         let _ = self.server.await;
     }
@@ -689,11 +696,7 @@ impl AgentHandle {
         let _ = tokio::time::timeout(TASK_SHUTDOWN_TIMEOUT, self.exited()).await;
         self.containers.await_killed(TASK_SHUTDOWN_TIMEOUT).await;
         self.containers.destroy_all(TASK_SHUTDOWN_TIMEOUT).await;
-        self.containers
-            .containerizer
-            .virtual_networks()
-            .leave()
-            .await;
+        self.networks.leave().await;
         self.flush_master_links().await;
         self.shutdown().await;
     }

@@ -2,6 +2,7 @@
 
 use crate::{
     cgroups::devices::DeviceRule,
+    cluster_dns::ClusterDns,
     dns::{DefaultDns, DnsSettings},
     images::ImageConfig,
     isolation::IsolationConfig,
@@ -58,6 +59,8 @@ pub struct DockerConfig {
     pub kill_orphans: bool,
     /// `--default_container_dns`.
     pub dns: DefaultDns,
+    /// `--cluster_dns`, for containers that get no name servers otherwise.
+    pub cluster_dns: ClusterDns,
     /// `--nvidia_gpu_devices`: the indices of the GPUs that containers get; `None` for all.
     pub gpu_devices: Option<Vec<usize>>,
     /// File that lists the images that the agent pulled. Without it, a restart forgets them.
@@ -79,6 +82,7 @@ impl Default for DockerConfig {
             enable_cfs: true,
             kill_orphans: true,
             dns: DefaultDns::default(),
+            cluster_dns: ClusterDns::default(),
             gpu_devices: None,
             pulled_images_file: None,
             excluded_images: Vec::new(),
@@ -114,6 +118,8 @@ pub struct ProcessConfig {
     pub volume_disks: Vec<PathBuf>,
     /// The tasks' `/etc/resolv.conf`, where they have mount namespaces; `None` for the host's.
     pub dns: Option<DnsSettings>,
+    /// `--cluster_dns`, which applies unless `dns` is set.
+    pub cluster_dns: ClusterDns,
 }
 
 impl Default for ProcessConfig {
@@ -131,6 +137,7 @@ impl Default for ProcessConfig {
             switch_user: true,
             volume_disks: Vec::new(),
             dns: None,
+            cluster_dns: ClusterDns::default(),
         }
     }
 }

@@ -14,6 +14,12 @@ pub struct DnsSettings {
 }
 
 impl DnsSettings {
+    /// Reads the host's `/etc/resolv.conf`, if it has one.
+    pub(crate) fn of_host() -> DnsSettings {
+        let content = std::fs::read_to_string("/etc/resolv.conf");
+        DnsSettings::from_host_resolv_conf(&content.unwrap_or_default())
+    }
+
     /// Reads the host's file, without the loopback servers that another network cannot reach.
     pub(crate) fn from_host_resolv_conf(content: &str) -> DnsSettings {
         let mut settings = DnsSettings::default();

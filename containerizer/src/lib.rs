@@ -64,6 +64,7 @@ mod async_fd;
 mod blocking_io;
 pub mod cgroups;
 pub mod checks;
+mod cluster_dns;
 mod config;
 mod config_files;
 mod containerizer;
@@ -102,6 +103,7 @@ mod uri_redaction;
 pub mod users;
 mod volume_plugins;
 
+pub use cluster_dns::{ClusterDns, ClusterServers};
 pub use config::{ContainerizerConfig, DockerConfig, LogLimits, PortWatchConfig, ProcessConfig};
 pub use containerizer::{ContainerDescription, Containerizer, MeasuredSandbox};
 pub use dns::{DefaultDns, DnsNetwork, DnsSettings};

@@ -4,7 +4,7 @@
 //! names that host as its gateway on the VXLAN link, and static entries lead from there to its MAC
 //! address and back to the host. Nothing is learned or flooded.
 
-use crate::{Lease, Network, PORT, Table, table::overlap};
+use crate::{Lease, Network, PORT, Table, bridge, table::overlap};
 use core::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 use serde_json::{Value, json};
@@ -17,21 +17,35 @@ const OVERHEAD_BYTES: u32 = 50;
 const ETHERNET_MTU: u32 = 1500;
 /// Keeps clear of the low segment numbers of Flannel, Calico and Docker.
 const FIRST_VNI: u32 = 5_000_000;
+/// How the names start that Docker, Podman, CNI plugins, LXC and libvirt give their links.
+const CONTAINER_LINK_PREFIXES: [&str; 11] = [
+    LINK_PREFIX,
+    bridge::LINK,
+    "docker",
+    "br-",
+    "veth",
+    "cni",
+    "cali",
+    "podman",
+    "lxcbr",
+    "lxdbr",
+    "virbr",
+];
 
 /// The input of `ip -4 -oneline -batch -` whose output [`Host::parse`] reads.
-pub const QUERY: &str = "link show\naddress show\nroute show\n";
+pub const QUERY: &str = "link show\naddress show\nroute show\nneighbor show nud permanent\n";
 
 #[derive(Debug)]
 pub(crate) struct Link {
     mtu: u32,
     is_up: bool,
     alias: String,
-    master: String,
+    pub(crate) master: String,
 }
 
 #[derive(Debug)]
-struct Route {
-    to: Ipv4Net,
+pub(crate) struct Route {
+    pub(crate) to: Ipv4Net,
     via: Option<Ipv4Addr>,
     link: String,
 }
@@ -40,14 +54,21 @@ struct Route {
 #[derive(Debug, Default)]
 pub struct Host {
     pub(crate) links: BTreeMap<String, Link>,
-    addresses: Vec<(String, Ipv4Net)>,
-    routes: Vec<Route>,
+    pub(crate) addresses: Vec<(String, Ipv4Net)>,
+    pub(crate) routes: Vec<Route>,
+    /// The static neighbor entries, each with its link.
+    neighbors: BTreeSet<(String, Ipv4Addr)>,
 }
 
 fn parse_range(text: &str) -> Option<Ipv4Net> {
     let single = || text.parse::<Ipv4Addr>().ok().map(Ipv4Net::from);
     let all = || (text == "default").then(Ipv4Net::default);
     text.parse().ok().or_else(single).or_else(all)
+}
+
+fn is_container_link(name: &str) -> bool {
+    let mut prefixes = CONTAINER_LINK_PREFIXES.iter();
+    prefixes.any(|prefix| name.starts_with(prefix))
 }
 
 impl Host {
@@ -77,6 +98,10 @@ impl Host {
                     let name = name.split([':', '@']).next().unwrap_or_default();
                     host.links.insert(name.to_owned(), link);
                 }
+                [address, "dev", link, "lladdr", ..] => {
+                    let neighbor = address.parse().map(|address| (link.to_owned(), address));
+                    host.neighbors.extend(neighbor);
+                }
                 [to, ..] => host.routes.extend(parse_range(to).map(|to| Route {
                     to,
                     via: after("via").parse().ok(),
@@ -89,10 +114,39 @@ impl Host {
     }
 
     /// Returns whether a task is on a virtual network.
-    pub fn has_tasks(&self) -> bool {
-        self.links
-            .values()
-            .any(|it| it.master.starts_with(LINK_PREFIX))
+    pub fn has_network_tasks(&self) -> bool {
+        let mut links = self.links.values();
+        links.any(|link| link.master.starts_with(LINK_PREFIX))
+    }
+
+    /// Returns whether a task is on the built-in bridge.
+    pub fn has_bridge_tasks(&self) -> bool {
+        self.links.values().any(|link| link.master == bridge::LINK)
+    }
+
+    /// Returns whether any program has a container network on the host.
+    pub fn has_container_links(&self) -> bool {
+        self.links.keys().any(|name| is_container_link(name))
+    }
+
+    /// Returns the `iptables` patterns for the links of container networks: the usual names, also of
+    /// those to come, and any other bridge that has a container and a name that `is_usable`.
+    pub(crate) fn container_link_patterns(&self, is_usable: fn(&str) -> bool) -> BTreeSet<String> {
+        let ports = self
+            .links
+            .iter()
+            .filter(|(name, _)| name.starts_with("veth"));
+        let bridges = ports.map(|(_, port)| port.master.clone());
+        let bridges =
+            bridges.filter(|name| !name.is_empty() && !is_container_link(name) && is_usable(name));
+        let usual = CONTAINER_LINK_PREFIXES.map(|prefix| format!("{prefix}+"));
+        bridges.chain(usual).collect()
+    }
+
+    /// Returns whether a link is up, with this MTU.
+    pub(crate) fn is_ready(&self, name: &str, mtu: u32) -> bool {
+        let link = self.links.get(name);
+        link.is_some_and(|link| link.is_up && link.mtu == mtu)
     }
 
     /// Returns the commands of `ip` that delete the links of all networks but these.
@@ -105,13 +159,13 @@ impl Host {
         names.map(|it| format!("link delete dev {it}\n")).collect()
     }
 
-    fn link_with(&self, address: Ipv4Addr) -> Option<&String> {
+    pub(crate) fn link_with(&self, address: Ipv4Addr) -> Option<&String> {
         let found = self.addresses.iter().find(|it| it.1.addr() == address);
         found.map(|it| &it.0)
     }
 
     /// Returns the MTU of the link with the host's address, or else of its default route.
-    fn mtu(&self, address: Ipv4Addr) -> u32 {
+    pub(crate) fn mtu(&self, address: Ipv4Addr) -> u32 {
         let default = self.routes.iter().find(|it| it.to.prefix_len() == 0);
         let own = self.link_with(address).filter(|it| *it != "lo");
         let link = own
@@ -138,12 +192,12 @@ impl Host {
 pub struct Membership {
     pub(crate) network: Network,
     pub(crate) subnet: Ipv4Net,
-    address: Ipv4Addr,
+    pub(crate) address: Ipv4Addr,
     mtu: u32,
 }
 
-/// The input of `bridge -batch` and then of `ip -batch`. A route is added last, so that its presence
-/// shows that the rest is there.
+/// The input of `bridge -batch` and then of `ip -batch`. A neighbor entry and a route are added
+/// last, so that their presence shows that the rest is there.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct PeerCommands {
     /// For `bridge`.
@@ -155,6 +209,28 @@ pub struct PeerCommands {
 fn mac_address(address: Ipv4Addr) -> String {
     let [a, b, c, d] = address.octets();
     format!("02:74:{a:02x}:{b:02x}:{c:02x}:{d:02x}")
+}
+
+/// Returns the address that a host has in its own subnet.
+pub(crate) fn first_address(subnet: Ipv4Net) -> Ipv4Addr {
+    (subnet.network().to_bits() | 1).into()
+}
+
+/// Returns the commands of `ip` that create a bridge, and give it only the first address of `subnet`.
+pub(crate) fn bridge_commands(host: &Host, name: &str, subnet: Ipv4Net) -> String {
+    let gateway = Ipv4Net::new_assert(first_address(subnet), subnet.prefix_len());
+    let mut commands = String::new();
+    if !host.links.contains_key(name) {
+        let mac = mac_address(gateway.addr());
+        commands += &format!("link add name {name} address {mac} type bridge\n");
+    }
+    let held = host.addresses.iter().filter(|(link, _)| link == name);
+    let held = held.map(|(_, address)| *address);
+    if !held.clone().eq([gateway]) {
+        commands.extend(held.map(|address| format!("address delete {address} dev {name}\n")));
+        commands += &format!("address add {gateway} dev {name}\n");
+    }
+    commands
 }
 
 impl Membership {
@@ -199,30 +275,10 @@ impl Membership {
         self.link_prefix() + "vx"
     }
 
-    /// Returns the host's own address on the network.
-    fn gateway(&self) -> Ipv4Addr {
-        (self.subnet.network().to_bits() | 1).into()
-    }
-
     /// Returns the commands of `ip` that create or repair the two links.
     pub fn link_commands(&self, host: &Host) -> String {
-        let (bridge, tunnel, gateway, mtu) =
-            (self.bridge(), self.tunnel(), self.gateway(), self.mtu);
-        let mut commands = String::new();
-        if !host.links.contains_key(&bridge) {
-            let mac = mac_address(gateway);
-            commands += &format!("link add name {bridge} address {mac} type bridge\n");
-        }
-        let prefix = self.subnet.prefix_len();
-        let held = host.addresses.iter().filter(|it| it.0 == bridge);
-        if !held
-            .clone()
-            .map(|it| (it.1.addr(), it.1.prefix_len()))
-            .eq([(gateway, prefix)])
-        {
-            commands.extend(held.map(|it| format!("address delete {} dev {bridge}\n", it.1)));
-            commands += &format!("address add {gateway}/{prefix} dev {bridge}\n");
-        }
+        let (bridge, tunnel, mtu) = (self.bridge(), self.tunnel(), self.mtu);
+        let mut commands = bridge_commands(host, &bridge, self.subnet);
         // The alias records what the link was made for.
         let address = self.address;
         let existing = host.links.get(&tunnel);
@@ -239,11 +295,7 @@ impl Membership {
             );
         }
         for name in [bridge, tunnel] {
-            let is_ready = host
-                .links
-                .get(&name)
-                .is_some_and(|it| it.is_up && it.mtu == mtu);
-            if !is_ready || !commands.is_empty() {
+            if !host.is_ready(&name, mtu) || !commands.is_empty() {
                 commands += &format!("link set dev {name} mtu {mtu} up\n");
             }
         }
@@ -252,7 +304,7 @@ impl Membership {
 
     /// Returns the commands that route to the other hosts. `host` must have the links.
     pub fn peer_commands(&self, table: &Table, host: &Host) -> PeerCommands {
-        let (tunnel, gateway) = (self.tunnel(), self.gateway());
+        let (tunnel, gateway) = (self.tunnel(), first_address(self.subnet));
         let peers = table.hosts.keys().filter(|it| {
             **it != self.address && !it.is_loopback() && host.link_with(**it).is_none()
         });
@@ -274,7 +326,11 @@ impl Membership {
             }
             commands.ip += &format!("route delete {to} dev {tunnel}\n");
         }
-        for (to, via) in wanted.difference(&routes) {
+        let is_missing = |route: &&(Ipv4Net, Option<Ipv4Addr>)| {
+            let lacks_neighbor = |peer| !host.neighbors.contains(&(tunnel.clone(), peer));
+            !routes.contains(route) || route.1.is_some_and(lacks_neighbor)
+        };
+        for (to, via) in wanted.iter().filter(is_missing) {
             let mut route = format!("route replace {to} dev {tunnel} src {gateway}");
             if let Some(peer) = via {
                 let mac = mac_address(*peer);

@@ -1,11 +1,14 @@
 //! Virtual networks, without I/O: the [`Table`] that the leading master keeps and sends to agents,
-//! and the commands that put a [`host`] and its [`firewall`] on them.
+//! and the commands that put a [`host`] and its [`firewall`] on them. Also the host's own
+//! [`bridge`], and the addresses at which tasks find [`dns`].
 //!
 //! # Invariants
 //! - No two networks overlap, and no two hosts have the same slot.
 //! - A host keeps its slot, and so its subnets, while it has an agent that may return.
 //! - Commands contain only numbers, addresses and the names of the host's own links.
 
+pub mod bridge;
+pub mod dns;
 pub mod firewall;
 pub mod host;
 mod table;

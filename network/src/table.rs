@@ -1,6 +1,7 @@
 //! The networks and their hosts. A host has one slot, which selects its subnet in every network.
 
-use core::net::{IpAddr, Ipv4Addr};
+use crate::dns;
+use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -294,6 +295,13 @@ impl Table {
         })
     }
 
+    /// Returns the cluster's DNS servers in the order in which a host asks them.
+    pub fn nameservers_for(&self, host: IpAddr) -> Vec<SocketAddr> {
+        let servers = self.nameservers.iter();
+        let servers = servers.map(|server| SocketAddr::new(*server, dns::PORT));
+        dns::nearest_first(servers.collect(), host)
+    }
+
     /// Returns the update that turns `previous` into this table.
     pub fn delta_from(&self, previous: &Table) -> Update {
         let mut table = self.clone();
@@ -314,6 +322,11 @@ impl Table {
     #[must_use]
     pub fn updated(&self, update: Update) -> Table {
         match update {
+            // Masters that know of no network, as after a restore, take none from running tasks.
+            Update::Full(table) if table.last_id == 0 => Table {
+                nameservers: table.nameservers,
+                ..self.clone()
+            },
             Update::Full(table) => table,
             Update::Delta { table, removed } => {
                 let mut hosts = self.hosts.clone();

@@ -1,4 +1,4 @@
-//! Tests of the table and of the comparison with a host. `tests/tests/virtual_networks.rs` runs the
+//! Tests of the table and of the comparison with a host. `tests/tests/virtual_networks/` runs the
 //! commands.
 
 use crate::{host::*, *};
@@ -16,6 +16,7 @@ const SET_UP: &str = r"3: tpnet7-br: <BROADCAST,UP> mtu 8950 qdisc noqueue\    l
 3: tpnet7-br    inet 10.64.0.1/24 scope global tpnet7-br\       valid_lft forever
 10.64.0.0/16 dev tpnet7-vx scope link src 10.64.0.1
 10.64.2.0/24 via 192.0.2.2 dev tpnet7-vx src 10.64.0.1 onlink
+192.0.2.2 dev tpnet7-vx lladdr 02:74:c0:00:02:02 PERMANENT
 ";
 
 fn table() -> Table {
@@ -126,5 +127,61 @@ fn a_host_without_room_gets_the_next_subnet_that_is_freed() {
     assert_eq!(
         json!(table.lease("a", address(5))),
         json!({"id": 7, "subnet": "10.64.128.0/18"})
+    );
+}
+
+#[test]
+fn the_bridge_avoids_the_hosts_routes_and_then_keeps_its_subnet() {
+    let subnet = |routes: &str| {
+        let bridge = bridge::Bridge::new(&Host::parse(routes), &table(), address(1));
+        bridge.map(|bridge| bridge.subnet.to_string())
+    };
+    assert_eq!(subnet("0.0.0.0/1 dev tun0").unwrap(), "10.199.0.0/22");
+    assert_eq!(subnet("10.199.1.9 dev eth0").unwrap(), "10.199.4.0/22");
+    assert_eq!(subnet(BARE).unwrap(), "172.16.240.0/22");
+    let crowded = format!("{BARE}172.16.0.0/12 dev eth0\n198.18.0.0/15 dev eth0\n");
+    assert!(subnet(&crowded).unwrap_err().contains("no free subnet"));
+    let existing = format!("{crowded}5: tpbridge    inet 10.199.8.1/22 scope global");
+    assert_eq!(subnet(&existing).unwrap(), "10.199.8.0/22");
+}
+
+#[test]
+fn a_host_asks_its_own_dns_server_first() {
+    let mut table = table();
+    table.nameservers = [1, 2, 3].map(|number| address(number).into()).into();
+    let first = |host| table.nameservers_for(address(host).into())[0].ip();
+    assert_eq!(
+        [1, 2, 3, 4, 5, 6].map(first),
+        [1, 2, 3, 2, 3, 1].map(address)
+    );
+}
+
+#[test]
+fn masters_that_never_had_a_network_change_only_the_dns_servers() {
+    let nameservers = vec![address(8).into()];
+    let update = Update::Full(Table {
+        nameservers: nameservers.clone(),
+        ..Table::default()
+    });
+    assert_eq!(
+        table().updated(update),
+        Table {
+            nameservers,
+            ..table()
+        }
+    );
+}
+
+#[test]
+fn jumps_are_looked_up_in_a_table_that_iptables_save_omits() {
+    let rules = firewall::Rules::of_networks(&[], &table(), &Host::default());
+    assert!(rules.hidden_jumps("*filter\nCOMMIT\n").is_empty());
+    let jumps = rules.hidden_jumps("# Table `filter' is incompatible, use 'nft' tool.\n");
+    let installed: Vec<String> = jumps.iter().map(firewall::Jump::saved_form).collect();
+    assert_eq!(installed, ["-A FORWARD -j TEPUI-FORWARD"]);
+    assert!(
+        rules
+            .script(&installed)
+            .contains("-D FORWARD -j TEPUI-FORWARD\n")
     );
 }

@@ -128,6 +128,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-agent",
         &[
+            "tepui-dns",
             "tepui-network",
             "tepui-safe-fs",
             "tepui-errors",

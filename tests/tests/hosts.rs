@@ -3,11 +3,17 @@
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
-use std::{fs, path::PathBuf, process::Command};
+use std::{
+    collections::BTreeMap,
+    fs,
+    net::{Ipv4Addr, TcpStream},
+    path::PathBuf,
+    process::Command,
+};
 use tepui_auth::hosts::{Host, HostComponent, Role, id_of};
 use tepui_certificates::{issue, issue_first_operator, new_authority, new_key, public_key};
 use tepui_operator_api::Api;
-use tepui_test_support::{ports::free_loopback_ip, process::Process};
+use tepui_test_support::{namespaces, ports::free_loopback_ip, process::Process};
 use tepui_tests::{
     cluster::{binary, free_port, wait_for},
     http::DEFAULT_TIMEOUT,
@@ -57,60 +63,12 @@ fn refused(result: Result<Value>, reason: &str) -> Result<()> {
 
 #[test]
 fn a_host_gets_only_its_own_certificates_and_only_while_it_is_a_member() -> Result<()> {
-    let (ip, port) = (free_loopback_ip()?, free_port()?);
-    let site = Site {
-        dir: tempfile::tempdir()?,
-        master: format!("{ip}:{port}"),
-        runtime: tokio::runtime::Runtime::new()?,
-    };
-    let now = std::time::UNIX_EPOCH.elapsed()?.as_secs();
-    let (authority, key) = (new_authority(None, 3600, now)?, new_key()?);
-    let public = public_key(&key)?;
-    let first = Host {
-        name: "first".into(),
-        address: ip.into(),
-        names: Default::default(),
-        components: [HostComponent::Master].into(),
-    };
-    let keys = [Role::Master, Role::Operator].map(|it| (it, public.clone()));
-    let own = issue(&authority, (&id_of("first"), &first), &keys.into(), now)?.certificates;
-    let mut master = Command::new(binary("tepui-master"));
-    for (name, text) in [
-        ("ca", &authority.cluster.root),
-        ("cert", &own[&Role::Master]),
-        ("key", &key),
-    ] {
-        master.arg(format!(
-            "--tls_{name}_file={}",
-            site.write(name, text)?.display()
-        ));
-    }
-    for realm in [
-        "agents",
-        "http_frameworks",
-        "http_readonly",
-        "http_readwrite",
-    ] {
-        master.arg(format!("--authenticate_{realm}"));
-    }
-    master.args([
-        "--tls_client_certs=optional",
-        "--operators=operator",
-        "--raft_port=0",
-    ]);
-    master.args([format!("--ip={ip}"), format!("--port={port}")]);
-    master.arg("--work_dir").arg(site.dir.path().join("work"));
-    let _master = Process::spawn(&mut master, site.dir.path().join("log"))?;
-
-    let bootstrap = issue_first_operator(&authority, &public, now)?;
-    wait_for("teams", DEFAULT_TIMEOUT, || {
-        site.send(Some(&bootstrap), TEAMS, json!({"enable": {}}))
-            .map(Some)
-    })?;
-    let root = Some(&*own[&Role::Operator]);
-    refused(site.send(root, BACKUP, Value::Null), "needs the level")?;
-    let init = json!({"init": {"id": id_of("first"), "host": first, "authority": authority}});
-    site.send(Some(&bootstrap), UPDATE, init)?;
+    let (site, _master, certificates) = start_first_host(free_loopback_ip()?, free_port()?)?;
+    let (root, now) = (
+        Some(&*certificates[&Role::Operator]),
+        std::time::UNIX_EPOCH.elapsed()?.as_secs(),
+    );
+    let public = public_key(&fs::read_to_string(site.dir.path().join("key"))?)?;
     let token = json!({"create_token": {"components": ["balancer"], "seconds": 600}});
     let token = site.send(root, UPDATE, token)?["token"].take();
 
@@ -186,4 +144,129 @@ fn a_host_gets_only_its_own_certificates_and_only_while_it_is_a_member() -> Resu
     ensure!(site.send(None, JOIN, request)?["host"]["name"] == "p-1");
     site.send(root, NODES, json!({"remove": {"name": "p-1"}}))?;
     refused(site.send(None, RENEW, renewal), "was removed")
+}
+
+/// Starts a master and makes it the first host. Also returns that host's certificates.
+fn start_first_host(ip: Ipv4Addr, port: u16) -> Result<(Site, Process, BTreeMap<Role, String>)> {
+    let site = Site {
+        dir: tempfile::tempdir()?,
+        master: format!("{ip}:{port}"),
+        runtime: tokio::runtime::Runtime::new()?,
+    };
+    let now = std::time::UNIX_EPOCH.elapsed()?.as_secs();
+    let (authority, key) = (new_authority(None, 3600, now)?, new_key()?);
+    let public = public_key(&key)?;
+    let first = Host {
+        name: "first".into(),
+        address: ip.into(),
+        names: Default::default(),
+        components: [HostComponent::Master, HostComponent::Agent].into(),
+    };
+    let keys = [Role::Master, Role::Operator, Role::Agent].map(|role| (role, public.clone()));
+    let own = issue(&authority, (&id_of("first"), &first), &keys.into(), now)?.certificates;
+    let mut master = Command::new(binary("tepui-master"));
+    for (name, text) in [
+        ("ca", &authority.cluster.root),
+        ("cert", &own[&Role::Master]),
+        ("key", &key),
+    ] {
+        master.arg(format!(
+            "--tls_{name}_file={}",
+            site.write(name, text)?.display()
+        ));
+    }
+    for realm in [
+        "agents",
+        "http_frameworks",
+        "http_readonly",
+        "http_readwrite",
+    ] {
+        master.arg(format!("--authenticate_{realm}"));
+    }
+    master.args([
+        "--tls_client_certs=optional",
+        "--operators=operator",
+        "--raft_port=0",
+    ]);
+    master.args([format!("--ip={ip}"), format!("--port={port}")]);
+    master.arg("--work_dir").arg(site.dir.path().join("work"));
+    let master = Process::spawn(&mut master, site.dir.path().join("log"))?;
+
+    let bootstrap = issue_first_operator(&authority, &public, now)?;
+    wait_for("teams", DEFAULT_TIMEOUT, || {
+        site.send(Some(&bootstrap), TEAMS, json!({"enable": {}}))
+            .map(Some)
+    })?;
+    let root = Some(&*own[&Role::Operator]);
+    refused(site.send(root, BACKUP, Value::Null), "needs the level")?;
+    let init = json!({"init": {"id": id_of("first"), "host": first, "authority": authority}});
+    site.send(Some(&bootstrap), UPDATE, init)?;
+    Ok((site, master, own))
+}
+
+#[test]
+fn agents_learn_the_dns_servers_without_a_network_and_doctor_finds_an_open_one() -> Result<()> {
+    namespaces::run_isolated(|| {
+        let public_ip = Ipv4Addr::new(203, 0, 113, 5);
+        namespaces::run_command(&format!("ip address add {public_ip} dev lo"))?;
+        namespaces::run_command("mount -t tmpfs -o mode=755 tmpfs /run")?;
+        let (site, _master, certificates) = start_first_host(public_ip, 5050)?;
+        site.write("operator", &certificates[&Role::Operator])?;
+        let tepui = |words: &str| {
+            let mut command = Command::new(binary("tepui"));
+            command
+                .current_dir(site.dir.path())
+                .env("HOME", site.dir.path());
+            command
+                .args(words.split(' '))
+                .arg(format!("--master={}", site.master));
+            command.args([
+                "--tls_ca_file=ca",
+                "--tls_cert_file=operator",
+                "--tls_key_file=key",
+            ]);
+            command
+        };
+        for (flag, is_open) in [("--ttl=60", true), ("--allow_clients=cluster", false)] {
+            let mut dns = tepui(&format!("dns --listen={public_ip} --resolvers=none {flag}"));
+            let _dns = Process::spawn(&mut dns, site.dir.path().join("dns.log"))?;
+            wait_for("DNS", DEFAULT_TIMEOUT, || {
+                Ok(TcpStream::connect((public_ip, 8123)).ok())
+            })?;
+            let report = String::from_utf8(tepui("doctor").output()?.stdout)?;
+            let expected = if is_open {
+                "203.0.113.5 answers everyone"
+            } else {
+                "ok       names"
+            };
+            ensure!(report.contains(expected), "{report}");
+        }
+
+        site.write("agent.pem", &certificates[&Role::Agent])?;
+        let mut agent = Command::new(binary("tepui-agent"));
+        agent.current_dir(site.dir.path());
+        agent.args([
+            format!("--master={}", site.master),
+            format!("--ip={public_ip}"),
+        ]);
+        agent.args([
+            "--tls_ca_file=ca",
+            "--tls_cert_file=agent.pem",
+            "--tls_key_file=key",
+        ]);
+        agent.args([
+            "--work_dir=agent",
+            "--containerizers=process",
+            "--cgroups_inherit=true",
+        ]);
+        agent.arg("--cluster_dns=true");
+        let agent = Process::spawn(&mut agent, site.dir.path().join("agent.log"))?;
+        let mut run = tepui("run");
+        let run = run
+            .args(["--", "grep", "^nameserver", "/etc/resolv.conf"])
+            .output()?;
+        let expected = b"nameserver 169.254.53.1\nnameserver 203.0.113.5\n";
+        ensure!(run.stdout == expected, "{run:?}\n{}", agent.log_tail());
+        Ok(())
+    })
 }

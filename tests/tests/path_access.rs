@@ -164,9 +164,18 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
     ),
     ("containerizer/src/network/mod.rs", "the state of networks"),
     (
-        "containerizer/src/network/overlay/kernel.rs",
+        "containerizer/src/network/overlay/commands.rs",
         "the state of networks",
     ),
+    (
+        "containerizer/src/network/overlay/forwarding.rs",
+        "the state of networks, kernel interfaces",
+    ),
+    (
+        "containerizer/src/network/overlay/kernel.rs",
+        "kernel interfaces",
+    ),
+    ("containerizer/src/dns.rs", "the host's resolv.conf"),
     ("agent/src/shell/network_copy.rs", "the state of networks"),
     (
         "containerizer/src/network/namespace.rs",

@@ -60,6 +60,7 @@ pub(crate) fn collect(app: &ApiContext, view: &AgentView) -> BTreeMap<String, f6
     let conditions = *app.conditions.borrow();
     put("tepui/disk_pressure", f64::from(conditions.disk_pressure));
     put("tepui/engine_down", f64::from(conditions.engine_down));
+    put("tepui/dns_relay_down", read(&counters.dns_relay_down));
     put("tepui/networks_down", read(&counters.networks_down));
     put("tepui/tasks_evicted", read(&counters.evictions));
     put("tepui/released_volumes", read(&counters.released_volumes));

@@ -82,6 +82,10 @@ impl AgentSettings {
         }
         config.network.host_address = identity.address.ip();
         config.network.dns = dns.clone();
+        if flags.cluster_dns {
+            config.network.cluster_dns = containerizer::ClusterDns::enabled();
+        }
+        let cluster_dns = config.network.cluster_dns.clone();
         config.isolation = self.isolation.clone();
         config.port_watch = self.port_watch.clone();
         let login_config_path = std::env::home_dir().map(|it| it.join(".docker/config.json"));
@@ -103,6 +107,7 @@ impl AgentSettings {
                 kill_orphans: flags.docker_kill_orphans,
                 gpu_devices: isolation_flags::gpu_indexes(flags),
                 dns: dns.clone(),
+                cluster_dns: cluster_dns.clone(),
                 pulled_images_file: Some(self.work_dir.join("pulled-images.json")),
                 excluded_images: image_flags::excluded_images(flags),
                 ..Default::default()
@@ -139,6 +144,7 @@ impl AgentSettings {
             switch_user: flags.switch_user,
             volume_disks: self.volume_disks(),
             dns: dns.mesos.get(&containerizer::DnsNetwork::Host).cloned(),
+            cluster_dns,
             ..defaults
         });
         let home = &flags.frameworks_home;

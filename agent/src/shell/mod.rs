@@ -12,6 +12,7 @@ pub(crate) mod detector;
 pub(crate) mod directory_copy;
 pub(crate) mod disk_reclaimer;
 mod disk_wipes;
+pub(crate) mod dns_relay;
 pub(crate) mod estimator;
 pub(crate) mod executors;
 pub(crate) mod gc;

@@ -1,7 +1,8 @@
 //! The agent's copy of the table of virtual networks. It is kept on disk, so that the host returns to
-//! its networks after a reboot while no master is reachable.
+//! its networks after a reboot while no master is reachable. The table also names the DNS servers
+//! of the agent's relay.
 
-use super::{counters::AgentCounters, master_links::MasterLinks};
+use super::{counters::AgentCounters, dns_relay::DnsRelay, master_links::MasterLinks};
 use crate::first_start;
 use parking_lot::Mutex;
 use serde_json::json;
@@ -22,6 +23,7 @@ const REPAIR_INTERVAL: Duration = Duration::from_secs(10);
 /// Applies and saves the updates that the leading master sends.
 pub(crate) struct NetworkCopy {
     networks: Arc<VirtualNetworks>,
+    relay: Option<DnsRelay>,
     file: PathBuf,
     /// The newest leader that has sent an update. Updates from older ones are ignored.
     leader: Mutex<Fence>,
@@ -30,7 +32,11 @@ pub(crate) struct NetworkCopy {
 
 impl NetworkCopy {
     /// Installs the saved copy, if there is one.
-    pub(crate) fn load(work_dir: &Path, networks: Arc<VirtualNetworks>) -> Arc<NetworkCopy> {
+    pub(crate) fn load(
+        work_dir: &Path,
+        networks: Arc<VirtualNetworks>,
+        relay: Option<DnsRelay>,
+    ) -> Arc<NetworkCopy> {
         let file = work_dir.join(FILE);
         let read = || {
             anyhow::Ok(
@@ -47,6 +53,7 @@ impl NetworkCopy {
         }
         Arc::new(NetworkCopy {
             networks,
+            relay,
             file,
             leader: Mutex::default(),
             changed: Notify::new(),
@@ -69,7 +76,30 @@ impl NetworkCopy {
                 tracing::error!(%error, "cannot read the masters' virtual networks; upgrade this agent")
             }
         }
+        if let Some(relay) = &self.relay {
+            relay.update();
+        }
         self.changed.notify_one();
+    }
+
+    /// Starts the DNS relay of `--cluster_dns`.
+    pub(crate) async fn start_relay(&self) {
+        if let Some(relay) = &self.relay {
+            relay.repair().await;
+        }
+    }
+
+    /// Stops the DNS relay for good.
+    pub(crate) async fn stop_relay(&self) {
+        if let Some(relay) = &self.relay {
+            relay.stop().await;
+        }
+    }
+
+    /// Removes what the agent has set up on the host for the networks of its tasks.
+    pub(crate) async fn leave(&self) {
+        self.stop_relay().await;
+        self.networks.leave().await;
     }
 
     /// Keeps the host on its networks and reports the result, until it is aborted.
@@ -94,9 +124,13 @@ impl NetworkCopy {
                 links.report_networks(build_report(&report));
             }
             reported = report;
+            if let Some(relay) = &self.relay {
+                relay.repair().await;
+                relay.count(&counters);
+            }
             tokio::select! {
                 () = self.changed.notified() => {}
-                () = sleep(REPAIR_INTERVAL), if !reported.is_empty() => {}
+                () = sleep(REPAIR_INTERVAL) => {}
             }
         }
     }

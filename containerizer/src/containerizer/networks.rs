@@ -3,7 +3,7 @@
 use super::{ContainerHandle, ContainerPhase, Containerizer, ContainerizerInner};
 use crate::{
     event::StartedContainer,
-    network::{JoinedNetwork, VirtualNetworks, has_own_network},
+    network::{BridgeProvider, JoinedNetwork, VirtualNetworks, has_own_network},
     process::LaunchError,
     sandbox,
     spec::{ContainerSpec, ContainerizerKind},
@@ -60,7 +60,11 @@ impl ContainerizerInner {
         };
         if *id == spec.container_id {
             let is_killed = || handle.kill.borrow().is_some();
-            if !self.networks.create(spec, is_killed).await? {
+            if !self
+                .networks
+                .create(spec, self.bridge_provider(), is_killed)
+                .await?
+            {
                 return Ok(None);
             }
         } else {
@@ -77,6 +81,16 @@ impl ContainerizerInner {
             network.docker_peer = Some(peer.ok_or_else(|| failed(problem.into()))?);
         }
         Ok(Some(network))
+    }
+
+    fn bridge_provider(&self) -> BridgeProvider {
+        let has_engine = self.docker.is_some() && !self.unavailable.contains_key("docker");
+        match (has_engine, &self.provisioner) {
+            (false, _) => BridgeProvider::Agent,
+            // Native images should not depend on the engine's health.
+            (true, Some(_)) => BridgeProvider::AgentOrEngine,
+            (true, None) => BridgeProvider::Engine,
+        }
     }
 
     fn running_docker_peer(&self, owner: &str) -> Option<String> {

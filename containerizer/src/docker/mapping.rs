@@ -12,7 +12,9 @@ use super::{
 };
 use crate::{
     cgroups,
+    cluster_dns::{ClusterDns, Route},
     config::DockerConfig,
+    dns::DnsSettings,
     environment::{self, Environment},
     sandbox_paths::{ResolvedPath, SandboxView},
     spec::{ContainerSpec, ResourceLimit},
@@ -267,20 +269,47 @@ pub(crate) fn check_host_port(spec: &ContainerSpec, port: u32) -> Result<(), Str
     }
 }
 
-/// Applies `--default_container_dns`. As in Mesos, any DNS parameter of the task replaces all of it.
+/// An option of `resolv.conf` that changes nothing.
+const DEFAULT_RESOLVER_OPTION: &str = "attempts:2";
+
+/// Applies `--default_container_dns` and then `--cluster_dns`. As in Mesos, any DNS parameter of the
+/// task replaces all of the former.
 pub(super) fn apply_default_dns(
     host: &mut HostConfig,
     spec: &ContainerSpec,
     config: &DockerConfig,
 ) {
-    if host.dns.is_some() || host.dns_search.is_some() || host.dns_options.is_some() {
-        return;
-    }
     let mode = host.network_mode.as_deref().unwrap_or_default();
-    if let Some(dns) = config.dns.find(unified::is_unified(spec), mode) {
+    let has_own = host.dns.is_some() || host.dns_search.is_some() || host.dns_options.is_some();
+    let default = config.dns.find(unified::is_unified(spec), mode);
+    if let Some(dns) = default.filter(|_| !has_own) {
         host.dns = Some(dns.nameservers.iter().map(ToString::to_string).collect());
         host.dns_search = Some(dns.search.clone());
         host.dns_options = Some(dns.options.clone());
+    }
+    if host.dns.as_ref().is_none_or(Vec::is_empty) {
+        apply_cluster_dns(host, &config.cluster_dns);
+    }
+}
+
+/// Sets the name servers of `--cluster_dns`. The engine adds the host's search domains.
+fn apply_cluster_dns(host: &mut HostConfig, cluster_dns: &ClusterDns) {
+    let route = match host.network_mode.as_deref().unwrap_or_default() {
+        "none" => return,
+        mode if mode.contains(':') => return,
+        "host" => Route::HostNetwork,
+        _ => Route::ThroughHost,
+    };
+    let Some(mut dns) = cluster_dns.settings(route) else {
+        return;
+    };
+    host.dns = Some(dns.nameservers.iter().map(ToString::to_string).collect());
+    if host.dns_options.as_ref().is_none_or(Vec::is_empty) {
+        // An empty list would stand for the host's, with the option that was left out.
+        if dns.options.is_empty() && !DnsSettings::of_host().options.is_empty() {
+            dns.options.push(DEFAULT_RESOLVER_OPTION.to_owned());
+        }
+        host.dns_options = Some(dns.options);
     }
 }
 

@@ -1,5 +1,6 @@
 //! Reads CNI network configurations, and builds the configuration that each plugin receives.
 
+use crate::cluster_dns::Route;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use std::{
@@ -26,6 +27,19 @@ pub(super) struct Attachment {
     pub plugins: Vec<Object>,
     /// The result of ADD, if it succeeded.
     pub result: Option<Value>,
+}
+
+impl Attachment {
+    /// Returns how the interface's packets leave, as far as its plugin tells.
+    pub fn route(&self) -> Route {
+        let setting = |key| self.plugins.first().and_then(|plugin| plugin.get(key));
+        let is_on = |key| setting(key).is_some_and(|value| *value == true);
+        match setting("type").and_then(Value::as_str) {
+            Some("bridge") if is_on("isGateway") || is_on("isDefaultGateway") => Route::ThroughHost,
+            Some("ptp" | "calico" | "flannel") => Route::ThroughHost,
+            _ => Route::Unknown,
+        }
+    }
 }
 
 /// The definition of a network.

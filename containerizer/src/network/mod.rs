@@ -21,6 +21,7 @@ pub(crate) use plan::{has_own_network, named_networks};
 
 use crate::{
     blocking_io::run_blocking_with_timeout,
+    cluster_dns::ClusterDns,
     dns::{DefaultDns, DnsSettings},
     docker::PauseContainers,
     event::StartedContainer,
@@ -41,7 +42,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tepui_network::Lease;
+use tepui_network::{Lease, bridge};
 
 /// Configuration of container networks.
 #[derive(Clone, Debug)]
@@ -56,6 +57,8 @@ pub struct NetworkConfig {
     pub plugin_timeout: Duration,
     /// `--default_container_dns`.
     pub dns: DefaultDns,
+    /// `--cluster_dns`.
+    pub cluster_dns: ClusterDns,
     /// The address at which other hosts reach this one.
     pub host_address: IpAddr,
 }
@@ -69,6 +72,7 @@ impl NetworkConfig {
             plugins_path: "/opt/cni/bin:/usr/lib/cni:/usr/libexec/cni".into(),
             plugin_timeout: Duration::from_secs(60),
             dns: DefaultDns::default(),
+            cluster_dns: ClusterDns::default(),
             host_address: Ipv4Addr::LOCALHOST.into(),
         }
     }
@@ -85,6 +89,16 @@ pub(crate) struct JoinedNetwork {
     /// For a Docker container: the name of a running one in the namespace. The engine can join a
     /// namespace in no other way.
     pub docker_peer: Option<String>,
+}
+
+/// Who provides `mesos-bridge` if no CNI configuration has that name. The containers that the engine
+/// runs always get its default bridge.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum BridgeProvider {
+    Agent,
+    /// The agent if the host has the programs for it, and else the engine.
+    AgentOrEngine,
+    Engine,
 }
 
 /// The managed networks of an agent.
@@ -171,16 +185,27 @@ impl Networks {
     pub async fn create(
         &self,
         spec: &ContainerSpec,
+        bridge_provider: BridgeProvider,
         is_killed: impl Fn() -> bool,
     ) -> Result<bool, LaunchError> {
         let has_images = spec.kind == ContainerizerKind::Docker || spec.has_image_members;
         let names: Vec<&str> = named_networks(spec).map(|it| it.name()).collect();
-        let virtual_configs = self
+        let mut generated = self
             .virtual_networks
             .cni_configs(&names)
             .await
             .map_err(LaunchError::runtime)?;
-        let plan = plan::plan(spec, &self.config, virtual_configs).map_err(LaunchError::invalid)?;
+        let failed = |problem| {
+            let names = names.join("', '");
+            LaunchError::runtime(format!("Failed to join the network '{names}': {problem}"))
+        };
+        if !has_images && names.contains(&bridge::NAME) && self.provides_bridge(bridge_provider) {
+            let config = self
+                .virtual_networks
+                .bridge_config(names[0] == bridge::NAME);
+            generated.insert(bridge::NAME.to_owned(), config.await.map_err(failed)?);
+        }
+        let plan = plan::plan(spec, &self.config, generated).map_err(LaunchError::invalid)?;
         let (attachments, has_pause) = match plan {
             NetworkPlan::Engine => return Ok(false),
             NetworkPlan::Pause => (Vec::new(), true),
@@ -193,10 +218,19 @@ impl Networks {
             addresses: Vec::new(),
         };
         let created = self.set_up(spec, record, &hostname, is_killed).await;
-        created.map(|()| true).map_err(|problem| {
-            let names = names.join("', '");
-            LaunchError::runtime(format!("Failed to join the network '{names}': {problem}"))
-        })
+        created.map(|()| true).map_err(failed)
+    }
+
+    /// Returns whether `mesos-bridge` means the built-in bridge.
+    fn provides_bridge(&self, provider: BridgeProvider) -> bool {
+        // The plan reports an unreadable configuration.
+        let defines_it = |dir: &PathBuf| !matches!(cni_config::find(dir, bridge::NAME), Ok(None));
+        let is_provider = match provider {
+            BridgeProvider::Agent => true,
+            BridgeProvider::AgentOrEngine => self.virtual_networks.check_bridge_programs().is_ok(),
+            BridgeProvider::Engine => false,
+        };
+        is_provider && !self.config.config_dir.as_ref().is_some_and(defines_it)
     }
 
     async fn set_up(
@@ -265,6 +299,14 @@ impl Networks {
                 ));
             }
         }
+        // The bridge of an operator's network may be new, and have any name.
+        if record
+            .attachments
+            .iter()
+            .any(|attachment| !self.virtual_networks.is_own(attachment))
+        {
+            self.virtual_networks.admit_new_links().await;
+        }
         if is_cni {
             etc_files::write(&dir, hostname, &addresses, self.dns_candidates(&record))
         } else {
@@ -275,8 +317,8 @@ impl Networks {
         Ok(())
     }
 
-    /// Returns the DNS settings of the plugins' results, the defaults of their networks, and then the
-    /// cluster's servers.
+    /// Returns the DNS settings of the plugins' results, the defaults of their networks, those of
+    /// `--cluster_dns`, and then the cluster's servers for a virtual network.
     fn dns_candidates(&self, record: &NetworkRecord) -> Vec<DnsSettings> {
         let attachments = record.attachments.iter();
         let results = attachments.clone().flat_map(|it| &it.result);
@@ -287,10 +329,14 @@ impl Networks {
             nameservers,
             ..DnsSettings::default()
         });
+        // The first interface has the default route.
+        let first = record.attachments.first();
+        let relayed = first.and_then(|first| self.config.cluster_dns.settings(first.route()));
         let defaults = attachments.filter_map(|it| self.config.dns.for_cni(&it.network).cloned());
         results
             .map(cni_result::dns)
             .chain(defaults)
+            .chain(relayed)
             .chain(cluster)
             .collect()
     }

@@ -19,6 +19,11 @@ pub(super) const PIN: &str = "ns";
 
 const NSFS_MAGIC: FsWord = 0x6e73_6673;
 const OWN_NAMESPACE: &str = "/proc/thread-self/ns/net";
+/// As in Docker, any user may send pings and listen on low ports. The namespace has no other tenant.
+const SETTINGS: [(&str, &str); 2] = [
+    ("/proc/sys/net/ipv4/ping_group_range", "0 2147483647"),
+    ("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0"),
+];
 
 /// Creates a namespace whose loopback interface is up, and pins it.
 pub(super) fn create(pin: &Path) -> io::Result<()> {
@@ -26,6 +31,12 @@ pub(super) fn create(pin: &Path) -> io::Result<()> {
         // SAFETY: the flag does not affect file descriptors, and the thread exits afterwards.
         unsafe { unshare_unsafe(UnshareFlags::NEWNET) }?;
         set_loopback_up()?;
+        for (setting, value) in SETTINGS {
+            // An old kernel lacks the second, and an agent in a container may not write either.
+            if let Err(error) = fs::write(setting, value) {
+                tracing::debug!(setting, %error, "cannot change a setting of a task's network");
+            }
+        }
         bind(OWN_NAMESPACE, pin)
     };
     std::thread::scope(|scope| {

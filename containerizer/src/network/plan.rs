@@ -69,14 +69,14 @@ pub(crate) fn has_own_network(spec: &ContainerSpec) -> bool {
 }
 
 /// Plans the network of a container that has its own. Reads the CNI configurations of those that
-/// are not in `virtual_configs`.
+/// are not in `generated`, which has the virtual networks and the built-in bridge.
 pub(super) fn plan(
     spec: &ContainerSpec,
     config: &NetworkConfig,
-    mut virtual_configs: BTreeMap<String, Value>,
+    mut generated: BTreeMap<String, Value>,
 ) -> Result<NetworkPlan, String> {
     if let Some(container) = docker_typed(spec) {
-        return plan_docker(spec, container, virtual_configs.into_values().next());
+        return plan_docker(spec, container, generated.into_values().next());
     }
     let (mut attachments, mut undefined) = (Vec::<Attachment>::new(), Vec::new());
     for info in named_networks(spec) {
@@ -84,8 +84,8 @@ pub(super) fn plan(
         if attachments.iter().any(|it| it.network == name) {
             return Err(format!("container.network_infos names '{name}' twice"));
         }
-        let network = match (virtual_configs.remove(name), &config.config_dir) {
-            (Some(generated), _) => Some(CniNetwork::generated(generated)),
+        let network = match (generated.remove(name), &config.config_dir) {
+            (Some(own), _) => Some(CniNetwork::generated(own)),
             (None, Some(dir)) => cni_config::find(dir, name)?,
             (None, None) => None,
         };

@@ -1,7 +1,7 @@
 //! Releases a network: its pause container, its addresses and port mappings, and its namespace.
 
 use super::{Networks, namespace, record::NetworkRecord};
-use crate::runtime::remove_dir_recursive;
+use crate::{docker::EngineError, runtime::remove_dir_recursive};
 use std::{io, sync::Arc, time::Duration};
 use tokio::{
     sync::oneshot,
@@ -64,7 +64,12 @@ impl Networks {
             }
         }
         if let Some(pause) = self.pause.as_ref().filter(|_| record.has_pause) {
-            outcome = outcome.and(pause.remove(id).await.map_err(|it| it.to_string()));
+            match pause.remove(id).await {
+                // The join has failed for the same reason. If a pause container exists after all,
+                // recovery removes it as an orphan.
+                Err(EngineError::Unreachable(_)) if record.addresses.is_empty() => {}
+                removed => outcome = outcome.and(removed.map_err(|error| error.to_string())),
+            }
         }
         outcome?;
         namespace::unpin(&dir.join(namespace::PIN)).map_err(disk_error)?;

@@ -91,7 +91,7 @@ pub(crate) struct ProcessLauncher {
     pid_namespace: bool,
     mount_namespace: bool,
     /// The file that tasks see as `/etc/resolv.conf`, if not the host's.
-    resolv_conf: Option<PathBuf>,
+    resolv_conf: Option<resolv_conf::SharedResolvConf>,
     logs: LogLimits,
     /// If set, `config.shim` is its path.
     _read_only_shim: Option<read_only_shim::ReadOnlyShim>,
@@ -310,7 +310,8 @@ impl ProcessLauncher {
             }
             resolv_conf::put_network(&mut out, network);
         } else if let Some(file) = &self.resolv_conf {
-            out.put("resolv_conf", file);
+            file.put(&mut out, &self.config)
+                .map_err(LaunchError::runtime)?;
         }
         if let Some(root_fs) = &isolation.root_fs {
             let file =

@@ -62,10 +62,8 @@ impl ProcessLauncher {
         let slice = shared_parent.and_then(SharedParent::slice);
         let legacy_root = slice.and(config.cgroups_hierarchy.as_ref());
         let legacy_root = legacy_root.map(|it| it.join(&config.cgroups_root));
-        let resolv_conf = match &config.dns {
-            Some(dns) => resolv_conf::prepare(dns, runtime_dirs.disk(), is_supported("mount"))?,
-            None => None,
-        };
+        let resolv_conf =
+            resolv_conf::SharedResolvConf::new(config, runtime_dirs.disk(), is_supported("mount"));
         let read_only_shim = has_images
             .then(|| ReadOnlyShim::mount(&config.shim))
             .transpose()?;

@@ -2,7 +2,7 @@
 
 use super::*;
 use std::net::Ipv4Addr;
-use tepui_containerizer::{DefaultDns, DnsNetwork, DnsSettings};
+use tepui_containerizer::{ClusterDns, ClusterServers, DefaultDns, DnsNetwork, DnsSettings};
 use tokio::net::UdpSocket;
 use wire::container_info::docker_info::Network;
 
@@ -176,4 +176,55 @@ async fn process_tasks_get_the_default_dns_only_with_a_mount_namespace() {
     env.restart().await;
     let spec = env.spec(ContainerizerKind::Process, "shared", show);
     assert_eq!(output_of(&mut env, &spec).await, host_file);
+}
+
+#[tokio::test]
+async fn the_clusters_servers_apply_where_nothing_else_names_one() {
+    let cluster_dns = ClusterDns::enabled();
+    let default = settings(Ipv4Addr::new(127, 0, 0, 99), "default.test");
+    let mut env = TestEnv::with_config(|config| {
+        let docker = config.docker.as_mut().expect("docker");
+        docker.cluster_dns = cluster_dns.clone();
+        docker.dns.docker.insert(DnsNetwork::Host, default);
+        config.process.as_mut().expect("process").cluster_dns = cluster_dns.clone();
+    })
+    .await;
+    let show = "grep ^nameserver /etc/resolv.conf";
+    // No task asks these servers.
+    for relay in ["192.0.2.53", "192.0.2.54"] {
+        cluster_dns.set(ClusterServers {
+            relay: relay.parse().ok(),
+            ..ClusterServers::default()
+        });
+        let spec = env.spec(ContainerizerKind::Process, &relay.replace('.', "-"), show);
+        assert_eq!(
+            output_of(&mut env, &spec).await,
+            format!("nameserver {relay}\n")
+        );
+    }
+    for (id, network, parameter, expected) in [
+        ("bridge", Network::Bridge, None, "192.0.2.54"),
+        (
+            "search",
+            Network::Host,
+            Some(("dns-search", "own.test")),
+            "192.0.2.54",
+        ),
+        (
+            "own",
+            Network::Bridge,
+            Some(("dns", "192.0.2.9")),
+            "192.0.2.9",
+        ),
+        ("default", Network::Host, None, "127.0.0.99"),
+    ] {
+        let mut spec = env.spec(ContainerizerKind::Docker, id, show);
+        docker_info(&mut spec).network = Some(network as i32);
+        add_parameters(&mut spec, parameter.as_slice());
+        assert_eq!(
+            output_of(&mut env, &spec).await,
+            format!("nameserver {expected}\n"),
+            "{id}"
+        );
+    }
 }

@@ -117,6 +117,18 @@ impl From<Tables> for Feed {
 impl Feed {
     /// Returns the routes `/tepui/status` and `/tepui/metrics`.
     pub fn routes(&self) -> Router {
+        self.routes_with_metrics(String::new)
+    }
+
+    /// Returns the same routes, with the program's own metrics in Prometheus' text format.
+    pub fn routes_with_metrics(
+        &self,
+        own: impl Fn() -> String + Clone + Send + Sync + 'static,
+    ) -> Router {
+        let metrics = move |State(status): State<watch::Receiver<Status>>| {
+            let text = status.borrow().metrics() + &own();
+            std::future::ready(([(CONTENT_TYPE, "text/plain; version=0.0.4")], text))
+        };
         Router::new()
             .route(STATUS_PATH, get(status))
             .route(METRICS_PATH, get(metrics))
@@ -131,9 +143,4 @@ async fn status(State(status): State<watch::Receiver<Status>>) -> impl IntoRespo
     } else {
         (StatusCode::OK, Json(status))
     }
-}
-
-async fn metrics(State(status): State<watch::Receiver<Status>>) -> impl IntoResponse {
-    let text = status.borrow().metrics();
-    ([(CONTENT_TYPE, "text/plain; version=0.0.4")], text)
 }

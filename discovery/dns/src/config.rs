@@ -1,6 +1,6 @@
 //! The server's settings: flags, then the configuration file, then defaults.
 
-use crate::{Options, config_file::ConfigFile, names};
+use crate::{AllowedClients, Options, config_file::ConfigFile, names};
 use anyhow::{Context as _, Result, ensure};
 use serde::Serialize;
 use std::{
@@ -25,6 +25,9 @@ pub(crate) struct Config {
     #[serde(rename = "HTTPListener")]
     pub(crate) http_listener: IpAddr,
     pub(crate) http_port: u16,
+    /// `None` stands for everyone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) allow_clients: Option<AllowedClients>,
     pub(crate) dns_on: bool,
     pub(crate) http_on: bool,
     pub(crate) external_on: bool,
@@ -98,6 +101,7 @@ impl Config {
             port: options.port.or(file.get("port")?).unwrap_or(53),
             http_listener: address("httpListener")?,
             http_port: options.http_port.or(file.get("httpport")?).unwrap_or(8123),
+            allow_clients: options.allow_clients.clone(),
             dns_on: is_on("dnson")?,
             http_on: is_on("httpon")?,
             external_on,
@@ -139,7 +143,11 @@ impl Config {
     }
 }
 
-fn domain_name(text: String) -> Result<String> {
+/// Returns a domain in lower case and without the final dot.
+///
+/// # Errors
+/// It is not a valid name.
+pub fn domain_name(text: String) -> Result<String> {
     let name = text.trim_matches('.').to_ascii_lowercase();
     let is_plain = name
         .bytes()
@@ -170,7 +178,11 @@ fn ip_sources(sources: Vec<String>) -> Result<Vec<String>> {
     Ok(sources)
 }
 
-fn resolvers(list: Vec<String>) -> Result<Vec<SocketAddr>> {
+/// Parses the addresses of DNS servers, whose default port is 53.
+///
+/// # Errors
+/// Names the invalid one.
+pub fn resolvers(list: Vec<String>) -> Result<Vec<SocketAddr>> {
     let parse = |text: &str| {
         let without_port = text.parse().map(|ip| SocketAddr::new(ip, 53));
         let address = without_port.or_else(|_| text.parse()).ok();
@@ -199,8 +211,13 @@ fn zone_resolvers(
     Ok(checked)
 }
 
+/// Returns the name servers of this host.
+pub(crate) fn host_resolvers() -> Vec<SocketAddr> {
+    name_servers(&tepui_text_file::read("/etc/resolv.conf".as_ref()).unwrap_or_default())
+}
+
 /// Returns the name servers in the text of a `resolv.conf`.
-pub(crate) fn name_servers(text: &str) -> Vec<SocketAddr> {
+fn name_servers(text: &str) -> Vec<SocketAddr> {
     let server = |line: &str| {
         let mut words = line.split(['#', ';']).next()?.split_whitespace();
         words.next().filter(|it| *it == "nameserver")?;

@@ -1,10 +1,11 @@
-//! Forwards queries for other domains.
+//! Forwards queries for other domains, and in a relay also those for the cluster's.
 
 use crate::{
     config::Config,
     message::{Request, Response, Transport},
     names, tcp,
 };
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use hickory_proto::{
     op::{Header, MessageType, Query, ResponseCode},
     serialize::binary::{BinDecodable, BinDecoder},
@@ -15,7 +16,7 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -32,6 +33,8 @@ const MAX_IN_FLIGHT: usize = 256;
 const TRIAL_PATIENCE: Duration = Duration::from_millis(250);
 /// The queries in flight to a silent resolver. Others skip it, so a dead one delays only a few.
 const MAX_TRIALS: usize = 16;
+/// How long a query waits for one of the cluster's servers before the next is asked too.
+const HEDGE_DELAY: Duration = Duration::from_millis(50);
 
 struct Resolver {
     address: SocketAddr,
@@ -47,6 +50,8 @@ struct Upstream {
     /// Whether the last query failed, so that an outage is logged once.
     is_failing: AtomicBool,
     slots: Arc<Semaphore>,
+    /// For the cluster's own servers, which all know the same names: the one that answered last.
+    preferred: Option<AtomicUsize>,
 }
 
 /// The resolvers of all zones.
@@ -65,16 +70,21 @@ impl Forwarder {
             is_silent: AtomicBool::new(false),
             trials: Arc::new(Semaphore::new(MAX_TRIALS)),
         };
-        let upstream = |servers: Vec<_>| Upstream {
+        let upstream = |zone: &str, servers: Vec<_>| Upstream {
+            preferred: (zone == config.domain).then(AtomicUsize::default),
             servers: servers.into_iter().map(resolver).collect(),
             is_failing: AtomicBool::new(false),
             slots: Arc::new(Semaphore::new(MAX_IN_FLIGHT)),
         };
         let mut zones: Vec<_> = zones
-            .map(|(zone, it)| (zone, Arc::new(upstream(it))))
+            .map(|(zone, servers)| (zone.clone(), Arc::new(upstream(&zone, servers))))
             .collect();
         zones.sort_by_key(|it| std::cmp::Reverse(it.0.len()));
         Forwarder { config, zones }
+    }
+
+    pub(crate) fn config(&self) -> &Arc<Config> {
+        &self.config
     }
 
     /// Admits a query for forwarding, or writes the error response to `out`.
@@ -109,6 +119,14 @@ impl Forwarder {
     }
 }
 
+/// Returns whether a response makes it needless to ask another server.
+fn is_final(response: &Header) -> bool {
+    !matches!(
+        response.response_code,
+        ResponseCode::ServFail | ResponseCode::Refused
+    )
+}
+
 /// A query that was admitted for forwarding.
 pub(crate) struct Forward {
     request: Request,
@@ -126,7 +144,18 @@ impl Forward {
         self.query[..2].copy_from_slice(&rand::random::<[u8; 2]>());
         let (forward, mut out) = (Arc::new(self), Vec::new());
         let (request, config) = (&forward.request, &forward.config);
-        match forward.ask_all().await {
+        let response = match &forward.upstream.preferred {
+            Some(preferred) => forward.ask_any(preferred).await,
+            None => forward.ask_all().await,
+        };
+        if response.is_some() {
+            forward.upstream.is_failing.store(false, Relaxed);
+        } else if !forward.upstream.is_failing.swap(true, Relaxed) {
+            let servers = forward.upstream.servers.iter();
+            let servers: Vec<SocketAddr> = servers.map(|server| server.address).collect();
+            tracing::warn!(?servers, "no resolver responds");
+        }
+        match response {
             Some((_, mut response)) if response.len() <= request.limit => {
                 response[..2].copy_from_slice(&client_id);
                 return response;
@@ -143,11 +172,7 @@ impl Forward {
 
     /// Keeps to the configured order, because the first resolver may know names that others do not.
     async fn ask_all(self: &Arc<Self>) -> Option<(Header, Vec<u8>)> {
-        let Upstream {
-            servers,
-            is_failing,
-            ..
-        } = &*self.upstream;
+        let servers = &self.upstream.servers;
         let is_silent = |it: &Resolver| it.is_silent.load(Relaxed);
         let (mut order, mut failure) = (VecDeque::from_iter(0..servers.len()), None);
         let mut unvisited = servers.len();
@@ -163,20 +188,33 @@ impl Forward {
                 self.ask_and_note(index).await
             };
             let Some(response) = response else { continue };
-            is_failing.store(false, Relaxed);
-            if !matches!(
-                response.0.response_code,
-                ResponseCode::ServFail | ResponseCode::Refused
-            ) {
+            if is_final(&response.0) {
                 return Some(response);
             }
             failure = Some(response);
         }
-        if failure.is_none() && !is_failing.swap(true, Relaxed) {
-            let servers = Vec::from_iter(servers.iter().map(|it| it.address));
-            tracing::warn!(?servers, "no resolver responds");
-        }
         failure
+    }
+
+    /// Asks servers that know the same names, and takes the first answer. A server that dies delays
+    /// only the queries in flight, and only by [`HEDGE_DELAY`].
+    async fn ask_any(&self, preferred: &AtomicUsize) -> Option<(Header, Vec<u8>)> {
+        let (first, count) = (preferred.load(Relaxed), self.upstream.servers.len());
+        let mut unasked = (first..count).chain(0..first);
+        let ask = |index| async move { (index, self.ask_and_note(index).await) };
+        let (mut pending, mut failure) = (FuturesUnordered::new(), None);
+        loop {
+            pending.extend(unasked.next().map(ask));
+            match timeout(HEDGE_DELAY, pending.next()).await {
+                Ok(Some((index, Some(response)))) if is_final(&response.0) => {
+                    preferred.store(index, Relaxed);
+                    return Some(response);
+                }
+                Ok(Some((_, response))) => failure = response.or(failure),
+                Ok(None) => return failure,
+                Err(_) => {}
+            }
+        }
     }
 
     /// Asks a silent resolver. The trial goes on in the background, so a late response still counts.

@@ -1,6 +1,7 @@
 //! Finds the addresses of masters, schedulers and this host, away from the query path.
 
 use futures_util::{StreamExt, stream};
+use ipnet::IpNet;
 use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
@@ -66,12 +67,30 @@ async fn look_up(name: String) -> (String, std::io::Result<Vec<IpAddr>>) {
     (name, found.map(Vec::from_iter))
 }
 
+/// Returns the addresses of the masters and agents.
+pub(crate) fn cluster_addresses(table: &Table, resolved: &Hosts) -> Vec<IpAddr> {
+    let mut addresses: Vec<IpAddr> = table.agents.values().map(|agent| agent.address).collect();
+    for master in table.masters.members.iter().chain([&table.masters.leader]) {
+        addresses.extend(master.host.parse::<IpAddr>());
+        addresses.extend(resolved.get(&master.host).into_iter().flatten());
+    }
+    addresses
+}
+
+/// Returns the addresses of this host's interfaces, with their prefix lengths.
+pub(crate) fn interfaces() -> Vec<IpNet> {
+    let ip = |address: nix::sys::socket::SockaddrStorage| {
+        let ipv4 = address.as_sockaddr_in().map(|ipv4| ipv4.ip().into());
+        ipv4.or(address.as_sockaddr_in6().map(|ipv6| ipv6.ip().into()))
+    };
+    let interfaces = nix::ifaddrs::getifaddrs().into_iter().flatten();
+    let subnets = interfaces.filter_map(|interface| {
+        IpNet::with_netmask(ip(interface.address?)?, ip(interface.netmask?)?).ok()
+    });
+    subnets.collect()
+}
+
 /// Returns the addresses of this host's interfaces.
 pub(crate) fn interface_addresses() -> Vec<IpAddr> {
-    let interfaces = nix::ifaddrs::getifaddrs().into_iter().flatten();
-    let ip = |address: nix::sys::socket::SockaddrStorage| {
-        let ipv4 = address.as_sockaddr_in().map(|it| it.ip().into());
-        ipv4.or(address.as_sockaddr_in6().map(|it| it.ip().into()))
-    };
-    interfaces.filter_map(|it| ip(it.address?)).collect()
+    interfaces().iter().map(IpNet::addr).collect()
 }

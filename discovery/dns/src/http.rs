@@ -1,10 +1,11 @@
 //! The HTTP API of mesos-dns.
 
 use crate::{
+    clients::Protocol,
     config::Config,
     names::{self, Data, Instance},
     server::Shared,
-    tcp::CLIENT_TIMEOUT,
+    tcp::{self, Admission, CLIENT_TIMEOUT},
     zone::{Kind, Zone},
 };
 use axum::{
@@ -28,13 +29,21 @@ use std::{
     iter::once,
     sync::Arc,
 };
-use tepui_discovery::Tables;
+use tepui_discovery::{Feed, Tables};
 use tepui_endpoints::{EndpointState, Table, Task};
-use tokio::{net::TcpStream, sync::Semaphore};
+use tokio::{
+    net::{TcpListener, TcpStream},
+    sync::Semaphore,
+};
 
 const NO_TABLE: (StatusCode, &str) = (
     StatusCode::SERVICE_UNAVAILABLE,
     "no master has sent the endpoint table yet\n",
+);
+
+const REFUSAL: (StatusCode, &str) = (
+    StatusCode::FORBIDDEN,
+    "this client's address is not in --allow_clients\n",
 );
 
 #[derive(Clone)]
@@ -45,7 +54,20 @@ struct Api {
     transfer: Arc<Semaphore>,
 }
 
-pub(crate) fn routes(shared: Arc<Shared>, tables: Tables) -> Router {
+/// Serves the API on a port.
+pub(crate) async fn serve(listener: TcpListener, shared: Arc<Shared>, feed: Feed) -> Infallible {
+    let counted = shared.clone();
+    let status_routes = feed.routes_with_metrics(move || counted.clients.metrics().to_string());
+    let routes = routes(shared.clone(), feed.tables).merge(status_routes);
+    let refusal = Router::new().fallback(REFUSAL);
+    let serve = move |stream, admission| match admission {
+        Admission::Allowed => serve_connection(stream, routes.clone()),
+        Admission::Refused => serve_connection(stream, refusal.clone()),
+    };
+    tcp::accept(listener, &shared.clients, Protocol::Http, serve).await
+}
+
+fn routes(shared: Arc<Shared>, tables: Tables) -> Router {
     let version = json!({"Service": "Tepui DNS", "Version": env!("CARGO_PKG_VERSION"), "URL": ""});
     let mut routes = Router::new()
         .route("/health", get(health))
@@ -70,7 +92,7 @@ pub(crate) fn routes(shared: Arc<Shared>, tables: Tables) -> Router {
     })
 }
 
-pub(crate) async fn serve(stream: TcpStream, routes: Router) -> hyper::Result<()> {
+async fn serve_connection(stream: TcpStream, routes: Router) -> hyper::Result<()> {
     let mut http = hyper::server::conn::http1::Builder::new();
     http.timer(TokioTimer::new())
         .header_read_timeout(CLIENT_TIMEOUT)

@@ -2,9 +2,11 @@
 //! configuration file of mesos-dns.
 //!
 //! `names` derives records from a task, `zone` keeps them up to date, and `answer` turns a query
-//! into a response. These three are pure; the other modules do the I/O.
+//! into a response. These three are pure; the other modules do the I/O. Agents run a [`Relay`] to
+//! these servers for their tasks.
 
 mod answer;
+mod clients;
 mod config;
 mod config_file;
 mod forward;
@@ -14,12 +16,17 @@ mod hosts;
 mod http;
 mod message;
 mod names;
+mod relay;
+mod responder;
 mod server;
 mod tcp;
 mod udp;
 mod zone;
 
+pub use clients::{AllowedClients, is_public_address};
+pub use config::{domain_name, resolvers};
 pub use config_file::{ClusterAccess, access_from_config};
+pub use relay::Relay;
 pub use server::Server;
 
 use std::{net::IpAddr, path::PathBuf};
@@ -45,6 +52,10 @@ pub struct Options {
     /// those of /etc/resolv.conf)
     #[arg(long, value_name = "LIST")]
     pub resolvers: Option<String>,
+    /// Comma-separated clients to answer: subnets, addresses, and `cluster` for loopback, private
+    /// ranges, the subnets of the cluster's hosts and its networks (default: everyone)
+    #[arg(long = "allow_clients", value_name = "LIST")]
+    pub allow_clients: Option<AllowedClients>,
     /// Domain of the cluster's names (default: mesos)
     #[arg(long, value_name = "NAME")]
     pub domain: Option<String>,

@@ -107,6 +107,22 @@ fn write_header(request: [u8; 4], code: ResponseCode, out: &mut Vec<u8>) {
     out.resize(HEADER_SIZE, 0);
 }
 
+fn write_question(question: &Query, out: &mut Vec<u8>) {
+    out[5] = 1;
+    write_name(question.name.iter(), out);
+    out.extend(u16::from(question.query_type).to_be_bytes());
+    out.extend(u16::from(question.query_class).to_be_bytes());
+}
+
+/// Writes the response for a client that may not ask. It has only the question, so it cannot amplify
+/// an attack on a forged address.
+pub(crate) fn refuse(query: &[u8], transport: Transport, out: &mut Vec<u8>) {
+    if let Some(request) = Request::parse(query, transport, out) {
+        write_header(request.header, ResponseCode::Refused, out);
+        write_question(&request.question, out);
+    }
+}
+
 /// A section of a message, as the offset of its count in the header.
 #[derive(Clone, Copy)]
 pub(crate) enum Section {
@@ -146,10 +162,7 @@ impl<'a> Response<'a> {
         } else {
             0
         };
-        out[5] = 1;
-        write_name(request.question.name.iter(), out);
-        out.extend(u16::from(request.question.query_type).to_be_bytes());
-        out.extend(u16::from(request.question.query_class).to_be_bytes());
+        write_question(&request.question, out);
         Response {
             out,
             request,

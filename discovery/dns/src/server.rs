@@ -2,12 +2,14 @@
 
 use crate::{
     Options, answer,
+    clients::ClientFilter,
     config::{self, Config},
     config_file::ConfigFile,
     forward::{Forward, Forwarder},
     hosts::{self, Hosts},
     http,
     message::Transport,
+    responder::Responder,
     tcp, udp,
     zone::{self, Changes, Zone},
 };
@@ -15,14 +17,24 @@ use anyhow::{Context as _, Result, anyhow};
 use parking_lot::{RwLock, RwLockReadGuard};
 use std::{
     collections::BTreeSet,
+    convert::Infallible,
     io::{self, ErrorKind},
     net::{IpAddr, SocketAddr, TcpListener, UdpSocket},
     sync::Arc,
-    time::SystemTime,
+    time::{Duration, SystemTime},
 };
 use tepui_discovery::{Feed, Tables};
 use tepui_endpoints::Table;
-use tokio::{sync::watch, task::JoinSet};
+use tokio::{
+    sync::watch,
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+
+/// How often the host's interfaces are read, to which a new container network adds a subnet.
+const INTERFACES_INTERVAL: Duration = Duration::from_secs(5);
+/// The least time between two updates of the allowed clients. The table may change all the time.
+const CLIENTS_UPDATE_PAUSE: Duration = Duration::from_millis(500);
 
 /// What the listeners share.
 pub(crate) struct Shared {
@@ -30,20 +42,15 @@ pub(crate) struct Shared {
     /// `None` before the first table.
     zone: RwLock<Option<Zone>>,
     forwarder: Forwarder,
+    pub(crate) clients: ClientFilter,
 }
 
-impl Shared {
-    pub(crate) fn zone(&self) -> RwLockReadGuard<'_, Option<Zone>> {
-        self.zone.read()
+impl Responder for Shared {
+    fn clients(&self) -> &ClientFilter {
+        &self.clients
     }
 
-    /// Writes the response to `out`, which stays empty if none is due, or returns the query to forward.
-    pub(crate) fn handle(
-        &self,
-        query: &[u8],
-        transport: Transport,
-        out: &mut Vec<u8>,
-    ) -> Option<Forward> {
+    fn handle(&self, query: &[u8], transport: Transport, out: &mut Vec<u8>) -> Option<Forward> {
         let request = answer::answer(
             query,
             transport,
@@ -53,6 +60,12 @@ impl Shared {
             out,
         )?;
         self.forwarder.admit(request, query, out)
+    }
+}
+
+impl Shared {
+    pub(crate) fn zone(&self) -> RwLockReadGuard<'_, Option<Zone>> {
+        self.zone.read()
     }
 
     fn apply(&self, changes: Changes) {
@@ -149,26 +162,33 @@ impl Server {
         let config = Arc::new(self.config);
         let forwarder = Forwarder::new(config.clone());
         let shared = Arc::new(Shared {
+            clients: ClientFilter::new(config.allow_clients.clone(), &hosts::interfaces()),
             config,
             zone: RwLock::default(),
             forwarder,
         });
         let (mut tasks, mut workers) = (JoinSet::new(), udp::Workers::default());
         if let Some((socket, listener)) = self.dns {
-            workers = udp::Workers::start(socket, &shared).context("cannot start a thread")?;
-            let shared = shared.clone();
-            tasks.spawn(tcp::accept(into_async(listener)?, move |it| {
-                tcp::serve(it, shared.clone())
-            }));
+            workers = udp::Workers::start(socket, shared.clone(), udp::MAX_THREADS)
+                .context("cannot start a thread")?;
+            tasks.spawn(tcp::serve_dns(into_async(listener)?, shared.clone()));
         }
         if let Some(listener) = self.http {
-            let routes = http::routes(shared.clone(), feed.tables.clone()).merge(feed.routes());
-            tasks.spawn(tcp::accept(into_async(listener)?, move |it| {
-                http::serve(it, routes.clone())
-            }));
+            tasks.spawn(http::serve(
+                into_async(listener)?,
+                shared.clone(),
+                feed.clone(),
+            ));
         }
         let (wanted, hosts) = (watch::Sender::default(), watch::Sender::default());
         tasks.spawn(hosts::resolve(wanted.subscribe(), hosts.clone()));
+        if shared.clients.follows_cluster() {
+            tasks.spawn(follow_clients(
+                feed.tables.clone(),
+                hosts.subscribe(),
+                shared.clone(),
+            ));
+        }
         tepui_systemd::notify_ready();
         let result = tokio::select! {
             () = shutdown => Ok(()),
@@ -177,6 +197,25 @@ impl Server {
         tasks.shutdown().await;
         tokio::task::spawn_blocking(|| workers.stop()).await?;
         result
+    }
+}
+
+/// Keeps the allowed clients in step with the cluster's hosts and this host's interfaces.
+async fn follow_clients(
+    mut tables: Tables,
+    resolved: watch::Receiver<Hosts>,
+    shared: Arc<Shared>,
+) -> Infallible {
+    loop {
+        let table = tables.borrow_and_update().clone().unwrap_or_default();
+        let addresses = hosts::cluster_addresses(&table, &resolved.borrow());
+        shared.clients.update(&hosts::interfaces(), &addresses);
+        sleep(CLIENTS_UPDATE_PAUSE).await;
+        let agents_changed = |newer: &Option<Table>| {
+            let newer = newer.as_ref();
+            newer.is_some_and(|newer| newer.changed_agents(&table).next().is_some())
+        };
+        let _ = timeout(INTERFACES_INTERVAL, tables.wait_for(agents_changed)).await;
     }
 }
 
@@ -239,8 +278,7 @@ fn own_addresses(listener: IpAddr) -> Vec<IpAddr> {
 /// Fills in the host's resolvers if none are set, and leaves this server out of every list.
 fn choose_resolvers(config: &mut Config) {
     if config.resolvers.is_empty() {
-        let text = tepui_text_file::read("/etc/resolv.conf".as_ref()).unwrap_or_default();
-        config.resolvers = config::name_servers(&text);
+        config.resolvers = config::host_resolvers();
     }
     let (own, local) = (
         SocketAddr::new(config.listener, config.port),
@@ -261,7 +299,7 @@ fn choose_resolvers(config: &mut Config) {
     }
 }
 
-fn bind_dns(address: SocketAddr) -> io::Result<(UdpSocket, TcpListener)> {
+pub(crate) fn bind_dns(address: SocketAddr) -> io::Result<(UdpSocket, TcpListener)> {
     let bind = || {
         let listener = TcpListener::bind(address)?;
         Ok((udp::bind(listener.local_addr()?)?, listener))
@@ -284,7 +322,7 @@ fn bind_error(error: io::Error, address: SocketAddr, flag: &str) -> anyhow::Erro
     anyhow!(error).context(format!("cannot listen on {address} ({remedy})"))
 }
 
-fn into_async(listener: TcpListener) -> io::Result<tokio::net::TcpListener> {
+pub(crate) fn into_async(listener: TcpListener) -> io::Result<tokio::net::TcpListener> {
     listener.set_nonblocking(true)?;
     tokio::net::TcpListener::from_std(listener)
 }

@@ -1,8 +1,9 @@
 //! Serves DNS over UDP on dedicated threads, with two system calls for each query.
 
 use crate::{
-    message::{MAX_UDP_SIZE, Transport},
-    server::Shared,
+    clients::Protocol,
+    message::{self, MAX_UDP_SIZE, Transport},
+    responder::Responder,
 };
 use nix::{
     libc::{in_pktinfo, in6_pktinfo},
@@ -13,7 +14,7 @@ use nix::{
 };
 use std::{
     io::{self, IoSlice, IoSliceMut},
-    net::{SocketAddr, UdpSocket},
+    net::{IpAddr, SocketAddr, UdpSocket},
     os::fd::AsRawFd,
     sync::{
         Arc,
@@ -25,7 +26,7 @@ use std::{
 use tokio::runtime::Handle;
 
 /// More threads only contend for the socket.
-const MAX_THREADS: usize = 4;
+pub(crate) const MAX_THREADS: usize = 4;
 /// How often an idle thread checks whether it should stop.
 const STOP_INTERVAL: Duration = Duration::from_millis(250);
 /// Holds a burst of about 2,000 queries, if `net.core.rmem_max` allows it.
@@ -51,15 +52,19 @@ pub(crate) struct Workers {
 }
 
 impl Workers {
-    pub(crate) fn start(socket: UdpSocket, shared: &Arc<Shared>) -> io::Result<Workers> {
+    pub(crate) fn start(
+        socket: UdpSocket,
+        responder: Arc<dyn Responder>,
+        max_threads: usize,
+    ) -> io::Result<Workers> {
         let (socket, mut workers) = (Arc::new(socket), Workers::default());
         for _ in 0..thread::available_parallelism()
             .map_or(1, usize::from)
-            .min(MAX_THREADS)
+            .min(max_threads)
         {
-            let (socket, shared) = (socket.clone(), shared.clone());
+            let (socket, responder) = (socket.clone(), responder.clone());
             let (should_stop, runtime) = (workers.should_stop.clone(), Handle::current());
-            let work = move || serve(&socket, &shared, &should_stop, &runtime);
+            let work = move || serve(&socket, &*responder, &should_stop, &runtime);
             workers
                 .threads
                 .push(thread::Builder::new().name("dns-udp".into()).spawn(work)?);
@@ -89,6 +94,11 @@ struct ReturnPath {
 }
 
 impl ReturnPath {
+    fn client_address(&self) -> Option<IpAddr> {
+        let ipv4 = self.client.as_sockaddr_in().map(|ipv4| ipv4.ip().into());
+        ipv4.or_else(|| self.client.as_sockaddr_in6().map(|ipv6| ipv6.ip().into()))
+    }
+
     fn send(&self, socket: &UdpSocket, response: &[u8]) {
         let ipv4 = self.ipv4.as_ref().map(ControlMessage::Ipv4PacketInfo);
         let source = ipv4.or(self.ipv6.as_ref().map(ControlMessage::Ipv6PacketInfo));
@@ -143,14 +153,27 @@ fn receive(
     Some((message.bytes, path))
 }
 
-fn serve(socket: &Arc<UdpSocket>, shared: &Shared, should_stop: &AtomicBool, runtime: &Handle) {
+fn serve(
+    socket: &Arc<UdpSocket>,
+    responder: &dyn Responder,
+    should_stop: &AtomicBool,
+    runtime: &Handle,
+) {
     let (mut query, mut response) = (vec![0; MAX_UDP_SIZE], Vec::new());
     let mut control = nix::cmsg_space!(in6_pktinfo);
     while !should_stop.load(Relaxed) {
         let Some((size, path)) = receive(socket, &mut query, &mut control) else {
             continue;
         };
-        if let Some(forward) = shared.handle(&query[..size], Transport::Udp, &mut response) {
+        let (query, client) = (&query[..size], path.client_address());
+        let forward =
+            if client.is_some_and(|client| responder.clients().admit(client, Protocol::Udp)) {
+                responder.handle(query, Transport::Udp, &mut response)
+            } else {
+                message::refuse(query, Transport::Udp, &mut response);
+                None
+            };
+        if let Some(forward) = forward {
             // A slow resolver must not keep the port bound after a shutdown.
             let socket = Arc::downgrade(socket);
             runtime.spawn(async move {

@@ -38,6 +38,12 @@ pub(super) fn find_all(survey: &Survey) -> Vec<Finding> {
     }));
     found.extend(backups(survey));
     found.extend(names(survey));
+    found.extend(
+        survey
+            .open_resolvers
+            .iter()
+            .map(super::open_resolvers::finding),
+    );
     found.extend(balancers(survey));
     found.extend(networks(survey));
     let known: BTreeSet<String> = found.iter().map(Finding::text).collect();

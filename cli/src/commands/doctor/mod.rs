@@ -5,6 +5,7 @@
 
 mod bundle;
 mod checks;
+mod open_resolvers;
 mod survey;
 
 use crate::{Context, output};

@@ -89,6 +89,8 @@ pub(super) struct Survey {
     pub(super) unresolved: Vec<String>,
     /// The DNS servers that do not respond.
     pub(super) silent_dns: Vec<IpAddr>,
+    /// The DNS servers that answer everyone at a public address.
+    pub(super) open_resolvers: Vec<IpAddr>,
 }
 
 impl Survey {
@@ -172,6 +174,7 @@ pub(super) async fn take(context: &Context) -> Result<Survey> {
             survey.silent_dns.push(address);
         }
     }
+    survey.open_resolvers = super::open_resolvers::find(&survey.hosts).await;
     Ok(survey)
 }
 

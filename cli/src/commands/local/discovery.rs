@@ -51,28 +51,65 @@ pub(super) struct DiscoveryOptions {
 }
 
 impl DiscoveryOptions {
-    /// Returns a free address for the tasks' resolver, if `--task-dns` asks for one. A resolver
-    /// must be on port 53, so clusters differ in the IP address.
-    pub(super) fn choose_task_dns(&self) -> Result<Option<SocketAddr>> {
-        if !self.task_dns {
-            return Ok(None);
+    /// Chooses the ports ahead of the agents, which are told where DNS is. They are the free ones
+    /// from `first_port` if it is given, and else those from the default ports.
+    pub(super) fn plan(&self, first_port: Option<u16>) -> Plan {
+        let mut ports = FreePorts {
+            first: first_port,
+            taken: Vec::new(),
+        };
+        let task_dns = self.task_dns.then(choose_task_dns).flatten();
+        let dns = (!self.no_dns).then(|| match task_dns {
+            Some(address) => Ok(address),
+            None => ports.take(self.dns_port, DNS_PORT).map(loopback),
+        });
+        Plan {
+            ports,
+            dns,
+            task_dns,
         }
-        let mut addresses = (1..=254).map(|it| SocketAddr::from(([127, 0, 53, it], 53)));
-        let free =
-            addresses.find(|it| TcpListener::bind(it).is_ok() && UdpSocket::bind(it).is_ok());
-        if free.is_none() {
-            try_println!("    ignoring --task-dns: port 53 is in use, or requires root");
-        }
-        Ok(free)
     }
 }
 
-/// Returns the agents' flag that makes `dns` the resolver of tasks. A container with a network of
-/// its own could not reach a loopback address.
-pub(super) fn container_dns_flag(dns: SocketAddr) -> String {
-    let on_host = json!([{"network_mode": "HOST", "dns": {"nameservers": [dns.ip()]}}]);
-    let value = json!({"mesos": on_host, "docker": on_host});
-    format!("--default_container_dns={value}")
+/// Returns a free address for `--task-dns`. A resolver must be on port 53, so clusters differ in the
+/// IP address.
+fn choose_task_dns() -> Option<SocketAddr> {
+    let mut addresses = (1..=254).map(|last| SocketAddr::from(([127, 0, 53, last], 53)));
+    let free = addresses
+        .find(|address| TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok());
+    if free.is_none() {
+        try_println!("    ignoring --task-dns: port 53 is in use, or requires root");
+    }
+    free
+}
+
+/// Where the servers are going to listen.
+pub(super) struct Plan {
+    ports: FreePorts,
+    /// `None` with `--no-dns`.
+    dns: Option<Result<SocketAddr>>,
+    task_dns: Option<SocketAddr>,
+}
+
+impl Plan {
+    /// Returns the agents' flags with which tasks resolve the cluster's names.
+    pub(super) fn agent_flags(&self) -> Vec<String> {
+        let mut flags = Vec::new();
+        // The agents' relays need port 53 and a route.
+        if let Some(Ok(dns)) = &self.dns
+            && rustix::process::geteuid().is_root()
+        {
+            flags.push("--cluster_dns=true".to_owned());
+            flags.push(format!("--cluster_dns_servers={dns}"));
+        }
+        // A container with a network of its own could not reach a loopback address.
+        if let Some(dns) = self.task_dns {
+            let on_host = json!([{"network_mode": "HOST", "dns": {"nameservers": [dns.ip()]}}]);
+            let value = json!({"mesos": on_host, "docker": on_host});
+            flags.push(format!("--default_container_dns={value}"));
+        }
+        flags
+    }
 }
 
 /// The servers that have started.
@@ -88,24 +125,21 @@ pub(super) struct Discovery {
 }
 
 impl Discovery {
-    /// Starts the servers and waits until they hold their ports. They use the free ports from
-    /// `first_port` if it is given, and else those from their default ports.
+    /// Starts the servers and waits until they hold their ports.
     pub(super) async fn start(
         options: &DiscoveryOptions,
         context: &Context,
         dir: &Path,
-        first_port: Option<u16>,
-        task_dns: Option<SocketAddr>,
+        plan: Plan,
     ) -> Discovery {
-        let mut discovery = Discovery::default();
-        let mut ports = FreePorts {
-            first: first_port,
-            taken: Vec::new(),
-        };
-        if !options.no_dns {
-            let started = discovery
-                .start_dns(options, context, dir, task_dns, &mut ports)
-                .await;
+        let (mut discovery, mut ports) = (Discovery::default(), plan.ports);
+        if let Some(address) = plan.dns {
+            let started = async {
+                discovery
+                    .start_dns(options, context, dir, address?, &mut ports)
+                    .await
+            }
+            .await;
             discovery.add_line("dns", started);
         }
         if !options.no_lb {
@@ -125,13 +159,9 @@ impl Discovery {
         options: &DiscoveryOptions,
         context: &Context,
         dir: &Path,
-        task_dns: Option<SocketAddr>,
+        address: SocketAddr,
         ports: &mut FreePorts,
     ) -> Result<String> {
-        let address = match task_dns {
-            Some(address) => address,
-            None => loopback(ports.take(options.dns_port, DNS_PORT)?),
-        };
         let api = SocketAddr::new(address.ip(), ports.take(None, DNS_API_PORT)?);
         let resolvers = options.resolvers.as_deref().unwrap_or("none");
         let flags = tepui_dns::Options {

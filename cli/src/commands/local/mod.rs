@@ -293,13 +293,14 @@ async fn start_cluster(options: &LocalOptions, containerizers: &str) -> Result<L
         .iter()
         .map(|(port, _)| loopback(*port).to_string())
         .collect();
-    let task_dns = options.discovery.choose_task_dns()?;
+    let first_port = options.port.map(|_| chosen.jobs.saturating_add(1));
+    let discovery_plan = options.discovery.plan(first_port);
     let mut common_flags = vec![
         format!("--containerizers={containerizers}"),
         // With the default, the first usage graph would take a minute to appear.
         "--usage_interval=5secs".to_owned(),
     ];
-    common_flags.extend(task_dns.map(discovery::container_dns_flag));
+    common_flags.extend(discovery_plan.agent_flags());
     let most_agents = options.max_agents.unwrap_or(options.agents);
     let mut agents = Vec::new();
     for (index, port) in (0..options.agents).zip(chosen.agents) {
@@ -344,9 +345,7 @@ async fn start_cluster(options: &LocalOptions, containerizers: &str) -> Result<L
     let jobs = tepui_chronos::start(&flags(chosen.jobs)).await;
     let jobs = jobs.context("failed to start the job scheduler (tepui-chronos)")?;
     let context = Context::insecure(&master_addresses);
-    let first_port = options.port.map(|_| chosen.jobs);
-    let discovery =
-        Discovery::start(&options.discovery, &context, &dir, first_port, task_dns).await;
+    let discovery = Discovery::start(&options.discovery, &context, &dir, discovery_plan).await;
     let autoscaler = match options.max_agents {
         Some(max) => {
             let counts = (options.agents, max);

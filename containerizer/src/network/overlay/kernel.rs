@@ -1,37 +1,34 @@
-//! Runs `ip`, `bridge` and `iptables` with the commands of [`tepui_network`].
+//! Brings the host's links, routes and rules into the state that [`tepui_network`] describes.
 
-use super::Memberships;
-use crate::network::plugins::search_path;
+use super::{
+    Memberships,
+    commands::{batch, lock, read_host},
+    firewall::Firewall,
+    forwarding,
+};
 use std::{
-    fs::{self, DirBuilder, File},
-    io,
-    net::Ipv4Addr,
-    os::unix::fs::DirBuilderExt,
-    process::Stdio,
-    time::Duration,
+    net::{Ipv4Addr, UdpSocket},
+    path::Path,
 };
 use tepui_network::{
     Table,
-    firewall::{self, Rules},
-    host::{Host, Membership, QUERY},
+    bridge::{self, Bridge},
+    dns,
+    firewall::Rules,
+    host::{Host, Membership},
 };
-use tokio::{
-    io::AsyncWriteExt,
-    process::Command,
-    time::{sleep, timeout},
-};
-
-/// Holds the addresses of tasks, which the agents of one host share and a reboot frees.
-pub(super) const DATA_DIR: &str = "/run/tepui-networks";
-const FORWARDING: &str = "/proc/sys/net/ipv4/ip_forward";
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
-const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The host's network stack.
 #[derive(Default)]
 pub(super) struct Kernel {
-    /// The rules that were written last, and how `iptables-save` printed them.
-    firewall: (Rules, Vec<String>),
+    firewall: Firewall,
+}
+
+/// Returns whether an agent of this host has set the built-in bridge up.
+pub(super) fn has_bridge() -> bool {
+    // Unlike `/sys`, this shows the caller's network namespace.
+    let settings = Path::new("/proc/sys/net/ipv4/conf");
+    settings.join(bridge::LINK).exists()
 }
 
 impl Kernel {
@@ -39,18 +36,17 @@ impl Kernel {
     pub async fn apply(&mut self, table: &Table, address: Ipv4Addr) -> Result<Memberships, String> {
         let _lock = lock().await?;
         let mut host = read_host().await?;
-        let mut memberships = Memberships::from_iter(
-            table
-                .networks
-                .iter()
-                .map(|(name, it)| (name.clone(), Membership::new(table, *it, &host, address))),
-        );
-        let joined = Vec::from_iter(memberships.values().flatten().copied());
-        self.keep_only(&joined, &host).await?;
-        // The plugin `bridge` turns it on, but a reload of the host's settings may turn it off.
-        if host.has_tasks() && fs::read(FORWARDING).is_ok_and(|it| it.starts_with(b"0")) {
-            fs::write(FORWARDING, "1").map_err(|error| format!("{FORWARDING}: {error}"))?;
-        }
+        let networks = table.networks.iter();
+        let mut memberships: Memberships = networks
+            .map(|(name, network)| {
+                (
+                    name.clone(),
+                    Membership::new(table, *network, &host, address),
+                )
+            })
+            .collect();
+        let joined: Vec<Membership> = memberships.values().flatten().copied().collect();
+        self.keep_only(&joined, table, &host).await?;
         for membership in memberships.values_mut() {
             if let Ok(joining) = *membership {
                 *membership = join(joining, table, &mut host).await.map(|()| joining);
@@ -59,29 +55,97 @@ impl Kernel {
         Ok(memberships)
     }
 
-    pub async fn clear_if_unused(&mut self) -> Result<(), String> {
+    pub async fn remove_unused_networks(&mut self) -> Result<(), String> {
         let _lock = lock().await?;
         match read_host().await? {
-            host if host.has_tasks() => Ok(()),
-            host => self.keep_only(&[], &host).await,
+            host if host.has_network_tasks() => Ok(()),
+            host => self.keep_only(&[], &Table::default(), &host).await,
         }
     }
 
     /// Deletes the links of other networks and then writes the rules, so no link is without them.
-    async fn keep_only(&mut self, memberships: &[Membership], host: &Host) -> Result<(), String> {
+    async fn keep_only(
+        &mut self,
+        memberships: &[Membership],
+        table: &Table,
+        host: &Host,
+    ) -> Result<(), String> {
         batch("ip", &host.removal_commands(memberships)).await?;
-        let current = (Rules::new(memberships, host), read_rules().await?);
-        if current != self.firewall {
-            let (rules, installed) = current;
-            run(
-                "iptables-restore",
-                &["--noflush", "--wait"],
-                &rules.script(&installed),
-            )
+        let rules = Rules::of_networks(memberships, table, host);
+        self.firewall.write(rules).await
+    }
+
+    /// Creates or repairs the built-in bridge.
+    pub async fn set_up_bridge(
+        &mut self,
+        table: &Table,
+        address: Ipv4Addr,
+    ) -> Result<Bridge, String> {
+        let _lock = lock().await?;
+        let host = read_host().await?;
+        let bridge = Bridge::new(&host, table, address)?;
+        self.firewall
+            .write(Rules::of_bridge(Some(&bridge), &host))
             .await?;
-            self.firewall = (rules, read_rules().await?);
+        batch("ip", &bridge.link_commands(&host)).await?;
+        Ok(bridge)
+    }
+
+    pub async fn remove_unused_bridge(&mut self) -> Result<(), String> {
+        if !has_bridge() {
+            return Ok(());
+        }
+        let _lock = lock().await?;
+        let host = read_host().await?;
+        if host.has_bridge_tasks() {
+            return Ok(());
+        }
+        batch("ip", &format!("link delete dev {}\n", bridge::LINK)).await?;
+        self.firewall.write(Rules::of_bridge(None, &host)).await
+    }
+
+    /// Turns forwarding on for a task, before the plugin `bridge` would do so without any rules.
+    pub async fn turn_forwarding_on(&mut self) -> Result<(), String> {
+        if !forwarding::is_off() {
+            return Ok(());
+        }
+        let _lock = lock().await?;
+        forwarding::turn_on(&mut self.firewall, &read_host().await?).await
+    }
+
+    /// See [`forwarding::repair`]. `is_used` says whether the host may have tasks that need forwarding.
+    pub async fn repair_forwarding(&mut self, is_used: bool) -> Result<(), String> {
+        let is_due = forwarding::is_guarded() || (is_used && forwarding::is_off());
+        if !is_due {
+            return Ok(());
+        }
+        let _lock = lock().await?;
+        forwarding::repair(&mut self.firewall, &read_host().await?).await
+    }
+
+    /// Gives the host the addresses of the DNS relays.
+    pub async fn route_dns_relays(&mut self) -> Result<(), String> {
+        let _lock = lock().await?;
+        batch("ip", &dns::add_route_command()).await?;
+        // A host without `iptables` has no policy that these rules could override.
+        if let Err(error) = self.firewall.write(Rules::of_dns_relays()).await {
+            tracing::debug!(error, "cannot open the firewall for the DNS relay");
         }
         Ok(())
+    }
+
+    pub async fn remove_unused_dns_route(&mut self) -> Result<(), String> {
+        // A bind fails both without the route, and while another agent's relay has the address.
+        let mut addresses = dns::RELAY_RANGE.hosts();
+        if !addresses.all(|address| UdpSocket::bind((address, dns::PORT)).is_ok()) {
+            return Ok(());
+        }
+        let _lock = lock().await?;
+        // With `ip_nonlocal_bind`, the binds succeed without the route too.
+        if batch("ip", &dns::delete_route_command()).await.is_err() {
+            return Ok(());
+        }
+        self.firewall.write(Rules::of_dns_relays().removed()).await
     }
 }
 
@@ -94,91 +158,4 @@ async fn join(membership: Membership, table: &Table, host: &mut Host) -> Result<
     let peers = membership.peer_commands(table, host);
     batch("bridge", &peers.bridge).await?;
     batch("ip", &peers.ip).await
-}
-
-/// Waits until no other agent of this host changes its networks.
-async fn lock() -> Result<File, String> {
-    if !crate::users::is_root() {
-        return Err("the agent must run as root".to_owned());
-    }
-    let created = DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(DATA_DIR);
-    let dir = created.and_then(|()| File::open(DATA_DIR));
-    let dir = dir.map_err(|error| format!("cannot create {DATA_DIR}: {error}"))?;
-    let locked = async {
-        while dir.try_lock().is_err() {
-            sleep(LOCK_RETRY_INTERVAL).await;
-        }
-    };
-    match timeout(COMMAND_TIMEOUT, locked).await {
-        Ok(()) => Ok(dir),
-        Err(_) => Err(format!("another agent keeps {DATA_DIR} locked")),
-    }
-}
-
-async fn read_host() -> Result<Host, String> {
-    Ok(Host::parse(
-        &run("ip", &["-4", "-oneline", "-batch", "-"], QUERY).await?,
-    ))
-}
-
-async fn read_rules() -> Result<Vec<String>, String> {
-    Ok(firewall::installed(&run("iptables-save", &[], "").await?))
-}
-
-async fn batch(program: &str, commands: &str) -> Result<(), String> {
-    if !commands.is_empty() {
-        run(program, &["-batch", "-"], commands).await?;
-    }
-    Ok(())
-}
-
-async fn run(program: &str, arguments: &[&str], input: &str) -> Result<String, String> {
-    let finished = async {
-        let mut child = Command::new(program)
-            .args(arguments)
-            .env_clear()
-            .env("PATH", search_path())
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .kill_on_drop(true)
-            .spawn()?;
-        let stdin = child.stdin.take();
-        // A program that stops reading reports why.
-        let written = async { stdin?.write_all(input.as_bytes()).await.ok() };
-        tokio::join!(written, child.wait_with_output()).1
-    };
-    match timeout(COMMAND_TIMEOUT, finished).await {
-        Ok(Ok(output)) if output.status.success() => {
-            Ok(String::from_utf8_lossy(&output.stdout).into_owned())
-        }
-        Ok(Ok(output)) => {
-            let errors = String::from_utf8_lossy(&output.stderr);
-            let (reason, line) = errors
-                .split_once("Command failed -:")
-                .unwrap_or((&errors, ""));
-            let index = line
-                .trim()
-                .parse::<usize>()
-                .ok()
-                .and_then(|it| it.checked_sub(1));
-            let command = index
-                .and_then(|it| input.lines().nth(it))
-                .unwrap_or_default();
-            let command = format!("{program} {command}");
-            Err(format!(
-                "`{}` failed: {}",
-                command.trim(),
-                reason.trim().replace('\n', " ")
-            ))
-        }
-        Ok(Err(error)) if error.kind() == io::ErrorKind::NotFound => Err(format!(
-            "`{program}` is missing; install iproute2 and iptables"
-        )),
-        Ok(Err(error)) => Err(format!("cannot run `{program}`: {error}")),
-        Err(_) => Err(format!("`{program}` timed out after {COMMAND_TIMEOUT:?}")),
-    }
 }

@@ -1,12 +1,27 @@
-//! Keeps the host on the cluster's virtual networks, and gives tasks their CNI configurations.
+//! Keeps the host on the cluster's virtual networks, provides its built-in bridge and the route to its
+//! DNS relays, and gives tasks their CNI configurations.
 
+mod commands;
+mod firewall;
+mod forwarding;
 mod kernel;
 
-use super::{NetworkConfig, plugins};
-use kernel::{DATA_DIR, Kernel};
+use super::{NetworkConfig, cni_config::Attachment, plugins};
+use crate::cluster_dns::{ClusterDns, MAX_NAMESERVERS};
+use commands::DATA_DIR;
+use kernel::Kernel;
 use serde_json::Value;
-use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
-use tepui_network::{Lease, Report, Table, host::Membership, host_address};
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, Ipv4Addr},
+    sync::Arc,
+};
+use tepui_network::{
+    Lease, Report, Table,
+    bridge::{self, Bridge},
+    host::Membership,
+    host_address,
+};
 use tokio::sync::{Mutex, watch};
 
 const PLUGINS: [&str; 2] = ["bridge", "host-local"];
@@ -14,7 +29,7 @@ const MAX_PROBLEM_CHARS: usize = 300;
 
 type Memberships = BTreeMap<String, Result<Membership, String>>;
 
-/// The virtual networks of a host. Their links and rules outlive the agent.
+/// The virtual networks and the built-in bridge of a host. Their links and rules outlive the agent.
 pub struct VirtualNetworks {
     config: NetworkConfig,
     table: watch::Sender<Arc<Table>>,
@@ -25,7 +40,12 @@ pub struct VirtualNetworks {
 struct Applied {
     table: Arc<Table>,
     memberships: Memberships,
+    /// The built-in bridge, once this agent has set it up or repaired it.
+    bridge: Option<Bridge>,
     kernel: Kernel,
+    /// Why the last repair of the bridge or of forwarding failed, as logged.
+    problem: Option<String>,
+    has_left: bool,
 }
 
 impl VirtualNetworks {
@@ -50,21 +70,130 @@ impl VirtualNetworks {
     /// Applies the table, and repairs what others have changed on the host.
     pub async fn reconcile(&self) -> Report {
         let mut applied = self.applied.lock().await;
-        self.apply(&mut applied).await;
+        let table = self.table();
+        let has_networks = !table.networks.is_empty();
+        if has_networks || !Arc::ptr_eq(&applied.table, &table) {
+            self.apply(&mut applied).await;
+        }
+        let problem = self.repair_host(&mut applied, has_networks).await.err();
+        if let Some(problem) = problem.as_ref().filter(|_| problem != applied.problem) {
+            tracing::warn!(problem, "cannot repair the host's bridge or forwarding");
+        }
+        applied.problem = problem;
         let shorten = |it: &String| it.chars().take(MAX_PROBLEM_CHARS).collect();
         let all = applied.memberships.iter();
         all.map(|(name, it)| (name.clone(), it.as_ref().err().map(shorten)))
             .collect()
     }
 
-    /// Takes the host off all networks, unless another agent has tasks on them.
+    async fn repair_host(&self, applied: &mut Applied, has_networks: bool) -> Result<(), String> {
+        if !crate::users::is_root() {
+            return Ok(());
+        }
+        let has_bridge = kernel::has_bridge();
+        let forwarding = applied
+            .kernel
+            .repair_forwarding(has_networks || has_bridge)
+            .await;
+        if has_bridge {
+            self.set_up_bridge(applied).await?;
+        }
+        forwarding
+    }
+
+    /// Removes the host's links, routes and rules, except those that another agent still uses.
     pub async fn leave(&self) {
         let mut applied = self.applied.lock().await;
-        let table = self.table.send_replace(Arc::default());
-        if !table.networks.is_empty()
-            && let Err(error) = applied.kernel.clear_if_unused().await
-        {
-            tracing::warn!(error, "cannot remove the links of the virtual networks");
+        applied.has_left = true;
+        let (table, kernel) = (self.table.send_replace(Arc::default()), &mut applied.kernel);
+        if !crate::users::is_root() {
+            return;
+        }
+        let mut outcomes = Vec::new();
+        if !table.networks.is_empty() {
+            outcomes.push(kernel.remove_unused_networks().await);
+        }
+        outcomes.push(kernel.remove_unused_bridge().await);
+        outcomes.push(kernel.remove_unused_dns_route().await);
+        outcomes.push(kernel.repair_forwarding(false).await);
+        for error in outcomes.into_iter().filter_map(Result::err) {
+            tracing::warn!(
+                error,
+                "cannot remove the links and rules of tasks' networks"
+            );
+        }
+    }
+
+    /// Returns the servers that `--cluster_dns` gives to new tasks.
+    pub fn cluster_dns(&self) -> ClusterDns {
+        self.config.cluster_dns.clone()
+    }
+
+    /// Gives the host the addresses of [`tepui_network::dns::RELAY_RANGE`], until it leaves.
+    ///
+    /// # Errors
+    /// The agent is not root, or `ip` is missing or fails.
+    pub async fn route_dns_relays(&self) -> Result<(), String> {
+        let mut applied = self.applied.lock().await;
+        if applied.has_left {
+            return Ok(());
+        }
+        applied.kernel.route_dns_relays().await
+    }
+
+    /// Checks that the host has what the built-in bridge needs.
+    pub(super) fn check_bridge_programs(&self) -> Result<(), String> {
+        let mut names = PLUGINS.into_iter().chain(["portmap"]);
+        let plugin = names.find_map(|name| plugins::find(&self.config, name).err());
+        let path = plugins::search_path();
+        let is_missing =
+            |name: &&str| !std::env::split_paths(&path).any(|dir| dir.join(name).is_file());
+        let program = ["ip", "iptables"].into_iter().find(is_missing);
+        match plugin.or(program.map(|name| format!("`{name}` is missing"))) {
+            Some(problem) => Err(format!(
+                "{problem}; install the packages containernetworking-plugins, iproute2 and iptables"
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the CNI configuration of the built-in bridge, which is set up at its first use.
+    pub(super) async fn bridge_config(&self, is_first: bool) -> Result<Value, String> {
+        self.check_bridge_programs()?;
+        let mut applied = self.applied.lock().await;
+        let bridge = match applied.bridge.filter(|_| kernel::has_bridge()) {
+            Some(bridge) => bridge,
+            None => self.set_up_bridge(&mut applied).await?,
+        };
+        applied.kernel.turn_forwarding_on().await?;
+        Ok(bridge.cni_config(DATA_DIR, is_first))
+    }
+
+    async fn set_up_bridge(&self, applied: &mut Applied) -> Result<Bridge, String> {
+        // It only selects the link whose MTU the bridge gets.
+        let address = host_address(self.config.host_address).unwrap_or(Ipv4Addr::LOCALHOST);
+        let bridge = applied.kernel.set_up_bridge(&self.table(), address).await?;
+        Ok(*applied.bridge.insert(bridge))
+    }
+
+    /// Returns whether an interface is on a virtual network or the built-in bridge.
+    pub(super) fn is_own(&self, attachment: &Attachment) -> bool {
+        let link = attachment
+            .plugins
+            .first()
+            .and_then(|plugin| plugin.get("bridge"));
+        link.is_some_and(|link| link == bridge::LINK)
+            || self.table().networks.contains_key(&attachment.network)
+    }
+
+    /// Exempts new container networks from the rules against routing, ahead of the next repair.
+    pub(super) async fn admit_new_links(&self) {
+        if !forwarding::is_guarded() {
+            return;
+        }
+        let mut applied = self.applied.lock().await;
+        if let Err(error) = applied.kernel.repair_forwarding(false).await {
+            tracing::warn!(error, "cannot let a new network forward packets");
         }
     }
 
@@ -135,12 +264,18 @@ impl VirtualNetworks {
                 )),
             })
         });
-        configs.collect()
+        let configs = configs.collect::<Result<_, String>>()?;
+        applied.kernel.turn_forwarding_on().await?;
+        Ok(configs)
     }
 
     /// Returns the cluster's DNS servers, if the network is virtual.
     pub(super) fn nameservers(&self, name: &str) -> Option<Vec<IpAddr>> {
         let table = self.table();
-        table.networks.get(name).map(|_| table.nameservers.clone())
+        table.networks.get(name)?;
+        let servers = table.nameservers_for(self.config.host_address);
+        let servers = servers.into_iter().map(|server| server.ip());
+        let reachable = servers.filter(|server| server.is_ipv4() && !server.is_loopback());
+        Some(reachable.take(MAX_NAMESERVERS).collect())
     }
 }

@@ -1,5 +1,6 @@
 //! Runs the server on tables that are fed by hand, and asks it with `dig`.
 
+mod clients;
 mod forwarding;
 mod http;
 mod names;
@@ -35,12 +36,18 @@ impl Dns {
     /// Starts a server with these members in its configuration file. It forwards only if they name
     /// its resolvers.
     fn start(members: &str) -> Dns {
+        Dns::start_for(members, None)
+    }
+
+    /// Starts such a server with `--allow_clients`.
+    fn start_for(members: &str, clients: Option<&str>) -> Dns {
         let mut file = tempfile::NamedTempFile::new().unwrap();
         write!(file, "{{{members}}}").unwrap();
         let options = Options {
             config: Some(file.path().into()),
             listen: (!members.contains("listener")).then_some([127, 0, 0, 1].into()),
             port: Some(0),
+            allow_clients: clients.map(|list| list.parse().unwrap()),
             http_port: Some(0),
             resolvers: (!members.contains("\"resolvers\"")).then(|| "none".into()),
             ..Options::default()

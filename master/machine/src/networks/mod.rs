@@ -1,10 +1,11 @@
-//! Virtual networks: keeps their table in step with the agents and sends it to them. `changes`
-//! creates and removes networks, and `status` says which agents are on them.
+//! Virtual networks: keeps their table in step with the agents and sends it to them. The table
+//! also names the cluster's DNS servers, even without a network. `changes` creates and removes networks,
+//! and `status` says which agents are on them.
 
 mod changes;
 mod status;
 
-use core::net::{Ipv4Addr, SocketAddr};
+use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
@@ -17,9 +18,6 @@ use tepui_state::{ClusterState, master_variables};
 
 use crate::input::ConnectionId;
 use crate::machine::Machine;
-
-/// Resolvers ask no more than these.
-const MAX_NAMESERVERS: usize = 3;
 
 /// The parsed table, and what agents have reported in this term.
 #[derive(Debug, Default)]
@@ -39,6 +37,8 @@ impl NetworkState {
         let table = stored.and_then(|it| serde_json::from_slice(&it.value).ok());
         NetworkState {
             table: table.unwrap_or_default(),
+            // An earlier release stored no DNS servers without a network.
+            is_stale: true,
             ..NetworkState::default()
         }
     }
@@ -70,16 +70,16 @@ fn message(update: &Update) -> ToAgent {
 impl Machine {
     /// Gives an agent that has just registered its subnets and the table, before any launch.
     pub(crate) fn send_networks(&mut self, agent_id: &AgentId) {
-        if self.networks.table.last_id == 0 {
-            return;
-        }
         let host = self
             .state
             .agent(agent_id)
             .and_then(|it| host_of(&it.address));
         let is_new = host.is_some_and(|it| self.networks.table.would_add(it));
-        if is_new && !self.networks.is_empty() {
-            self.publish_networks(self.table_with_current_hosts(), Some(agent_id));
+        if std::mem::take(&mut self.networks.is_stale) || (is_new && !self.networks.is_empty()) {
+            self.publish_networks(self.current_table(), Some(agent_id));
+        }
+        if self.networks.table == Table::default() {
+            return;
         }
         let NetworkState {
             table, full_update, ..
@@ -91,9 +91,29 @@ impl Machine {
     }
 
     pub(crate) fn refresh_networks(&mut self) {
-        if std::mem::take(&mut self.networks.is_stale) && !self.networks.is_empty() {
-            self.publish_networks(self.table_with_current_hosts(), None);
+        if std::mem::take(&mut self.networks.is_stale) {
+            self.publish_networks(self.current_table(), None);
         }
+    }
+
+    /// Hosts have slots only while there is a network.
+    fn current_table(&self) -> Table {
+        if !self.networks.is_empty() {
+            return self.table_with_current_hosts();
+        }
+        Table {
+            nameservers: self.nameservers(),
+            ..self.networks.table.clone()
+        }
+    }
+
+    /// Those with IPv4 come first, because older agents give tasks the list as it is.
+    fn nameservers(&self) -> Vec<IpAddr> {
+        let members = self.config.authorizer.directory().hosts.members.values();
+        let hosts = members.filter(|host| host.roles().any(|role| role == Role::Dns));
+        let mut servers: Vec<IpAddr> = hosts.map(|host| host.address).collect();
+        servers.sort_by_key(|server| (server.is_loopback(), server.is_ipv6()));
+        servers
     }
 
     /// An unreachable agent counts, because its tasks may still have their addresses.
@@ -106,12 +126,7 @@ impl Machine {
         table.set_hosts(&BTreeSet::from_iter(
             agents.filter_map(|it| host_of(&it.1.address)),
         ));
-        let members = self.config.authorizer.directory().hosts.members.values();
-        let servers = members.filter(|it| it.roles().any(|it| it == Role::Dns));
-        let servers = servers
-            .map(|it| it.address)
-            .filter(|it| it.is_ipv4() && !it.is_loopback());
-        table.nameservers = servers.take(MAX_NAMESERVERS).collect();
+        table.nameservers = self.nameservers();
         table
     }
 

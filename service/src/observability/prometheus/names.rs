@@ -702,6 +702,14 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         ),
     ),
     (
+        "tepui/dns_relay_down",
+        metric(
+            Gauge,
+            "tepui_agent_dns_relay_down",
+            "1 if the agent cannot run the relay of --cluster_dns.",
+        ),
+    ),
+    (
         "tepui/networks_down",
         metric(
             Gauge,

@@ -1,5 +1,9 @@
 //! Virtual networks between hosts that are network namespaces.
 
+mod bridge;
+mod closed_hosts;
+mod names;
+
 use crate::teams::site::Site;
 use anyhow::{Context as _, Result, ensure};
 use serde_json::json;
@@ -66,6 +70,16 @@ fn ask(server: &str) -> String {
 
 fn eventually<T>(attempt: impl Fn() -> Result<T>) -> Result<T> {
     wait_for("success", DEFAULT_TIMEOUT, || attempt().map(Some))
+}
+
+/// Runs `--recover=cleanup` on a host, and checks that no link, route or rule of Tepui remains.
+fn clean_up_host(cluster: &mut NamespaceCluster, host: usize) -> Result<()> {
+    cluster.agents[host].kill()?;
+    let mut cleanup = cluster.spawn_agent(host, &["--recover=cleanup"])?;
+    cleanup.wait_for_exit(DEFAULT_TIMEOUT)?;
+    let list = "ip link; ip route show table all; iptables-save";
+    let is_clean = format!("! ({list}) | grep -E 'tpnet|tpbridge|TEPUI|169.254.53'");
+    on_host(cluster, host, &is_clean).map(drop)
 }
 
 fn refused(result: Result<String>, reason: &str) -> Result<()> {
@@ -139,6 +153,16 @@ fn tasks_reach_their_own_network_on_other_hosts_and_no_other() -> Result<()> {
             )
         })?;
 
+        // Nor can a machine that is not one of the hosts.
+        std::net::UdpSocket::bind((HUB, 0))?.send_to(b"x", (cluster.hosts[0].address(), 4789))?;
+        eventually(|| {
+            on_host(
+                cluster,
+                0,
+                r"iptables-save -c | grep '^\[1:.*TEPUI-PEERS -j DROP'",
+            )
+        })?;
+
         refused(
             cluster.tepui("network remove back", &[]),
             "task other is still on",
@@ -178,6 +202,9 @@ fn traffic_outlives_the_servers_and_a_subnet_moves_only_when_its_host_is_gone() 
             0,
             "iptables -w -F; sysctl net.ipv4.ip_forward=0; ip link set tpnet1-vx down",
         )?;
+        eventually(|| on_host(cluster, 0, &from_near))?;
+
+        on_host(cluster, 0, "ip neighbor flush nud all")?;
         eventually(|| on_host(cluster, 0, &from_near))?;
 
         cluster.restart_master()?;
