@@ -59,7 +59,11 @@ class Move:
     place: str
 
 
-Step = Command | File | Move
+class Interrupt:
+    """The commands in the background are stopped."""
+
+
+Step = Command | File | Move | Interrupt
 
 
 @dataclass
@@ -195,6 +199,8 @@ def parse(markdown: str) -> Page:
                 return page
             if word == "on" and argument in PLACES:
                 page.steps.append(Move(argument))
+            elif element["marker"] == "interrupt":
+                page.steps.append(Interrupt())
             else:
                 markers.append(Marker(line, word, argument, int(element["number"]) if element["number"] else None))
             continue

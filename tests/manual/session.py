@@ -11,7 +11,7 @@ from rig.commands import each
 from rig.hosts import Host
 from rig.waiting import wait_until
 
-from manual.pages import Command, File, Move, Step
+from manual.pages import Command, File, Interrupt, Move, Step
 from manual.setting import CHECKOUT_COPY, Setting
 
 # Seconds after which a command counts as hung.
@@ -28,6 +28,7 @@ trap 'status=$?; {{ export -p; printf "cd %q\\n(exit $status)\\n" "$PWD"; }} >{s
 . {state} 2>/dev/null
 {command}
 """
+IN_TERMINAL = "import os, pty, sys; sys.exit(os.waitstatus_to_exitcode(pty.spawn(sys.argv[1:])))"
 
 
 class ExampleError(Exception):
@@ -42,7 +43,7 @@ class Session:
         self.host = setting.place("cluster")
         self.files: dict[str, str] = {}
         self.prepared: set[Host] = set()
-        # The commands in the background, each with its host and its process group.
+        # The commands in the background, each with its host and the process that leads its session.
         self.background: list[tuple[Command, Host, str]] = []
 
     def follow(self, steps: list[Step]) -> None:
@@ -56,12 +57,11 @@ class Session:
                         self.files[name] = self.setting.translate(content)
                         for host in self.prepared:
                             host.write(f"{self.directory}/{name}", self.files[name])
+                    case Interrupt():
+                        self.end_background()
                     case Command():
                         self.run(step)
-            for command, host, group in self.background:
-                if not host.succeeds(f"kill -0 {group}"):
-                    output = host.run(f"cat {self.directory}/background-*.log")
-                    raise ExampleError(f"{command.line}: `{command.text}` has ended by itself:\n{output}")
+            self.end_background()
         finally:
             self.interrupt_background()
 
@@ -91,12 +91,11 @@ class Session:
 
     def execute(self, command: Command, host: Host) -> subprocess.CompletedProcess[str]:
         shell = self.shell(command, f"{self.directory}/.shell")
+        keys = ""
         if command.typed is not None:
-            # The terminal stays open until the command has ended.
-            keys = f"<(echo {shlex.quote(command.typed)}; exec sleep {TIMEOUT} 2>&-)"
-            shell = shlex.join(["bash", "-c", f"script -qec {shlex.quote(shell)} /dev/null < {keys}; status=$?; kill $!; exit $status"])
+            shell, keys = f"python3 -c {shlex.quote(IN_TERMINAL)} {shell}", command.typed + "\n"
         began = time.monotonic()
-        done = host.attempt(f"timeout {TIMEOUT} {shell} 2>&1")
+        done = host.attempt(f"timeout {TIMEOUT} {shell} 2>&1", keys)
         with self.log.open("a") as log:
             seconds = time.monotonic() - began
             log.write(f"{host.name}$ {command.text}\n{done.stdout}[status {done.returncode}, {seconds:.1f} s]\n")
@@ -125,16 +124,24 @@ class Session:
         """Starts a command as in another terminal. Its output goes to background-N.log in the page's directory."""
         name = f"{self.directory}/background-{sum(other == host for _, other, _ in self.background) + 1}"
         shell = self.shell(command, f"{name}.shell")
-        group = host.run(f"setsid {shell} >{name}.log 2>&1 </dev/null & echo $!")
-        self.background.append((command, host, group))
+        leader = host.run(f": >{name}.log; setsid {shell} >>{name}.log 2>&1 </dev/null & echo $!")
+        self.background.append((command, host, leader))
+
+    def end_background(self) -> None:
+        for command, host, leader in self.background:
+            if not host.succeeds(f"kill -0 {leader}"):
+                output = host.run(f"cat {self.directory}/background-*.log")
+                raise ExampleError(f"{command.line}: `{command.text}` has ended by itself:\n{output}")
+        self.interrupt_background()
 
     def interrupt_background(self) -> None:
-        for _, host, group in reversed(self.background):
-            host.attempt(f"pkill --session {group}")
+        while self.background:
+            _, host, leader = self.background.pop()
+            host.attempt(f"pkill --session {leader}")
             # A command that ignores the signal ends with its host.
             with suppress(TimeoutError):
-                self.wait_for_end(host, group)
+                self.wait_for_end(host, leader)
 
     @staticmethod
-    def wait_for_end(host: Host, group: str) -> None:
-        wait_until("the command has ended", lambda: not host.succeeds(f"pgrep --session {group}"), 60)
+    def wait_for_end(host: Host, leader: str) -> None:
+        wait_until("the command has ended", lambda: not host.succeeds(f"pgrep --session {leader}"), 60)
