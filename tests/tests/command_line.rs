@@ -562,10 +562,16 @@ fn concurrently_started_local_clusters_get_distinct_ports() -> Result<()> {
 
 #[test]
 fn tasks_of_a_local_cluster_resolve_its_names() -> Result<()> {
+    ["", "--task-dns"]
+        .into_iter()
+        .try_for_each(resolve_in_local_cluster)
+}
+
+fn resolve_in_local_cluster(flag: &str) -> Result<()> {
     // Uses a private network namespace, where port 53 is free.
     let script = r#"
         ip link set lo up
-        "$1" local --containerizers=process --agents=1 --task-dns --no-lb >"$2/log" 2>&1 &
+        "$1" local --containerizers=process --agents=1 $3 --no-lb >"$2/log" 2>&1 &
         until grep -q 'cluster is up' "$2/log"; do
             kill -0 $! || { cat "$2/log"; exit 1; }
             sleep 0.1
@@ -578,6 +584,7 @@ fn tasks_of_a_local_cluster_resolve_its_names() -> Result<()> {
     let output = Command::new("timeout")
         .args(["60", "unshare", "--net", "sh", "-c", script, "sh"])
         .args([binary("tepui").as_os_str(), dir.path().as_os_str()])
+        .arg(flag)
         .output()?;
     let stdout = stdout_text(&output);
     let is_resolved = |it: &str| it.starts_with("127.0.0.1 ") && it.ends_with(" leader.mesos");
