@@ -97,7 +97,7 @@ test-python: setup ## Test the Python client, and the gRPC API with stock client
 ##@ Slow suites
 .PHONY: release-check test-slow fresh test-web test-jvm test-upgrade test-discovery test-provisioner test-dcos test-v0 test-clients test-elasticity test-shop test-analytics test-arrays test-mpi test-chaos torture sim exact fuzz
 
-SUITES ?= test-packages test-images test-manual test-init test-shop-hosts test-deploy test-ansible test-salt test-templates test-zabbix test-cgroup2 \
+SUITES ?= test-packages test-images test-manual test-init test-host-lifecycle test-shop-hosts test-deploy test-ansible test-salt test-templates test-zabbix test-cgroup2 \
 	test-slow fresh test-web test-jvm \
 	test-upgrade test-discovery test-provisioner test-dcos test-v0 test-clients test-elasticity test-shop test-analytics test-arrays test-mpi test-chaos sim exact fuzz
 
@@ -193,7 +193,7 @@ fuzz: ## Fuzz every parser of untrusted input for SECONDS_EACH (60) seconds each
 	@scripts/fuzz.sh
 
 ##@ Slow suites that install the packages
-.PHONY: test-packages test-images test-manual test-init test-shop-hosts test-deploy test-ansible test-salt test-templates test-zabbix test-cgroup2
+.PHONY: test-packages test-images test-manual test-init test-host-lifecycle test-shop-hosts test-deploy test-ansible test-salt test-templates test-zabbix test-cgroup2
 
 test-packages: ## Check the archive, the deb and the rpm, and their units on a test host; requires root and make dist
 	@scripts/docker.sh
@@ -210,6 +210,11 @@ test-manual: ## Install a cluster by the README, without and with Docker, and ru
 test-init: ## Start a cluster with `tepui init` and `join` on bare test hosts, and look after it; requires root and make dist
 	@scripts/docker.sh
 	@tests/deploy/init.sh $(STAGES)
+
+# STAGES="upgrade fresh" selects the stages (default: both).
+test-host-lifecycle: ## Upgrade joined hosts under load, change their settings, and reset them; requires root and make dist
+	@scripts/docker.sh
+	@tests/deploy/lifecycle.sh $(STAGES)
 
 test-shop-hosts: ## Run the shop on a virtual network of three test hosts without Docker; requires root, micromamba and make dist
 	@scripts/docker.sh

@@ -20,9 +20,13 @@ scripts:
 overrides:
   deb:
     depends: ["libc6 (>= @GLIBC@)", "systemd | systemd-sysusers | passwd"]
-    suggests: [containernetworking-plugins, docker.io, haproxy, iptables, keepalived]
+    # Debian starts the unit haproxy, whose default configuration listens on no port.
+    recommends: ["busybox | busybox-static", ca-certificates, containernetworking-plugins, haproxy, iproute2, iptables]
+    suggests: [curl, docker.io, keepalived]
   rpm:
     depends: ["libc.so.6(GLIBC_@GLIBC@)(64bit)", /bin/sh, /usr/sbin/useradd]
+    recommends: [busybox, ca-certificates, containernetworking-plugins, haproxy, iproute, iptables]
+    suggests: [curl, keepalived]
 deb:
   compression: gzip
 rpm:

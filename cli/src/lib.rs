@@ -16,8 +16,8 @@
 //!
 //! - Commands use only the public HTTP and gRPC APIs. Only `server`, `local` and `autoscaler` start
 //!   masters or agents, and `local` also talks to them over their sockets. `master restore` and
-//!   `master recover` operate on the work directory of a stopped master. `init`, `join` and `host
-//!   renew` write this host's configuration and control its systemd units.
+//!   `master recover` operate on the work directory of a stopped master. `init`, `join`, `host
+//!   renew` and `host reset` write this host's configuration and control its systemd units.
 //! - The exit status is 0 on success and 1 on failure, with the reason on stderr. `exit_code`
 //!   defines the more specific statuses. `run` exits with the status of its task.
 //! - Stdout carries only results, so that `--json` output can be piped. JSON fields may be added
@@ -124,7 +124,7 @@ enum Command {
     /// Inspect and kill tasks
     #[command(visible_alias = "tasks")]
     Task(commands::task::TaskOptions),
-    /// Manage the hosts that have joined, their tokens and the cluster's CA
+    /// Manage the hosts that have joined: their settings, upgrades, tokens and CA
     #[command(visible_alias = "hosts")]
     Host(commands::host::HostOptions),
     /// Inspect, change, drain, deactivate and reactivate agents
@@ -264,13 +264,16 @@ async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Init(options) => commands::host::init(&global.without_cluster()?, options).await,
         Command::Join(options) => commands::host::join(&global.without_cluster()?, options).await,
         Command::Host(options) if options.is_daemon() => commands::host::renew().await,
+        Command::Host(options) if options.is_offline() => {
+            commands::host::run(&global.without_cluster()?, options).await
+        }
         Command::Apply(options) if options.is_offline() => {
             commands::apply::run(&global.without_cluster()?, options).await
         }
         Command::Master(options) if options.is_offline() => {
             commands::master::run(&global.without_cluster()?, options).await
         }
-        Command::Server(options) => commands::server::run(options),
+        Command::Server(options) => commands::server::run(options).await,
         Command::Dns(options) => daemon::run_dns(global, *options).await,
         Command::Consul(options) => {
             daemon::run_discovery(global, *options, tepui_consul::run).await

@@ -15,7 +15,7 @@ const MAX_ID: u32 = 999_999;
 const DEFAULT_HOST_PREFIX: u8 = 24;
 const MAX_HOST_PREFIX: u8 = 29;
 /// Names that mean something else to Docker or to the schedulers.
-const RESERVED_NAMES: [&str; 5] = ["bridge", "default", "host", "mesos-bridge", "none"];
+const RESERVED_NAMES: [&str; 4] = ["bridge", "host", "mesos-bridge", "none"];
 const RESERVED_SUBNETS: [Ipv4Net; 4] = [
     Ipv4Net::new_assert(Ipv4Addr::UNSPECIFIED, 8),
     Ipv4Net::new_assert(Ipv4Addr::new(127, 0, 0, 0), 8),

@@ -280,6 +280,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "tepui-marathon-records",
             "tepui-autoscaler",
             "tepui-framework-machine",
+            "tepui-tls",
             "tepui-tosca",
             "tepui-spec-file",
             "tepui-endpoints",

@@ -24,6 +24,8 @@ const UPDATE: &str = "/tepui/v1/hosts/update";
 const NODES: &str = "/tepui/v1/hosts/nodes";
 const JOIN: &str = "/tepui/v1/hosts/join";
 const RENEW: &str = "/tepui/v1/hosts/renew";
+const SETTINGS: &str = "/tepui/v1/hosts/settings";
+const RESTART: &str = "/tepui/v1/hosts/restart";
 const BACKUP: &str = "/tepui/v1/backup";
 
 /// All certificates here are for one key.
@@ -58,6 +60,50 @@ fn refused(result: Result<Value>, reason: &str) -> Result<()> {
         .err()
         .with_context(|| format!("not refused: {reason}"))?;
     ensure!(error.to_string().contains(reason), "{reason}: {error}");
+    Ok(())
+}
+
+/// `renewal` is that of the host `second`, which runs a balancer with the certificate `balancer`.
+fn check_settings_and_restarts(
+    site: &Site,
+    root: Option<&str>,
+    balancer: Option<&str>,
+    mut renewal: Value,
+) -> Result<()> {
+    let values = json!({"lb.group": "inner", "chronos.mail_password": "sesame"});
+    let set = json!({"set_settings": {"values": values}});
+    let request = json!({"id": 7, "servers": ["lb"]});
+    let restart = json!({"host": id_of("second"), "request": request});
+    for (path, body) in [
+        (UPDATE, &set),
+        (RESTART, &restart),
+        (SETTINGS, &Value::Null),
+    ] {
+        refused(site.send(balancer, path, body.clone()), "needs the level")?;
+    }
+    ensure!(site.send(None, RENEW, renewal.clone())?["restart"].is_null());
+
+    site.send(root, UPDATE, set)?;
+    ensure!(site.send(root, SETTINGS, Value::Null)?["settings"] == values);
+    renewal["report"]["servers"] = json!({"overridden": ["lb.group"], "settings_digest": "old"});
+    let files = wait_for("the request", DEFAULT_TIMEOUT, || {
+        site.send(root, RESTART, restart.clone())?;
+        let files = site.send(None, RENEW, renewal.clone())?;
+        Ok((files["restart"] == request).then_some(files))
+    })?;
+    ensure!(files["settings"] == json!({"lb.group": "inner"}), "{files}");
+
+    let list = site.send(root, "/tepui/v1/hosts", Value::Null)?;
+    ensure!(list["hosts"][1]["settings_pending"] == true, "{list}");
+    let text = list.to_string();
+    ensure!(
+        text.contains("hosts differ from the cluster's lb.group: second"),
+        "{text}"
+    );
+    ensure!(
+        !text.contains("sesame") && !text.contains("digest"),
+        "{text}"
+    );
     Ok(())
 }
 
@@ -115,6 +161,7 @@ fn a_host_gets_only_its_own_certificates_and_only_while_it_is_a_member() -> Resu
     ensure!(site.send(None, RENEW, renewal(held))?["issued"].is_null());
     let newer = renewal(&json!({"generation": 2, "at": now}));
     refused(site.send(None, RENEW, newer), "has a newer CA")?;
+    check_settings_and_restarts(&site, root, balancer, renewal(held))?;
     site.send(root, UPDATE, json!({"start_rotation": {}}))?;
     let renewed = site.send(None, RENEW, renewal(held))?;
     // The master still has only the first CA.

@@ -1,7 +1,11 @@
-//! The changes to a cluster's hosts, join tokens and CAs.
+//! The changes to a cluster's hosts, settings, join tokens and CAs.
 
 use super::{Authority, Host, HostComponent, Hosts, JoinToken, component_names};
-use std::{collections::BTreeSet, net::IpAddr, ops::RangeInclusive};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    ops::RangeInclusive,
+};
 
 /// Every change rewrites all of them.
 const MAX_HOSTS: usize = 10_000;
@@ -65,6 +69,8 @@ pub enum HostChange {
         /// Its ID.
         id: String,
     },
+    /// Sets the settings that have a value, and removes the others.
+    SetSettings(BTreeMap<String, Option<String>>),
     /// Signs with the next CAs from now on.
     StartRotation(Authority),
     /// Stops trusting the CAs before this generation.
@@ -102,6 +108,10 @@ impl HostChange {
             }
             HostChange::RemoveNode { name } => format!("removing node {name:?}"),
             HostChange::RevokeToken { id } => format!("revoking join token {id:?}"),
+            HostChange::SetSettings(values) => {
+                let names: Vec<&String> = values.keys().collect();
+                format!("changing the hosts' settings {names:?}")
+            }
             HostChange::StartRotation(_) => "replacing the cluster's CA".to_owned(),
             HostChange::FinishRotation { .. } => "retiring the cluster's previous CA".to_owned(),
         }
@@ -382,6 +392,7 @@ impl Hosts {
             HostChange::RevokeToken { id } => check(self.tokens.remove(&id).is_some(), || {
                 "id: there is no such join token; see `tepui host token list`".to_owned()
             })?,
+            HostChange::SetSettings(values) => self.change_settings(values)?,
             HostChange::StartRotation(next) => {
                 Authority::check_certificate_seconds(next.certificate_seconds)?;
                 let is_rotating = self.authority.iter().any(Authority::is_rotating);

@@ -6,6 +6,7 @@
 
 mod change;
 pub mod protocol;
+pub mod settings;
 #[cfg(test)]
 mod tests;
 
@@ -227,6 +228,9 @@ pub struct Hosts {
     pub removed: Vec<String>,
     /// The addresses of the latest removed masters, to which clients may still send credentials.
     pub former_masters: Vec<IpAddr>,
+    /// The flags of all hosts' servers. Masters store any only from cluster version 5.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub settings: settings::Settings,
 }
 
 /// Returns the ID of a host's secret or of a join token: half of its SHA-256, in hexadecimal.

@@ -1,6 +1,6 @@
 //! What hosts and masters exchange below `/tepui/v1/hosts`, and the text of a join token.
 
-use super::{Authority, Host, HostComponent, Role, component_names};
+use super::{Authority, Host, HostComponent, Role, component_names, settings::Settings};
 use crate::teams::secrets;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -73,6 +73,57 @@ pub struct Report {
     pub time: f64,
     /// Why it could not store its last files.
     pub problem: Option<String>,
+    /// The state of its servers. Releases before 0.3.0 send none.
+    pub servers: Option<ServerStatus>,
+}
+
+/// Whether a host's servers run the installed release with the cluster's settings.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ServerStatus {
+    /// The installed release, as `--version` prints it.
+    pub release: String,
+    /// The servers whose program or settings have changed since they started.
+    pub outdated: BTreeSet<Role>,
+    /// The servers that have failed, or are still trying to start.
+    pub failing: BTreeSet<Role>,
+    /// The [digest](super::settings::digest) of the settings that it has last received.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub settings_digest: String,
+    /// The cluster's settings for which it has a value of its own.
+    pub overridden: BTreeSet<String>,
+    /// The last restart that it was asked for.
+    pub restart: Option<RestartProgress>,
+}
+
+/// An operator's request that a host restart some of its servers, if they are outdated.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestartRequest {
+    /// A random number. A host acts once on a request, however often it gets it.
+    pub id: u32,
+    /// The servers.
+    pub servers: BTreeSet<Role>,
+}
+
+/// What has become of a [`RestartRequest`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestartProgress {
+    /// The request's ID.
+    pub id: u32,
+    /// How far it is.
+    pub state: RestartState,
+}
+
+/// How far a restart is.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum RestartState {
+    /// The host is at it.
+    Running,
+    /// The servers run again.
+    Done,
+    /// It has stopped for this reason.
+    Failed(String),
 }
 
 /// A host's request to become a member.
@@ -114,6 +165,11 @@ pub struct HostFiles {
     pub authority: Option<Authority>,
     /// When to ask again.
     pub poll_seconds: u64,
+    /// The cluster's settings for its servers. `None` from a leader before 0.3.0, which also
+    /// ignores [`Report::servers`].
+    pub settings: Option<Settings>,
+    /// A restart that an operator waits for.
+    pub restart: Option<RestartRequest>,
 }
 
 /// The response to a [`JoinRequest`].

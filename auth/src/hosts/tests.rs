@@ -293,3 +293,46 @@ fn stored_hosts_stay_readable() {
     let read = Directory::from_stored(Some(stored.as_bytes()), BTreeSet::new());
     assert_eq!(read.hosts, cluster().hosts);
 }
+
+fn set(directory: &Directory, name: &str, value: Option<&str>) -> Result<Directory, String> {
+    let values = [(name.to_owned(), value.map(str::to_owned))];
+    apply(directory, HostChange::SetSettings(values.into()))
+}
+
+#[test]
+fn settings_are_stored_only_when_set_and_stay_readable() {
+    let stored = |directory: &Directory| String::from_utf8(directory.to_stored()).unwrap();
+    let changed = set(&cluster(), "lb.vip", Some("10.0.0.100/24")).unwrap();
+    assert!(stored(&changed).contains(r#""settings":{"lb.vip":"10.0.0.100/24"}"#));
+    let read = Directory::from_stored(Some(&changed.to_stored()), BTreeSet::new());
+    assert_eq!(read.hosts, changed.hosts);
+    assert!(!stored(&set(&changed, "lb.vip", None).unwrap()).contains("settings"));
+}
+
+#[test]
+fn a_host_gets_only_the_settings_of_its_servers() {
+    let directory = set(&cluster(), "chronos.mail_password", Some("secret")).unwrap();
+    let directory = set(&directory, "agent.gc_delay", Some("1days")).unwrap();
+    let settings = directory.hosts.settings_of(&host(2, &[Agent, Balancer]));
+    assert!(settings.keys().eq(["agent.gc_delay"]));
+    assert!(!directory.copy_for(Recipient::Agent).contains("secret\""));
+}
+
+#[test]
+fn invalid_settings_are_refused_by_name() {
+    let long = "x".repeat(40_000);
+    for (name, value, reason) in [
+        ("agent.../x", Some("1"), "expected SERVER.FLAG"),
+        ("peer.port", Some("1"), "expected SERVER.FLAG"),
+        ("master.RAFT_PORT", Some("1"), "cannot be changed"),
+        ("agent.attributes", Some("rack:r1"), "describes one host"),
+        ("agent.domain", Some("{}"), "describes one host"),
+        ("lb.group", Some("a\"\nX=y"), "/etc/default/tepui-lb"),
+        ("master.cluster", Some(long.as_str()), "would exceed"),
+        ("master.cluster", None, "no such setting"),
+    ] {
+        let error = set(&cluster(), name, value).unwrap_err();
+        assert!(error.contains(reason), "{name}: {error}");
+    }
+    assert!(set(&cluster(), "dns.domain", Some("cluster")).is_ok());
+}

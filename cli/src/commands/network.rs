@@ -14,7 +14,7 @@ use tepui_operator_api::{Api, text};
 use tokio::time::{Instant, sleep};
 
 pub(crate) const PATH: &str = "/tepui/v1/networks";
-const UPDATE_PATH: &str = "/tepui/v1/networks/update";
+pub(crate) const UPDATE_PATH: &str = "/tepui/v1/networks/update";
 /// How long `create` waits for the agents' reports.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -122,7 +122,7 @@ pub(crate) async fn run(context: &Context, options: NetworkOptions) -> Result<Ex
     Ok(ExitCode::SUCCESS)
 }
 
-fn summary(network: &Value) -> String {
+pub(crate) fn summary(network: &Value) -> String {
     let (name, subnet) = (text(network, "name"), text(network, "subnet"));
     format!(
         "{name} ({subnet}) is ready on {}; its traffic is not encrypted",
@@ -144,9 +144,15 @@ async fn create(context: &Context, api: &Api, options: CreateOptions) -> Result<
     )?;
     let new = json!({"name": name, "subnet": subnet, "host_prefix": host_prefix, "mtu": mtu});
     api.post(UPDATE_PATH, &json!({ "create": new })).await?;
+    let network = wait_for_agents(api, &name).await?;
+    output::print_result(context, &network, &summary(&network))
+}
+
+/// Returns a network once the agents have reported on it, and warns if one is not on it.
+pub(crate) async fn wait_for_agents(api: &Api, name: &str) -> Result<Value> {
     let deadline = Instant::now() + JOIN_TIMEOUT;
     let network = loop {
-        let network = api.master(PATH, &[("name", &name)]).await?;
+        let network = api.master(PATH, &[("name", name)]).await?;
         if network["pending"] == 0 || Instant::now() >= deadline {
             break network;
         }
@@ -155,8 +161,8 @@ async fn create(context: &Context, api: &Api, options: CreateOptions) -> Result<
     if let Some(problem) = network["problem"].as_str() {
         let problem = problem.replace(char::is_control, " ");
         eprintln!(
-            "tepui: warning: an agent is not on it: {problem}; see `tepui network show {name}`"
+            "tepui: warning: an agent is not on the network: {problem}; see `tepui network show {name}`"
         );
     }
-    output::print_result(context, &network, &summary(&network))
+    Ok(network)
 }

@@ -108,7 +108,7 @@ async fn print_warnings(client: &MarathonClient, name: &str) {
     if features.is_some_and(|it| !it.contains(&json!("secrets"))) {
         eprintln!(
             "tepui: warning: services cannot use secrets until tepui-marathon is started with \
-             --enable_features secrets"
+             --enable_features secrets; after `tepui init`, see `tepui host settings defaults`"
         );
     }
     for app in apps.unwrap_or_default() {

@@ -82,7 +82,8 @@ pub struct KeepalivedOptions {
 /// An address with its prefix length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VirtualIp {
-    pub(crate) address: IpAddr,
+    /// The address.
+    pub address: IpAddr,
     prefix: u8,
 }
 

@@ -108,7 +108,7 @@ fn default_name(options: &Options) -> String {
 }
 
 /// Returns the URL of the statistics port, without a path.
-fn stats_url(options: &Options) -> String {
+pub fn stats_url(options: &Options) -> String {
     let ip: IpAddr = match options.bind {
         IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
         IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),

@@ -1,10 +1,14 @@
 //! What the hosts have last told this leader, and the problems that follow from it.
 
-use super::{context::AppContext, hosts};
+use super::{context::AppContext, host_servers, hosts};
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, net::SocketAddr};
 use tepui_service::{
-    auth::hosts::{Host, Hosts, protocol::Report},
+    auth::hosts::{
+        Host, Hosts,
+        protocol::{Report, RestartProgress, RestartState},
+        settings::FlagName,
+    },
     observability::{health::Finding, metrics::Metrics, system},
 };
 
@@ -18,16 +22,52 @@ const RELOAD_SECS: f64 = 15.0;
 const MAX_PROBLEM_CHARS: usize = 200;
 /// The most hosts that are named for one kind of problem.
 const MAX_NAMED: usize = 3;
+/// The most overridden settings that are kept of one host.
+const MAX_OVERRIDDEN: usize = 20;
 
-/// The last report of each host, and when it arrived.
+/// What the leader keeps of the hosts in memory.
 #[derive(Debug, Default)]
-pub(crate) struct HostReports(Mutex<BTreeMap<String, (Report, f64)>>);
+pub(crate) struct HostReports {
+    /// The last report of each host, and when it arrived.
+    reports: Mutex<BTreeMap<String, (Report, f64)>>,
+    pub(super) restarts: host_servers::RestartRequests,
+}
 
 impl HostReports {
     pub(super) fn record(&self, id: &str, mut report: Report, now: f64) {
-        let shorten = |it: String| it.chars().take(MAX_PROBLEM_CHARS).collect();
-        report.problem = report.problem.map(shorten);
-        self.0.lock().insert(id.to_owned(), (report, now));
+        let shorten = |text: &mut String| *text = text.chars().take(MAX_PROBLEM_CHARS).collect();
+        report.problem.iter_mut().for_each(shorten);
+        if let Some(servers) = &mut report.servers {
+            shorten(&mut servers.release);
+            shorten(&mut servers.settings_digest);
+            let names = std::mem::take(&mut servers.overridden).into_iter();
+            let names = names.filter(|name| name.parse::<FlagName>().is_ok());
+            servers.overridden = names.take(MAX_OVERRIDDEN).collect();
+            if let Some(RestartProgress {
+                state: RestartState::Failed(reason),
+                ..
+            }) = &mut servers.restart
+            {
+                shorten(reason);
+            }
+        }
+        self.reports.lock().insert(id.to_owned(), (report, now));
+    }
+}
+
+/// Returns a host's last report to this leader in its term, and its age in seconds.
+pub(super) fn last(app: &AppContext, id: &str) -> Option<(Report, f64)> {
+    let (report, at) = app.host_reports.reports.lock().get(id)?.clone();
+    (at >= app.shared.status().elected_time).then(|| (report, system::now() - at))
+}
+
+/// Lists the first few of some names.
+pub(super) fn name_some(mut names: Vec<&str>) -> String {
+    names.sort_unstable();
+    let first = names[..names.len().min(MAX_NAMED)].join(", ");
+    match names.len().saturating_sub(MAX_NAMED) {
+        0 => first,
+        others => format!("{first} and {others} more"),
     }
 }
 
@@ -80,7 +120,7 @@ pub(super) fn poll_seconds(hosts: &Hosts) -> u64 {
 /// Returns the state of each member, in the order of their IDs.
 pub(super) fn states(app: &AppContext, hosts: &Hosts) -> Vec<HostState> {
     let (elected, now) = (app.shared.status().elected_time, system::now());
-    let mut reports = app.host_reports.0.lock();
+    let mut reports = app.host_reports.reports.lock();
     reports.retain(|id, _| hosts.members.contains_key(id));
     let state = |id| HostState::of(hosts, reports.get(id), elected, now);
     hosts.members.keys().map(state).collect()
@@ -123,23 +163,22 @@ pub(super) fn findings(app: &AppContext) -> Vec<Finding> {
             }
             _ => {}
         }
-        if let Some((report, at)) = app.host_reports.0.lock().get(id) {
+        if let Some((report, at)) = app.host_reports.reports.lock().get(id) {
             clocks.extend(Finding::clock(&format!("host {name}"), report.time - at));
         }
     }
-    silent.sort_unstable();
     let silent = (!silent.is_empty()).then(|| {
-        let mut names = silent[..silent.len().min(MAX_NAMED)].join(", ");
-        if silent.len() > MAX_NAMED {
-            names += &format!(" and {} more", silent.len() - MAX_NAMED);
-        }
+        let names = name_some(silent);
         Finding::warning(
             "certificates",
             format!("certificates are not renewed on silent hosts: {names}"),
             "start the host and its unit tepui-host, or remove it with `tepui host remove`",
         )
     });
-    let others = [failing, clocks, left].into_iter();
+    let reports = hosts.members.iter();
+    let reports = reports.filter_map(|(id, host)| Some((host, last(app, id)?.0.servers)));
+    let servers = host_servers::findings(&hosts, reports);
+    let others = [failing, clocks, left, servers].into_iter();
     let others = others.flat_map(|it| it.into_iter().take(MAX_NAMED));
     silent.into_iter().chain(others).collect()
 }

@@ -1,18 +1,30 @@
 //! Handlers of `/tepui/v1/hosts`: operators list and change the hosts, and hosts join and renew their
 //! certificates.
 
-use crate::api::{context::AppContext, host_reports, post_handlers, teams};
+use crate::{
+    api::{context::AppContext, host_reports, post_handlers, teams},
+    config::supported_cluster_version,
+};
 use axum::response::Response;
 use http::StatusCode;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
-use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    sync::Arc,
+    time::Duration,
+};
 use tepui_master_machine::model::log::AgentState;
 use tepui_service::{
     auth::{
         hosts::{
             Authority, Host, HostChange, HostComponent, Hosts, Role, id_of,
-            protocol::{HostFiles, JoinRequest, Joined, NOT_INITIALIZED, Renewal, TokenClaims},
+            protocol::{
+                HostFiles, JoinRequest, Joined, NOT_INITIALIZED, Renewal, RestartRequest,
+                TokenClaims,
+            },
+            settings,
         },
         teams::Change,
     },
@@ -56,6 +68,18 @@ enum Update {
         certificate_seconds: Option<u64>,
     },
     FinishRotation {},
+    SetSettings {
+        values: BTreeMap<String, Option<String>>,
+    },
+}
+
+/// An operator's request for a restart.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Restart {
+    /// The host's ID.
+    host: String,
+    request: RestartRequest,
 }
 
 /// The autoscaler's change.
@@ -123,6 +147,15 @@ pub(super) async fn handle_list(
     let members = members.into_iter().map(|((id, host), state)| {
         let mut row = json!(host);
         (row["id"], row["state"]) = (json!(id), json!(state.name()));
+        if let Some((mut report, age)) = host_reports::last(&app, id) {
+            if let Some(servers) = &mut report.servers {
+                // A viewer could guess a password from it.
+                let digest = std::mem::take(&mut servers.settings_digest);
+                let is_pending = digest != settings::digest(&hosts.settings_of(host));
+                row["settings_pending"] = json!(is_pending);
+            }
+            (row["servers"], row["report_age_seconds"]) = (json!(report.servers), json!(age));
+        }
         row
     });
     let tokens = hosts.tokens.iter().map(|(id, token)| {
@@ -142,11 +175,45 @@ pub(super) async fn handle_list(
     });
     let list = json!({
         "ca": ca,
+        "cluster_version": app.replica.get().map(|replica| replica.cluster_version()),
+        "supported_cluster_version": supported_cluster_version(),
         "hosts": Vec::from_iter(members),
         "tokens": Vec::from_iter(tokens),
         "findings": Vec::from_iter(findings),
     });
     Ok(ResponseOptions::from_request(parts).json(list.to_string()))
+}
+
+/// Handles `GET /tepui/v1/hosts/settings`. Their values may be passwords, so the list has none.
+pub(super) async fn handle_settings(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let parts = &request.parts;
+    app.redirect_if_follower(parts).await?;
+    respond::check_method(&parts.method, "GET")?;
+    let hosts = current(&app);
+    authority_of(&hosts)?;
+    let response = json!({"settings": hosts.settings});
+    Ok(ResponseOptions::from_request(parts).json(response.to_string()))
+}
+
+/// Handles `POST /tepui/v1/hosts/restart`, which the operator repeats until the host's `servers` in
+/// the response show the outcome. So a new leader needs to know nothing of it.
+pub(super) async fn handle_restart(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let (client, Restart { host: id, request }, options) = read(&app, request).await?;
+    let hosts = current(&app);
+    let unknown = || ApiError::bad_request("host: there is no such host; see `tepui host list`");
+    let host = hosts.members.get(&id).ok_or_else(unknown)?;
+    let what = format!("RESTART of {:?} on host {:?}", request.servers, host.name);
+    if app.host_reports.restarts.put(&id, request, system::now()) {
+        audit::record(&client, what, Ok(()));
+    }
+    let servers = host_reports::last(&app, &id).and_then(|(report, _)| report.servers);
+    Ok(options.json(json!({"servers": servers}).to_string()))
 }
 
 /// Handles `POST /tepui/v1/hosts/update`. The response has the text of a new token.
@@ -197,6 +264,7 @@ pub(super) async fn handle_update(
         Update::FinishRotation {} => HostChange::FinishRotation {
             generation: authority_of(&hosts)?.generation,
         },
+        Update::SetSettings { values } => HostChange::SetSettings(values),
     };
     submit(&app, &client, change).await?;
     Ok(options.json(response.to_string()))
@@ -269,6 +337,8 @@ fn files_for(
         issued: issued.transpose().map_err(invalid)?,
         authority: host.is_master().then(|| authority.clone()),
         poll_seconds: host_reports::poll_seconds(hosts),
+        settings: Some(hosts.settings_of(host)),
+        restart: app.host_reports.restarts.get(id, now),
     })
 }
 
@@ -313,7 +383,7 @@ async fn join(
     let host = hosts.admit(&token, &id, request.host.clone(), system::now() as u64);
     let host = host.map_err(forbidden)?;
     if request.cluster_id.is_some_and(|it| it != cluster_id(app)) {
-        let message = "this host belongs to another cluster: run `tepui host remove` there first";
+        let message = "this host belongs to another cluster: run `tepui host remove` there, or `tepui host reset` on this host";
         return Err(forbidden(message));
     }
     // The address goes into certificates, so a host must show that it has it.

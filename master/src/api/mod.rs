@@ -24,6 +24,7 @@ pub(crate) mod gateway;
 mod get_handlers;
 pub(crate) mod grpc;
 mod host_reports;
+mod host_servers;
 pub(crate) mod hosts;
 mod listing;
 pub(crate) mod members;
@@ -289,6 +290,16 @@ fn routes() -> RouteTable<AppContext> {
             "tepui/v1/hosts/nodes",
             Restricted(ReadWrite, Global(MarkAgentsGone)),
             hosts::handle_nodes,
+        ),
+        Route::call(
+            "tepui/v1/hosts/restart",
+            MANAGE_MASTERS_ACCESS,
+            hosts::handle_restart,
+        ),
+        Route::call(
+            "tepui/v1/hosts/settings",
+            MANAGE_MASTERS_ACCESS,
+            hosts::handle_settings,
         ),
         Route::call(
             "tepui/v1/hosts/update",

@@ -73,12 +73,55 @@ pub fn detect_own_ip(peers: &[String]) -> Option<IpAddr> {
             };
             let socket = UdpSocket::bind((any, 0)).ok()?;
             socket.connect(it).ok()?;
-            Some(socket.local_addr().ok()?.ip())
+            Some(stable_address(socket.local_addr().ok()?.ip()))
         })
     };
     let source_ips: Vec<IpAddr> = peers.iter().filter_map(route).collect();
     let non_loopback = source_ips.iter().find(|it| !it.is_loopback());
     non_loopback.or(source_ips.first()).copied()
+}
+
+/// Returns `address`, or the lasting address of its interface and subnet if it is a temporary one
+/// (RFC 8981). The kernel prefers those as the source, and replaces them within days.
+pub fn stable_address(address: IpAddr) -> IpAddr {
+    let IpAddr::V6(own) = address else {
+        return address;
+    };
+    replace_temporary(own, &read_or_empty("/proc/net/if_inet6")).map_or(address, IpAddr::V6)
+}
+
+/// A line of `/proc/net/if_inet6`.
+struct Ipv6Entry<'a> {
+    address: Ipv6Addr,
+    flags: u32,
+    interface: &'a str,
+}
+
+fn replace_temporary(address: Ipv6Addr, table: &str) -> Option<Ipv6Addr> {
+    const TEMPORARY: u32 = 0x01;
+    const DEPRECATED: u32 = 0x20;
+    // Temporary addresses exist only in subnets of this size.
+    const PREFIX_BITS: u32 = 64;
+    let mut entries = table.lines().filter_map(|line| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let [address, _, _, _, flags, interface] = fields[..] else {
+            return None;
+        };
+        Some(Ipv6Entry {
+            address: u128::from_str_radix(address, 16).ok()?.into(),
+            flags: u32::from_str_radix(flags, 16).ok()?,
+            interface,
+        })
+    });
+    let temporary = entries
+        .clone()
+        .find(|entry| entry.address == address && entry.flags & TEMPORARY != 0)?;
+    let stable = entries.find(|entry| {
+        entry.interface == temporary.interface
+            && entry.flags & (TEMPORARY | DEPRECATED) == 0
+            && (entry.address.to_bits() ^ address.to_bits()).leading_zeros() >= PREFIX_BITS
+    })?;
+    Some(stable.address)
 }
 
 /// Returns the host name to advertise when `--hostname` is not set.
@@ -214,6 +257,20 @@ pub fn disable_transparent_huge_pages() {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_temporary_address_gives_way_to_the_stable_one_of_its_subnet() {
+        let table = "fe800000000000000000000000000001 02 40 20 80     eth0
+20010db80000000100000000000000aa 02 40 00 01     eth0
+20010db80000000100000000000000bb 02 40 00 21     eth0
+20010db8000000020000000000000001 02 40 00 00     eth0
+20010db8000000010000000000000002 03 40 00 00     eth1
+20010db8000000010000000000000001 02 40 00 00     eth0
+";
+        let replace = |address: &str| replace_temporary(address.parse().unwrap(), table);
+        assert_eq!(replace("2001:db8:0:1::aa"), "2001:db8:0:1::1".parse().ok());
+        assert_eq!(replace("2001:db8:0:2::1"), None);
+    }
 
     #[test]
     fn computes_average_busy_cpus() {

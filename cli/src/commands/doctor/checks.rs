@@ -9,9 +9,10 @@ use tepui_operator_api::text;
 use tepui_service::observability::health::{self, Finding};
 
 /// The checks, in the order of the report.
-pub(super) const NAMES: [&str; 13] = [
+pub(super) const NAMES: [&str; 14] = [
     "quorum",
     "versions",
+    "settings",
     "clocks",
     "certificates",
     "backups",

@@ -51,7 +51,7 @@ pub(super) fn finding(address: &IpAddr) -> Finding {
         "the DNS server at the public address {address} answers everyone, so others can use it \
          for attacks and list the cluster's names"
     );
-    let remedy = "run `tepui host settings defaults --apply`, or start it with \
-                  --allow_clients=cluster; upgrade its host first if it runs 0.2.0";
+    let remedy = "run `tepui host settings defaults --apply` and `tepui host upgrade`, or start it \
+                  with --allow_clients=cluster; upgrade its host first if it runs 0.2.0";
     Finding::warning("names", problem, remedy)
 }

@@ -5,7 +5,7 @@ use std::{
     fs::{self, File, Permissions},
     io::{ErrorKind, Write as _},
     os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, fchown},
-    path::Path,
+    path::{Path, PathBuf},
     process::Command,
 };
 
@@ -120,6 +120,39 @@ pub(super) fn set_aside(path: &str) -> Result<()> {
         eprintln!("tepui: moved {path} to {new_path}");
     }
     Ok(())
+}
+
+/// Returns the entries of a directory, or none if it cannot be read.
+pub(super) fn entries(dir: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    entries.map(|entry| entry.path()).collect()
+}
+
+/// Returns a path, and what [`set_aside`] has made of it.
+pub(super) fn with_old_copies(path: &str) -> Vec<PathBuf> {
+    let prefix = format!("{path}.old-");
+    let mut paths = Path::new(path).parent().map(entries).unwrap_or_default();
+    paths.retain(|copy| copy.to_string_lossy().starts_with(&prefix));
+    paths.push(path.into());
+    paths
+}
+
+/// Deletes a file or a directory, if it exists. A mount point is only emptied.
+pub(super) fn remove(path: &Path) -> Result<()> {
+    let removed = fs::symlink_metadata(path).and_then(|found| {
+        if found.is_dir() {
+            fs::remove_dir_all(path)
+        } else {
+            fs::remove_file(path)
+        }
+    });
+    match removed {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        Err(error) if error.kind() == ErrorKind::ResourceBusy => {
+            entries(path).iter().try_for_each(|entry| remove(entry))
+        }
+        removed => removed.with_context(|| format!("cannot delete {}", path.display())),
+    }
 }
 
 /// Returns 256 random bits in hexadecimal.

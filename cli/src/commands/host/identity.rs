@@ -47,7 +47,7 @@ pub(super) fn lock() -> Result<File> {
     Ok(file)
 }
 
-fn read_json<T: serde::de::DeserializeOwned>(name: &str) -> Result<Option<T>> {
+pub(super) fn read_json<T: serde::de::DeserializeOwned>(name: &str) -> Result<Option<T>> {
     let path = identity_file(name, "json");
     let parsed = files::read(&path)?.map(|it| serde_json::from_str(&it));
     parsed
@@ -55,7 +55,7 @@ fn read_json<T: serde::de::DeserializeOwned>(name: &str) -> Result<Option<T>> {
         .with_context(|| format!("{path} is damaged"))
 }
 
-fn write_json(name: &str, value: &impl Serialize) -> Result<()> {
+pub(super) fn write_json(name: &str, value: &impl Serialize) -> Result<()> {
     let (path, text) = (identity_file(name, "json"), serde_json::to_string(value)?);
     files::write(&path, &text, Readers::Root).map(drop)
 }
@@ -162,6 +162,7 @@ impl Identity {
                 },
                 time: time_format::now(),
                 problem,
+                servers: None,
             },
         })
     }

@@ -1,15 +1,18 @@
 //! `tepui init`: starts the first host of a new cluster, or of a restored one.
 
 use super::{
+    address, defaults,
     files::{self, Readers},
+    firewall,
     identity::{self, Identity, MASTER_PORT},
-    renewal,
+    renewal, servers, settings,
     setup::{self, SetupOptions, wait_for},
     token,
     units::{self, CHRONOS, MARATHON, MASTER},
 };
 use crate::{
     Context,
+    commands::{network, rows},
     confirm::{self, Impact},
     exit_code::FailureKind,
     output, time_format,
@@ -23,10 +26,8 @@ use std::{
     time::Duration,
 };
 use tepui_operator_api::{Api, list, text};
-use tepui_service::auth::hosts::{Authority, HostComponent, Role};
+use tepui_service::auth::hosts::{Authority, HostComponent, Role, settings::Settings};
 
-/// An unassigned documentation address, which selects the default route. Nothing is sent to it.
-const DEFAULT_ROUTE_PROBE: &str = "192.0.2.1:9";
 const TEAMS_UPDATE: &str = "/tepui/v1/teams/update";
 const PASSWORD_CHARS: usize = 24;
 
@@ -71,13 +72,22 @@ pub(crate) async fn run(context: &Context, options: InitOptions) -> Result<ExitC
     let components = options.setup.components_or(all);
     ensure!(
         member.is_none_or(|it| it.host.is_master()) || options.restore.is_some(),
-        "this host has joined a cluster already; to start a new one, run `tepui host remove` first"
+        "this host has joined a cluster already; to start a new one, run `tepui host reset` first"
     );
-    let mut identity = options
-        .setup
-        .check_host(&components, &[DEFAULT_ROUTE_PROBE.to_owned()])?;
+    let probes = address::DEFAULT_ROUTE_PROBES.map(str::to_owned);
+    let mut identity = options.setup.check_host(&components, &probes)?;
     let message = "--components: the first host must run a master";
     ensure!(identity.host.is_master(), FailureKind::Usage.error(message));
+    if identity.cluster_id.is_none() && !options.setup.has_address() {
+        address::warn_if_public(identity.host.address);
+    }
+    let is_new = identity.cluster_id.is_none() && options.restore.is_none();
+    let mut settings = if is_new {
+        defaults::settings()
+    } else {
+        Settings::new()
+    };
+    settings.extend(options.setup.shareable_flags());
 
     let lock = identity::lock()?;
     let own = [identity.address(MASTER_PORT)];
@@ -100,18 +110,52 @@ pub(crate) async fn run(context: &Context, options: InitOptions) -> Result<ExitC
     let new_key = || Ok(files::random_secret() + "\n");
     files::read_or_create(files::ENCRYPTION_KEYS, Readers::Unit(MASTER.name), new_key)?;
     identity.issue_locally(&authority)?;
-    options.setup.configure(&identity.host)?;
+    let first_settings = is_new.then_some(&settings);
+    options.setup.configure(&identity.host, first_settings)?;
+    firewall::warn(&identity.host);
     setup::start(&[MASTER])?;
     register(&identity, &authority).await?;
-    renewal::renew_once(&mut identity, None).await?;
+    let api = identity::operator_context(&own, None).api()?;
+    if is_new {
+        settings::store(&api, &settings).await?;
+        if let Err(error) = defaults::create_network(&api, &[identity.host.address]).await {
+            eprintln!("tepui: warning: the cluster has no virtual network: {error:#}");
+        }
+    } else {
+        share_flags(&api, &settings).await?;
+    }
+    // This gives the host its cluster's ID, so the steps above are repeated until it has succeeded.
+    renewal::renew_once(&mut identity, None, None).await?;
     drop(lock);
 
-    setup::start(&units::of(&identity.host)[1..])?;
+    setup::start(&units::of(&identity.host))?;
     setup::finish(&identity.host)?;
-    let api = identity::operator_context(&own, None).api()?;
     wait_until_ready(&api, &identity).await?;
+    if is_new && defaults::find_network(&api).await?.is_some() {
+        let network = network::wait_for_agents(&api, defaults::NETWORK).await?;
+        eprintln!("tepui: the virtual network {}", network::summary(&network));
+    }
     print_summary(context, &api, &own[0]).await?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Makes the flags of a repeated command settings of the cluster, and says what the other hosts need.
+async fn share_flags(api: &Api, flags: &Settings) -> Result<()> {
+    if flags.is_empty() {
+        return Ok(());
+    }
+    let names: Vec<&str> = flags.keys().map(String::as_str).collect();
+    let names = names.join(", ");
+    match settings::store(api, flags).await {
+        Ok(true) if rows(&super::fetch(api).await?, "hosts").len() > 1 => {
+            eprintln!(
+                "tepui: this host uses {names} now; for the others, run `tepui host upgrade`"
+            );
+        }
+        Ok(_) => {}
+        Err(error) => eprintln!("tepui: warning: only this host uses {names}: {error:#}"),
+    }
+    Ok(())
 }
 
 /// Replaces the master's state with a backup, and returns the CAs to go on with.
@@ -136,7 +180,8 @@ fn restore(
             .cluster_id
             .as_ref()
             .is_none_or(|it| *it == cluster_id),
-        "--restore: the backup is of cluster {cluster_id}, and this host belongs to another"
+        "--restore: the backup is of cluster {cluster_id}, and this host belongs to another; run \
+         `tepui host reset` first"
     );
     let masters = identity::read_masters()?;
     let others = masters
@@ -158,7 +203,7 @@ fn restore(
     }
 
     units::systemctl("stop", &[MASTER.name])?;
-    setup::mark_outdated(&[MARATHON, CHRONOS])?;
+    servers::mark_outdated(&[MARATHON, CHRONOS])?;
     // Hosts no longer trust a CA that was replaced after the backup.
     let newer = identity::read_authority()?.filter(|it| it.generation > restored.generation);
     let authority = newer.unwrap_or(restored);
@@ -219,27 +264,11 @@ async fn set_first_password(api: &Api) -> Result<Option<String>> {
 }
 
 async fn wait_until_ready(api: &Api, identity: &Identity) -> Result<()> {
-    for (unit, path) in [
-        (MARATHON, "/v2/deployments"),
-        (CHRONOS, "/v1/scheduler/jobs"),
-    ] {
-        let scheduler = api.service(unit.role.name());
-        let answers = async || Ok(Some(scheduler.master(path, &[]).await?));
-        wait_for("the scheduler", unit.name, answers).await?;
+    for unit in [MARATHON, CHRONOS] {
+        setup::wait_for_scheduler(api, unit).await?;
     }
     if identity.host.components.contains(&HostComponent::Agent) {
-        let is_registered = async || {
-            let agents = super::remove::agents_at(api, identity.host.address).await?;
-            // A backup can list an earlier agent at this address.
-            let is_away = |it| {
-                matches!(
-                    text(it, "state"),
-                    "recovering" | "disconnected" | "unreachable"
-                )
-            };
-            Ok(agents.iter().any(|it| !is_away(it)).then_some(()))
-        };
-        wait_for("the agent", "tepui-agent", is_registered).await?;
+        setup::wait_for_agent(api, &identity.host).await?;
     }
     Ok(())
 }

@@ -2,7 +2,9 @@
 
 use super::{
     files::{self, Readers},
+    firewall,
     identity::{self, Identity},
+    servers,
     setup::{self, SetupOptions, wait_for},
     units::{self, CHRONOS, MARATHON, MASTER},
 };
@@ -71,7 +73,8 @@ impl Applicant {
                 Err(error) => {
                     failure = anyhow!(error.without_url()).context(format!(
                         "{master} is not reachable as a master of the token's cluster: check the \
-                         address, the token and this host's clock"
+                         address, the token, this host's clock, and that the master's firewall admits \
+                         this host; `tepui init` there prints the commands that open it"
                     ));
                     continue;
                 }
@@ -140,15 +143,24 @@ pub(crate) async fn run(context: &Context, options: JoinOptions) -> Result<ExitC
             if files::read(files::ENCRYPTION_KEYS)?.is_some_and(|it| it != keys) {
                 files::set_aside(files::ENCRYPTION_KEYS)?;
             }
-            setup::mark_outdated(&[MARATHON, CHRONOS])?;
+            servers::mark_outdated(&[MARATHON, CHRONOS])?;
         }
         files::read_or_create(files::ENCRYPTION_KEYS, Readers::Unit(MASTER.name), || {
             Ok(keys)
         })?;
     }
     identity.store(&joined.files)?;
-    options.setup.configure(&identity.host)?;
+    let settings = joined.files.settings.as_ref();
+    options.setup.configure(&identity.host, settings)?;
     drop(lock);
+    firewall::warn(&identity.host);
+    for (name, value) in options.setup.shareable_flags() {
+        if settings.and_then(|settings| settings.get(&name)) != Some(&value) {
+            eprintln!(
+                "tepui: only this host gets {name}; `tepui host settings set` gives it to all"
+            );
+        }
+    }
 
     setup::start(&units::of(&identity.host))?;
     setup::finish(&identity.host)?;
@@ -179,7 +191,12 @@ async fn wait_until_ready(
                     && it["connected"] == true
             }))
         };
-        wait_for("this master to vote", MASTER.name, votes).await?;
+        wait_for(
+            "this master to vote, for which all masters' firewalls must admit port 5052",
+            MASTER.name,
+            votes,
+        )
+        .await?;
     }
     if identity.host.components.contains(&HostComponent::Agent) {
         let is_registered = async || Ok(applicant.send(identity).await?.has_agent.then_some(()));

@@ -2,18 +2,30 @@
 //! certificates.
 //!
 //! `setup` has what `init` and `join` share. A host's secret, keys and certificates are in
-//! `identity`, and the configuration of its systemd units in `units`. `renewal` is the daemon.
+//! `identity`, and the configuration of its systemd units in `units` and `config`. `renewal` is the
+//! daemon, which also writes the cluster's settings (`applied`) and restarts `servers` for `upgrade`.
 
+mod address;
+mod applied;
+mod config;
+mod defaults;
 mod files;
+mod firewall;
 mod identity;
 mod init;
 mod join;
+mod mailbox;
 mod remove;
 mod renewal;
+mod reset;
+mod servers;
+mod settings;
 mod setup;
 mod token;
 mod units;
+mod upgrade;
 
+pub(crate) use defaults::arguments_of as default_arguments;
 pub(crate) use init::{InitOptions, run as init};
 pub(crate) use join::{JoinOptions, run as join};
 pub(crate) use renewal::run as renew;
@@ -46,22 +58,33 @@ impl HostOptions {
     pub(crate) fn is_daemon(&self) -> bool {
         matches!(self.command, HostCommand::Renew)
     }
+
+    /// Returns whether the command acts on this host alone, and contacts no cluster.
+    pub(crate) fn is_offline(&self) -> bool {
+        matches!(self.command, HostCommand::Reset(_))
+    }
 }
 
 #[derive(Debug, Subcommand)]
 enum HostCommand {
-    /// List the hosts that have joined, and the state of their certificates
+    /// List the hosts that have joined, their certificates' state and their outdated servers
     #[command(visible_alias = "ls")]
     List,
     /// Drain a host's agent, remove its master, and end its identity
     #[command(visible_alias = "rm")]
     Remove(remove::RemoveOptions),
+    /// Return this host to its state before `init` or `join`, without a cluster; volumes stay
+    Reset(reset::ResetOptions),
+    /// Show and change the flags that all hosts' servers get
+    Settings(settings::SettingsOptions),
+    /// Restart the servers that have a new release or new settings, one host at a time
+    Upgrade(upgrade::UpgradeOptions),
     /// Manage the tokens with which hosts join
     #[command(subcommand)]
     Token(token::TokenCommand),
     /// Replace the cluster's CAs and all certificates, without an interruption
     RotateCa(RotateOptions),
-    /// Keep this host's certificates and list of masters current; the unit tepui-host runs this
+    /// Keep this host's certificates, settings and list of masters current; the unit tepui-host runs this
     Renew,
 }
 
@@ -83,15 +106,24 @@ struct RotateOptions {
     timeout: Duration,
 }
 
-const COLUMNS: [TableColumn; 4] = [
+const COLUMNS: [TableColumn; 6] = [
     ("HOST", |it| text(it, "name").to_owned()),
     ("ADDRESS", |it| text(it, "address").to_owned()),
     ("COMPONENTS", format_components),
     ("CERTIFICATES", |it| text(it, "state").to_owned()),
+    ("INSTALLED", |row| {
+        text(&row["servers"], "release").to_owned()
+    }),
+    ("OUTDATED", |row| join_names(&row["servers"], "outdated")),
 ];
 
 fn format_components(row: &Value) -> String {
-    Vec::from_iter(rows(row, "components").iter().filter_map(Value::as_str)).join(",")
+    join_names(row, "components")
+}
+
+fn join_names(object: &Value, key: &str) -> String {
+    let names = rows(object, key).iter().filter_map(Value::as_str);
+    names.collect::<Vec<_>>().join(",")
 }
 
 fn parse_component(name: &str) -> Result<HostComponent, &'static str> {
@@ -117,14 +149,17 @@ async fn change(api: &Api, kind: &str, fields: Value) -> Result<Value> {
 
 /// Runs a `tepui host` subcommand.
 pub(crate) async fn run(context: &Context, options: HostOptions) -> Result<ExitCode> {
-    let api = context.api()?;
+    let api = || context.api();
     match options.command {
         HostCommand::List => {
-            output::print_table(context, rows(&fetch(&api).await?, "hosts"), &COLUMNS)?;
+            output::print_table(context, rows(&fetch(&api()?).await?, "hosts"), &COLUMNS)?;
         }
-        HostCommand::Remove(options) => remove::run(context, &api, options).await?,
-        HostCommand::Token(command) => token::run(context, &api, command).await?,
-        HostCommand::RotateCa(options) => rotate(context, &api, options).await?,
+        HostCommand::Remove(options) => remove::run(context, &api()?, options).await?,
+        HostCommand::Reset(options) => reset::run(context, &options)?,
+        HostCommand::Settings(options) => settings::run(context, &api()?, options).await?,
+        HostCommand::Upgrade(options) => return upgrade::run(context, &api()?, options).await,
+        HostCommand::Token(command) => token::run(context, &api()?, command).await?,
+        HostCommand::RotateCa(options) => rotate(context, &api()?, options).await?,
         HostCommand::Renew => return renew().await,
     }
     Ok(ExitCode::SUCCESS)

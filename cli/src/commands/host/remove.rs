@@ -48,7 +48,10 @@ pub(super) async fn agents_at(api: &Api, address: IpAddr) -> Result<Vec<Value>> 
 }
 
 pub(super) async fn run(context: &Context, api: &Api, options: RemoveOptions) -> Result<()> {
-    let (hosts, wanted) = (fetch(api).await?, &options.host);
+    let hosts = fetch(api).await.inspect_err(|_| {
+        eprintln!("tepui: if the cluster has ended, run `tepui host reset` on the host instead");
+    })?;
+    let wanted = &options.host;
     let hosts = rows(&hosts, "hosts");
     let row = hosts
         .iter()

@@ -1,8 +1,9 @@
 //! The steps that `tepui init` and `tepui join` share. Each can be repeated.
 
 use super::{
-    files::{self, Readers},
+    address, applied, config, files,
     identity::{self, Identity},
+    servers::{self, mark_outdated},
     units::{self, ExtraFlag, Unit},
 };
 use crate::{contexts, exit_code::FailureKind};
@@ -12,15 +13,16 @@ use std::{
     net::{IpAddr, TcpListener},
     time::Duration,
 };
+use tepui_operator_api::{Api, text};
 use tepui_service::{
-    auth::hosts::{Host, HostComponent, Role},
+    auth::hosts::{Host, HostComponent, Role, settings::Settings},
     http::port_owner,
     observability::system,
 };
 use tokio::time::Instant;
 
 /// The name of root's context on a master's host.
-const CONTEXT_NAME: &str = "tepui-host";
+pub(super) const CONTEXT_NAME: &str = "tepui-host";
 /// Covers the transfer of a large state to a new master.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -40,7 +42,8 @@ pub(super) struct SetupOptions {
     /// Further DNS names and addresses for the master's certificate, such as a virtual IP
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     names: Vec<String>,
-    /// Set a server's flag, such as agent.attributes=rack:r1 or lb.vip=10.0.0.100/24; may be repeated
+    /// Set a server's flag, such as agent.attributes=rack:r1 or lb.vip=10.0.0.100/24; may be repeated.
+    /// `init` makes it a setting of the cluster, unless it describes one host or names a file
     #[arg(long = "flag", value_name = "SERVER.FLAG=VALUE", value_parser = ExtraFlag::parse)]
     flags: Vec<ExtraFlag>,
 }
@@ -56,6 +59,18 @@ impl SetupOptions {
         } else {
             self.components.iter().copied().collect()
         }
+    }
+
+    pub(super) fn has_address(&self) -> bool {
+        self.address.is_some()
+    }
+
+    /// Returns the values of `--flag` that can be settings of the cluster.
+    pub(super) fn shareable_flags(&self) -> Settings {
+        let flags = self.flags.iter().filter(|flag| flag.suits_all_hosts());
+        flags
+            .map(|flag| (flag.setting_name(), flag.value.clone()))
+            .collect()
     }
 
     /// Checks the host, and returns its identity with `components` added. Nothing is saved yet.
@@ -79,12 +94,12 @@ impl SetupOptions {
             .filter(|it| it.held.generation > 0)
             .map(|it| &it.host);
         let address = self.address.or(member.map(|it| it.address));
-        let address = address.or_else(|| system::detect_own_ip(toward));
-        let address = address.or_else(only_own_address);
+        let address = address.or_else(|| address::detect(toward));
         let address = address.context("cannot tell this host's address: pass --address")?;
         if let Some(member) = member.filter(|it| it.address != address) {
             bail!(
-                "--address: this host has joined as {0}; run `tepui host remove {0}` first",
+                "--address: this host has joined as {0}; run `tepui host remove {0}` or `tepui host \
+                 reset` first",
                 member.address
             );
         }
@@ -111,8 +126,8 @@ impl SetupOptions {
             let message = format!("--flag: this host does not run {}", flag.unit.name);
             return Err(FailureKind::Usage.error(message));
         }
-        if let Some(message) = self.flags.iter().find_map(ExtraFlag::name_error) {
-            return Err(FailureKind::Usage.error(message));
+        if let Some(message) = self.flags.iter().find_map(ExtraFlag::server_error) {
+            return Err(FailureKind::Usage.error(format!("--flag {message}")));
         }
         let new = all.into_iter().filter(|it| !running.contains(it));
         let problems = Vec::from_iter(new.flat_map(|it| self.problems(it, address)));
@@ -137,9 +152,9 @@ impl SetupOptions {
         let paths = [unit.config_path(), unit.environment_file()].into_iter();
         let paths: BTreeSet<_> = paths.chain(unit.state_dir().map(str::to_owned)).collect();
         let paths = paths.into_iter().filter(|it| files::exists(it));
-        let mut problems = Vec::from_iter(
-            paths.map(|it| format!("{it} is of another installation: move it away")),
-        );
+        let mut problems = Vec::from_iter(paths.map(|it| {
+            format!("{it} is of another installation: move it away, or run `tepui host reset`")
+        }));
         let is_moved = self
             .flags
             .iter()
@@ -160,7 +175,8 @@ impl SetupOptions {
     }
 
     /// Writes the configuration of the host's units, and marks those whose files have changed.
-    pub(super) fn configure(&self, host: &Host) -> Result<()> {
+    /// `settings` are the cluster's, if they are known; `--flag` overrides them.
+    pub(super) fn configure(&self, host: &Host, settings: Option<&Settings>) -> Result<()> {
         if host.is_master() && !files::exists(files::BACKUPS) {
             files::create_dir("/var/lib/tepui".as_ref())?;
             let user = units::MASTER.name;
@@ -169,46 +185,42 @@ impl SetupOptions {
                 &["-d", "-m", "700", "-o", user, "-g", user, files::BACKUPS],
             )?;
         }
+        let shared = settings.into_iter().flatten();
+        let shared =
+            shared.filter_map(|(name, value)| ExtraFlag::parse(&format!("{name}={value}")).ok());
+        let all_flags: Vec<ExtraFlag> = shared.chain(self.flags.iter().cloned()).collect();
         for unit in units::of(host) {
-            if unit.configure(host, &self.flags)? {
+            if unit.configure(host, &all_flags)? {
                 mark_outdated(&[unit])?;
             }
         }
-        Ok(())
+        if let Some(settings) = settings {
+            applied::apply(host, settings)?;
+        }
+        self.flags.iter().try_for_each(set_flag)
     }
 }
 
-/// Returns the address of a host that has no default route, if it has only one.
-fn only_own_address() -> Option<IpAddr> {
-    let listed = files::run("hostname", &["-I"]).ok()?;
-    let [address] = Vec::from_iter(listed.split_whitespace())[..] else {
-        return None;
-    };
-    address.parse().ok()
+fn set_flag(ExtraFlag { unit, name, value }: &ExtraFlag) -> Result<()> {
+    let is_set = || anyhow::Ok(config::read(*unit, name)?.as_ref() == Some(value));
+    if !is_set()? {
+        mark_outdated(&[*unit])?;
+        config::write(*unit, name, Some(value))?;
+    }
+    ensure!(
+        is_set()?,
+        "--flag: {} or a switch in {} overrides {name}; remove that",
+        unit.environment_file(),
+        unit.config_path()
+    );
+    Ok(())
 }
 
-fn restart_marker(unit: &Unit) -> String {
-    format!("/run/{}.outdated", unit.name)
-}
-
-/// Makes [`start`] restart these units, also in a later attempt.
-pub(super) fn mark_outdated(units: &[Unit]) -> Result<()> {
-    let mark = |it| files::write(&restart_marker(it), "", Readers::Root).map(drop);
-    units.iter().try_for_each(mark)
-}
-
-/// Starts units now and at each boot.
+/// Starts units now and at each boot, and restarts those that have been marked.
 pub(super) fn start(wanted: &[Unit]) -> Result<()> {
-    let names = |units: &[Unit]| Vec::from_iter(units.iter().map(|it| it.name));
-    let outdated = wanted
-        .iter()
-        .filter(|it| files::exists(&restart_marker(it)));
-    let outdated = Vec::from_iter(outdated.copied());
+    let names = |units: &[Unit]| units.iter().map(|unit| unit.name).collect::<Vec<_>>();
     units::systemctl("enable", &names(wanted))?;
-    units::systemctl("restart", &names(&outdated))?;
-    outdated
-        .iter()
-        .try_for_each(|it| std::fs::remove_file(restart_marker(it)))?;
+    units::systemctl("restart", &names(&servers::with_new_settings(wanted)?))?;
     units::systemctl("start", &names(wanted))
 }
 
@@ -244,6 +256,36 @@ pub(super) fn mark_if_masters_are_new(host: &Host, masters: &[String]) -> Result
     } else {
         mark_outdated(&units::of(host))
     }
+}
+
+/// Waits until the leading process of a scheduler responds.
+pub(super) async fn wait_for_scheduler(api: &Api, unit: Unit) -> Result<()> {
+    let path = match unit.role {
+        Role::Marathon => "/v2/deployments",
+        _ => "/v1/scheduler/jobs",
+    };
+    let scheduler = api.service(unit.role.name());
+    let answers = async || Ok(Some(scheduler.master(path, &[]).await?));
+    wait_for("the scheduler", unit.name, answers)
+        .await
+        .map(drop)
+}
+
+/// Waits until a host's agent is connected to the leader.
+pub(super) async fn wait_for_agent(api: &Api, host: &Host) -> Result<()> {
+    let is_registered = async || {
+        let agents = super::remove::agents_at(api, host.address).await?;
+        // A backup can list an earlier agent at this address.
+        let mut states = agents.iter().map(|agent| text(agent, "state"));
+        let is_here = |state| !matches!(state, "recovering" | "disconnected" | "unreachable");
+        Ok(states.any(is_here).then_some(()))
+    };
+    wait_for(
+        &format!("the agent of {}", host.name),
+        "tepui-agent",
+        is_registered,
+    )
+    .await
 }
 
 /// Repeats `attempt` until it returns a value. `unit` is the one whose log tells why it does not.

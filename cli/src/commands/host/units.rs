@@ -1,24 +1,16 @@
 //! The systemd units of a host's components, and their configuration files.
 
-use super::files::{self, Readers, identity_file};
+use super::{
+    config,
+    files::{self, Readers, identity_file},
+};
 use anyhow::{Context as _, Result, ensure};
+use clap::{Parser as _, error::ErrorKind};
 use std::process::Command;
-use tepui_service::auth::hosts::{Host, Role};
+use tepui_service::auth::hosts::{Host, Role, settings::FlagName};
 
-/// The unit that renews the certificates.
+/// The unit that renews the certificates, writes the cluster's settings and restarts servers.
 pub(super) const RENEWAL_UNIT: &str = "tepui-host";
-
-/// The commands find the servers and their state by these flags' values.
-const FIXED_AGENT_FLAGS: [&str; 2] = ["advertise_ip", "work_dir"];
-const FIXED_MASTER_FLAGS: [&str; 7] = [
-    "advertise_port",
-    "hostname",
-    "join",
-    "peers",
-    "port",
-    "raft_advertise",
-    "raft_port",
-];
 
 /// A server that a host runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,7 +28,7 @@ const fn unit(role: Role, name: &'static str, ports: &'static [u16]) -> Unit {
 pub(super) const MASTER: Unit = unit(Role::Master, "tepui-master", &[5050, 5052]);
 pub(super) const MARATHON: Unit = unit(Role::Marathon, "tepui-marathon", &[8080]);
 pub(super) const CHRONOS: Unit = unit(Role::Chronos, "tepui-chronos", &[4400]);
-const ALL: [Unit; 6] = [
+pub(super) const ALL: [Unit; 6] = [
     MASTER,
     MARATHON,
     CHRONOS,
@@ -51,61 +43,87 @@ pub(super) fn of(host: &Host) -> Vec<Unit> {
     ALL.into_iter().filter(has).collect()
 }
 
-/// A value of `--flag`.
+pub(super) fn for_server(role: Role) -> Option<Unit> {
+    ALL.into_iter().find(|unit| unit.role == role)
+}
+
+/// A value of `--flag`, or one of the cluster's settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ExtraFlag {
     pub(super) unit: Unit,
-    name: String,
-    value: String,
+    pub(super) name: String,
+    pub(super) value: String,
 }
 
 impl ExtraFlag {
     pub(super) fn parse(text: &str) -> Result<ExtraFlag, String> {
-        let parts = text.split_once('=').and_then(|(key, value)| {
-            let (server, name) = key.split_once('.')?;
-            let unit = ALL.into_iter().find(|it| it.role.name() == server)?;
-            let is_name = name
-                .chars()
-                .all(|it| it.is_ascii_alphanumeric() || it == '_');
-            (is_name && !name.is_empty()).then_some((unit, name, value))
-        });
-        let (unit, name, value) = parts.ok_or(
-            "expected SERVER.FLAG=VALUE, where SERVER is master, marathon, chronos, dns, agent or lb",
-        )?;
-        let is_fixed = match unit.role {
-            Role::Master => FIXED_MASTER_FLAGS.contains(&name) || FIXED_AGENT_FLAGS.contains(&name),
-            Role::Agent => FIXED_AGENT_FLAGS.contains(&name),
-            _ => false,
-        };
-        if is_fixed {
-            return Err(format!(
-                "`tepui init` and `join` depend on {name}, so it cannot be changed"
-            ));
-        }
-        let is_special = |it: char| it.is_whitespace() || it.is_control() || "\"'\\$".contains(it);
-        if !unit.has_flag_files() && value.contains(is_special) {
-            let file = unit.config_path();
-            return Err(format!(
-                "put a value with spaces, quotes, \\ or $ into {file} afterwards"
-            ));
-        }
-        let (name, value) = (name.to_owned(), value.to_owned());
-        Ok(ExtraFlag { unit, name, value })
+        let (name, value) = text.split_once('=').ok_or("expected SERVER.FLAG=VALUE")?;
+        let name: FlagName = name.parse()?;
+        name.check_value(value)?;
+        Ok(ExtraFlag {
+            unit: for_server(name.server).ok_or("expected the name of a server")?,
+            name: name.flag,
+            value: value.to_owned(),
+        })
     }
 
-    /// Returns an error message if the server does not know this flag. Once written, a misspelled
-    /// flag's file would keep the server from starting, even after the command is corrected.
-    pub(super) fn name_error(&self) -> Option<String> {
-        let (server, flag) = (self.unit.role.name(), format!("--{}", self.name));
-        let program = std::env::args().next();
-        let program = program.filter(|_| self.unit.has_flag_files())?;
-        let check = ["server", server, &format!("{flag}="), "--check"];
-        let output = Command::new(program).args(check).output().ok()?;
+    fn flag_name(&self) -> FlagName {
+        FlagName {
+            server: self.unit.role,
+            flag: self.name.clone(),
+        }
+    }
+
+    /// Returns `SERVER.FLAG`.
+    pub(super) fn setting_name(&self) -> String {
+        self.flag_name().to_string()
+    }
+
+    fn names_file(&self) -> bool {
+        self.value.starts_with('/') || self.value.starts_with("file://")
+    }
+
+    /// Returns whether it would work on any host. A file may be missing there.
+    pub(super) fn suits_all_hosts(&self) -> bool {
+        !self.flag_name().belongs_to_host() && !self.names_file()
+    }
+
+    /// Returns an error message if the server does not know this flag or refuses its value. Once
+    /// written, it would keep the server from starting, even after the command is corrected.
+    pub(super) fn server_error(&self) -> Option<String> {
+        let error = if self.unit.has_flag_files() {
+            self.error_of_check()
+        } else {
+            self.error_of_parser()
+        };
+        error.map(|error| format!("{}: {error}", self.setting_name()))
+    }
+
+    fn error_of_check(&self) -> Option<String> {
+        let flag = format!("--{}", self.name);
+        let mut check = Command::new(std::env::args().next()?);
+        check.args(["server", self.unit.role.name(), "--check"]);
+        let output = check.arg(format!("{flag}={}", self.value)).output().ok()?;
         let errors = String::from_utf8_lossy(&output.stdout);
-        let unknown = format!("unknown flag {flag}");
+        let (unknown, invalid) = (format!("unknown flag {flag}"), format!("{flag}: "));
+        // Whether a file, a port or an address is usable depends on the host and the moment.
+        let checks_value = self.suits_all_hosts() && !self.moves_ports();
         let mut lines = errors.lines().map(str::trim);
-        let line = lines.find(|it| it.starts_with(&unknown))?;
-        Some(format!("--flag: {server}: {line}"))
+        let line = lines.find(|line| {
+            line.starts_with(&unknown) || (checks_value && line.starts_with(&invalid))
+        });
+        line.map(str::to_owned)
+    }
+
+    fn error_of_parser(&self) -> Option<String> {
+        let argument = config::argument(&self.name, &self.value);
+        let error =
+            crate::Cli::try_parse_from(["tepui", self.unit.role.name(), &argument]).err()?;
+        // The host's other flags are not given here.
+        let message =
+            (error.kind() != ErrorKind::MissingRequiredArgument).then(|| error.to_string())?;
+        let first_line = message.lines().next()?;
+        Some(first_line.trim_start_matches("error: ").to_owned())
     }
 
     /// Returns whether it may change where its server listens.
@@ -119,7 +137,7 @@ impl ExtraFlag {
 type Flags = Vec<(&'static str, String)>;
 
 impl Unit {
-    fn has_flag_files(self) -> bool {
+    pub(super) fn has_flag_files(self) -> bool {
         !matches!(self.role, Role::Dns | Role::Lb)
     }
 
@@ -143,6 +161,35 @@ impl Unit {
 
     pub(super) fn environment_file(self) -> String {
         format!("/etc/default/{}", self.name)
+    }
+
+    /// Says where an operator can have set a flag.
+    pub(super) fn places_of(self, flag: &str) -> String {
+        let (dir, file) = (self.config_path(), self.environment_file());
+        if self.has_flag_files() {
+            format!(
+                "{dir}/{flag}, and any TEPUI_{} in {file},",
+                flag.to_uppercase()
+            )
+        } else {
+            format!("--{flag} from {file}")
+        }
+    }
+
+    /// Returns who may read its accounts and its flags' files.
+    pub(super) fn readers(self) -> Readers {
+        match self.role {
+            Role::Agent => Readers::Root,
+            _ => Readers::Unit(self.name),
+        }
+    }
+
+    /// Returns the value that [`Unit::configure`] gives a flag.
+    pub(super) fn initial_value(self, host: &Host, flag: &str) -> Option<String> {
+        let mut flags = self.own_flags(host).into_iter();
+        flags
+            .find(|(name, _)| *name == flag)
+            .map(|(_, value)| value)
     }
 
     fn accounts_file(self) -> String {
@@ -223,44 +270,31 @@ impl Unit {
         is_native.then(|| ("image_runtime", "native".to_owned()))
     }
 
-    fn environment(self, host: &Host, extra: &[&ExtraFlag]) -> String {
+    fn environment(self, host: &Host) -> String {
         let mut text = String::new();
         for (name, value) in self.connection_flags() {
             text += &format!("TEPUI_{}={value}\n", name.to_uppercase());
         }
-        let own = self.own_flags(host);
-        let own = own.iter().map(|it| (it.0, &it.1));
-        let own = own.filter(|it| extra.iter().all(|given| given.name != it.0));
-        let flags = own.chain(extra.iter().map(|it| (&*it.name, &it.value)));
-        let flags = flags.map(|(name, value)| {
-            if value.is_empty() {
-                format!("--{name}")
-            } else {
-                format!("--{name}={value}")
-            }
-        });
-        text + &format!("TEPUI_FLAGS=\"{}\"\n", Vec::from_iter(flags).join(" "))
+        let flags = self.own_flags(host).into_iter();
+        let flags: Vec<String> = flags
+            .map(|(name, value)| config::argument(name, &value))
+            .collect();
+        text + &format!("TEPUI_FLAGS=\"{}\"\n", flags.join(" "))
     }
 
-    /// Writes the configuration that is missing, and `extra`. Returns whether anything changed.
+    /// Writes the configuration that is missing. `extra` are the flags that will be set as well.
+    /// Returns whether anything changed.
     pub(super) fn configure(self, host: &Host, extra: &[ExtraFlag]) -> Result<bool> {
-        let extra = Vec::from_iter(extra.iter().filter(|it| it.unit == self));
+        let extra: Vec<&ExtraFlag> = extra.iter().filter(|flag| flag.unit == self).collect();
         let path = self.config_path();
         if !self.has_flag_files() {
-            return if files::exists(&path) && extra.is_empty() {
-                Ok(false)
-            } else {
-                files::write(&path, &self.environment(host, &extra), Readers::Everyone)
-            };
+            return Ok(!files::exists(&path)
+                && files::write(&path, &self.environment(host), Readers::Everyone)?);
         }
-        let readers = match self.role {
-            Role::Agent => Readers::Root,
-            _ => Readers::Unit(self.name),
-        };
         if self != MASTER {
             // An unused account closes the port until the server has the teams' users.
             let account = || Ok(format!("unused {}\n", files::random_secret()));
-            files::read_or_create(&self.accounts_file(), readers, account)?;
+            files::read_or_create(&self.accounts_file(), self.readers(), account)?;
         }
         let mut has_changed = false;
         for (name, value) in self
@@ -272,10 +306,6 @@ impl Unit {
             let file = format!("{path}/{name}");
             has_changed |=
                 !files::exists(&file) && files::write(&file, &(value + "\n"), Readers::Everyone)?;
-        }
-        for ExtraFlag { name, value, .. } in extra {
-            // It may hold a password.
-            has_changed |= files::write(&format!("{path}/{name}"), &format!("{value}\n"), readers)?;
         }
         Ok(has_changed)
     }
@@ -313,15 +343,21 @@ pub(super) fn check_installed() -> Result<()> {
     }
 }
 
-/// Stops the tasks of an agent that was cut off when its host was removed. They outlive its unit.
-fn stop_tasks() -> Result<()> {
-    let program = std::env::args().next().context("the program has no name")?;
+/// Kills the tasks of a stopped agent, which outlive its unit, and removes their mounts, interfaces
+/// and rules.
+pub(super) fn stop_tasks() -> Result<()> {
+    let program = std::env::current_exe().context("cannot find this program")?;
+    let program = program.to_string_lossy();
     let work_dir = format!("--work_dir={}", files::AGENT_WORK_DIR);
-    // In a unit of its own, which has none of this one's restrictions.
+    // In a unit of its own, which has the agent's environment and none of this one's restrictions.
     let cleanup = [
         "--quiet",
         "--wait",
-        &program,
+        "--pipe",
+        "--collect",
+        "--setenv=TEPUI_ELSE_MASTER=127.0.0.1:5050",
+        "--property=EnvironmentFile=-/etc/default/tepui-agent",
+        program.trim_end_matches(" (deleted)"),
         "server",
         "agent",
         "--recover=cleanup",
@@ -357,22 +393,37 @@ pub(super) fn retire(host: &Host) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tepui_service::auth::hosts::HostComponent;
 
     #[test]
-    fn an_extra_flag_replaces_a_default_and_stays_one_word() {
-        let host = Host {
-            name: "h".into(),
-            address: [10, 0, 0, 1].into(),
-            names: Default::default(),
-            components: [HostComponent::Balancer].into(),
-        };
-        let extra = ["lb.group=inner", "lb.http2="].map(|it| ExtraFlag::parse(it).unwrap());
-        let text = of(&host)[0].environment(&host, &Vec::from_iter(&extra));
+    fn only_flags_that_work_anywhere_suit_all_hosts() {
+        for (text, expected) in [
+            ("lb.vip=10.0.0.100/24", true),
+            ("lb.vip_priority=200", false),
+            ("lb.ssl_certs=/etc/tepui/certs", false),
+            ("agent.attributes=rack:r1", false),
+        ] {
+            assert_eq!(
+                ExtraFlag::parse(text).unwrap().suits_all_hosts(),
+                expected,
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_balancers_parser_judges_its_flags() {
+        let error = |text| ExtraFlag::parse(text).unwrap().server_error();
+        assert_eq!(error("lb.vip_router_id=7"), None);
         assert!(
-            text.ends_with("TEPUI_FLAGS=\"--group=inner --http2\"\n"),
-            "{text}"
+            error("lb.vip=nowhere")
+                .unwrap()
+                .contains("expected an IP address")
         );
+        assert!(error("lb.vipp=1").unwrap().contains("unexpected argument"));
+    }
+
+    #[test]
+    fn an_extra_flag_stays_one_word_and_one_file() {
         for invalid in [
             "lb.name=a\"\nX=y",
             "agent.../x=1",

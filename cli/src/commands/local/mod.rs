@@ -336,7 +336,9 @@ async fn start_cluster(options: &LocalOptions, containerizers: &str) -> Result<L
         ]
     };
     let mut service_flags = flags(chosen.services).to_vec();
-    service_flags.push("--enable_features=secrets".to_owned());
+    service_flags.extend(super::host::default_arguments(
+        tepui_service::auth::hosts::Role::Marathon,
+    ));
     let service_ports = ports::service_ports(ports[0].0);
     service_flags.push(format!("--local_port_min={}", service_ports.start()));
     service_flags.push(format!("--local_port_max={}", service_ports.end()));

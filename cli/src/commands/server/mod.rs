@@ -5,7 +5,10 @@
 //! line. They take none of the client's global options, so the help shows them as a usage line and
 //! not as subcommands.
 
+mod handover;
 mod prepare;
+
+pub(crate) use handover::RunningBalancer;
 
 use std::{ffi::OsString, path::Path, process::ExitCode};
 
@@ -24,6 +27,9 @@ pub(crate) enum ServerCommand {
     /// Give the user of a systemd unit access to the server's files; the units run this as root
     #[command(hide = true)]
     Prepare(prepare::PrepareOptions),
+    /// Let the virtual IP move between requests; the unit tepui-lb runs this as root
+    #[command(hide = true, subcommand)]
+    Handover(handover::HandoverCommand),
 }
 
 /// The entry point of a server, which takes its flags.
@@ -59,9 +65,12 @@ fn split_server_name(words: &[OsString]) -> Option<(&str, &[OsString])> {
 }
 
 /// Runs a `server` command that is not a server.
-pub(crate) fn run(options: ServerOptions) -> anyhow::Result<ExitCode> {
-    let ServerCommand::Prepare(options) = options.command;
-    prepare::run(&options).map(|()| ExitCode::SUCCESS)
+pub(crate) async fn run(options: ServerOptions) -> anyhow::Result<ExitCode> {
+    match options.command {
+        ServerCommand::Prepare(options) => prepare::run(&options)?,
+        ServerCommand::Handover(command) => handover::run(command).await?,
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
 #[cfg(test)]

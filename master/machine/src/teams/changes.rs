@@ -7,7 +7,7 @@ use tepui_auth::acls::Authorizer;
 use tepui_auth::hosts::Role;
 use tepui_auth::teams::{Change, Directory};
 use tepui_model::id::Principal;
-use tepui_state::{MASTER_VARIABLES_VERSION, master_variables};
+use tepui_state::{CLUSTER_SETTINGS_VERSION, MASTER_VARIABLES_VERSION, master_variables};
 
 use crate::machine::Machine;
 use crate::operator_calls::OperatorRejection;
@@ -71,6 +71,13 @@ impl Machine {
         let now = self.wall.as_secs() as u64;
         let next = directory.apply(caller.unwrap_or_default(), change.clone(), now, &random);
         let next = next.map_err(|it| OperatorRejection::new(BadRequest, it.to_string()))?;
+        if version < CLUSTER_SETTINGS_VERSION && !next.hosts.settings.is_empty() {
+            let message = format!(
+                "the hosts' settings need cluster version {CLUSTER_SETTINGS_VERSION}, and the \
+                 cluster is at version {version}: run `tepui host upgrade --raise_version`"
+            );
+            return Err(OperatorRejection::new(BadRequest, message));
+        }
         let effects = match &change {
             Change::Enable { force: false, .. } => self.new_effects(&next, None),
             Change::CreateTeam(it) | Change::UpdateTeam(it) if !it.force => {

@@ -177,7 +177,7 @@ fn flag_table(layout: &Layout) -> FlagTable<WorkDirFlag> {
     }
 }
 
-fn output(program: &str, arguments: &[&str]) -> Result<String> {
+pub(super) fn output(program: &str, arguments: &[&str]) -> Result<String> {
     let output = Command::new(program).args(arguments).output();
     let output = output.with_context(|| format!("cannot run {program}"))?;
     let error = String::from_utf8_lossy(&output.stderr);

@@ -20,6 +20,10 @@
       {% if not has_plus_prefix | bool %}
       PermissionsStartOnly=yes
       {% endif %}
+      {% if not tepui_in_container | default(false) | bool %}
+      # Replaces the unit's own handover, so that clients wait only once.
+      ExecStop=
+      {% endif %}
       ExecStop={{ script }} hold {{ address }} {{ load_balancer_health_url }}
       ExecStopPost={{ script }} release {{ address }}
     dest: /etc/systemd/system/tepui-lb.service.d/handover.conf
