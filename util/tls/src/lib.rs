@@ -1,12 +1,13 @@
 //! TLS configuration: builds rustls configs for a [`Server`] and a [`Client`] from PEM files.
 //! Callers manage their own sockets, but all clients connect in the same way, so `stream` and
-//! `grpc` do that for them.
+//! `grpc` do that for them. Clients of servers outside the cluster use [`Trust`].
 //!
 //! # Invariants
 //!
 //! - An error in reading a file names that file. The caller adds the flag that specified it.
 //! - Private keys never appear in errors or logs.
-//! - A peer's certificate is always verified against a CA. There is no option to skip verification.
+//! - A peer's certificate is always verified against trusted ones. There is no option to skip
+//!   verification.
 
 mod client;
 mod deprecated;
@@ -17,10 +18,12 @@ mod reloading;
 mod server;
 #[cfg(feature = "grpc")]
 pub mod stream;
+mod trust;
 
 pub use client::Client;
 pub use rustls::{ClientConfig, ServerConfig};
 pub use server::{ClientAuth, Server, common_name};
+pub use trust::Trust;
 
 #[doc(hidden)]
 pub use deprecated::*;
@@ -109,6 +112,12 @@ pub fn is_clear_text(error: &(dyn std::error::Error + 'static)) -> bool {
 /// Returns whether a connection failed in TLS, as when either side rejects the other's certificate.
 pub fn is_tls_failure(error: &(dyn std::error::Error + 'static)) -> bool {
     tls_cause(error).is_some()
+}
+
+/// Returns whether a connection failed because nothing trusted vouches for the server's certificate.
+pub fn is_unknown_issuer(error: &(dyn std::error::Error + 'static)) -> bool {
+    use rustls::{CertificateError::UnknownIssuer, Error::InvalidCertificate};
+    matches!(tls_cause(error), Some(InvalidCertificate(UnknownIssuer)))
 }
 
 fn tls_cause<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a rustls::Error> {
