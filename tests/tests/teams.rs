@@ -3,8 +3,10 @@
 mod components;
 mod grpc;
 mod images;
+mod provider;
 mod routes;
 pub(crate) mod site;
+mod sso;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};

@@ -81,7 +81,7 @@ before(async () => {
   provider = await TestProvider.start([...cluster.masters.map((it) => `http://${it}/ui/`), `http://127.0.0.1:${loginPort}/callback`]);
   const secret = join(cluster.folder, 'client-secret');
   writeFileSync(secret, `${CLIENT_SECRET}\n`);
-  setProvider = ['sso', 'set', `--issuer=${provider.issuer}`, '--client_id=tepui', `--client_secret_file=${secret}`, `--audience=${AUDIENCE}`];
+  setProvider = ['sso', 'set', `--issuer=${provider.issuer}`, '--client_id=tepui', `--client_secret_file=${secret}`, `--audience=${AUDIENCE}`, '--clients=ci'];
   await until('teams', () => succeeds(OPS, 'auth', 'enable'));
   for (const line of ['team create shop --cpus 2', 'team create lab --cpus 1', 'auth grant group:shop/devs deployer --team shop', 'auth grant group:urn:example:lab deployer --team lab']) {
     await succeeds(OPS, ...line.split(' '));

@@ -22,6 +22,11 @@ const MAX_PRINCIPAL_BYTES: usize = 2048;
 const MAX_SETTING_BYTES: usize = 1024;
 /// Every agent gets a copy of the keys.
 const MAX_KEYS_BYTES: usize = 64 << 10;
+const MAX_CLIENTS: usize = 100;
+/// The standard claims that name the client to which a token was issued.
+const CLIENT_CLAIMS: [&str; 2] = ["azp", "client_id"];
+/// What Okta and version 1 of Entra ID's tokens have instead.
+const VENDOR_CLIENT_CLAIMS: [&str; 2] = ["cid", "appid"];
 
 /// The cluster's OpenID Connect provider.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +40,10 @@ pub struct Provider {
     pub client_secret: Option<String>,
     /// What the access tokens for the APIs must have in `aud`. The default is the client ID.
     pub audience: Option<String>,
+    /// The other clients whose access tokens count. Settings from before cluster version 5 have no
+    /// list: see [`Provider::accepts_any_client`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub clients: Option<Vec<String>>,
     /// What a sign-in asks for, besides `openid`.
     pub scopes: Vec<String>,
     /// The claim that names a person. Without it, `sub` does.
@@ -61,6 +70,7 @@ impl Default for Provider {
             client_id: String::new(),
             client_secret: None,
             audience: None,
+            clients: None,
             scopes: vec!["profile".to_owned()],
             name_claim: "preferred_username".to_owned(),
             groups_claim: "groups".to_owned(),
@@ -89,7 +99,12 @@ impl Provider {
             return Err(format!("unknown field {field:?}; remove it"));
         }
         let scopes = format!("openid {}", self.scopes.join(" "));
-        for (field, value) in [
+        let clients = self.clients.as_deref().unwrap_or_default();
+        if clients.len() > MAX_CLIENTS {
+            return Err(format!("clients: expected at most {MAX_CLIENTS}"));
+        }
+        let clients = clients.iter().map(|client| ("clients", Some(client)));
+        let texts = [
             ("issuer", Some(&self.issuer)),
             ("client_id", Some(&self.client_id)),
             ("client_secret", self.client_secret.as_ref()),
@@ -97,7 +112,8 @@ impl Provider {
             ("scopes", Some(&scopes)),
             ("name_claim", Some(&self.name_claim)),
             ("groups_claim", Some(&self.groups_claim)),
-        ] {
+        ];
+        for (field, value) in texts.into_iter().chain(clients) {
             let is_valid = |it: &String| {
                 (1..=MAX_SETTING_BYTES).contains(&it.len()) && !it.contains(char::is_control)
             };
@@ -120,12 +136,67 @@ impl Provider {
         Ok(())
     }
 
+    /// Returns what access tokens must have in `aud`.
+    pub fn audience(&self) -> &str {
+        self.audience.as_ref().unwrap_or(&self.client_id)
+    }
+
+    /// Returns whether the access tokens of every client count. An audience of their own was how
+    /// settings without a list of clients admitted programs, which must keep working.
+    pub fn accepts_any_client(&self) -> bool {
+        self.clients.is_none() && self.audience() != self.client_id
+    }
+
+    /// Gives new settings that name no clients an empty list, unless they only repeat the issuer
+    /// and audience of `previous` settings that accept any client.
+    pub fn close_client_list(&mut self, previous: Option<&Provider>) {
+        let is_repeated = previous.is_some_and(|previous| {
+            previous.accepts_any_client()
+                && previous.issuer == self.issuer
+                && previous.audience == self.audience
+        });
+        if self.accepts_any_client() && !is_repeated {
+            self.clients = Some(Vec::new());
+        }
+    }
+
+    /// Returns the client to which a token was issued, if it is neither the cluster's nor listed.
+    pub fn unlisted_client<'a>(&self, claims: &'a Map<String, Value>) -> Option<&'a str> {
+        let named_by = |names: [&str; 2]| -> Vec<&'a Value> {
+            let values = names.into_iter().filter_map(|name| claims.get(name));
+            values.filter(|value| !value.is_null()).collect()
+        };
+        let mut named = named_by(CLIENT_CLAIMS);
+        if named.is_empty() {
+            named = named_by(VENDOR_CLIENT_CLAIMS);
+        }
+        let is_listed = |client: &str| {
+            client == self.client_id || self.clients.iter().flatten().any(|listed| listed == client)
+        };
+        // No listed client has the empty name.
+        let mut names = named.into_iter().map(|value| value.as_str().unwrap_or(""));
+        names.find(|client| !is_listed(client))
+    }
+
+    /// Returns whether a person's address serves as the group.
+    pub fn grants_by_email(&self) -> bool {
+        self.groups_claim == "email"
+    }
+
     /// Returns the groups in a person's claims, or `None` if that claim is missing.
     pub fn groups<'a>(&self, claims: &'a Map<String, Value>) -> Option<Vec<&'a str>> {
         Some(match find_claim(claims, &self.groups_claim)? {
             Value::Array(all) => all.iter().filter_map(Value::as_str).collect(),
             one => one.as_str().into_iter().collect(),
         })
+    }
+}
+
+/// Some providers write booleans as text, and some never say whether they have verified an address.
+fn is_email_unverified(claims: &Map<String, Value>) -> bool {
+    match claims.get("email_verified") {
+        None | Some(Value::Null) => false,
+        Some(verified) => *verified != true && *verified != "true",
     }
 }
 
@@ -146,9 +217,12 @@ impl Directory {
     /// Returns the principal of the person whom verified claims describe.
     ///
     /// # Errors
-    /// There is no provider, or the person has too many groups.
+    /// There is no provider, or the person has too many groups or an unverified address as the group.
     pub fn principal_of(&self, claims: &Map<String, Value>) -> Result<String, &'static str> {
         let provider = self.sso().ok_or("single sign-on is off")?;
+        if provider.grants_by_email() && is_email_unverified(claims) {
+            return Err("the provider has not verified your email address; verify it there");
+        }
         let text = |claim| find_claim(claims, claim)?.as_str();
         let name = text(&provider.name_claim).filter(|it| !it.is_empty());
         let name = name.or(text("sub")).unwrap_or_default();

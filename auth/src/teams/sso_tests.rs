@@ -1,7 +1,7 @@
 //! Tests of the principals and sessions of single sign-on.
 
 use super::{
-    Directory, Recipient,
+    Directory, Provider, Recipient,
     tests::{Fixture, NOW, level, token},
 };
 use serde_json::{Value, json};
@@ -123,4 +123,79 @@ fn copies_verify_sessions_and_cannot_sign_them() {
     assert_eq!(it.0.verify_session(&extended, NOW), None);
     it.change("ops", set_provider(json!({}))).unwrap();
     assert_eq!(it.0.verify_session(&session, NOW), None);
+}
+
+fn provider(more: Value) -> Provider {
+    serde_json::from_value(set_provider(more)["set_provider"].take()).unwrap()
+}
+
+#[test]
+fn every_claim_that_names_a_client_must_name_a_listed_one() {
+    let provider = provider(json!({"clients": ["ci"]}));
+    for (claims, unlisted) in [
+        (json!({}), None),
+        (json!({"azp": "tepui", "client_id": "ci"}), None),
+        (json!({"azp": "tepui", "cid": "customer"}), None),
+        (json!({"azp": "wiki"}), Some("wiki")),
+        (json!({"azp": "tepui", "client_id": "wiki"}), Some("wiki")),
+        (json!({"azp": null, "cid": "wiki"}), Some("wiki")),
+        (json!({"appid": "wiki"}), Some("wiki")),
+        (json!({"client_id": ["ci"]}), Some("")),
+    ] {
+        let found = provider.unlisted_client(claims.as_object().unwrap());
+        assert_eq!(found, unlisted, "{claims}");
+    }
+    let mut fixture = Fixture::new();
+    for clients in [json!([""]), json!(vec!["ci"; 101])] {
+        let change = set_provider(json!({ "clients": clients }));
+        fixture.refuse("ops", change, "clients: expected");
+    }
+}
+
+#[test]
+fn only_earlier_settings_with_their_own_audience_accept_any_client() {
+    assert!(!provider(json!({})).accepts_any_client());
+    assert!(!provider(json!({"audience": "tepui"})).accepts_any_client());
+    let earlier = provider(json!({"audience": "api"}));
+    assert!(earlier.accepts_any_client());
+    assert_eq!(json!(earlier).get("clients"), None);
+    for (settings, previous, stored) in [
+        (json!({"audience": "api"}), Some(&earlier), None),
+        (json!({"audience": "api"}), None, Some(json!([]))),
+        (json!({"audience": "new"}), Some(&earlier), Some(json!([]))),
+        (
+            json!({"audience": "api", "clients": ["ci"]}),
+            Some(&earlier),
+            Some(json!(["ci"])),
+        ),
+        (json!({}), None, None),
+    ] {
+        let mut next = provider(settings.clone());
+        next.close_client_list(previous);
+        assert_eq!(json!(next).get("clients"), stored.as_ref(), "{settings}");
+    }
+}
+
+#[test]
+fn an_unverified_address_is_no_group() {
+    let mut by_email = with_provider(json!({"groups_claim": "email"}));
+    let grant = level("group:ann@example.org", None, "viewer");
+    by_email.change("ops", grant).unwrap();
+    for (verified, is_accepted) in [
+        (json!(true), true),
+        (json!("true"), true),
+        (json!(null), true),
+        (json!(false), false),
+        (json!("false"), false),
+    ] {
+        let claims = json!({"sub": "1", "email": "ann@example.org", "email_verified": verified});
+        let principal = by_email.0.principal_of(claims.as_object().unwrap());
+        let expected = is_accepted.then_some("sso:1|ann@example.org");
+        assert_eq!(principal.ok().as_deref(), expected, "{claims}");
+    }
+    let claims = json!({"sub": "1", "groups": ["shop/devs"], "email_verified": false});
+    assert_eq!(
+        principal(&with_provider(json!({})), claims),
+        "sso:1|shop/devs"
+    );
 }

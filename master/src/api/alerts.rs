@@ -1,6 +1,7 @@
 //! Alerts that cannot be derived from the listing tables: disconnected or lagging masters, paused
-//! agent removal, a suspected partition, open ACLs, expiring tokens, a failed sign-in provider,
-//! certificates, backups, hosts, and flapping agents, which only the event history reveals.
+//! agent removal, a suspected partition, open ACLs, expiring tokens, a failed sign-in provider or
+//! its unlisted clients, certificates, backups, hosts, and flapping agents, which only the event
+//! history reveals.
 
 use super::context::AppContext;
 use crate::shell::peers::{PeerContext, member_metadata};
@@ -12,6 +13,7 @@ use tepui_master_query::{
 use tepui_service::{
     auth::acls::{Action, EnforcedBy},
     observability::{health, metrics::Metrics, system},
+    security::unlisted_clients,
 };
 
 /// Agent disconnections within this many seconds count toward an alert.
@@ -94,7 +96,8 @@ fn access_alerts(app: &AppContext) -> impl Iterator<Item = Alert> {
         };
         format!("replace the tokens that expire within a week: {first}{others}")
     });
-    let messages = provider.into_iter().chain(tokens);
+    let clients = rules.directory().sso().and_then(unlisted_clients::warning);
+    let messages = provider.into_iter().chain(clients).chain(tokens);
     messages.map(|it| master_alert(AlertLevel::Warning, it))
 }
 

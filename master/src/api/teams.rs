@@ -100,7 +100,9 @@ fn render(directory: &Directory, reader: &str, grants: &Grants) -> Value {
         json!({
             "issuer": it.issuer,
             "client_id": it.client_id,
-            "audience": it.audience.as_ref().unwrap_or(&it.client_id),
+            "audience": it.audience(),
+            "clients": it.clients.as_deref().unwrap_or_default(),
+            "accepts_any_client": it.accepts_any_client(),
             "scopes": it.scopes,
             "name_claim": it.name_claim,
             "groups_claim": it.groups_claim,

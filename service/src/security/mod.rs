@@ -10,3 +10,4 @@ pub(crate) mod login_throttle;
 pub mod sso;
 pub mod teams;
 pub mod tls;
+pub mod unlisted_clients;

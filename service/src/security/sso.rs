@@ -1,6 +1,7 @@
 //! Verifies what the people of the single sign-on provider present: its tokens, and the sessions that
 //! the masters sign. Both need only the directory, so they work while the provider is down.
 
+use super::unlisted_clients;
 use crate::observability::system;
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD as BASE64};
 use openidconnect::{
@@ -21,6 +22,8 @@ const MAX_TOKEN_BYTES: usize = 32 << 10;
 /// How far the provider's clock may be ahead, in seconds.
 const MAX_CLOCK_SKEW: f64 = 60.0;
 const MALFORMED: &str = "the token is no signed JWT with the claims iss, sub, aud, iat and exp";
+const OTHER_CLIENT: &str = "the token was issued to another client; an operator can accept its \
+    tokens with --clients of `tepui sso set`";
 
 /// Returns the session or the provider's token in a secret. The name before a password is ignored,
 /// and a person's has colons.
@@ -44,14 +47,14 @@ pub(super) fn authenticate(
         principal.ok_or("the session has ended; run `tepui login` or `tepui logout`")
     } else {
         let provider = directory.sso()?;
-        let audience = provider.audience.as_ref().unwrap_or(&provider.client_id);
-        verify_token(provider, secret, audience, None).and_then(|it| directory.principal_of(&it))
+        let claims = verify_token(provider, secret, provider.audience(), None);
+        claims.and_then(|claims| directory.principal_of(&claims))
     };
     let refuse = |reason| AuthenticationError { reason };
     Some(principal.map(Principal::from).map_err(refuse))
 }
 
-/// Returns the claims of a token that the provider has issued for `audience`.
+/// Returns the claims of a token that the provider has issued for `audience`, to an accepted client.
 ///
 /// # Errors
 /// Says what is wrong with the token.
@@ -84,10 +87,14 @@ pub fn verify_token(
         serde_json::from_slice(&payload.ok_or(MALFORMED)?).map_err(|_| MALFORMED)?;
     let not_before = claims.get("nbf").and_then(Value::as_f64);
     if not_before.is_some_and(|it| it > system::now() + MAX_CLOCK_SKEW) {
-        Err("the token is not valid yet; check the clocks")
-    } else {
-        Ok(claims)
+        return Err("the token is not valid yet; check the clocks");
     }
+    match provider.unlisted_client(&claims) {
+        None => {}
+        Some(client) if provider.accepts_any_client() => unlisted_clients::record(provider, client),
+        Some(_) => return Err(OTHER_CLIENT),
+    }
+    Ok(claims)
 }
 
 fn describe(error: &ClaimsVerificationError) -> &'static str {

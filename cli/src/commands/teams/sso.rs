@@ -53,6 +53,9 @@ struct ProviderSettings {
     /// What access tokens must have in "aud" (default: the client ID)
     #[arg(long)]
     audience: Option<String>,
+    /// The provider's other clients whose access tokens are accepted (default: none)
+    #[arg(long, value_name = "ID,...", value_delimiter = ',')]
+    clients: Option<Vec<String>>,
     /// What a sign-in asks for, besides openid
     #[arg(
         long,
@@ -77,7 +80,7 @@ struct ProviderSettings {
         default_value = "groups"
     )]
     groups_claim: String,
-    /// The authorities of the provider's certificate, as PEM (default: those of the masters' hosts)
+    /// The provider's CA or self-signed certificate, as PEM (default: those of the masters' hosts)
     #[arg(long = "issuer_ca_file", alias = "issuer-ca-file", value_name = "FILE")]
     issuer_ca_file: Option<PathBuf>,
 }
@@ -122,7 +125,7 @@ fn fields_of(settings: &ProviderSettings) -> Result<Value> {
         })
     });
     let ca = settings.issuer_ca_file.as_ref();
-    Ok(json!({
+    let mut fields = json!({
         "issuer": settings.issuer,
         "client_id": settings.client_id,
         "client_secret": secret.transpose()?,
@@ -131,7 +134,24 @@ fn fields_of(settings: &ProviderSettings) -> Result<Value> {
         "name_claim": settings.name_claim,
         "groups_claim": settings.groups_claim,
         "ca": ca.map(|it| read("issuer_ca_file", it, Ok)).transpose()?,
-    }))
+    });
+    // Earlier releases refuse the field, even if it is null.
+    if let Some(clients) = &settings.clients {
+        let names = clients.iter().map(|client| client.trim());
+        fields["clients"] = names.filter(|name| !name.is_empty()).collect();
+    }
+    Ok(fields)
+}
+
+/// Describes the clients whose access tokens are accepted.
+fn clients_of(provider: &Value) -> String {
+    // The masters of earlier releases do not send the field, and check no client.
+    if provider["accepts_any_client"] != false {
+        return "any; limit them with --clients of `tepui sso set`".to_owned();
+    }
+    let mut clients = vec![text(provider, "client_id")];
+    clients.extend(rows(provider, "clients").iter().filter_map(Value::as_str));
+    clients.join(", ")
 }
 
 async fn show(context: &Context, api: &Api) -> Result<()> {
@@ -156,6 +176,7 @@ async fn show(context: &Context, api: &Api) -> Result<()> {
         ("issuer", field("issuer")),
         ("client ID", field("client_id")),
         ("audience", field("audience")),
+        ("clients", clients_of(provider)),
         ("scopes", Vec::from_iter(scopes).join(", ")),
         ("name claim", field("name_claim")),
         ("groups claim", field("groups_claim")),

@@ -52,7 +52,7 @@ impl Machine {
     pub(crate) fn change_directory(
         &mut self,
         principal: Option<&Principal>,
-        SealedChange { change, random }: SealedChange,
+        SealedChange { mut change, random }: SealedChange,
     ) -> Result<(), OperatorRejection> {
         let caller = principal.map(Principal::as_str);
         let directory = self.config.authorizer.directory().clone();
@@ -67,6 +67,17 @@ impl Machine {
                  version {version}: upgrade all masters, then run `tepui master upgrade`"
             );
             return Err(OperatorRejection::new(BadRequest, message));
+        }
+        if let Change::SetProvider(provider) = &mut change {
+            if version >= CLUSTER_SETTINGS_VERSION {
+                provider.close_client_list(directory.provider.as_ref());
+            } else if provider.clients.is_some() {
+                let message = format!(
+                    "clients: it needs cluster version {CLUSTER_SETTINGS_VERSION}, and the cluster \
+                     is at version {version}: upgrade all masters, then run `tepui master upgrade`"
+                );
+                return Err(OperatorRejection::new(BadRequest, message));
+            }
         }
         let now = self.wall.as_secs() as u64;
         let next = directory.apply(caller.unwrap_or_default(), change.clone(), now, &random);

@@ -14,6 +14,7 @@ use tepui_service::{
     auth::teams::{Provider, secrets},
     security::sso::verify_token,
 };
+use tepui_tls::Trust;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
@@ -117,8 +118,9 @@ impl Connection {
         let claims = verify_token(provider, &id_token, &provider.client_id, Some(&nonce));
         let claims = claims.map_err(|it| SignInError::Refused(it.to_owned()))?;
         // Providers may leave everything but `sub` out of the ID token.
-        let is_complete =
-            provider.groups(&claims).is_some() && claims.contains_key(&provider.name_claim);
+        let is_complete = provider.groups(&claims).is_some()
+            && claims.contains_key(&provider.name_claim)
+            && (!provider.grants_by_email() || claims.contains_key("email_verified"));
         let Some(url) = self.metadata.userinfo_endpoint().filter(|_| !is_complete) else {
             return Ok(claims);
         };
@@ -150,18 +152,14 @@ fn nonce_of(verifier: &str) -> String {
 }
 
 fn http_client(provider: &Provider) -> Result<reqwest::Client> {
-    tepui_tls::install_crypto();
-    let mut builder = reqwest::Client::builder()
+    let trust = match &provider.ca {
+        Some(pem) => Trust::only(pem).context("ca: expected certificates in PEM")?,
+        None => Trust::host_and(Vec::new()),
+    };
+    let builder = reqwest::Client::builder()
+        .tls_backend_preconfigured(trust.settings()?)
         .timeout(TIMEOUT)
         .redirect(reqwest::redirect::Policy::none());
-    if let Some(pem) = &provider.ca {
-        let all = reqwest::Certificate::from_pem_bundle(pem.as_bytes()).ok();
-        let all = all.filter(|it| !it.is_empty());
-        builder = builder.tls_certs_only(all.context("ca: expected certificates in PEM")?);
-    } else if provider.issuer.starts_with("http:") {
-        // The system need not have any CA certificates.
-        builder = builder.tls_certs_only([]);
-    }
     Ok(builder.build()?)
 }
 
