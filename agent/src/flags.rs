@@ -102,6 +102,9 @@ flags! {
         /// Docker config.json with registry credentials. Defaults to that of the user running the
         /// agent.
         pub docker_config: Option<SecretJson>,
+        /// With --image_runtime=native: comma-separated registries, as HOST or HOST:PORT, that are
+        /// reached with plain HTTP.
+        pub docker_http_registries: Option<Vec<String>>,
         /// Remove orphaned Docker containers at startup.
         pub docker_kill_orphans: bool = "true",
         /// With --image_runtime=native: the URL of the registry for images that name none (by default

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use tepui_containerizer::{
     DockerConfig,
     docker::is_engine_installed,
-    images::{ImageConfig, check_host},
+    images::{ImageConfig, Registry, check_host},
 };
 use tepui_service::flags::{FlagValue, FlagValueError};
 
@@ -43,6 +43,10 @@ pub fn should_run_images_natively(work_dir: &Path) -> bool {
 /// Returns a warning for each flag that has no effect with the Docker engine.
 pub(crate) fn warnings(flags: &AgentFlags) -> impl Iterator<Item = String> {
     let given = [
+        (
+            "docker_http_registries",
+            flags.docker_http_registries.is_some(),
+        ),
         ("docker_registry", flags.docker_registry.is_some()),
         (
             "docker_registry_mirrors",
@@ -98,7 +102,10 @@ pub(crate) fn image_config(
     let source = source.map(|it| it.to_string_lossy().parse()).transpose();
     let mirrors = flags.docker_registry_mirrors.iter().flatten();
     let mirrors: Result<_, String> = mirrors.map(|it| it.parse()).collect();
+    let plain = flags.docker_http_registries.iter().flatten();
+    let plain: Result<_, String> = plain.map(|host| Registry::plain_http(host)).collect();
     Ok(ImageConfig {
+        http_registries: plain.map_err(|error| anyhow!("--docker_http_registries: {error}"))?,
         source: source.map_err(|it| anyhow!("--docker_registry: {it}"))?,
         mirrors: mirrors.map_err(|it| anyhow!("--docker_registry_mirrors: {it}"))?,
         sandbox_directory: flags.sandbox_directory.clone(),

@@ -47,10 +47,9 @@ pub struct DockerConfig {
     pub pull_idle_timeout: Duration,
     /// Path of the sandbox inside containers (`--sandbox_directory`).
     pub sandbox_directory: String,
-    /// Content of `--docker_config`: a Docker `config.json` with `auths`.
+    /// Content of `--docker_config` at startup; used while `login_config_path` names no file.
     pub registry_config: Option<String>,
-    /// Path of the file that `docker login` writes for the agent's user. Read on each pull unless
-    /// `registry_config` is set.
+    /// The file of `--docker_config`, or else of `docker login`. It is read for each pull.
     pub login_config_path: Option<PathBuf>,
     /// `--cgroups_enable_cfs`: a task without a CPU limit gets its CPU request as its CFS quota.
     pub enable_cfs: bool,

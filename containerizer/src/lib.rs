@@ -77,6 +77,7 @@ pub mod fetcher;
 #[doc(hidden)]
 pub mod fuzzing;
 mod gpus;
+mod http_client;
 pub mod images;
 mod isolation;
 pub mod messages;

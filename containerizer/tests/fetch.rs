@@ -293,3 +293,20 @@ async fn credentials_reach_neither_redirect_targets_nor_messages() {
         assert!(!shown.contains("hunter2"), "{shown}");
     }
 }
+
+#[tokio::test]
+async fn password_follows_redirects_only_within_its_origin() {
+    let routes = || {
+        let echo = async |headers: HeaderMap| format!("{:?}", headers.get("authorization"));
+        Router::new()
+            .route("/moved", get(async || Redirect::temporary("/echo")))
+            .route("/echo", get(echo))
+    };
+    let other = Redirect::temporary(&format!("{}/moved", listen(routes()).await));
+    let own = listen(routes().route("/away", get(async move || other))).await;
+    let own = own.replace("://", "://a:b%3F@");
+    let fixture = Fixture::new(|_| {});
+    let within = fixture.read(uri(format!("{own}/moved"))).await;
+    assert_eq!(within, r#"Some("Basic YTpiPw==")"#);
+    assert_eq!(fixture.read(uri(format!("{own}/away"))).await, "None");
+}

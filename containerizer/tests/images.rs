@@ -4,8 +4,11 @@ mod confinement;
 mod docker_type;
 mod engine_presence;
 mod habits;
+mod layers;
 mod pulls;
+mod registries;
 mod running;
+mod scripted;
 
 use crate::common::{TestEnv, read, test_image};
 use std::{fs, path::Path, process::Command};

@@ -29,6 +29,14 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
     ),
     ("containerizer/src/images/host.rs", "the image store"),
     (
+        "containerizer/src/http_client.rs",
+        "the certificates in /etc/docker/certs.d",
+    ),
+    (
+        "containerizer/src/images/implied_dirs.rs",
+        "layers, from a thread whose root one is, or without following links",
+    ),
+    (
         "containerizer/src/images/layer.rs",
         "a layer, from a thread whose root it is",
     ),

@@ -88,7 +88,10 @@ impl AgentSettings {
         let cluster_dns = config.network.cluster_dns.clone();
         config.isolation = self.isolation.clone();
         config.port_watch = self.port_watch.clone();
-        let login_config_path = std::env::home_dir().map(|it| it.join(".docker/config.json"));
+        let login_config_path = match &flags.docker_config {
+            Some(flag_value) => docker_config_path(flag_value).map(Path::to_owned),
+            None => std::env::home_dir().map(|home| home.join(".docker/config.json")),
+        };
         if flags.image_runtime == image_flags::ImageRuntime::Native {
             config.images = Some(containerizer::images::ImageConfig {
                 registry_config: read_docker_config(flags.docker_config.as_ref())?,
@@ -222,23 +225,25 @@ pub(super) fn claim_runtime_dir(dir: PathBuf, work_dir: &Path) -> Result<PathBuf
     Ok(dir)
 }
 
+/// Returns the file that `--docker_config` names, unless it is inline JSON.
+fn docker_config_path(SecretJson(value): &SecretJson) -> Option<&Path> {
+    let text = text_file::strip_json_comments(value);
+    (!text.trim_start().starts_with('{')).then(|| Path::new(value.trim()))
+}
+
 /// Reads `--docker_config`, which is either inline JSON or the path of a JSON file.
 fn read_docker_config(flag_value: Option<&SecretJson>) -> Result<Option<String>> {
-    let Some(SecretJson(value)) = flag_value else {
+    let Some(flag_value @ SecretJson(value)) = flag_value else {
         return Ok(None);
     };
-    let text = if text_file::strip_json_comments(value)
-        .trim_start()
-        .starts_with('{')
-    {
-        value.clone()
-    } else {
-        text_file::read(Path::new(value.trim())).with_context(|| {
+    let text = match docker_config_path(flag_value) {
+        None => value.clone(),
+        Some(path) => text_file::read(path).with_context(|| {
             format!(
                 "--docker_config: cannot read {}",
                 SecretJson::display(value)
             )
-        })?
+        })?,
     };
     let file = JsonFile::parse(&text).context("--docker_config")?;
     Ok(Some(file.value.to_string()))

@@ -10,14 +10,14 @@ use bollard::auth::DockerCredentials;
 use std::{io, path::Path, time::Duration};
 
 /// The configs of one pull, in order of precedence.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct PullCredentials {
     sources: Vec<CredentialSource>,
     read_errors: Vec<String>,
 }
 
 impl PullCredentials {
-    /// The agent's config is `agent_config`, or else the file `login_path`.
+    /// The agent's config is the file `login_path` as it is now, or else `agent_config`.
     ///
     /// # Errors
     /// The task's inline config is not text.
@@ -31,6 +31,9 @@ impl PullCredentials {
             user: user.cloned(),
         });
         let inline_config = inline_docker_config(spec.container.as_ref())?;
+        let agent_source = agent_config.map_or("docker login on the agent", |_| "--docker_config");
+        let agent_content = read_login(login_path);
+        let agent_content = agent_content.map(|current| current.or(agent_config.map(Into::into)));
         let mut credentials = PullCredentials::default();
         for (name, content, task) in [
             ("image.docker.config", Ok(inline_config), task.clone()),
@@ -39,10 +42,7 @@ impl PullCredentials {
                 read_sandbox_docker_config(&spec.sandbox),
                 task,
             ),
-            match agent_config {
-                Some(content) => ("--docker_config", Ok(Some(content.to_owned())), None),
-                None => ("docker login on the agent", read_login(login_path), None),
-            },
+            (agent_source, agent_content, None),
         ] {
             match content {
                 Ok(None) => {}
@@ -80,7 +80,7 @@ impl PullCredentials {
     }
 }
 
-/// Reads the file that `docker login` writes, if it exists.
+/// Reads the agent's config, if it exists.
 fn read_login(path: Option<&Path>) -> io::Result<Option<String>> {
     match path.map(tepui_text_file::read).transpose() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

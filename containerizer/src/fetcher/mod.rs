@@ -10,7 +10,7 @@ mod cache;
 mod cache_index;
 mod ftp;
 mod hadoop;
-pub(crate) mod http;
+mod http;
 mod local;
 mod naming;
 mod program;

@@ -3,7 +3,11 @@
 //! The work is done by a thread whose root directory is the layer's, so no name or link in the
 //! archive can lead outside it.
 
-use super::digest::Digest;
+use super::{
+    digest::Digest,
+    implied_dirs,
+    tar_reader::{BUFFER_BYTES, MAX_HEADER_BYTES, Member, TarReader, too_large},
+};
 use ring::digest::{Context, SHA256};
 use rustix::{
     fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps, XattrFlags},
@@ -11,23 +15,21 @@ use rustix::{
     thread::{UnshareFlags, unshare_unsafe},
 };
 use std::{
-    cell::Cell,
     ffi::OsStr,
     fs::{self, File, Permissions},
-    io::{self, BufRead, BufReader, BufWriter, Read, Write},
+    io::{self, BufRead, BufReader, Read},
     os::unix::{
         ffi::OsStrExt,
         fs::{PermissionsExt, chroot, lchown, symlink},
     },
     path::{Component, Path, PathBuf},
 };
-use tar::{Entry, EntryType};
+use tar::EntryType;
 
-/// Maximum size of an entry's headers, which are held in memory, and of the archive's padding.
-const MAX_HEADER_BYTES: u64 = 2 << 20;
-/// Maximum total length of the paths of a layer's directories, which are held in memory too.
-const MAX_DIRECTORY_BYTES: usize = 128 << 20;
-const BUFFER_BYTES: usize = 128 << 10;
+/// Maximum total length of the paths of a layer's directories, which are held in memory.
+pub(super) const MAX_DIRECTORY_BYTES: usize = 128 << 20;
+/// Marks a directory that hides its copies in the lower layers.
+pub(super) const OPAQUE: &str = "trusted.overlay.opaque";
 
 /// The most that a layer may unpack to.
 #[derive(Clone, Copy)]
@@ -73,68 +75,98 @@ fn decompress<'a>(mut input: impl Read + 'a) -> io::Result<impl BufRead + 'a> {
     Ok(BufReader::with_capacity(BUFFER_BYTES, decoder))
 }
 
-/// Hashes what it reads, and fails beyond its allowance.
-struct MeteredReader<'a, R> {
+/// Hashes what it reads.
+struct HashingReader<R> {
     inner: R,
     hash: Context,
-    allowance: &'a Cell<u64>,
 }
 
-impl<R: Read> Read for MeteredReader<'_, R> {
+impl<R: Read> Read for HashingReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.inner.read(buffer)?;
-        let left = self.allowance.get().checked_sub(count as u64);
-        let exceeded = || too_large(MAX_HEADER_BYTES, "bytes of headers for one file");
-        self.allowance.set(left.ok_or_else(exceeded)?);
         self.hash.update(&buffer[..count]);
         Ok(count)
     }
 }
 
-fn too_large(limit: u64, unit: &str) -> io::Error {
-    io::Error::other(format!("it has more than the limit of {limit} {unit}"))
+/// What a layer has used of its limits.
+struct Usage {
+    limits: LayerLimits,
+    bytes: u64,
+    entries: u64,
+    directory_bytes: usize,
+}
+
+impl Usage {
+    fn add(&mut self, path: &Path, size: u64, is_dir: bool) -> io::Result<()> {
+        self.bytes = self.bytes.saturating_add(size);
+        self.entries += 1;
+        if is_dir {
+            self.directory_bytes += path.as_os_str().len();
+        }
+        if self.bytes > self.limits.bytes {
+            Err(too_large(self.limits.bytes, "bytes"))
+        } else if self.entries > self.limits.entries {
+            Err(too_large(self.limits.entries, "files"))
+        } else if self.directory_bytes > MAX_DIRECTORY_BYTES {
+            Err(too_large(MAX_DIRECTORY_BYTES as u64, "bytes of paths"))
+        } else {
+            Ok(())
+        }
+    }
 }
 
 fn unpack_into_root(inner: impl Read, limits: LayerLimits) -> io::Result<Digest> {
-    let allowance = Cell::new(MAX_HEADER_BYTES);
-    let mut reader = MeteredReader {
+    let mut reader = HashingReader {
         inner,
         hash: Context::new(&SHA256),
-        allowance: &allowance,
     };
-    let (mut bytes, mut dirs, mut dir_bytes) = (0_u64, Vec::new(), 0);
-    for (index, entry) in (0..).zip(tar::Archive::new(&mut reader).entries()?) {
-        let mut entry = entry?;
-        bytes = bytes.saturating_add(entry.size());
-        if bytes > limits.bytes {
-            return Err(too_large(limits.bytes, "bytes"));
-        }
-        if index == limits.entries {
-            return Err(too_large(limits.entries, "files"));
-        }
-        allowance.set(entry.size());
-        let path = clean(&entry.path()?)?;
+    let mut usage = Usage {
+        limits,
+        bytes: 0,
+        entries: 0,
+        directory_bytes: 0,
+    };
+    let (mut archive, mut dirs) = (TarReader::new(&mut reader), Vec::new());
+    while let Some(member) = archive.next_member()? {
+        let (path, is_dir) = (clean(&member.path)?, member.header.entry_type().is_dir());
+        usage.add(&path, member.size, is_dir)?;
         let named = |error: io::Error| {
             let path = path.to_string_lossy();
             io::Error::new(error.kind(), format!("{path:.200}: {error}"))
         };
-        unpack_entry(&mut entry, &path).map_err(named)?;
-        io::copy(&mut entry, &mut io::sink())?;
-        if entry.header().entry_type().is_dir() {
-            dir_bytes += path.as_os_str().len();
-            if dir_bytes > MAX_DIRECTORY_BYTES {
-                return Err(too_large(MAX_DIRECTORY_BYTES as u64, "bytes of paths"));
-            }
-            dirs.push((path, entry.header().mtime().unwrap_or(0)));
+        create_parents(&path, &mut usage).map_err(named)?;
+        unpack_member(&mut archive, &member, &path).map_err(named)?;
+        if is_dir {
+            dirs.push((path, member.header.mtime().unwrap_or(0)));
         }
-        allowance.set(MAX_HEADER_BYTES);
     }
     // Their entries have changed their times. A later entry may also have replaced them.
     for (path, time) in dirs {
         let _ = set_time(&path, time);
     }
-    io::copy(&mut reader, &mut io::sink())?;
+    let mut padding = reader.by_ref().take(MAX_HEADER_BYTES + 1);
+    if io::copy(&mut padding, &mut io::sink())? > MAX_HEADER_BYTES {
+        return Err(too_large(MAX_HEADER_BYTES, "bytes after its last file"));
+    }
     Ok(reader.hash.finish().into())
+}
+
+/// Creates the directories above `path` for which the archive has had no entry.
+fn create_parents(path: &Path, usage: &mut Usage) -> io::Result<()> {
+    let mut missing = Vec::new();
+    for parent in path.ancestors().skip(1) {
+        match fs::metadata(parent) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => missing.push(parent),
+            Err(error) => return Err(error),
+            Ok(_) => break,
+        }
+    }
+    for parent in missing.into_iter().rev() {
+        usage.add(parent, 0, true)?;
+        implied_dirs::create(parent)?;
+    }
+    Ok(())
 }
 
 /// Returns the absolute form of a path in the archive.
@@ -153,18 +185,16 @@ fn clean(path: &Path) -> io::Result<PathBuf> {
     Ok(cleaned)
 }
 
-fn unpack_entry(entry: &mut Entry<'_, impl Read>, path: &Path) -> io::Result<()> {
-    let kind = entry.header().entry_type();
+fn unpack_member(
+    archive: &mut TarReader<impl Read>,
+    member: &Member,
+    path: &Path,
+) -> io::Result<()> {
+    let kind = member.header.entry_type();
     // The attributes of the root directory come from the container's own layer.
     let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
         return Ok(());
     };
-    if kind == EntryType::XGlobalHeader {
-        return Ok(());
-    }
-    if !parent.is_dir() {
-        fs::create_dir_all(parent)?;
-    }
     match name.as_bytes().strip_prefix(b".wh.") {
         Some(b".wh..opq") => return make_opaque(parent),
         Some(hidden) => return white_out(&parent.join(OsStr::from_bytes(hidden))),
@@ -174,30 +204,25 @@ fn unpack_entry(entry: &mut Entry<'_, impl Read>, path: &Path) -> io::Result<()>
     if existing.is_some_and(|is_dir| !(is_dir && kind.is_dir())) {
         tepui_safe_fs::remove_all(path)?;
     }
-    let target = entry.link_name()?.unwrap_or_default().into_owned();
+    let target = &member.link_target;
     match kind {
-        EntryType::Directory if existing == Some(true) => {}
+        EntryType::Directory if existing == Some(true) => implied_dirs::unmark(path),
         EntryType::Directory => {
             fs::create_dir(path)?;
             // What it replaces, such as a whiteout, hid the lower layers.
             existing.map_or(Ok(()), |_| make_opaque(path))?;
         }
         EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
-            let capacity = entry.size().min(BUFFER_BYTES as u64) as usize;
-            let mut file = BufWriter::with_capacity(capacity, File::create_new(path)?);
-            if io::copy(entry, &mut file)? < entry.size() {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-            file.flush()?;
+            archive.write_content(member, File::create_new(path)?)?;
         }
         EntryType::Symlink => symlink(target, path)?,
-        EntryType::Link => return fs::hard_link(clean(&target)?, path),
+        EntryType::Link => return fs::hard_link(clean(target)?, path),
         EntryType::Fifo => make_node(path, FileType::Fifo, 0)?,
-        EntryType::Char => make_node(path, FileType::CharacterDevice, device(entry.header())?)?,
-        EntryType::Block => make_node(path, FileType::BlockDevice, device(entry.header())?)?,
+        EntryType::Char => make_node(path, FileType::CharacterDevice, device(&member.header)?)?,
+        EntryType::Block => make_node(path, FileType::BlockDevice, device(&member.header)?)?,
         other => return Err(io::Error::other(format!("unknown type {other:?}"))),
     }
-    set_attributes(entry, path)
+    set_attributes(member, path)
 }
 
 /// Hides `path` in the lower layers. What this layer has there stays.
@@ -210,8 +235,12 @@ fn white_out(path: &Path) -> io::Result<()> {
 }
 
 fn make_opaque(dir: &Path) -> io::Result<()> {
-    let name = "trusted.overlay.opaque";
-    Ok(rustix::fs::setxattr(dir, name, b"y", XattrFlags::empty())?)
+    Ok(rustix::fs::setxattr(
+        dir,
+        OPAQUE,
+        b"y",
+        XattrFlags::empty(),
+    )?)
 }
 
 fn device(header: &tar::Header) -> io::Result<u64> {
@@ -223,36 +252,16 @@ fn make_node(path: &Path, kind: FileType, device: u64) -> io::Result<()> {
     Ok(rustix::fs::mknodat(CWD, path, kind, Mode::empty(), device)?)
 }
 
-fn set_attributes(entry: &mut Entry<'_, impl Read>, path: &Path) -> io::Result<()> {
-    let header = entry.header().clone();
-    // Some builders leave the fields blank for root.
-    let id = |field: &[u8], value: io::Result<u64>| {
-        if field.iter().all(|it| b"\0 ".contains(it)) {
-            Ok(0)
-        } else {
-            u32::try_from(value?).map_err(io::Error::other)
-        }
-    };
-    let uid = id(&header.as_old().uid, header.uid())?;
-    let gid = id(&header.as_old().gid, header.gid())?;
+fn set_attributes(member: &Member, path: &Path) -> io::Result<()> {
+    let header = &member.header;
     // First, because it clears setuid bits and file capabilities.
-    lchown(path, Some(uid), Some(gid))?;
+    lchown(path, Some(member.uid), Some(member.gid))?;
     if !header.entry_type().is_symlink() {
         fs::set_permissions(path, Permissions::from_mode(header.mode()? & 0o7777))?;
     }
-    for record in entry.pax_extensions()?.into_iter().flatten() {
-        // The `tar` crate takes a newline for the end of a record.
-        let record = record.map_err(|_| {
-            io::Error::other("an extended attribute is invalid or contains the byte 0x0a")
-        })?;
-        if record.key_bytes().starts_with(b"GNU.sparse.") {
-            return Err(io::Error::other(
-                "layers cannot have sparse files in the PAX format",
-            ));
-        }
-        let name = record.key_bytes().strip_prefix(b"SCHILY.xattr.");
-        if let Some(name) = name.filter(|it| is_kept_attribute(it)) {
-            match rustix::fs::lsetxattr(path, name, record.value_bytes(), XattrFlags::empty()) {
+    for (name, value) in member.attributes() {
+        if is_kept_attribute(name) {
+            match rustix::fs::lsetxattr(path, name, value, XattrFlags::empty()) {
                 // The file system, or this kind of file, cannot have the attribute.
                 Ok(()) | Err(Errno::NOTSUP | Errno::PERM) => {}
                 Err(error) => return Err(error.into()),
@@ -263,7 +272,7 @@ fn set_attributes(entry: &mut Entry<'_, impl Read>, path: &Path) -> io::Result<(
 }
 
 /// Other attributes would instruct overlayfs or the host's security modules.
-fn is_kept_attribute(name: &[u8]) -> bool {
+pub(super) fn is_kept_attribute(name: &[u8]) -> bool {
     name == b"security.capability"
         || name.starts_with(b"user.")
         || name.starts_with(b"system.posix_acl_")

@@ -7,6 +7,7 @@ pub(crate) mod accounts;
 mod digest;
 mod docker_options;
 mod host;
+mod implied_dirs;
 pub(crate) mod layer;
 mod pull;
 mod registry;
@@ -16,6 +17,7 @@ mod saved;
 mod settings;
 mod single_flight;
 mod store;
+mod tar_reader;
 mod task_user;
 
 pub use docker_options::DockerOptions;
@@ -28,6 +30,7 @@ pub(crate) use root_fs::{ImageContext, RootFs};
 use crate::{
     docker::{PullCredentials, PullTimes},
     event::FailureClass,
+    http_client::DOCKER_CERTS_DIR,
     process::LaunchError,
     spec::{ContainerSpec, ContainerizerKind},
     users::User,
@@ -48,11 +51,15 @@ pub struct ImageConfig {
     pub source: Option<ImageSource>,
     /// `--docker_registry_mirrors`.
     pub mirrors: Vec<Registry>,
+    /// `--docker_http_registries`.
+    pub http_registries: Vec<Registry>,
+    /// Has a directory of trusted certificates for each registry that needs one.
+    pub certs_dir: PathBuf,
     /// Path of the sandbox inside containers (`--sandbox_directory`).
     pub sandbox_directory: String,
-    /// Content of `--docker_config`.
+    /// Content of `--docker_config` at startup; used while `login_config_path` names no file.
     pub registry_config: Option<String>,
-    /// The file that `docker login` writes; used without `registry_config`.
+    /// The file of `--docker_config`, or else of `docker login`. It is read for each pull.
     pub login_config_path: Option<PathBuf>,
     /// Images that are never removed.
     pub excluded_images: Vec<String>,
@@ -65,6 +72,8 @@ impl ImageConfig {
             store_dir,
             source: None,
             mirrors: Vec::new(),
+            http_registries: Vec::new(),
+            certs_dir: DOCKER_CERTS_DIR.into(),
             sandbox_directory: "/mnt/mesos/sandbox".into(),
             registry_config: None,
             login_config_path: None,

@@ -2,8 +2,13 @@
 //! several at a time.
 
 use super::{
-    ImageSource, Provisioner, digest::Digest, registry, remote::RemoteImage, saved::SavedImage,
-    settings, store::Image,
+    ImageSource, Provisioner,
+    digest::Digest,
+    registry,
+    remote::{RemoteImage, Repository},
+    saved::SavedImage,
+    settings,
+    store::Image,
 };
 use crate::docker::PullCredentials;
 use bytes::Bytes;
@@ -51,7 +56,16 @@ impl Provisioner {
         let (mut errors, is_private) = (Vec::new(), !credentials.of_task().is_empty());
         for registry in registry::candidates(reference, &self.config) {
             let pulled = async {
-                let remote = RemoteImage::open(&registry, reference, credentials).await?;
+                let certs_dir = &self.config.certs_dir;
+                let repository =
+                    Repository::new(&registry, reference, credentials, certs_dir).await?;
+                if let Some(stored) = self.store.find(key)
+                    && let Some(digest) = &stored.manifest
+                    && repository.still_has(reference, digest).await?
+                {
+                    return Ok(stored);
+                }
+                let remote = RemoteImage::open(repository, reference).await?;
                 self.pull_from(&Origin::Remote(remote.into()), key, reference, is_private)
                     .await
             };
@@ -71,15 +85,21 @@ impl Provisioner {
         reference: &Reference,
         is_private: bool,
     ) -> Result<Arc<Image>, String> {
-        let json = match origin {
-            Origin::Remote(remote) => remote.config().await,
+        let mut image = match origin {
+            Origin::Remote(remote) => {
+                let listed = remote.listed_architecture();
+                let mut image = settings::parse(reference.whole(), remote.config(), listed)?;
+                image.manifest = Some(remote.digest.clone());
+                image
+            }
             Origin::Saved(saved) => {
                 let saved = saved.clone();
-                blocking(move || saved.config()).await
+                let json = blocking(move || saved.config()).await;
+                let json =
+                    json.map_err(|error| format!("cannot read its configuration: {error}"))?;
+                settings::parse(reference.whole(), &json, None)?
             }
         };
-        let json = json.map_err(|error| format!("cannot read its configuration: {error}"))?;
-        let mut image = settings::parse(reference.whole(), &json)?;
         let in_repository = |digest: &Digest| {
             let parts = [
                 reference.registry(),
@@ -109,10 +129,14 @@ impl Provisioner {
             .map(Ok)
             .try_for_each_concurrent(CONCURRENT_LAYERS, pull)
             .await?;
-        let (store, key, record) = (self.store.clone(), key.clone(), image.clone());
-        let added = blocking(move || store.add_image(&key, record)).await;
-        added.map_err(|error| format!("cannot record it: {error}"))?;
-        Ok(image)
+        let (store, key) = (self.store.clone(), key.clone());
+        let added = blocking(move || {
+            let image = store.restore_implied_dirs(image)?;
+            store.add_image(&key, image.clone())?;
+            Ok(image)
+        });
+        let added = added.await;
+        added.map_err(|error| format!("cannot record it: {error}"))
     }
 
     async fn pull_layer(
@@ -127,7 +151,7 @@ impl Provisioner {
             return Ok(());
         }
         let mut blob = match origin {
-            Origin::Remote(remote) => remote.layer(index).await?,
+            Origin::Remote(remote) => remote.layer(index)?,
             Origin::Saved(saved) => {
                 let saved = saved.clone();
                 return blocking(move || store.add_layer(&name, &digest, saved.layer(index)?))

@@ -1,10 +1,13 @@
 //! Decides which registries to ask for an image.
 
 use super::ImageConfig;
-use crate::docker::{DOCKER_HUB, parse_reference};
+use crate::{
+    docker::{DOCKER_HUB, parse_reference},
+    http_client::{is_loopback, server_of},
+};
 use oci_spec::distribution::Reference;
 use std::{path::PathBuf, str::FromStr};
-use url::{Host, Position, Url};
+use url::Url;
 
 const DOCKER_HUB_SERVER: &str = "registry-1.docker.io";
 
@@ -22,10 +25,14 @@ impl FromStr for ImageSource {
 
     fn from_str(text: &str) -> Result<ImageSource, String> {
         if text.starts_with('/') {
-            Ok(ImageSource::Directory(text.into()))
-        } else {
-            (text.parse().map(ImageSource::Registry))
-                .map_err(|it| format!("{it}, or an absolute path"))
+            return Ok(ImageSource::Directory(text.into()));
+        }
+        // Its host becomes a part of images' names, which have no room for a path.
+        match text.parse::<Registry>() {
+            Ok(registry) if registry.path.is_empty() => Ok(ImageSource::Registry(registry)),
+            _ => Err(
+                "expected https://HOST[:PORT] or http://HOST[:PORT], or an absolute path".into(),
+            ),
         }
     }
 }
@@ -36,15 +43,43 @@ pub struct Registry {
     /// `HOST[:PORT]`.
     pub(super) host: String,
     uses_tls: bool,
+    /// What precedes `/v2/` in its URLs. Only a mirror has any.
+    path: String,
 }
 
 impl Registry {
+    /// Parses the `HOST[:PORT]` of a registry without TLS.
+    ///
+    /// # Errors
+    /// Says what was expected.
+    pub fn plain_http(text: &str) -> Result<Registry, String> {
+        let host = text.strip_prefix("http://").unwrap_or(text);
+        match format!("http://{host}").parse::<Registry>() {
+            Ok(registry) if registry.path.is_empty() => Ok(registry),
+            _ => Err("expected HOST or HOST:PORT, as in the names of its images".into()),
+        }
+    }
+
+    /// Returns the registry at the origin of `url`.
+    pub(super) fn of(url: &Url) -> Registry {
+        let host = match server_of(url) {
+            DOCKER_HUB_SERVER | "index.docker.io" => DOCKER_HUB,
+            other => other,
+        };
+        Registry {
+            host: host.to_owned(),
+            uses_tls: url.scheme() == "https",
+            path: String::new(),
+        }
+    }
+
     pub(super) fn url(&self) -> String {
         let scheme = if self.uses_tls { "https" } else { "http" };
-        match self.host.as_str() {
-            DOCKER_HUB => format!("{scheme}://{DOCKER_HUB_SERVER}"),
-            host => format!("{scheme}://{host}"),
-        }
+        let server = match self.host.as_str() {
+            DOCKER_HUB => DOCKER_HUB_SERVER,
+            host => host,
+        };
+        format!("{scheme}://{server}{}", self.path)
     }
 }
 
@@ -53,22 +88,13 @@ impl FromStr for Registry {
 
     fn from_str(text: &str) -> Result<Registry, String> {
         let (scheme, rest) = text.split_once("://").unwrap_or(("https", text));
-        let is_plain = |url: &Url| {
-            ["http", "https"].contains(&scheme)
-                && !rest.contains('@')
-                && &url[Position::BeforePath..] == "/"
-        };
-        let url = Url::parse(&format!("{scheme}://{rest}"))
-            .ok()
-            .filter(is_plain);
-        let url = url.ok_or("expected https://HOST[:PORT] or http://HOST[:PORT]")?;
-        let host = match &url[Position::BeforeHost..Position::AfterPort] {
-            DOCKER_HUB_SERVER | "index.docker.io" => DOCKER_HUB,
-            other => other,
-        };
+        let is_plain = ["http", "https"].contains(&scheme) && !rest.contains(['@', '?', '#']);
+        let url = Url::parse(&format!("{scheme}://{rest}")).ok();
+        let url = url.filter(|_| is_plain);
+        let url = url.ok_or("expected https://HOST[:PORT][/PATH] or http://HOST[:PORT][/PATH]")?;
         Ok(Registry {
-            host: host.to_owned(),
-            uses_tls: scheme == "https",
+            path: url.path().trim_end_matches('/').to_owned(),
+            ..Registry::of(&url)
         })
     }
 }
@@ -106,16 +132,20 @@ pub(super) fn candidates(reference: &Reference, config: &ImageConfig) -> Vec<Reg
     let own = |uses_tls| Registry {
         host: host.to_owned(),
         uses_tls,
+        path: String::new(),
     };
-    if host == default.map_or(DOCKER_HUB, |it| &it.host) {
-        let last = default.cloned().unwrap_or(own(true));
-        return config.mirrors.iter().cloned().chain([last]).collect();
-    }
-    let url = Url::parse(&format!("https://{host}")).ok();
-    match url.as_ref().and_then(Url::host) {
-        Some(Host::Domain("localhost")) => vec![own(true), own(false)],
-        Some(Host::Ipv4(address)) if address.is_loopback() => vec![own(true), own(false)],
-        _ => vec![own(true)],
+    let is_plain =
+        Registry::plain_http(host).is_ok_and(|own| config.http_registries.contains(&own));
+    if host == default.map_or(DOCKER_HUB, |default| &default.host) {
+        let uses_tls = !is_plain && default.is_none_or(|default| default.uses_tls);
+        let mirrors = config.mirrors.iter().cloned();
+        mirrors.chain([own(uses_tls)]).collect()
+    } else if is_plain {
+        vec![own(false)]
+    } else if Url::parse(&own(true).url()).is_ok_and(|url| is_loopback(&url)) {
+        vec![own(true), own(false)]
+    } else {
+        vec![own(true)]
     }
 }
 
@@ -135,6 +165,9 @@ mod tests {
                 "localhost/a:1",
                 "localhost localhost!",
             ),
+            (hub, "lan:5000/a:1", "lan:5000/a:1", "lan:5000!"),
+            (hub, "lan:5001/a:1", "lan:5001/a:1", "lan:5001"),
+            ("lan:5000", "a:1", "lan:5000/a:1", "m! lan:5000!"),
             ("http://r:5000/", "a", "r:5000/a:latest", "m! r:5000!"),
             ("http://r:5000", "r:5000/a:1", "r:5000/a:1", "m! r:5000!"),
             ("r", "docker.io/b/a:1", "docker.io/b/a:1", "docker.io"),
@@ -142,6 +175,7 @@ mod tests {
             let mut config = ImageConfig::new(PathBuf::new());
             config.source = Some(source.parse().unwrap());
             config.mirrors.push("http://m".parse().unwrap());
+            config.http_registries = vec![Registry::plain_http("lan:5000").unwrap()];
             let reference = resolve(name, &config).unwrap();
             assert_eq!(reference.whole(), whole);
             let show = |it: Registry| it.host + if it.uses_tls { "" } else { "!" };
@@ -151,6 +185,7 @@ mod tests {
         }
         for text in ["hdfs://a/", "https://a/b", "https://u:p@a", "a/b", ""] {
             assert!(text.parse::<ImageSource>().is_err(), "{text}");
+            assert!(Registry::plain_http(text).is_err(), "{text}");
         }
     }
 }

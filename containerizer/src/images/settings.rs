@@ -13,7 +13,7 @@ const SIGNALS: &str = "HUP INT QUIT ILL TRAP ABRT BUS FPE KILL USR1 SEGV USR2 PI
     STKFLT CHLD CONT STOP TSTP TTIN TTOU URG XCPU XFSZ VTALRM PROF WINCH IO PWR SYS";
 
 /// How an image wants to be run.
-#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct RunSettings {
     pub entrypoint: Vec<String>,
     pub command: Vec<String>,
@@ -28,11 +28,13 @@ pub(super) struct RunSettings {
     pub volumes: Vec<String>,
 }
 
-/// Parses the configuration of the image `reference`.
-pub(super) fn parse(reference: String, json: &[u8]) -> Result<Image, String> {
+/// Parses the configuration of the image `reference`. The architecture for which an index lists it
+/// overrides its own, which cross-builds often get wrong.
+pub(super) fn parse(reference: String, json: &[u8], listed: Option<Arch>) -> Result<Image, String> {
     let image: ImageConfiguration = serde_json::from_slice(json)
         .map_err(|error| format!("its configuration is invalid: {error}"))?;
-    let (os, architecture, own) = (image.os(), image.architecture(), Arch::default());
+    let architecture = listed.as_ref().unwrap_or(image.architecture());
+    let (os, own) = (image.os(), Arch::default());
     if (os, architecture) != (&Os::Linux, &own) {
         return Err(format!(
             "it is built for {os}/{architecture}, and this agent runs linux/{own}"
@@ -57,6 +59,7 @@ pub(super) fn parse(reference: String, json: &[u8]) -> Result<Image, String> {
     volumes.sort_unstable();
     Ok(Image {
         reference,
+        manifest: None,
         layers: layers.collect::<Result<_, _>>()?,
         settings: RunSettings {
             entrypoint: config
@@ -134,7 +137,7 @@ mod tests {
         ] {
             let rootfs = json!({"type": "layers", "diff_ids": layers});
             let json = json!({"os": os, "architecture": Arch::default(), "rootfs": rootfs});
-            let error = parse("a".into(), json.to_string().as_bytes()).unwrap_err();
+            let error = parse("a".into(), json.to_string().as_bytes(), None).unwrap_err();
             assert!(error.contains(expected), "{error}");
         }
     }

@@ -13,6 +13,7 @@
 
 use super::{
     digest::Digest,
+    implied_dirs,
     layer::{self, LayerLimits},
     settings::RunSettings,
 };
@@ -45,12 +46,15 @@ pub(super) const LAYER_LIMITS: LayerLimits = LayerLimits {
 };
 
 /// What a reference named when it was pulled.
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Image {
     pub(super) reference: String,
     /// Their names in the store, lowest first.
     pub(super) layers: Vec<Digest>,
     pub(super) settings: RunSettings,
+    /// The digest of the manifest or index that the reference named in its registry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) manifest: Option<Digest>,
 }
 
 /// All methods but [`find`](ImageStore::find) and [`hold`](ImageStore::hold) block on disk I/O.
@@ -145,6 +149,23 @@ impl ImageStore {
             }
         });
         added.and(remove(&staged))
+    }
+
+    /// Returns an image whose layers are all present, with one more on top if they leave out
+    /// directories whose attributes matter.
+    pub fn restore_implied_dirs(&self, image: Arc<Image>) -> io::Result<Arc<Image>> {
+        let dirs = image.layers.iter().rev().map(|name| self.layer_dir(name));
+        let Some(archive) = implied_dirs::restoring_layer(&dirs.collect::<Vec<_>>())? else {
+            return Ok(image);
+        };
+        let digest = Digest::of(&archive);
+        let mut restored = Image::clone(&image);
+        restored.layers.push(digest.clone());
+        let restored = self.hold(restored);
+        if !self.has_layer(&digest) {
+            self.add_layer(&digest, &digest, &archive[..])?;
+        }
+        Ok(restored)
     }
 
     /// Protects the layers of an image, present or not, until the result is dropped.
@@ -259,8 +280,9 @@ mod tests {
     #[test]
     fn records_round_trip_and_cover_every_field() {
         let coverage = Coverage::default();
-        let sample = &samples_of(CONTAINER_IMAGE)[0];
-        sample.assert_serialized(&coverage.read::<Image>(&sample.value));
+        for sample in &samples_of(CONTAINER_IMAGE) {
+            sample.assert_serialized(&coverage.read::<Image>(&sample.value));
+        }
         let sample = &samples_of("restrictions.image")[0];
         sample.assert_serialized(&coverage.read::<ImageContext>(&sample.value));
         coverage.assert_complete();

@@ -104,7 +104,8 @@ impl std::fmt::Debug for SecretJson {
 }
 
 impl FlagValue for SecretJson {
-    const KIND: ValueKind = ValueKind::Entries;
+    // The path is kept, so that the file can be read again.
+    const KIND: ValueKind = ValueKind::Path;
 
     fn parse(text: &str) -> Result<Self, FlagValueError> {
         Ok(SecretJson(text.to_owned()))
