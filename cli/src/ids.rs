@@ -45,8 +45,8 @@ pub(crate) async fn resolve(api: &Api, list: &'static ListSpec, input: &str) -> 
         |field: &str, value: &str| fetch(format!("{field}={}", quote_value(value)), String::new());
     for field in list.name_fields {
         let mut rows = fetch_exact(field, input).await?;
-        // The master's filter is case-insensitive.
-        rows.retain(|row| text(row, field) == input);
+        // The master's filter is case-insensitive, and for `host` also finds the host's name.
+        rows.retain(|row| text(row, field) == input || row["host_name"] == input);
         rows.retain(|row| framework.is_none_or(|it| text(row, "framework") == it));
         if rows.iter().any(|row| !(list.is_terminated)(row)) {
             rows.retain(|row| !(list.is_terminated)(row));

@@ -7,7 +7,7 @@
 //! - `output` prints tables or JSON.
 //! - `sandbox` streams task output.
 //! - `session` runs commands in tasks.
-//! - `ids` resolves abbreviated IDs.
+//! - `ids` resolves abbreviated IDs, and `host_names` finds the names of the agents' hosts.
 //! - `confirm` shows confirmation prompts.
 //! - `scheduler_client` locates and calls the service and job schedulers.
 //! - `response` decodes their responses, and `field_errors` words their refusals.
@@ -30,6 +30,7 @@ mod confirm;
 mod containerizer;
 mod env_vars;
 mod field_errors;
+mod host_names;
 mod ids;
 mod lists;
 mod output;
@@ -147,9 +148,9 @@ enum Command {
     Auth(commands::teams::AuthOptions),
     /// Set up single sign-on with an OpenID Connect provider
     Sso(commands::teams::SsoOptions),
-    /// Sign in through the cluster's provider, for 12 hours
+    /// Sign in with a password or through the cluster's provider, and get a context for a new cluster
     Login(commands::teams::LoginOptions),
-    /// Forget the session of `tepui login`
+    /// End the session of `tepui login`
     Logout,
     /// Manage role quotas
     Quota(commands::quota::QuotaOptions),
@@ -280,7 +281,8 @@ async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         }
         Command::Lb(options) => daemon::run_discovery(global, *options, tepui_lb::run).await,
         Command::Autoscaler(options) => commands::autoscaler::run(global, *options).await,
-        Command::Context(options) => commands::context::run(global, options),
+        Command::Context(options) => commands::context::run(global, options).await,
+        Command::Login(options) => commands::teams::login(global, options).await,
         Command::Schema { kind } => commands::schema::run(kind),
         Command::Completions { shell } => commands::completions::print_script(shell),
         Command::Complete { words } => commands::completions::print_candidates(&words).await,
@@ -334,8 +336,7 @@ async fn dispatch(context: &Context, command: Command) -> anyhow::Result<ExitCod
         Command::Token(options) => commands::teams::run_token(context, options).await,
         Command::Auth(options) => commands::teams::run_auth(context, options).await,
         Command::Sso(options) => commands::teams::run_sso(context, options).await,
-        Command::Login(options) => commands::teams::login(context, options).await,
-        Command::Logout => commands::teams::logout(context),
+        Command::Logout => commands::teams::logout(context).await,
         Command::Quota(options) => commands::quota::run(context, options).await,
         Command::Usage(options) => commands::usage::run(context, options).await,
         Command::Network(options) => commands::network::run(context, options).await,
@@ -353,6 +354,7 @@ async fn dispatch(context: &Context, command: Command) -> anyhow::Result<ExitCod
         | Command::Lb(_)
         | Command::Autoscaler(_)
         | Command::Context(_)
+        | Command::Login(_)
         | Command::Schema { .. }
         | Command::Completions { .. }
         | Command::Complete { .. }

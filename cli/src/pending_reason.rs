@@ -31,7 +31,10 @@ pub(crate) async fn explain_pending(
     requirements: TaskRequirements,
 ) -> Result<Vec<String>> {
     let conditions = requirements.attributes.iter();
-    let conditions = conditions.map(|(name, it)| format!("attributes.{name}={}", quote_value(it)));
+    let conditions = conditions.map(|(name, value)| match name.as_str() {
+        "hostname" => format!("host={}", quote_value(value)),
+        _ => format!("attributes.{name}={}", quote_value(value)),
+    });
     let conditions: Vec<String> = conditions.collect();
     let agents = ListQuery {
         path: AGENTS.path,

@@ -39,6 +39,7 @@ mod import;
 mod isolation;
 mod jobs;
 mod jobs_partition;
+mod joined;
 mod leadership;
 mod marathon_api;
 mod marathon_golden;

@@ -18,7 +18,11 @@ use rcgen::{
     IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SerialNumber,
     SignatureAlgorithm, date_time_ymd,
 };
-use std::{collections::BTreeMap, time::Duration};
+use rustls::pki_types::DnsName;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 use tepui_auth::hosts::{
     Authority, Ca, Host, Role,
     protocol::{Issuance, Issued},
@@ -136,6 +140,15 @@ fn sign(ca: &Ca, mut params: CertificateParams, public_key: &str) -> Result<Stri
     Ok(params.signed_by(&key, &issuer(ca)?)?.pem() + &ca.chain.concat())
 }
 
+/// Returns the names of a master besides its address. Its host chooses them, which gives it nothing:
+/// it has the CA's key.
+fn master_names(host: &Host) -> BTreeSet<String> {
+    // Some clients refuse a whole certificate that has a malformed name.
+    let own = host.alias().filter(|name| DnsName::try_from(*name).is_ok());
+    let given = host.names.iter().cloned();
+    given.chain(own.map(str::to_owned)).collect()
+}
+
 /// Issues the certificates that a host may have, for those roles that `keys` has.
 ///
 /// # Errors
@@ -150,7 +163,7 @@ pub fn issue(
     for (role, key) in host.roles().filter_map(|it| Some((it, keys.get(&it)?))) {
         let address = std::iter::once(host.address.to_string());
         let names = match role {
-            Role::Master => address.chain(host.names.iter().cloned()).collect(),
+            Role::Master => address.chain(master_names(host)).collect(),
             Role::Peer | Role::Marathon | Role::Chronos | Role::Agent => address.collect(),
             Role::Dns | Role::Operator | Role::Lb => Vec::new(),
         };

@@ -117,3 +117,21 @@ fn an_agent_gets_nothing_that_masters_trust_as_a_peer() {
     let peer = certificate(&own, HostComponent::Master, Role::Peer).unwrap();
     assert!(connects(trusting(&own.peers), "10.0.0.1", &peer));
 }
+
+#[test]
+fn only_a_master_is_certified_under_the_name_of_its_host() {
+    let authority = next(None);
+    let client = || trusting(&authority.cluster);
+    assert!(connects(client(), "h", &master(&authority)));
+    let agent = certificate(&authority, HostComponent::Agent, Role::Agent).unwrap();
+    assert!(!connects(client(), "h", &agent));
+    for unfit in ["10.0.0.2", "-h"] {
+        let host = Host {
+            name: unfit.into(),
+            address: [10, 0, 0, 1].into(),
+            names: BTreeSet::new(),
+            components: [HostComponent::Master].into(),
+        };
+        assert!(master_names(&host).is_empty(), "{unfit}");
+    }
+}

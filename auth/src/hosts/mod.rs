@@ -5,6 +5,7 @@
 //! while the host is a member, so removing a host needs no revocation list.
 
 mod change;
+mod names;
 pub mod protocol;
 pub mod settings;
 #[cfg(test)]
@@ -115,7 +116,7 @@ impl Role {
 /// A member of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Host {
-    /// Its name for people. Certificates do not contain it.
+    /// Its name for people. Of the certificates, only a master's contains it.
     pub name: String,
     /// Where other hosts reach it.
     pub address: IpAddr,

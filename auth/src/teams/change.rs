@@ -258,6 +258,8 @@ impl Directory {
                 Need::Cluster(Operator)
             }
             Change::SetLevel { team, .. } => Need::on(team.as_deref(), Operator),
+            // As `tepui logout` does.
+            Change::RevokeToken { name } if caller == Some(name) => return Ok(()),
             Change::CreateToken { name, .. } | Change::RevokeToken { name } => {
                 match name.rsplit_once('/').map_or("", |it| it.0) {
                     owner if self.teams.contains_key(owner) => Need::Team(owner, Operator),

@@ -32,6 +32,7 @@ struct Page {
 struct ListedAgent {
     id: String,
     host: String,
+    host_name: Option<String>,
     state: String,
     conditions: Vec<String>,
     attributes: BTreeMap<String, String>,
@@ -88,17 +89,18 @@ fn merge(listed: Vec<ListedAgent>, current: GetAgents) -> Result<Vec<Agent>> {
             total: sum(&total.filter(is_plain)),
             allocated: row.amounts("used"),
             free: capacity(&total),
-            ..identity(info)
+            ..identity(info, &row)
         });
     }
     agents.extend(listed.into_values().map(absent_agent));
     Ok(agents)
 }
 
-fn identity(info: &wire::AgentInfo) -> Agent {
+fn identity(info: &wire::AgentInfo, row: &ListedAgent) -> Agent {
+    let fields = AgentFields::new(&info.hostname, info.domain.as_ref(), &info.attributes);
     Agent {
         id: info.id.clone().unwrap_or_default().value,
-        fields: AgentFields::new(&info.hostname, info.domain.as_ref(), &info.attributes),
+        fields: fields.with_host_name(row.host_name.as_deref()),
         ..Agent::default()
     }
 }
@@ -138,7 +140,7 @@ fn registered_agent(agent: &get_agents::Agent, row: &ListedAgent) -> Result<Agen
         allocated: sum(&allocated) + hidden_use,
         free,
         has_reservations: is_partly_hidden || total.iter().any(is_claimed),
-        ..identity(&agent.agent_info)
+        ..identity(&agent.agent_info, row)
     })
 }
 
@@ -167,7 +169,8 @@ fn absent_agent(row: ListedAgent) -> Agent {
             region: row.region,
             zone: row.zone,
             attributes: row.attributes,
-        },
+        }
+        .with_host_name(row.host_name.as_deref()),
     }
 }
 

@@ -17,7 +17,7 @@ use serde::Deserialize;
 use std::{
     collections::BTreeMap,
     io::{ErrorKind, Write as _},
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::Stdio,
     time::Duration,
 };
@@ -122,6 +122,27 @@ impl ContextsFile {
 }
 
 impl SavedContext {
+    /// Returns a copy that works in any directory.
+    fn with_absolute_paths(&self) -> Result<SavedContext> {
+        let absolute = |path: &Path| {
+            std::path::absolute(path).with_context(|| format!("cannot locate {}", path.display()))
+        };
+        let mut saved = self.clone();
+        for file in [
+            &mut saved.ca_file,
+            &mut saved.cert_file,
+            &mut saved.key_file,
+        ] {
+            // An empty environment variable counts as unset.
+            let given = file.as_deref().filter(|path| !path.as_os_str().is_empty());
+            *file = given.map(absolute).transpose()?;
+        }
+        if let Some(path) = self.masters.trim().strip_prefix("file://") {
+            saved.masters = format!("file://{}", absolute(path.as_ref())?.display());
+        }
+        Ok(saved)
+    }
+
     /// Runs `secret_command`, if set, and returns its output.
     ///
     /// # Errors
@@ -166,22 +187,30 @@ impl SavedContext {
 
 /// Applies `change` to the configuration file, preserving everything else, including comments.
 fn edit_config(change: impl FnOnce(&mut DocumentMut) -> Result<()>) -> Result<PathBuf> {
-    let path = config_path()
-        .context("cannot locate the configuration directory: set HOME or XDG_CONFIG_HOME")?;
+    let path = require_config_path()?;
     // Do not modify a file that does not parse.
     load()?;
     let mut document: DocumentMut = read_config_text()?.parse()?;
     change(&mut document)?;
+    replace_file(&path, &document.to_string())?;
+    Ok(path)
+}
+
+fn require_config_path() -> Result<PathBuf> {
+    config_path().context("cannot locate the configuration directory: set HOME or XDG_CONFIG_HOME")
+}
+
+fn replace_file(path: &Path, text: &str) -> Result<()> {
     let dir = path
         .parent()
         .context("the configuration file has no parent directory")?;
     std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     let mut file = tempfile::NamedTempFile::new_in(dir)?;
-    file.write_all(document.to_string().as_bytes())?;
+    file.write_all(text.as_bytes())?;
     let persisted = file
-        .persist(&path)
+        .persist(path)
         .with_context(|| format!("cannot write {}", path.display()));
-    persisted.map(|_| path)
+    persisted.map(drop)
 }
 
 /// Sets the current context.
@@ -196,12 +225,41 @@ pub fn set_current(name: &str) -> Result<PathBuf> {
     })
 }
 
-/// Adds or replaces a context. It becomes the current context if none is set.
+/// Adds or replaces a context, with absolute paths. It becomes the current context if none is set.
 ///
 /// # Errors
 /// The file cannot be written.
 pub fn save(name: &str, saved: &SavedContext) -> Result<PathBuf> {
-    edit_config(|file| insert_context(file, name, saved))
+    let saved = saved.with_absolute_paths()?;
+    edit_config(|file| insert_context(file, name, &saved))
+}
+
+/// Deletes a context and returns it. If it was the current one, there is then none.
+///
+/// # Errors
+/// No context has that name, or the file cannot be written.
+pub fn remove(name: &str) -> Result<SavedContext> {
+    let removed = load()?.select(Some(name))?.unwrap_or_default();
+    edit_config(|file| {
+        if let Some(contexts) = file["context"].as_table_like_mut() {
+            contexts.remove(name);
+        }
+        if file.get("current").and_then(Item::as_str) == Some(name) {
+            file.remove("current");
+        }
+        Ok(())
+    })?;
+    Ok(removed)
+}
+
+/// Stores a CA beside the contexts, under its hash, and returns the file.
+///
+/// # Errors
+/// The file cannot be written.
+pub fn save_ca(hash: &str, certificates: &str) -> Result<PathBuf> {
+    let path = require_config_path()?.with_file_name(format!("ca-{hash}.pem"));
+    replace_file(&path, certificates)?;
+    Ok(path)
 }
 
 /// Deletes a context and returns it. If it was the current one, there is then none.

@@ -1,6 +1,6 @@
 //! Maps errors to exit statuses and formats them for the user.
 
-use crate::credentials;
+use crate::{credentials, sessions};
 use std::fmt;
 use tepui_operator_api::Error;
 
@@ -68,11 +68,22 @@ pub fn format_error(error: &anyhow::Error) -> String {
     let parts = error
         .chain()
         .map(|cause| match cause.downcast_ref::<Error>() {
+            Some(Error::Unreachable { masters, .. }) if tepui_tls::is_wrong_name(cause) => format!(
+                "the certificate of master {masters} is for other names; use one of them, or add this \
+                 one to it (with --names of `tepui init` or `join`)"
+            ),
+            Some(Error::Unreachable { masters, .. }) if tepui_tls::is_tls_failure(cause) => format!(
+                "master {masters} is running, but the TLS handshake failed; check the CA and the \
+                 certificate in the context or the flags"
+            ),
             Some(Error::Unreachable { .. }) => format!(
                 "{cause}; is it running? (start one with `tepui local`, or select another with \
              --master or TEPUI_MASTER)"
             ),
-            Some(Error::NoAccount(_)) => format!("{cause}: {}", credentials::CREDENTIALS_HINT),
+            Some(Error::NoAccount(_)) => format!("{cause}: run `tepui login`, or {}", credentials::CREDENTIALS_HINT),
+            Some(Error::WrongAccount { principal, .. }) if sessions::is_login_token(principal) => {
+                format!("{cause}; sign in again with `tepui login`")
+            }
             _ => cause.to_string(),
         });
     parts.collect::<Vec<_>>().join(": ")
@@ -118,7 +129,7 @@ mod tests {
         let wrap = |error: Error| anyhow::Error::new(error).context("tasks");
         let error = wrap(Error::NoAccount("master m:1".into()));
         let expected = format!(
-            "tasks: master m:1 requires authentication: {}",
+            "tasks: master m:1 requires authentication: run `tepui login`, or {}",
             credentials::CREDENTIALS_HINT
         );
         assert_eq!(

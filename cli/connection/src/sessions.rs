@@ -6,8 +6,18 @@ use std::{
     io::{ErrorKind, Write as _},
     path::PathBuf,
 };
-use tepui_auth::teams::secrets;
+use tepui_auth::teams::{PERSON_PREFIX, secrets};
 use tepui_scheduler_api::Credentials;
+
+/// Starts the own name of each token that `tepui login` exchanges for a password.
+pub const LOGIN_TOKEN_PREFIX: &str = "login-";
+
+/// Returns whether a principal is such a token.
+pub fn is_login_token(principal: &str) -> bool {
+    let parts = principal.rsplit_once('/');
+    !principal.starts_with(PERSON_PREFIX)
+        && parts.is_some_and(|(_, name)| name.starts_with(LOGIN_TOKEN_PREFIX))
+}
 
 /// Where the session with one cluster is kept.
 #[derive(Debug, Clone, Default)]
@@ -15,13 +25,13 @@ pub struct SessionFile(Option<PathBuf>);
 
 impl SessionFile {
     /// A session is sent only to the masters that it came from, as the user has named them.
-    pub(crate) fn for_masters(masters: &str) -> SessionFile {
+    pub fn for_masters(masters: &str) -> SessionFile {
         let dir = contexts::config_path().map(|it| it.with_file_name("sessions"));
         SessionFile(dir.map(|it| it.join(secrets::digest(&[masters]))))
     }
 
     /// Returns the session. If it has ended, the masters say so.
-    pub(crate) fn load(&self) -> Option<Credentials> {
+    pub fn load(&self) -> Option<Credentials> {
         let secret = std::fs::read_to_string(self.0.as_ref()?).ok()?;
         let principal = secrets::token_name(&secret)?;
         Some(Credentials { principal, secret })

@@ -1,6 +1,7 @@
 //! `tepui context`: manages named cluster connections, saved in a per-user file.
 
 use crate::{
+    commands::teams,
     context::GlobalOptions,
     contexts::{self, SavedContext},
     exit_code::FailureKind,
@@ -10,7 +11,9 @@ use anyhow::{Result, ensure};
 use clap::Subcommand;
 use serde_json::{Value, json};
 use std::process::ExitCode;
-use tepui_operator_api::text;
+use tepui_cli_connection::sessions::{SessionFile, is_login_token};
+use tepui_operator_api::{list, text};
+use tepui_scheduler_api::Credentials;
 
 /// Options of `tepui context`.
 #[derive(Debug, clap::Args)]
@@ -51,6 +54,15 @@ enum ContextCommand {
         #[arg(long)]
         confirm: bool,
     },
+    /// Delete a context, and forget its session
+    #[command(visible_aliases = ["rm", "remove"])]
+    Delete {
+        /// Context name
+        #[arg(id = "saved", value_name = "NAME")]
+        name: String,
+    },
+    /// Print the command that gives another computer a context for this cluster; it has no secret
+    Share,
 }
 
 const COLUMNS: &[TableColumn] = &[
@@ -66,7 +78,7 @@ const COLUMNS: &[TableColumn] = &[
 ];
 
 /// Warns about environment variables that override the current context.
-fn warn_about_env_overrides() {
+pub(crate) fn warn_about_env_overrides() {
     for name in ["TEPUI_MASTER", "TEPUI_CONTEXT"] {
         if let Some(value) = std::env::var(name).ok().filter(|it| !it.is_empty()) {
             eprintln!("tepui: {name}={value} is set and overrides the current context");
@@ -74,8 +86,8 @@ fn warn_about_env_overrides() {
     }
 }
 
-/// Runs a `tepui context` subcommand. None of them contacts a cluster.
-pub(crate) fn run(global: GlobalOptions, options: ContextOptions) -> Result<ExitCode> {
+/// Runs a `tepui context` subcommand. Only `share` contacts a cluster.
+pub(crate) async fn run(global: GlobalOptions, options: ContextOptions) -> Result<ExitCode> {
     match options.command {
         ContextCommand::List => {
             let contexts = contexts::load()?;
@@ -130,8 +142,46 @@ pub(crate) fn run(global: GlobalOptions, options: ContextOptions) -> Result<Exit
                 output::print_line(format_args!("{message}"))?
             }
         }
+        ContextCommand::Delete { name } => {
+            delete(&name)?;
+            let message = format!("deleted context {name}");
+            output::print_result(
+                &global.without_cluster()?,
+                &json!({ "name": name }),
+                &message,
+            )?;
+        }
+        ContextCommand::Share => {
+            let context = global.resolve(None).await?;
+            let api = context.api()?;
+            let members = list(api.members().await?, "masters")?;
+            let masters: Vec<_> = members
+                .iter()
+                .map(|master| text(master, "address"))
+                .collect();
+            let command = teams::login_command(&api, &masters.join(",")).await?;
+            output::print_result(&context, &json!({ "command": command }), &command)?;
+        }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Deletes a context, and its session unless another context has the same masters.
+fn delete(name: &str) -> Result<()> {
+    let masters = contexts::remove(name)?.masters;
+    let others = contexts::load()?.all;
+    if others.values().any(|other| other.masters == masters) {
+        return Ok(());
+    }
+    let session = SessionFile::for_masters(&masters);
+    if let Some(Credentials { principal, .. }) = session.load()
+        && is_login_token(&principal)
+    {
+        eprintln!(
+            "tepui: the masters keep its token until it expires, or until `tepui token revoke {principal}`"
+        );
+    }
+    session.remove().map(drop)
 }
 
 fn context_row(name: &str, saved: &SavedContext, current: Option<&str>) -> Value {

@@ -112,7 +112,7 @@ async fn explain_waiting_frameworks(api: &Api) -> Result<Explanation> {
     Ok(merged)
 }
 
-/// Agent hostnames and framework names, keyed by ID.
+/// The names of agents' hosts and of frameworks, keyed by ID.
 #[derive(Debug, Default)]
 pub(crate) struct DisplayNames(BTreeMap<String, String>);
 
@@ -127,10 +127,7 @@ impl DisplayNames {
         let agents: BTreeSet<&str> = agents.map(|it| it.value.as_str()).collect();
         let frameworks = clients().map(|it| it.framework_id.value.as_str());
         let mut names = BTreeMap::new();
-        for (list, name, ids) in [
-            (&AGENTS, "host", agents),
-            (&FRAMEWORKS, "name", frameworks.collect()),
-        ] {
+        for (list, ids) in [(&AGENTS, agents), (&FRAMEWORKS, frameworks.collect())] {
             let ids: Vec<String> = ids
                 .into_iter()
                 .take(MAX_NAME_LOOKUPS)
@@ -139,7 +136,6 @@ impl DisplayNames {
             let query = ListQuery {
                 path: list.path,
                 filter: format!("id={}", ids.join(",")),
-                columns: format!("id,{name}"),
                 ..ListQuery::default()
             };
             let rows = if ids.is_empty() {
@@ -147,8 +143,14 @@ impl DisplayNames {
             } else {
                 query.fetch_all(api).await.unwrap_or_default()
             };
-            let pairs = rows.iter().map(|it| (text(it, "id"), text(it, name)));
-            names.extend(pairs.map(|(id, name)| (id.to_owned(), name.to_owned())));
+            for row in &rows {
+                let name = if list.path == AGENTS.path {
+                    crate::host_names::of_row(row)
+                } else {
+                    text(row, "name")
+                };
+                names.insert(text(row, "id").to_owned(), name.to_owned());
+            }
         }
         DisplayNames(names)
     }

@@ -57,13 +57,16 @@ enum MaintenanceCommand {
 
 #[derive(Debug, clap::Args)]
 struct HostArgs {
-    /// Hostnames or agent IDs; use HOST/IP for a host that has no agent
+    /// Names of hosts, hostnames or agent IDs; use HOST/IP for a host that has no agent
     #[arg(required = true)]
     agents: Vec<String>,
 }
 
 const COLUMNS: &[TableColumn] = &[
-    ("HOST", |it| text(it, "hostname").to_owned()),
+    ("HOST", |row| {
+        let name = row["host_name"].as_str();
+        name.unwrap_or(text(row, "hostname")).to_owned()
+    }),
     ("IP", |it| text(it, "ip").to_owned()),
     ("STATE", |it| text(it, "state").to_owned()),
     ("FROM", |it| {
@@ -81,18 +84,24 @@ const COLUMNS: &[TableColumn] = &[
 /// Runs a `tepui maintenance` subcommand.
 pub(crate) async fn run(context: &Context, options: MaintenanceOptions) -> Result<ExitCode> {
     let api = context.api()?;
+    let hosts = JoinedHosts::fetch(&api).await;
     match options.command {
         MaintenanceCommand::List => {
             let empty_message =
                 "no maintenance is scheduled; add a window with `tepui maintenance schedule HOST`";
-            output::print_table_or(context, &schedule_rows(&api).await?, COLUMNS, empty_message)?;
+            output::print_table_or(
+                context,
+                &schedule_rows(&api, &hosts).await?,
+                COLUMNS,
+                empty_message,
+            )?;
         }
         MaintenanceCommand::Schedule {
             machines,
             start,
             duration,
         } => {
-            let machines = machines.resolve(&api).await?;
+            let machines = machines.resolve(&api, &hosts).await?;
             let now = time_format::now();
             let at = start.map_or(Ok(now), |it| time_format::parse_time(&it, now));
             let at = at.map_err(|it| FailureKind::Usage.error(format!("--start {it}")))?;
@@ -102,37 +111,42 @@ pub(crate) async fn run(context: &Context, options: MaintenanceOptions) -> Resul
             }
             let question = format!(
                 "Schedule maintenance for {} starting at {}?",
-                hostnames(&machines),
+                hosts.display(&machines),
                 time_format::format_local(at)
             );
             confirm::prompt(context, Impact::Normal, &question)?;
             let mut schedule = remove_machines(get_schedule(&api).await?, &machines);
             schedule.push(json!({ "machine_ids": machines, "unavailability": window }));
             update_schedule(&api, schedule).await?;
-            print_result(context, &machines, "is scheduled for maintenance")?;
+            print_result(context, &hosts, &machines, "is scheduled for maintenance")?;
         }
         MaintenanceCommand::Cancel(machines) => {
-            let machines = machines.resolve(&api).await?;
-            let question = format!("Cancel the maintenance of {}?", hostnames(&machines));
+            let machines = machines.resolve(&api, &hosts).await?;
+            let question = format!("Cancel the maintenance of {}?", hosts.display(&machines));
             confirm::prompt(context, Impact::Normal, &question)?;
             update_schedule(&api, remove_machines(get_schedule(&api).await?, &machines)).await?;
-            print_result(context, &machines, "is no longer scheduled for maintenance")?;
+            print_result(
+                context,
+                &hosts,
+                &machines,
+                "is no longer scheduled for maintenance",
+            )?;
         }
         MaintenanceCommand::Down(machines) => {
-            let machines = machines.resolve(&api).await?;
-            let question = format!("Shut down the agents on {}?", hostnames(&machines));
+            let machines = machines.resolve(&api, &hosts).await?;
+            let question = format!("Shut down the agents on {}?", hosts.display(&machines));
             confirm::prompt(context, Impact::Irreversible, &question)?;
             let request = json!({ "machines": machines });
             api.call("START_MAINTENANCE", request).await?;
-            print_result(context, &machines, "is down")?;
+            print_result(context, &hosts, &machines, "is down")?;
         }
         MaintenanceCommand::Up(machines) => {
-            let machines = machines.resolve(&api).await?;
-            let question = format!("End the maintenance of {}?", hostnames(&machines));
+            let machines = machines.resolve(&api, &hosts).await?;
+            let question = format!("End the maintenance of {}?", hosts.display(&machines));
             confirm::prompt(context, Impact::Normal, &question)?;
             let request = json!({ "machines": machines });
             api.call("STOP_MAINTENANCE", request).await?;
-            print_result(context, &machines, "is up")?;
+            print_result(context, &hosts, &machines, "is up")?;
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -140,7 +154,7 @@ pub(crate) async fn run(context: &Context, options: MaintenanceOptions) -> Resul
 
 impl HostArgs {
     /// Resolves the arguments to Mesos machine IDs (hostname and IP address).
-    async fn resolve(&self, api: &Api) -> Result<Vec<Value>> {
+    async fn resolve(&self, api: &Api, hosts: &JoinedHosts) -> Result<Vec<Value>> {
         let mut machines = Vec::new();
         for name_or_id in &self.agents {
             // Look up by hostname first, because several agents can share one host.
@@ -152,6 +166,9 @@ impl HostArgs {
             };
             let mut found: Vec<Value> =
                 query.fetch_all(api).await?.iter().map(machine_id).collect();
+            if found.is_empty() {
+                found = hosts.scheduled_machines(api, name_or_id).await?;
+            }
             if found.is_empty() {
                 found.push(match name_or_id.split_once('/') {
                     Some((host, ip)) => json!({ "hostname": host, "ip": ip }),
@@ -175,16 +192,53 @@ fn machine_id(agent: &Value) -> Value {
     json!({ "hostname": agent["host"], "ip": ip.trim_matches(['[', ']']) })
 }
 
-fn hostnames(machines: &[Value]) -> String {
-    let names = machines.iter().map(|it| text(it, "hostname"));
-    names.collect::<Vec<_>>().join(", ")
+/// The hosts that have joined. They outlast the agents, which a machine that is down does not have.
+struct JoinedHosts(Vec<Value>);
+
+impl JoinedHosts {
+    /// There are none for a caller that may not list them.
+    async fn fetch(api: &Api) -> JoinedHosts {
+        let response = api.master("/tepui/v1/hosts", &[]).await;
+        JoinedHosts(super::rows(&response.unwrap_or_default(), "hosts").to_vec())
+    }
+
+    fn name_of(&self, machine: &Value) -> Option<&str> {
+        let host = self
+            .0
+            .iter()
+            .find(|host| host["address"] == machine["ip"])?;
+        host["name"].as_str()
+    }
+
+    /// Returns the names of machines for a message.
+    fn display(&self, machines: &[Value]) -> String {
+        let names = machines
+            .iter()
+            .map(|machine| self.name_of(machine).unwrap_or(text(machine, "hostname")));
+        names.collect::<Vec<_>>().join(", ")
+    }
+
+    /// Returns the machines of the schedule that are on the host of this name.
+    async fn scheduled_machines(&self, api: &Api, name: &str) -> Result<Vec<Value>> {
+        let windows = get_schedule(api).await?;
+        let machines = windows
+            .iter()
+            .flat_map(|window| super::rows(window, "machine_ids"));
+        let named = machines.filter(|machine| self.name_of(machine) == Some(name));
+        Ok(named.cloned().collect())
+    }
 }
 
-fn print_result(context: &Context, machines: &[Value], outcome: &str) -> Result<()> {
+fn print_result(
+    context: &Context,
+    hosts: &JoinedHosts,
+    machines: &[Value],
+    outcome: &str,
+) -> Result<()> {
     let result = json!({ "machines": machines });
     let messages = machines
-        .iter()
-        .map(|it| format!("{} {outcome}", text(it, "hostname")));
+        .chunks(1)
+        .map(|machine| format!("{} {outcome}", hosts.display(machine)));
     let messages: Vec<_> = messages.collect();
     output::print_result(context, &result, &messages.join("\n"))
 }
@@ -223,7 +277,7 @@ fn remove_machines(windows: Vec<Value>, machines: &[Value]) -> Vec<Value> {
 }
 
 /// Returns one row per host in the schedule, with the state `planned`, `draining` or `down`.
-async fn schedule_rows(api: &Api) -> Result<Vec<Value>> {
+async fn schedule_rows(api: &Api, hosts: &JoinedHosts) -> Result<Vec<Value>> {
     let windows = get_schedule(api).await?;
     let mut status = api.call("GET_MAINTENANCE_STATUS", Value::Null).await?;
     let status = status["get_maintenance_status"]["status"].take();
@@ -243,6 +297,9 @@ async fn schedule_rows(api: &Api) -> Result<Vec<Value>> {
             .map(|(at, it)| at + it);
         for machine in window["machine_ids"].as_array().into_iter().flatten() {
             let mut row = machine.clone();
+            if let Some(name) = hosts.name_of(machine) {
+                row["host_name"] = name.into();
+            }
             row["state"] = state(machine).into();
             for (name, at) in [("from", from), ("to", to)] {
                 if let Some(at) = at {

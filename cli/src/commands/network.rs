@@ -70,11 +70,12 @@ const NETWORK_COLUMNS: [TableColumn; 6] = [
     ("PROBLEM", |it| text(it, "problem").to_owned()),
 ];
 
-const AGENT_COLUMNS: [TableColumn; 5] = [
+const AGENT_COLUMNS: [TableColumn; 6] = [
     ("AGENT", |it| text(it, "id").to_owned()),
     ("ADDRESS", |it| text(it, "address").to_owned()),
     ("SUBNET", |it| text(it, "subnet").to_owned()),
     ("STATE", |it| text(it, "state").to_owned()),
+    ("HOST", |agent| text(agent, "host_name").to_owned()),
     ("PROBLEM", |it| text(it, "problem").to_owned()),
 ];
 
@@ -104,7 +105,12 @@ pub(crate) async fn run(context: &Context, options: NetworkOptions) -> Result<Ex
             let network = api.master(PATH, &[("name", &name)]).await?;
             output::print_result(context, &network, &summary(&network))?;
             if !context.json {
-                output::print_text_table(rows(&network, "agents"), &AGENT_COLUMNS)?;
+                let names = crate::host_names::HostNames::fetch(context).await;
+                let mut agents = rows(&network, "agents").to_vec();
+                for agent in &mut agents {
+                    agent["host_name"] = names.get(text(agent, "address")).into();
+                }
+                output::print_text_table(&agents, &AGENT_COLUMNS)?;
             }
         }
         NetworkCommand::Create(options) => create(context, &api, options).await?,

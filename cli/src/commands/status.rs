@@ -64,7 +64,11 @@ pub(crate) async fn run(context: &Context, options: StatusOptions) -> Result<Exi
     };
     let results = get_json(&api, "search", &[("q", &name)]).await?;
     let results = list(results, "found")?;
-    let exact = |it: &&Value| text(it, "id") == name || text(it, "name") == name;
+    let exact = |result: &&Value| {
+        ["id", "name", "host_name"]
+            .iter()
+            .any(|key| text(result, key) == name)
+    };
     let exact: Vec<&Value> = results.iter().filter(exact).collect();
     // The tasks of a service carry its name, and must not hide it.
     let is_instance =

@@ -183,6 +183,7 @@ pub(crate) async fn show(
             field_with_detail("framework", "framework_name"),
         ),
         ("agent", field_with_detail("agent", "host")),
+        ("host name", field("host_name")),
         ("resources", resources.join(", ")),
         ("role", field("role")),
         ("user", field("user")),

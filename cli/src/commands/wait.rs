@@ -43,7 +43,7 @@ enum WaitTarget {
     },
     /// Wait for an agent
     Agent {
-        /// Agent ID, unique partial ID, or hostname
+        /// Name of its host, hostname, agent ID or unique partial ID
         #[arg(id = "agent")]
         id: String,
         /// Condition to wait for
@@ -230,7 +230,7 @@ async fn wait(
             result.unwrap_or_else(|_| {
                 let is_agent = list.singular == AGENTS.singular;
                 let name = if is_agent {
-                    text(&last, "host")
+                    crate::host_names::of_row(&last)
                 } else {
                     id.as_str()
                 };

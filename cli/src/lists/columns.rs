@@ -1,7 +1,7 @@
 //! Column definitions for each list, shared by tables, `--watch` and `tepui top`.
 
 use super::join_unique;
-use crate::{output::format_age, time_format};
+use crate::{host_names, output::format_age, time_format};
 use serde_json::Value;
 use tepui_operator_api::{is_terminal, text};
 
@@ -47,7 +47,7 @@ impl ListSpec {
         // Masters of older releases reject a request that names a field they do not have.
         if fields
             .clone()
-            .any(|it| ["drain_deadline", "service"].contains(&it))
+            .any(|it| ["drain_deadline", "host_name", "service"].contains(&it))
         {
             String::new()
         } else {
@@ -104,9 +104,12 @@ pub(crate) static NAMED_TASKS: ListSpec = ListSpec {
         column!("AGE", "launched"),
         column!("CPUS", "cpus"),
         column!("MB", "mem"),
-        column!("HOST", ["host", "agent"], |it| name_or_id(
-            it, "host", "agent"
-        )),
+        column!("HOST", ["host", "host_name", "agent"], |task| {
+            match host_names::of_row(task) {
+                "" => text(task, "agent").to_owned(),
+                name => name.to_owned(),
+            }
+        }),
         column!(
             "OWNER",
             ["service", "job", "framework_name", "framework"],
@@ -134,6 +137,26 @@ fn name_or_id(row: &Value, name: &str, id: &str) -> String {
     }
 }
 
+const AGENT_ID: ListColumn = column!("AGENT", "id");
+const AGENT_HOST: ListColumn = column!("HOST", ["host", "host_name"], |agent| {
+    host_names::of_row(agent).to_owned()
+});
+const AGENT_ADDRESS: ListColumn = column!("ADDRESS", "address");
+const AGENT_STATE: ListColumn = column!(
+    "STATE",
+    ["state", "drain_deadline", "conditions"],
+    format_agent_state
+);
+const AGENT_AGE: ListColumn = column!("AGE", "registered");
+const AGENT_CPUS: ListColumn = column!("CPUS USED", ["cpus_used", "cpus_total"], |agent| {
+    format_usage(agent, "cpus")
+});
+const AGENT_MEMORY: ListColumn = column!("MB USED", ["mem_used", "mem_total"], |agent| {
+    format_usage(agent, "mem")
+});
+const AGENT_TASKS: ListColumn = column!("TASKS", "tasks");
+const AGENT_ATTRIBUTES: ListColumn = column!("ATTRIBUTES", "attributes");
+
 pub(crate) static AGENTS: ListSpec = ListSpec {
     path: "list/agents",
     singular: "agent",
@@ -142,24 +165,34 @@ pub(crate) static AGENTS: ListSpec = ListSpec {
     name_fields: &["id", "host", "address"],
     live_filter: "state!=gone",
     is_terminated: |it| text(it, "state") == "gone",
+    // Scripts count the columns of piped output, so HOST follows those of earlier releases.
     columns: &[
-        column!("AGENT", "id"),
-        column!("ADDRESS", "address"),
-        column!(
-            "STATE",
-            ["state", "drain_deadline", "conditions"],
-            format_agent_state
-        ),
-        column!("AGE", "registered"),
-        column!("CPUS USED", ["cpus_used", "cpus_total"], |it| format_usage(
-            it, "cpus"
-        )),
-        column!("MB USED", ["mem_used", "mem_total"], |it| format_usage(
-            it, "mem"
-        )),
-        column!("TASKS", "tasks"),
-        column!("ATTRIBUTES", "attributes"),
+        AGENT_ID,
+        AGENT_ADDRESS,
+        AGENT_STATE,
+        AGENT_AGE,
+        AGENT_CPUS,
+        AGENT_MEMORY,
+        AGENT_TASKS,
+        AGENT_ATTRIBUTES,
+        AGENT_HOST,
     ],
+};
+
+/// Agent list for terminals, with the host ahead of its address.
+pub(crate) static NAMED_AGENTS: ListSpec = ListSpec {
+    columns: &[
+        AGENT_ID,
+        AGENT_HOST,
+        AGENT_ADDRESS,
+        AGENT_STATE,
+        AGENT_AGE,
+        AGENT_CPUS,
+        AGENT_MEMORY,
+        AGENT_TASKS,
+        AGENT_ATTRIBUTES,
+    ],
+    ..AGENTS
 };
 
 pub(crate) static FRAMEWORKS: ListSpec = ListSpec {

@@ -2,10 +2,11 @@
 //! of them can never fit.
 
 use anyhow::{Context as _, Result};
-use serde_json::Value;
 use std::{collections::BTreeMap, time::Duration};
 use tepui_chronos_machine::{ChronosScheduler, ChronosSettings, command::ChronosCommand, demand};
-use tepui_framework_runtime::{LeaderLocation, SchedulerHandle, machine::gang_fit::ClusterTotals};
+use tepui_framework_runtime::{
+    LeaderLocation, SchedulerHandle, agents::read_agents, machine::gang_fit::ClusterTotals,
+};
 use tepui_operator_api::Api;
 use tepui_service::{http::common_endpoints::run_blocking, proto::json};
 use tokio::time::Instant;
@@ -57,10 +58,10 @@ async fn check(
     }
     // The leading master may not be among those configured at startup.
     let api = api.first(format!("{}:{}", master.hostname(), master.port));
-    let agents = api.call("GET_AGENTS", Value::Null).await?;
+    let agents = read_agents(&api).await?;
     let roles = api.master("/roles", &[]).await?;
     run_blocking(move || {
-        let totals = ClusterTotals::new(json::from_value(&agents["get_agents"])?, &roles);
+        let totals = ClusterTotals::new(json::from_value(&agents)?, &roles);
         let totals = totals.context("unexpected response")?;
         let explained = gangs
             .iter()

@@ -24,6 +24,7 @@
 //!   election.
 
 mod activity_writer;
+pub mod agents;
 pub mod api;
 mod clock;
 mod counters;

@@ -28,6 +28,8 @@ pub struct VolumeRow {
     role: String,
     agent_id: String,
     host: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    host_name: Option<String>,
     container_path: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     root: Option<String>,
@@ -98,6 +100,7 @@ pub fn list(
             && is_visible(view, it)
     };
     let (mut rows, reports) = (Vec::new(), reports.snapshot());
+    let hosts = view.unfiltered().hosts();
     // Every client may view every agent.
     let agents = view.unfiltered().state().agents();
     for (id, agent) in agents.filter(|it| it.1.state() != log::AgentState::Gone) {
@@ -108,7 +111,8 @@ pub fn list(
         if volumes.existing.is_empty() && volumes.released.is_empty() {
             continue;
         }
-        let host = records::decode_agent_info(agent).hostname;
+        let hostname = records::decode_agent_info(agent).hostname;
+        let host = (hostname.as_str(), hosts.name_of_agent(&agent.principal));
         let in_use = volumes_in_use(view.unfiltered(), id);
         for volume in volumes.existing {
             let mut measured = report.iter().flat_map(|it| &it.measured);
@@ -119,12 +123,12 @@ pub fn list(
                 "idle"
             };
             let used_bytes = measured.map(|it| it.used_bytes);
-            rows.push(VolumeRow::new(volume, id, &host, used_bytes, state));
+            rows.push(VolumeRow::new(volume, id, host, used_bytes, state));
         }
         rows.extend(volumes.released.into_iter().map(|it| VolumeRow {
             released_at: Some(it.released_at),
             purge_at: Some(it.purge_at),
-            ..VolumeRow::new(it.volume, id, &host, it.used_bytes, "released")
+            ..VolumeRow::new(it.volume, id, host, it.used_bytes, "released")
         }));
     }
     rows.sort_by(|a, b| (&a.service, a.index, &a.id).cmp(&(&b.service, b.index, &b.id)));
@@ -146,7 +150,7 @@ impl VolumeRow {
     fn new(
         volume: VolumeInfo,
         agent: &AgentId,
-        host: &str,
+        (host, host_name): (&str, Option<&str>),
         used_bytes: Option<u64>,
         state: &'static str,
     ) -> VolumeRow {
@@ -161,6 +165,7 @@ impl VolumeRow {
             role: volume.role,
             agent_id: agent.to_string(),
             host: host.to_owned(),
+            host_name: host_name.map(str::to_owned),
             container_path: volume.container_path,
             root: volume.root,
             size_mb: volume.size_mb,

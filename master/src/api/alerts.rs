@@ -188,7 +188,7 @@ fn flapping_agent_alerts(app: &AppContext) -> Vec<Alert> {
     {
         if &*event.event == "agent_disconnected" {
             let agent = disconnects.entry(event.agent.to_string());
-            let agent = agent.or_insert_with(|| (event.host.to_string(), 0, event.at));
+            let agent = agent.or_insert_with(|| (event.agent_name().to_owned(), 0, event.at));
             (agent.1, agent.2) = (agent.1 + 1, event.at);
         }
     }

@@ -11,6 +11,7 @@ mod agent_proxy;
 mod alerts;
 mod audit_names;
 mod autoscaler;
+mod cluster_ca;
 pub(crate) mod context;
 mod dcos;
 mod discovery_alerts;
@@ -283,6 +284,7 @@ fn routes() -> RouteTable<AppContext> {
             Restricted(ReadOnly, Global(ViewFlags)),
             hosts::handle_list,
         ),
+        Route::call("tepui/v1/hosts/ca", Public, cluster_ca::handle),
         // A host authenticates with its token or its secret, which are in the body.
         Route::call("tepui/v1/hosts/join", Public, hosts::handle_join),
         Route::call("tepui/v1/hosts/renew", Public, hosts::handle_renew),

@@ -15,13 +15,14 @@ use tepui_proto::mesos::v1::{agent, master};
 const MARKER: &str = "zebra";
 
 /// The routes that need no account. Any other must refuse anonymous callers.
-const PUBLIC: [&str; 14] = [
+const PUBLIC: [&str; 15] = [
     "",
     "api/v1/executor",
     "api/v1/resource_provider",
     "health",
     "redirect",
     "system/stats.json",
+    "tepui/v1/hosts/ca",
     "tepui/v1/hosts/join",
     "tepui/v1/hosts/renew",
     "tepui/v1/session",

@@ -120,6 +120,17 @@ pub fn is_unknown_issuer(error: &(dyn std::error::Error + 'static)) -> bool {
     matches!(tls_cause(error), Some(InvalidCertificate(UnknownIssuer)))
 }
 
+/// Returns whether a connection failed because the server's certificate is for other names.
+pub fn is_wrong_name(error: &(dyn std::error::Error + 'static)) -> bool {
+    use rustls::CertificateError::{NotValidForName, NotValidForNameContext};
+    matches!(
+        tls_cause(error),
+        Some(rustls::Error::InvalidCertificate(
+            NotValidForName | NotValidForNameContext { .. }
+        ))
+    )
+}
+
 fn tls_cause<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a rustls::Error> {
     if let Some(cause) = error.downcast_ref() {
         return Some(cause);

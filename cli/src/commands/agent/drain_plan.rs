@@ -131,6 +131,7 @@ fn agent_fields(agent: &Value) -> AgentFields {
         zone: agent["zone"].as_str().map(Into::into),
         attributes: BTreeMap::deserialize(&agent["attributes"]).unwrap_or_default(),
     }
+    .with_host_name(agent["host_name"].as_str())
 }
 
 /// What a drain does to the tasks of one agent.

@@ -10,10 +10,10 @@ use crate::{
     Context,
     commands::mesos_json,
     confirm::{self, Impact},
-    ids,
+    host_names, ids,
     lists::{
         self, ListOptions,
-        columns::{AGENTS, TASKS, format_field},
+        columns::{AGENTS, ListSpec, NAMED_AGENTS, TASKS, format_field},
         pages::quote_value,
     },
     output,
@@ -65,7 +65,7 @@ pub(crate) struct AgentListOptions {
 
 #[derive(Debug, clap::Args)]
 struct AgentArg {
-    /// Agent ID, unique partial ID, or hostname
+    /// Name of its host, hostname, agent ID or unique partial ID
     agent: String,
 }
 
@@ -83,7 +83,7 @@ pub(crate) async fn run(context: &Context, options: AgentCommandOptions) -> Resu
     let api = context.api()?;
     match options.command {
         AgentCommand::List(args) => {
-            lists::print_list(context, &AGENTS, &args.listing, args.all).await?
+            lists::print_list(context, list_spec(), &args.listing, args.all).await?
         }
         AgentCommand::Show(args) => {
             let agent = ids::resolve(&api, &AGENTS, &args.agent).await?;
@@ -146,14 +146,22 @@ pub(crate) async fn run_agents(context: &Context, options: AgentListOptions) -> 
         let id = |it: &Value| text(it, "id").to_owned();
         mesos_json::print(context, &AGENTS, &options.listing, options.all, agents, id).await?;
     } else {
-        lists::print_list(context, &AGENTS, &options.listing, options.all).await?;
+        lists::print_list(context, list_spec(), &options.listing, options.all).await?;
     }
     Ok(ExitCode::SUCCESS)
 }
 
+/// Returns the columns for a terminal, or those for a pipe.
+fn list_spec() -> &'static ListSpec {
+    match output::TableStyle::for_stdout().width {
+        Some(_) => &NAMED_AGENTS,
+        None => &AGENTS,
+    }
+}
+
 /// Builds a confirmation question that names the agent and its number of tasks.
 fn confirmation_question(action: &str, agent: &Value) -> String {
-    let (host, id) = (text(agent, "host"), text(agent, "id"));
+    let (host, id) = (host_names::of_row(agent), text(agent, "id"));
     let tasks = match format_field(agent, "tasks").as_str() {
         "" | "0" => "It has no running tasks".to_owned(),
         "1" => "It has 1 running task".to_owned(),
@@ -170,7 +178,8 @@ async fn send_agent_call(api: &Api, call: &str, agent: &Value) -> Result<()> {
 
 fn print_state(context: &Context, agent: &Value, state: &str) -> Result<()> {
     let result = json!({ "id": agent["id"], "host": agent["host"], "state": state });
-    let message = format!("{} is {state}", text(agent, "id"));
+    let name = agent["host_name"].as_str().unwrap_or(text(agent, "id"));
+    let message = format!("{name} is {state}");
     output::print_result(context, &result, &message)
 }
 
@@ -203,6 +212,7 @@ pub(crate) async fn show(context: &Context, api: &Api, mut agent: Value) -> Resu
     };
     output::print_fields(&[
         ("agent", field("id")),
+        ("name", field("host_name")),
         ("host", field("host")),
         ("address", field("address")),
         ("state", state),

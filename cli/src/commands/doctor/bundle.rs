@@ -102,8 +102,7 @@ async fn add_servers(bundle: &mut Bundle, api: &Api, survey: &Survey) -> Result<
     let masters = survey.servers.iter().filter(|it| it.id.is_none());
     let agents = survey.servers.iter().filter(|it| it.id.is_some());
     for server in masters.chain(agents.take(MAX_AGENTS)) {
-        let dir = server
-            .subject()
+        let dir = format!("{} {}", server.kind, server.address)
             .replace(|it: char| !it.is_ascii_alphanumeric() && it != '.', "-");
         bundle.add_json(
             &format!("{dir}/metrics"),

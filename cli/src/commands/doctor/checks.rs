@@ -266,6 +266,7 @@ mod tests {
         Server {
             kind: "master",
             address: address.into(),
+            host_name: None,
             id: None,
             metrics: Ok(metrics.iter().map(|it| (it.0.to_owned(), it.1)).collect()),
             clock: Some(clock),

@@ -36,6 +36,8 @@ pub(super) struct Server {
     /// `master` or `agent`.
     pub(super) kind: &'static str,
     pub(super) address: String,
+    /// The name under which its host has joined.
+    pub(super) host_name: Option<String>,
     /// An agent's ID.
     pub(super) id: Option<String>,
     pub(super) metrics: Result<Metrics, String>,
@@ -45,7 +47,11 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) fn subject(&self) -> String {
-        format!("{} {}", self.kind, self.address)
+        let (kind, address) = (self.kind, &self.address);
+        match &self.host_name {
+            Some(name) => format!("{kind} {name} ({address})"),
+            None => format!("{kind} {address}"),
+        }
     }
 
     /// Sends a GET request to a master itself, or to an agent through the leader.
@@ -140,6 +146,7 @@ pub(super) async fn take(context: &Context) -> Result<Survey> {
     let server = |kind, row: &Value, id: Option<&str>| Server {
         kind,
         address: text(row, "address").to_owned(),
+        host_name: host_name_at(&survey.hosts, text(row, "address")),
         id: id.map(str::to_owned),
         metrics: Ok(Metrics::new()),
         clock: None,
@@ -176,6 +183,14 @@ pub(super) async fn take(context: &Context) -> Result<Survey> {
     }
     survey.open_resolvers = super::open_resolvers::find(&survey.hosts).await;
     Ok(survey)
+}
+
+/// Returns the name of the host that has a server's `IP:PORT`.
+fn host_name_at(hosts: &Value, address: &str) -> Option<String> {
+    let ip = address.parse::<SocketAddr>().ok()?.ip();
+    let mut hosts = rows(hosts, "hosts").iter();
+    let host = hosts.find(|host| text(host, "address").parse() == Ok(ip))?;
+    Some(text(host, "name").to_owned())
 }
 
 /// Returns null if the master is too old to have the route.

@@ -284,6 +284,7 @@ async fn print_summary(context: &Context, api: &Api, master: &str) -> Result<()>
         lines += &format!("\n  # {name}\n  {}", text(&created, "command"));
         commands[name] = created["command"].clone();
     }
+    let login = crate::commands::teams::login_command(api, master).await? + " --user operator";
     // Last, so that no failure hides it.
     let password = set_first_password(api).await?;
     let console = format!("https://{master}");
@@ -293,13 +294,13 @@ async fn print_summary(context: &Context, api: &Api, master: &str) -> Result<()>
     };
     let text = format!(
         "The cluster is up.\n\n  Console   {console}    (its CA is {})\n  User      operator\n  \
-         Password  {password_text}\n\nCopy {} to a safe place: backups cannot be read without it.\n\n\
+         Password  {password_text}\n\nTo operate it from another computer, run this there:\n\n  {login}\n\n\
+         Copy {} to a safe place: backups cannot be read without it.\n\n\
          For 24 hours, these commands add hosts. Run the first on two more for high availability.\n{lines}",
         files::CA,
         files::ENCRYPTION_KEYS
     );
-    let result =
-        json!({"console": console, "user": "operator", "password": password, "join": commands});
+    let result = json!({"console": console, "user": "operator", "password": password, "login": login, "join": commands});
     if context.json {
         output::print_result(context, &result, "")
     } else {

@@ -6,6 +6,7 @@ use super::{
 };
 use crate::{
     Context,
+    host_names::HostNames,
     output::{self, TableColumn},
     response::WithJson,
     scheduler_client::describe_decline_reason,
@@ -160,6 +161,19 @@ pub(super) fn host(run: &RunJson) -> String {
         .unwrap_or_default()
 }
 
+/// Replaces the hostnames in runs with the names of their hosts. Their JSON stays as it is.
+pub(super) async fn name_hosts(context: &Context, runs: &mut [ListedRun]) {
+    let names = HostNames::fetch(context).await;
+    for run in runs.iter_mut().map(|run| &mut run.decoded) {
+        for attempt in &mut run.attempts {
+            attempt.hostname = names.display(&attempt.hostname).into();
+        }
+        if let Some(held) = run.queue.as_mut().and_then(|queue| queue.held.as_mut()) {
+            held.hostname = names.display(&held.hostname);
+        }
+    }
+}
+
 fn first_launch(run: &RunJson) -> Option<Timestamp> {
     run.attempts.first()?.launched_at
 }
@@ -281,7 +295,8 @@ pub(super) async fn show(context: &Context, client: &ChronosClient, name: &str) 
     let row = jobs.into_iter().find(|row| row.name == name);
     let row = row.unwrap_or_default();
     let next_runs = client.next_run_times(name, 3).await?;
-    let runs = client.runs(name).await?;
+    let mut runs = client.runs(name).await?;
+    name_hosts(context, &mut runs).await;
     let withheld = match runs.iter().find_map(|run| run.queue.as_ref()) {
         Some(queue) => client.withheld(&queue.role).await,
         None => Vec::new(),

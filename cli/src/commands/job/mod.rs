@@ -175,6 +175,7 @@ pub(crate) async fn run(context: &Context, options: JobOptions) -> Result<ExitCo
             let name = client.resolve_name(&target.job).await?;
             let mut runs = client.runs(&name).await?;
             runs.truncate(lines.unwrap_or(usize::MAX));
+            display::name_hosts(context, &mut runs).await;
             display::print_history(context, &name, &runs)?;
         }
         JobCommand::Tasks(args) => tasks::list(context, &client, &args).await?,

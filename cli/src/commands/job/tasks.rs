@@ -51,10 +51,11 @@ pub(super) async fn list(
     let name = client.resolve_name(&options.one.job).await?;
     let run = super::started_run(client, &name, options.run.as_deref()).await?;
     let (state, from, lines) = (options.state.as_deref(), options.from, options.lines);
-    let listed = client.tasks(&name, &run.id, state, from, lines).await?;
+    let mut listed = client.tasks(&name, &run.id, state, from, lines).await?;
     if context.json {
         return Ok(output::print_line(format_args!("{:#}", json!(listed)))?);
     }
+    display::name_hosts(context, &mut listed.tasks).await;
     output::print_table_or(
         context,
         &listed.tasks,

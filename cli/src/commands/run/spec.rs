@@ -89,7 +89,7 @@ pub(crate) struct RunOptions {
     /// Give the task its own address on this network
     #[arg(long, value_name = "NAME", conflicts_with_all = ["gang", "mpi", "ports"], value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub(super) network: Option<String>,
-    /// Run only on an agent with this attribute; may be repeated
+    /// Run only on an agent with this attribute, or with hostname=NAME on that host; may be repeated
     #[arg(long = "attribute", value_name = "NAME=VALUE", value_parser = parse_attribute)]
     pub(super) attributes: Vec<(String, String)>,
     /// Task ID (default: generated)
@@ -368,6 +368,7 @@ impl TaskSpec {
             && self.attributes.iter().all(|(name, value)| {
                 let mut named = offer.attributes.iter().filter(|it| it.name == *name);
                 named.any(|it| attribute_matches(it, value))
+                    || name == "hostname" && is_of_host(offer, value)
             })
             && self
                 .take_ports(offer)
@@ -623,6 +624,12 @@ fn build_container(options: &RunOptions, files: Vec<v1::Volume>) -> Option<v1::C
         }
     });
     Some(container)
+}
+
+/// Returns whether `host` is the hostname of the offer's agent, or the name of its host.
+fn is_of_host(offer: &v1::Offer, host: &str) -> bool {
+    let agent = tepui_framework_machine::constraint::AgentFields::from(offer);
+    offer.hostname == host || agent.display_name() == host
 }
 
 /// Returns whether an attribute equals `value` or, for ranges and sets, contains it.

@@ -8,6 +8,7 @@ use super::{
 use crate::{
     Context,
     commands::volume,
+    host_names::HostNames,
     ids::ELLIPSIS,
     output::{self, TableColumn},
     response::WithJson,
@@ -57,6 +58,7 @@ const SERVICE_COLUMNS: &[TableColumn<ServiceRow>] = &[
 struct TaskRow<'a> {
     instance: &'a TaskJson<'a>,
     id: &'a str,
+    host: String,
     state: &'a str,
     ports: Vec<u16>,
     health: &'static str,
@@ -69,7 +71,7 @@ fn task_columns<'a>(is_stateful: bool) -> Vec<TableColumn<TaskRow<'a>>> {
         ("STATE", |row| {
             row.state.trim_start_matches("TASK_").to_owned()
         }),
-        ("HOST", |row| row.instance.host.to_string()),
+        ("HOST", |row| row.host.clone()),
         ("PORTS", |row| join(&row.ports, ",")),
         ("SINCE", |row| {
             output::format_timestamp_age(row.instance.started_at)
@@ -228,6 +230,7 @@ pub(super) async fn show(context: &Context, client: &MarathonClient, app: Servic
         }
         return Ok(output::print_line(format_args!("{result:#}"))?);
     }
+    let names = HostNames::fetch(context).await;
     let running = app.counts().tasks_running;
     let resources = output::format_resources(
         definition.cpus,
@@ -265,7 +268,7 @@ pub(super) async fn show(context: &Context, client: &MarathonClient, app: Servic
         ("labels", join(labels, " ")),
         ("service ports", join(service_ports, " ")),
         ("balancers", balancers),
-        ("last failure", last_failure(&app)),
+        ("last failure", last_failure(&app, &names)),
         ("deployment", join(deployments, " ")),
         ("version", format_version(definition.version)),
         ("versions", join(versions.iter().take(5), " ")),
@@ -282,7 +285,9 @@ pub(super) async fn show(context: &Context, client: &MarathonClient, app: Servic
     fields.extend(containers.map(|container| ("container", describe_container(container))));
     output::print_fields(&fields)?;
     let tasks = app.tasks().iter();
-    let mut tasks: Vec<TaskRow> = tasks.flat_map(|task| task_rows(&app, task)).collect();
+    let mut tasks: Vec<TaskRow> = tasks
+        .flat_map(|task| task_rows(&app, task, &names))
+        .collect();
     tasks.sort_by_key(|row| row.instance.index);
     if !tasks.is_empty() {
         output::print_line(format_args!(""))?;
@@ -304,11 +309,12 @@ fn json_with_task_health(app: &Service) -> Value {
     result
 }
 
-fn last_failure(app: &AppJson) -> String {
+fn last_failure(app: &AppJson, names: &HostNames) -> String {
     match &app.last_task_failure {
         Some(failure) if !failure.message.is_empty() => {
             let age = output::format_timestamp_age(Some(failure.timestamp));
-            format!("{}, {age} ago, on {}", failure.message, failure.host)
+            let host = names.display(&failure.host);
+            format!("{}, {age} ago, on {host}", failure.message)
         }
         _ => String::new(),
     }
@@ -338,13 +344,14 @@ fn describe_container(container: &PodContainerSummary) -> String {
 }
 
 /// Returns the table rows of an instance: its task, or one task for each container of a pod.
-fn task_rows<'a>(app: &AppJson, instance: &'a TaskJson<'a>) -> Vec<TaskRow<'a>> {
+fn task_rows<'a>(app: &AppJson, instance: &'a TaskJson<'a>, names: &HostNames) -> Vec<TaskRow<'a>> {
     let is_starting = instance::is_in_grace_period(app, instance, time_format::now());
     let starting = is_starting.then_some("starting (grace period)");
     if instance.containers.is_empty() {
         return vec![TaskRow {
             instance,
             id: &instance.id,
+            host: names.display(&instance.host),
             state: &instance.state,
             ports: instance.ports.to_vec(),
             health: starting.unwrap_or(instance::health(app, instance)),
@@ -353,6 +360,7 @@ fn task_rows<'a>(app: &AppJson, instance: &'a TaskJson<'a>) -> Vec<TaskRow<'a>> 
     let rows = instance.containers.iter().map(|container| TaskRow {
         instance,
         id: &container.id,
+        host: names.display(&instance.host),
         state: &container.state,
         ports: container.ports.values().copied().collect(),
         health: match container.healthy {

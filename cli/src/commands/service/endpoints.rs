@@ -1,7 +1,9 @@
 //! `tepui service endpoints`: lists where the tasks of every framework can be reached.
 
 use crate::{
-    Context, ids,
+    Context,
+    host_names::{self, HostNames},
+    ids,
     lists::watch::{redraw, visible_rows},
     output::{self, TableColumn, TableStyle},
 };
@@ -23,6 +25,7 @@ const COLUMNS: &[TableColumn] = &[
     ("PROTOCOL", |it| text(it, "protocol").to_owned()),
     ("NAME", |it| text(it, "port_name").to_owned()),
     ("TASK", |it| text(it, "task").to_owned()),
+    ("HOST", |row| host_names::of_row(row).to_owned()),
 ];
 
 /// Options of `tepui service endpoints`.
@@ -86,6 +89,16 @@ impl EndpointsOptions {
     }
 }
 
+/// Adds `host_name` to the rows whose host has a name.
+fn with_host_names(mut rows: Vec<Value>, names: &HostNames) -> Vec<Value> {
+    for row in &mut rows {
+        if let Some(name) = names.get(text(row, "host")) {
+            row["host_name"] = name.into();
+        }
+    }
+    rows
+}
+
 /// Returns a row for each endpoint of a task, or one with only its address if it has no port.
 fn task_rows(service: &Service, task: &Task) -> Vec<Value> {
     let endpoints = task.endpoints.iter().map(Some);
@@ -122,11 +135,13 @@ pub(super) async fn run(context: &Context, options: EndpointsOptions) -> Result<
         _ => error,
     })?;
     let options = options.resolve(&table)?;
+    let names = HostNames::fetch(context).await;
     if options.watch {
-        return watch(context, &options).await;
+        return watch(context, &options, &names).await;
     }
     let empty_message = "no endpoints found; only running tasks have them";
-    output::print_table_or(context, &options.rows(&table), COLUMNS, empty_message)?;
+    let rows = with_host_names(options.rows(&table), &names);
+    output::print_table_or(context, &rows, COLUMNS, empty_message)?;
     for service in options.services(&table) {
         super::routing::print_errors(&service.name, &service.route_errors);
     }
@@ -134,7 +149,7 @@ pub(super) async fn run(context: &Context, options: EndpointsOptions) -> Result<
 }
 
 /// Follows the table until interrupted, in the formats of the other `--watch` options.
-async fn watch(context: &Context, options: &EndpointsOptions) -> Result<()> {
+async fn watch(context: &Context, options: &EndpointsOptions, names: &HostNames) -> Result<()> {
     let watch = TableWatch::start(context.api()?, WatchOptions::default());
     let mut tables = watch.tables();
     let mut printed = BTreeMap::new();
@@ -144,7 +159,7 @@ async fn watch(context: &Context, options: &EndpointsOptions) -> Result<()> {
         let Some(table) = tables.borrow_and_update().clone() else {
             continue;
         };
-        let rows = options.rows(&table);
+        let rows = with_host_names(options.rows(&table), names);
         if io::stdout().is_terminal() && !context.json {
             draw(&rows)?;
             continue;

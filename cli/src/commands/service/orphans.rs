@@ -7,6 +7,7 @@ use crate::{
     commands::volume,
     confirm::{self, Impact},
     exit_code::FailureKind,
+    host_names::HostNames,
     output::{self, TableColumn},
 };
 use anyhow::{Result, ensure};
@@ -42,7 +43,13 @@ pub(super) async fn run(
     command: Option<OrphansCommand>,
 ) -> Result<()> {
     let mut orphans = client.fetch_orphans().await?;
+    let names = HostNames::fetch(context).await;
     let Some(OrphansCommand::Discard { service }) = command else {
+        if !context.json {
+            for orphan in &mut orphans {
+                orphan.host = names.display(&orphan.host);
+            }
+        }
         let empty_message = "no tasks or volumes are orphaned";
         output::print_table_or(context, &orphans, COLUMNS, empty_message)?;
         return Ok(());
@@ -65,7 +72,8 @@ pub(super) async fn run(
     );
     for orphan in &orphans {
         for volume in &orphan.volumes {
-            let line = format!("this releases volume {volume} on {}", orphan.host);
+            let host = names.display(&orphan.host);
+            let line = format!("this releases volume {volume} on {host}");
             eprintln!("tepui: warning: {}", output::sanitize(&line));
         }
     }

@@ -8,7 +8,7 @@ mod token;
 mod user;
 
 pub(crate) use auth::{AuthOptions, run as run_auth};
-pub(crate) use login::{LoginOptions, login, logout};
+pub(crate) use login::{LoginOptions, login, login_command, logout};
 pub(crate) use sso::{SsoOptions, run as run_sso};
 pub(crate) use team::{TeamOptions, run as run_team};
 pub(crate) use token::{TokenOptions, run as run_token};

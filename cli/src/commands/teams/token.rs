@@ -12,6 +12,7 @@ use anyhow::{Result, ensure};
 use clap::Subcommand;
 use serde_json::json;
 use std::{process::ExitCode, time::Duration};
+use tepui_cli_connection::sessions::is_login_token;
 use tepui_operator_api::{Api, text};
 use tepui_service::auth::teams::{Grants, PERSON_PREFIX};
 
@@ -98,7 +99,10 @@ async fn full_name(api: &Api, name: String) -> Result<String> {
     Ok(if name.contains('/') {
         name
     } else {
-        format!("{}/{name}", text(&whoami(api).await?, "principal"))
+        let caller = whoami(api).await?;
+        let caller = text(&caller, "principal");
+        let user = caller.rsplit_once('/').filter(|_| is_login_token(caller));
+        format!("{}/{name}", user.map_or(caller, |(user, _)| user))
     })
 }
 

@@ -141,7 +141,7 @@ async fn set_password(
     }
 }
 
-fn read_password() -> Result<String> {
+pub(super) fn read_password() -> Result<String> {
     let message = "--password_stdin would show the password on this terminal: pipe it in";
     ensure!(
         !io::stdin().is_terminal(),

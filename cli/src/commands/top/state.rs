@@ -3,7 +3,7 @@
 use super::{ClusterOperation, keys::KeyPress};
 use crate::{
     lists::{
-        columns::{AGENTS, FRAMEWORKS, ListSpec, ROLES, TASKS, format_field, is_terminated},
+        columns::{FRAMEWORKS, ListSpec, NAMED_AGENTS, ROLES, TASKS, format_field, is_terminated},
         overrides_default_filter,
         pages::ListQuery,
     },
@@ -31,7 +31,7 @@ impl TopView {
     pub(super) fn list_spec(self) -> &'static ListSpec {
         match self {
             TopView::Tasks => &TASKS,
-            TopView::Agents => &AGENTS,
+            TopView::Agents => &NAMED_AGENTS,
             TopView::Frameworks => &FRAMEWORKS,
             TopView::Roles => &ROLES,
         }
@@ -283,7 +283,7 @@ impl TopState {
                 });
             }
             (KeyPress::Char('x'), TopView::Agents) => {
-                let host = text(&row, "host");
+                let host = crate::host_names::of_row(&row);
                 let tasks = format_count(format_field(&row, "tasks"), "task");
                 self.set_status(format!("Drain {host} and stop its {tasks}? [y/N]"));
                 self.pending_operation = Some(ClusterOperation::Drain { agent: id });

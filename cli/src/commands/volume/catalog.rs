@@ -27,6 +27,7 @@ pub(crate) struct VolumeRow {
     pub(super) role: String,
     pub(super) agent_id: String,
     pub(super) host: String,
+    host_name: Option<String>,
     pub(super) container_path: String,
     pub(super) root: Option<String>,
     pub(super) size_mb: f64,
@@ -41,6 +42,11 @@ impl VolumeRow {
         self.state == "released"
     }
 
+    /// Returns the name of its host, or else its agent's hostname.
+    pub(super) fn display_host(&self) -> &str {
+        self.host_name.as_deref().unwrap_or(&self.host)
+    }
+
     /// Names the volume in a message, such as `volume 5f0c11aa of /db (data, 10 MB on host-1)`.
     pub(super) fn describe(&self) -> String {
         let owner = match (self.service.as_str(), self.index) {
@@ -49,7 +55,7 @@ impl VolumeRow {
             (service, Some(index)) => format!(" of {service}, index {index}"),
         };
         let (id, path, size) = (&self.short_id, &self.container_path, self.size_mb);
-        let host = &self.host;
+        let host = self.display_host();
         output::sanitize(&format!("volume {id}{owner} ({path}, {size} MB on {host})"))
     }
 }

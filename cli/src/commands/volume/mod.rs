@@ -51,7 +51,7 @@ const COLUMNS: &[TableColumn<Volume>] = &[
     ("VOLUME", |it| it.short_id.clone()),
     ("SERVICE", |it| or_dash(Some(it.service.clone()))),
     ("INDEX", |it| or_dash(it.index.map(|it| it.to_string()))),
-    ("HOST", |it| it.host.clone()),
+    ("HOST", |volume| volume.display_host().to_owned()),
     ("MB", |it| it.size_mb.to_string()),
     ("USED", |it| {
         or_dash(it.used_mb.map(|it| format!("{it:.0}")))
@@ -87,7 +87,7 @@ pub(crate) async fn describe_all(context: &Context, service: &str) -> Vec<String
     let volumes = catalog::fetch_in_time(context).await.unwrap_or_default();
     let own = volumes.iter().filter(|it| it.service == service);
     let lines = own.map(|it| {
-        let (id, path, host) = (&it.short_id, &it.container_path, &it.host);
+        let (id, path, host) = (&it.short_id, &it.container_path, it.display_host());
         let state = it.state.replace('_', " ");
         format!("{id}: {path} on {host}, {}, {state}", describe_size(it))
     });
@@ -137,7 +137,7 @@ async fn show(context: &Context, name: String) -> Result<()> {
             ("index", it.index.iter().map(u16::to_string).collect()),
             ("path", it.container_path.clone()),
             ("size", describe_size(it)),
-            ("agent", format!("{} ({})", it.agent_id, it.host)),
+            ("agent", format!("{} ({})", it.agent_id, it.display_host())),
             ("disk", it.root.clone().unwrap_or_default()),
             ("role", it.role.clone()),
             ("framework", it.framework_id.clone()),

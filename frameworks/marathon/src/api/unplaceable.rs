@@ -5,7 +5,7 @@ use super::{ApiState, now};
 use anyhow::Result;
 use serde_json::Value;
 use std::{sync::Arc, time::Duration};
-use tepui_framework_runtime::LeaderLocation;
+use tepui_framework_runtime::{LeaderLocation, agents::read_agents};
 use tepui_marathon_machine::{state::SchedulerView, unplaceable::UnplaceableApps};
 use tepui_service::{http::common_endpoints::run_blocking, proto::json};
 use tokio::time::Instant;
@@ -49,7 +49,7 @@ async fn check(state: &ApiState) -> Result<UnplaceableApps> {
     // The leading master may not be among those configured at startup.
     let master = format!("{}:{}", master.hostname(), master.port);
     let api = state.operator_client.first(master);
-    let agents = api.call("GET_AGENTS", Value::Null).await?;
+    let agents = read_agents(&api).await?;
     let roles = if view.queue.values().all(|it| it.app.role == "*") {
         Value::Null
     } else {
@@ -58,7 +58,7 @@ async fn check(state: &ApiState) -> Result<UnplaceableApps> {
     run_blocking(move || {
         let roles = roles["get_roles"]["roles"].as_array().into_iter().flatten();
         let roles: Vec<&str> = roles.filter_map(|it| it["name"].as_str()).collect();
-        let agents = json::from_value(&agents["get_agents"])?;
+        let agents = json::from_value(&agents)?;
         Ok(UnplaceableApps::find(&view, agents, &roles))
     })
     .await

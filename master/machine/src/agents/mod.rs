@@ -11,6 +11,7 @@ pub(crate) mod diverged_commands;
 pub(crate) mod drain;
 pub(crate) mod executor_limit;
 pub(crate) mod fast_reregistration;
+pub(crate) mod host_names;
 pub(crate) mod lifetime;
 pub(crate) mod maintenance;
 pub(crate) mod registration;

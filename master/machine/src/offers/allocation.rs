@@ -568,6 +568,7 @@ impl Machine {
         let is_hidden = |it: &tepui_model::Resource| {
             is_hidden_from_frameworks(it) || hides_gpus && &*it.name == "gpus"
         };
+        let attributes = self.offer_attributes(agent_id, &agent.host.attributes);
         let offer = Arc::new(Offer {
             id: self.ids.offer_id(number),
             framework_id: framework_id.clone(),
@@ -580,7 +581,7 @@ impl Machine {
             } else {
                 resources.clone()
             },
-            attributes: self.offer_attributes(agent_id, &agent.host.attributes),
+            attributes: self.with_host_name(agent_id, attributes),
             executor_ids,
             role: role.clone(),
             domain: agent.host.domain.clone(),

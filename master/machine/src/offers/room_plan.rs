@@ -85,11 +85,8 @@ impl Machine {
         let host = &self.agents.get(agent_id)?.host;
         let domain = host.domain.as_ref().map(|it| it.to_wire());
         let attributes = host.attributes.to_wire();
-        Some(AgentFields::new(
-            &host.hostname,
-            domain.as_ref(),
-            &attributes,
-        ))
+        let fields = AgentFields::new(&host.hostname, domain.as_ref(), &attributes);
+        Some(fields.with_host_name(self.host_name(agent_id)))
     }
 
     /// Returns whether a workload's scheduler would decline the agent, however much were free.

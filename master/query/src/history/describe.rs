@@ -17,7 +17,10 @@ use tepui_master_machine::model::{
     truncate::{MAX_NAME, truncate_str},
     wire::{self, TaskState, machine_info::Mode, offer::operation::Type},
 };
-use tepui_service::volume_reports::{VolumeChange, VolumeEvent};
+use tepui_service::{
+    auth::hosts::Hosts,
+    volume_reports::{VolumeChange, VolumeEvent},
+};
 
 /// Size limit of an event's message.
 const MAX_TEXT_BYTES: usize = 2 << 10;
@@ -29,7 +32,7 @@ fn truncate_name<T: for<'a> From<&'a str>>(text: &str) -> T {
 
 /// Builds the history events, including all the fields that queries can filter on. There is exactly
 /// one, except in the report of a scheduler or the autoscaler.
-pub(super) fn to_history_events(raw_event: RawEvent) -> Vec<HistoryEvent> {
+pub(super) fn to_history_events(raw_event: RawEvent, hosts: &Hosts) -> Vec<HistoryEvent> {
     let RawEvent {
         position,
         timestamp,
@@ -47,6 +50,10 @@ pub(super) fn to_history_events(raw_event: RawEvent) -> Vec<HistoryEvent> {
     if let Some(record) = &agent {
         event.agent = record.agent_id.as_str().into();
         event.host = truncate_name(&records::decode_agent_info(record).hostname);
+        event.host_name = hosts
+            .name_of_agent(&record.principal)
+            .unwrap_or_default()
+            .into();
     }
     if let Some(record) = &framework {
         event.framework = record.framework_id.as_str().into();
@@ -92,7 +99,7 @@ fn describe_kind(
     event: &mut HistoryEvent,
 ) -> (&'static str, EventLevel, String) {
     use EventLevel::{Error, Info, Warning};
-    let (host, framework) = (&*event.host, &*event.framework_name);
+    let (host, framework) = (event.agent_name(), &*event.framework_name);
     match kind {
         RawEventKind::Reported(_) | RawEventKind::AutoscalerReported(_) => {
             unreachable!("a report describes its own events")
@@ -295,7 +302,7 @@ fn describe_task_failure(
         (service, _) => format!("an instance of {service} {verb}"),
     };
     if !event.host.is_empty() {
-        text += &format!(" on {}", event.host);
+        text += &format!(" on {}", event.agent_name());
     }
     // Use only the first line, because a status message can be long.
     let message = status.message.lines().next().unwrap_or_default();
@@ -316,7 +323,7 @@ fn describe_volume_change(
     event.service = name(&volumes::service_of(volume).unwrap_or_default());
     event.role = name(&volume.role);
     event.task_user = event.framework_user.clone();
-    let (id, service, host) = (name(&volume.id), &event.service, &event.host);
+    let (id, service, host) = (name(&volume.id), &event.service, event.agent_name());
     let subject = format!("volume {id} of {service} on {host}");
     let (level, reason) = match change {
         VolumeChange::Released(seconds) => {
@@ -407,7 +414,7 @@ fn describe_operation(
     });
     let stripped: Vec<_> = stripped.collect();
     let amount = Resources::from_wire(&stripped).unwrap_or_default();
-    let mut text = format!("{amount} on {} was {verb}", event.host);
+    let mut text = format!("{amount} on {} was {verb}", event.agent_name());
     if kind == "resources_reserved" {
         text += &format!(" for role {}", event.role);
     }

@@ -71,6 +71,9 @@ pub struct HistoryEvent {
     /// The agent's hostname.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub host: Box<str>,
+    /// The name under which the agent's host had joined.
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub(crate) host_name: Box<str>,
     #[serde(skip_serializing_if = "str::is_empty")]
     pub(crate) role: Box<str>,
     /// The node pool, in the events of the cluster autoscaler and in no others.
@@ -96,6 +99,14 @@ pub struct HistoryEvent {
 }
 
 impl HistoryEvent {
+    /// Returns what messages call the event's agent.
+    pub fn agent_name(&self) -> &str {
+        match &*self.host_name {
+            "" => &self.host,
+            name => name,
+        }
+    }
+
     /// Returns whether the event reports a task failure.
     pub fn is_task_failure(&self) -> bool {
         !self.task.is_empty() && self.level == EventLevel::Error

@@ -111,14 +111,15 @@ impl EventHistory {
         format::write_version_marker(&directory)?;
         remove_expired_other_clusters(&history_root, cluster, limits.max_age)?;
         let segments = SegmentStore::open(directory, limits)?;
-        let (mut collector, batches) = EventCollector::new(applied, authorizer);
+        let (mut collector, batches) = EventCollector::new(applied, authorizer.clone());
         if is_existing_cluster && segments.segments().is_empty() {
             collector.record_missing_history();
         }
         let _ = self.queue.set(collector.queue.downgrade());
         let history = self.clone();
         let thread = std::thread::Builder::new().name("history".into());
-        let thread = thread.spawn(move || HistoryWriter::new(history, segments).run(&batches))?;
+        let thread = thread
+            .spawn(move || HistoryWriter::new(history, segments, authorizer).run(&batches))?;
         Ok((collector, thread))
     }
 
@@ -217,10 +218,16 @@ struct HistoryWriter {
     recovered_position: LogPosition,
     last_position: LogPosition,
     log_throttle: LogThrottle,
+    /// Has the names of the hosts.
+    authorizer: Reloadable<Authorizer>,
 }
 
 impl HistoryWriter {
-    fn new(history: Arc<EventHistory>, segments: SegmentStore) -> HistoryWriter {
+    fn new(
+        history: Arc<EventHistory>,
+        segments: SegmentStore,
+        authorizer: Reloadable<Authorizer>,
+    ) -> HistoryWriter {
         let mut recent = VecDeque::new();
         // It does not matter here whether the scan stopped early.
         let _ = scan_backward(segments.segments(), None, f64::INFINITY, |it| {
@@ -244,6 +251,7 @@ impl HistoryWriter {
             recovered_position,
             last_position: recovered_position,
             log_throttle: LogThrottle::default(),
+            authorizer,
         }
     }
 
@@ -296,12 +304,13 @@ impl HistoryWriter {
                 ..HistoryEvent::default()
             });
         }
+        let hosts = self.authorizer.current().directory().hosts.clone();
         for raw_event in raw_events {
             // Skip events of entries that were already recorded and are being reapplied after a
             // restart.
             let is_session = matches!(raw_event.kind, RawEventKind::SessionOpened(_));
             if is_session || raw_event.position > self.recovered_position {
-                for event in describe::to_history_events(raw_event) {
+                for event in describe::to_history_events(raw_event, &hosts) {
                     self.coalescer.push(event, events);
                 }
             }

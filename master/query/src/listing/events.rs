@@ -29,6 +29,7 @@ impl ListRow for Arc<HistoryEvent> {
         ListField::searchable("job", |_, it| FieldValue::text(&it.job)),
         ListField::searchable("agent", |_, it| FieldValue::text(&it.agent)),
         ListField::searchable("host", |_, it| FieldValue::text(&it.host)),
+        ListField::searchable("host_name", |_, event| FieldValue::text(&event.host_name)),
         ListField::searchable("role", |_, it| FieldValue::text(&it.role)),
         ListField::searchable("pool", |_, it| FieldValue::text(&it.pool)),
         ListField::searchable("principal", |_, it| FieldValue::text(&it.principal)),

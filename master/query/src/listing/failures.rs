@@ -69,7 +69,7 @@ pub(super) fn failure_alerts<'a>(
 }
 
 fn agent_alert(tables: &ListingTables, agent: &str, count: usize) -> Alert {
-    let host = tables.agent(agent).map_or(agent, |it| &it.info.host);
+    let host = tables.agent(agent).map_or(agent, |row| row.display_name());
     Alert {
         level: AlertLevel::Error,
         list: "tasks",

@@ -123,6 +123,9 @@ impl ListRow for TaskRow {
             FieldValue::text(it.record.agent_id.as_str())
         }),
         ListField::searchable("host", |tables, it| optional_text(tables.host_of(it))),
+        ListField::searchable("host_name", |tables, task| {
+            optional_text(tables.host_name_of(task))
+        }),
         ListField::new("cpus", Number, |_, it| amount(&it.allocated, CPUS)),
         ListField::new("mem", Megabytes, |_, it| amount(&it.allocated, MEM)),
         ListField::new("disk", Megabytes, |_, it| {
@@ -222,6 +225,9 @@ impl ListRow for AgentRow {
     const FIELDS: &'static [ListField<AgentRow>] = &[
         ListField::searchable("id", |_, it| FieldValue::text(&it.info.record.agent_id)),
         ListField::searchable("host", |_, it| FieldValue::text(&it.info.host)),
+        ListField::searchable("host_name", |_, agent| {
+            optional_text(agent.host_name.as_deref())
+        }),
         ListField::searchable("state", |_, it| FieldValue::text(it.state())),
         ListField::new("since", Time, |_, it| {
             let row = &it.info.record;
@@ -548,6 +554,10 @@ impl ListRow for Arc<Offer> {
         }),
         ListField::searchable("agent", |_, it| FieldValue::text(it.agent_id.as_str())),
         ListField::searchable("host", |_, it| FieldValue::text(&it.hostname)),
+        ListField::searchable("host_name", |tables, offer| {
+            let agent = tables.agent(offer.agent_id.as_str());
+            optional_text(agent.and_then(|agent| agent.host_name.as_deref()))
+        }),
         ListField::searchable("role", |_, it| FieldValue::text(it.role.as_str())),
         ListField::new("cpus", Number, |_, it| offered_amount(it, "cpus")),
         ListField::new("mem", Megabytes, |_, it| offered_amount(it, "mem")),

@@ -78,13 +78,13 @@ const MAX_NAMED_AGENTS: usize = 3;
 /// Returns the subject and verb of an agent alert: `web-7, with 12 tasks, is`,
 /// `web-7 and web-9 are` or `40 agents are`.
 fn describe_agents(agents: &[&AgentRow]) -> String {
-    let hosts: Vec<&str> = agents.iter().map(|it| &*it.info.host).collect();
+    let hosts: Vec<&str> = agents.iter().map(|agent| agent.display_name()).collect();
     match (agents, hosts.split_last()) {
         ([agent], _) if agent.tasks > 0 => {
             let tasks = pluralize(agent.tasks, "one task", "tasks");
-            format!("{}, with {tasks}, is", agent.info.host)
+            format!("{}, with {tasks}, is", agent.display_name())
         }
-        ([agent], _) => format!("{} is", agent.info.host),
+        ([agent], _) => format!("{} is", agent.display_name()),
         (few, Some((last, others))) if few.len() <= MAX_NAMED_AGENTS => {
             format!("{} and {last} are", others.join(", "))
         }

@@ -221,17 +221,21 @@ pub(super) fn contains_ignore_case(haystack: &str, needle: &str) -> bool {
 struct FieldPath<R: 'static> {
     field: &'static ListField<R>,
     key: Option<String>,
+    /// The field `host_name`, whose value a condition on `host` accepts too.
+    alias: Option<&'static ListField<R>>,
 }
 
 impl<R: ListRow> FieldPath<R> {
     fn resolve(parameter: &str, name: &str) -> Result<FieldPath<R>, InvalidQuery> {
+        let mut fields = R::FIELDS.iter();
+        let alias = fields.find(|field| name == "host" && field.name == "host_name");
         let found = R::FIELDS.iter().find_map(|field| {
             let rest = name.strip_prefix(field.name)?;
             let key = match field.kind {
                 FieldType::TextMap => rest.strip_prefix('.').map(str::to_owned),
                 _ => None,
             };
-            (rest.is_empty() || key.is_some()).then_some(FieldPath { field, key })
+            (rest.is_empty() || key.is_some()).then_some(FieldPath { field, key, alias })
         });
         found.ok_or_else(|| {
             let names = R::FIELDS.iter().map(|it| it.name);
@@ -255,6 +259,17 @@ impl<R: ListRow> FieldPath<R> {
         match &self.key {
             Some(name) => value.map_entry(name),
             None => value,
+        }
+    }
+
+    /// Returns what a condition is tested against.
+    fn get_with_alias<'a>(&self, tables: &'a ListingTables, row: &'a R) -> FieldValue<'a> {
+        let alias = self.alias.map(|field| (field.get)(tables, row));
+        match (self.get(tables, row), alias) {
+            (FieldValue::Text(value), Some(FieldValue::Text(alias))) => {
+                FieldValue::TextList(vec![value, alias])
+            }
+            (value, _) => value,
         }
     }
 }
@@ -286,7 +301,7 @@ impl<R: ListRow> RowFilter<R> {
     /// Returns whether a row satisfies all conditions.
     pub(crate) fn matches(&self, tables: &ListingTables, row: &R) -> bool {
         self.conditions.iter().all(|(path, predicate)| match path {
-            Some(path) => predicate.matches(&path.get(tables, row)),
+            Some(path) => predicate.matches(&path.get_with_alias(tables, row)),
             None => {
                 let mut searchable = R::FIELDS.iter().filter(|it| it.is_searchable);
                 searchable.any(|field| predicate.matches(&(field.get)(tables, row)))

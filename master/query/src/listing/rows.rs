@@ -136,6 +136,8 @@ impl ParsedAgentInfo {
 #[derive(Debug)]
 pub(crate) struct AgentRow {
     pub(crate) info: Arc<ParsedAgentInfo>,
+    /// The name under which its host has joined.
+    pub(crate) host_name: Option<Box<str>>,
     pub(crate) link: Option<AgentConnection>,
     pub(crate) conditions: tepui_master_machine::AgentConditions,
     pub(crate) total: ColumnAmounts,
@@ -153,6 +155,11 @@ pub(crate) struct AgentRow {
 }
 
 impl AgentRow {
+    /// Returns what messages call the agent.
+    pub(crate) fn display_name(&self) -> &str {
+        self.host_name.as_deref().unwrap_or(&self.info.host)
+    }
+
     /// Returns the value of the `state` field.
     pub(crate) fn state(&self) -> &'static str {
         let record = &self.info.record;

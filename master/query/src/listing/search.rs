@@ -49,6 +49,8 @@ struct SearchHit<'a> {
     key: String,
     id: &'a str,
     name: &'a str,
+    /// The name under which an agent's host has joined.
+    host_name: &'a str,
     /// A task's service or job.
     workload: Option<Workload<'a>>,
     detail: String,
@@ -64,13 +66,13 @@ fn workload_quality(task: &TaskRow, query: &str, service_query: &str) -> Option<
     }
 }
 
-/// Returns the best matches in one list.
+/// Returns the best matches in one list. `names` returns a row's ID, its name and its host's name.
 fn search_list<'a, R: ListRow>(
     tables: &'a ListingTables,
     approver: &Approver,
     list: &'static str,
     query: &str,
-    names: fn(&R) -> [&str; 2],
+    names: fn(&R) -> [&str; 3],
     detail: fn(&ListingTables, &R) -> String,
 ) -> Vec<SearchHit<'a>> {
     let service_query = task_id_prefix(query);
@@ -92,13 +94,14 @@ fn search_list<'a, R: ListRow>(
     }
     candidates.sort_by_key(|(rank, _)| *rank);
     let hits = candidates.into_iter().map(|((quality, _), row)| {
-        let [id, name] = names(row);
+        let [id, name, host_name] = names(row);
         SearchHit {
             quality,
             list,
             key: row_key(row),
             id,
             name,
+            host_name,
             workload: row
                 .as_task()
                 .map(|it| Workload::of(&it.record))
@@ -119,7 +122,10 @@ pub fn render_search(tables: &ListingTables, approver: &Approver, query: &str) -
             approver,
             "agents",
             query,
-            |it| [&it.info.record.agent_id, &it.info.host],
+            |agent| {
+                let host_name = agent.host_name.as_deref().unwrap_or_default();
+                [&agent.info.record.agent_id, &agent.info.host, host_name]
+            },
             |_, it| format!("{}, {}", it.state(), pluralize(it.tasks, "1 task", "tasks")),
         ));
         hits.extend(search_list::<FrameworkRow>(
@@ -127,7 +133,7 @@ pub fn render_search(tables: &ListingTables, approver: &Approver, query: &str) -
             approver,
             "frameworks",
             query,
-            |it| [&it.info.record.framework_id, &it.info.name],
+            |it| [&it.info.record.framework_id, &it.info.name, ""],
             |_, it| it.state().to_owned(),
         ));
         hits.extend(search_list::<TaskRow>(
@@ -135,9 +141,10 @@ pub fn render_search(tables: &ListingTables, approver: &Approver, query: &str) -
             approver,
             "tasks",
             query,
-            |it| [it.record.task_id.as_str(), it.record.name()],
+            |it| [it.record.task_id.as_str(), it.record.name(), ""],
             |tables, it| {
-                let host = tables.host_of(it).unwrap_or("a removed agent");
+                let host = tables.host_name_of(it).or(tables.host_of(it));
+                let host = host.unwrap_or("a removed agent");
                 format!("{} on {host}", task_state_name(it))
             },
         ));
@@ -146,7 +153,7 @@ pub fn render_search(tables: &ListingTables, approver: &Approver, query: &str) -
             approver,
             "roles",
             query,
-            |it| [&it.name, ""],
+            |it| [&it.name, "", ""],
             |_, it| pluralize(it.frameworks, "1 framework", "frameworks"),
         ));
     }
@@ -167,6 +174,9 @@ pub fn render_search(tables: &ListingTables, approver: &Approver, query: &str) -
                         it.string_field(workload.field(), &name);
                     } else if !hits.name.is_empty() {
                         it.string_field("name", hits.name);
+                    }
+                    if !hits.host_name.is_empty() {
+                        it.string_field("host_name", hits.host_name);
                     }
                     it.string_field("detail", &hits.detail);
                 });

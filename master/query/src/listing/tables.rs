@@ -8,7 +8,7 @@ use super::{
     CpuTimer,
     amounts::ColumnAmounts,
     index::{IndexedTaskKey, ListingIndex},
-    rows::{AgentRow, FrameworkRow, ParsedFrameworkInfo, RoleRow, TaskRow},
+    rows::{AgentRow, FrameworkRow, ParsedAgentInfo, ParsedFrameworkInfo, RoleRow, TaskRow},
     value::ListField,
 };
 use crate::{
@@ -23,7 +23,7 @@ use std::{
     time::Duration,
 };
 use tepui_master_machine::{
-    auth::acls::Action,
+    auth::{acls::Action, hosts::Hosts},
     model::{Role, id::FrameworkId, log, offer::Offer},
 };
 use tepui_service::observability::system;
@@ -88,6 +88,7 @@ pub struct ListingTables {
     /// History events, newest first. Empty unless the tables come from
     /// [`ListingTables::from_events`].
     pub(crate) events: Vec<Arc<HistoryEvent>>,
+    hosts: Arc<Hosts>,
     usages: ReportsByAgent,
     index: ListingIndex,
     /// Sorted by ID.
@@ -119,6 +120,7 @@ impl ListingTables {
             }
         };
         ListingTables {
+            hosts: view.hosts(),
             view,
             timestamp: system::now(),
             events: Vec::new(),
@@ -163,6 +165,7 @@ impl ListingTables {
                 let mut reserved = ColumnAmounts::default();
                 info.reserved.iter().for_each(|(_, it)| reserved += *it);
                 Some(AgentRow {
+                    host_name: self.name_of_host(&info).map(Into::into),
                     link: self.view.agent_connection(id),
                     conditions: self.view.agent_conditions(id),
                     total: info.total,
@@ -288,6 +291,16 @@ impl ListingTables {
     pub(crate) fn host_of(&self, task: &TaskRow) -> Option<&str> {
         let agent = self.index.agents.get(task.agent_slot)?;
         Some(&agent.info.as_ref()?.host)
+    }
+
+    /// Returns the name under which the host of a task's agent has joined.
+    pub(crate) fn host_name_of(&self, task: &TaskRow) -> Option<&str> {
+        let agent = self.index.agents.get(task.agent_slot)?;
+        self.name_of_host(agent.info.as_ref()?)
+    }
+
+    fn name_of_host(&self, agent: &ParsedAgentInfo) -> Option<&str> {
+        self.hosts.name_of_agent(&agent.record.principal)
     }
 
     /// Returns the user that a task runs as, which defaults to its framework's user.

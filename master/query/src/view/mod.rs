@@ -6,12 +6,14 @@
 //! maintain for readers. [`authorization`] filters out what a reader may not see.
 
 pub mod authorization;
+mod hosts;
 pub mod totals;
 
 use imbl::{OrdMap, OrdSet, ordmap::DiffItem};
 use std::{collections::BTreeMap, sync::Arc};
 use tepui_master_machine::{
     AgentConditions,
+    auth::hosts::Hosts,
     frameworks::framework_metrics::FrameworkMetrics,
     model::{
         Resources,
@@ -62,6 +64,7 @@ pub enum InverseOfferResponse {
 #[derive(Debug, Clone)]
 pub struct View {
     state: ClusterState,
+    hosts: hosts::HostsCache,
     agents: OrdMap<AgentId, AgentConnection>,
     /// The conditions of the agents that have any.
     conditions: OrdMap<AgentId, AgentConditions>,
@@ -84,6 +87,7 @@ impl View {
         state.stop_tracking();
         View {
             state,
+            hosts: hosts::HostsCache::default(),
             agents: OrdMap::new(),
             conditions: OrdMap::new(),
             frameworks: OrdMap::new(),
@@ -129,6 +133,11 @@ impl View {
     /// Returns the committed state.
     pub fn state(&self) -> &ClusterState {
         &self.state
+    }
+
+    /// Returns the hosts that have joined.
+    pub fn hosts(&self) -> Arc<Hosts> {
+        self.hosts.read(&self.state)
     }
 
     /// Applies one encoded, committed log entry.

@@ -26,7 +26,7 @@ pub(super) fn of_service(view: &SchedulerView, app: &App, now: Timestamp) -> Opt
     if let Some(instance) = stranded
         && let Some(location) = &instance.location
     {
-        let (host, agent) = (&location.agent.hostname, &location.agent_id);
+        let (host, agent) = (location.agent.display_name(), &location.agent_id);
         let loss = match instance.reservation {
             Some(_) => ", which gives up its volumes",
             None => "",

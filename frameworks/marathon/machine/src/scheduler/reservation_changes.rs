@@ -197,7 +197,7 @@ impl MarathonScheduler {
             let (ReservationChange::Needed(reason), instance) = (change, self.instance(id)?) else {
                 return None;
             };
-            let host = &instance.location.as_ref()?.agent.hostname;
+            let host = instance.location.as_ref()?.agent.display_name();
             let lacking = match reason {
                 Some(MismatchReason::InsufficientCpus) => "free CPUs",
                 Some(MismatchReason::InsufficientMemory) => "free memory",

@@ -3,6 +3,9 @@
 use std::{collections::BTreeMap, fmt::Write as _, sync::Arc};
 use tepui_model::{Scalar, agent::FaultDomain, wire};
 
+/// The attribute that the master adds to offers, with the name under which the agent's host has joined.
+pub const HOST_NAME_ATTRIBUTE: &str = "tepui_host_name";
+
 /// An agent's hostname, fault domain and attributes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AgentFields {
@@ -36,6 +39,26 @@ impl AgentFields {
             region: domain.as_ref().map(|it| it.region.clone()),
             zone: domain.map(|it| it.zone),
             attributes: values,
+        }
+    }
+
+    /// Adds the name under which the agent's host has joined, for an agent that no offer describes.
+    pub fn with_host_name(mut self, name: Option<&str>) -> AgentFields {
+        let attribute = name.map(|name| (HOST_NAME_ATTRIBUTE.to_owned(), name.to_owned()));
+        self.attributes.extend(attribute);
+        self
+    }
+
+    /// Returns what people call the agent: the name of its host, or else its hostname.
+    pub fn display_name(&self) -> &str {
+        self.alias("hostname").unwrap_or(&self.hostname)
+    }
+
+    /// Returns a second value of a field, which only the hostname has: the name of the host.
+    pub(super) fn alias(&self, field: &str) -> Option<&str> {
+        match field {
+            "hostname" | "@hostname" => self.get(HOST_NAME_ATTRIBUTE),
+            _ => None,
         }
     }
 

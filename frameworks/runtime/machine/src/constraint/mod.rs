@@ -2,13 +2,16 @@
 //!
 //! A [`Constraint`] is one rule as a client writes it. A [`ConstraintTracker`] counts where the
 //! instances of one app or job run, and decides whether an agent may take the next one.
+//!
+//! A value or an expression for `hostname` is also compared with the name of the agent's host.
+//! Instances are counted by the hostname alone, which every record has.
 
 mod agent_fields;
 mod pattern;
 mod rebalance;
 mod tracker;
 
-pub use agent_fields::AgentFields;
+pub use agent_fields::{AgentFields, HOST_NAME_ATTRIBUTE};
 pub use pattern::{ConstraintPattern, PatternError};
 pub use rebalance::select_instances_to_kill;
 pub use tracker::ConstraintTracker;

@@ -113,6 +113,19 @@ impl ConstraintPattern {
         })
     }
 
+    /// Returns whether the expression has a letter other than that of a class such as `\d`.
+    pub(super) fn has_letter(&self) -> bool {
+        let mut characters = self.0.chars();
+        while let Some(character) = characters.next() {
+            if character == '\\' {
+                characters.next();
+            } else if character.is_ascii_alphabetic() {
+                return true;
+            }
+        }
+        false
+    }
+
     /// Returns whether the expression matches all of `text`.
     pub fn is_match(&self, text: &str) -> bool {
         let compiled = get_or_compile(&self.0, || compile_anchored(&self.0));

@@ -146,11 +146,17 @@ impl TrackedConstraint {
             return self.constraint.operator == ConstraintOperator::Unlike;
         };
         let groups = &self.groups;
+        let alias = agent.alias(&self.constraint.field);
+        // `.*3` is about the address 10.0.0.13, and must not select `node3` at another one.
+        let matches = |pattern: &ConstraintPattern| {
+            pattern.is_match(value)
+                || alias.is_some_and(|name| pattern.has_letter() && pattern.is_match(name))
+        };
         match &self.condition {
             Condition::SameAsFirst => groups.len() == 0 || groups.size(value) > 0,
-            Condition::Equals(expected) => expected == value,
-            Condition::Matches(pattern) => pattern.is_match(value),
-            Condition::DoesNotMatch(pattern) => !pattern.is_match(value),
+            Condition::Equals(expected) => expected == value || alias == Some(expected),
+            Condition::Matches(pattern) => matches(pattern),
+            Condition::DoesNotMatch(pattern) => !matches(pattern),
             Condition::Never => false,
             Condition::FewerThan(limit) => groups.size(value) < *limit,
             Condition::EvenlySpread(min_groups) => match groups.size(value) {
@@ -222,6 +228,37 @@ mod tests {
             hostname: host.into(),
             attributes: rack.into_iter().collect(),
             ..AgentFields::default()
+        }
+    }
+
+    #[test]
+    fn a_hostname_is_also_selected_by_the_name_of_its_host() {
+        let unnamed = AgentFields::new("10.0.0.12", None, &[]);
+        let named = unnamed.clone().with_host_name(Some("node3"));
+        let tracker =
+            |parts: &[&str]| ConstraintTracker::new(&[Constraint::parse(parts).unwrap()]).unwrap();
+        for (operator, value, is_allowed) in [
+            ("IS", "node3", true),
+            ("IS", "10.0.0.12", true),
+            ("CLUSTER", "node3", true),
+            ("CLUSTER", "node2", false),
+            ("LIKE", "node[1-3]", true),
+            ("LIKE", ".*12", true),
+            ("LIKE", r".*\d?3", false),
+            ("UNLIKE", "node3", false),
+            ("UNLIKE", r"10\.0\.0\.12", false),
+            ("UNLIKE", "node2", true),
+            ("UNLIKE", ".*3", true),
+        ] {
+            let tracker = tracker(&["hostname", operator, value]);
+            let violated = tracker.first_violated(&named);
+            assert_eq!(violated.is_none(), is_allowed, "{operator} {value}");
+        }
+        // An instance of an earlier release was stored without the name.
+        for parts in [&["hostname", "UNIQUE"][..], &["hostname", "GROUP_BY", "2"]] {
+            let mut tracker = tracker(parts);
+            tracker.add(&unnamed);
+            assert!(tracker.first_violated(&named).is_some(), "{parts:?}");
         }
     }
 

@@ -1,21 +1,18 @@
-//! `tepui login` and `logout`: a session from the provider of single sign-on, through a browser.
+//! Gets a session from the provider of single sign-on, through a browser.
 
-use super::grants_of;
-use crate::{Context, commands::ui, exit_code::FailureKind, output};
+use crate::{commands::ui, exit_code::FailureKind, output};
 use anyhow::{Context as _, Result, anyhow};
 use axum::{Router, extract::RawQuery, routing::get};
 use serde_json::{Value, json};
-use std::{collections::BTreeMap, io, net::Ipv4Addr, process::ExitCode, time::Duration};
-use tepui_operator_api::text;
-use tepui_scheduler_api::Credentials;
-use tepui_service::auth::teams::secrets;
+use std::{collections::BTreeMap, io, net::Ipv4Addr, time::Duration};
+use tepui_operator_api::{Api, text};
 use tokio::{net::TcpListener, sync::mpsc};
 
 const TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Options of `tepui login`.
+/// The options of `tepui login` for single sign-on.
 #[derive(Debug, clap::Args)]
-pub(crate) struct LoginOptions {
+pub(super) struct ProviderOptions {
     /// Print the provider's URL without opening a browser
     #[arg(long)]
     print: bool,
@@ -24,17 +21,9 @@ pub(crate) struct LoginOptions {
     port: u16,
 }
 
-/// Signs in, and keeps the session for the following commands.
-pub(crate) async fn login(context: &Context, options: LoginOptions) -> Result<ExitCode> {
-    let is_session = |it: &Credentials| secrets::session_expiry(&it.secret).is_some();
-    if !context.credentials.as_ref().is_none_or(is_session) {
-        eprintln!("tepui: other credentials are set, and the session is used only without them");
-    }
-    let anonymous = Context {
-        credentials: None,
-        ..context.clone()
-    };
-    let (api, port) = (anonymous.api()?, options.port);
+/// Returns the session: its `token`, `principal`, `grants` and `expires`.
+pub(super) async fn sign_in(api: &Api, options: &ProviderOptions) -> Result<Value> {
+    let port = options.port;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
     let listener = listener.with_context(|| format!("cannot listen on --port {port}"))?;
     let redirect_uri = format!("http://127.0.0.1:{port}/callback");
@@ -55,13 +44,7 @@ pub(crate) async fn login(context: &Context, options: LoginOptions) -> Result<Ex
     let code = tokio::time::timeout(TIMEOUT, code).await;
     let code = code.map_err(|_| FailureKind::TimedOut.error("no sign-in within ten minutes"))??;
     let body = json!({"redirect_uri": redirect_uri, "code": code, "verifier": started["verifier"]});
-    let mut session = post("finish", body).await?;
-    context.session.save(text(&session, "token"))?;
-    session.as_object_mut().map(|it| it.remove("token"));
-    let (principal, grants) = (text(&session, "principal"), grants_of(&session));
-    let message = format!("signed in as {principal} ({grants})");
-    output::print_result(context, &session, &message)?;
-    Ok(ExitCode::SUCCESS)
+    Ok(post("finish", body).await?)
 }
 
 /// Waits for the provider's redirect, from the browser or pasted.
@@ -96,16 +79,4 @@ async fn wait_for_code(listener: TcpListener, state: &str) -> Result<String> {
         });
     }
     Err(anyhow!("stopped listening for the provider's redirect"))
-}
-
-/// Forgets the session.
-pub(crate) fn logout(context: &Context) -> Result<ExitCode> {
-    let had_session = context.session.remove()?;
-    let message = if had_session {
-        "signed out"
-    } else {
-        "you were not signed in"
-    };
-    output::print_result(context, &json!({ "removed": had_session }), message)?;
-    Ok(ExitCode::SUCCESS)
 }
