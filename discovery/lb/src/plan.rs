@@ -457,7 +457,7 @@ impl<'a> Planner<'a> {
                 backend,
             });
             let path = path.map_or("", |it| &it.text);
-            route_urls.extend(urls::host_url(self.options, route, host, path));
+            route_urls.extend(urls::host_urls(self.options, route, host, path));
             is_reachable = true;
         }
         route_urls.extend(

@@ -6,7 +6,7 @@ use tepui_endpoints::balancer::Urls;
 
 /// Limits on the reported URLs. They are written together with the acknowledgement, which must not
 /// fail because of their size.
-const MAX_URLS_PER_SERVICE: usize = 8;
+const MAX_URLS_PER_SERVICE: usize = 16;
 const MAX_REPORT_BYTES: usize = 256 << 10;
 
 fn format_url(scheme: &str, host: &str, port: u16, path: &str) -> String {
@@ -17,17 +17,19 @@ fn format_url(scheme: &str, host: &str, port: u16, path: &str) -> String {
     }
 }
 
-/// Returns the URL of a host name and path on the shared ports, or `None` if they are closed or the
-/// name is a wildcard.
-pub(crate) fn host_url(options: &Options, route: &Route, host: &str, path: &str) -> Option<String> {
-    let (scheme, port) = if route.redirects_to_https || options.http_port == 0 {
-        ("https", options.https_port)
-    } else {
-        ("http", options.http_port)
-    };
-    let is_open = port != 0 && !options.dont_bind_http_https;
-    (is_open && values::wildcard_suffix(host).is_none())
-        .then(|| format_url(scheme, host, port, path))
+/// Returns the URLs of a host name and path on the shared ports that serve it. A wildcard has none.
+pub(crate) fn host_urls(options: &Options, route: &Route, host: &str, path: &str) -> Vec<String> {
+    if options.dont_bind_http_https || values::wildcard_suffix(host).is_some() {
+        return Vec::new();
+    }
+    let mut urls = Vec::new();
+    if options.http_port != 0 && !route.redirects_to_https {
+        urls.push(format_url("http", host, options.http_port, path));
+    }
+    if options.https_port != 0 {
+        urls.push(format_url("https", host, options.https_port, path));
+    }
+    urls
 }
 
 /// Returns the URL of a service port.

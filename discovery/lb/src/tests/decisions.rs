@@ -50,7 +50,11 @@ fn only_granted_routes_have_urls() {
     );
     assert_eq!(
         plan.urls["/a"],
-        ["http://a.test:8000/api", "http://127.0.0.1:10000"]
+        [
+            "http://a.test:8000/api",
+            "https://a.test/api",
+            "http://127.0.0.1:10000"
+        ]
     );
     assert_eq!(plan.urls["/b"][0], "https://b.test");
     assert_eq!(plan.urls["/c"], ["tcp://127.0.0.1:10002"]);
@@ -391,7 +395,7 @@ fn routes_follow_group_labels_and_conflict_with_virtual_hosts() {
         external.paths,
         ["^a[.]test/api a_1", "^b[.]test/x(/|$) b_index0"]
     );
-    assert_eq!(external.urls["/b"], ["http://b.test/x"]);
+    assert_eq!(external.urls["/b"], ["http://b.test/x", "https://b.test/x"]);
     assert!(external.routes.errors["/b"][0].starts_with("a.test/api is already routed to /a"));
     assert!(external.hosts.is_empty());
     let internal = plan_with("--group internal", &services, &Owners::new());
