@@ -5,6 +5,7 @@ import { call } from '../kit/address';
 import { order } from '../kit/api';
 import type { Question } from '../kit/dialog';
 import { count } from '../kit/format';
+import { hostName } from '../kit/hosts';
 import { DrainPlan } from './drain-plan';
 import type { Agent, Framework, Task } from './rows';
 
@@ -62,7 +63,7 @@ export function drain(agent: Agent): Question {
   }
   const migrate = () => isGraceful.value && `--migrate${minutes.value && ` --deadline ${minutes.value}m`}`;
   return {
-    title: `Drain ${agent.host}?`,
+    title: `Drain ${hostName(agent.host)}?`,
     verb: 'Drain',
     children: <Choices />,
     command: () =>
@@ -80,39 +81,39 @@ export function drain(agent: Agent): Question {
             ...(grace.value && { max_grace_period: `${Number(grace.value)}s` }),
             mark_gone: isLast.value,
           }),
-    done: `Draining ${agent.host}.`,
+    done: `Draining ${hostName(agent.host)}.`,
   };
 }
 
 export function deactivate(agent: Agent): Question {
   return {
-    title: `Deactivate ${agent.host}?`,
+    title: `Deactivate ${hostName(agent.host)}?`,
     verb: 'Deactivate',
     isHarmless: true,
     children: <p>The agent's resources will no longer be offered. {agent.tasks > 0 && 'Running tasks are not affected.'}</p>,
     command: () => `tepui agent deactivate ${agent.id}`,
     act: () => operate('DEACTIVATE_AGENT', agentId(agent)),
-    done: `Deactivated ${agent.host}.`,
+    done: `Deactivated ${hostName(agent.host)}.`,
   };
 }
 
 export function reactivate(agent: Agent): Question {
   return {
-    title: `Reactivate ${agent.host}?`,
+    title: `Reactivate ${hostName(agent.host)}?`,
     verb: 'Reactivate',
     isHarmless: true,
     children: <p>{agent.drain_deadline !== undefined && 'This cancels the drain. '}The agent's resources will be offered to frameworks again.</p>,
     command: () => `tepui agent reactivate ${agent.id}`,
     act: () => operate('REACTIVATE_AGENT', agentId(agent)),
-    done: `Reactivated ${agent.host}.`,
+    done: `Reactivated ${hostName(agent.host)}.`,
   };
 }
 
 export function markGone(agent: Agent): Question {
   return {
-    title: `Mark ${agent.host} as gone?`,
+    title: `Mark ${hostName(agent.host)} as gone?`,
     verb: 'Mark gone',
-    typed: agent.host,
+    typed: hostName(agent.host),
     children: (
       <p>
         Use this only for a host that is permanently out of service. Its tasks (currently {count(agent.tasks)}) and volume data are
@@ -121,7 +122,7 @@ export function markGone(agent: Agent): Question {
     ),
     command: () => `tepui agent gone ${agent.id}`,
     act: () => operate('MARK_AGENT_GONE', agentId(agent)),
-    done: `Marked ${agent.host} as gone.`,
+    done: `Marked ${hostName(agent.host)} as gone.`,
   };
 }
 
@@ -131,7 +132,7 @@ export function kill(task: Task): Question {
     verb: 'Kill',
     children: (
       <p>
-        The task{task.host && ` on ${task.host}`} will be killed. Its framework, {task.framework_name || task.framework}, is notified and may launch a replacement.
+        The task{task.host && ` on ${hostName(task.host)}`} will be killed. Its framework, {task.framework_name || task.framework}, is notified and may launch a replacement.
       </p>
     ),
     command: () => `tepui kill ${task.id}`,

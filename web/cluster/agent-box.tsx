@@ -3,6 +3,7 @@
 import type { JSX } from 'preact';
 import { to } from '../kit/address';
 import { counted, duration, megabytes } from '../kit/format';
+import { hostName } from '../kit/hosts';
 import { State } from '../kit/small';
 import type { Claim } from './claims';
 import { AgentLink, FrameworkLink, nameOf, taskPage } from './links';
@@ -41,7 +42,7 @@ export function AgentBox({ agent, tasks, claims, resource, colorOf, frameworkNam
     claims.reduce((sum, it) => sum + (it.resources[resource] ?? 0), 0),
   );
   return (
-    <li class="panel" aria-label={agent.host}>
+    <li class="panel" aria-label={hostName(agent.host)}>
       <p class="title">
         <AgentLink id={agent.id} host={agent.host} />
         {agent.state !== 'active' && <State of={agent.state} />}

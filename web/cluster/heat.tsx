@@ -91,7 +91,7 @@ export function HeatMap({ where }: { where: string }) {
     const { columns, size } = grid.current;
     const at = Math.floor(event.offsetY / size) * columns + Math.floor(event.offsetX / size);
     if (at >= cells.length) return undefined;
-    const page = await ask<{ rows: Agent[] }>(call('tepui/v1/list/agents', { where, offset: at, limit: 1, columns: 'id,host,state,tasks' }));
+    const page = await ask<{ rows: Agent[] }>(call('tepui/v1/list/agents', { where, offset: at, limit: 1, columns: 'id,host,host_name,state,tasks' }));
     return page.rows[0];
   };
   const open = async (event: MouseEvent) => {
@@ -102,7 +102,7 @@ export function HeatMap({ where }: { where: string }) {
     clearTimeout(pointing.current);
     pointing.current = window.setTimeout(async () => {
       const agent = await find(event).catch(() => undefined);
-      setAbout(agent ? `${agent.host}: ${agent.state}, ${counted(agent.tasks, 'task')}` : '');
+      setAbout(agent ? `${agent.host_name ?? agent.host}: ${agent.state}, ${counted(agent.tasks, 'task')}` : '');
     }, 60);
   };
   return (

@@ -3,6 +3,7 @@
 import { jobAddress } from '../jobs/links';
 import { to } from '../kit/address';
 import { clock } from '../kit/format';
+import { hostName } from '../kit/hosts';
 import { Icon } from '../kit/icons';
 import { quoted } from '../kit/known';
 import type { Mark } from '../kit/small';
@@ -59,7 +60,7 @@ export function WorkloadLink({ of, isShort }: { of: Workload; isShort?: boolean 
 
 export function AgentLink({ id, host }: { id: string | undefined; host?: string | undefined }) {
   if (!id) return null;
-  return <a href={to(['agents', id])}>{host ?? id}</a>;
+  return <a href={to(['agents', id])}>{hostName(host) ?? id}</a>;
 }
 
 export function FrameworkLink({ id, name }: { id: string | undefined; name?: string | undefined }) {

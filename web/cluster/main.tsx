@@ -18,6 +18,7 @@ const TABS: Tab[] = [
   { title: 'Services', path: 'services', key: 'v', icon: 'services' },
   { title: 'Jobs', path: 'jobs', key: 'j', icon: 'jobs' },
   { title: 'Routes', path: 'routes', key: 'b', icon: 'routes' },
+  { title: 'Secrets', path: 'secrets', key: 'c', icon: 'secrets' },
   {
     title: 'Tasks',
     path: 'tasks',
@@ -40,6 +41,7 @@ const TABS: Tab[] = [
       { title: 'Maintenance', path: 'maintenance', key: 'm' },
     ],
   },
+  { title: 'Hosts', path: 'hosts', key: 'd', icon: 'hosts' },
   { title: 'Frameworks', path: 'frameworks', key: 'f', icon: 'frameworks' },
   {
     title: 'Roles',
@@ -76,9 +78,11 @@ const PAGES: Record<string, unknown> = {
   jobs,
   'jobs/*': jobs,
   routes: page(() => import('./pages/routes')),
+  secrets: page(() => import('./pages/secrets')),
   usage: page(() => import('./pages/usage')),
   agents: page(() => import('./pages/agents')),
   'agents/:id': page(() => import('./pages/agent')),
+  hosts: page(() => import('./pages/hosts')),
   map: page(() => import('./pages/map')),
   networks: page(() => import('./pages/networks')),
   tasks: page(() => import('./pages/tasks')),

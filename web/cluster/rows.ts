@@ -6,6 +6,8 @@ import type { Guarded } from '../kit/who';
 export interface Agent extends Row {
   id: string;
   host: string;
+  /** The name under which its host has joined. */
+  host_name?: string;
   state: string;
   since?: number;
   conditions?: string[];

@@ -44,9 +44,10 @@ async function searchRoutes(text: string, signal: AbortSignal): Promise<Result[]
 }
 
 async function searchMaster(text: string, signal: AbortSignal): Promise<Result[]> {
-  const { found } = await ask<{ found: (Found & { service?: string; job?: string })[] }>(call('tepui/v1/search', { q: text }), signal);
+  const { found } = await ask<{ found: (Found & { service?: string; job?: string; host_name?: string })[] }>(call('tepui/v1/search', { q: text }), signal);
   return found.map((it) => {
     if (it.about === 'roles') return { ...it, address: to(['roles'], { where: `name=${quoted(it.id)}` }) };
+    if (it.host_name) return { ...it, name: it.host_name, address: to([it.about, it.id]) };
     if (it.about !== 'tasks') return { ...it, address: to([it.about, it.id]) };
     // The IDs of frameworks, tasks and containers have no slashes.
     const [framework = '', id = '', run] = it.key.split('/');

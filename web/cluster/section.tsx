@@ -21,7 +21,7 @@ const TEXTS = {
 
 const isMissing = (problem: Refused): boolean => problem.gateway === 'unknown' || problem.gateway === 'unavailable';
 
-function Unavailable({ kind, problem }: { kind: SectionKind; problem: Refused }): JSX.Element {
+export function Unavailable({ kind, problem }: { kind: SectionKind; problem: Refused }): JSX.Element {
   if (problem.status === 404 && !problem.gateway) {
     return <Notice title="The leading master has no gateway">Upgrade it, or open the scheduler&apos;s own port.</Notice>;
   }

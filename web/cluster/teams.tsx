@@ -4,6 +4,7 @@ import { signal, type Signal } from '@preact/signals';
 import { call } from '../kit/address';
 import { order } from '../kit/api';
 import type { Question } from '../kit/dialog';
+import { shellWord as word } from '../kit/format';
 import { logIn, who, type Grants, type Level } from '../kit/who';
 import { changeQuota } from './quota';
 
@@ -52,8 +53,6 @@ async function change(kind: string, fields: object, then?: () => Promise<void>):
   return (await response.json()) as { token?: string };
 }
 
-/** Quotes a word for a shell. */
-const word = (text: string): string => (/^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`);
 const list = (text: string): string[] => text.split(/[\s,]+/).filter(Boolean);
 
 function Text({ label, of, isOptional, isNumber }: { label: string; of: Signal<string>; isOptional?: boolean; isNumber?: boolean }) {

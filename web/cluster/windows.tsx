@@ -6,6 +6,7 @@ import { call } from '../kit/address';
 import { order, send } from '../kit/api';
 import type { Question } from '../kit/dialog';
 import { clock, counted } from '../kit/format';
+import { hostName, toHostnames } from '../kit/hosts';
 
 export interface Machine {
   hostname?: string;
@@ -27,6 +28,7 @@ export interface Schedule {
 }
 
 export const nameOf = (machine: Machine) => machine.hostname || machine.ip || '';
+const displayName = (machine: Machine) => hostName(nameOf(machine));
 const isSame = (one: Machine, other: Machine) => one.hostname === other.hostname && one.ip === other.ip;
 
 export const seconds = (time: Nanoseconds | undefined) => Number(time?.nanoseconds ?? 0) / 1e9;
@@ -76,12 +78,12 @@ export function plan(): Question {
       </>
     ),
     command: () => `tepui maintenance schedule ${names().join(' ') || 'HOST'} --start "${begin.value.replace('T', ' ')}" --duration ${hours.value}h`,
-    act: () => {
+    act: async () => {
       const unavailability = {
         start: nanoseconds(new Date(begin.value).getTime() / 1000),
         duration: nanoseconds(Number(hours.value) * 3600),
       };
-      const window = { machine_ids: names().map((hostname) => ({ hostname })), unavailability };
+      const window = { machine_ids: (await toHostnames(names())).map((hostname) => ({ hostname })), unavailability };
       return reschedule((windows) => [...windows, window]);
     },
     done: 'Maintenance scheduled.',
@@ -89,7 +91,7 @@ export function plan(): Question {
 }
 
 export function cancel(window: Window): Question {
-  const hosts = window.machine_ids.map(nameOf);
+  const hosts = window.machine_ids.map(displayName);
   const isThis = (it: Window) =>
     seconds(it.unavailability.start) === seconds(window.unavailability.start) &&
     it.machine_ids.length === window.machine_ids.length &&
@@ -106,7 +108,7 @@ export function cancel(window: Window): Question {
 }
 
 export function takeDown(machines: Machine[]): Question {
-  const names = machines.map(nameOf);
+  const names = machines.map(displayName);
   return {
     title: `Take ${names.join(', ')} down?`,
     verb: 'Take down',
@@ -119,7 +121,7 @@ export function takeDown(machines: Machine[]): Question {
 }
 
 export function bringUp(machines: Machine[]): Question {
-  const names = machines.map(nameOf);
+  const names = machines.map(displayName);
   return {
     title: `Bring ${names.join(', ')} up?`,
     verb: 'Bring up',

@@ -1,27 +1,24 @@
 //! The form of a job: what most of them need. All other fields stay as they are, and are named at the end.
 
-import { read, type Definition, type Place } from '../kit/definition';
-import { Amount, Check, Choice, Entries, Labelled, Part, plainText, put, Text, type Draft } from '../kit/fields';
+import type { Definition } from '../kit/definition';
+import { Amount, Check, Choice, Entries, Part, Text, type Draft } from '../kit/fields';
+import { Image, NetworkAndVolumes } from './container';
 import { hasMail } from './live';
 import { Timing } from './timing';
 import { Variables } from './variables';
 
-const CONTAINER: Place = ['container'];
-const IMAGE: Place = ['container', 'image'];
+const withoutEmptyArray = ({ array, ...rest }: Definition): Definition => (array && Object.keys(array).length > 0 ? { ...rest, array } : rest);
 
-/** A container is nothing without an image. */
-function takeImage(draft: Draft, image: string): void {
-  if (!image) return put(draft, [CONTAINER, undefined]);
-  const isNew = read(draft.value, CONTAINER) === undefined;
-  return isNew ? put(draft, [CONTAINER, { type: 'DOCKER', image }]) : put(draft, [IMAGE, image]);
-}
-
-function Image({ draft }: { draft: Draft }) {
-  const value = read(draft.value, IMAGE);
+function ArrayFields({ draft: whole }: { draft: Draft }) {
+  const draft: Draft = { value: whole.value, faults: whole.faults, put: (next) => whole.put(withoutEmptyArray(next)) };
   return (
-    <Labelled draft={draft} at={IMAGE} label="Docker image" hint="Leave empty to run as a process on the agent.">
-      {(marks) => <input {...plainText} {...marks} value={typeof value === 'string' ? value : ''} onInput={(event) => takeImage(draft, event.currentTarget.value.trim())} />}
-    </Labelled>
+    <Part title="Array" hint="Each run starts one task for each index, which it finds in $TEPUI_TASK_INDEX. Leave empty for a single task.">
+      <div class="amounts">
+        <Amount draft={draft} at={['array', 'count']} label="Indexes" whole />
+        <Amount draft={draft} at={['array', 'parallelism']} label="Tasks at a time" whole />
+        <Amount draft={draft} at={['array', 'maxFailures']} label="Failures allowed" whole />
+      </div>
+    </Part>
   );
 }
 
@@ -63,7 +60,7 @@ function Files({ draft }: { draft: Draft }) {
 
 function Constraints({ draft }: { draft: Draft }) {
   return (
-    <Part title="Placement constraints" hint="Match on hostname or an agent attribute.">
+    <Part title="Placement constraints" hint="Match on hostname, which may be the name of a host, or on an agent attribute.">
       <Entries
         draft={draft}
         at={['constraints']}
@@ -94,7 +91,7 @@ function Constraints({ draft }: { draft: Draft }) {
 const SHOWN = [
   ...['name', 'command', 'description', 'container', 'schedule', 'scheduleTimeZone', 'scheduleEnd', 'excludedDays', 'excludedCalendars', 'misfirePolicy'],
   ...['parents', 'parentRule', 'concurrent', 'owner', 'retries', 'retryDelay', 'maxCompletionTime', 'softError', 'cpus', 'mem', 'disk'],
-  ...['priority', 'runAsUser', 'environmentVariables', 'fetch', 'constraints', 'disabled'],
+  ...['priority', 'runAsUser', 'environmentVariables', 'fetch', 'constraints', 'disabled', 'array'],
 ];
 
 /** Fields that say something, and are not in the form. */
@@ -115,6 +112,7 @@ export function Form({ draft, isNew }: { draft: Draft; isNew: boolean }) {
         <Text draft={draft} at={['description']} label="Description" />
       </Part>
       <Timing draft={draft} />
+      {!draft.value.gang && <ArrayFields draft={draft} />}
       <Failures draft={draft} />
       <Part title="Resources">
         <div class="amounts">
@@ -128,6 +126,7 @@ export function Form({ draft, isNew }: { draft: Draft; isNew: boolean }) {
       <Part title="Environment variables">
         <Variables draft={draft} />
       </Part>
+      <NetworkAndVolumes draft={draft} />
       <Files draft={draft} />
       <Constraints draft={draft} />
       {others.length > 0 && (

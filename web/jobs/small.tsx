@@ -2,6 +2,7 @@
 
 import { to as consolePage } from '../kit/address';
 import { count, counted, ordinal } from '../kit/format';
+import { hostName } from '../kit/hosts';
 import { isConsole } from '../kit/mount';
 import { meaning } from '../kit/reasons';
 import { Clock, Shape, State, Until } from '../kit/small';
@@ -45,7 +46,7 @@ export function RunLink({ id, isWhole }: { id: string; isWhole?: boolean }) {
 
 /** A link to the agent's page in the console, and text elsewhere. */
 export function AgentLink({ of }: { of: Pick<Attempt, 'agentId' | 'hostname'> | undefined }) {
-  return of && isConsole ? <a href={consolePage(['agents', of.agentId])}>{of.hostname}</a> : <>{of?.hostname}</>;
+  return of && isConsole ? <a href={consolePage(['agents', of.agentId])}>{hostName(of.hostname)}</a> : <>{of?.hostname}</>;
 }
 
 /** A link to the task's page in the console, and text elsewhere. */

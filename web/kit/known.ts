@@ -53,9 +53,10 @@ function conditions(text: string): Condition[] {
   return found;
 }
 
-/** What a row has in a field, or in an entry of one: `labels.team`. */
+/** What a row has in a field, or in an entry of one: `labels.team`. Its `host` is also found by `host_name`. */
 function valuesOf(row: object, field: string): Value[] {
   const known = row as Record<string, unknown>;
+  if (field === 'host' && known.host_name) return [known.host_name as Value, known.host as Value];
   const entry = () => {
     const [first = '', ...rest] = field.split('.');
     return (known[first] as Record<string, unknown> | undefined)?.[rest.join('.')];

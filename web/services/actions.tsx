@@ -7,6 +7,7 @@ import { ask } from '../kit/api';
 import type { Definition } from '../kit/definition';
 import type { Question } from '../kit/dialog';
 import { count, counted, dateTime } from '../kit/format';
+import { hostName } from '../kit/hosts';
 import { isWithin } from './apps';
 import { Busy, newWay, queryOf } from './busy';
 import { versionsOf, type Versions } from './definition';
@@ -213,7 +214,7 @@ export function kill(app: string, task: string, host: string): Question {
     children: (
       <>
         <p>
-          Instance <code>{shortOf(instance ?? task)}</code> of {app} on {host} will be killed and replaced.
+          Instance <code>{shortOf(instance ?? task)}</code> of {app} on {hostName(host)} will be killed and replaced.
         </p>
         <label class="check">
           <input type="checkbox" onChange={(event) => (isFewer.value = event.currentTarget.checked)} />

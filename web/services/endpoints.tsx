@@ -4,11 +4,13 @@ import type { JSX } from 'preact';
 import { call as serverCall } from '../kit/address';
 import { useAnswer, type Answer } from '../kit/ask';
 import { Browse, type Choice } from '../kit/browse';
+import { hostName } from '../kit/hosts';
 import type { Row } from '../kit/list';
 import { Loading, Notice, Problem } from '../kit/notice';
 import { Facts, State, type Mark } from '../kit/small';
 import { shortOf, to } from './links';
 import { framework } from './live';
+import { AgentLink } from './master';
 import { instancePage } from './rows';
 
 type EndpointState = 'starting' | 'ready' | 'draining' | 'unreachable';
@@ -17,6 +19,8 @@ interface Task {
   id: string;
   state: EndpointState;
   agent_id: string;
+  host: string;
+  host_address: string;
   addresses: string[];
   endpoints: { index: number; name?: string; protocol: string; address: string; port: number }[];
 }
@@ -34,6 +38,7 @@ interface Endpoint extends Row {
   name: string;
   task: string;
   agent: string;
+  host: string;
 }
 
 const MARKS: Record<EndpointState, Mark> = { starting: 'changing', ready: 'running', draining: 'changing', unreachable: 'failed' };
@@ -53,7 +58,7 @@ export function routeErrorsOf(table: EndpointTable | undefined): string[] {
 
 /** A task without ports has one row, with only its address. */
 function rowsOf(task: Task): Endpoint[] {
-  const common = { state: task.state, task: task.id, agent: task.agent_id };
+  const common = { state: task.state, task: task.id, agent: task.agent_id, host: task.host, host_name: hostName(task.host) };
   if (task.endpoints.length === 0) return [{ ...common, key: task.id, endpoint: task.addresses[0] ?? '', protocol: '', name: '' }];
   return task.endpoints.map((it, at) => ({
     ...common,
@@ -69,6 +74,7 @@ const columns: Choice<Endpoint>[] = [
   { name: 'endpoint', title: 'Endpoint', isWide: true, sort: 'endpoint', line: 1, show: (it) => <code>{it.endpoint}</code> },
   { name: 'protocol', title: 'Protocol', width: 90, sort: 'protocol', line: 2, show: (it) => it.protocol },
   { name: 'name', title: 'Port name', width: 120, sort: 'name', line: 2, show: (it) => it.name },
+  { name: 'host', title: 'Agent', width: 150, sort: 'host', line: 2, show: (endpoint) => <AgentLink id={endpoint.agent} host={endpoint.host} /> },
   {
     name: 'task',
     title: 'Instance',

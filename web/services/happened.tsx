@@ -1,6 +1,7 @@
 //! What has happened, as `/v2/events` tells it: also what was before somebody looked, as far as the leader knows it.
 
 import { useEffect, useState } from 'preact/hooks';
+import { hostName } from '../kit/hosts';
 import { Notice } from '../kit/notice';
 import { Clock, Shape, type Mark } from '../kit/small';
 import { listen } from '../kit/stream';
@@ -119,7 +120,7 @@ export function Happened({ app }: { app: string }) {
             )}
             <span>
               {text}
-              {it.host && <span class="muted"> on {it.host}</span>}
+              {it.host && <span class="muted"> on {hostName(it.host)}</span>}
             </span>
           </li>
         );

@@ -3,6 +3,7 @@
 import { Browse, type Choice } from '../kit/browse';
 import { now } from '../kit/connection';
 import { Act } from '../kit/dialog';
+import { hostName } from '../kit/hosts';
 import type { Row } from '../kit/list';
 import { Notice } from '../kit/notice';
 import { Ago, State, type Mark } from '../kit/small';
@@ -105,6 +106,7 @@ export function Instances({ app, row }: { app: Whole; row: App | undefined }) {
   const rows = app.tasks.map((it) => ({
     ...it,
     key: podTaskOf(it.id)?.instance ?? it.id,
+    host_name: hostName(it.host),
     state: wordOf(it.state),
     health: healthOf(it, app, Boolean(row?.checked) && !outdated.has(it.version ?? ''), now.peek()),
     since: timeOf(it.startedAt ?? it.stagedAt),

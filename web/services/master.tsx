@@ -5,6 +5,7 @@ import type { JSX } from 'preact';
 import { useEffect } from 'preact/hooks';
 import { to as consolePage } from '../kit/address';
 import { ask } from '../kit/api';
+import { hostName } from '../kit/hosts';
 import { isConsole } from '../kit/mount';
 import { who } from '../kit/who';
 import { call } from './links';
@@ -54,7 +55,7 @@ export function TaskPageLink({ task, children }: { task: string; children: strin
 
 /** A link to the agent's page in the console, and text elsewhere. */
 export function AgentLink({ id, host }: { id: string; host?: string | undefined }): JSX.Element {
-  return isConsole ? <a href={consolePage(['agents', id])}>{host ?? id}</a> : <>{host ?? id}</>;
+  return isConsole ? <a href={consolePage(['agents', id])}>{hostName(host) ?? id}</a> : <>{host ?? id}</>;
 }
 
 /** A link to the task's page in the console, and text elsewhere. */

@@ -7,6 +7,7 @@ import { now } from '../kit/connection';
 import { Act } from '../kit/dialog';
 import { Diff } from '../kit/diff';
 import { count } from '../kit/format';
+import { hostName } from '../kit/hosts';
 import { Output } from '../kit/output';
 import { Ago, Clock, DateTime, State, type Mark } from '../kit/small';
 import { Short } from '../kit/table';
@@ -105,7 +106,7 @@ function FailureDetails({ of }: { of: Evidence }): JSX.Element {
   return (
     <>
       <p>
-        Instance <code>{shortOf(of.task)}</code> on {of.host}: <strong>{of.message}</strong> <InstanceLink of={of}>View logs</InstanceLink>
+        Instance <code>{shortOf(of.task)}</code> on {hostName(of.host)}: <strong>{of.message}</strong> <InstanceLink of={of}>View logs</InstanceLink>
       </p>
       {of.agent && <LogTail task={of.task} agent={of.agent} />}
     </>
@@ -187,7 +188,7 @@ export function Rollout({ app, row }: { app: Whole; row: App }): JSX.Element {
       ) : (
         last && (
           <p class="muted">
-            Last failure <Ago at={timeOf(app.lastTaskFailure?.timestamp)} /> ago on {last.host}: {last.message} <InstanceLink of={last}>View logs</InstanceLink>
+            Last failure <Ago at={timeOf(app.lastTaskFailure?.timestamp)} /> ago on {hostName(last.host)}: {last.message} <InstanceLink of={last}>View logs</InstanceLink>
           </p>
         )
       )}

@@ -55,6 +55,8 @@ export interface Whole {
   container?: { portMappings?: { name?: string; containerPort?: number; hostPort?: number }[] };
   healthChecks?: { protocol: string; portIndex?: number; gracePeriodSeconds: number }[];
   constraints?: string[][];
+  labels?: Record<string, string>;
+  routes?: { port?: string | number }[];
   cpus: number;
   mem: number;
   disk: number;
@@ -113,14 +115,19 @@ const portsOf = (app: Whole) => app.pod?.containers.flatMap((it) => it.endpoints
 /** The container ports that have no host port, and are reached at an instance's own IP address. */
 export const unmappedPorts = (app: Whole): number[] => (portsOf(app) ?? []).flatMap((it) => (it.hostPort === undefined && it.containerPort ? [it.containerPort] : []));
 
-/** A port's checks or its name tell whether it serves HTTP. Without either, it is assumed to. */
+const USUAL_SCHEMES: Record<number, string> = { 80: 'http', 443: 'https', 8000: 'http', 8080: 'http', 8443: 'https' };
+
+/** A port serves HTTP only if its checks, its name, its routes or its number in the container say so. */
 function schemeOf(app: Whole, index: number): string {
   const ports = portsOf(app) ?? app.portDefinitions;
-  const name = ports?.[index]?.name ?? 'default';
+  const name = ports?.[index]?.name ?? '';
+  const containerPort = portsOf(app)?.[index]?.containerPort ?? 0;
+  const hasRoute = app.routes?.some(({ port }) => (port === undefined ? index === 0 : port === name || port === containerPort));
   const checks = (app.healthChecks ?? []).filter((it) => it.portIndex === index).map((it) => it.protocol);
   const hints = [name, ...checks].join(' ').toLowerCase();
   if (hints.includes('https')) return 'https';
-  return /http|\b(default|web|www|ui|api|admin|metrics)\b/.test(hints) ? 'http' : 'tcp';
+  if (/http|\b(web|www|ui|api|admin|metrics)\b/.test(hints) || hasRoute || app.labels?.[`HAPROXY_${index}_VHOST`]) return 'http';
+  return USUAL_SCHEMES[containerPort] ?? 'tcp';
 }
 
 /** The URL of an instance's port number `index`. */

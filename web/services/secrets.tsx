@@ -1,14 +1,13 @@
 //! The form's parts for environment variables and secrets, which share the field `env`.
 
-import { signal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { useState } from 'preact/hooks';
-import { ask, Refused, send } from '../kit/api';
 import { useAnswer } from '../kit/ask';
 import { read, write, type Definition, type Json, type Place } from '../kit/definition';
-import { Act, type Question } from '../kit/dialog';
+import { Act } from '../kit/dialog';
 import { Labelled, NamedValues, Part, plainText, put, Remove, Text, type Draft } from '../kit/fields';
 import { call } from './links';
+import { createSecret } from './secret-store';
 import { isSecretFile, VolumeList, volumesOf } from './volumes';
 
 /** A variable's name, and the key of its secret in the definition's `secrets`. */
@@ -52,38 +51,6 @@ function declare(draft: Draft, source: string): string {
   while (`secret${number}` in secrets) number += 1;
   put(draft, [['secrets', `secret${number}`], { source }]);
   return `secret${number}`;
-}
-
-function createSecret(onCreated: () => void): Question {
-  const [name, value] = [signal(''), signal('')];
-  return {
-    title: 'Create secret',
-    verb: 'Create secret',
-    isHarmless: true,
-    children: (
-      <>
-        <p>Instances receive the value at launch. It cannot be viewed again.</p>
-        <label class="field">
-          <span>Name</span>
-          <input {...plainText} required autofocus placeholder="shop/db-password" onInput={(event) => (name.value = event.currentTarget.value.trim().replace(/^\/+/, ''))} />
-        </label>
-        <label class="field">
-          <span>Value</span>
-          <textarea {...plainText} required rows={3} onInput={(event) => (value.value = event.currentTarget.value)} />
-        </label>
-      </>
-    ),
-    act: async () => {
-      const segments = name.value.split('/');
-      // A browser would resolve dots as a relative path, and send the value to another endpoint.
-      if (segments.some((it) => /^\.{0,2}$/.test(it))) throw new Refused(400, 'Invalid name: expected words separated by single slashes, such as shop/db-password.');
-      const { secrets } = await ask<{ secrets: string[] }>(call('v2/secrets'));
-      if (secrets.includes(name.value)) throw new Refused(409, `Secret ${name.value} already exists. Choose another name, or replace its value with tepui secret set.`);
-      await send(call(`v2/secrets/${segments.map(encodeURIComponent).join('/')}`), { method: 'PUT', headers: { 'Content-Type': 'application/octet-stream' }, body: value.value });
-      onCreated();
-    },
-    done: 'Secret created.',
-  };
 }
 
 interface SecretChoiceProps {

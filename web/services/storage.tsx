@@ -8,6 +8,7 @@ import { useAnswer } from '../kit/ask';
 import type { Choice } from '../kit/browse';
 import type { Question } from '../kit/dialog';
 import { count, dateTime, megabytes } from '../kit/format';
+import { hostName } from '../kit/hosts';
 import { Bar, State, Until, type Mark } from '../kit/small';
 import { apps, framework } from './live';
 import { AgentLink } from './master';
@@ -71,7 +72,7 @@ export const VOLUME_COLUMNS: Choice<Volume>[] = [
 
 function describe(it: Volume): string {
   const used = it.used_mb === undefined ? '' : `${megabytes(it.used_mb)} of `;
-  return `${nameOf(it)}${it.service ? ` of ${it.service}` : ''} on ${it.host} (${used}${megabytes(it.size_mb)})`;
+  return `${nameOf(it)}${it.service ? ` of ${it.service}` : ''} on ${hostName(it.host)} (${used}${megabytes(it.size_mb)})`;
 }
 
 /** Names the volumes that the deletion of `services` releases. */

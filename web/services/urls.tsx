@@ -29,12 +29,22 @@ type DeclaredRoute = { host: string; path?: string; port?: string | number };
 
 const describe = ({ host, path = '', port }: DeclaredRoute): string => `${host}${path}${port === undefined ? '' : ` → port ${port}`}`;
 
-const list = (urls: string[], more?: JSX.Element | false) => (
+interface Address {
+  url: string;
+  /** It is a task's own address, which a browser outside the cluster does not reach. */
+  isInternal?: boolean;
+}
+
+const internal = (url: string) => (
+  <>
+    <code>{url.replace(/^\w+:\/\//, '')}</code> <span class="muted">on the container network</span>
+  </>
+);
+
+const list = (addresses: Address[], more?: JSX.Element | false) => (
   <ul>
-    {urls.map((it) => (
-      <li key={it}>
-        <ExternalLink url={it} />
-      </li>
+    {addresses.map(({ url, isInternal }) => (
+      <li key={url}>{isInternal ? internal(url) : <ExternalLink url={url} />}</li>
     ))}
     {more && <li>{more}</li>}
   </ul>
@@ -44,7 +54,9 @@ export function Urls({ app, table }: { app: Whole; table: EndpointTable | undefi
   const routes = useAnswer<{ routes: Route[] }>(isConsole ? masterCall('tepui/v1/routes', { service: app.id }) : undefined, POLL_SECONDS).value.value?.routes;
   const route = routes?.find((it) => it.framework === framework.value);
   const ready = (table?.tasks ?? []).filter((it) => it.state === 'ready');
-  const direct = ready.flatMap((task) => task.endpoints.map((it) => directUrl(app, it.index, it.address, it.port, it.protocol)));
+  const direct = ready.flatMap((task) =>
+    task.endpoints.map(({ index, address, port, protocol }) => ({ url: directUrl(app, index, address, port, protocol), isInternal: address !== task.host_address })),
+  );
   const more = direct.length > MAX_DIRECT && <a href={to(appPage(app.id), { tab: 'endpoints' })}>and {count(direct.length - MAX_DIRECT)} more</a>;
   const declared = (plain(app).routes ?? []) as DeclaredRoute[];
   const unrouted = <span class="muted">{declared.length > 0 ? 'No load balancer serves these routes.' : 'None. To get a URL, edit the service and add a route.'}</span>;
@@ -54,7 +66,7 @@ export function Urls({ app, table }: { app: Whole; table: EndpointTable | undefi
       <Facts
         of={[
           ['Routes', declared.map(describe).join(', ')],
-          ['Load balancer', route && (route.urls?.length ? list(route.urls) : unrouted)],
+          ['Load balancer', route && (route.urls?.length ? list(route.urls.map((url) => ({ url }))) : unrouted)],
           ['DNS', route?.dns && <code>{route.dns}</code>],
           ['Direct', table && (direct.length > 0 ? list(direct.slice(0, MAX_DIRECT), more) : <span class="muted">{ready.length > 0 ? 'The service has no ports.' : 'No instance is ready.'}</span>)],
         ]}

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { createServer } from 'node:http';
 import { after, afterEach, before, test } from 'node:test';
-import { AGENT_FLAGS, browse, Cluster, open, until, violations, widthOf } from './cluster.mjs';
+import { AGENT_FLAGS, browse, checkAppearance, Cluster, open, until } from './cluster.mjs';
 
 let cluster;
 let browser;
@@ -33,20 +33,6 @@ async function publish(name, value) {
   const body = JSON.stringify({ name: `tepui/autoscaler/${name}`, value: btoa(typeof value === 'string' ? value : JSON.stringify(value)) });
   const response = await fetch(`${origin}/tepui/v1/state/set`, { method: 'POST', headers: { 'Content-Type': 'application/json' }, body });
   assert.ok(response.ok, await response.text());
-}
-
-/** Checks the page on a small phone and in both themes. With `SCREENSHOTS=DIRECTORY`, it saves each view. */
-async function checkAppearance(name) {
-  const save = (view) => process.env.SCREENSHOTS && page.screenshot({ path: `${process.env.SCREENSHOTS}/${name}-${view}.png` });
-  await page.setViewportSize({ width: 320, height: 1600 });
-  assert.equal(await widthOf(page), 320);
-  await save('phone');
-  await page.setViewportSize({ width: 1440, height: 1000 });
-  for (const colorScheme of ['dark', 'light']) {
-    await page.emulateMedia({ colorScheme });
-    assert.deepEqual(await violations(page), []);
-    await save(colorScheme);
-  }
 }
 
 test('the page says how to start the autoscaler, and then shows its status and events', async () => {
@@ -84,7 +70,7 @@ test('the page says how to start the autoscaler, and then shows its status and e
   assert.equal(await row('Nodes', /idle \(removal in \d+ min\)/).getByRole('link').getAttribute('href'), `/ui/agents/${agent}`);
   await page.reload();
   await region('Recent events').getByText('<b>quota</b> exceeded').waitFor();
-  await checkAppearance('autoscaler');
+  await checkAppearance(page, 'autoscaler');
 
   await page.getByRole('link', { name: 'All autoscaler events' }).click();
   await row('Events', 'create of gpu-1 failed').getByRole('link').click();
@@ -113,7 +99,7 @@ test('the form enables autoscaling, and the page marks its decisions on the char
   await label('Metric URL').fill(url);
   await label('JSON pointer').fill('/length');
   await label('Metric target').fill('10');
-  await checkAppearance('form');
+  await checkAppearance(page, 'form');
   await save();
   const autoscale = { min: 1, max: 10, metric: { url, jsonPointer: '/length', target: 10 }, stabilizationSeconds: 300 };
   assert.deepEqual((await app()).autoscale, autoscale);
@@ -129,5 +115,5 @@ test('the form enables autoscaling, and the page marks its decisions on the char
   await region('Autoscaling').getByText('3 (minimum 1, maximum 8)').waitFor();
   await region('Autoscaling').getByRole('listitem').filter({ hasText: 'from 1 to 3' }).waitFor();
   await page.locator('.chart .marker', { hasText: '1→3' }).nth(1).waitFor();
-  await checkAppearance('service');
+  await checkAppearance(page, 'service');
 });

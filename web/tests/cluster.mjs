@@ -1,5 +1,6 @@
 //! A cluster of the built binaries on loopback, with real tasks, and a browser that looks at it.
 
+import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { chmodSync, mkdtempSync, openSync, readdirSync, readFileSync, readlinkSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
@@ -269,4 +270,18 @@ export async function violations(page, rules = undefined) {
   if (!(await page.evaluate(() => 'axe' in globalThis))) await page.evaluate(axe);
   const { violations: found } = await page.evaluate((runOnly) => globalThis.axe.run(document, { resultTypes: ['violations'], runOnly }), rules);
   return found.map((it) => `${it.id}: ${it.nodes.map((node) => node.html).join(' ')}`);
+}
+
+/** Checks the page on a small phone and in both themes. With `SCREENSHOTS=DIRECTORY`, it saves each view. */
+export async function checkAppearance(page, name) {
+  const save = (view) => process.env.SCREENSHOTS && page.screenshot({ path: `${process.env.SCREENSHOTS}/${name}-${view}.png` });
+  await page.setViewportSize({ width: 320, height: 1600 });
+  assert.equal(await widthOf(page), 320);
+  await save('phone');
+  await page.setViewportSize({ width: 1440, height: 1000 });
+  for (const colorScheme of ['dark', 'light']) {
+    await page.emulateMedia({ colorScheme });
+    assert.deepEqual(await violations(page), []);
+    await save(colorScheme);
+  }
 }

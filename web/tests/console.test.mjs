@@ -56,7 +56,7 @@ async function search(words) {
 test('one login opens every section', async () => {
   await page.goto(origin);
   await logIn(page, ACCOUNT);
-  const entries = ['Overview', 'Services', 'Jobs', 'Routes', 'Tasks', 'Agents', 'Frameworks', 'Roles', 'Events', 'Masters'];
+  const entries = ['Overview', 'Services', 'Jobs', 'Routes', 'Secrets', 'Tasks', 'Agents', 'Hosts', 'Frameworks', 'Roles', 'Events', 'Masters'];
   assert.deepEqual(await navigation().getByRole('link').allInnerTexts(), entries);
   await page.getByRole('group', { name: 'Services' }).waitFor();
   assert.equal(await page.getByRole('group', { name: 'Jobs' }).count(), 0);

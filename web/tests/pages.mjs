@@ -24,6 +24,7 @@ export async function allPages(cluster, service, job) {
     dependencies: 'jobs/graph',
     calendars: 'jobs/calendars',
     routes: 'routes',
+    secrets: 'secrets',
     tasks: 'tasks',
     'tasks-grouped': 'tasks?group=name',
     'tasks-logs': 'tasks/output',
@@ -36,13 +37,14 @@ export async function allPages(cluster, service, job) {
     networks: 'networks',
     autoscaler: 'autoscaler',
     maintenance: 'maintenance',
+    hosts: 'hosts',
     frameworks: 'frameworks',
     framework: `frameworks/${task.framework}`,
     roles: 'roles',
     ...tabs('teams', 'teams', ['members', 'tokens']),
     accounting: 'accounting',
     events: 'events',
-    ...tabs('masters', 'masters', ['hosts']),
+    masters: 'masters',
   };
 }
 

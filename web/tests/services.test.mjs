@@ -63,7 +63,8 @@ test('a web server, from nothing to its page', async () => {
   await button('Create service').click();
   await heading('/shop/web').waitFor();
   await text('2 of 2 instances running').waitFor();
-  const address = await region('URLs').getByRole('link', { name: /^http:/ }).first().getAttribute('href');
+  // Nothing in the definition says that the port serves HTTP, so it is no link.
+  const address = (await region('URLs').getByText(/^tcp:/).first().innerText()).replace('tcp:', 'http:');
   await until('an answer', async () => (await fetch(address)).ok);
   assert.deepEqual((await app('/shop/web')).env, { LEVEL: 'info' });
   await page.getByRole('table', { name: 'Instances' }).getByRole('link', { name: 'Logs' }).first().click();

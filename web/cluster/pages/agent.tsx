@@ -4,6 +4,7 @@ import { afar, to } from '../../kit/address';
 import { Browse } from '../../kit/browse';
 import { Act } from '../../kit/dialog';
 import { count, megabytes } from '../../kit/format';
+import { hostName } from '../../kit/hosts';
 import { useList } from '../../kit/list';
 import { Loading, Notice, Problem } from '../../kit/notice';
 import { Head, Tabs } from '../../kit/parts';
@@ -67,7 +68,7 @@ export default function Page({ id }: { id: string }) {
   });
   return (
     <div class="page full">
-      <Head title={agent.host} state={<State of={agent.state} />}>
+      <Head title={hostName(agent.host)} state={<State of={agent.state} />}>
         <Actions agent={agent} />
       </Head>
       {['draining', 'drained'].includes(agent.state) && <Drain agent={agent} />}
@@ -111,7 +112,7 @@ export default function Page({ id }: { id: string }) {
           [
             'log',
             'Logs',
-            () => <Tail label={`Logs of ${agent.host}`} address={(offset, length) => afar(id, 'files/read', { path: '/slave/log', offset, length })} />,
+            () => <Tail label={`Logs of ${hostName(agent.host)}`} address={(offset, length) => afar(id, 'files/read', { path: '/slave/log', offset, length })} />,
           ],
         ]}
       />

@@ -4,6 +4,7 @@ import { call, to } from '../../kit/address';
 import { useAnswer } from '../../kit/ask';
 import { Act } from '../../kit/dialog';
 import { counted, duration } from '../../kit/format';
+import { hostName } from '../../kit/hosts';
 import { useList } from '../../kit/list';
 import { Notice, Problem } from '../../kit/notice';
 import { Head } from '../../kit/parts';
@@ -53,7 +54,7 @@ function Windows() {
               const agreed = all.filter((answer) => answer.status === 'ACCEPT').length;
               return (
                 <span class="machine" key={nameOf(machine)}>
-                  <a href={to(['agents'], { where: `host=${nameOf(machine)}` })}>{nameOf(machine)}</a> <State of={isDown(machine) ? 'down' : 'draining'} />
+                  <a href={to(['agents'], { where: `host=${nameOf(machine)}` })}>{hostName(nameOf(machine))}</a> <State of={isDown(machine) ? 'down' : 'draining'} />
                   {all.length > 0 && (
                     <span class="muted">
                       {' '}

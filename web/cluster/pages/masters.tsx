@@ -1,4 +1,4 @@
-//! The masters: who leads, who lags behind, the hosts that have joined, their settings and their log.
+//! The masters: who leads, who lags behind, their settings and their log.
 
 import { call } from '../../kit/address';
 import { useAnswer } from '../../kit/ask';
@@ -66,40 +66,6 @@ function Members() {
   );
 }
 
-interface HostList {
-  ca: { generation: number; rotating: boolean } | null;
-  hosts: { id: string; name: string; address: string; components: string[]; state: string }[];
-}
-
-const CERTIFICATE_MARKS: Record<string, 'running' | 'failed'> = { current: 'running', silent: 'failed', failing: 'failed' };
-
-function Hosts() {
-  const answer = useAnswer<HostList>(call('tepui/v1/hosts'), 5);
-  const now = answer.value.value;
-  if (!now) return answer.problem.value ? <Problem of={answer.problem.value} again={answer.again} /> : <Loading />;
-  if (!now.ca)
-    return (
-      <p>
-        This cluster was not started with <code>tepui init</code>, so it manages no hosts or certificates.
-      </p>
-    );
-  return (
-    <>
-      <Short
-        label="Hosts"
-        rows={now.hosts.map((it) => ({ ...it, key: it.id }))}
-        columns={[
-          { name: 'name', title: 'Host', line: 1, isWide: true, show: (it) => it.name },
-          { name: 'address', title: 'Address', line: 2, show: (it) => it.address },
-          { name: 'components', title: 'Components', width: 220, line: 2, show: (it) => it.components.join(', ') },
-          { name: 'state', title: 'Certificates', width: 130, line: 1, show: (it) => <State of={it.state} mark={CERTIFICATE_MARKS[it.state] ?? 'changing'} /> },
-        ]}
-      />
-      <Facts of={[['CA generation', `${now.ca.generation}${now.ca.rotating ? ', replacing the previous one' : ''}`]]} />
-    </>
-  );
-}
-
 function Flags() {
   const answer = useAnswer<{ flags: Record<string, string> }>(call('flags'));
   const flags = answer.value.value?.flags;
@@ -125,7 +91,6 @@ export default function Page() {
         page={['masters']}
         all={[
           ['members', 'Members', () => <Members />],
-          ['hosts', 'Hosts', () => <Hosts />],
           ['flags', 'Flags', () => <Flags />],
           ['log', 'Logs', () => <Tail label="Leader logs" address={(offset, length) => call('files/read', { path: '/master/log', offset, length })} />],
         ]}

@@ -3,11 +3,14 @@
 import type { JSX } from 'preact';
 import { call, to, usePlace } from '../../kit/address';
 import { useAnswer } from '../../kit/ask';
+import { Act } from '../../kit/dialog';
 import { count } from '../../kit/format';
+import { hostName } from '../../kit/hosts';
 import { Loading, Notice, Problem } from '../../kit/notice';
 import { Head } from '../../kit/parts';
 import { Command, State, type Mark } from '../../kit/small';
 import { Short } from '../../kit/table';
+import { createNetwork, removeNetwork } from '../networks';
 
 interface Network {
   name: string;
@@ -51,7 +54,7 @@ function Members({ name }: { name: string }): JSX.Element {
         rows={rows.slice(0, MAX_ROWS)}
         columns={[
           { name: 'state', title: 'State', width: 140, line: 1, show: (it) => <State of={it.state} mark={MARKS[it.state]} /> },
-          { name: 'address', title: 'Agent', width: 160, line: 1, show: (it) => <a href={to(['agents', it.id])}>{it.address ?? it.id}</a> },
+          { name: 'address', title: 'Agent', width: 160, line: 1, show: (it) => <a href={to(['agents', it.id])}>{hostName(it.address ?? undefined) ?? it.id}</a> },
           { name: 'subnet', title: 'Subnet', width: 160, line: 2, show: (it) => it.subnet },
           { name: 'problem', title: 'Problem', isWide: true, line: 2, show: (it) => <span title={it.problem ?? undefined}>{it.problem}</span> },
         ]}
@@ -66,13 +69,22 @@ function Members({ name }: { name: string }): JSX.Element {
 }
 
 export default function Networks(): JSX.Element {
-  const { query } = usePlace();
+  const { query, change } = usePlace();
   const answer = useAnswer<{ networks: Network[] }>(call('tepui/v1/networks'), REFRESH_SECONDS);
   const networks = answer.value.value?.networks;
   const selected = networks?.find((it) => it.name === query['name']) ?? networks?.[0];
+  const subnets = networks?.map((network) => network.subnet) ?? [];
+  const show = (name: string) => {
+    change({ name });
+    answer.again();
+  };
   return (
     <div class="page">
-      <Head title="Networks" />
+      <Head title="Networks">
+        <Act needs="manage_masters" deed="create networks" question={() => createNetwork(subnets, show)}>
+          Create network
+        </Act>
+      </Head>
       {answer.problem.value ? <Problem of={answer.problem.value} /> : !networks && <Loading />}
       {networks?.length === 0 && (
         <div class="panel">
@@ -93,6 +105,17 @@ export default function Networks(): JSX.Element {
               { name: 'subnet', title: 'Subnet', width: 160, line: 2, show: (it) => it.subnet },
               { name: 'hosts', title: 'Hosts', width: 140, line: 2, show: (it) => `${count(it.hosts)} of ${count(it.max_hosts)}` },
               { name: 'ready', title: 'Ready on', width: 200, line: 1, show: (it) => <Readiness of={it} /> },
+              {
+                name: 'actions',
+                title: 'Actions',
+                width: 110,
+                line: 2,
+                show: (network) => (
+                  <Act isDanger needs="manage_masters" deed="remove networks" question={() => removeNetwork(network.name, answer.again)}>
+                    Remove<span class="unseen"> {network.name}</span>
+                  </Act>
+                ),
+              },
             ]}
           />
           <Members key={selected.name} name={selected.name} />
