@@ -269,12 +269,14 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "tepui-discovery",
             "tepui-operator-api",
             "tepui-scheduler-api",
+            "tepui-tls",
             "tepui-zookeeper",
         ],
     ),
     (
         "tepui-cli",
         &[
+            "tepui-tls",
             "tepui-certificates",
             "tepui-cli-connection",
             "tepui-marathon-records",

@@ -2,6 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { generateKeyPairSync } from 'node:crypto';
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { after, afterEach, before, test } from 'node:test';
 import { AGENT_FLAGS, browse, checkAppearance, Cluster, open, until } from './cluster.mjs';
 import { logIn } from './pages.mjs';
@@ -73,7 +75,7 @@ test('a secret is created, replaced and deleted, and its value is never shown', 
   await page.getByRole('link', { name: 'Secrets' }).click();
   await text('No secrets').waitFor();
   await button('Create secret').click();
-  await label('Name').fill('db/password');
+  await dialog().getByLabel('Name').fill('db/password');
   await label('Value').fill('first value');
   await confirm('Create secret');
   await button('Set value of db/password').click();
@@ -82,9 +84,10 @@ test('a secret is created, replaced and deleted, and its value is never shown', 
   await confirm('Set value');
   assert.doesNotMatch(await page.content(), /first value|second value/);
   await checkAppearance(page, 'secrets');
-  const environmentVariables = [{ name: 'PASSWORD', secret: 'db/password' }];
-  await cluster.jobAsk('iso8601', 'POST', { name: 'reader', command: 'test "$PASSWORD" = "second value"', schedule: 'R1//PT1H', environmentVariables });
-  await until('the new value in a task', async () => (await cluster.jobAsk('job/reader')).successCount === 1);
+  const file = join(cluster.folder, 'received');
+  const reader = { id: '/reader', cmd: `printf %s "$PASSWORD" > ${file}; sleep 600`, cpus: 0.1, mem: 32 };
+  await cluster.serviceAsk('v2/apps', 'POST', { ...reader, env: { PASSWORD: { secret: 'db' } }, secrets: { db: { source: 'db/password' } } });
+  assert.equal(await until('the value in a task', () => readFileSync(file, 'utf8')), 'second value');
 
   await button('Delete db/password').click();
   await dialog().getByLabel('to confirm').fill('db/password');
@@ -114,9 +117,10 @@ test('only an HTTP port at the address of a host is a link', async () => {
 
 // Only an agent with a host's certificate has a name, and this cluster has no TLS.
 test('pages show the name of a host in place of its address, and maintenance takes it', async () => {
+  await cluster.jobAsk('iso8601', 'POST', { name: 'report', command: 'true', schedule: 'R1//PT1H' });
   const isNameLookup = (url) => url.searchParams.get('where') === 'host_name!=';
   await page.route(isNameLookup, (route) => route.fulfill({ json: { rows: [{ host: HOSTNAME, host_name: 'node3' }] } }));
-  for (const path of ['tasks', 'jobs/jobs/reader', 'services/apps/db?tab=endpoints', 'services/apps/db?where=host%3Dnode3', 'agents']) {
+  for (const path of ['tasks', 'jobs/jobs/report', 'services/apps/db?tab=endpoints', 'services/apps/db?where=host%3Dnode3', 'agents']) {
     await visit(path);
     await page.getByRole('link', { name: 'node3', exact: true }).first().waitFor();
   }

@@ -1,7 +1,7 @@
 //! The names of hosts, which stand for their agents in lists and constraints.
 
 use super::{CERTIFICATE_PREFIX, Host, Hosts};
-use std::net::IpAddr;
+use core::net::IpAddr;
 
 impl Host {
     /// Returns its name, unless that is an IP address, which might be another host's.

@@ -108,7 +108,7 @@ export default function Networks(): JSX.Element {
               {
                 name: 'actions',
                 title: 'Actions',
-                width: 110,
+                width: 130,
                 line: 2,
                 show: (network) => (
                   <Act isDanger needs="manage_masters" deed="remove networks" question={() => removeNetwork(network.name, answer.again)}>

@@ -36,6 +36,9 @@ export default function Page(): JSX.Element {
   const availability = useAvailability('services');
   const isAvailable = availability === 'available';
   const answer = useAnswer<{ secrets: string[] }>(isAvailable ? call('v2/secrets') : undefined, REFRESH_SECONDS);
+  const names = answer.value.value?.secrets;
+  // With `choice`, a deleted secret's row goes at once, although it has the focus.
+  const list = { rows: names?.map((name) => ({ key: name, name })), problem: answer.problem.value, choice: names?.join() ?? '' };
   const columns: Choice<Secret>[] = [
     { name: 'name', title: 'Name', sort: 'name', line: 1, isWide: true, show: (secret) => <span class="name">{secret.name}</span> },
     { name: 'actions', title: 'Actions', width: 190, line: 2, show: (secret) => <Actions name={secret.name} onDeleted={answer.again} /> },
@@ -54,7 +57,7 @@ export default function Page(): JSX.Element {
       {isAvailable && (
         <Browse<Secret>
           title="Secrets"
-          list={{ rows: answer.value.value?.secrets.map((name) => ({ key: name, name })), problem: answer.problem.value }}
+          list={list}
           example="shop/"
           columns={columns}
           always={[]}
