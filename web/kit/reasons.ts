@@ -5,6 +5,7 @@ const REASONS: Record<string, string> = {
   UnfulfilledConstraint: 'constraint not satisfied',
   NoCorrespondingReservationFound: 'no matching reservation or volume',
   AgentMaintenance: 'maintenance scheduled or in progress, or Docker down',
+  NoDockerEngine: 'Docker engine required, which the host lacks',
   InsufficientCpus: 'insufficient CPU',
   InsufficientMemory: 'insufficient memory',
   InsufficientDisk: 'insufficient disk',
