@@ -262,24 +262,6 @@ pub fn save_ca(hash: &str, certificates: &str) -> Result<PathBuf> {
     Ok(path)
 }
 
-/// Deletes a context and returns it. If it was the current one, there is then none.
-///
-/// # Errors
-/// No context has that name, or the file cannot be written.
-pub fn remove(name: &str) -> Result<SavedContext> {
-    let removed = load()?.select(Some(name))?.unwrap_or_default();
-    edit_config(|file| {
-        if let Some(contexts) = file["context"].as_table_like_mut() {
-            contexts.remove(name);
-        }
-        if file.get("current").and_then(Item::as_str) == Some(name) {
-            file.remove("current");
-        }
-        Ok(())
-    })?;
-    Ok(removed)
-}
-
 /// Applies [`save`] to a parsed document.
 pub fn insert_context(file: &mut DocumentMut, name: &str, saved: &SavedContext) -> Result<()> {
     let mut table = Table::new();
