@@ -33,12 +33,12 @@ up() {
     docker image inspect $image >/dev/null 2>&1 || stop "the image $image is missing; run: $0 image"
     docker network inspect "$network" >/dev/null 2>&1 || docker network create --internal "$network" >/dev/null
     # Not privileged, and in its own cgroup namespace: systemd must not see the real machine.
-    # /var/lib is a volume, because the root is an overlay, on which neither Docker nor an agent can mount images.
+    # /var/lib and /tmp are volumes, because the root is an overlay, on which neither Docker nor an agent can mount images.
     for name; do
         docker run -d --name "$name" --hostname "$name" --network "$network" --label "tepui.hosts=$network" \
             --cgroupns=private --security-opt seccomp=unconfined --stop-signal SIGRTMIN+3 \
             --cap-add SYS_ADMIN --cap-add NET_ADMIN --cap-add SYS_PTRACE --cap-add SYS_NICE --cap-add DAC_READ_SEARCH \
-            --device /dev/fuse --tmpfs /run:exec --tmpfs /run/lock -v /var/lib $image >/dev/null
+            --device /dev/fuse --tmpfs /run:exec --tmpfs /run/lock -v /var/lib -v /tmp $image >/dev/null
     done
     for name; do
         timeout 180 docker exec "$name" sh -c 'until systemctl is-active -q multi-user.target 2>/dev/null; do sleep 0.5; done' ||

@@ -21,6 +21,9 @@ CHECKOUT_COPY = "/root/checkout"
 TOOLS = ("bind9-dnsutils", "fuse3", "jq")
 REGISTRY_NAMES = ("registry-1.docker.io", "index.docker.io")
 SITE_NAMES = ("files.example.com", "queue.example.com")
+# All hosts share this machine. A busy master must not be taken for a dead one, and sandboxes must outlast a disk that
+# is nearly full.
+SHARED_MACHINE_FLAGS = {"tepui-master": "TEPUI_ELECTION_TIMEOUT=5secs", "tepui-agent": "TEPUI_GC_DISK_HEADROOM=0"}
 # The comment of each command of the installation starts with one of these.
 INSTALLED_ON = {"on each host": slice(0, 3), "on the first": slice(0, 1), "on the other two": slice(1, 3)}
 
@@ -91,9 +94,8 @@ class Setting:
             host.copy(CHECKOUT / part, f"{CHECKOUT_COPY}/{part}")
         # The reader answers apt's question.
         host.write("/etc/apt/apt.conf.d/90yes", 'APT::Get::Assume-Yes "true";\n')
-        # All hosts share this machine's cores, so a busy master must not be taken for a dead one.
-        drop_in = "/etc/systemd/system/tepui-master.service.d/shared-cores.conf"
-        host.write(drop_in, "[Service]\nEnvironment=TEPUI_ELECTION_TIMEOUT=5secs\n")
+        for unit, variable in SHARED_MACHINE_FLAGS.items():
+            host.write(f"/etc/systemd/system/{unit}.service.d/test-host.conf", f"[Service]\nEnvironment={variable}\n")
 
     def install(self, commands: list[Command], laptop: Host) -> None:
         token = "TOKEN"
