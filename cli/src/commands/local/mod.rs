@@ -320,6 +320,9 @@ async fn start_cluster(options: &LocalOptions, containerizers: &str) -> Result<L
         ];
         if options.containerizers.is_none() && tepui_agent::should_run_images_natively(&work_dir) {
             flags.push("--image_runtime=native".to_owned());
+            if index == 0 {
+                try_println!("==> images run too: the agents start them without Docker");
+            }
         }
         flags.extend_from_slice(&common_flags);
         let agent = tepui_agent::start(&flags)
