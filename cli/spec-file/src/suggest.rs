@@ -4,11 +4,12 @@ use std::collections::VecDeque;
 use tepui_fields::{Field, Type};
 
 /// Fields, each with the names that other schedulers give it, in lowercase without separators.
+/// The first that fits is suggested.
 const SYNONYMS: &[(&str, &[&str])] = &[
     ("args", &["arguments"]),
     ("arguments", &["args"]),
-    ("cmd", &["command", "entrypoint", "run", "script"]),
     ("command", &["cmd", "entrypoint", "run", "script"]),
+    ("cmd", &["command", "entrypoint", "run", "script"]),
     ("cpus", &["cores"]),
     ("dependencies", &["dependson"]),
     ("destPath", &["outputfile"]),
