@@ -10,6 +10,12 @@ use tepui_containerizer::{
 };
 use tepui_model::wire;
 
+/// Lists the runtime directory, without the agent's own record that its host has an engine.
+fn container_files(runtime_dir: &Path) -> impl Iterator<Item = std::fs::DirEntry> {
+    let entries = std::fs::read_dir(runtime_dir).expect("read").flatten();
+    entries.filter(|entry| entry.file_name() != ".engine")
+}
+
 #[tokio::test]
 async fn reports_exit_status_and_message() {
     let mut env = TestEnv::new().await;
@@ -51,7 +57,7 @@ async fn reports_exit_status_and_message() {
     }
     assert!(env.containerizer.containers().is_empty());
     let runtime = env.config.runtime_dir.clone();
-    let entries = || std::fs::read_dir(&runtime).expect("read").flatten();
+    let entries = || container_files(&runtime);
     let is_trashed = |it: std::fs::DirEntry| it.path().extension().is_some_and(|it| it == "gone");
     assert!(entries().all(is_trashed), "runtime files remain");
     // The next agent deletes any remaining trash, whatever its name and contents.
@@ -764,7 +770,7 @@ async fn health_checks_kill_after_enough_failures() {
         .await
         .expect("remove");
     // The environment stored for the checks is deleted immediately, not moved to the trash.
-    let mut entries = std::fs::read_dir(&env.config.runtime_dir).expect("read");
+    let mut entries = container_files(&env.config.runtime_dir);
     assert!(entries.next().is_none(), "runtime files remain");
 }
 
