@@ -70,8 +70,7 @@ def deploy():
 
 def run_images_from_the_command_line():
     image = re.search(r'image: "(.*postgres.*?)"', hosts["h1"].run("cat /root/shop/shop.yaml"))[1]
-    network = listed("network list")[0]["name"]
-    answer = tepui(f"run --containerizer mesos --network {network} {image} -- pg_isready -h db.shop.marathon.mesos")
+    answer = tepui(f"run --containerizer mesos --network shop.back {image} -- pg_isready -h db.shop.marathon.mesos")
     assert ":5432 - accepting connections" in answer, answer
     tepui(f"job create version --containerizer mesos --image {image} -- psql --version")
     tepui("job run version --wait")
