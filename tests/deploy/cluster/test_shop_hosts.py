@@ -38,10 +38,7 @@ def install():
     booted = hosts.boot("h1", "h2", "h3", docker=False)
     each(lambda host: host.install(package_under_test(), "haproxy", "busybox", "iptables", "containernetworking-plugins"), booted)
     registry = start_registry()
-    # Tasks on a virtual network need no such setting.
-    dns = json.dumps({"mesos": [{"network_mode": "HOST", "dns": {"nameservers": [host.address for host in booted]}}]})
-    flags = f"--flag agent.default_container_dns='{dns}' --flag marathon.enable_features=secrets"
-    cluster.start(booted, flags, flags)
+    cluster.start(booted)
     hosts["h1"].copy(CHECKOUT / "examples/shop", "/root/shop")
     hosts["h1"].run(f"""sed -i 's|image: "|&{registry}/|' /root/shop/shop.yaml""")
 
