@@ -21,7 +21,8 @@ pub(super) fn build_report(conditions: HostConditions, agent_id: &str) -> AgentM
         ("disk_pressure", disk_pressure),
         ("engine_down", engine_down),
     ];
-    let mut names: Vec<_> = names.iter().filter(|it| it.1).map(|it| it.0).collect();
+    let active = names.iter().filter(|(_, is_active)| *is_active);
+    let mut names: Vec<_> = active.map(|(name, _)| *name).collect();
     names.extend(runtimes.name());
     AgentMessage {
         kind: Some(Kind::ExecutorMessage(ExecutorMessage {

@@ -30,7 +30,7 @@ pub(super) const SETTINGS: &[DefaultSetting] = &[
         server: Role::Dns,
         flag: "allow_clients",
         value: "cluster",
-        purpose: "DNS answers no strangers",
+        purpose: "DNS refuses clients from the Internet",
     },
     DefaultSetting {
         server: Role::Marathon,

@@ -1,8 +1,8 @@
-//! Carries restarts between `tepui host upgrade` and the masters' hosts while the leader is older
-//! than 0.3.0, and so passes none on.
+//! Carries restart requests from `tepui host upgrade` to the masters' hosts while the leader is
+//! older than 0.3.0 and cannot forward them.
 //!
-//! Both sides use variables of the user `operator`, which root on a master's host is. Nobody else can
-//! read or write them. They are leased, so they end with the process that wrote them.
+//! Both sides use private variables of the user `operator`, the identity that root has on a master's
+//! host. The variables are leased, so they are deleted when the process that wrote them exits.
 
 use crate::Context;
 use anyhow::Result;
