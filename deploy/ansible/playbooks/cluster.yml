@@ -31,6 +31,11 @@
       vars:
         join_component: master
 
+    - name: Give DNS the settings that the host has got by joining
+      ansible.builtin.include_role:
+        name: tepui.cluster.dns
+      when: tepui_join | bool and tepui_join_missing.stdout is truthy
+
     - name: Give the operator a context on the controller
       ansible.builtin.include_role:
         name: tepui.cluster.mesos
@@ -91,6 +96,11 @@
       when: tepui_join | bool
       vars:
         join_component: balancer
+
+    - name: Give the balancer the settings that the host has got by joining
+      ansible.builtin.include_role:
+        name: tepui.cluster.load_balancer
+      when: tepui_join | bool and tepui_join_missing.stdout is truthy
 
     - name: Wait until the balancer routes
       ansible.builtin.uri:

@@ -129,6 +129,8 @@ def check_joined_hosts():
     assert "hello/web" in rig.shell("XDG_CONFIG_HOME=~/.tepui-secrets target/dist/tepui-*/bin/tepui service list")
     rig.shell(f"ssh {A} cat /etc/tepui/encryption.keys | cmp - ~/.tepui-secrets/encryption.keys")
     rig.on(C, "grep 1400 /etc/docker/daemon.json && getent hosts web.hello.marathon.mesos")
+    for master in [A, B]:
+        assert "--allow_clients=cluster" in rig.on(master, "cat /proc/$(systemctl show -P MainPID tepui-dns)/cmdline")
     assert re.search("^ok +names$", rig.on(B, "tepui doctor"), re.MULTILINE)
     assert "tepui-join." not in (rig.home / "log").read_text() + rig.on(C, "journalctl")
     for arguments in ["cluster", "upgrade", f"remove_hosts -e remove_hosts={C}"]:

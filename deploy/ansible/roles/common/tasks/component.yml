@@ -74,6 +74,15 @@
     certificate_ca: "{{ tepui_raft_ca_certificate }}"
     certificate_ca_key: "{{ tepui_raft_ca_key }}"
 
+# The roles replace the whole of TEPUI_FLAGS, into which tepui-host writes the cluster's settings for DNS and the balancer.
+- name: Read the cluster's settings for {{ component_unit }}
+  ansible.builtin.shell: cat /etc/tepui/host/settings.json 2>/dev/null || echo '{}'
+  register: tepui_host_settings
+  changed_when: false
+  check_mode: false
+  no_log: true
+  when: component_joins | bool and not component_is_server | bool
+
 - name: Write the flags of {{ component_unit }}
   ansible.builtin.template:
     src: environment.j2
