@@ -392,7 +392,10 @@ impl Hosts {
             HostChange::RevokeToken { id } => check(self.tokens.remove(&id).is_some(), || {
                 "id: there is no such join token; see `tepui host token list`".to_owned()
             })?,
-            HostChange::SetSettings(values) => self.change_settings(values)?,
+            HostChange::SetSettings(values) => {
+                let changed = self.change_settings(values);
+                changed.map_err(|error| error.to_string())?;
+            }
             HostChange::StartRotation(next) => {
                 Authority::check_certificate_seconds(next.certificate_seconds)?;
                 let is_rotating = self.authority.iter().any(Authority::is_rotating);

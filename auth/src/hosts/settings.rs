@@ -61,6 +61,38 @@ const HOST_FLAGS: [&str; 23] = [
 /// Values by [`FlagName`]. The keys stay text, so that any release can read what another has stored.
 pub type Settings = BTreeMap<String, String>;
 
+/// Why a flag cannot be set.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum FlagError {
+    /// The name has another form.
+    #[error("expected SERVER.FLAG, where SERVER is master, marathon, chronos, dns, agent or lb")]
+    Malformed,
+    /// The flag of this name must keep its value.
+    #[error("`tepui init` and `join` depend on {0}, so it cannot be changed")]
+    Fixed(String),
+    /// This server's flags are words of one variable, and the value is no plain word.
+    #[error("put a value with spaces, quotes, \\ or $ into /etc/default/tepui-{} on each host", .0.name())]
+    NoPlainWord(Role),
+    /// See [`FlagName::belongs_to_host`].
+    #[error("it describes one host; set it there with `tepui join --flag`")]
+    OfOneHost,
+    /// It was to be removed, but is not set.
+    #[error("the cluster has no such setting; see `tepui host settings`")]
+    NotSet,
+}
+
+/// Why the settings cannot be changed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SettingsError {
+    #[error("{name}: {reason}")]
+    Flag { name: String, reason: FlagError },
+    #[error(
+        "values: the settings would exceed {MAX_SETTINGS_BYTES} bytes; put a long value into a file \
+         on each host, and set the flag to file://PATH"
+    )]
+    TooLarge,
+}
+
 /// One flag of one server, written `SERVER.FLAG`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FlagName {
@@ -71,16 +103,14 @@ pub struct FlagName {
 }
 
 impl FromStr for FlagName {
-    type Err = String;
+    type Err = FlagError;
 
-    fn from_str(text: &str) -> Result<FlagName, String> {
+    fn from_str(text: &str) -> Result<FlagName, FlagError> {
         let (server, flag) = text.split_once('.').unwrap_or_default();
         let server = SERVERS.into_iter().find(|role| role.name() == server);
         let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
         let is_name = (1..=MAX_NAME_BYTES).contains(&flag.len()) && flag.chars().all(is_allowed);
-        let server = server.filter(|_| is_name).ok_or(
-            "expected SERVER.FLAG, where SERVER is master, marathon, chronos, dns, agent or lb",
-        )?;
+        let server = server.filter(|_| is_name).ok_or(FlagError::Malformed)?;
         let flag = flag.to_ascii_lowercase();
         let is_fixed = match server {
             Role::Master => FIXED_MASTER_FLAGS.contains(&flag.as_str()),
@@ -88,9 +118,7 @@ impl FromStr for FlagName {
             _ => false,
         };
         if is_fixed {
-            return Err(format!(
-                "`tepui init` and `join` depend on {flag}, so it cannot be changed"
-            ));
+            return Err(FlagError::Fixed(flag));
         }
         Ok(FlagName { server, flag })
     }
@@ -115,15 +143,12 @@ impl FlagName {
     ///
     /// # Errors
     /// The flags of DNS and the balancer are words of one variable, and the value is no plain word.
-    pub fn check_value(&self, value: &str) -> Result<(), String> {
+    pub fn check_value(&self, value: &str) -> Result<(), FlagError> {
         let is_special = |letter: char| {
             letter.is_whitespace() || letter.is_control() || "\"'\\$`".contains(letter)
         };
         if matches!(self.server, Role::Dns | Role::Lb) && value.contains(is_special) {
-            return Err(format!(
-                "put a value with spaces, quotes, \\ or $ into /etc/default/tepui-{} on each host",
-                self.server.name()
-            ));
+            return Err(FlagError::NoPlainWord(self.server));
         }
         Ok(())
     }
@@ -151,33 +176,30 @@ impl Hosts {
     pub(super) fn change_settings(
         &mut self,
         values: BTreeMap<String, Option<String>>,
-    ) -> Result<(), String> {
-        for (key, value) in values {
-            let Some(value) = value else {
-                let removed = self.settings.remove(&key);
-                removed.ok_or_else(|| {
-                    format!("{key}: the cluster has no such setting; see `tepui host settings`")
-                })?;
-                continue;
-            };
-            let named = |reason: String| format!("{key}: {reason}");
-            let name: FlagName = key.parse().map_err(named)?;
-            name.check_value(&value).map_err(named)?;
-            if name.belongs_to_host() {
-                return Err(format!(
-                    "{key}: it describes one host; set it there with `tepui join --flag`"
-                ));
-            }
-            self.settings.insert(name.to_string(), value);
+    ) -> Result<(), SettingsError> {
+        for (name, value) in values {
+            let changed = self.change_setting(&name, value);
+            changed.map_err(|reason| SettingsError::Flag { name, reason })?;
         }
         let sizes = self.settings.iter();
         let bytes: usize = sizes.map(|(name, value)| name.len() + value.len()).sum();
         if bytes > MAX_SETTINGS_BYTES {
-            return Err(format!(
-                "values: the settings would exceed {MAX_SETTINGS_BYTES} bytes; put a long value \
-                 into a file on each host, and set the flag to file://PATH"
-            ));
+            return Err(SettingsError::TooLarge);
         }
+        Ok(())
+    }
+
+    fn change_setting(&mut self, name: &str, value: Option<String>) -> Result<(), FlagError> {
+        let Some(value) = value else {
+            let removed = self.settings.remove(name);
+            return removed.map(drop).ok_or(FlagError::NotSet);
+        };
+        let name: FlagName = name.parse()?;
+        name.check_value(&value)?;
+        if name.belongs_to_host() {
+            return Err(FlagError::OfOneHost);
+        }
+        self.settings.insert(name.to_string(), value);
         Ok(())
     }
 }

@@ -56,12 +56,12 @@ pub(super) struct ExtraFlag {
 }
 
 impl ExtraFlag {
-    pub(super) fn parse(text: &str) -> Result<ExtraFlag, String> {
-        let (name, value) = text.split_once('=').ok_or("expected SERVER.FLAG=VALUE")?;
+    pub(super) fn parse(text: &str) -> Result<ExtraFlag> {
+        let (name, value) = text.split_once('=').context("expected SERVER.FLAG=VALUE")?;
         let name: FlagName = name.parse()?;
         name.check_value(value)?;
         Ok(ExtraFlag {
-            unit: for_server(name.server).ok_or("expected the name of a server")?,
+            unit: for_server(name.server).context("expected the name of a server")?,
             name: name.flag,
             value: value.to_owned(),
         })
