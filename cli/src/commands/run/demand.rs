@@ -5,7 +5,7 @@
 //! lowered before a launch, by half so that a burst of launches needs few updates, and is made exact
 //! again shortly afterwards.
 
-use super::spec::RunOptions;
+use super::options::RunOptions;
 use std::time::Duration;
 use tepui_framework_machine::{
     demand::{DEMAND_LABEL, WorkloadDemand},

@@ -1,6 +1,6 @@
 //! Reads the local files of `--file`. They travel in each task's definition.
 
-use super::spec::RunOptions;
+use super::options::RunOptions;
 use anyhow::{Context as _, Result, anyhow, ensure};
 use std::{collections::BTreeSet, fs::File, io::Read, os::unix::fs::MetadataExt, path::Path};
 use tepui_framework_machine::files::{MAX_FILES, upload_volume};

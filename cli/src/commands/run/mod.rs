@@ -20,6 +20,7 @@ mod exit_status;
 mod files;
 mod gang;
 mod launch;
+mod options;
 mod placement;
 mod spec;
 mod stream_output;
@@ -34,8 +35,8 @@ use crate::{
 use anyhow::{Context as _, Result};
 use demand::DemandReporter;
 use futures_util::future::{Fuse, FusedFuture as _, FutureExt as _};
+pub(crate) use options::RunOptions;
 use serde_json::json;
-pub(crate) use spec::RunOptions;
 use spec::TaskSpec;
 use std::{collections::BTreeMap, pin::pin, process::ExitCode, time::Duration};
 use stream_output::{CopiedOutput, OutputStreamer};

@@ -1,6 +1,6 @@
 //! The order in which a run tries offers.
 
-use super::spec::{DEFAULT_CPUS, RunOptions};
+use super::options::{DEFAULT_CPUS, RunOptions};
 use tepui_framework_machine::{
     placement::{Candidate, Placement, Scorer},
     room::Room,
