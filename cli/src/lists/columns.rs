@@ -47,7 +47,7 @@ impl ListSpec {
         // Masters of older releases reject a request that names a field they do not have.
         if fields
             .clone()
-            .any(|it| ["drain_deadline", "host_name", "service"].contains(&it))
+            .any(|field| ["drain_deadline", "host_name", "service"].contains(&field))
         {
             String::new()
         } else {

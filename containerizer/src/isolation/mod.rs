@@ -243,7 +243,8 @@ impl<'a> IsolationRequest<'a> {
             None => PathBuf::from("/dev/shm"),
         });
         // Otherwise a setuid program of the image would make any user root.
-        let is_confined = !self.spec.has_docker_user() && host_user.is_some_and(|it| it.uid != 0);
+        let is_confined =
+            !self.spec.has_docker_user() && host_user.is_some_and(|user| user.uid != 0);
         let options = self.spec.docker_options.as_ref();
         let no_new_privs = options.is_some_and(|options| options.no_new_privs);
         Ok(ProcessIsolation {

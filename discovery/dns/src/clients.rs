@@ -234,6 +234,16 @@ mod tests {
     }
 
     #[test]
+    fn private_and_shared_ranges_are_not_public() {
+        for address in ["10.0.0.1", "172.31.0.1", "100.100.0.1", "fd00::1"] {
+            assert!(!is_public_address(address.parse().unwrap()), "{address}");
+        }
+        for address in ["203.0.113.5", "172.32.0.1", "100.128.0.1", "2001:db8::5"] {
+            assert!(is_public_address(address.parse().unwrap()), "{address}");
+        }
+    }
+
+    #[test]
     fn an_invalid_list_names_its_word() {
         for (text, expected) in [
             ("", "\"\" is not `cluster`"),

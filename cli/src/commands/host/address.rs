@@ -2,6 +2,7 @@
 
 use super::files;
 use std::{collections::BTreeSet, net::IpAddr};
+use tepui_dns::is_public_address;
 use tepui_service::observability::system;
 
 /// Unassigned documentation addresses, which select the default routes. Nothing is sent to them.
@@ -24,26 +25,14 @@ pub(super) fn detect(toward: &[String]) -> Option<IpAddr> {
     })
 }
 
-fn is_public(address: IpAddr) -> bool {
-    match address {
-        IpAddr::V4(address) => {
-            let [first, second, ..] = address.octets();
-            // 100.64.0.0/10, which carriers and VPNs use.
-            let is_shared = first == 100 && (64..128).contains(&second);
-            !(address.is_private() || address.is_loopback() || address.is_link_local() || is_shared)
-        }
-        IpAddr::V6(address) => {
-            !(address.is_unique_local() || address.is_loopback() || address.is_unicast_link_local())
-        }
-    }
-}
-
 /// Says so if the address that `tepui init` has chosen is a public one.
 pub(super) fn warn_if_public(address: IpAddr) {
-    if !is_public(address) {
+    if !is_public_address(address) {
         return;
     }
-    let private = own_addresses().into_iter().filter(|own| !is_public(*own));
+    let private = own_addresses()
+        .into_iter()
+        .filter(|own| !is_public_address(*own));
     let private: Vec<String> = private.map(|own| own.to_string()).collect();
     eprintln!(
         "tepui: warning: {address} is a public address. Unless a firewall protects this host, anyone \
@@ -55,26 +44,5 @@ pub(super) fn warn_if_public(address: IpAddr) {
              --address IP`",
             private.join(", ")
         );
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn private_and_shared_ranges_are_not_public() {
-        for address in [
-            "10.0.0.1",
-            "172.31.0.1",
-            "192.168.1.1",
-            "100.100.0.1",
-            "fd00::1",
-        ] {
-            assert!(!is_public(address.parse().unwrap()), "{address}");
-        }
-        for address in ["203.0.113.5", "172.32.0.1", "100.128.0.1", "2001:db8::5"] {
-            assert!(is_public(address.parse().unwrap()), "{address}");
-        }
     }
 }

@@ -152,9 +152,10 @@ impl SetupOptions {
         let paths = [unit.config_path(), unit.environment_file()].into_iter();
         let paths: BTreeSet<_> = paths.chain(unit.state_dir().map(str::to_owned)).collect();
         let paths = paths.into_iter().filter(|it| files::exists(it));
-        let mut problems = Vec::from_iter(paths.map(|it| {
-            format!("{it} is of another installation: move it away, or run `tepui host reset`")
-        }));
+        let problems = paths.map(|path| {
+            format!("{path} is of another installation: move it away, or run `tepui host reset`")
+        });
+        let mut problems: Vec<String> = problems.collect();
         let is_moved = self
             .flags
             .iter()

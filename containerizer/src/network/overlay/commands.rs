@@ -84,9 +84,9 @@ pub(super) async fn run(program: &str, arguments: &[&str], input: &str) -> Resul
                 .trim()
                 .parse::<usize>()
                 .ok()
-                .and_then(|it| it.checked_sub(1));
+                .and_then(|number| number.checked_sub(1));
             let command = index
-                .and_then(|it| input.lines().nth(it))
+                .and_then(|index| input.lines().nth(index))
                 .unwrap_or_default();
             let command = format!("{program} {command}");
             Err(format!(

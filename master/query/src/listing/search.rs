@@ -133,7 +133,7 @@ pub fn render_search(tables: &ListingTables, approver: &Approver, query: &str) -
             approver,
             "frameworks",
             query,
-            |it| [&it.info.record.framework_id, &it.info.name, ""],
+            |row| [&row.info.record.framework_id, &row.info.name, ""],
             |_, it| it.state().to_owned(),
         ));
         hits.extend(search_list::<TaskRow>(
@@ -141,7 +141,7 @@ pub fn render_search(tables: &ListingTables, approver: &Approver, query: &str) -
             approver,
             "tasks",
             query,
-            |it| [it.record.task_id.as_str(), it.record.name(), ""],
+            |task| [task.record.task_id.as_str(), task.record.name(), ""],
             |tables, it| {
                 let host = tables.host_name_of(it).or(tables.host_of(it));
                 let host = host.unwrap_or("a removed agent");
@@ -153,7 +153,7 @@ pub fn render_search(tables: &ListingTables, approver: &Approver, query: &str) -
             approver,
             "roles",
             query,
-            |it| [&it.name, "", ""],
+            |role| [&role.name, "", ""],
             |_, it| pluralize(it.frameworks, "1 framework", "frameworks"),
         ));
     }
