@@ -7,8 +7,8 @@ cd "$(dirname "$0")/.."
 cargo=${CARGO:-cargo}
 profdata=${LLVM_PROFDATA:-llvm-profdata-19}
 cov=${LLVM_COV:-llvm-cov-19}
-sources="agent/machine/src allocator/src master/machine/src replication/node/src
-    scheduler-api/machine/src state/src"
+sources="agent/machine/src master/allocator/src master/machine/src master/replication/node/src
+    scheduler-api/machine/src lib/state/src"
 
 target=${CARGO_TARGET_DIR:-$PWD/target}/coverage
 mkdir -p "$target/profiles"

@@ -153,7 +153,7 @@ fn metrics_used_by_dashboard_and_alerts_exist() -> Result<()> {
         let response = http::send(address, "GET", "/metrics", &[], b"")?;
         ensure!(response.status == 200, "{response:?}");
         check_metrics(&response.body)?;
-        // Every new metric needs a name in `service/src/observability/prometheus/names.rs`.
+        // Every new metric needs a name in `lib/server/src/observability/prometheus/names.rs`.
         ensure!(
             response.text().contains("\ntepui_metrics_unnamed 0\n"),
             "{}",

@@ -461,7 +461,7 @@ async fn only_unused_images_that_the_agent_pulled_are_pruned() {
     // The engine has the contents of the first image already, and lacks those of the second.
     let present = registry::start(test_image()).await;
     let unique = format!("tepui-test-prune:{}", std::process::id());
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/test-image.sh");
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../scripts/test-image.sh");
     assert!(
         Command::new(script)
             .arg(&unique)

@@ -219,7 +219,7 @@ mod tests {
     /// Checks the mappings against metrics recorded from Mesos.
     #[test]
     fn every_mesos_metric_has_a_mapping() {
-        let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden");
+        let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden");
         // Masters and agents do not serve these.
         let missing = [
             "registrar/registry_size_bytes",

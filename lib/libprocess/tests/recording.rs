@@ -14,7 +14,7 @@ use tepui_service::proto::mesos::{internal as v0, v1};
 /// client.
 fn recorded(from: &str, to: &str) -> Vec<(Option<u64>, Message)> {
     let root = env!("CARGO_MANIFEST_DIR");
-    let path = format!("{root}/../tests/golden/streams-libprocess-v0-wire.jsonl");
+    let path = format!("{root}/../../tests/golden/streams-libprocess-v0-wire.jsonl");
     let text = std::fs::read_to_string(path).unwrap();
     let messages = text.lines().filter_map(|line| {
         let record: Value = serde_json::from_str(line).unwrap();

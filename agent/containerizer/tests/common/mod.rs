@@ -40,7 +40,7 @@ pub fn cgroup2_mount() -> PathBuf {
 pub fn test_image() -> &'static str {
     static IMAGE: OnceLock<()> = OnceLock::new();
     IMAGE.get_or_init(|| {
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/test-image.sh");
+        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scripts/test-image.sh");
         let status = Command::new(script).arg("tepui-test:1").status();
         assert!(
             status.is_ok_and(|it| it.success()),

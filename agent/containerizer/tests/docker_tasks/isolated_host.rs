@@ -22,7 +22,7 @@ pub fn sh(command: &str) -> String {
 pub fn run_isolated(test: impl AsyncFnOnce() + Send + 'static) {
     shim_path();
     test_image();
-    let scripts = concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts");
+    let scripts = concat!(env!("CARGO_MANIFEST_DIR"), "/../../scripts");
     sh(&format!(
         "test -x /usr/lib/cni/bridge || {scripts}/packages.sh containernetworking-plugins"
     ));
@@ -50,7 +50,7 @@ impl PrivateEngine {
         let engine = PrivateEngine(engine.expect("run dockerd"));
         let is_ready = || sh("cat /run/dockerd.log || true").contains("API listen on");
         eventually("the engine listens", is_ready).await;
-        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/test-image.sh");
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../scripts/test-image.sh");
         sh(script);
         engine
     }
