@@ -7,6 +7,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
+/// The servers' protocols as of release 0.2.0, for the programs that name their types. The servers use
+/// those of `lib/protocol`.
+const FROZEN_PACKAGES: [&str; 3] = [".tepui.agent.v1", ".tepui.log.v1", ".tepui.raft.v1"];
+
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto");
     println!("cargo:rerun-if-changed=build.rs");
@@ -47,6 +51,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .boxed(".tepui.agent.v1.AgentMessage.kind.register")
         .enable_type_names()
         .include_file("packages.rs");
+    for package in FROZEN_PACKAGES {
+        let note = r#"#[deprecated(note = "the servers' own protocols are private")]"#;
+        config.type_attribute(package, note);
+    }
     tonic_prost_build::configure()
         // A method named `Connect` would collide with the generated constructor.
         .build_transport(false)

@@ -19,7 +19,7 @@ use std::{
     io::{self, Seek, SeekFrom, Write},
     path::{Path, PathBuf},
 };
-use tepui_agent_machine::model::link::{Record, record::Kind};
+use tepui_protocol::link::{Record, record::Kind};
 use tepui_safe_fs::ensure_private_dir;
 
 const LOG_FILE: &str = "checkpoint.log";
@@ -449,7 +449,7 @@ mod tests {
         FRAME_HEADER_LEN, read_frame,
         tests::{every_damage, record},
     };
-    use tepui_agent_machine::model::link::LaunchedTask;
+    use tepui_protocol::link::LaunchedTask;
 
     fn open(work_dir: &Path) -> Result<(CheckpointLog, Vec<Record>), CheckpointError> {
         StoredLog::read(work_dir)?.open()

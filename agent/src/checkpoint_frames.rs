@@ -5,7 +5,7 @@
 //! `tepui.agent.v1.Record` messages.
 
 use prost::Message;
-use tepui_agent_machine::model::link::Record;
+use tepui_protocol::link::Record;
 
 /// Magic bytes at the start of the file. The last one is the format version.
 pub(crate) const MAGIC: &[u8; 8] = b"TEPUIAG1";
@@ -102,7 +102,7 @@ fn has_later_frame(bytes: &[u8], offset: usize) -> bool {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use tepui_agent_machine::model::link::{Boot, record::Kind};
+    use tepui_protocol::link::{Boot, record::Kind};
 
     pub(crate) fn record(text: &str) -> Record {
         let boot_id = text.to_owned();

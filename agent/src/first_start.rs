@@ -11,10 +11,8 @@ use std::{
     path::Path,
     time::Duration,
 };
-use tepui_agent_machine::{
-    Lifetime,
-    model::{link, time::WallTime},
-};
+use tepui_agent_machine::{Lifetime, model::time::WallTime};
+use tepui_protocol::link;
 
 const LIMITS_FILE: &str = "meta/limits.json";
 const LIFETIME_FILE: &str = "meta/lifetime.json";
@@ -27,12 +25,9 @@ const GONE_FILE: &str = "meta/gone.json";
 )]
 pub(crate) struct MarkedGone(String);
 
-/// Records the reason for the agent's exit if it says that an operator marked it gone.
-pub(crate) fn remember_if_gone(work_dir: &Path, reason: &str) {
-    // The masters' message has no field for this.
-    if reason.contains("was marked gone")
-        && let Err(error) = save(&work_dir.join(GONE_FILE), &json!({ "reason": reason }))
-    {
+/// Records that an operator has marked the agent gone.
+pub(crate) fn remember_gone(work_dir: &Path, reason: &str) {
+    if let Err(error) = save(&work_dir.join(GONE_FILE), &json!({ "reason": reason })) {
         tracing::warn!(
             error = format!("{error:#}"),
             "the agent may rejoin at its next start"

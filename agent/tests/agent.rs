@@ -11,10 +11,13 @@ use std::{
 use support::{AgentProcess, FRAMEWORK_ID, FakeMaster, TIMEOUT, TestTask};
 use tepui_agent_machine::model::{
     Resources,
-    link::{self, agent_message, master_message},
     task::is_terminal,
-    wire::{self, TaskState, task_status::Reason, task_status::Source},
+    wire::{
+        self, TaskState,
+        task_status::{Reason, Source},
+    },
 };
+use tepui_protocol::link::{self, agent_message, master_message};
 use tepui_test_support::process::Signal;
 
 /// Polls until a condition holds, for changes that no message announces.

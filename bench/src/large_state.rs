@@ -3,11 +3,8 @@
 use anyhow::{Context, Result};
 use prost::Message;
 use std::path::Path;
-use tepui_model::{
-    Resources,
-    log::{self, operation::Kind},
-    wire,
-};
+use tepui_model::{Resources, wire};
+use tepui_protocol::log::{self, operation::Kind};
 use tepui_replication::{
     RaftMembership, RaftStore, RawRecord, SnapshotChecksum, SnapshotOrigin, SnapshotWriter,
     StoreIdentity,

@@ -15,8 +15,8 @@ use std::{
     io::{BufReader, Read, Seek},
     path::Path,
 };
+use tepui_protocol::peer::{RowsFrame, rows_frame::Kind};
 use tepui_replication::{EncryptionKey, KeyId, Keyring, SnapshotOrigin};
-use tepui_service::proto::tepui::raft::v1::{RowsFrame, rows_frame::Kind};
 use tepui_state::ClusterState;
 
 const PLAIN_MAGIC: [u8; 8] = *b"TEPUIBK2";

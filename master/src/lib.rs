@@ -75,6 +75,7 @@ use std::{
     time::Duration,
 };
 use tepui_master_machine::input::{MasterInput, OperatorRequest};
+use tepui_protocol::peer::Member;
 use tepui_replication::{RaftStore, Replica, SalvagedStore, StoreIdentity, StoreOpenError};
 use tepui_service::{
     http::{
@@ -83,7 +84,6 @@ use tepui_service::{
         port_owner,
     },
     observability::{logging, system, version},
-    proto::tepui::raft::v1::Member,
     security::tls,
     startup,
     startup_errors::StartupErrors,
@@ -251,6 +251,7 @@ async fn start_with_settings(mut settings: MasterSettings) -> Result<MasterHandl
         tables_cache: Arc::default(),
         series: Arc::default(),
         agent_relay: Arc::default(),
+        agent_directories: Arc::default(),
         agent_monitor: Default::default(),
         endpoints: Default::default(),
         history: Arc::default(),
@@ -315,7 +316,7 @@ async fn start_with_settings(mut settings: MasterSettings) -> Result<MasterHandl
     tokio::spawn(api::agent_monitor::run(app.clone()));
     tokio::spawn(set_initial_weights(app.clone()));
     tokio::spawn(watch_acls(app.clone()));
-    tokio::spawn(api::teams::send_copies_to_agents(app.clone()));
+    tokio::spawn(api::agent_directories::follow(app.clone()));
     tokio::spawn(api::sso::refresh_keys(app.clone()));
     tokio::spawn(api::hosts::finish_rotations(app.clone()));
     if let Some(dir) = app.settings.flags.backup_dir.clone() {

@@ -10,15 +10,13 @@ use std::{
     path::Path,
     time::{SystemTime, UNIX_EPOCH},
 };
-use tepui_master_machine::teams::stored_directory;
+use tepui_master_machine::teams::DirectoryReader;
+use tepui_protocol::peer::rows_frame::Kind;
 use tepui_replication::{
     FetchedSnapshot, Keyring, RaftMembership, RaftStore, ReplicaOptions, SnapshotOrigin,
     SnapshotWriter, StoreIdentity,
 };
-use tepui_service::{
-    auth::{hosts::Hosts, teams::Directory},
-    proto::tepui::raft::v1::rows_frame::Kind,
-};
+use tepui_service::auth::hosts::Hosts;
 use tepui_state::ClusterState;
 
 /// The cluster that results from [`restore`] or [`recover`].
@@ -120,8 +118,7 @@ pub fn restore(
 /// The backup is invalid, or `key_file` lacks its key.
 pub fn read_hosts(backup: &Path, key_file: Option<&Path>) -> Result<(String, Hosts)> {
     let state = BackupReader::open(backup, &encryption::read_keys(key_file)?)?.load_state()?;
-    let stored = stored_directory(&state).map(|it| &it.value[..]);
-    let hosts = Directory::from_stored(stored, Default::default()).hosts;
+    let hosts = DirectoryReader::read(&state).hosts;
     Ok((state.cluster().cluster_id.clone(), Hosts::clone(&hosts)))
 }
 

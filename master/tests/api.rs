@@ -4,15 +4,17 @@ use bytes::{Buf, BufMut};
 use prost::Message;
 use std::time::Duration;
 use tepui_master::MasterHandle;
+use tepui_protocol::{
+    link::{
+        AgentMessage, MasterMessage, Piece, Register, agent_link_client::AgentLinkClient,
+        agent_message, master_message,
+    },
+    log::command,
+};
 use tepui_service::http::body::MAX_BODY;
 use tepui_service::proto::{
     mesos::v1::{self, scheduler},
     tepui::{
-        agent::v1::{
-            AgentMessage, MasterMessage, Piece, Register, agent_link_client::AgentLinkClient,
-            agent_message, master_message,
-        },
-        log::v1::command,
         operator::v1::operator_client::OperatorClient,
         scheduler::v1::scheduler_client::SchedulerClient,
     },

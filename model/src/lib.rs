@@ -3,7 +3,7 @@
 //!
 //! All types are plain values. They are parsed and validated once in the API handler and then
 //! passed unchanged through the state machines. The protobuf messages are re-exported as [`wire`],
-//! [`log`] and [`link`], so that the pure crates need no direct dependency on the protocol crate.
+//! so that the pure crates need no direct dependency on `tepui-proto`.
 //!
 //! # Invariants
 //!
@@ -56,9 +56,9 @@ pub use tepui_proto::descriptor;
 pub use tepui_proto::mesos::v1 as wire;
 /// Zero-copy access to the fields of any encoded message.
 pub use tepui_proto::records;
-/// The messages of the agent link (the agent-master connection).
+/// The messages of the agent link, frozen as of release 0.2.0 and deprecated.
 pub use tepui_proto::tepui::agent::v1 as link;
-/// The operations and records of the replicated log.
+/// The operations and records of the replicated log, frozen as of release 0.2.0 and deprecated.
 pub use tepui_proto::tepui::log::v1 as log;
 /// Tepui-specific extensions of the operator API.
 pub use tepui_proto::tepui::operator::v1 as operator;

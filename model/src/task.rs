@@ -197,6 +197,8 @@ pub fn push_status(history: &mut Vec<wire::TaskStatus>, mut status: wire::TaskSt
 
 /// Converts a status to its log representation, which omits `data` and the task and agent IDs
 /// implied by the record.
+#[deprecated(note = "the log is private to the servers")]
+#[allow(deprecated)]
 pub fn status_to_log(status: &wire::TaskStatus) -> crate::log::TaskStatus {
     fn encode_or_empty<M: Message>(message: &Option<M>) -> Bytes {
         let message = message.as_ref();
@@ -226,6 +228,8 @@ pub fn status_to_log(status: &wire::TaskStatus) -> crate::log::TaskStatus {
 
 /// Converts a status from its log representation to the Mesos message. Payloads that fail to decode
 /// are omitted, but all were decoded successfully before they were logged.
+#[deprecated(note = "the log is private to the servers")]
+#[allow(deprecated)]
 pub fn status_from_log(
     status: &crate::log::TaskStatus,
     task_id: &TaskId,
@@ -317,6 +321,7 @@ mod tests {
     }
 
     #[test]
+    #[allow(deprecated)]
     fn status_round_trips_through_the_log() {
         let status = wire::TaskStatus {
             task_id: TaskId::from("t").to_wire(),

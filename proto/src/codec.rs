@@ -1,6 +1,9 @@
 //! The protobuf codec of Tepui's gRPC services, tuned for small buffers.
 
-use crate::{decoded_size, descriptor::registry};
+use crate::{
+    decoded_size,
+    descriptor::{Registry, registry},
+};
 use bytes::Buf;
 use std::marker::PhantomData;
 use tonic::{
@@ -46,13 +49,13 @@ where
 
 /// Enforces the decoded size limit on messages that masters and agents receive. Their responses may
 /// be larger.
-fn check_request_size<U: prost::Name>(bytes: &[u8]) -> Result<(), Status> {
+fn check_request_size<U: prost::Name>(registry: &Registry, bytes: &[u8]) -> Result<(), Status> {
     let is_request = matches!(U::NAME, "Call" | "AgentMessage" | "CommitRequest");
     if !is_request || bytes.len() < decoded_size::UNCHECKED_LEN {
         return Ok(());
     }
-    let message = registry().message(&U::full_name());
-    let result = message.map_or(Ok(()), |it| decoded_size::check(it, bytes));
+    let message = registry.message(&U::full_name());
+    let result = message.map_or(Ok(()), |it| decoded_size::check(registry, it, bytes));
     result.map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
@@ -61,7 +64,18 @@ fn check_request_size<U: prost::Name>(bytes: &[u8]) -> Result<(), Status> {
 /// # Errors
 /// Fails if the bytes are not a valid `U` or would take too much memory once decoded.
 pub fn decode<U: prost::Message + prost::Name + Default>(bytes: &[u8]) -> Result<U, Status> {
-    check_request_size::<U>(bytes)?;
+    decode_in(registry(), bytes)
+}
+
+/// Like [`decode`], for a message of another descriptor set.
+///
+/// # Errors
+/// Fails if the bytes are not a valid `U` or would take too much memory once decoded.
+pub fn decode_in<U: prost::Message + prost::Name + Default>(
+    registry: &Registry,
+    bytes: &[u8],
+) -> Result<U, Status> {
+    check_request_size::<U>(registry, bytes)?;
     // Use the same status code as tonic's decoder.
     U::decode(bytes).map_err(|error| Status::internal(error.to_string()))
 }

@@ -4,7 +4,7 @@
 //! because prost stores nested messages inline. 5 MB of input could take 10 GB of memory.
 
 use crate::{
-    descriptor::{Field, Kind, Message, registry},
+    descriptor::{Field, Kind, Message, Registry},
     scan::{MAX_DEPTH, Raw, Records},
     wire::Error,
 };
@@ -30,12 +30,13 @@ const VEC_HEADER_BYTES: usize = 24;
 ///
 /// # Errors
 /// [`Error::Large`], with the estimate and the limit.
-pub(crate) fn check(message: &Message, bytes: &[u8]) -> Result<(), Error> {
+pub(crate) fn check(registry: &Registry, message: &Message, bytes: &[u8]) -> Result<(), Error> {
     // Fast path: two encoded bytes expand to at most the largest message struct.
     if bytes.len() < BASE_ALLOWANCE / (message.max_message_size / 2).max(1) {
         return Ok(());
     }
     check_limit(
+        registry,
         message,
         bytes,
         MAX_DECODED_BYTES.min(BASE_ALLOWANCE + MAX_EXPANSION * bytes.len()),
@@ -47,16 +48,26 @@ pub(crate) fn check(message: &Message, bytes: &[u8]) -> Result<(), Error> {
 ///
 /// # Errors
 /// [`Error::Large`], with the estimate and the limit.
-pub(crate) fn check_large(message: &Message, bytes: &[u8]) -> Result<(), Error> {
+pub(crate) fn check_large(
+    registry: &Registry,
+    message: &Message,
+    bytes: &[u8],
+) -> Result<(), Error> {
     check_limit(
+        registry,
         message,
         bytes,
         BASE_ALLOWANCE + MAX_EXPANSION_LARGE * bytes.len(),
     )
 }
 
-fn check_limit(message: &Message, bytes: &[u8], limit: usize) -> Result<(), Error> {
-    let needed = estimate_heap_size(message, bytes, MAX_DEPTH);
+fn check_limit(
+    registry: &Registry,
+    message: &Message,
+    bytes: &[u8],
+    limit: usize,
+) -> Result<(), Error> {
+    let needed = estimate_heap_size(registry, message, bytes, MAX_DEPTH);
     if needed > limit {
         Err(Error::Large {
             needed,
@@ -68,7 +79,7 @@ fn check_limit(message: &Message, bytes: &[u8], limit: usize) -> Result<(), Erro
 }
 
 /// Estimates the heap bytes of the decoded message, excluding its own struct.
-fn estimate_heap_size(message: &Message, bytes: &[u8], depth: usize) -> usize {
+fn estimate_heap_size(registry: &Registry, message: &Message, bytes: &[u8], depth: usize) -> usize {
     let mut size = 0;
     for record in Records::new(bytes) {
         let Ok((number, raw)) = record else { break };
@@ -78,10 +89,10 @@ fn estimate_heap_size(message: &Message, bytes: &[u8], depth: usize) -> usize {
         let field = &message.fields[usize::from(index)];
         size += match (field.kind, raw) {
             (Kind::Message(id), Raw::Bytes(payload)) if depth > 0 => {
-                let inner = registry().message_at(id);
+                let inner = registry.message_at(id);
                 let is_on_heap = field.is_repeated() || is_boxed(message, field);
                 let struct_bytes = if is_on_heap { inner.decoded_size } else { 0 };
-                struct_bytes + estimate_heap_size(inner, payload, depth - 1)
+                struct_bytes + estimate_heap_size(registry, inner, payload, depth - 1)
             }
             // A packed field (the next arm) has at most one number per byte.
             (Kind::String | Kind::Bytes, Raw::Bytes(payload)) => VEC_HEADER_BYTES + payload.len(),
@@ -142,6 +153,7 @@ fn struct_size(messages: &[Message], index: usize, ancestors: &mut Vec<usize>) -
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::descriptor::registry;
     use crate::{mesos::v1, wire::decode};
     use prost::{Message as _, Name};
 

@@ -386,9 +386,10 @@ impl Registry {
         &self.enums
     }
 
-    /// Builds the registry. Returns `None` if a field refers to an unknown type or a message has
+    /// Builds the registry of an encoded descriptor set. Returns `None` if a field refers to an unknown type or a message has
     /// more than 64 required fields.
-    fn compile(encoded: &[u8]) -> Option<Self> {
+    #[must_use]
+    pub fn compile(encoded: &[u8]) -> Option<Self> {
         let set = FileDescriptorSet::decode(encoded).ok()?;
         let mut source = FlatDescriptorSet::default();
         for file in &set.file {

@@ -4,7 +4,7 @@
 pub use crate::scan::Malformed;
 use crate::{
     decoded_size,
-    descriptor::{Field, Kind, Label, Message as Descriptor, registry},
+    descriptor::{Field, Kind, Label, Message as Descriptor, Registry, registry},
     path,
     scan::{self, FieldRecord, MAX_DEPTH, Raw, Records},
 };
@@ -102,7 +102,7 @@ pub fn check(name: &str, bytes: &[u8]) -> Result<(), Error> {
     let message = registry()
         .message(name)
         .ok_or_else(|| Error::UnknownMessage(name.to_owned()))?;
-    decoded_size::check(message, bytes)?;
+    decoded_size::check(registry(), message, bytes)?;
     if !message.has_required_fields {
         return Ok(());
     }
@@ -114,8 +114,18 @@ pub fn check(name: &str, bytes: &[u8]) -> Result<(), Error> {
 /// # Errors
 /// [`Error::Large`].
 pub fn check_decoded_size<M: Name>(bytes: &[u8]) -> Result<(), Error> {
-    let message = registry().message(&M::full_name());
-    message.map_or(Ok(()), |it| decoded_size::check_large(it, bytes))
+    check_decoded_size_in(registry(), &M::full_name(), bytes)
+}
+
+/// Like [`check_decoded_size`], for the message of this name in another descriptor set.
+///
+/// # Errors
+/// [`Error::Large`].
+pub fn check_decoded_size_in(registry: &Registry, name: &str, bytes: &[u8]) -> Result<(), Error> {
+    let message = registry.message(name);
+    message.map_or(Ok(()), |message| {
+        decoded_size::check_large(registry, message, bytes)
+    })
 }
 
 /// Checks required fields recursively. `depth` is the number of further nesting levels allowed.

@@ -6,4 +6,3 @@ mod golden;
 mod mesos_schema;
 mod properties;
 mod reference;
-mod released_fields;

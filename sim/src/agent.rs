@@ -26,9 +26,10 @@ use tepui_agent_machine::{
     Machine,
     checkpoint_barrier::{self, CheckpointBarrier, DiskRequest},
     input::{AgentInput, ContainerEvent, LinkId},
-    model::{link, time::Instant, wire},
+    model::{time::Instant, wire},
     output::{Outgoing, ProcessCommand},
 };
+use tepui_protocol::link;
 
 /// CPUs of each agent; see [`RESOURCES`].
 pub const CPUS: i64 = 8;

@@ -473,7 +473,7 @@ impl World {
             return Some("there is no leader".to_owned());
         };
         for (id, record) in state.agents() {
-            let attached = record.state() == tepui_model::log::AgentState::Admitted
+            let attached = record.state() == tepui_protocol::log::AgentState::Admitted
                 && record.disconnected_at_ns.is_none();
             if !attached || record.deactivated || record.drain.is_some() {
                 continue;

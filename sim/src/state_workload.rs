@@ -361,7 +361,7 @@ impl StateWorkloadClient {
     }
 
     fn handle_response(&mut self, core: &mut SimContext, response: StateResponse) {
-        let pair = |it: &tepui_model::log::Variable| (it.version, decode_value(&it.value));
+        let pair = |it: &tepui_protocol::log::Variable| (it.version, decode_value(&it.value));
         let reply = match &response {
             StateResponse::Variable { variable, revision } => RegisterResponse::Found {
                 variable: variable.as_deref().map(pair),

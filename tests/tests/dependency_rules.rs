@@ -29,14 +29,15 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     ("tepui-format-test", &[]),
     ("tepui-fields", &[]),
-    ("tepui-network", &[]),
+    ("tepui-network", &["tepui-model", "tepui-protocol"]),
     ("tepui-proto", &[]),
+    ("tepui-protocol", &["tepui-proto"]),
     ("tepui-model", &["tepui-proto"]),
-    ("tepui-auth", &["tepui-model"]),
+    ("tepui-auth", &["tepui-protocol", "tepui-model"]),
     ("tepui-image-runtimes", &["tepui-model"]),
     ("tepui-certificates", &["tepui-auth"]),
     ("tepui-allocator", &["tepui-model"]),
-    ("tepui-state", &["tepui-model"]),
+    ("tepui-state", &["tepui-protocol", "tepui-model"]),
     ("tepui-marathon-records", &["tepui-model"]),
     ("tepui-replication-node", &[]),
     (
@@ -48,6 +49,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-service",
         &[
+            "tepui-protocol",
             "tepui-safe-fs",
             "tepui-errors",
             "tepui-proto",
@@ -74,6 +76,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-master-machine",
         &[
+            "tepui-protocol",
             "tepui-network",
             "tepui-endpoints",
             "tepui-framework-machine",
@@ -84,7 +87,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "tepui-state",
         ],
     ),
-    ("tepui-agent-machine", &["tepui-model", "tepui-auth"]),
+    (
+        "tepui-agent-machine",
+        &["tepui-protocol", "tepui-model", "tepui-auth"],
+    ),
     (
         "tepui-containerizer",
         &[
@@ -102,6 +108,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-master-query",
         &[
+            "tepui-protocol",
             "tepui-marathon-records",
             "tepui-master-machine",
             "tepui-safe-fs",
@@ -112,6 +119,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-master",
         &[
+            "tepui-protocol",
+            "tepui-network",
             "tepui-certificates",
             "tepui-endpoints",
             "tepui-safe-fs",
@@ -128,6 +137,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-agent",
         &[
+            "tepui-protocol",
             "tepui-dns",
             "tepui-network",
             "tepui-safe-fs",
@@ -220,6 +230,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-sim",
         &[
+            "tepui-protocol",
             "tepui-linearizability",
             "tepui-autoscaler-machine",
             "tepui-endpoints",
@@ -239,7 +250,12 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     (
         "tepui-endpoints",
-        &["tepui-marathon-records", "tepui-model", "tepui-state"],
+        &[
+            "tepui-protocol",
+            "tepui-marathon-records",
+            "tepui-model",
+            "tepui-state",
+        ],
     ),
     (
         "tepui-discovery",

@@ -62,7 +62,10 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
         "agent/containerizer/src/docker/volume_owner.rs",
         "the root of a volume",
     ),
-    ("agent/containerizer/src/process/oom.rs", "the runtime directory"),
+    (
+        "agent/containerizer/src/process/oom.rs",
+        "the runtime directory",
+    ),
     (
         "agent/containerizer/src/containerizer/process_gpus.rs",
         "the runtime directory",
@@ -128,17 +131,26 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
         "agent/containerizer/src/isolation/seccomp.rs",
         "the operator's seccomp profiles",
     ),
-    ("agent/containerizer/src/fetcher/cache.rs", "the cache directory"),
+    (
+        "agent/containerizer/src/fetcher/cache.rs",
+        "the cache directory",
+    ),
     ("agent/containerizer/src/mpi.rs", "the shim's binary"),
     ("agent/containerizer/src/trash.rs", "the runtime directory"),
-    ("agent/containerizer/src/cgroups/devices.rs", "cgroups, devices"),
+    (
+        "agent/containerizer/src/cgroups/devices.rs",
+        "cgroups, devices",
+    ),
     ("agent/containerizer/src/cgroups/mod.rs", "cgroups"),
     ("agent/containerizer/src/cgroups/protection.rs", "cgroups"),
     ("agent/containerizer/src/cgroups/slice.rs", "cgroups"),
     ("agent/containerizer/src/cgroups/v1.rs", "cgroups"),
     ("agent/containerizer/src/cgroups/v2.rs", "cgroups"),
     ("agent/containerizer/src/checks/mod.rs", "kernel interfaces"),
-    ("agent/containerizer/src/checks/network.rs", "kernel interfaces"),
+    (
+        "agent/containerizer/src/checks/network.rs",
+        "kernel interfaces",
+    ),
     (
         "agent/containerizer/src/containerizer/recovery.rs",
         "the runtime directory",
@@ -155,8 +167,14 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
         "agent/containerizer/src/docker/volume_pins.rs",
         "kernel interfaces",
     ),
-    ("agent/containerizer/src/docker/relay.rs", "the runtime directory"),
-    ("agent/containerizer/src/docker/volumes.rs", "host directories"),
+    (
+        "agent/containerizer/src/docker/relay.rs",
+        "the runtime directory",
+    ),
+    (
+        "agent/containerizer/src/docker/volumes.rs",
+        "host directories",
+    ),
     ("agent/containerizer/src/fuzzing.rs", "a private directory"),
     (
         "agent/containerizer/src/docker/pause_image.rs",
@@ -170,7 +188,10 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
         "agent/containerizer/src/network/etc_files.rs",
         "the state of networks",
     ),
-    ("agent/containerizer/src/network/mod.rs", "the state of networks"),
+    (
+        "agent/containerizer/src/network/mod.rs",
+        "the state of networks",
+    ),
     (
         "agent/containerizer/src/network/overlay/commands.rs",
         "the state of networks",
@@ -197,10 +218,19 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
         "agent/containerizer/src/network/record.rs",
         "the state of networks",
     ),
-    ("agent/containerizer/src/ownership_label.rs", "the work directory"),
+    (
+        "agent/containerizer/src/ownership_label.rs",
+        "the work directory",
+    ),
     ("agent/containerizer/src/tmpfs.rs", "private directories"),
-    ("agent/containerizer/src/runtime_dirs.rs", "the runtime directory"),
-    ("agent/containerizer/src/process/command.rs", "the host's shell"),
+    (
+        "agent/containerizer/src/runtime_dirs.rs",
+        "the runtime directory",
+    ),
+    (
+        "agent/containerizer/src/process/command.rs",
+        "the host's shell",
+    ),
     (
         "agent/containerizer/src/process/mod.rs",
         "the shim, the runtime directory",
@@ -213,9 +243,18 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
         "agent/containerizer/src/process/resolv_conf.rs",
         "the runtime directory, the host's resolv.conf",
     ),
-    ("agent/containerizer/src/process/shim.rs", "the runtime directory"),
-    ("agent/containerizer/src/process/session.rs", "kernel interfaces"),
-    ("agent/containerizer/src/process/startup.rs", "kernel interfaces"),
+    (
+        "agent/containerizer/src/process/shim.rs",
+        "the runtime directory",
+    ),
+    (
+        "agent/containerizer/src/process/session.rs",
+        "kernel interfaces",
+    ),
+    (
+        "agent/containerizer/src/process/startup.rs",
+        "kernel interfaces",
+    ),
     (
         "agent/containerizer/src/process/task_input.rs",
         "the runtime directory",
@@ -224,10 +263,22 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
         "agent/containerizer/src/docker/session.rs",
         "the runtime directory",
     ),
-    ("agent/containerizer/src/process/orphans.rs", "kernel interfaces"),
-    ("agent/containerizer/src/process/volumes.rs", "host directories"),
-    ("agent/containerizer/src/readers.rs", "the runtime directory"),
-    ("agent/containerizer/src/runtime.rs", "the runtime directory"),
+    (
+        "agent/containerizer/src/process/orphans.rs",
+        "kernel interfaces",
+    ),
+    (
+        "agent/containerizer/src/process/volumes.rs",
+        "host directories",
+    ),
+    (
+        "agent/containerizer/src/readers.rs",
+        "the runtime directory",
+    ),
+    (
+        "agent/containerizer/src/runtime.rs",
+        "the runtime directory",
+    ),
     ("agent/containerizer/src/sandbox.rs", "sandbox roots"),
     ("agent/containerizer/src/secrets.rs", "a private directory"),
     (

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use prost::Message;
-use tepui_proto::tepui::log::v1 as log;
+use tepui_protocol::log;
 use tepui_replication::{
     RaftStore, RawRecord, ReplicaOptions, SnapshotChecksum, SnapshotOrigin, SnapshotWriter,
     StoreIdentity,

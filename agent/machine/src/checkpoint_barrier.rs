@@ -14,11 +14,8 @@ use crate::{
 };
 use core::time::Duration;
 use std::sync::Arc;
-use tepui_model::{
-    link,
-    link::agent_message::Kind,
-    time::{Instant, WallTime},
-};
+use tepui_model::time::{Instant, WallTime};
+use tepui_protocol::link::{self, agent_message::Kind};
 
 /// Group commit: how long non-urgent records are held so that they can share an fsync with later
 /// ones.

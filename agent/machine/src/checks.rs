@@ -8,10 +8,10 @@ use crate::{
 };
 use prost::Message;
 use tepui_model::{
-    link::{self, record::Kind},
     probes::ProbeStatus,
     wire::{self, TaskState, task_status::Reason},
 };
+use tepui_protocol::link::{self, record::Kind};
 
 /// Adds the latest check results to a status. As in Mesos, `healthy` and `check_status` are set
 /// only on TASK_RUNNING.

@@ -10,17 +10,15 @@ use core::time::Duration;
 use prost::Message;
 use tepui_model::{
     framework::FrameworkInfo,
-    link,
-    link::agent_message,
-    link::record::Kind,
-    log,
-    log::command,
-    wire,
     wire::{
-        TaskState,
+        self, TaskState,
         framework_info::capability::Type as Capability,
         task_status::{Reason, Source},
     },
+};
+use tepui_protocol::{
+    link::{self, agent_message, record::Kind},
+    log::{self, command},
 };
 
 impl Machine {

@@ -8,15 +8,12 @@ use crate::{
     state::{TaskKey, TrackedTask},
 };
 use std::collections::BTreeSet;
-use tepui_model::{
-    link::{self, record::Kind},
-    wire,
-    wire::{
-        TaskState,
-        framework_info::capability::Type as Capability,
-        task_status::{Reason, Source},
-    },
+use tepui_model::wire::{
+    self, TaskState,
+    framework_info::capability::Type as Capability,
+    task_status::{Reason, Source},
 };
+use tepui_protocol::link::{self, record::Kind};
 
 /// Why a task's container is reported as lost.
 #[derive(Clone, Copy)]

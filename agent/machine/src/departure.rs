@@ -10,11 +10,12 @@
 use crate::{input::LinkId, machine::Machine};
 use core::time::Duration;
 use tepui_model::{
-    link,
-    link::agent_message,
-    log,
     time::{Instant, WallTime},
     wire,
+};
+use tepui_protocol::{
+    link::{self, agent_message},
+    log,
 };
 
 /// How long a leaving agent waits for a master's confirmation. Covers a leader election.
@@ -94,6 +95,11 @@ impl Machine {
     /// a master removed it. Its exit is then not a failure.
     pub fn has_left(&self) -> bool {
         matches!(self.departure_phase(), Some(Phase::Left))
+    }
+
+    /// Returns whether the agent exits because an operator has marked it gone.
+    pub fn is_gone(&self) -> bool {
+        self.is_gone
     }
 
     pub(crate) fn is_leaving(&self) -> bool {

@@ -5,7 +5,8 @@
 //! with it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use tepui_model::{link, wire};
+use tepui_model::wire;
+use tepui_protocol::link;
 
 /// Identifies an executor: framework ID and executor ID.
 pub type ExecutorKey = (String, String);

@@ -2,7 +2,8 @@
 
 use core::time::Duration;
 use std::collections::BTreeSet;
-use tepui_model::{Resources, link, probes::ProbeStatus, wire};
+use tepui_model::{Resources, probes::ProbeStatus, wire};
+use tepui_protocol::link;
 
 /// Identifies a link to a master. Unique within the agent process.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

@@ -13,11 +13,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use tepui_model::{
     Resources, Uuid,
     agent::ReconfigurationPolicy,
-    hash, link,
-    link::record::Kind,
+    hash,
     time::{Instant, WallTime},
     wire,
 };
+use tepui_protocol::link::{self, record::Kind};
 
 /// The agent's startup configuration.
 #[derive(Clone, Debug)]
@@ -49,6 +49,8 @@ pub struct Machine {
     pub(crate) state: AgentState,
     pub(crate) seed: u64,
     pub(crate) random_counter: u64,
+    /// Whether a master has said that an operator marked the agent gone.
+    pub(crate) is_gone: bool,
     /// Open links to masters.
     pub(crate) links: BTreeMap<LinkId, crate::registration::MasterLinkState>,
     /// The link on which the agent is registered.
@@ -62,7 +64,7 @@ pub struct Machine {
     /// The current subscription of each custom executor.
     pub(crate) subscriptions: BTreeMap<ExecutorKey, SubscriptionId>,
     /// Executor exits to report once the agent is registered.
-    pub(crate) pending_executor_exits: Vec<tepui_model::link::ExecutorExited>,
+    pub(crate) pending_executor_exits: Vec<tepui_protocol::link::ExecutorExited>,
     /// Tasks for which an executor's update was left unacknowledged because the stream was
     /// backlogged.
     pub(crate) throttled_tasks: BTreeSet<TaskKey>,
@@ -133,6 +135,7 @@ impl Machine {
             state,
             seed,
             random_counter: 0,
+            is_gone: false,
             counters: crate::MessageCounters::default(),
             links: BTreeMap::new(),
             registered_link: None,

@@ -1,10 +1,7 @@
 //! Dispatches messages from masters, and fences off stale leaders.
 
 use crate::{input::LinkId, machine::Machine, output::ProcessCommand};
-use tepui_model::{
-    link,
-    link::{agent_message, master_message::Kind as From, record::Kind},
-};
+use tepui_protocol::link::{self, agent_message, master_message::Kind as From, record::Kind};
 
 impl Machine {
     /// Handles a message from a master. Messages on unknown links are ignored.
@@ -62,9 +59,12 @@ impl Machine {
             From::SchedulerMessage(it) => {
                 self.forward_framework_message(&(it.framework_id, it.executor_id), it.data);
             }
-            // Read-only, so the I/O shell handles it.
-            From::Fetch(_) => {}
-            From::Shutdown(it) => self.handle_removal(it.message),
+            // The I/O shell handles these.
+            From::Fetch(_) | From::DirectoryUpdate(_) | From::NetworkUpdate(_) => {}
+            From::Shutdown(shutdown) => {
+                self.is_gone = shutdown.is_gone;
+                self.handle_removal(shutdown.message);
+            }
             From::Leader(_) | From::Refused(_) | From::RegisterAgain(_) => {}
         }
     }

@@ -61,7 +61,7 @@ mod tests {
         },
     };
     use prost::Message as _;
-    use tepui_model::link;
+    use tepui_protocol::link;
 
     fn info(attributes: &str, resources: &str) -> wire::AgentInfo {
         wire::AgentInfo {

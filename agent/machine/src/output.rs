@@ -2,7 +2,8 @@
 
 use crate::input::{LinkId, SubscriptionId};
 use core::time::Duration;
-use tepui_model::{link, log, wire};
+use tepui_model::wire;
+use tepui_protocol::{link, log};
 
 /// The result of one step: records to make durable, and outputs to release afterwards. The records
 /// are already applied to the state machine's own state.

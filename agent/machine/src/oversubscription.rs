@@ -3,7 +3,8 @@
 //! are stale after a restart.
 
 use crate::machine::Machine;
-use tepui_model::{Resources, link, link::agent_message};
+use tepui_model::Resources;
+use tepui_protocol::link::{self, agent_message};
 
 impl Machine {
     /// Replaces the estimate, and reports it if it changed.

@@ -6,8 +6,9 @@ use std::collections::BTreeSet;
 use tepui_model::{
     Resources,
     agent::{AgentInfo, ReconfigurationPolicy},
-    link, wire,
+    wire,
 };
+use tepui_protocol::link;
 
 /// Relative difference up to which an auto-detected amount counts as unchanged.
 const DETECTED_RESOURCE_TOLERANCE: f64 = 0.05;

@@ -7,11 +7,10 @@ use core::time::Duration;
 use prost::Message;
 use tepui_model::{
     digest::{Digest, DigestHeader},
-    link,
-    link::{agent_message, record::Kind},
     time::Instant,
     wire,
 };
+use tepui_protocol::link::{self, agent_message, record::Kind};
 
 /// The state of an open link to a master.
 #[derive(Debug, Default)]
@@ -287,6 +286,7 @@ impl Machine {
     }
 
     pub(crate) fn handle_registration_rejected(&mut self, from: LinkId, rejection: link::Refused) {
+        self.is_gone |= rejection.is_gone;
         if rejection.shutdown && self.is_leaving() {
             return self.handle_removal(rejection.message);
         }

@@ -11,7 +11,11 @@ use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::OnceLock,
 };
-use tepui_model::{link, link::record::Kind, log, wire};
+use tepui_model::wire;
+use tepui_protocol::{
+    link::{self, record::Kind},
+    log,
+};
 
 /// A task on this agent, with its status update stream.
 #[derive(Clone, Debug)]

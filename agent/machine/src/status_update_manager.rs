@@ -13,7 +13,8 @@ use crate::{
 use core::time::Duration;
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
-use tepui_model::{link, link::agent_message, link::record::Kind, time::Instant, truncate, wire};
+use tepui_model::{time::Instant, truncate, wire};
+use tepui_protocol::link::{self, agent_message, record::Kind};
 
 /// Limits on the number and total size of a task's unacknowledged updates. Beyond them, only state
 /// changes are queued. The latest check results follow once the framework has acknowledged the

@@ -14,10 +14,8 @@ use crate::{
     state::{TaskKey, TrackedTask},
 };
 use std::collections::BTreeSet;
-use tepui_model::{
-    link::{self, record::Kind},
-    wire::{self, TaskState},
-};
+use tepui_model::wire::{self, TaskState};
+use tepui_protocol::link::{self, record::Kind};
 
 impl Machine {
     /// Asks the containerizer to launch the container of a default executor.

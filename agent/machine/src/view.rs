@@ -6,7 +6,8 @@ use crate::{
     state::TrackedTask,
 };
 use std::collections::{BTreeMap, BTreeSet};
-use tepui_model::{log, wire};
+use tepui_model::wire;
+use tepui_protocol::log;
 
 /// Copies the state machine's state into an [`AgentView`].
 pub(crate) fn build_view(machine: &Machine) -> AgentView {

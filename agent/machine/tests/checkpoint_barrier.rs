@@ -7,11 +7,13 @@ use tepui_agent_machine::{
     checkpoint_barrier::{BarrierInput, BarrierOutput, CheckpointBarrier, DiskRequest},
     input::{self, AgentTimeouts, LinkId},
     model::{
-        link::{self, agent_message, master_message},
-        log,
         time::{Instant, WallTime},
         wire,
     },
+};
+use tepui_protocol::{
+    link::{self, agent_message, master_message},
+    log,
 };
 
 const LINK: LinkId = LinkId(1);

@@ -12,12 +12,14 @@ use tepui_agent_machine::{
     checkpoint_barrier::{self, CheckpointBarrier, DiskRequest},
     input::{AgentInput, AgentTimeouts, ContainerEvent, ContainerExit, LinkId, RecoveredState},
     model::{
-        link::{self, agent_message, master_message},
-        log,
         time::{Instant, WallTime},
         wire::{self, TaskState},
     },
     output::{ContainerCommand, Outgoing},
+};
+use tepui_protocol::{
+    link::{self, agent_message, master_message},
+    log,
 };
 
 /// A randomly generated test step.

@@ -13,13 +13,15 @@ use tepui_agent_machine::{
     },
     model::{
         Resource, Resources,
-        link::{self, agent_message, master_message, record},
-        log,
         probes::{Probe, ProbeStatus},
         time::{Instant, WallTime},
         wire,
     },
     output::{AgentOutput, ContainerCommand, ProcessCommand, SubscriptionCommand},
+};
+use tepui_protocol::{
+    link::{self, agent_message, master_message, record},
+    log,
 };
 
 /// An agent and its disk, which survives restarts.
@@ -221,9 +223,11 @@ impl TestAgent {
             "refused" => self.send_from_master(master_message::Kind::Refused(link::Refused {
                 message: "refused".into(),
                 shutdown: words.get(1) == Some(&"shutdown"),
+                is_gone: false,
             })),
             "shutdown" => self.send_from_master(master_message::Kind::Shutdown(link::Shutdown {
                 message: "Agent unregistered".into(),
+                is_gone: false,
             })),
             "ping" => self.send_from_master(master_message::Kind::Ping(link::Ping {
                 connected: words[1] == "connected",

@@ -6,14 +6,12 @@ use prost::Message;
 use serde_json::Value;
 use std::{os::unix::fs::MetadataExt, path::Path};
 use tepui_agent_machine::{
-    model::{
-        link,
-        wire::{self, agent::call::Type},
-    },
+    model::wire::{self, agent::call::Type},
     output::{AgentView, FrameworkView, TaskView},
     parent_container_id,
 };
 use tepui_containerizer::{sandbox, users};
+use tepui_protocol::link;
 use tepui_service::{
     auth::{
         acls::{Action, Authorizer, Forbidden},

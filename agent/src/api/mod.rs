@@ -117,7 +117,7 @@ fn routes() -> RouteTable<ApiContext> {
             reconfigure::handle,
         ),
         Route::call(
-            tepui_service::volume_reports::PURGE_ROUTE,
+            tepui_protocol::volumes::PURGE_ROUTE,
             Public,
             volumes::handle_purge,
         ),

@@ -22,9 +22,10 @@ use std::{
 use tepui_agent_machine::{
     AgentOptions, DeparturePolicy,
     input::AgentTimeouts,
-    model::{Resources, attribute::Attributes, link, time::WallTime, wire},
+    model::{Resources, attribute::Attributes, time::WallTime, wire},
 };
 use tepui_containerizer as containerizer;
+use tepui_protocol::link;
 use tepui_service::{
     auth::{
         BasicAuthenticator, Realm,

@@ -10,11 +10,12 @@ use serde_json::{Value, json};
 use std::{collections::BTreeMap, path::Path};
 use tepui_agent_machine::{
     is_group_member,
-    model::{Resources, link, secrets, wire},
+    model::{Resources, secrets, wire},
     output::{AgentView, FrameworkView, TaskView},
     parent_container_id,
 };
 use tepui_containerizer::sandbox;
+use tepui_protocol::link;
 
 /// Maximum number of command characters in an executor name, and the number kept when the command
 /// is longer.

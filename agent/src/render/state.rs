@@ -316,7 +316,8 @@ pub(crate) fn insert_empty_lists(response: &mut Value) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tepui_agent_machine::{model::link, output::TaskView};
+    use tepui_agent_machine::output::TaskView;
+    use tepui_protocol::link;
 
     fn sample_view() -> AgentView {
         let resources = Resources::parse("cpus:0.5;mem:64", "*").unwrap();

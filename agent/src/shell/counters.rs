@@ -8,8 +8,9 @@ use std::{
 };
 use tepui_agent_machine::{
     MessageCounters,
-    model::{link, link::record::Kind, task::is_terminal, wire},
+    model::{task::is_terminal, wire},
 };
+use tepui_protocol::link::{self, record::Kind};
 
 /// Event counters since the agent started.
 #[derive(Debug, Default)]

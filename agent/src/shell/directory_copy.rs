@@ -4,21 +4,44 @@
 use crate::{config::AgentSettings, first_start};
 use anyhow::{Context as _, Result};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use std::{path::PathBuf, sync::Arc};
+use tepui_protocol::link::DirectoryUpdate;
 use tepui_service::{
-    auth::{BasicAuthenticator, acls::Authorizer, teams::Directory},
+    auth::{
+        BasicAuthenticator,
+        acls::Authorizer,
+        teams::{AgentCopy, Directory},
+    },
     reload::Reloadable,
     security::teams,
 };
 
 const FILE: &str = "meta/teams.json";
 
+/// The content of [`FILE`].
+#[derive(Serialize, Deserialize)]
+struct SavedCopy {
+    #[serde(flatten)]
+    directory: Directory,
+    /// Releases up to 0.2.0 ignore it, and save none.
+    hash: Option<u64>,
+}
+
 /// Installs and saves the copies that the leading master sends.
 pub(crate) struct DirectoryCopy {
     accounts: Reloadable<BasicAuthenticator>,
     rules: Reloadable<Authorizer>,
+    state: Mutex<State>,
     /// Locked while it is written.
     file: Mutex<PathBuf>,
+}
+
+#[derive(Default)]
+struct State {
+    copy: AgentCopy,
+    /// Whether a write is waiting that will save the newest copy.
+    is_save_due: bool,
 }
 
 impl DirectoryCopy {
@@ -27,46 +50,73 @@ impl DirectoryCopy {
     /// # Errors
     /// The file cannot be read.
     pub(crate) fn load(settings: &AgentSettings) -> Result<Arc<DirectoryCopy>> {
-        let file = settings.work_dir.join(FILE);
+        let (file, mut state) = (settings.work_dir.join(FILE), State::default());
         if let Some(saved) = first_start::load(&file)? {
-            let directory = serde_json::from_value(saved).with_context(|| {
-                format!(
-                    "{} is invalid: remove it, and the masters send it again",
-                    file.display()
-                )
-            })?;
-            teams::install(directory, &settings.authenticator, &settings.authorizer);
+            let SavedCopy { directory, hash } =
+                serde_json::from_value(saved).with_context(|| {
+                    format!(
+                        "{} is invalid: remove it, and the masters send it again",
+                        file.display()
+                    )
+                })?;
+            teams::install(
+                directory.clone(),
+                &settings.authenticator,
+                &settings.authorizer,
+            );
+            let hash = hash.unwrap_or(AgentCopy::UNKNOWN_HASH);
+            state.copy = AgentCopy { directory, hash };
         }
         Ok(Arc::new(DirectoryCopy {
             accounts: settings.authenticator.clone(),
             rules: settings.authorizer.clone(),
+            state: Mutex::new(state),
             file: Mutex::new(file),
         }))
     }
 
     /// Returns the version of the copy, or 0 without one.
     pub(crate) fn version(&self) -> u64 {
-        self.rules.current().directory().version
+        self.state.lock().copy.directory.version
     }
 
-    /// Applies a new copy at once, and saves it in the background.
-    pub(crate) fn replace(self: &Arc<Self>, json: &str) {
-        let directory = serde_json::from_str(json).unwrap_or_else(|error| {
-            tracing::error!(%error, "cannot read the masters' teams and tokens, so no client is admitted; upgrade this agent");
-            Directory::locked()
+    /// Returns the hash by which a leader recognizes the copy.
+    pub(crate) fn hash(&self) -> u64 {
+        self.state.lock().copy.hash
+    }
+
+    /// Applies an update at once, and saves the result in the background. Returns `false` if the update
+    /// is for another copy.
+    pub(crate) fn update(self: &Arc<Self>, update: DirectoryUpdate) -> bool {
+        let mut state = self.state.lock();
+        let Some(copy) = state.copy.updated(update) else {
+            return false;
+        };
+        teams::install(copy.directory.clone(), &self.accounts, &self.rules);
+        state.copy = copy;
+        if !std::mem::replace(&mut state.is_save_due, true) {
+            let own = self.clone();
+            tokio::task::spawn_blocking(move || own.save());
+        }
+        true
+    }
+
+    fn save(&self) {
+        let file = self.file.lock();
+        let AgentCopy { directory, hash } = {
+            let mut state = self.state.lock();
+            state.is_save_due = false;
+            state.copy.clone()
+        };
+        let saved = serde_json::json!(SavedCopy {
+            directory,
+            hash: Some(hash)
         });
-        teams::install(directory, &self.accounts, &self.rules);
-        let copy = self.clone();
-        tokio::task::spawn_blocking(move || {
-            // Whichever write comes last saves the newest copy.
-            let file = copy.file.lock();
-            let newest = serde_json::json!(**copy.rules.current().directory());
-            if let Err(error) = first_start::save(&file, &newest) {
-                tracing::error!(
-                    error = format!("{error:#}"),
-                    "cannot save the teams and tokens"
-                );
-            }
-        });
+        if let Err(error) = first_start::save(&file, &saved) {
+            tracing::error!(
+                error = format!("{error:#}"),
+                "cannot save the teams and tokens"
+            );
+        }
     }
 }

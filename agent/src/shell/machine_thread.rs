@@ -349,8 +349,8 @@ impl MachineLoop {
                     let has_left = self.barrier.machine().has_left();
                     if has_left {
                         first_start::remove_lifetime(self.log.work_dir());
-                    } else {
-                        first_start::remember_if_gone(self.log.work_dir(), &reason);
+                    } else if self.barrier.machine().is_gone() {
+                        first_start::remember_gone(self.log.work_dir(), &reason);
                     }
                     self.sinks.exit.send_if_modified(|it| {
                         let first = it.is_none();

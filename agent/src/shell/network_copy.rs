@@ -11,9 +11,9 @@ use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
-use tepui_agent_machine::model::link::{AgentMessage, ExecutorMessage, Fence, agent_message::Kind};
 use tepui_containerizer::VirtualNetworks;
-use tepui_network::{REPORT_ADDRESS, Report, Table};
+use tepui_network::{Report, Table, Update};
+use tepui_protocol::link::{AgentMessage, Fence, NetworkUpdate, agent_message::Kind};
 use tokio::{sync::Notify, time::sleep};
 
 const FILE: &str = "meta/networks.json";
@@ -60,22 +60,21 @@ impl NetworkCopy {
         })
     }
 
+    /// Returns the hash by which a leader recognizes the copy.
+    pub(crate) fn hash(&self) -> u64 {
+        self.networks.table().hash()
+    }
+
     /// Takes an update. A launch that follows it on the link sees the new table.
-    pub(crate) fn update(&self, fence: &Fence, json: &str) {
+    pub(crate) fn update(&self, fence: &Fence, update: &NetworkUpdate) {
         let mut leader = self.leader.lock();
         let is_older = (fence.incarnation, fence.term) < (leader.incarnation, leader.term);
         if is_older && fence.cluster_id == leader.cluster_id {
             return;
         }
         leader.clone_from(fence);
-        match serde_json::from_str(json) {
-            Ok(update) => self
-                .networks
-                .set_table(self.networks.table().updated(update)),
-            Err(error) => {
-                tracing::error!(%error, "cannot read the masters' virtual networks; upgrade this agent")
-            }
-        }
+        let table = self.networks.table().updated(Update::from_message(update));
+        self.networks.set_table(table);
         if let Some(relay) = &self.relay {
             relay.update();
         }
@@ -164,10 +163,8 @@ fn log_changes(before: &Report, after: &Report) {
 
 fn build_report(report: &Report) -> AgentMessage {
     AgentMessage {
-        kind: Some(Kind::ExecutorMessage(ExecutorMessage {
-            framework_id: REPORT_ADDRESS.to_owned(),
-            executor_id: String::new(),
-            data: json!(report).to_string().into(),
-        })),
+        kind: Some(Kind::NetworkReport(tepui_network::report_message(
+            report.clone(),
+        ))),
     }
 }

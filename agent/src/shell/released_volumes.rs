@@ -25,10 +25,8 @@ use std::{
     time::Duration,
 };
 use tepui_containerizer::sandbox;
-use tepui_service::{
-    observability::system,
-    volume_reports::{ReleasedVolume, VolumeChange, VolumeEvent, VolumeInfo},
-};
+use tepui_protocol::volumes::{ReleasedVolume, VolumeChange, VolumeEvent, VolumeInfo};
+use tepui_service::observability::system;
 use tokio::sync::Notify;
 
 /// The directory under `volumes` with the records, and with the data.

@@ -16,16 +16,12 @@ use std::{
     pin::pin,
     sync::{Arc, OnceLock},
 };
+use tepui_protocol::link::{
+    AnswerHead, AnswerPart, Fetch, Header, RequestPart, agent_exchange_client::AgentExchangeClient,
+    agent_link_client::AgentLinkClient, answer_part::Kind,
+};
 use tepui_service::{
-    auth::Principal,
-    http::respond,
-    links::{POST_PREFIX, TOKEN_METADATA},
-    proto::tepui::agent::v1::{
-        AnswerHead, AnswerPart, Fetch, Header, RequestPart,
-        agent_exchange_client::AgentExchangeClient, agent_link_client::AgentLinkClient,
-        answer_part::Kind,
-    },
-    security::access::ForwardedPrincipal,
+    auth::Principal, http::respond, links::TOKEN_METADATA, security::access::ForwardedPrincipal,
 };
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -70,7 +66,7 @@ impl ReverseProxy {
     /// Handles one request forwarded by `master`, in a new tokio task.
     pub(super) fn handle_fetch(&self, links: &Arc<MasterLinks>, master: &str, fetch: Fetch) {
         let (links, master) = (links.clone(), master.to_owned());
-        if fetch.path.starts_with(POST_PREFIX) {
+        if fetch.is_post {
             tokio::spawn(async move {
                 if let Err(status) = serve_post(&links, &master, fetch).await {
                     tracing::debug!(master, error = status.message(), "a proxied request failed");
@@ -177,9 +173,10 @@ fn request_body(parts: mpsc::Receiver<RequestPart>) -> Body {
 }
 
 async fn call_router(router: Router, fetch: Fetch, body: Body) -> Response<Body> {
-    let mut request = match fetch.path.strip_prefix(POST_PREFIX) {
-        Some(path) => Request::post(path),
-        None => Request::get(&fetch.path),
+    let mut request = if fetch.is_post {
+        Request::post(&fetch.path)
+    } else {
+        Request::get(&fetch.path)
     };
     for Header { name, value } in &fetch.headers {
         request = request.header(name, value);

@@ -6,7 +6,7 @@ use std::{
     collections::{BTreeMap, VecDeque},
     time::Duration,
 };
-use tepui_service::proto::tepui::agent::v1::Usage;
+use tepui_protocol::link::Usage;
 
 const RETENTION_SECS: u32 = 3600;
 /// At most one sample is kept for each period of this length, which limits a container to 361.
@@ -67,7 +67,7 @@ impl UsageHistory {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tepui_service::proto::tepui::agent::v1::{ContainerUsage, Measured};
+    use tepui_protocol::link::{ContainerUsage, Measured};
 
     fn usage(at: u32, container: &str) -> Usage {
         Usage {

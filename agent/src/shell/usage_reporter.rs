@@ -18,10 +18,8 @@ use std::{
 };
 use tepui_agent_machine::model::wire::ResourceStatistics;
 use tepui_containerizer::Containerizer;
-use tepui_service::{
-    observability::system::{self, CpuTimes},
-    proto::tepui::agent::v1::{AgentMessage, ContainerUsage, Measured, Usage, agent_message::Kind},
-};
+use tepui_protocol::link::{AgentMessage, ContainerUsage, Measured, Usage, agent_message::Kind};
+use tepui_service::observability::system::{self, CpuTimes};
 use tokio::time::sleep_until;
 
 /// Maximum number of containers queried concurrently.

@@ -11,9 +11,8 @@ use std::{
 };
 use tepui_agent_machine::model::{Resource, wire};
 use tepui_containerizer::sandbox;
-use tepui_service::volume_reports::{
-    EVENT_ADDRESS, MeasuredVolume, REPORT_ADDRESS, VolumeReport, to_message,
-};
+use tepui_protocol::link::{AgentMessage, agent_message::Kind};
+use tepui_protocol::volumes::{MeasuredVolume, VolumeEvent, VolumeReport};
 use tokio::{
     sync::watch,
     task::spawn_blocking,
@@ -69,6 +68,11 @@ impl VolumeReporter {
         }
     }
 
+    /// Returns whether a leader's link has taken the message.
+    fn send(&self, kind: Kind) -> bool {
+        self.links.try_broadcast(&AgentMessage { kind: Some(kind) })
+    }
+
     async fn report(&self, mut measured: watch::Receiver<Vec<MeasuredVolume>>) -> Option<()> {
         let mut registered = self.links.watch_registered_master();
         // An agent that never has a volume sends nothing.
@@ -77,13 +81,14 @@ impl VolumeReporter {
             let sizes = measured.borrow_and_update().clone();
             let report = self.build_report(sizes).await?;
             is_due |= report != *sent.as_ref().unwrap_or(&VolumeReport::default());
-            if is_due && (self.links).try_broadcast(&to_message(REPORT_ADDRESS, &report)) {
+            if is_due && self.send(Kind::VolumeReport(report.clone())) {
                 (sent, is_due) = (Some(report), false);
             }
             let released = &self.volumes.released;
             // A master drops the events of an agent that has not registered.
             if released.has_events() && self.inbox.view().await?.registered {
-                let send = |it: &_| self.links.try_broadcast(&to_message(EVENT_ADDRESS, it));
+                let send =
+                    |event: &VolumeEvent| self.send(Kind::VolumeEvent(event.to_message().into()));
                 let _ = (0..MAX_EVENT_BURST).all(|_| released.send_event(send));
             }
             tokio::select! {

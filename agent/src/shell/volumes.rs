@@ -23,8 +23,8 @@ use tepui_agent_machine::{
     output::VolumeCommand,
 };
 use tepui_marathon_records::id::parse_instance_id;
+use tepui_protocol::volumes::{VolumeInfo, reservation_label};
 use tepui_safe_fs::create_shared_dir;
-use tepui_service::volume_reports::{VolumeInfo, reservation_label};
 
 /// Directory under `volumes` in which destroyed volumes await deletion.
 const TRASH_DIR: &str = ".destroyed";

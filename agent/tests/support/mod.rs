@@ -13,12 +13,12 @@ use std::{
     time::Duration,
 };
 use tempfile::TempDir;
-use tepui_agent_machine::model::{
-    Resources,
+use tepui_agent_machine::model::{Resources, wire};
+use tepui_protocol::link::agent_link_server::{AgentLink, AgentLinkServer};
+use tepui_protocol::{
     link::{self, AgentMessage, MasterMessage, agent_message, master_message},
-    log, wire,
+    log,
 };
-use tepui_service::proto::tepui::agent::v1::agent_link_server::{AgentLink, AgentLinkServer};
 use tepui_test_support::{
     binaries::binary,
     http,
@@ -197,7 +197,7 @@ impl FakeMaster {
     pub async fn reject(&self, reason: &str) {
         let refused = link::Refused {
             message: reason.into(),
-            shutdown: false,
+            ..Default::default()
         };
         self.send(master_message::Kind::Refused(refused)).await;
         self.links.lock().unwrap().remove(&self.link);

@@ -6,9 +6,7 @@ use std::{
     net::SocketAddr,
     time::{Duration, Instant},
 };
-use tepui_proto::tepui::agent::v1::{
-    AgentMessage, MasterMessage, agent_link_client::AgentLinkClient,
-};
+use tepui_protocol::link::{AgentMessage, MasterMessage, agent_link_client::AgentLinkClient};
 use tepui_service::{http::body::MAX_BODY, links::UpgradedLink};
 use tokio::{net::TcpStream, sync::Mutex};
 use tokio_stream::{StreamExt, wrappers::ReceiverStream};

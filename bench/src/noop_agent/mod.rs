@@ -29,15 +29,13 @@ use std::{
     time::{Duration, Instant},
 };
 use tepui_model::digest::{Digest, DigestHeader};
-use tepui_proto::{
-    mesos::v1,
-    tepui::{
-        agent::v1::{
-            AcknowledgeUpdate, AgentMessage, AgentTask, Attach, CommandsDone, Fence, MasterMessage,
-            Pong, Register, Registered, TaskUpdate, agent_message, master_message,
-        },
-        log::v1::{RunTask, command},
+use tepui_proto::mesos::v1;
+use tepui_protocol::{
+    link::{
+        AcknowledgeUpdate, AgentMessage, AgentTask, Attach, CommandsDone, Fence, MasterMessage,
+        Pong, Register, Registered, TaskUpdate, agent_message, master_message,
     },
+    log::{RunTask, command},
 };
 use tokio::{sync::mpsc, task::JoinSet};
 use tokio_stream::{StreamExt, wrappers::ReceiverStream};

@@ -7,10 +7,8 @@ use std::{
     sync::OnceLock,
     time::Instant,
 };
-use tepui_proto::{
-    mesos::v1,
-    tepui::{log::v1::RunTask, task::v1::ProbeStatus},
-};
+use tepui_proto::{mesos::v1, tepui::task::v1::ProbeStatus};
+use tepui_protocol::log::RunTask;
 use tokio::{net::TcpSocket, sync::watch, task::JoinSet};
 
 /// A task that listens, and whose agent is about to report it as running and healthy.

@@ -2,7 +2,7 @@
 
 use super::*;
 use master_message::Kind as From;
-use tepui_proto::tepui::{agent::v1::UpdateFramework, log::v1::Command};
+use tepui_protocol::{link::UpdateFramework, log::Command};
 
 /// After a failover the agent may reattach before the framework resubscribes. Without a resend,
 /// the run would hang.

@@ -5,10 +5,8 @@ use crate::{Agent, Endpoint, EndpointState, Labels, NetworkMode, Protocol, Task}
 use prost::Message;
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 use tepui_marathon_records::{definition_version, parse_version};
-use tepui_model::{
-    log,
-    wire::{self, TaskState, container_info::docker_info::Network},
-};
+use tepui_model::wire::{self, TaskState, container_info::docker_info::Network};
+use tepui_protocol::log;
 use tepui_state::TaskRecord;
 
 /// Limit on the ports listed for one task, which may hold a range of thousands.

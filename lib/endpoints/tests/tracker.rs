@@ -11,10 +11,10 @@ use tepui_endpoints::{
 };
 use tepui_model::{
     id::AgentId,
-    log::{self, operation::Kind},
     probes::ProbeStatus,
     wire::{self, TaskState},
 };
+use tepui_protocol::log::{self, operation::Kind};
 use tepui_state::{ClusterState, master_variables};
 
 const VERSION: &str = "2026-01-01T00:00:00.000Z";

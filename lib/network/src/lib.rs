@@ -11,16 +11,14 @@ pub mod bridge;
 pub mod dns;
 pub mod firewall;
 pub mod host;
+mod messages;
 mod table;
 
+pub use messages::{read_report, report_message};
 pub use table::{Change, Lease, Network, NewNetwork, Table, Update, host_address};
 
 use std::collections::BTreeMap;
 
-/// The path of the `Fetch` message that carries an [`Update`] to an agent, in its first header.
-pub const UPDATE_PATH: &str = "tepui:networks";
-/// The framework ID in an agent's message with a [`Report`].
-pub const REPORT_ADDRESS: &str = "tepui/networks";
 /// The UDP port of VXLAN.
 pub const PORT: u16 = 4789;
 

@@ -8,7 +8,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use futures_util::{FutureExt, stream};
 use std::convert::Infallible;
-use tepui_proto::tepui::agent::v1::{AgentMessage, agent_message::Kind};
+use tepui_protocol::link::{AgentMessage, agent_message::Kind};
 
 pub use crate::zookeeper::fuzz_response as zookeeper;
 

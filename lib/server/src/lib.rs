@@ -27,7 +27,6 @@ pub mod signals;
 pub mod startup;
 pub mod startup_errors;
 pub mod tunnel;
-pub mod volume_reports;
 pub mod web_ui;
 
 pub use tepui_auth as auth;

@@ -8,7 +8,8 @@ use std::{fmt, sync::Arc};
 
 use bytes::Bytes;
 use prost::{Message, encoding};
-use tepui_model::{log, resources::Resources, wire};
+use tepui_model::{resources::Resources, wire};
+use tepui_protocol::log;
 
 use crate::{
     dirty_tracking::AnyRecord,

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use prost::Message;
 use tepui_model::{
     id::{AgentId, ExecutorId, FrameworkId},
-    log::{self, operation::Kind},
     records::Malformed,
     time::ClusterTime,
     wire::{
@@ -17,6 +16,7 @@ use tepui_model::{
         task_status::{Reason, Source},
     },
 };
+use tepui_protocol::log::{self, operation::Kind};
 
 use crate::{
     agent::AgentRecord,
@@ -306,6 +306,8 @@ impl ClusterState {
             Kind::RemoveVariable(op) => self.apply_remove_variable(op),
             Kind::PutLease(op) => self.apply_put_lease(op),
             Kind::RemoveLease(op) => self.apply_remove_lease(op),
+            Kind::ChangeDirectory(op) => self.apply_change_directory(op),
+            Kind::ReportVolumeEvent(_) => {}
         }
         Ok(())
     }

@@ -6,10 +6,8 @@
 use std::sync::Arc;
 
 use imbl::ordmap::DiffItem;
-use tepui_model::{
-    id::{AgentId, ExecutorId, FrameworkId, TaskId},
-    log,
-};
+use tepui_model::id::{AgentId, ExecutorId, FrameworkId, TaskId};
+use tepui_protocol::log;
 
 use crate::{
     agent::AgentRecord, dirty_tracking::RecordSlot, state::ClusterState, table::Table,
@@ -35,7 +33,7 @@ impl<V> PartialEq for RecordSlot<V> {
     }
 }
 
-fn diff_tables<'a, K: Ord, V>(
+pub(crate) fn diff_tables<'a, K: Ord, V>(
     before: &'a Table<K, RecordSlot<V>>,
     after: &'a Table<K, RecordSlot<V>>,
 ) -> impl Iterator<Item = RecordDiff<'a, K, V>> {

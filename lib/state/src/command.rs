@@ -6,7 +6,8 @@
 use std::fmt;
 
 use prost::{Message, encoding};
-use tepui_model::{log, records::Malformed};
+use tepui_model::records::Malformed;
+use tepui_protocol::log;
 
 use crate::{dirty_tracking::AnyRecord, encoded::parse_fields};
 

@@ -9,10 +9,8 @@ use prost::{
     Message,
     encoding::{self, WireType, encode_key, encode_varint, encoded_len_varint, key_len},
 };
-use tepui_model::{
-    log,
-    records::{Malformed, Raw, Records},
-};
+use tepui_model::records::{Malformed, Raw, Records};
+use tepui_protocol::log;
 
 use crate::{apply::ApplyError, task::TaskStatusView};
 

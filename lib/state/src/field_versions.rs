@@ -12,9 +12,12 @@ use prost::{
     encoding::{WireType, encode_key, encode_varint},
 };
 use tepui_model::{
-    descriptor::{self, registry},
-    log::{self, operation::Kind},
+    descriptor,
     records::{Raw, Records},
+};
+use tepui_protocol::{
+    log::{self, operation::Kind},
+    registry,
 };
 
 use crate::{

@@ -41,6 +41,8 @@ pub enum RecordKey {
     StateAccount(Arc<str>),
     /// A recent state service write, by principal and revision.
     StateWrite(Arc<str>, u64),
+    /// A record of the directory, by the number of its table and its name.
+    Directory(u64, Arc<str>),
 }
 
 /// An error from decoding a record key.
@@ -80,6 +82,7 @@ const VARIABLE: u8 = 12;
 const LEASE: u8 = 13;
 const STATE_ACCOUNT: u8 = 14;
 const STATE_WRITE: u8 = 15;
+const DIRECTORY: u8 = 16;
 
 impl RecordKey {
     /// Encodes the key for storage.
@@ -105,6 +108,7 @@ impl RecordKey {
             RecordKey::Weight(role) => encode_strings(WEIGHT, &[role]),
             RecordKey::Quota(role) => encode_strings(QUOTA, &[role]),
             RecordKey::Maintenance => vec![MAINTENANCE],
+            RecordKey::Directory(table, name) => encode_string_and_number(DIRECTORY, name, *table),
             RecordKey::Variable(owner, name) => encode_strings(VARIABLE, &[owner, name]),
             RecordKey::Lease(owner, id) => encode_string_and_number(LEASE, owner, *id),
             RecordKey::StateAccount(owner) => encode_strings(STATE_ACCOUNT, &[owner]),
@@ -120,7 +124,7 @@ impl RecordKey {
     /// The key is malformed, or belongs to a table that this release does not know.
     pub fn from_bytes(bytes: &[u8]) -> Result<RecordKey, KeyError> {
         let (&tag, rest) = bytes.split_first().ok_or(KeyError::Empty)?;
-        if !(CLUSTER..=STATE_WRITE).contains(&tag) {
+        if !(CLUSTER..=DIRECTORY).contains(&tag) {
             return Err(KeyError::UnknownTag { tag });
         }
         parse_key(tag, rest).ok_or(KeyError::Malformed {
@@ -172,6 +176,10 @@ fn parse_key(tag: u8, bytes: &[u8]) -> Option<RecordKey> {
         LEASE => RecordKey::Lease(reader.read_string()?.into(), reader.read_number()?),
         STATE_ACCOUNT => RecordKey::StateAccount(reader.read_string()?.into()),
         STATE_WRITE => RecordKey::StateWrite(reader.read_string()?.into(), reader.read_number()?),
+        DIRECTORY => {
+            let name = reader.read_string()?.into();
+            RecordKey::Directory(reader.read_number()?, name)
+        }
         _ => return None,
     };
     reader.0.is_empty().then_some(key)

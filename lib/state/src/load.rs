@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
-use tepui_model::{log, records::Malformed, wire::quota::QuotaConfig};
+use tepui_model::{records::Malformed, wire::quota::QuotaConfig};
+use tepui_protocol::log;
 
 use crate::{
     agent::AgentRecord,
     command::CommandRecord,
+    directory,
     dirty_tracking::SharedRecord,
     key::{KeyError, RecordKey},
     state::ClusterState,
@@ -234,6 +236,13 @@ impl ClusterState {
                 self.put_maintenance(decode(&key, bytes)?);
                 RecordKey::Maintenance
             }
+            RecordKey::Directory(..) => {
+                let record: Arc<log::DirectoryRecord> = decode(&key, bytes)?;
+                let actual_key =
+                    directory::record_key(directory::key_of(record.table(), &record.name));
+                self.put_directory_record(record);
+                actual_key
+            }
             RecordKey::Variable(..) => {
                 let record: Arc<log::Variable> = decode(&key, bytes)?;
                 let actual_key = RecordKey::Variable(
@@ -304,6 +313,13 @@ impl ClusterState {
         keys.extend(self.quotas.keys().cloned().map(RecordKey::Quota));
         keys.extend(self.maintenance.as_ref().map(|_| RecordKey::Maintenance));
         keys.extend(self.state_service.keys());
+        keys.extend(
+            self.directory
+                .slots
+                .keys()
+                .cloned()
+                .map(directory::record_key),
+        );
         keys.sort();
         keys
     }

@@ -1,5 +1,4 @@
-//! The variables that masters keep for themselves. They need no change to the log's messages, which
-//! are part of the public Rust API.
+//! The variables that masters keep for themselves.
 
 use prost::Message;
 
@@ -9,11 +8,16 @@ pub const OWNER: &str = "tepui:masters";
 /// The variable with the settings of `tepui preemption`, in JSON.
 pub const PREEMPTION: &str = "preemption";
 
-/// The variable with the teams, users and tokens, in JSON.
+/// The variable with the teams, users, tokens and hosts in JSON, below
+/// [`DIRECTORY_RECORDS_VERSION`](crate::DIRECTORY_RECORDS_VERSION).
 pub const TEAMS: &str = "teams";
 
-/// The variable with the virtual networks and their hosts, in JSON.
+/// The variable with the virtual networks and their hosts in JSON, below the same version.
 pub const NETWORKS: &str = "networks";
+
+/// The variable with the latest event of a volume, below the same version: the agent's ID, a line
+/// break and JSON.
+pub const VOLUME_EVENT: &str = "tepui/volume-event";
 
 /// The prefix of the variables that hold a [`Victim`].
 pub const VICTIMS: &str = "victims/";

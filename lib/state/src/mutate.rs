@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use tepui_model::{
     id::{AgentId, ExecutorId, FrameworkId},
-    log,
     wire::quota::QuotaConfig,
 };
+use tepui_protocol::log;
 
 use crate::{
     agent::AgentRecord,

@@ -4,14 +4,15 @@ use std::{ops::Bound, sync::Arc};
 
 use tepui_model::{
     id::{AgentId, ExecutorId, FrameworkId, TaskId},
-    log,
     time::ClusterTime,
     wire::quota::QuotaConfig,
 };
+use tepui_protocol::log;
 
 use crate::{
     agent::AgentRecord,
     command::CommandRecord,
+    directory::DirectoryRecords,
     dirty_tracking::{AnyRecord, AnyRecordSlot, ChangeTracker, RecordSlot, record_hash},
     key::RecordKey,
     table::{Iter, Set, Table},
@@ -26,6 +27,9 @@ pub const VERSION: u64 = 5;
 /// The first cluster version in which all masters keep the settings of the cluster's hosts and the
 /// clients of its identity provider. An older master would drop them when it rewrites their variable.
 pub const CLUSTER_SETTINGS_VERSION: u64 = 5;
+/// The first cluster version with a record for each team, user, token, host and network, and with an
+/// operation for the events of volumes.
+pub const DIRECTORY_RECORDS_VERSION: u64 = 5;
 /// The first cluster version in which all masters read [`crate::master_variables`].
 pub const MASTER_VARIABLES_VERSION: u64 = 4;
 /// The first cluster version in which all masters understand [`crate::GRACEFUL_DRAIN`].
@@ -67,6 +71,7 @@ pub struct ClusterState {
     pub(crate) weights: Table<Arc<str>, RecordSlot<log::Weight>>,
     pub(crate) quotas: Table<Arc<str>, RecordSlot<QuotaConfig>>,
     pub(crate) maintenance: Option<RecordSlot<log::SetMaintenance>>,
+    pub(crate) directory: DirectoryRecords,
     pub(crate) state_service: StateServiceTables,
     pub(crate) indexes: ClusterIndexes,
     pub(crate) tracker: ChangeTracker,
@@ -125,6 +130,7 @@ impl ClusterState {
             weights: Table::new(),
             quotas: Table::new(),
             maintenance: None,
+            directory: DirectoryRecords::default(),
             state_service: StateServiceTables::default(),
             indexes: ClusterIndexes::default(),
             tracker,
@@ -498,6 +504,9 @@ impl ClusterState {
             RecordKey::Weight(role) => erase(self.weights.get(role)),
             RecordKey::Quota(role) => erase(self.quotas.get(role)),
             RecordKey::Maintenance => erase(self.maintenance.as_ref()),
+            RecordKey::Directory(table, name) => {
+                erase(self.directory.slots.get(&(*table, name.clone())))
+            }
             RecordKey::Variable(owner, name) => {
                 erase(self.state_service.variables.get(owner)?.get(name))
             }
@@ -536,6 +545,9 @@ impl ClusterState {
             RecordKey::Weight(role) => erase(self.weights.get_mut(role)),
             RecordKey::Quota(role) => erase(self.quotas.get_mut(role)),
             RecordKey::Maintenance => erase(self.maintenance.as_mut()),
+            RecordKey::Directory(table, name) => {
+                erase(self.directory.slots.get_mut(&(*table, name.clone())))
+            }
             RecordKey::Variable(owner, name) => {
                 erase(self.state_service.variables.get_mut(owner)?.get_mut(name))
             }

@@ -13,11 +13,11 @@ use std::{fmt, sync::Arc};
 use prost::Message;
 use tepui_model::{
     id::{AgentId, FrameworkId, TaskId},
-    log,
     records::Malformed,
     resources::Resources,
     wire,
 };
+use tepui_protocol::log;
 
 use crate::{
     dirty_tracking::AnyRecord,

@@ -4,7 +4,7 @@
 use std::{ops::Bound, sync::Arc};
 
 use bytes::Bytes;
-use tepui_model::log;
+use tepui_protocol::log;
 
 use crate::{
     dirty_tracking::{ChangeTracker, RecordSlot},

@@ -1,11 +1,8 @@
 //! A leader writes no field or operation that is newer than the cluster version.
 
 use prost::Message;
-use tepui_model::{
-    log::{self, command::Kind as CommandKind, operation::Kind},
-    probes::ProbeStatus,
-    wire,
-};
+use tepui_model::{probes::ProbeStatus, wire};
+use tepui_protocol::log::{self, command::Kind as CommandKind, operation::Kind};
 use tepui_state::{ApplyError, ClusterState};
 
 fn operation(kind: Kind) -> log::Operation {

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use proptest::{collection::vec, option, prelude::*};
 use prost::Message;
+use tepui_protocol::log::{self, operation::Kind};
 use tepui_state::{
     AgentRecord, ApplyError, ClusterState, EncodedEntry, RecordKey, TaskRecord,
     model::{
-        log::{self, operation::Kind},
         probes::ProbeStatus,
         wire::{self, TaskState},
     },

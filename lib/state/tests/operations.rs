@@ -1,13 +1,11 @@
 //! Tests of the client-visible effects of individual operations.
 
 use bytes::Bytes;
+use tepui_protocol::log::{self, operation::Kind};
 use tepui_state::{
     ApplyError, ClusterState, LoadError, MAX_COMPLETED_FRAMEWORKS, MAX_COMPLETED_TASK_BYTES,
     MAX_COMPLETED_TASKS, MAX_UNREACHABLE_TASKS, SYNTHETIC_VERSION, decode_entry,
-    model::{
-        log::{self, operation::Kind},
-        wire::{TaskState, task_status::Reason},
-    },
+    model::wire::{TaskState, task_status::Reason},
 };
 
 fn apply(state: &mut ClusterState, kind: Kind) {

@@ -5,11 +5,11 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use tepui_protocol::log::{self, operation::Kind};
 use tepui_state::{
     ClusterState,
     model::{
         hash,
-        log::{self, operation::Kind},
         time::ClusterTime,
         wire::{self, quota::QuotaConfig},
     },

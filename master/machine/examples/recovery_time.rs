@@ -8,12 +8,12 @@ use prost::Message;
 use tepui_master_machine::{
     Machine, MachineConfig,
     model::{
-        log::{self, operation::Kind},
         time::{Instant, WallTime},
         wire,
     },
 };
 use tepui_model::Resources;
+use tepui_protocol::log::{self, operation::Kind};
 use tepui_state::ClusterState;
 
 /// CPU time of this process in nanoseconds, which excludes other load on the host.

@@ -14,9 +14,9 @@ use bytes::Bytes;
 use tepui_auth::acls::Authorizer;
 use tepui_model::call::{Call, Subscribe};
 use tepui_model::id::{AgentId, FrameworkId, Principal, TaskId};
-use tepui_model::link;
 use tepui_model::role::Role;
 use tepui_model::wire;
+use tepui_protocol::link;
 
 use crate::config::PreemptionOverrides;
 

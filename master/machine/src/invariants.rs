@@ -1,8 +1,8 @@
 //! Invariant checks for the state machine's tables.
 
 use tepui_model::id::AgentId;
-use tepui_model::log;
 use tepui_model::resources::Resources;
+use tepui_protocol::log;
 
 use crate::machine::Machine;
 
@@ -123,8 +123,8 @@ mod tests {
     use super::*;
     use crate::config::MachineConfig;
     use std::panic::{AssertUnwindSafe, catch_unwind};
-    use tepui_model::log::operation::Kind;
     use tepui_model::time::{Instant, WallTime};
+    use tepui_protocol::log::operation::Kind;
     use tepui_state::ClusterState;
 
     /// Returns a state machine recovered from a state that has these agents, with 2 CPUs each.

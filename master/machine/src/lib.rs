@@ -55,10 +55,9 @@ pub mod teams;
 mod tick;
 mod timers;
 
-pub use agents::conditions::{AgentCondition, AgentConditions, is_condition_report};
+pub use agents::conditions::{AgentCondition, AgentConditions};
 pub use agents::removal_limits::AgentRemovalStatus;
 pub use agents::silence::AgentHealthSummary;
-pub use agents::volume_events::VOLUME_EVENT;
 pub use config::MachineConfig;
 pub use machine::Machine;
 pub use offers::claim_reports::{ClaimKind, ClaimReport};

@@ -10,12 +10,13 @@ use tepui_model::agent::Host;
 use tepui_model::event::Event;
 use tepui_model::framework::FrameworkInfo;
 use tepui_model::id::{AgentId, FrameworkId, Principal};
-use tepui_model::link::master_message::Kind as ToAgent;
-use tepui_model::log::operation::Kind;
 use tepui_model::resources::Resources;
 use tepui_model::role::Role;
 use tepui_model::time::{ClusterTime, Instant, WallTime};
-use tepui_model::{link, log, wire};
+use tepui_model::wire;
+use tepui_protocol::link::master_message::Kind as ToAgent;
+use tepui_protocol::log::operation::Kind;
+use tepui_protocol::{link, log};
 use tepui_state::{ClusterState, TaskRecord, is_being_removed};
 
 use crate::accounting::Accounting;

@@ -2,9 +2,9 @@
 //! responds once the change is durable. Rejections use the same status codes as Mesos.
 
 use tepui_model::id::AgentId;
-use tepui_model::log;
-use tepui_model::log::operation::Kind;
 use tepui_model::wire::DrainState;
+use tepui_protocol::log;
+use tepui_protocol::log::operation::Kind;
 use tepui_state::AgentRecord;
 
 use crate::agents::unreachable::AgentRemovalReason;
@@ -201,6 +201,8 @@ impl Machine {
                 version,
                 wall_time: self.wall.as_secs(),
             }));
+            self.migrate_directory();
+            self.migrate_networks();
         }
         Ok(())
     }

@@ -7,7 +7,8 @@ use tepui_model::event::Event;
 use tepui_model::id::{AgentId, FrameworkId, OfferId, Principal};
 use tepui_model::offer::{FrameworkFormat, Offer};
 use tepui_model::resources::Resources;
-use tepui_model::{link, log, operator, wire};
+use tepui_model::{operator, wire};
+use tepui_protocol::{link, log};
 
 use crate::frameworks::framework_metrics::FrameworkMetrics;
 

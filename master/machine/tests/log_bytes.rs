@@ -12,10 +12,11 @@ use tepui_master_machine::input::{
 use tepui_master_machine::output::{MasterOutput, ViewChange};
 use tepui_master_machine::{Machine, MachineConfig};
 use tepui_model::call::Call;
-use tepui_model::link::agent_message::Kind;
 use tepui_model::resources::Resources;
 use tepui_model::time::{Instant, WallTime};
-use tepui_model::{link, log, wire};
+use tepui_model::wire;
+use tepui_protocol::link::agent_message::Kind;
+use tepui_protocol::{link, log};
 use tepui_state::ClusterState;
 
 const FRAMEWORK: ConnectionId = ConnectionId(1);

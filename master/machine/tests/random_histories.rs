@@ -12,10 +12,10 @@ use tepui_allocator::random::SplitMix64;
 use tepui_master_machine::input::ConnectionId;
 use tepui_master_machine::output::{Destination, MasterOutput, MessageBody};
 use tepui_model::event::Event;
-use tepui_model::link::master_message::Kind as ToAgent;
-use tepui_model::log;
-use tepui_model::log::operation::Kind;
 use tepui_model::resources::{Resources, Scalar};
+use tepui_protocol::link::master_message::Kind as ToAgent;
+use tepui_protocol::log;
+use tepui_protocol::log::operation::Kind;
 
 const HISTORIES: u64 = 60;
 const STEPS: usize = 200;

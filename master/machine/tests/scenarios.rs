@@ -5,7 +5,7 @@
 use std::fmt::Write as _;
 use std::{env, fs, path::Path};
 use tepui_model::id::AgentId;
-use tepui_model::log::operation::Kind;
+use tepui_protocol::log::operation::Kind;
 
 use crate::support::command::{self, CommandArgs};
 use crate::support::{MasterHarness, trace};

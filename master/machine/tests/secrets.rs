@@ -9,10 +9,10 @@ use tepui_master_machine::input::{
 };
 use tepui_model::call::Call;
 use tepui_model::executor::ExecutorInfo;
-use tepui_model::log::{self, command::Kind as CommandKind, operation::Kind};
 use tepui_model::operation::OperationKind;
 use tepui_model::task::TaskInfo;
 use tepui_model::wire::{self, environment::variable, secret, volume};
+use tepui_protocol::log::{self, command::Kind as CommandKind, operation::Kind};
 
 const TASK: &str = "cpus:0.1;mem:32";
 

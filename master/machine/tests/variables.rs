@@ -231,7 +231,7 @@ fn apply_watch_events(watches: &mut BTreeMap<u64, ModelWatch>, output: &MasterOu
     }
 }
 
-fn to_model_entry(it: &Arc<tepui_model::log::Variable>) -> (String, ModelVariable) {
+fn to_model_entry(it: &Arc<tepui_protocol::log::Variable>) -> (String, ModelVariable) {
     let variable = ModelVariable {
         version: it.version,
         value: it.value.clone(),

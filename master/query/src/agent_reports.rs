@@ -11,10 +11,8 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 use tepui_master_machine::{input::ConnectionId, model::AgentId};
-use tepui_service::{
-    proto::tepui::agent::v1::{Measured, Usage},
-    volume_reports::VolumeReport,
-};
+use tepui_protocol::link::{Measured, Usage};
+use tepui_protocol::volumes::VolumeReport;
 
 /// Maximum number of containers stored per agent; more than any agent runs in practice.
 const MAX_CONTAINERS: usize = 10_000;
@@ -186,12 +184,11 @@ impl AgentReports {
         self.version.fetch_add(1, Ordering::Release);
     }
 
-    /// Stores a report of volumes, unless it is invalid or `link` is no longer the agent's.
-    pub fn record_volumes(&self, agent: &AgentId, link: ConnectionId, json: &[u8]) {
-        let json = Some(json).filter(|it| it.len() <= MAX_VOLUME_REPORT_BYTES);
-        let Some(Ok(volumes)) = json.map(serde_json::from_slice) else {
+    /// Stores a report of volumes, unless it is too large or `link` is no longer the agent's.
+    pub fn record_volumes(&self, agent: &AgentId, link: ConnectionId, volumes: VolumeReport) {
+        if prost::Message::encoded_len(&volumes) > MAX_VOLUME_REPORT_BYTES {
             return;
-        };
+        }
         let mut agents = self.lock();
         let current = agents.get_mut(agent).filter(|it| it.link == link);
         let old = current.and_then(|it| it.volumes.replace(Arc::new(volumes)));
@@ -228,7 +225,7 @@ impl AgentReports {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tepui_service::proto::tepui::agent::v1::ContainerUsage;
+    use tepui_protocol::link::ContainerUsage;
 
     fn of_release(release: &str) -> AgentMetadata {
         AgentMetadata {

@@ -5,8 +5,9 @@ use crate::view::authorization::Approver;
 use serde_json::{Value, json};
 use tepui_master_machine::{
     auth::acls::{Action, Authorizer},
-    model::{Principal, log},
+    model::Principal,
 };
+use tepui_protocol::log;
 use tepui_state::ClusterState;
 
 const LEADER_VARIABLE: &str = "tepui/autoscaler/leader";

@@ -2,9 +2,10 @@
 
 use prost::Message;
 use tepui_master_machine::model::{
-    Role, log,
+    Role,
     wire::{self, framework_info::capability},
 };
+use tepui_protocol::log;
 use tepui_service::proto::wire::fields;
 use tepui_state::AgentRecord;
 

@@ -9,8 +9,9 @@ use crate::{
 use serde::Serialize;
 use std::collections::BTreeSet;
 use tepui_marathon_records::id::{instance_index, parse_instance_id, service_id};
-use tepui_master_machine::model::{AgentId, FrameworkId, log};
-use tepui_service::volume_reports::{ReleasedVolume, VolumeInfo, VolumeReport};
+use tepui_master_machine::model::{AgentId, FrameworkId};
+use tepui_protocol::log;
+use tepui_protocol::volumes::{ReleasedVolume, VolumeInfo, VolumeReport};
 use tepui_state::{AgentRecord, is_terminal};
 
 /// A row of `GET /tepui/v1/volumes`.

@@ -10,6 +10,7 @@ use http::{HeaderMap, StatusCode, header};
 use prost::Message;
 use std::{sync::Arc, time::Duration};
 use tepui_master_machine::model::{AgentId, Principal, wire::agent::Call};
+use tepui_protocol::link::{Fetch, Header};
 use tepui_service::{
     http::{
         api_error::ApiError,
@@ -17,11 +18,7 @@ use tepui_service::{
         respond,
         routing::RoutedRequest,
     },
-    proto::{
-        media::ContentType,
-        recordio,
-        tepui::agent::v1::{Fetch, Header},
-    },
+    proto::{media::ContentType, recordio},
     security::{access::ClientIdentity, accounts, audit::PendingAuditRecord},
 };
 use tokio::time::timeout;
@@ -54,7 +51,7 @@ impl AgentCaller<'_> {
         });
         let query = query.map(|it| format!("?{it}")).unwrap_or_default();
         let fetch = Fetch {
-            path: format!("{}/api/v1{query}", tepui_service::links::POST_PREFIX),
+            path: format!("/api/v1{query}"),
             principal: self
                 .principal
                 .as_ref()

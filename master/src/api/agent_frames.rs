@@ -2,12 +2,10 @@
 //! [chunks](tepui_service::links::chunking).
 
 use std::time::Duration;
+use tepui_protocol::link::{AgentMessage, Piece, agent_message::Kind};
 use tepui_service::{
     links::{chunking::ChunkAssembler, grpc_framing::MessageReader},
-    proto::{
-        codec,
-        tepui::agent::v1::{AgentMessage, Piece, agent_message::Kind},
-    },
+    proto::codec,
 };
 use tokio::{sync::Semaphore, time::timeout};
 
@@ -64,7 +62,7 @@ impl MessageReassembler {
 /// of an error.
 async fn read_frame(frames: &mut MessageReader) -> Result<Option<Box<AgentMessage>>, String> {
     let result = frames
-        .next_non_empty(|it| codec::decode(it).map(Box::new))
+        .next_non_empty(|frame| codec::decode_in(tepui_protocol::registry(), frame).map(Box::new))
         .await;
     let result = result.map_err(|error| error.to_string())?;
     result.transpose().map_err(|it| it.message().to_owned())

@@ -13,13 +13,14 @@
 
 use crate::{
     api::{
+        agent_directories::AgentDirectories,
         agent_frames::MessageReassembler,
         agent_monitor::LinkActivity,
         context::AppContext,
         grpc::{EventStream, MAX_MESSAGE_BYTES, authenticate},
+        legacy_link,
     },
     flow_control::input_queue::{ConnectionClass, InputSender},
-    shell::relay::send_directory,
     shell::{
         AbortOnDrop,
         dispatcher::{Dispatcher, StreamReceiver},
@@ -35,30 +36,26 @@ use std::{
     convert::Infallible,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     task::{Context, Poll},
     time::Duration,
 };
 use tepui_master_machine::{
     input::{ConnectionId, MasterInput},
-    is_condition_report,
-    model::{AgentId, Principal, link, link::master_message::Kind},
+    model::{AgentId, Principal},
     output::MessageBody,
 };
 use tepui_master_query::agent_reports::{AgentMetadata, AgentReports};
+use tepui_protocol::link::{self, master_message::Kind};
+use tepui_protocol::link::{AnswerPart, Answered, Leader, MasterMessage, Usage, agent_message};
+use tepui_protocol::{LINK_VERSION, LINK_VERSION_METADATA, volumes::VolumeReport};
 use tepui_service::{
     auth::Realm,
-    auth::teams::Recipient,
-    links,
-    links::grpc_framing,
+    links::{self, grpc_framing},
     observability::log_throttle::LogThrottle,
-    proto::{
-        codec::SmallBuffers,
-        tepui::agent::v1::{AnswerPart, Answered, Leader, MasterMessage, Usage, agent_message},
-    },
-    security::teams::{COPY_VERSION_METADATA, Revocation},
-    volume_reports::REPORT_ADDRESS,
+    proto::codec::SmallBuffers,
+    security::teams::Revocation,
 };
 use tokio::{
     sync::{Notify, OwnedSemaphorePermit, Semaphore, watch},
@@ -230,6 +227,9 @@ struct AgentSession {
     relay: Arc<AgentRelay>,
     usages: Arc<AgentReports>,
     metadata: AgentMetadata,
+    directories: Arc<AgentDirectories>,
+    /// The hash of the agent's copy of the directory when the session began.
+    directory_hash: AtomicU64,
     /// Set once the agent has registered.
     agent_id: OnceLock<AgentId>,
     activity: Arc<LinkActivity>,
@@ -239,18 +239,28 @@ struct AgentSession {
 
 impl AgentSession {
     /// Records the agent's ID, so that client requests can be relayed to the agent.
-    fn on_registered(&self, app: &AppContext, id: &str) {
+    fn on_registered(&self, app: &AppContext, id: &str, is_older: bool) {
         let id = self.agent_id.get_or_init(|| id.into());
         (app.agent_monitor).on_agent_connected(id, self.connection, self.activity.clone());
         self.relay.on_agent_connected(id, self.connection);
         self.usages
             .on_agent_connected(id, self.connection, self.metadata.clone());
+        let held_hash = self.directory_hash.load(Ordering::Relaxed);
+        self.directories
+            .add(app, self.connection, is_older, held_hash);
     }
 
     /// Stores a resource usage report for API clients. The state machine does not receive it.
     fn record_usage(&self, usage: Usage) {
         if let Some(id) = self.agent_id.get() {
             self.usages.record_usage(id, self.connection, usage);
+        }
+    }
+
+    /// Does the same for a report on volumes.
+    fn record_volumes(&self, report: VolumeReport) {
+        if let Some(id) = self.agent_id.get() {
+            self.usages.record_volumes(id, self.connection, report);
         }
     }
 }
@@ -260,6 +270,7 @@ impl Drop for AgentSession {
         if let Some(id) = self.agent_id.get() {
             self.relay.on_agent_disconnected(id, self.connection);
             self.usages.on_agent_disconnected(id, self.connection);
+            self.directories.remove(self.connection);
         }
         self.destinations.remove_stream(self.connection);
         self.producer.send_last(MasterInput::AgentDisconnected {
@@ -316,8 +327,8 @@ impl AgentLinkService {
             release: release.map(Arc::from),
             is_open: request.metadata().contains_key(OPEN_METADATA),
         };
-        let directory_version = request.metadata().get(COPY_VERSION_METADATA);
-        let directory_version = directory_version.and_then(|it| it.to_str().ok()?.parse().ok());
+        let is_older = !request.metadata().contains_key(LINK_VERSION_METADATA);
+        let legacy_hash = is_older.then(|| legacy_link::directory_hash(request.metadata()));
         let accounts = &app.settings.authenticator;
         let revocation = Revocation::new(accounts, principal.clone(), Realm::Agents);
         let shared = Arc::<SharedLinkState>::default();
@@ -326,13 +337,14 @@ impl AgentLinkService {
             grpc_framing::MessageReader::new(Body::new(request.into_inner()), MAX_MESSAGE_BYTES);
         let pacer = self.pacer.clone();
         let reader = tokio::spawn(async move {
-            read_agent_messages(frames, principal, &pacer, &reader_guard).await
+            read_agent_messages(frames, principal, is_older, &pacer, &reader_guard).await
         });
         let writer = LinkWriter {
             app: app.clone(),
             pacer: self.pacer.clone(),
             metadata,
-            directory_version: Some(directory_version.unwrap_or(0)),
+            is_older,
+            initial_directory_hash: legacy_hash.unwrap_or(0),
             had_session: false,
             leadership: app.leadership.clone(),
             term_fence: app.shared.subscribe_fence(),
@@ -452,6 +464,7 @@ impl Drop for ReaderClosedGuard {
 async fn read_agent_messages(
     mut frames: grpc_framing::MessageReader,
     principal: Option<Principal>,
+    is_older: bool,
     pacer: &LinkPacer,
     ReaderClosedGuard(shared): &ReaderClosedGuard,
 ) {
@@ -464,28 +477,34 @@ async fn read_agent_messages(
                 return;
             }
         };
-        if let Some(agent_message::Kind::Usage(usage)) = &mut message.kind {
-            if let Some(session) = shared.session() {
-                session.record_usage(std::mem::take(usage));
-            }
-            continue;
-        }
-        if let Some(agent_message::Kind::ExecutorMessage(report)) = &message.kind
-            && report.framework_id == REPORT_ADDRESS
-        {
-            if let Some(session) = shared.session()
-                && let Some(id) = session.agent_id.get()
-            {
-                (session.usages).record_volumes(id, session.connection, &report.data);
-            }
-            continue;
+        if is_older {
+            legacy_link::upgrade(&mut message);
         }
         // Without a session the message is dropped: it belongs to an earlier term or was sent too
         // early. An agent identifies itself once it is invited, and a follower keeps no agent
         // messages.
         if let Some(session) = shared.session() {
-            // Like usage, conditions are reported even if the agent's state machine hangs.
-            let is_report = matches!(&message.kind, Some(agent_message::Kind::ExecutorMessage(it)) if is_condition_report(it));
+            match &mut message.kind {
+                Some(agent_message::Kind::Usage(usage)) => {
+                    session.record_usage(std::mem::take(usage));
+                    continue;
+                }
+                Some(agent_message::Kind::VolumeReport(report)) => {
+                    session.record_volumes(std::mem::take(report));
+                    continue;
+                }
+                Some(agent_message::Kind::HeldCopies(held)) => {
+                    session
+                        .directory_hash
+                        .store(held.directory_hash, Ordering::Relaxed);
+                }
+                _ => {}
+            }
+            // Like usage, these are reported even if the agent's state machine hangs.
+            let is_report = matches!(
+                message.kind,
+                Some(agent_message::Kind::Conditions(_) | agent_message::Kind::HeldCopies(_))
+            );
             if !is_report {
                 session.activity.record_heard();
             }
@@ -511,9 +530,10 @@ struct LinkWriter {
     app: Arc<AppContext>,
     pacer: Arc<LinkPacer>,
     metadata: AgentMetadata,
-    /// The version of the agent's copy of the directory when it opened the link, until it has
-    /// registered.
-    directory_version: Option<u64>,
+    /// Whether the agent has link version 0.
+    is_older: bool,
+    /// What a session assumes of the agent's directory until `HeldCopies` arrives.
+    initial_directory_hash: u64,
     /// Whether the agent may believe that it still has a session. If so, it is told immediately
     /// that this master is not the leader.
     had_session: bool,
@@ -557,7 +577,12 @@ impl LinkWriter {
                 self.next_idle_message().await
             };
             match message {
-                Some(Some(message)) => grpc_framing::append_message(&*message, &mut batch),
+                Some(Some(mut message)) => {
+                    if self.is_older {
+                        legacy_link::downgrade(&mut message);
+                    }
+                    grpc_framing::append_message(&*message, &mut batch);
+                }
                 Some(None) => {}
                 None => self.is_closed = true,
             }
@@ -617,14 +642,7 @@ impl LinkWriter {
                 if let (Some(Kind::Registered(it)), Some(session)) =
                     (&message.kind, self.shared.session())
                 {
-                    session.on_registered(&self.app, &it.agent_id);
-                    let directory = self.app.settings.authorizer.current().directory().clone();
-                    let held = self.directory_version.take().unwrap_or(0);
-                    // `--operators` can change without a new version.
-                    if held != directory.version || directory.enforced {
-                        let copy = directory.copy_for(Recipient::Agent);
-                        send_directory(&self.app.dispatcher, session.connection, copy);
-                    }
+                    session.on_registered(&self.app, &it.agent_id, self.is_older);
                 }
                 // The monitor's pings have no fence.
                 if message.fence.is_some()
@@ -671,7 +689,7 @@ impl LinkWriter {
             fence: None,
             kind: Some(Kind::Refused(link::Refused {
                 message,
-                shutdown: false,
+                ..link::Refused::default()
             })),
         }))
     }
@@ -713,6 +731,7 @@ impl LinkWriter {
             here: false,
             masters: leadership.masters.clone(),
             own: self.app.settings.client_address(),
+            link_version: LINK_VERSION,
         }
     }
 
@@ -743,6 +762,8 @@ impl LinkWriter {
             relay: self.app.agent_relay.clone(),
             usages: self.app.tables_cache.usages.clone(),
             metadata: self.metadata.clone(),
+            directories: self.app.agent_directories.clone(),
+            directory_hash: self.initial_directory_hash.into(),
             agent_id: OnceLock::new(),
             activity: Arc::default(),
             is_pong_awaited: AtomicBool::new(false),
@@ -762,6 +783,7 @@ impl LinkWriter {
             here: true,
             masters: self.leadership.borrow().masters.clone(),
             own: own_address,
+            link_version: LINK_VERSION,
         };
         self.announced_leader = Some(leader.clone());
         Some(Box::new(MasterMessage {

@@ -24,10 +24,11 @@ use tepui_endpoints::{
 };
 use tepui_master_machine::{
     input::{ConnectionId, MasterInput},
-    model::{AgentId, link, log},
+    model::AgentId,
     output::{Destination, MessageBody, OutboxMessage, SendCondition},
 };
 use tepui_master_query::view::View;
+use tepui_protocol::{link, log};
 use tokio::{
     net::TcpStream,
     sync::{Semaphore, watch},

@@ -14,6 +14,7 @@ use tepui_master_query::view::{
     View,
     authorization::{has_executor_info, user_of_command, user_of_framework, user_of_task},
 };
+use tepui_protocol::link::{AnswerHead, Fetch, Header};
 use tepui_service::{
     auth::{
         Realm,
@@ -27,7 +28,6 @@ use tepui_service::{
         respond,
         routing::{RoutedRequest, query_param},
     },
-    proto::tepui::agent::v1::{AnswerHead, Fetch, Header},
     security::{
         access::{ClientIdentity, authorize, authorize_all, deny},
         accounts, csrf,

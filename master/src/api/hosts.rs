@@ -15,7 +15,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tepui_master_machine::model::log::AgentState;
+use tepui_protocol::log::AgentState;
 use tepui_service::{
     auth::{
         hosts::{

@@ -17,6 +17,7 @@ use std::{
     time::{Duration, Instant},
 };
 use tepui_master_machine::input::OperatorRequest;
+use tepui_protocol::peer::{Invitation, Member, peer_client::PeerClient};
 use tepui_replication::{MemberChange, NodeId, RaftRole, ReplicaStatus};
 use tepui_service::{
     http::{
@@ -25,7 +26,6 @@ use tepui_service::{
         respond::{self, ResponseOptions},
         routing::RoutedRequest,
     },
-    proto::tepui::raft::v1::{Invitation, Member, peer_client::PeerClient},
     security::{access::ClientIdentity, audit::record},
 };
 

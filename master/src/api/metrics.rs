@@ -19,7 +19,6 @@ use tepui_master_machine::{
     model::{
         Quantities, Role,
         id::FrameworkId,
-        log,
         wire::{
             self, OperationState, TaskState,
             offer::operation,
@@ -35,6 +34,7 @@ use tepui_master_query::{
         totals::{self, RoleTotals},
     },
 };
+use tepui_protocol::log;
 use tepui_service::{
     http::common_endpoints::run_blocking,
     observability::{metrics::escape, system},

@@ -4,6 +4,7 @@
 mod accounting;
 mod agent_call_acls;
 mod agent_calls;
+pub(crate) mod agent_directories;
 mod agent_frames;
 mod agent_links;
 pub(crate) mod agent_monitor;
@@ -27,6 +28,7 @@ pub(crate) mod grpc;
 mod host_reports;
 mod host_servers;
 pub(crate) mod hosts;
+mod legacy_link;
 mod listing;
 pub(crate) mod members;
 mod metrics;

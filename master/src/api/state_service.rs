@@ -28,10 +28,11 @@ use tepui_master_machine::{
         ConnectionId, IdempotencyKey, MasterInput, StateInput, StateRequest, VariableWrite,
         VersionCondition,
     },
-    model::{Principal, log},
+    model::Principal,
     output::{StateEvent, StateRejection, StateResponse},
     state_service::variables::MAX_PAGE_SIZE,
 };
+use tepui_protocol::log;
 use tepui_service::{
     auth::{Realm, acls::Action},
     proto::tepui::state::v1::{self as wire, state_server::State},

@@ -5,7 +5,7 @@
 //! stops reading is dropped.
 
 use std::{iter::Peekable, sync::Arc, time::Duration, vec};
-use tepui_master_machine::model::log;
+use tepui_protocol::log;
 use tepui_service::proto::tepui::state::v1::SnapshotPart;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 

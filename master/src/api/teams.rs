@@ -316,22 +316,3 @@ pub(super) async fn handle_copy(
         ResponseOptions::from_request(&parts).json(directory.copy_for(Recipient::Scheduler))
     })
 }
-
-/// Sends each new version of the directory to the connected agents, until shutdown.
-pub(crate) async fn send_copies_to_agents(app: Arc<AppContext>) {
-    let mut rules = app.settings.authorizer.clone();
-    let mut sent = rules.current().directory().version;
-    loop {
-        let directory = tokio::select! {
-            rules = rules.changed() => rules.directory().clone(),
-            () = app.stop.stopped() => return,
-        };
-        if std::mem::replace(&mut sent, directory.version) != directory.version {
-            let copy = directory.copy_for(Recipient::Agent);
-            for link in app.agent_relay.links() {
-                crate::shell::relay::send_directory(&app.dispatcher, link, copy.clone());
-                tokio::task::yield_now().await;
-            }
-        }
-    }
-}

@@ -10,6 +10,7 @@ use std::{sync::Arc, time::Duration};
 use tepui_master_query::listing::{
     AgentSamples, ClusterTimeSeries, MeasuredTask, collect_sample, render_usage,
 };
+use tepui_protocol::link::Fetch;
 use tepui_service::{
     auth::Principal,
     http::{
@@ -20,7 +21,6 @@ use tepui_service::{
         routing::{RoutedRequest, query_param},
     },
     observability::system,
-    proto::tepui::agent::v1::Fetch,
     security::accounts,
 };
 

@@ -10,6 +10,8 @@ use serde_json::json;
 use std::{sync::Arc, time::Duration};
 use tepui_master_machine::model::AgentId;
 use tepui_master_query::volumes::{self, AgentVolumes};
+use tepui_protocol::link::Fetch;
+use tepui_protocol::volumes::PURGE_ROUTE;
 use tepui_service::{
     auth::{Realm, acls::Action, teams::unix_user},
     http::{
@@ -19,14 +21,11 @@ use tepui_service::{
         respond::{self, ResponseOptions},
         routing::{RoutedRequest, query_param},
     },
-    links::POST_PREFIX,
-    proto::tepui::agent::v1::Fetch,
     security::{
         access::{Authenticator as _, ClientIdentity, authorize},
         audit::PendingAuditRecord,
     },
     tunnel::percent_encode,
-    volume_reports::PURGE_ROUTE,
 };
 
 /// Limits on an agent's response to a purge. It deletes the data afterwards.
@@ -153,7 +152,7 @@ pub(super) async fn post_to_agent(
     let _permit = app.agent_relay.session_permit()?;
     let principal = client.principal.as_ref();
     let fetch = Fetch {
-        path: format!("{POST_PREFIX}/{path}"),
+        path: format!("/{path}"),
         principal: principal.map_or(String::new(), ToString::to_string),
         ..Fetch::default()
     };

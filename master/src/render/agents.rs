@@ -1,7 +1,7 @@
 //! Renders agents for `/slaves`, `/state`, `/state-summary` and GET_AGENTS.
 
 use super::resources;
-use tepui_master_machine::model::{Resources, id::AgentId, log, resources::ResourceFormat, wire};
+use tepui_master_machine::model::{Resources, id::AgentId, resources::ResourceFormat, wire};
 use tepui_master_query::{
     json::JsonWriter,
     records,
@@ -11,6 +11,7 @@ use tepui_master_query::{
         totals,
     },
 };
+use tepui_protocol::log;
 use tepui_service::proto::json;
 use tepui_state::AgentRecord;
 

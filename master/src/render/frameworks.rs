@@ -3,13 +3,14 @@
 use super::{resources, state, tasks};
 use prost::Message;
 use tepui_master_machine::model::{
-    Resources, id::FrameworkId, log, resources::ResourceFormat, secrets, wire,
+    Resources, id::FrameworkId, resources::ResourceFormat, secrets, wire,
 };
 use tepui_master_query::{
     json::JsonWriter,
     records,
     view::{FrameworkConnection, View, authorization::AuthorizedView, totals},
 };
+use tepui_protocol::log;
 use tepui_service::proto::json;
 
 /// Renders `/frameworks`, restricted to one framework if `framework_id_filter` is set.

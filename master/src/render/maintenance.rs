@@ -4,12 +4,13 @@
 use std::collections::BTreeMap;
 use tepui_master_machine::{
     auth::acls::Action,
-    model::{id::AgentId, log, wire},
+    model::{id::AgentId, wire},
 };
 use tepui_master_query::{
     records,
     view::{InverseOfferResponse, View, authorization::AuthorizedView},
 };
+use tepui_protocol::log;
 
 /// Returns the maintenance schedule. It is empty if none is set or the client may not view it.
 pub(crate) fn get_schedule(visible: &AuthorizedView) -> wire::maintenance::Schedule {

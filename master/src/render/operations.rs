@@ -1,8 +1,9 @@
 //! Renders offer operations for the v1 API.
 
 use prost::Message;
-use tepui_master_machine::model::{log, wire};
+use tepui_master_machine::model::wire;
 use tepui_master_query::view::authorization::AuthorizedView;
+use tepui_protocol::log;
 
 /// Builds the GET_OPERATIONS response.
 pub(crate) fn get_operations(visible: &AuthorizedView) -> wire::master::response::GetOperations {

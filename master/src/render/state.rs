@@ -6,7 +6,6 @@ use tepui_master_machine::{
     auth::acls::Action,
     model::{
         id::{AgentId, FrameworkId},
-        log,
         time::WallTime,
         wire::{self, TaskState},
     },
@@ -16,6 +15,7 @@ use tepui_master_query::{
     records,
     view::{authorization::AuthorizedView, totals},
 };
+use tepui_protocol::log;
 use tepui_service::proto::json;
 use tepui_state::TaskRecord;
 

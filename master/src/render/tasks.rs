@@ -2,8 +2,9 @@
 
 use super::resources;
 use prost::Message;
-use tepui_master_machine::model::{log, secrets, wire};
+use tepui_master_machine::model::{secrets, wire};
 use tepui_master_query::{json::JsonWriter, view::authorization::AuthorizedView};
+use tepui_protocol::log;
 use tepui_service::proto::{json, wire::fields};
 use tepui_state::TaskRecord;
 

@@ -1,9 +1,9 @@
 //! Gives a master's handlers the directory of teams that is in its committed state.
 
 use crate::config::MasterSettings;
-use tepui_master_machine::teams::{read_directory, stored_directory};
+use tepui_master_machine::teams::DirectoryReader;
 use tepui_service::{
-    auth::{BasicAuthenticator, acls::Authorizer},
+    auth::{BasicAuthenticator, acls::Authorizer, teams::Directory},
     reload::Reloadable,
     security::teams,
 };
@@ -13,8 +13,8 @@ use tepui_state::ClusterState;
 pub(super) struct DirectoryFeed {
     accounts: Reloadable<BasicAuthenticator>,
     rules: Reloadable<Authorizer>,
-    /// The version of the variable that was read last. The outer `None` means that none was.
-    read: Option<Option<u64>>,
+    reader: DirectoryReader,
+    has_installed: bool,
 }
 
 impl DirectoryFeed {
@@ -22,16 +22,20 @@ impl DirectoryFeed {
         DirectoryFeed {
             accounts: settings.authenticator.clone(),
             rules: settings.authorizer.clone(),
-            read: None,
+            reader: DirectoryReader::default(),
+            has_installed: false,
         }
     }
 
     /// Installs the state's directory if it has changed.
     pub(super) fn follow(&mut self, state: &ClusterState) {
-        let version = stored_directory(state).map(|it| it.version);
-        if self.read.replace(version) != Some(version) {
-            let directory = read_directory(state, &self.rules.current());
+        if self.reader.follow(state) || !self.has_installed {
+            let directory = Directory {
+                operators: self.rules.current().named_operators(),
+                ..self.reader.directory().clone()
+            };
             teams::install(directory, &self.accounts, &self.rules);
+            self.has_installed = true;
         }
     }
 }

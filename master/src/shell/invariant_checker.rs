@@ -69,12 +69,9 @@ mod tests {
     use super::*;
     use tepui_master_machine::{
         MachineConfig,
-        model::{
-            Resources,
-            log::{self, operation::Kind},
-            time,
-        },
+        model::{Resources, time},
     };
+    use tepui_protocol::log::{self, operation::Kind};
     use tepui_state::ClusterState;
 
     /// Returns a state machine with two agents of 2 CPUs each, where a task on agent `b` uses 3.

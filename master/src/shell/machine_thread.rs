@@ -38,12 +38,13 @@ use tepui_master_machine::{
         outbox::ReadIndexRound,
     },
     model::{
-        Role, link,
+        Role,
         time::{Instant, WallTime},
         wire,
     },
     output::{AuditDenial, Destination, OutboxMessage},
 };
+use tepui_protocol::link;
 use tepui_safe_fs::ensure_private_dir;
 use tepui_service::{
     auth::acls::Authorizer,

@@ -11,7 +11,6 @@ use std::{
 use tepui_master_machine::{
     model::{
         id::{AgentId, FrameworkId, TaskId},
-        log::{self, operation::Kind},
         wire::{
             self,
             master::{Event, event},
@@ -23,6 +22,7 @@ use tepui_master_query::view::{
     View,
     authorization::{Approver, user_of_framework, user_of_task},
 };
+use tepui_protocol::log::{self, operation::Kind};
 use tepui_service::proto::{media::ContentType, recordio};
 use tepui_state::TaskRecord;
 use tokio::sync::mpsc;

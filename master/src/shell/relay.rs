@@ -14,14 +14,10 @@ use tepui_master_machine::{
     model::AgentId,
     output::{Destination, MessageBody, OutboxMessage, SendCondition},
 };
-use tepui_service::{
-    http::api_error::ApiError,
-    proto::tepui::agent::v1::{
-        AnswerHead, AnswerPart, Fetch, Header, MasterMessage, RequestPart, answer_part::Kind,
-        master_message,
-    },
-    security::teams::COPY_PATH,
+use tepui_protocol::link::{
+    AnswerHead, AnswerPart, Fetch, MasterMessage, RequestPart, answer_part::Kind, master_message,
 };
+use tepui_service::http::api_error::ApiError;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch},
     time::timeout,
@@ -71,11 +67,6 @@ impl AgentRelay {
     /// Records the link on which an agent has registered.
     pub(crate) fn on_agent_connected(&self, agent: &AgentId, connection: ConnectionId) {
         self.links.lock().insert(agent.clone(), connection);
-    }
-
-    /// Returns the links of the registered agents.
-    pub(crate) fn links(&self) -> Vec<ConnectionId> {
-        self.links.lock().values().copied().collect()
     }
 
     /// Removes a closed link, unless the agent has already reconnected on another one.
@@ -169,7 +160,14 @@ impl AgentRelay {
                 canceled,
             },
         );
-        let answer = guard.send(dispatcher, connection, fetch);
+        let answer = guard.send(
+            dispatcher,
+            connection,
+            Fetch {
+                is_post: true,
+                ..fetch
+            },
+        );
         let failure = |status, text: &str| ApiError::new(status, format!("agent {agent} {text}\n"));
         let lost = || failure(StatusCode::BAD_GATEWAY, "disconnected");
         let parts = tokio::select! {
@@ -252,30 +250,21 @@ impl AgentRelay {
     }
 }
 
-fn send_fetch(dispatcher: &Dispatcher, connection: ConnectionId, fetch: Fetch) {
+/// Sends a message that changes no replicated state, and so waits for no commit.
+pub(crate) fn send_to_agent(
+    dispatcher: &Dispatcher,
+    connection: ConnectionId,
+    kind: master_message::Kind,
+) {
     let message = MasterMessage {
         fence: None,
-        kind: Some(master_message::Kind::Fetch(fetch)),
+        kind: Some(kind),
     };
-    // The request changes no replicated state, so it is sent without waiting for a commit.
     dispatcher.deliver(vec![OutboxMessage {
         to: Destination::Agent(connection),
         message: MessageBody::ToAgent(Box::new(message)),
         condition: SendCondition::Committed,
     }]);
-}
-
-/// Sends an agent its copy of the directory of teams.
-pub(crate) fn send_directory(dispatcher: &Dispatcher, connection: ConnectionId, copy: String) {
-    let fetch = Fetch {
-        path: COPY_PATH.to_owned(),
-        headers: vec![Header {
-            name: "directory".to_owned(),
-            value: copy,
-        }],
-        ..Fetch::default()
-    };
-    send_fetch(dispatcher, connection, fetch);
 }
 
 fn not_connected(agent: &AgentId) -> ApiError {
@@ -325,7 +314,8 @@ impl PendingRequestGuard<'_> {
         let (sender, response) = oneshot::channel();
         let token = self.1.clone();
         self.0.pending.lock().insert(token.clone(), sender);
-        send_fetch(dispatcher, connection, Fetch { token, ..fetch });
+        let fetch = master_message::Kind::Fetch(Fetch { token, ..fetch });
+        send_to_agent(dispatcher, connection, fetch);
         response
     }
 }

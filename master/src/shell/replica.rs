@@ -22,17 +22,15 @@ use anyhow::{Result, ensure};
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use std::{path::Path, sync::Arc, thread::JoinHandle};
-use tepui_master_machine::{
-    leader::{committed_state::CommittedState, outbox::ReadIndexRound},
-    model::log::operation::Kind,
-};
+use tepui_master_machine::leader::{committed_state::CommittedState, outbox::ReadIndexRound};
 use tepui_master_query::history::{EventCollector, EventHistory};
+use tepui_protocol::log::operation::Kind;
+use tepui_protocol::peer::Member;
 use tepui_replication::{
     BoxError, CommittedEntry, DirtyRecords, NodeId, OutgoingMessage, PreparedState, RaftHandle,
     RaftMembership, RaftStore, Replica, ReplicaListener, ReplicaOptions, SnapshotOrigin,
     StoreIdentity,
 };
-use tepui_service::proto::tepui::raft::v1::Member;
 use tepui_state::{ClusterState, EncodedEntry};
 
 /// Minimum free disk space for starting: what opening a store writes, plus a margin.

@@ -10,9 +10,10 @@ use crate::{
 use anyhow::{Result, anyhow};
 use std::{net::IpAddr, sync::Arc, time::Duration};
 use tepui_master_machine::model::wire::MasterInfo;
+use tepui_protocol::peer::Member;
 use tepui_service::{
     http::listener::ShutdownSignal,
-    proto::{json, tepui::raft::v1::Member},
+    proto::json,
     zookeeper::{self, MasterAnnouncement, PathClaim, PathClaimedError},
 };
 use tokio::{sync::watch, time::timeout};

@@ -143,7 +143,7 @@ fn read_checked(name: &str, text: &[u8]) -> Result<Vec<u8>, Error> {
         Some(wire) => wire,
         None => decode_wire(name, text)?,
     };
-    decoded_size::check(message, &wire)?;
+    decoded_size::check(crate::descriptor::registry(), message, &wire)?;
     Ok(wire)
 }
 

@@ -6,9 +6,10 @@ use bytes::Bytes;
 use prost::Message as _;
 use tepui_agent_machine::{
     checkpoint_barrier::{self, DiskRequest},
-    model::{link, wire},
+    model::wire,
     output::VolumeCommand,
 };
+use tepui_protocol::link;
 
 impl SimAgent {
     fn append(&mut self, core: &mut SimContext, records: &[link::Record]) {

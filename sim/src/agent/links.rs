@@ -13,8 +13,9 @@ use bytes::Bytes;
 use prost::Message as _;
 use tepui_agent_machine::{
     input::{AgentInput, LinkId},
-    model::{link, link::master_message, wire},
+    model::wire,
 };
+use tepui_protocol::link::{self, master_message};
 
 impl SimAgent {
     pub(super) fn connect_to_master(&mut self, core: &mut SimContext, master: usize, attempt: u64) {

@@ -6,7 +6,8 @@ use crate::{checkers::nodes::ProtectedAgents, core::SimContext, network::SimHost
 use prost::Message as _;
 use tepui_autoscaler_machine::{Agent, AgentState, Amounts, Capacity, Observation, Quota};
 use tepui_framework_machine::constraint::AgentFields;
-use tepui_model::{AgentId, Resources, Role, Scalar, log, wire};
+use tepui_model::{AgentId, Resources, Role, Scalar, wire};
+use tepui_protocol::log;
 use tepui_state::{AgentRecord, ClusterState};
 
 impl World {

@@ -4,7 +4,7 @@
 //! a skipped command is lost for good. Only the masters and the ordered link prevent that.
 
 use std::collections::BTreeMap;
-use tepui_model::link;
+use tepui_protocol::link;
 
 /// The sequence number of the last command that each agent has checkpointed.
 #[derive(Debug, Default)]

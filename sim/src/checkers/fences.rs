@@ -1,7 +1,7 @@
 //! Fencing: an agent ignores messages from a stale leader.
 
 use std::collections::BTreeMap;
-use tepui_model::link;
+use tepui_protocol::link;
 
 /// Tracks the fence that each agent has checkpointed.
 #[derive(Debug, Default)]

@@ -34,7 +34,8 @@ use tepui_master_machine::{
     Machine,
     output::{MasterOutput, OutboxMessage},
 };
-use tepui_model::{link, wire};
+use tepui_model::wire;
+use tepui_protocol::link;
 
 /// All checkers of one run.
 #[derive(Debug)]

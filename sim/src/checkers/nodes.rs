@@ -10,7 +10,8 @@ use prost::Message as _;
 use std::collections::{BTreeMap, BTreeSet};
 use tepui_autoscaler_machine::{Action, NODE_ATTRIBUTE, Status};
 use tepui_framework_machine::constraint::AgentFields;
-use tepui_model::{log::AgentState, wire};
+use tepui_model::wire;
+use tepui_protocol::log::AgentState;
 use tepui_state::ClusterState;
 
 /// The agents whose tasks the removal of a node must not harm.

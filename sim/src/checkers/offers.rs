@@ -13,10 +13,8 @@ use tepui_master_machine::{
     input::MasterInput,
     output::{MasterOutput, MessageBody, ViewChange},
 };
-use tepui_model::{
-    AgentId, FrameworkId, OfferId, call::Call, event::Event, log::operation::Kind, offer::Offer,
-    wire,
-};
+use tepui_model::{AgentId, FrameworkId, OfferId, call::Call, event::Event, offer::Offer, wire};
+use tepui_protocol::log::operation::Kind;
 use tepui_state::ClusterState;
 
 #[derive(Debug, Clone)]
@@ -330,7 +328,7 @@ impl OfferChecker {
         &self,
         master: usize,
         output: &MasterOutput,
-        set: &tepui_model::log::SetQuotas,
+        set: &tepui_protocol::log::SetQuotas,
     ) -> Result<(), String> {
         let limited = |role: &str| {
             let mut quotas = set.quotas.iter();
@@ -350,7 +348,7 @@ impl OfferChecker {
     fn check_roles(
         &self,
         master: usize,
-        put: &tepui_model::log::PutFramework,
+        put: &tepui_protocol::log::PutFramework,
     ) -> Result<(), String> {
         let record = put.framework.clone().unwrap_or_default();
         let info = wire::FrameworkInfo::decode(record.info_payload).unwrap_or_default();
@@ -504,7 +502,7 @@ fn is_added(output: &MasterOutput, id: &OfferId) -> bool {
 }
 
 /// Returns whether an operation may change whether or how an agent is offered.
-fn affects_agents(operation: &tepui_model::log::Operation) -> bool {
+fn affects_agents(operation: &tepui_protocol::log::Operation) -> bool {
     matches!(
         operation.kind,
         Some(
@@ -572,7 +570,7 @@ fn check_offerable(state: &ClusterState, offer: &Offer) -> Result<(), String> {
             offer.agent_id
         ));
     }
-    let reason = if record.state() != tepui_model::log::AgentState::Admitted {
+    let reason = if record.state() != tepui_protocol::log::AgentState::Admitted {
         "not admitted"
     } else if record.disconnected_at_ns.is_some() {
         "disconnected"

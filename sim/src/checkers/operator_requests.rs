@@ -2,10 +2,8 @@
 
 use std::collections::BTreeMap;
 use tepui_master_machine::input::OperatorRequest;
-use tepui_model::{
-    log::AgentState,
-    wire::{machine_info::Mode, quota::QuotaConfig},
-};
+use tepui_model::wire::{machine_info::Mode, quota::QuotaConfig};
+use tepui_protocol::log::AgentState;
 use tepui_state::ClusterState;
 
 /// The outcome of an operator request.

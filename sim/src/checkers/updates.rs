@@ -6,10 +6,8 @@ use crate::trace::bytes_hash;
 use bytes::Bytes;
 use prost::Message as _;
 use std::collections::{BTreeMap, BTreeSet};
-use tepui_model::{
-    link::{self, record::Kind},
-    wire::{self, TaskState, task_status::Reason},
-};
+use tepui_model::wire::{self, TaskState, task_status::Reason};
+use tepui_protocol::link::{self, record::Kind};
 
 #[derive(Debug)]
 struct CheckpointedUpdate {

@@ -38,9 +38,9 @@ use tepui_master_machine::{
 };
 use tepui_model::{
     AgentId,
-    log::{self, AgentState},
     wire::{self, TaskInfo, scheduler::Call},
 };
+use tepui_protocol::log::{self, AgentState};
 use tepui_state::ClusterState;
 
 /// The variable that holds the leadership. Its last writer is the leader.

@@ -25,7 +25,8 @@ use tepui_marathon_machine::{
     scheduler::upgrade_invariants,
     state::SchedulerView,
 };
-use tepui_model::{log::AgentState, wire};
+use tepui_model::wire;
+use tepui_protocol::log::AgentState;
 
 impl SimulatedScheduler for MarathonScheduler {
     const CHECKER: &'static str = "services";

@@ -13,9 +13,8 @@ use tepui_master_machine::{
     input::{ConnectionId, MasterInput},
     output::MessageBody,
 };
-use tepui_model::{
-    AgentId,
-    agent::Host,
+use tepui_model::{AgentId, agent::Host};
+use tepui_protocol::{
     link::{self, agent_message, master_message},
     log::AgentState,
 };

@@ -19,9 +19,10 @@ use tepui_master_machine::{
         AcceptBatch, ConnectionId, MasterInput, OperatorInput, RequestId, SchedulerCall,
         SchedulerTransport, StateInput, StreamRef, SubscribeInput,
     },
-    model::{call::Call, id::Principal, link, wire},
+    model::{call::Call, id::Principal, wire},
     output::{Destination, MessageBody, OutboxMessage},
 };
+use tepui_protocol::link;
 use tepui_replication_node::RaftRole;
 
 /// A scheduler's subscription.

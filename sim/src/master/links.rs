@@ -16,8 +16,8 @@ use std::collections::{BTreeMap, VecDeque};
 use tepui_master_machine::{
     flow_control::fair_queue::ConnectionClass,
     input::{ConnectionId, MasterInput},
-    model::link::{self, agent_message, master_message},
 };
+use tepui_protocol::link::{self, agent_message, master_message};
 
 /// An invited agent that has not replied within this time loses its slot to the next agent.
 const INVITATION_TIMEOUT: u64 = 5 * SECOND;
@@ -191,6 +191,7 @@ impl MasterProcess {
                         here: false,
                         masters: (0..core.shape.masters).map(address_of).collect(),
                         own: address_of(master.number),
+                        link_version: tepui_protocol::LINK_VERSION,
                     };
                     send_leader_announcement(core, conn, None, announcement);
                 }
@@ -224,6 +225,7 @@ impl MasterProcess {
             here: true,
             masters: (0..core.shape.masters).map(address_of).collect(),
             own,
+            link_version: tepui_protocol::LINK_VERSION,
         };
         send_leader_announcement(core, conn, Some(fence), announcement);
         master.schedule(

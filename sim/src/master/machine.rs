@@ -21,9 +21,10 @@ use tepui_master_machine::{
         group_commit::{EntryProposal, FlushActions, LeaderTerm, LeaderTermLimits, TermStart},
         outbox::ReadIndexRound,
     },
-    model::{log, wire},
+    model::wire,
     output::OutboxMessage,
 };
+use tepui_protocol::log;
 use tepui_state::ClusterState;
 
 /// A message from the Raft thread to the state machine thread.

@@ -18,7 +18,8 @@ use bytes::Bytes;
 use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
 use tepui_master_machine::leader::committed_state::CommittedState;
-use tepui_model::{log::operation::Kind, time::Instant};
+use tepui_model::time::Instant;
+use tepui_protocol::log::operation::Kind;
 use tepui_replication_node::{
     CommittedEntry, DriverConfig, DriverEffect, DriverInput, LogWrite, NodeConfig, NodeId,
     OutgoingMessage, ProposalGuard, RaftDriver, RaftEvent, RaftNode, SnapshotMeta, StepError,

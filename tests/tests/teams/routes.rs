@@ -230,7 +230,11 @@ fn no_route_or_call_lets_others_see_or_change_a_teams_work() -> Result<()> {
     let declared = r#"Route::(?:call|read)\(\s*"([^"]*)""#;
     let common = "lib/server/src/http/common_endpoints.rs";
     let mut at_master = paths(
-        &["master/src/api/mod.rs", "lib/server/src/web_ui/mod.rs", common],
+        &[
+            "master/src/api/mod.rs",
+            "lib/server/src/web_ui/mod.rs",
+            common,
+        ],
         declared,
     )?;
     let lists = ["agents", "events", "frameworks", "offers", "roles", "tasks"];

@@ -9,14 +9,15 @@ use crate::{
 };
 use prost::Message;
 use std::collections::BTreeSet;
-use tepui_model::{
-    link::{self, agent_message},
-    wire::{
-        self, TaskState,
-        executor::{Event, event, event::Type},
-        task_status::Reason,
+use tepui_model::wire::{
+    self, TaskState,
+    executor::{
+        Event,
+        event::{self, Type},
     },
+    task_status::Reason,
 };
+use tepui_protocol::link::{self, agent_message};
 
 /// Maximum number of non-terminal state changes accepted from an executor per task, because masters
 /// store each one.

@@ -5,13 +5,14 @@ use crate::{
     executors::ExecutorKey, input::LaunchFailureCause, machine::Machine,
     output::SubscriptionCommand, state::TaskKey,
 };
-use tepui_model::{
-    link::{self, record::Kind},
-    wire::{
-        self,
-        executor::{Event, event, event::Type},
+use tepui_model::wire::{
+    self,
+    executor::{
+        Event,
+        event::{self, Type},
     },
 };
+use tepui_protocol::link::{self, record::Kind};
 
 impl Machine {
     pub(crate) fn send_executor_event(&mut self, key: &ExecutorKey, event: Event) {

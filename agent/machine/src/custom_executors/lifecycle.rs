@@ -11,7 +11,6 @@ use crate::{
 };
 use core::time::Duration;
 use tepui_model::{
-    link::{self, agent_message, record::Kind},
     time::duration_from_wire,
     wire::{
         self, TaskState,
@@ -19,6 +18,7 @@ use tepui_model::{
         task_status::{Reason, Source},
     },
 };
+use tepui_protocol::link::{self, agent_message, record::Kind};
 
 impl Machine {
     pub(crate) fn handle_executor_container_event(

@@ -19,14 +19,14 @@ use crate::{
     output::{ContainerCommand, LaunchRequest},
 };
 use prost::Message;
-use tepui_model::{
+use tepui_model::wire::{
+    self,
+    executor::{Event, event::Type},
+    task_status::Reason,
+};
+use tepui_protocol::{
     link::{self, record::Kind},
     log,
-    wire::{
-        self,
-        executor::{Event, event::Type},
-        task_status::Reason,
-    },
 };
 
 /// Progress of resizing an executor's container to fit its tasks. Tasks are identified by the

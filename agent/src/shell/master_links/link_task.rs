@@ -1,5 +1,6 @@
 //! The task behind one link: connects with backoff, and passes a leader's messages on.
 
+use super::legacy_link;
 use super::{
     ActiveLink, CONNECT_TIMEOUT, LinkControl, MasterLinks, MasterMessageStream,
     executor_message_len,
@@ -14,11 +15,9 @@ use std::{
     },
     time::Duration,
 };
-use tepui_agent_machine::{
-    input::{AgentInput, LinkId},
-    model::link::{AgentMessage, Leader, MasterMessage, master_message},
-};
-use tepui_service::security::teams::COPY_PATH;
+use tepui_agent_machine::input::{AgentInput, LinkId};
+use tepui_protocol::link::{AgentMessage, Leader, MasterMessage, master_message};
+use tepui_protocol::link::{HeldCopies, agent_message};
 use tokio::{
     sync::{Notify, mpsc},
     time::timeout,
@@ -56,7 +55,12 @@ impl LeaderSession {
         links: &Arc<MasterLinks>,
         connection: &LinkConnection,
         term: u64,
+        is_older: bool,
     ) -> LeaderSession {
+        let held = HeldCopies {
+            directory_hash: links.directory.hash(),
+            networks_hash: links.networks.hash(),
+        };
         let link = {
             let mut state = links.lock();
             state.last_link_id += 1;
@@ -65,7 +69,12 @@ impl LeaderSession {
                 queued_message_bytes: connection.queued_message_bytes.clone(),
                 frames: connection.frames.clone(),
                 control: connection.control.clone(),
+                is_older,
             };
+            if !is_older && held != HeldCopies::default() {
+                let kind = Some(agent_message::Kind::HeldCopies(held));
+                active.send_report(AgentMessage { kind });
+            }
             // Before the registration, so that the leader never offers a faulty host.
             if state.conditions != HostConditions::default() {
                 active.send_report(build_report(state.conditions, &state.agent_id));
@@ -256,6 +265,8 @@ async fn receive_messages(
     let mut session: Option<LeaderSession> = None;
     let mut ping_timeout = DEFAULT_PING_TIMEOUT;
     let mut received_any = false;
+    // Until the master announces its link version.
+    let mut is_older = true;
     // The agent registers as soon as it is invited.
     let mut is_registering = false;
     let close_outcome = |is_registering| {
@@ -271,7 +282,7 @@ async fn receive_messages(
             (None, true) => Ok(stream.try_next().await),
             (None, false) => timeout(INVITATION_TIMEOUT, stream.try_next()).await,
         };
-        let message = match message {
+        let mut message = match message {
             Ok(Ok(Some(message))) => message,
             Ok(Ok(None)) => {
                 tracing::info!(master, "the master closed the link");
@@ -283,7 +294,7 @@ async fn receive_messages(
             }
             Err(_) if session.is_none() => {
                 received_any = true;
-                session = Some(LeaderSession::begin(links, connection, 0).await);
+                session = Some(LeaderSession::begin(links, connection, 0, true).await);
                 continue;
             }
             Err(_) => {
@@ -296,18 +307,21 @@ async fn receive_messages(
             }
         };
         received_any = true;
+        if is_older {
+            legacy_link::upgrade(&mut message);
+        }
         let message = match (message.kind, &session) {
-            (Some(master_message::Kind::Fetch(fetch)), Some(_)) if fetch.path == COPY_PATH => {
-                (links.directory).replace(fetch.headers.first().map_or("", |it| &it.value));
+            (Some(master_message::Kind::DirectoryUpdate(update)), Some(_)) => {
+                if !links.directory.update(update) {
+                    // A former leader has changed the copy meanwhile. A new link gets a whole one.
+                    return LinkAttemptOutcome::Closed(None);
+                }
                 continue;
             }
-            (Some(master_message::Kind::Fetch(fetch)), Some(_))
-                if fetch.path == tepui_network::UPDATE_PATH =>
-            {
-                let update = fetch.headers.first().map_or("", |it| &it.value);
+            (Some(master_message::Kind::NetworkUpdate(update)), Some(_)) => {
                 links
                     .networks
-                    .update(&message.fence.unwrap_or_default(), update);
+                    .update(&message.fence.unwrap_or_default(), &update);
                 continue;
             }
             (Some(master_message::Kind::Fetch(fetch)), Some(_)) => {
@@ -318,6 +332,7 @@ async fn receive_messages(
         };
         match &message.kind {
             Some(master_message::Kind::Leader(leader)) => {
+                is_older = leader.link_version == 0;
                 if links.is_duplicate(&leader.own, master) {
                     return LinkAttemptOutcome::Duplicate;
                 }
@@ -378,7 +393,7 @@ async fn handle_leader_message(
         Some(session) if session.term == term => Some(session),
         older => {
             drop(older);
-            Some(LeaderSession::begin(links, connection, term).await)
+            Some(LeaderSession::begin(links, connection, term, leader.link_version == 0).await)
         }
     }
 }

@@ -5,6 +5,7 @@
 //! the agent to register on the existing link. The state machine sees only links with an
 //! invitation.
 
+mod legacy_link;
 mod link_task;
 
 use crate::shell::{
@@ -22,17 +23,15 @@ use std::{
     },
     time::Duration,
 };
-use tepui_agent_machine::{
-    input::LinkId,
-    model::link::{AgentMessage, MasterMessage, agent_message},
-};
+use tepui_agent_machine::input::LinkId;
+use tepui_protocol::link::agent_link_client::AgentLinkClient;
+use tepui_protocol::link::{AgentMessage, MasterMessage, agent_message};
+use tepui_protocol::{LINK_VERSION, LINK_VERSION_METADATA};
 use tepui_service::{
     http::body::MAX_BODY,
     links::{LinkOpenError, UpgradedLink, chunking},
     observability::{log_throttle::LogThrottle, version},
-    proto::tepui::agent::v1::agent_link_client::AgentLinkClient,
     reload::Reloadable,
-    security::teams::COPY_VERSION_METADATA,
 };
 use tepui_tls::Client as Tls;
 use tokio::{
@@ -66,12 +65,24 @@ struct ActiveLink {
     queued_message_bytes: Arc<AtomicUsize>,
     frames: mpsc::Sender<AgentMessage>,
     control: Arc<LinkControl>,
+    /// Whether the master has link version 0.
+    is_older: bool,
 }
 
 impl ActiveLink {
+    /// Returns the frames of a report, in the form that the master understands.
+    fn frames_of(&self, report: AgentMessage) -> Vec<AgentMessage> {
+        if self.is_older {
+            chunking::split(legacy_link::downgrade(report))
+        } else {
+            chunking::split(report)
+        }
+    }
+
     /// Queues a report, or closes the link, so that the next one carries it.
     fn send_report(&self, report: AgentMessage) {
-        if self.frames.try_send(report).is_err() {
+        let mut frames = self.frames_of(report).into_iter();
+        if frames.any(|frame| self.frames.try_send(frame).is_err()) {
             self.control.close(Duration::ZERO);
         }
     }
@@ -260,9 +271,10 @@ impl MasterLinks {
                 .metadata_mut()
                 .insert("tepui-open", AsciiMetadataValue::from_static("true"));
         }
-        if let version @ 1.. = self.directory.version() {
-            (request.metadata_mut()).insert(COPY_VERSION_METADATA, version.into());
-        }
+        request
+            .metadata_mut()
+            .insert(LINK_VERSION_METADATA, LINK_VERSION.into());
+        legacy_link::add_directory_version(request.metadata_mut(), self.directory.version());
         let authorization = self.authorization.current();
         // `Basic` followed by Base64 is always a valid header value.
         let authorization = authorization.as_ref().as_ref();
@@ -384,7 +396,7 @@ impl MasterLinks {
     pub(crate) fn try_broadcast(&self, message: &AgentMessage) -> bool {
         let mut is_queued = false;
         for active in self.lock().active.values() {
-            let frames = chunking::split(message.clone());
+            let frames = active.frames_of(message.clone());
             // Queue all frames or none: a partial message would corrupt the stream.
             if let Ok(permits) = active.frames.try_reserve_many(frames.len()) {
                 permits

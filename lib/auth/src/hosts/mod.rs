@@ -7,6 +7,7 @@
 mod change;
 mod names;
 pub mod protocol;
+mod records;
 pub mod settings;
 #[cfg(test)]
 mod tests;

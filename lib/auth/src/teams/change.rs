@@ -3,7 +3,9 @@
 use super::{
     Component, Denial, Directory, Grants,
     Level::{self, Operator},
-    Need, Provider, Token, secrets,
+    Need, Provider, Token,
+    directory::{edit_where, remove_where},
+    secrets,
     sso::{GROUP_PREFIX, GROUP_SEPARATOR, PERSON_PREFIX},
     unix_id,
 };
@@ -14,8 +16,6 @@ use std::{
     sync::Arc,
 };
 
-/// Every change rewrites the whole directory, and agents and schedulers hold copies.
-const MAX_STORED_BYTES: usize = 4 << 20;
 /// The team's Unix user then has at most 32 characters, the limit of `useradd`.
 const MAX_TEAM_CHARS: usize = 21;
 const MAX_NAME_BYTES: usize = 253;
@@ -300,13 +300,15 @@ impl Directory {
             next.session_key = secrets::encode(random);
             next.derive_session_key();
         }
-        next.tokens.retain(|_, it| it.expires > now);
+        remove_where(&mut next.tokens, |_, token| token.expires <= now);
         next.change(caller, change, now)?;
         // An account with tokens stays, so that no team takes its name and with it their scopes.
-        let owners = next.tokens.keys().filter_map(|it| it.rsplit_once('/'));
-        let owners: BTreeSet<&str> = owners.map(|it| it.0).collect();
-        next.users.retain(|name, it| {
-            it.password.is_some() || !it.grants.is_empty() || owners.contains(&**name)
+        let tokens = &next.tokens;
+        remove_where(&mut next.users, |name, account| {
+            let mut below = tokens.range(format!("{name}/")..format!("{name}0"));
+            account.password.is_none()
+                && account.grants.is_empty()
+                && !below.any(|(token, _)| is_token_of(token, name))
         });
         // A group is of no use while the provider is down.
         let mut users = next
@@ -317,11 +319,6 @@ impl Directory {
             !next.operators.is_empty() || users.any(|it| it.1.grants.cluster == Some(Operator));
         check(!next.enforced || has_operator, || {
             "the cluster would have no operator: make another user one first".to_owned()
-        })?;
-        check(next.to_stored().len() <= MAX_STORED_BYTES, || {
-            format!(
-                "teams, users, tokens and hosts would exceed {MAX_STORED_BYTES} bytes: remove some"
-            )
         })?;
         Ok(next)
     }
@@ -362,10 +359,21 @@ impl Directory {
                 self.check_team(&name)?;
                 self.teams.remove(&name);
                 self.remove_tokens_of(&name);
-                let scopes = self.tokens.values_mut().map(|it| &mut it.scope);
-                for grants in scopes.chain(self.users.values_mut().map(|it| &mut it.grants)) {
-                    grants.teams.remove(&name);
-                }
+                let names_team = |grants: &Grants| grants.teams.contains_key(&name);
+                edit_where(
+                    &mut self.tokens,
+                    |token| names_team(&token.scope),
+                    |token| {
+                        token.scope.teams.remove(&name);
+                    },
+                );
+                edit_where(
+                    &mut self.users,
+                    |account| names_team(&account.grants),
+                    |account| {
+                        account.grants.teams.remove(&name);
+                    },
+                );
             }
             Change::SetPassword { name, password } => self.account(name)?.password = Some(password),
             Change::RemoveUser { name } => {
@@ -566,7 +574,10 @@ impl Directory {
     }
 
     fn remove_tokens_of(&mut self, owner: &str) {
-        let is_owned = |name: &str| name.rsplit_once('/').is_some_and(|it| it.0 == owner);
-        self.tokens.retain(|name, _| !is_owned(name));
+        remove_where(&mut self.tokens, |name, _| is_token_of(name, owner));
     }
+}
+
+fn is_token_of(name: &str, owner: &str) -> bool {
+    name.rsplit_once('/').is_some_and(|(own, _)| own == owner)
 }

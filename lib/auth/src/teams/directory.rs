@@ -2,15 +2,12 @@
 
 use super::{Grants, Level, Provider, Team, secrets};
 use crate::hosts::Hosts;
+use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
-use std::{
-    borrow::Cow,
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-    sync::Arc,
-};
+use std::{borrow::Cow, collections::BTreeSet, fmt, sync::Arc};
 
-/// The teams, users and tokens of a cluster. Its JSON is a stored format.
+/// The teams, users and tokens of a cluster. A clone shares what neither side changes. Its JSON is a
+/// stored format.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Directory {
@@ -19,11 +16,11 @@ pub struct Directory {
     /// Whether teams are on. Until then, nothing else here has any effect.
     pub enforced: bool,
     /// The teams by name.
-    pub teams: BTreeMap<String, Team>,
+    pub teams: OrdMap<String, Team>,
     /// The principals that have a password here or grants, and the provider's groups that have grants.
-    pub users: BTreeMap<String, Account>,
+    pub users: OrdMap<String, Account>,
     /// The tokens by name, which is `OWNER/NAME`. The owner is a team or a user.
-    pub tokens: BTreeMap<String, Token>,
+    pub tokens: OrdMap<String, Token>,
     /// The masters' `--operators`, who are always operators of the cluster. They are not stored.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub operators: BTreeSet<String>,
@@ -113,6 +110,10 @@ impl Directory {
 
     /// Returns the JSON of as much as `recipient` needs.
     pub fn copy_for(&self, recipient: Recipient) -> String {
+        serde_json::to_string(&self.reduced_for(recipient)).unwrap_or_default()
+    }
+
+    pub(super) fn reduced_for(&self, recipient: Recipient) -> Directory {
         let mut copy = if self.enforced {
             self.clone()
         } else {
@@ -132,9 +133,12 @@ impl Directory {
             (provider.client_secret, provider.ca) = (None, None);
         }
         if recipient == Recipient::Agent {
-            copy.users.values_mut().for_each(|it| it.password = None);
+            let has_password = |account: &Account| account.password.is_some();
+            edit_where(&mut copy.users, has_password, |account| {
+                account.password = None
+            });
         }
-        serde_json::to_string(&copy).unwrap_or_default()
+        copy
     }
 
     /// Returns what a principal may do.
@@ -196,5 +200,28 @@ impl Directory {
 
     fn if_team<'a>(&self, name: &'a str) -> Option<&'a str> {
         self.teams.contains_key(name).then_some(name)
+    }
+}
+
+/// Edits the values that are selected. The others stay shared with the map's clones.
+pub(super) fn edit_where<V: Clone>(
+    map: &mut OrdMap<String, V>,
+    is_selected: impl Fn(&V) -> bool,
+    edit: impl Fn(&mut V),
+) {
+    for (name, _) in map.clone().iter().filter(|(_, value)| is_selected(value)) {
+        map.get_mut(name).into_iter().for_each(&edit);
+    }
+}
+
+/// Removes the entries that are selected.
+pub(super) fn remove_where<V: Clone>(
+    map: &mut OrdMap<String, V>,
+    is_selected: impl Fn(&str, &V) -> bool,
+) {
+    for (name, value) in &map.clone() {
+        if is_selected(name, value) {
+            map.remove(name);
+        }
     }
 }

@@ -8,10 +8,14 @@
 //! the services and secrets `shop/…`, and the jobs, networks and volumes `shop.…`.
 
 mod access;
+mod agent_copy;
 mod change;
 mod confinement;
 mod directory;
 mod grants;
+mod records;
+#[cfg(test)]
+mod records_tests;
 mod rules;
 pub mod secrets;
 mod sso;
@@ -21,10 +25,12 @@ mod sso_tests;
 mod tests;
 
 pub use access::Access;
+pub use agent_copy::AgentCopy;
 pub use change::{Change, ChangeError, TeamChange};
 pub use confinement::Team;
 pub use directory::{Account, Directory, Recipient, Token};
 pub use grants::{Component, Denial, Grants, Level, Need};
+pub(crate) use records::OnDifference;
 pub(crate) use rules::need_for;
 pub use sso::{GROUP_PREFIX, PERSON_PREFIX, Provider, SESSION_SECONDS};
 

@@ -5,10 +5,8 @@
 
 use bytes::Bytes;
 use prost::{DecodeError, Message};
-use tepui_proto::{
-    tepui::agent::v1::{AgentMessage, Piece, agent_message::Kind},
-    wire,
-};
+use tepui_proto::wire;
+use tepui_protocol::link::{AgentMessage, Piece, agent_message::Kind};
 
 /// Chunk size in bytes, and the largest message that is sent unsplit. It is far below the frame
 /// limit ([`MAX_BODY`](crate::http::body::MAX_BODY)), so that pings can be sent between chunks.
@@ -85,7 +83,7 @@ impl ChunkAssembler {
             return Err(Error::Inconsistent);
         }
         let encoded = Bytes::from(std::mem::take(&mut self.buffer));
-        wire::check_decoded_size::<AgentMessage>(&encoded)?;
+        tepui_protocol::check_decoded_size::<AgentMessage>(&encoded)?;
         match AgentMessage::decode(encoded)? {
             AgentMessage {
                 kind: Some(Kind::Piece(_)),
@@ -98,7 +96,7 @@ impl ChunkAssembler {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tepui_proto::tepui::agent::v1::{AgentTask, Register};
+    use tepui_protocol::link::{AgentTask, Register};
 
     fn register(bytes: usize) -> AgentMessage {
         let task = AgentTask {

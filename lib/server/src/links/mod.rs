@@ -41,10 +41,8 @@ use std::{
     task::{Context, Poll, ready},
     time::Duration,
 };
-use tepui_proto::{
-    codec,
-    tepui::agent::v1::{AgentMessage, MasterMessage},
-};
+use tepui_proto::codec;
+use tepui_protocol::link::{AgentMessage, MasterMessage};
 use tokio::{
     io::{AsyncWrite, ReadBuf},
     sync::oneshot,
@@ -54,8 +52,6 @@ use tokio_rustls::rustls;
 
 /// Path of the gRPC call that opens an agent link.
 pub const ATTACH_PATH: &str = "/tepui.agent.v1.AgentLink/Attach";
-/// Prefix of `Fetch.path` in a POST request.
-pub const POST_PREFIX: &str = "POST ";
 /// The route, at masters and over an agent's link, that changes its attributes and resources.
 pub const RECONFIGURE_ROUTE: &str = "tepui/v1/reconfigure";
 

@@ -3,7 +3,7 @@
 use super::*;
 use crate::http::listener::{Listener, ShutdownSignal};
 use axum::{Router, routing::post};
-use tepui_proto::tepui::agent::v1::{
+use tepui_protocol::link::{
     ExecutorMessage, Refused, SchedulerMessage, agent_message, master_message,
 };
 use tokio::{
@@ -32,8 +32,10 @@ async fn echo(request: Request<Body>) -> Response {
                 _ => return None,
             },
             Err(error) => {
-                let (message, shutdown) = (error.to_string(), false);
-                let refused = master_message::Kind::Refused(Refused { message, shutdown });
+                let refused = master_message::Kind::Refused(Refused {
+                    message: error.to_string(),
+                    ..Default::default()
+                });
                 (refused, None)
             }
         };

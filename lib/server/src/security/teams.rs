@@ -17,12 +17,8 @@ use tepui_auth::{
     teams::{Component, Directory, Grants, Level, Need, PERSON_PREFIX},
 };
 
-/// The masters' route from which schedulers get their copy of the directory. On an agent link, a
-/// `Fetch` of this path carries the agent's copy in its only header, and gets no response. A message
-/// of its own would add a variant to a public enum.
+/// The masters' route from which schedulers get their copy of the directory.
 pub const COPY_PATH: &str = "/tepui/v1/teams/copy";
-/// The metadata in which an agent that opens a link gives the version of its copy, if it has one.
-pub const COPY_VERSION_METADATA: &str = "tepui-directory";
 /// The clock may be set while a response waits for its token's expiry.
 const MAX_EXPIRY_WAIT: Duration = Duration::from_secs(60);
 

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 
 use tepui_model::id::AgentId;
-use tepui_model::log;
 use tepui_model::resources::Resources;
 use tepui_model::time::WallTime;
+use tepui_protocol::log;
 use tepui_state::{ClusterState, TaskRecord};
 
 use super::Account;

@@ -16,8 +16,8 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use tepui_model::id::{AgentId, FrameworkId};
-use tepui_model::log::{self, operation::Kind};
 use tepui_model::time::{Instant, WallTime};
+use tepui_protocol::log::{self, operation::Kind};
 use tepui_state::master_variables::USAGE_WATERMARK;
 use tepui_state::{ClusterState, MASTER_VARIABLES_VERSION, TaskRecord};
 

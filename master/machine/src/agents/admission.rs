@@ -17,10 +17,10 @@ use std::sync::Arc;
 use tepui_auth::hosts::CERTIFICATE_PREFIX;
 use tepui_model::agent::{AgentInfo, Host};
 use tepui_model::id::AgentId;
-use tepui_model::link::master_message::Kind as ToAgent;
-use tepui_model::log::operation::Kind;
 use tepui_model::resources::Resources;
-use tepui_model::{link, log};
+use tepui_protocol::link::master_message::Kind as ToAgent;
+use tepui_protocol::log::operation::Kind;
+use tepui_protocol::{link, log};
 use tepui_state::AgentRecord;
 
 use crate::agents::agent_table::{AgentAddr, AgentTableEntry};
@@ -166,7 +166,7 @@ impl Machine {
             None => true,
             Some(record) => {
                 if record.state() == log::AgentState::Gone {
-                    return Err(RegistrationRejection::shutdown("the agent was marked gone"));
+                    return Err(RegistrationRejection::gone());
                 }
                 self.check_same_host(record, &registration)?;
                 // After a restore from backup, the agent may know more than the log.

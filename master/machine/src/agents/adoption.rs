@@ -8,11 +8,11 @@ use prost::Message as _;
 use tepui_model::event::Event;
 use tepui_model::framework::FrameworkInfo;
 use tepui_model::id::{AgentId, ExecutorId, FrameworkId, TaskId};
-use tepui_model::log::operation::Kind;
 use tepui_model::resources::Resources;
 use tepui_model::wire::task_status::Reason;
 use tepui_model::wire::{self, TaskState};
-use tepui_model::{link, log};
+use tepui_protocol::log::operation::Kind;
+use tepui_protocol::{link, log};
 
 use crate::agents::registration::ValidatedRegistration;
 use crate::machine::Machine;

@@ -5,8 +5,8 @@ use core::time::Duration;
 use std::collections::BTreeSet;
 
 use tepui_model::id::{AgentId, FrameworkId};
-use tepui_model::log;
-use tepui_model::log::operation::Kind;
+use tepui_protocol::log;
+use tepui_protocol::log::operation::Kind;
 
 use crate::machine::Machine;
 

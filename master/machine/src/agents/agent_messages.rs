@@ -1,14 +1,12 @@
 //! Entry point for agent messages: dispatches each message received on an agent link.
 
 use tepui_model::id::{AgentId, Principal};
-use tepui_model::link::agent_message::Kind as FromAgent;
-use tepui_model::log::operation::Kind;
-use tepui_model::{link, log};
+use tepui_protocol::link::agent_message::Kind as FromAgent;
+use tepui_protocol::log::operation::Kind;
+use tepui_protocol::{link, log};
 
-use crate::agents::conditions::is_condition_report;
 use crate::agents::registration::RegistrationRejection;
 use crate::agents::unreachable::AgentRemovalReason;
-use crate::agents::volume_events::VOLUME_EVENT;
 use crate::authorization::agent_authz_requests;
 use crate::counters::Counter;
 use crate::input::ConnectionId;
@@ -41,38 +39,43 @@ impl Machine {
             );
             return;
         }
-        if let FromAgent::Register(register) = kind {
-            self.handle_registration(connection, principal, *register);
-            return;
-        }
-        if let FromAgent::Attach(attach) = kind {
-            self.handle_fast_reregistration(connection, principal.as_ref(), attach);
-            return;
-        }
-        if let FromAgent::ExecutorMessage(message) = &kind
-            && is_condition_report(message)
-        {
-            self.handle_condition_report(connection, principal.as_ref(), message);
-            return;
-        }
-        if let FromAgent::ExecutorMessage(message) = &kind
-            && message.framework_id == tepui_network::REPORT_ADDRESS
-        {
-            self.handle_network_report(connection, &message.data);
-            return;
-        }
+        let kind = match kind {
+            FromAgent::Register(register) => {
+                return self.handle_registration(connection, principal, *register);
+            }
+            FromAgent::Attach(attach) => {
+                return self.handle_fast_reregistration(connection, principal.as_ref(), attach);
+            }
+            FromAgent::Conditions(report) => {
+                return self.handle_condition_report(connection, principal.as_ref(), &report);
+            }
+            FromAgent::NetworkReport(report) => {
+                return self.handle_network_report(connection, report);
+            }
+            FromAgent::HeldCopies(held) => {
+                self.networks
+                    .held_hashes
+                    .insert(connection, held.networks_hash);
+                return;
+            }
+            of_registered_agent => of_registered_agent,
+        };
         // Ignore messages before registration, and after the link was replaced or the agent
         // removed.
         let Some(agent_id) = self.agents.find_by_connection(connection).cloned() else {
             return;
         };
         match kind {
-            // Registration is handled above. The I/O shell reassembles `Piece` messages and passes
-            // `Usage` to readers, so neither gets here.
+            // The first five are handled above. The I/O shell reassembles `Piece` messages, and passes
+            // the last two to readers.
             FromAgent::Register(_)
             | FromAgent::Attach(_)
+            | FromAgent::Conditions(_)
+            | FromAgent::NetworkReport(_)
+            | FromAgent::HeldCopies(_)
             | FromAgent::Piece(_)
-            | FromAgent::Usage(_) => {}
+            | FromAgent::Usage(_)
+            | FromAgent::VolumeReport(_) => {}
             FromAgent::Pong(_) => self.agents.record_pong(&agent_id),
             FromAgent::TaskUpdate(update) => self.handle_status_update(&agent_id, update),
             FromAgent::NextUpdate(next) => self.buffer_early_update(&agent_id, next),
@@ -93,9 +96,7 @@ impl Machine {
                 self.remove_agent(&agent_id, AgentRemovalReason::Unregistered);
             }
             FromAgent::ExecutorExited(exited) => self.handle_executor_exited(&agent_id, &exited),
-            FromAgent::ExecutorMessage(message) if message.framework_id == VOLUME_EVENT => {
-                self.log_volume_event(&agent_id, &message.data);
-            }
+            FromAgent::VolumeEvent(event) => self.log_volume_event(&agent_id, *event),
             FromAgent::ExecutorMessage(message) => {
                 self.forward_executor_message(&agent_id, message)
             }

@@ -11,10 +11,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tepui_model::event::Event;
 use tepui_model::id::{AgentId, ExecutorId, FrameworkId, TaskId};
-use tepui_model::link::master_message::Kind as ToAgent;
+use tepui_model::wire;
 use tepui_model::wire::TaskState;
 use tepui_model::wire::task_status::Reason;
-use tepui_model::{link, log, wire};
+use tepui_protocol::link::master_message::Kind as ToAgent;
+use tepui_protocol::{link, log};
 
 use crate::agents::registration::ValidatedRegistration;
 use crate::machine::Machine;

@@ -9,15 +9,12 @@ use tepui_framework_machine::offer_matching::{ENGINE_DOWN_ATTRIBUTE, NETWORKS_DO
 use tepui_framework_machine::runtimes::{AgentRuntimes, RUNTIMES_ATTRIBUTE};
 use tepui_model::attribute::{Attribute, AttributeValue, Attributes};
 use tepui_model::id::{AgentId, Principal};
-use tepui_model::link;
+use tepui_protocol::link;
 
 use crate::authorization::agent_authz_requests;
 use crate::input::ConnectionId;
 use crate::machine::Machine;
 use crate::output::ViewChange;
-
-/// Longer reports are ignored.
-const MAX_REPORT_BYTES: usize = 1024;
 
 /// A fault of an agent or its host.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -106,18 +103,13 @@ struct AgentReport {
 }
 
 impl AgentReport {
-    /// Reads names that are separated by spaces. Those that this release does not know are ignored.
-    fn parse(data: &[u8]) -> AgentReport {
-        let mut report = AgentReport::default();
-        for name in String::from_utf8_lossy(data).split(' ') {
-            let mut conditions = AgentCondition::ALL.into_iter();
-            if let Some(condition) = conditions.find(|condition| condition.name() == name) {
-                report.conditions = report.conditions.with(condition, true);
-            } else if report.runtimes == AgentRuntimes::default() {
-                report.runtimes = AgentRuntimes::from_name(Some(name));
-            }
+    fn read(message: &link::Conditions) -> AgentReport {
+        AgentReport {
+            conditions: AgentConditions::default()
+                .with(AgentCondition::DiskPressure, message.disk_pressure)
+                .with(AgentCondition::EngineDown, message.engine_down),
+            runtimes: AgentRuntimes::from_name(Some(&message.image_runtimes)),
         }
-        report
     }
 }
 
@@ -147,27 +139,15 @@ impl ConditionTable {
     }
 }
 
-/// Returns whether a message from an agent is a report of its conditions.
-///
-/// The link protocol cannot be extended without breaking the Rust API, so a report is an executor
-/// message without a framework, which masters of earlier releases drop. `data` lists the names of
-/// the conditions and of the runtimes, separated by spaces. `executor_id` is the agent's ID, if it knows that.
-pub fn is_condition_report(message: &link::ExecutorMessage) -> bool {
-    message.framework_id.is_empty()
-}
-
 impl Machine {
     /// Handles an agent's report.
     pub(crate) fn handle_condition_report(
         &mut self,
         connection: ConnectionId,
         principal: Option<&Principal>,
-        message: &link::ExecutorMessage,
+        message: &link::Conditions,
     ) {
-        if message.data.len() > MAX_REPORT_BYTES {
-            return;
-        }
-        let report = AgentReport::parse(&message.data);
+        let report = AgentReport::read(message);
         if report == AgentReport::default() {
             self.conditions.reports.remove(&connection);
         } else {
@@ -175,7 +155,7 @@ impl Machine {
         };
         // An agent that cannot write its checkpoint cannot register either, and only names itself.
         let named_agent = || {
-            let agent_id = AgentId::from(message.executor_id.as_str());
+            let agent_id = AgentId::from(message.agent_id.as_str());
             let is_accepted = self.agents.get(&agent_id)?.connection.is_none()
                 && self.is_agent_owner(&agent_id, principal)
                 && self.authorize(principal, &agent_authz_requests()).is_ok();

@@ -5,8 +5,8 @@
 //! the commands that were issued before its return may have got numbers that it regards as done.
 
 use tepui_model::id::AgentId;
-use tepui_model::log::command::Kind;
-use tepui_model::{link, log};
+use tepui_protocol::log::command::Kind;
+use tepui_protocol::{link, log};
 
 use crate::machine::Machine;
 use crate::tasks::statuses::is_terminal;

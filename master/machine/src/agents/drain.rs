@@ -8,9 +8,9 @@
 use core::time::Duration;
 
 use tepui_model::id::AgentId;
-use tepui_model::log;
-use tepui_model::log::operation::Kind;
 use tepui_model::wire::DrainState;
+use tepui_protocol::log;
+use tepui_protocol::log::operation::Kind;
 use tepui_state::{GRACEFUL_DRAIN, GRACEFUL_DRAIN_VERSION};
 
 use crate::agents::unreachable::AgentRemovalReason;

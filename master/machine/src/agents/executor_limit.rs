@@ -3,7 +3,7 @@
 //! As in Mesos, command tasks do not count, and offers that were made earlier stay valid.
 
 use tepui_model::id::AgentId;
-use tepui_model::log::operation::Kind;
+use tepui_protocol::log::operation::Kind;
 
 use crate::machine::Machine;
 

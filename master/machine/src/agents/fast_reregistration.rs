@@ -7,10 +7,10 @@
 
 use tepui_model::digest::{Digest, DigestHeader};
 use tepui_model::id::{AgentId, Principal};
-use tepui_model::link;
-use tepui_model::link::master_message::Kind as ToAgent;
-use tepui_model::log;
-use tepui_model::log::operation::Kind;
+use tepui_protocol::link;
+use tepui_protocol::link::master_message::Kind as ToAgent;
+use tepui_protocol::log;
+use tepui_protocol::log::operation::Kind;
 use tepui_state::AgentRecord;
 
 use crate::counters::Counter;

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use prost::Message as _;
 use tepui_model::event::Event;
 use tepui_model::id::{AgentId, FrameworkId, OfferId};
-use tepui_model::log;
-use tepui_model::log::operation::Kind;
 use tepui_model::offer::{DEACTIVATED_FRAGMENT, agent_url};
 use tepui_model::time::WallTime;
 use tepui_model::wire;
 use tepui_model::wire::machine_info::Mode;
+use tepui_protocol::log;
+use tepui_protocol::log::operation::Kind;
 
 use crate::agents::unreachable::AgentRemovalReason;
 use crate::machine::Machine;

@@ -4,11 +4,11 @@
 use prost::Message as _;
 use tepui_model::agent::AgentInfo;
 use tepui_model::id::Principal;
-use tepui_model::link;
-use tepui_model::link::master_message::Kind as ToAgent;
 use tepui_model::resources::Resources;
 use tepui_model::truncate::{MAX_NAME, truncate_str};
 use tepui_model::wire;
+use tepui_protocol::link;
+use tepui_protocol::link::master_message::Kind as ToAgent;
 
 use crate::agents::agent_messages::unissued_command_message;
 use crate::agents::agent_table::{AgentAddr, AgentFeatures};
@@ -27,6 +27,7 @@ pub(crate) struct RegistrationRejection {
     message: String,
     /// The rejection is permanent, and the agent must shut down.
     shutdown: bool,
+    is_gone: bool,
 }
 
 impl RegistrationRejection {
@@ -34,6 +35,7 @@ impl RegistrationRejection {
         RegistrationRejection {
             message: message.into(),
             shutdown: false,
+            is_gone: false,
         }
     }
 
@@ -41,6 +43,15 @@ impl RegistrationRejection {
         RegistrationRejection {
             message: message.into(),
             shutdown: true,
+            is_gone: false,
+        }
+    }
+
+    /// Agents of link version 0 recognize it by its wording.
+    pub(crate) fn gone() -> RegistrationRejection {
+        RegistrationRejection {
+            is_gone: true,
+            ..RegistrationRejection::shutdown("the agent was marked gone")
         }
     }
 }
@@ -102,6 +113,7 @@ impl Machine {
             ToAgent::Refused(link::Refused {
                 message: rejection.message.clone(),
                 shutdown: rejection.shutdown,
+                is_gone: rejection.is_gone,
             }),
         );
         // If the link already belongs to an agent, this was a second registration on it, and the

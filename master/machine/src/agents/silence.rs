@@ -9,9 +9,9 @@ use core::time::Duration;
 use std::collections::BTreeMap;
 
 use tepui_model::id::AgentId;
-use tepui_model::log;
-use tepui_model::log::operation::Kind;
 use tepui_model::time::{ClusterTime, Instant};
+use tepui_protocol::log;
+use tepui_protocol::log::operation::Kind;
 
 use crate::agents::conditions::AgentCondition;
 use crate::machine::Machine;

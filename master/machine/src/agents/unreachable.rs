@@ -3,12 +3,12 @@
 
 use tepui_model::event::Event;
 use tepui_model::id::AgentId;
-use tepui_model::link::master_message::Kind as ToAgent;
-use tepui_model::log::operation::Kind;
 use tepui_model::resources::Resources;
 use tepui_model::wire::TaskState;
 use tepui_model::wire::task_status::Reason;
-use tepui_model::{link, log};
+use tepui_protocol::link::master_message::Kind as ToAgent;
+use tepui_protocol::log::operation::Kind;
+use tepui_protocol::{link, log};
 
 use crate::agents::removal_limits::AgentTimeout;
 use crate::counters::Counter;
@@ -39,6 +39,7 @@ impl Machine {
     pub(crate) fn agent_disconnected(&mut self, connection: ConnectionId) {
         self.conditions.forget_link(connection);
         self.networks.reports.remove(&connection);
+        self.networks.held_hashes.remove(&connection);
         if let Some(agent_id) = self.agents.find_by_connection(connection).cloned() {
             self.detach_agent(&agent_id);
         }
@@ -209,6 +210,7 @@ impl Machine {
                 connection,
                 ToAgent::Shutdown(link::Shutdown {
                     message: message.clone(),
+                    is_gone: matches!(removal_reason, AgentRemovalReason::Gone),
                 }),
             );
             self.close_connection(Destination::Agent(connection), ResponseStatus::Ok, &message);

@@ -12,7 +12,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use tepui_model::link::agent_message::Kind as FromAgent;
+use tepui_protocol::link::agent_message::Kind as FromAgent;
 
 use crate::{
     flow_control::accept_batches,
@@ -234,7 +234,8 @@ fn drop_superseded_confirmations(inputs: &mut Vec<MasterInput>) {
 mod tests {
     use super::*;
     use crate::input::{SchedulerTransport, SubscribeInput};
-    use tepui_model::{call::Call, link, wire};
+    use tepui_model::{call::Call, wire};
+    use tepui_protocol::link;
 
     fn queue_with(connections: &[(u64, ConnectionClass)]) -> FairQueue {
         let mut fair_queue = FairQueue::default();

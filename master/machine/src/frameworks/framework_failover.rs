@@ -5,12 +5,12 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tepui_model::id::{AgentId, FrameworkId, TaskId};
-use tepui_model::log;
-use tepui_model::log::operation::Kind;
 use tepui_model::resources::Resources;
 use tepui_model::time::ClusterTime;
 use tepui_model::wire::TaskState;
 use tepui_model::wire::task_status::Reason;
+use tepui_protocol::log;
+use tepui_protocol::log::operation::Kind;
 use tepui_state::{INCREMENTAL_REMOVAL_VERSION, REMOVAL_IN_PROGRESS};
 
 use crate::counters::Counter;

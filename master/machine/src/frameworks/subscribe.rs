@@ -12,14 +12,14 @@ use tepui_model::call::Subscribe;
 use tepui_model::event::Event;
 use tepui_model::framework::FrameworkInfo;
 use tepui_model::id::{FrameworkId, Principal};
-use tepui_model::link;
-use tepui_model::link::master_message::Kind as ToAgent;
-use tepui_model::log;
-use tepui_model::log::operation::Kind;
 use tepui_model::offer::FrameworkFormat;
 use tepui_model::role::Role;
 use tepui_model::wire;
 use tepui_model::wire::scheduler::call::Type;
+use tepui_protocol::link;
+use tepui_protocol::link::master_message::Kind as ToAgent;
+use tepui_protocol::log;
+use tepui_protocol::log::operation::Kind;
 
 use crate::authorization::framework_authz_requests;
 use crate::counters::Counter;

@@ -4,7 +4,7 @@
 //! [`LeaderTerm`](crate::leader::group_commit::LeaderTerm) hands over a snapshot of its state, tagged with
 //! the entry after which the two are equal, and the records are then shared.
 
-use tepui_model::log::operation::Kind;
+use tepui_protocol::log::operation::Kind;
 use tepui_state::{ApplyError, ClusterState, EncodedEntry};
 
 /// The cluster state after the last applied entry; see the module documentation.

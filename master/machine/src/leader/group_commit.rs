@@ -19,11 +19,11 @@ use bytes::Bytes;
 use core::time::Duration;
 use prost::Message as _;
 use tepui_model::event::Event;
-use tepui_model::link::master_message::Kind as ToAgent;
-use tepui_model::log;
-use tepui_model::log::operation::Kind;
 use tepui_model::time::{Instant, WallTime};
 use tepui_model::wire::TaskState;
+use tepui_protocol::link::master_message::Kind as ToAgent;
+use tepui_protocol::log;
+use tepui_protocol::log::operation::Kind;
 use tepui_state::{ClusterState, TaskRecord};
 
 use crate::config::MachineConfig;

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use tepui_model::event::Event;
 use tepui_model::id::{AgentId, FrameworkId, Principal};
-use tepui_model::log;
-use tepui_model::log::operation::Kind;
 use tepui_model::offer::{FrameworkFormat, Offer};
 use tepui_model::resources::Resources;
 use tepui_model::time::{Instant, WallTime};
+use tepui_protocol::log;
+use tepui_protocol::log::operation::Kind;
 
 use crate::counters::MasterCounters;
 use crate::frameworks::ack_latency::AckLatency;

@@ -9,11 +9,11 @@ use std::{collections::BTreeMap, sync::Arc};
 use tepui_model::{
     event::Event,
     id::{AgentId, FrameworkId, OfferId},
-    link::master_message,
     offer::Offer,
     resources::Resources,
     time::{Instant, WallTime},
 };
+use tepui_protocol::link::master_message;
 
 use crate::{
     counters::MasterCounters,

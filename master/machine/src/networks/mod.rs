@@ -11,9 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::json;
 use tepui_auth::hosts::Role;
 use tepui_model::id::AgentId;
-use tepui_model::link::{self, master_message::Kind as ToAgent};
-use tepui_model::log::{AgentState, operation::Kind};
-use tepui_network::{Report, Table, UPDATE_PATH, Update, host_address};
+use tepui_network::{Report, Table, Update, host_address};
+use tepui_protocol::link::master_message::Kind as ToAgent;
+use tepui_protocol::log::{AgentState, operation::Kind};
 use tepui_state::{ClusterState, master_variables};
 
 use crate::input::ConnectionId;
@@ -25,6 +25,10 @@ pub(crate) struct NetworkState {
     table: Table,
     /// The message with the whole table, once an agent has needed it.
     full_update: Option<ToAgent>,
+    /// The hash of the table.
+    hash: u64,
+    /// The hash of the copy that the agent on a link has, until it registers.
+    pub(crate) held_hashes: BTreeMap<ConnectionId, u64>,
     /// Whether the hosts or the DNS servers may have changed.
     pub(crate) is_stale: bool,
     /// By link, because a report precedes the registration.
@@ -34,9 +38,13 @@ pub(crate) struct NetworkState {
 impl NetworkState {
     pub(crate) fn load(state: &ClusterState) -> NetworkState {
         let stored = state.variable(master_variables::OWNER, master_variables::NETWORKS);
-        let table = stored.and_then(|it| serde_json::from_slice(&it.value).ok());
+        let table = match stored {
+            Some(variable) => serde_json::from_slice(&variable.value).unwrap_or_default(),
+            None => Table::from_records(state.directory().iter()),
+        };
         NetworkState {
-            table: table.unwrap_or_default(),
+            hash: table.hash(),
+            table,
             // An earlier release stored no DNS servers without a network.
             is_stale: true,
             ..NetworkState::default()
@@ -57,14 +65,7 @@ fn host_of(address: &str) -> Option<Ipv4Addr> {
 }
 
 fn message(update: &Update) -> ToAgent {
-    ToAgent::Fetch(link::Fetch {
-        path: UPDATE_PATH.to_owned(),
-        headers: vec![link::Header {
-            name: "update".to_owned(),
-            value: json!(update).to_string(),
-        }],
-        ..link::Fetch::default()
-    })
+    ToAgent::NetworkUpdate(update.to_message())
 }
 
 impl Machine {
@@ -78,7 +79,9 @@ impl Machine {
         if std::mem::take(&mut self.networks.is_stale) || (is_new && !self.networks.is_empty()) {
             self.publish_networks(self.current_table(), Some(agent_id));
         }
-        if self.networks.table == Table::default() {
+        let connection = self.agents.connection(agent_id);
+        let held = connection.and_then(|link| self.networks.held_hashes.remove(&link));
+        if self.networks.table == Table::default() || held == Some(self.networks.hash) {
             return;
         }
         let NetworkState {
@@ -130,13 +133,31 @@ impl Machine {
         table
     }
 
+    /// Moves the table from its variable into records, once the cluster version allows that.
+    pub(crate) fn migrate_networks(&mut self) {
+        let variable = self
+            .state
+            .variable(master_variables::OWNER, master_variables::NETWORKS);
+        if variable.is_some() && self.has_directory_records() {
+            let change = self.networks.table.change_since(&Table::default());
+            self.replace_variable(master_variables::NETWORKS, change);
+        }
+    }
+
     /// Stores the table, and tells the connected agents other than `except` what has changed.
     fn publish_networks(&mut self, table: Table, except: Option<&AgentId>) {
         if table == self.networks.table {
             return;
         }
-        let stored = json!(table).to_string().into_bytes();
-        self.write_master_variable(master_variables::NETWORKS, Some(stored));
+        if self.has_directory_records() {
+            self.migrate_networks();
+            let change = table.change_since(&self.networks.table);
+            self.log_operation(Kind::ChangeDirectory(change));
+        } else {
+            let stored = json!(table).to_string().into_bytes();
+            self.write_master_variable(master_variables::NETWORKS, Some(stored));
+        }
+        self.networks.hash = table.hash();
         let update = message(&if self.networks.is_empty() {
             Update::Full(table.clone())
         } else {

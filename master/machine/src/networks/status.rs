@@ -1,10 +1,12 @@
 //! Which agents can start tasks on which virtual networks, for offers and for clients.
 
+use prost::Message as _;
 use serde_json::{Value, json};
 use tepui_auth::teams::{Level, Need};
 use tepui_model::id::{AgentId, Principal};
-use tepui_model::log::AgentState;
 use tepui_network::Network;
+use tepui_protocol::link::NetworkReport;
+use tepui_protocol::log::AgentState;
 
 use super::{changes::unknown_network, host_of};
 use crate::input::ConnectionId;
@@ -42,9 +44,15 @@ impl<'a> Status<'a> {
 }
 
 impl Machine {
-    pub(crate) fn handle_network_report(&mut self, connection: ConnectionId, json: &[u8]) {
-        let report = (json.len() <= MAX_REPORT_BYTES).then(|| serde_json::from_slice(json));
-        let Some(Ok(report)) = report else { return };
+    pub(crate) fn handle_network_report(
+        &mut self,
+        connection: ConnectionId,
+        message: NetworkReport,
+    ) {
+        if message.encoded_len() > MAX_REPORT_BYTES {
+            return;
+        }
+        let report = tepui_network::read_report(message);
         let agent = self.agents.find_by_connection(connection).cloned();
         let before = agent.as_ref().and_then(|it| self.networks_down(it));
         self.networks.reports.insert(connection, report);

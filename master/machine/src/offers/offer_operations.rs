@@ -11,13 +11,13 @@ use bytes::Bytes;
 use prost::Message as _;
 use tepui_model::framework::{Capability, FrameworkInfo};
 use tepui_model::id::{AgentId, FrameworkId, Principal};
-use tepui_model::log;
-use tepui_model::log::operation::Kind;
 use tepui_model::operation::{OfferOperation, OperationKind};
 use tepui_model::resources::{Conversion, MAX_RANGES_AND_ITEMS, MAX_RESOURCES, Resources};
 use tepui_model::role::Role;
 use tepui_model::validation::{self, OperationContext};
 use tepui_model::wire::{self, OperationState, offer::operation::Type};
+use tepui_protocol::log;
+use tepui_protocol::log::operation::Kind;
 
 use crate::machine::Machine;
 use crate::offers::accept::AcceptContext;

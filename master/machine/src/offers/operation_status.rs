@@ -5,11 +5,11 @@ use bytes::Bytes;
 use prost::Message as _;
 use tepui_model::event::Event;
 use tepui_model::id::{AgentId, FrameworkId, OperationId};
-use tepui_model::link::master_message::Kind as ToAgent;
-use tepui_model::log::operation::Kind;
 use tepui_model::operation::OfferOperation;
 use tepui_model::wire::{self, OperationState, offer::operation::Type};
-use tepui_model::{link, log};
+use tepui_protocol::link::master_message::Kind as ToAgent;
+use tepui_protocol::log::operation::Kind;
+use tepui_protocol::{link, log};
 
 use crate::counters::Counter;
 use crate::machine::Machine;

@@ -9,8 +9,8 @@
 use std::sync::Arc;
 
 use tepui_model::id::AgentId;
-use tepui_model::link;
 use tepui_model::resources::Resources;
+use tepui_protocol::link;
 
 use crate::counters::Counter;
 use crate::machine::Machine;

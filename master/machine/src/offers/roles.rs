@@ -4,11 +4,11 @@ use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tepui_allocator::{Lending, Quota};
-use tepui_model::log;
-use tepui_model::log::operation::Kind;
 use tepui_model::resources::{Quantities, Resources};
 use tepui_model::role::{self, Role};
 use tepui_model::wire;
+use tepui_protocol::log;
+use tepui_protocol::log::operation::Kind;
 use tepui_state::ClusterState;
 
 use crate::machine::{Machine, holds_resources};

@@ -2,7 +2,8 @@
 
 use core::time::Duration;
 
-use tepui_model::{log, time::Instant};
+use tepui_model::time::Instant;
+use tepui_protocol::log;
 use tepui_state::Owner;
 
 use crate::timers::Timers;

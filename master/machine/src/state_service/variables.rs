@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tepui_model::log;
-use tepui_model::log::operation::Kind;
+use tepui_protocol::log;
+use tepui_protocol::log::operation::Kind;
 use tepui_state::{Owner, RECORD_OVERHEAD, master_variables, variable_bytes};
 
 use crate::input::{

@@ -3,9 +3,10 @@
 use bytes::Bytes;
 use prost::Message as _;
 use tepui_model::id::{AgentId, ExecutorId, FrameworkId, TaskId};
-use tepui_model::link::master_message::Kind as ToAgent;
-use tepui_model::log::operation::Kind;
-use tepui_model::{log, wire};
+use tepui_model::wire;
+use tepui_protocol::link::master_message::Kind as ToAgent;
+use tepui_protocol::log;
+use tepui_protocol::log::operation::Kind;
 
 use crate::counters::Counter;
 use crate::machine::Machine;

@@ -8,9 +8,6 @@ use bytes::Bytes;
 
 use tepui_model::executor::{ExecutorInfo, ExecutorKind};
 use tepui_model::id::{AgentId, FrameworkId};
-use tepui_model::link::master_message::Kind as ToAgent;
-use tepui_model::log;
-use tepui_model::log::operation::Kind;
 use tepui_model::operation::{OfferOperation, OperationKind};
 use tepui_model::resources::Resources;
 use tepui_model::task::TaskInfo;
@@ -19,6 +16,9 @@ use tepui_model::validation::{self, TaskContext};
 use tepui_model::wire::TaskState;
 use tepui_model::wire::offer::operation::Type;
 use tepui_model::wire::task_status::Reason;
+use tepui_protocol::link::master_message::Kind as ToAgent;
+use tepui_protocol::log;
+use tepui_protocol::log::operation::Kind;
 
 use crate::agents::agent_table::AgentFeatures;
 use crate::counters::Counter;

@@ -3,12 +3,12 @@
 
 use tepui_model::event::Event;
 use tepui_model::id::{AgentId, FrameworkId, TaskId};
-use tepui_model::log;
-use tepui_model::log::operation::Kind;
 use tepui_model::resources::Resources;
 use tepui_model::task;
 use tepui_model::wire::task_status::Reason;
 use tepui_model::wire::{self, TaskState};
+use tepui_protocol::log;
+use tepui_protocol::log::operation::Kind;
 
 use crate::accounting::Change;
 use crate::counters::Counter;
@@ -106,7 +106,7 @@ impl Machine {
         self.log_operation(Kind::UpdateTask(Box::new(log::UpdateTask {
             framework_id: framework_id.as_str().to_owned(),
             task_id: task_id.as_str().to_owned(),
-            status: Some(task::status_to_log(status)),
+            status: Some(tepui_protocol::statuses::to_log(status)),
             latest_state: (state != status.state).then_some(state),
             unreachable,
         })));

@@ -10,9 +10,10 @@ use std::collections::{BTreeMap, VecDeque};
 use tepui_model::call::{ReconcileOperation, ReconcileTask};
 use tepui_model::event::Event;
 use tepui_model::id::{AgentId, FrameworkId, TaskId};
+use tepui_model::time::WallTime;
 use tepui_model::wire::task_status::Reason;
 use tepui_model::wire::{self, OperationState, TaskState};
-use tepui_model::{log, time::WallTime};
+use tepui_protocol::log;
 use tepui_state::TaskRecord;
 
 use crate::counters::Counter;

@@ -76,7 +76,7 @@ fn decode_payload<M: prost::Message + Default>(payload: &Bytes) -> Option<M> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tepui_model::log;
+    use tepui_protocol::log;
 
     #[test]
     fn task_keeps_its_health_after_being_unreachable() {

@@ -5,10 +5,11 @@ use bytes::Bytes;
 use prost::Message as _;
 use tepui_model::event::Event;
 use tepui_model::id::{AgentId, ExecutorId, FrameworkId, TaskId};
-use tepui_model::link::master_message::Kind as ToAgent;
-use tepui_model::log::operation::Kind;
+use tepui_model::truncate;
 use tepui_model::wire::{self, TaskState};
-use tepui_model::{link, log, truncate};
+use tepui_protocol::link::master_message::Kind as ToAgent;
+use tepui_protocol::log::operation::Kind;
+use tepui_protocol::{link, log};
 use tepui_state::TaskRecord;
 
 use crate::counters::Counter;

@@ -7,7 +7,7 @@ use tepui_auth::acls::Authorizer;
 use tepui_auth::hosts::Role;
 use tepui_auth::teams::{Change, Directory};
 use tepui_model::id::Principal;
-use tepui_state::{CLUSTER_SETTINGS_VERSION, MASTER_VARIABLES_VERSION, master_variables};
+use tepui_state::{CLUSTER_SETTINGS_VERSION, MASTER_VARIABLES_VERSION};
 
 use crate::machine::Machine;
 use crate::operator_calls::OperatorRejection;
@@ -31,7 +31,10 @@ impl fmt::Debug for SealedChange {
 impl Machine {
     /// Takes the directory from the state, which is ahead of the I/O shell's.
     pub(crate) fn load_directory(&mut self) {
-        self.use_directory(super::read_directory(&self.state, &self.config.authorizer));
+        self.use_directory(Directory {
+            operators: self.config.authorizer.named_operators(),
+            ..super::DirectoryReader::read(&self.state)
+        });
     }
 
     fn use_directory(&mut self, directory: Directory) {
@@ -109,16 +112,21 @@ impl Machine {
             );
             return Err(OperatorRejection::new(Conflict, message));
         }
-        self.write_master_variable(master_variables::TEAMS, Some(next.to_stored()));
+        self.store_directory(&next)?;
         // A removed host's balancer cannot withdraw its registration, for which deployments would wait.
-        let hosts = directory.hosts.members.keys();
-        for id in hosts.filter(|it| !next.hosts.members.contains_key(*it)) {
+        let have_hosts_changed = !Arc::ptr_eq(&directory.hosts, &next.hosts);
+        let hosts = directory
+            .hosts
+            .members
+            .keys()
+            .take_while(|_| have_hosts_changed);
+        for id in hosts.filter(|id| !next.hosts.members.contains_key(*id)) {
             for role in [Role::Lb, Role::Dns] {
                 self.remove_variables_of(&role.common_name(id));
             }
         }
         self.use_directory(next);
-        self.networks.is_stale = true;
+        self.networks.is_stale |= have_hosts_changed;
         Ok(())
     }
 }

@@ -21,7 +21,7 @@ use tepui_model::event::Event;
 use tepui_model::id::{AgentId, OfferId};
 use tepui_model::offer::Offer;
 use tepui_model::time::{Instant, WallTime};
-use tepui_model::{link, log};
+use tepui_protocol::{link, log};
 use tepui_state::ClusterState;
 
 pub struct MasterHarness {

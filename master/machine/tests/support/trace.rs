@@ -6,13 +6,13 @@ use tepui_master_machine::output::{
     AuditDenial, Destination, MasterOutput, MessageBody, SendCondition, ViewChange,
 };
 use tepui_model::event::Event;
-use tepui_model::link::master_message::Kind as ToAgent;
-use tepui_model::log;
-use tepui_model::log::operation::Kind;
 use tepui_model::operator;
 use tepui_model::resources::Resources;
 use tepui_model::wire::task_status::{Reason, Source};
 use tepui_model::wire::{self, OperationState, TaskState};
+use tepui_protocol::link::master_message::Kind as ToAgent;
+use tepui_protocol::log;
+use tepui_protocol::log::operation::Kind;
 
 use super::MasterHarness;
 
@@ -203,6 +203,12 @@ fn format_operation(kind: &Kind) -> String {
         ),
         Kind::PutVariable(it) => format!("PutVariable {:?}", it.variable),
         Kind::RemoveVariable(it) => format!("RemoveVariable {} at {}", it.name, it.revision),
+        Kind::ChangeDirectory(change) => format!(
+            "ChangeDirectory put={} removed={}",
+            change.put.len(),
+            change.removed.len()
+        ),
+        Kind::ReportVolumeEvent(report) => format!("ReportVolumeEvent {}", report.agent_id),
         Kind::PutLease(it) => format!("PutLease {:?}", it.lease),
         Kind::RemoveLease(it) => format!("RemoveLease {} at {}", it.lease_id, it.revision),
         Kind::SetMaintenance(it) => format!(
@@ -358,6 +364,10 @@ fn format_message(message: &MessageBody) -> String {
             }
             Some(ToAgent::RegisterAgain(_)) => "RegisterAgain".to_owned(),
             Some(ToAgent::Fetch(it)) => format!("Fetch {}", it.path),
+            Some(ToAgent::DirectoryUpdate(_)) => "DirectoryUpdate".to_owned(),
+            Some(ToAgent::NetworkUpdate(update)) => {
+                format!("NetworkUpdate full={}", update.is_full)
+            }
             None => "nothing".to_owned(),
         },
     }

@@ -8,16 +8,14 @@ use super::{event::LogPosition, reported};
 use crate::{autoscaler, records};
 use prost::Message as _;
 use std::sync::Arc;
-use tepui_master_machine::VOLUME_EVENT;
 use tepui_master_machine::model::{
     id::{AgentId, FrameworkId},
     label::DETACHED,
-    log::{self, command, operation::Kind},
     wire::{DrainState, TaskState, task_status::Reason},
 };
-use tepui_service::{
-    auth::acls::Authorizer, observability::system, reload::Reloadable, volume_reports::VolumeEvent,
-};
+use tepui_protocol::log::{self, command, operation::Kind};
+use tepui_protocol::volumes::VolumeEvent;
+use tepui_service::{auth::acls::Authorizer, observability::system, reload::Reloadable};
 use tepui_state::{
     AgentRecord, ClusterState, REMOVAL_IN_PROGRESS, TaskRecord, is_being_removed, is_terminal,
     master_variables::{self, Victim},
@@ -410,6 +408,11 @@ impl EntryEvents {
                     self.push(operation_index, event_kind).framework = Some(framework);
                 }
             }
+            Kind::ReportVolumeEvent(report) => {
+                if let Some(event) = report.event.as_ref().and_then(VolumeEvent::from_message) {
+                    self.push_volume_event(state, operation_index, &report.agent_id, event.into());
+                }
+            }
             Kind::FormCluster(_) => {
                 self.push(operation_index, RawEventKind::ClusterFormed);
             }
@@ -436,6 +439,7 @@ impl EntryEvents {
             | Kind::UpdateOperation(_)
             | Kind::RemoveOperation(_)
             | Kind::RemoveVariable(_)
+            | Kind::ChangeDirectory(_)
             | Kind::PutLease(_)
             | Kind::RemoveLease(_)
             | Kind::Synthetic(_) => {}
@@ -564,16 +568,12 @@ impl EntryEvents {
         let ids = master_variables::parse_victim_variable(&variable.principal, &variable.name);
         if variable.name == master_variables::PREEMPTION {
             self.push(operation_index, RawEventKind::PreemptionChanged);
-        } else if variable.name == VOLUME_EVENT
+        } else if variable.name == master_variables::VOLUME_EVENT
             && let Ok(value) = str::from_utf8(&variable.value)
             && let Some((agent, json)) = value.split_once('\n')
             && let Ok(event) = serde_json::from_str::<Box<VolumeEvent>>(json)
         {
-            let framework = event.volume.framework_id.as_ref();
-            let framework = framework.and_then(|it| find_framework(state, it));
-            let event_kind = RawEventKind::VolumeChanged(event);
-            self.push_agent_event(state, operation_index, event_kind, agent)
-                .framework = framework;
+            self.push_volume_event(state, operation_index, agent, event);
         } else if let Some(task) = ids.and_then(|(framework, id)| state.task_by_str(framework, id))
             && let Ok(victim) = Victim::decode(&variable.value[..]).map(Box::new)
         {
@@ -583,6 +583,20 @@ impl EntryEvents {
             let event_kind = RawEventKind::PreemptionStarted(victim, task.task_id.to_string());
             self.push(operation_index, event_kind).framework = framework;
         }
+    }
+
+    fn push_volume_event(
+        &mut self,
+        state: &ClusterState,
+        operation_index: usize,
+        agent: &str,
+        event: Box<VolumeEvent>,
+    ) {
+        let framework = event.volume.framework_id.as_ref();
+        let framework = framework.and_then(|id| find_framework(state, id));
+        let event_kind = RawEventKind::VolumeChanged(event);
+        self.push_agent_event(state, operation_index, event_kind, agent)
+            .framework = framework;
     }
 
     fn push_task_event(

@@ -13,14 +13,13 @@ use crate::{
 use prost::Message as _;
 use std::collections::BTreeMap;
 use tepui_master_machine::model::{
-    Resources, log,
+    Resources,
     truncate::{MAX_NAME, truncate_str},
     wire::{self, TaskState, machine_info::Mode, offer::operation::Type},
 };
-use tepui_service::{
-    auth::hosts::Hosts,
-    volume_reports::{VolumeChange, VolumeEvent},
-};
+use tepui_protocol::log;
+use tepui_protocol::volumes::{VolumeChange, VolumeEvent};
+use tepui_service::auth::hosts::Hosts;
 
 /// Size limit of an event's message.
 const MAX_TEXT_BYTES: usize = 2 << 10;

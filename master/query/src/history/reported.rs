@@ -6,10 +6,8 @@ use crate::{autoscaler, records};
 use serde::Deserialize;
 use std::sync::Arc;
 use tepui_marathon_records::keys::FRAMEWORK_ID;
-use tepui_master_machine::model::{
-    log,
-    truncate::{MAX_NAME, truncate_str},
-};
+use tepui_master_machine::model::truncate::{MAX_NAME, truncate_str};
+use tepui_protocol::log;
 use tepui_state::ClusterState;
 
 /// A larger value is ignored.

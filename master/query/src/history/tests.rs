@@ -11,11 +11,9 @@ use serde_json::json;
 use tepui_master_machine::{
     auth::acls::{Acls, OperatorSet},
     leader::committed_state::CommittedState,
-    model::{
-        log::{self, operation::Kind},
-        wire::{self, TaskState},
-    },
+    model::wire::{self, TaskState},
 };
+use tepui_protocol::log::{self, operation::Kind};
 use tepui_state::{ClusterState, EncodedEntry};
 
 const LIMITS: RetentionLimits = RetentionLimits {

@@ -2,7 +2,8 @@
 
 use crate::view::totals::holds_resources;
 use std::ops::AddAssign;
-use tepui_master_machine::model::{Scalar, log, offer::Offer, resources::Resource, wire};
+use tepui_master_machine::model::{Scalar, offer::Offer, resources::Resource, wire};
+use tepui_protocol::log;
 use tepui_state::TaskRecord;
 
 /// The names of the resources that have list columns.

@@ -16,11 +16,12 @@ use std::{borrow::Cow, sync::Arc};
 use tepui_master_machine::{
     auth::acls::Action,
     model::{
-        Scalar, log,
+        Scalar,
         offer::Offer,
         wire::{self, TaskState},
     },
 };
+use tepui_protocol::log;
 
 const CPUS: usize = 0;
 const MEM: usize = 1;

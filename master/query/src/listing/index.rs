@@ -20,8 +20,8 @@ use std::{
 use tepui_master_machine::model::{
     Role,
     id::{AgentId, FrameworkId, TaskId},
-    log,
 };
+use tepui_protocol::log;
 use tepui_state::{AgentRecord, ClusterState, RecordDiff, TaskRecord};
 
 /// The index entry of an agent. It outlives the agent while tasks still refer to it.

@@ -369,7 +369,8 @@ mod tests {
     use crate::listing::test_cluster::TestCluster;
     use prost::Message;
     use serde_json::json;
-    use tepui_master_machine::model::{label::DETACHED, log, wire};
+    use tepui_master_machine::model::{label::DETACHED, wire};
+    use tepui_protocol::log;
 
     #[test]
     fn a_detached_framework_is_not_counted_as_disconnected() {

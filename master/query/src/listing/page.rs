@@ -478,7 +478,8 @@ pub fn build_history_page(
 mod tests {
     use super::*;
     use crate::view::View;
-    use tepui_master_machine::model::{log, wire};
+    use tepui_master_machine::model::wire;
+    use tepui_protocol::log;
     use tepui_state::ClusterState;
 
     /// Builds tables with one framework, whose tasks have the given names, states and memory in MB.

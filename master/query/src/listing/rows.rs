@@ -14,10 +14,10 @@ use std::{collections::BTreeMap, sync::Arc};
 use tepui_master_machine::model::{
     Role,
     label::DETACHED,
-    log,
     truncate::{MAX_NAME, truncate_str},
     wire,
 };
+use tepui_protocol::log;
 use tepui_state::{AgentRecord, TaskRecord, TaskStatusView};
 
 /// A failover timeout of a year or more is treated as unlimited.

@@ -10,7 +10,8 @@ use super::{
 use crate::json::JsonWriter;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeSet, VecDeque};
-use tepui_master_machine::model::{log, wire::TaskState};
+use tepui_master_machine::model::wire::TaskState;
+use tepui_protocol::log;
 
 /// Number of minutes for which samples are retained.
 const RETENTION_MINUTES: usize = 1440;

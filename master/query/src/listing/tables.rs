@@ -24,8 +24,9 @@ use std::{
 };
 use tepui_master_machine::{
     auth::{acls::Action, hosts::Hosts},
-    model::{Role, id::FrameworkId, log, offer::Offer},
+    model::{Role, id::FrameworkId, offer::Offer},
 };
+use tepui_protocol::log;
 use tepui_service::observability::system;
 use tepui_state::ClusterState;
 

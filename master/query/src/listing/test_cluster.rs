@@ -11,15 +11,11 @@ use serde_json::Value;
 use std::sync::Arc;
 use tepui_master_machine::{
     input::ConnectionId,
-    model::{
-        log::{self, operation::Kind},
-        wire::{self, TaskState},
-    },
+    model::wire::{self, TaskState},
 };
-use tepui_service::{
-    observability::system,
-    proto::tepui::agent::v1::{ContainerUsage, Measured, Usage},
-};
+use tepui_protocol::link::{ContainerUsage, Measured, Usage};
+use tepui_protocol::log::{self, operation::Kind};
+use tepui_service::observability::system;
 use tepui_state::ClusterState;
 
 const AGENTS: [&str; 2] = ["A", "B"];

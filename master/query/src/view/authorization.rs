@@ -12,8 +12,9 @@ use tepui_master_machine::{
         acls::{Action, Authorizer},
         users::effective_user,
     },
-    model::{Principal, id::FrameworkId, log, wire},
+    model::{Principal, id::FrameworkId, wire},
 };
+use tepui_protocol::log;
 use tepui_service::{proto::wire::fields, security::acl_file::resource_roles};
 use tepui_state::TaskRecord;
 

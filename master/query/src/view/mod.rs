@@ -18,12 +18,12 @@ use tepui_master_machine::{
     model::{
         Resources,
         id::{AgentId, FrameworkId, OfferId},
-        log,
         offer::Offer,
         wire,
     },
     output::{SchedulerTransport, ViewChange},
 };
+use tepui_protocol::log;
 use tepui_state::{AgentRecord, ClusterState};
 
 /// Connection state of a framework in this term.

@@ -3,8 +3,9 @@
 use crate::flag_values::ServicePins;
 use prost::Message;
 use std::collections::BTreeMap;
-use tepui_master_machine::model::{log, wire};
+use tepui_master_machine::model::wire;
 use tepui_master_query::view::authorization::user_of_framework;
+use tepui_protocol::log;
 use tepui_service::proto::wire::fields;
 
 /// The framework label in which a built-in scheduler gives its kind. It is part of the replicated

@@ -22,15 +22,13 @@ use std::{
     sync::Arc,
     time::Duration,
 };
+use tepui_protocol::peer::{
+    Admission, Candidate, Ends, Founding, Greeting, Member, peer_client::PeerClient,
+};
 use tepui_replication::{
     FetchedSnapshot, NodeId, RaftMembership, RaftStore, SalvagedStore, StoreIdentity,
 };
-use tepui_service::{
-    proto::tepui::raft::v1::{
-        Admission, Candidate, Ends, Founding, Greeting, Member, peer_client::PeerClient,
-    },
-    zookeeper::PathClaimedError,
-};
+use tepui_service::zookeeper::PathClaimedError;
 use tokio::sync::mpsc;
 
 /// Interval between attempts to bootstrap or join.

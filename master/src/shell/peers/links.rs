@@ -11,10 +11,8 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
+use tepui_protocol::peer::{Founding, Frame, Messages, frame::Kind, peer_client::PeerClient};
 use tepui_replication::NodeId;
-use tepui_service::proto::tepui::raft::v1::{
-    Founding, Frame, Messages, frame::Kind, peer_client::PeerClient,
-};
 use tokio::task::JoinHandle;
 use tonic::{Code, Status};
 

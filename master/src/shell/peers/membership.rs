@@ -8,11 +8,11 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
+use tepui_protocol::peer::{Admission, Member};
 use tepui_replication::{
     MemberChange, NodeId, PeerProgress, ProposedMemberChange, RaftHandle, RaftMembership, RaftRole,
     ReplicaStatus,
 };
-use tepui_service::proto::tepui::raft::v1::{Admission, Member};
 use tokio::sync::oneshot;
 
 /// Interval between checks of the membership.

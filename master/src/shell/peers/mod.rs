@@ -43,13 +43,11 @@ use std::{
     sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
+use tepui_protocol::peer::{Ends, Greeting, Member};
 use tepui_replication::{
     Keyring, NodeId, RaftHandle, RaftMembership, StoreIdentity, raise_thread_priority,
 };
-use tepui_service::{
-    http::listener::ShutdownSignal,
-    proto::tepui::raft::v1::{Ends, Greeting, Member},
-};
+use tepui_service::http::listener::ShutdownSignal;
 use tokio::sync::{mpsc, oneshot, watch};
 
 /// Timeout of a request to another master.
@@ -59,7 +57,7 @@ pub(crate) const PEER_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub(crate) enum BootstrapCommand {
     /// Create a store as one of the initial members of a new cluster.
-    Bootstrap(tepui_service::proto::tepui::raft::v1::Founding),
+    Bootstrap(tepui_protocol::peer::Founding),
     /// Join the cluster through the member at this address.
     JoinVia(String),
 }

@@ -9,13 +9,13 @@ use super::{
 use crate::shell::AbortOnDrop;
 use futures_util::{Stream, StreamExt, stream};
 use std::{pin::Pin, sync::Arc, time::Instant};
-use tepui_replication::{DeliveryPermit, NodeId, RaftMembership, RaftStore};
-use tepui_service::proto::tepui::raft::v1::{
+use tepui_protocol::peer::{
     Admission, Candidate, Ends, Founded, Founding, Frame, Greeting, Invitation, Invited, LinkReply,
     Messages, RowsFrame, RowsRequest,
     frame::Kind,
     peer_server::{Peer, PeerServer},
 };
+use tepui_replication::{DeliveryPermit, NodeId, RaftMembership, RaftStore};
 use tokio::{
     net::TcpListener,
     sync::{Semaphore, mpsc, oneshot},

@@ -19,12 +19,12 @@ use std::{
     sync::Arc,
     time::Duration,
 };
+use tepui_protocol::peer::{
+    Ends, Row, Rows, RowsEnd, RowsFrame, RowsRequest, peer_client::PeerClient, rows_frame::Kind,
+};
 use tepui_replication::{
     FetchedSnapshot, NodeId, RaftHandle, RocksDbError, SnapshotChunk, SnapshotOrigin,
     SnapshotWriter, StoreIdentity, StoreOpenError,
-};
-use tepui_service::proto::tepui::raft::v1::{
-    Ends, Row, Rows, RowsEnd, RowsFrame, RowsRequest, peer_client::PeerClient, rows_frame::Kind,
 };
 use tepui_state::{ClusterState, LoadError};
 use tokio::sync::{mpsc, oneshot};
@@ -547,7 +547,7 @@ mod tests {
     fn corruption_is_distinguished_from_a_newer_version() {
         let record = |key: Vec<u8>, value: Vec<u8>| Ok((Bytes::from(key), Bytes::from(value)));
         let cluster = |version| {
-            let record = tepui_master_machine::model::log::Cluster {
+            let record = tepui_protocol::log::Cluster {
                 cluster_version: version,
                 ..Default::default()
             };

@@ -4,9 +4,9 @@ use prost::Message as _;
 use tepui_master_machine::input::MasterInput;
 use tepui_model::digest::{Digest, DigestHeader};
 use tepui_model::id::Principal;
-use tepui_model::link;
 use tepui_model::resources::Resources;
 use tepui_model::wire;
+use tepui_protocol::link;
 
 use super::{CommandArgs, MasterHarness, operations::revocable, uuid};
 
@@ -190,11 +190,16 @@ pub(super) fn parse_agent_message(
             })
         }
         "refused" => Kind::FenceRefused(link::FenceRefused { seen: None }),
-        "report" => Kind::ExecutorMessage(link::ExecutorMessage {
-            framework_id: String::new(),
-            executor_id: args.get("id").unwrap_or_default().to_owned(),
-            data: args.list("conditions").join(" ").into(),
-        }),
+        "report" => {
+            let names = args.list("conditions");
+            let has = |condition: &str| names.iter().any(|name| *name == condition);
+            Kind::Conditions(link::Conditions {
+                agent_id: args.get("id").unwrap_or_default().to_owned(),
+                disk_pressure: has("disk_pressure"),
+                engine_down: has("engine_down"),
+                image_runtimes: String::new(),
+            })
+        }
         "hello" => Kind::ExecutorMessage(link::ExecutorMessage {
             framework_id: args.arg(2).to_owned(),
             executor_id: args.arg(3).to_owned(),

@@ -41,9 +41,13 @@ fn add_messages(scope: &str, messages: &[DescriptorProto], lines: &mut Vec<Strin
 
 #[test]
 fn released_fields_keep_name_number_and_type() {
-    let set = FileDescriptorSet::decode(tepui_proto::FILE_DESCRIPTOR_SET).unwrap();
+    let files = |bytes: &[u8]| FileDescriptorSet::decode(bytes).unwrap().file;
+    let live = files(tepui_protocol::FILE_DESCRIPTOR_SET);
+    // The frozen copies must not hide a change of the live messages.
+    let mut public = files(tepui_proto::FILE_DESCRIPTOR_SET);
+    public.retain(|file| live.iter().all(|other| other.package != file.package));
     let mut current = Vec::new();
-    for file in &set.file {
+    for file in live.iter().chain(&public) {
         if file.package().starts_with("tepui.") {
             add_messages(file.package(), &file.message_type, &mut current);
             add_enums(file.package(), &file.enum_type, &mut current);
