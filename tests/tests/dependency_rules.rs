@@ -38,7 +38,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("tepui-certificates", &["tepui-auth"]),
     ("tepui-allocator", &["tepui-model"]),
     ("tepui-state", &["tepui-protocol", "tepui-model"]),
-    ("tepui-marathon-records", &["tepui-model"]),
+    ("tepui-workload", &["tepui-image-runtimes", "tepui-model"]),
     ("tepui-replication-node", &[]),
     (
         "tepui-replication",
@@ -79,8 +79,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "tepui-protocol",
             "tepui-network",
             "tepui-endpoints",
-            "tepui-framework-machine",
-            "tepui-marathon-records",
+            "tepui-workload",
             "tepui-model",
             "tepui-auth",
             "tepui-allocator",
@@ -109,7 +108,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         "tepui-master-query",
         &[
             "tepui-protocol",
-            "tepui-marathon-records",
+            "tepui-workload",
             "tepui-master-machine",
             "tepui-safe-fs",
             "tepui-service",
@@ -145,7 +144,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "tepui-agent-machine",
             "tepui-containerizer",
             "tepui-libprocess",
-            "tepui-marathon-records",
+            "tepui-workload",
             "tepui-service",
             "tepui-tls",
         ],
@@ -153,6 +152,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-framework-machine",
         &[
+            "tepui-workload",
             "tepui-config-file",
             "tepui-image-runtimes",
             "tepui-model",
@@ -162,6 +162,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-framework-runtime",
         &[
+            "tepui-workload",
             "tepui-discovery",
             "tepui-endpoints",
             "tepui-framework-machine",
@@ -176,7 +177,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         &[
             "tepui-auth",
             "tepui-fields",
-            "tepui-marathon-records",
+            "tepui-workload",
             "tepui-model",
             "tepui-framework-machine",
         ],
@@ -194,6 +195,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-chronos-machine",
         &[
+            "tepui-workload",
             "tepui-auth",
             "tepui-fields",
             "tepui-model",
@@ -212,11 +214,12 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     (
         "tepui-autoscaler-machine",
-        &["tepui-model", "tepui-framework-machine"],
+        &["tepui-workload", "tepui-model", "tepui-framework-machine"],
     ),
     (
         "tepui-autoscaler",
         &[
+            "tepui-workload",
             "tepui-autoscaler-machine",
             "tepui-framework-machine",
             "tepui-model",
@@ -243,7 +246,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "tepui-scheduler-machine",
             "tepui-framework-machine",
             "tepui-marathon-machine",
-            "tepui-marathon-records",
+            "tepui-workload",
             "tepui-chronos-machine",
             "tepui-tls",
         ],
@@ -252,7 +255,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         "tepui-endpoints",
         &[
             "tepui-protocol",
-            "tepui-marathon-records",
+            "tepui-workload",
             "tepui-model",
             "tepui-state",
         ],
@@ -295,7 +298,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "tepui-tls",
             "tepui-certificates",
             "tepui-cli-connection",
-            "tepui-marathon-records",
+            "tepui-workload",
             "tepui-autoscaler",
             "tepui-framework-machine",
             "tepui-tls",
@@ -354,7 +357,7 @@ const PURE_CRATES: &[(&str, &str)] = &[
     ("tepui-agent-machine", "agent/machine"),
     ("tepui-scheduler-machine", "scheduler-api/machine"),
     ("tepui-framework-machine", "frameworks/runtime/machine"),
-    ("tepui-marathon-records", "frameworks/marathon/records"),
+    ("tepui-workload", "lib/workload"),
     ("tepui-marathon-machine", "frameworks/marathon/machine"),
     ("tepui-chronos-machine", "frameworks/chronos/machine"),
     ("tepui-autoscaler-machine", "autoscaler/machine"),
@@ -413,8 +416,7 @@ pub fn workspace_root() -> PathBuf {
         .to_owned()
 }
 
-/// Returns the normal (non-dev, non-build) dependencies of each workspace package.
-fn workspace_dependencies() -> BTreeMap<String, BTreeSet<String>> {
+fn workspace_packages() -> Vec<Value> {
     let output = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
         .args([
             "metadata",
@@ -432,8 +434,13 @@ fn workspace_dependencies() -> BTreeMap<String, BTreeSet<String>> {
         String::from_utf8_lossy(&output.stderr)
     );
     let metadata: Value = serde_json::from_slice(&output.stdout).expect("metadata is JSON");
+    metadata["packages"].as_array().expect("packages").clone()
+}
+
+/// Returns the normal (non-dev, non-build) dependencies of each workspace package.
+fn workspace_dependencies() -> BTreeMap<String, BTreeSet<String>> {
     let mut packages = BTreeMap::new();
-    for package in metadata["packages"].as_array().expect("packages") {
+    for package in workspace_packages() {
         let name = package["name"]
             .as_str()
             .expect("package has a name")
@@ -486,6 +493,24 @@ fn crates_use_only_allowed_dependencies() {
         violations.is_empty(),
         "forbidden dependencies: {violations:?}"
     );
+}
+
+/// Frameworks stand above the master, the agent and discovery, and no arrow runs back.
+#[test]
+fn nothing_below_the_frameworks_depends_on_them() {
+    for package in workspace_packages() {
+        let manifest = Path::new(package["manifest_path"].as_str().expect("a manifest"));
+        let is_in = |path: &Path, dir: &str| path.starts_with(workspace_root().join(dir));
+        let lower = ["master", "agent", "discovery", "lib"];
+        if !lower.iter().any(|dir| is_in(manifest, dir)) {
+            continue;
+        }
+        for dependency in package["dependencies"].as_array().expect("dependencies") {
+            let path = Path::new(dependency["path"].as_str().unwrap_or_default());
+            let (name, other) = (&package["name"], &dependency["name"]);
+            assert!(!is_in(path, "frameworks"), "{name} depends on {other}");
+        }
+    }
 }
 
 /// Each contains most of the workspace, so a dependent would be rebuilt after almost any change.

@@ -22,9 +22,9 @@ use tepui_agent_machine::{
     model::{Resource, hash, resources::DiskKind, wire},
     output::VolumeCommand,
 };
-use tepui_marathon_records::id::parse_instance_id;
 use tepui_protocol::volumes::{VolumeInfo, reservation_label};
 use tepui_safe_fs::create_shared_dir;
+use tepui_workload::services::id::parse_instance_id;
 
 /// Directory under `volumes` in which destroyed volumes await deletion.
 const TRASH_DIR: &str = ".destroyed";

@@ -2,7 +2,7 @@
 
 use crate::Capacity;
 use std::time::Duration;
-use tepui_framework_machine::{constraint::AgentFields, demand::WorkloadDemand};
+use tepui_workload::{constraint::AgentFields, demand::WorkloadDemand};
 
 /// The agent attribute that holds the name of the agent's node. Providers must set it.
 pub const NODE_ATTRIBUTE: &str = "autoscaler_node";

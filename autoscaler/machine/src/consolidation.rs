@@ -19,7 +19,8 @@ use std::{
     collections::{BTreeMap, VecDeque, btree_map::Entry},
     time::Duration,
 };
-use tepui_framework_machine::{Instant, Now, demand::DrainOutcome};
+use tepui_framework_machine::{Instant, Now};
+use tepui_workload::demand::DrainOutcome;
 
 /// The nodes that one decision examines, which bounds its duration.
 const MAX_CANDIDATES: usize = 30;

@@ -14,7 +14,8 @@ use crate::{
     node::{ActualShape, Creation, Deletion, Node, PoolState, ProviderCall, format_duration},
 };
 use std::time::Duration;
-use tepui_framework_machine::{Now, constraint::AgentFields};
+use tepui_framework_machine::Now;
+use tepui_workload::constraint::AgentFields;
 
 /// How long a call to the masters has to show its effect before it is repeated.
 const MASTER_RETRY_INTERVAL: Duration = Duration::from_secs(2);

@@ -12,9 +12,8 @@ use crate::{
     snapshot::Snapshot,
 };
 use std::collections::{BTreeMap, BTreeSet};
-use tepui_framework_machine::{
-    Instant, InvalidRecord, Now, StoredRecord, Timestamp, demand::WorkloadDemand,
-};
+use tepui_framework_machine::{Instant, InvalidRecord, Now, StoredRecord, Timestamp};
+use tepui_workload::demand::WorkloadDemand;
 
 /// The entries of [`Status::demand`].
 const MAX_DEMAND_ENTRIES: usize = 100;

@@ -5,7 +5,8 @@ use crate::{
     records::{self, NodeRecord},
 };
 use std::time::Duration;
-use tepui_framework_machine::{Instant, Now, constraint::AgentFields};
+use tepui_framework_machine::{Instant, Now};
+use tepui_workload::constraint::AgentFields;
 
 /// The backoff doubles at most this many times.
 const MAX_BACKOFF_DOUBLINGS: u32 = 5;

@@ -1,7 +1,7 @@
 //! A snapshot of the cluster, from which the autoscaler decides.
 
 use crate::{Amounts, Capacity};
-use tepui_framework_machine::{constraint::AgentFields, demand::WorkloadDemand};
+use tepui_workload::{constraint::AgentFields, demand::WorkloadDemand};
 
 /// What the leading master and the frameworks report.
 ///

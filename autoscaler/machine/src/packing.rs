@@ -2,7 +2,7 @@
 
 use crate::{Amounts, Capacity};
 use std::{borrow::Cow, ops::Range};
-use tepui_framework_machine::{
+use tepui_workload::{
     constraint::{AgentFields, ConstraintOperator, ConstraintTracker},
     demand::WorkloadDemand,
 };

@@ -9,7 +9,8 @@ use crate::{
     snapshot::{ConstraintList, Snapshot},
 };
 use std::{borrow::Cow, cmp::Reverse, collections::BTreeMap, time::Duration};
-use tepui_framework_machine::{Now, demand::DrainOutcome};
+use tepui_framework_machine::Now;
+use tepui_workload::demand::DrainOutcome;
 
 /// How long a node whose drain is being canceled counts as capacity. An agent that is leaving for
 /// a reason of its own never becomes active again.

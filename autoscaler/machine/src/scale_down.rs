@@ -7,7 +7,8 @@ use crate::{
     scale_up::{describe_use, is_usable, uses_of},
     snapshot::Snapshot,
 };
-use tepui_framework_machine::{Now, demand::DrainOutcome};
+use tepui_framework_machine::Now;
+use tepui_workload::demand::DrainOutcome;
 
 /// After a drain has timed out, the node is left alone for this many drain timeouts.
 const DRAIN_RETRY_FACTOR: u32 = 6;

@@ -6,7 +6,7 @@ use crate::{
     packing::{Request, size_of},
 };
 use std::{cell::RefCell, collections::BTreeMap};
-use tepui_framework_machine::{
+use tepui_workload::{
     constraint::{AgentFields, Constraint, ConstraintTracker},
     demand::{DrainOutcome, WorkloadDemand},
 };

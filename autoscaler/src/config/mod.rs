@@ -13,8 +13,8 @@ use provider::{DefaultPorts, ProviderTable};
 use serde::{Deserialize, Deserializer, de};
 use std::{collections::BTreeMap, path::Path, time::Duration};
 use tepui_autoscaler_machine::{self as machine, NODE_ATTRIBUTE, POOL_ATTRIBUTE, Pool};
-use tepui_framework_machine::{constraint::AgentFields, demand::WorkloadDemand};
 use tepui_model::{Resources, attribute::Attributes};
+use tepui_workload::{constraint::AgentFields, demand::WorkloadDemand};
 
 /// With its suffix, a node's name must still be a valid host name.
 const MAX_POOL_NAME: usize = 40;

@@ -11,7 +11,6 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use std::{collections::BTreeMap, sync::Arc};
 use tepui_autoscaler_machine::{Agent, AgentState, Amounts, Capacity};
-use tepui_framework_machine::constraint::AgentFields;
 use tepui_model::{
     Resource, Resources,
     wire::{
@@ -20,6 +19,7 @@ use tepui_model::{
     },
 };
 use tepui_operator_api::Api;
+use tepui_workload::constraint::AgentFields;
 
 #[derive(Deserialize)]
 struct Page {

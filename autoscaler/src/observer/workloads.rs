@@ -7,12 +7,12 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tepui_autoscaler_machine::{Amounts, Observation};
-use tepui_framework_machine::{
+use tepui_model::{role, truncate::truncate_str};
+use tepui_operator_api::{Api, Error, text};
+use tepui_workload::{
     constraint::Constraint,
     demand::{DEMAND_LABEL, DemandReport, WorkloadDemand},
 };
-use tepui_model::{role, truncate::truncate_str};
-use tepui_operator_api::{Api, Error, text};
 
 /// How long one scheduler can delay a decision.
 const SCHEDULER_TIMEOUT: Duration = Duration::from_secs(5);

@@ -6,7 +6,7 @@ use crate::harness::random::WorkloadRng;
 use anyhow::{Context as _, Result, ensure};
 use serde_json::json;
 use std::collections::BTreeSet;
-use tepui_framework_machine::room::Room;
+use tepui_workload::room::Room;
 
 /// Indices into [`Room::amounts`].
 const CPUS: usize = 0;

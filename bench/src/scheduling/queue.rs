@@ -4,7 +4,8 @@ use super::{Figures, world::World};
 use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
-use tepui_framework_machine::{room::Room, wire::TaskState};
+use tepui_framework_machine::wire::TaskState;
+use tepui_workload::room::Room;
 
 const HOUR: f64 = 3600.0;
 /// The time limit of a job that states none, unless it runs longer.

@@ -9,9 +9,10 @@ use tepui_chronos_machine::{
     command::{ChronosCommand, ChronosReply},
 };
 use tepui_framework_machine::{
-    Instant, Now, RequestId, Scheduler as _, SchedulerInput, Timestamp, room::Room, wire::TaskState,
+    Instant, Now, RequestId, Scheduler as _, SchedulerInput, Timestamp, wire::TaskState,
 };
 use tepui_framework_testing::cluster::{FakeCluster, framework_id};
+use tepui_workload::room::Room;
 
 const START: Timestamp = Timestamp(1_767_225_600_000);
 

@@ -15,8 +15,8 @@ use crate::{
 use anyhow::Result;
 use serde_json::{Value, json};
 use std::process::ExitCode;
-use tepui_marathon_records::id::INSTANCE_SEPARATOR;
 use tepui_operator_api::{Api, list, text};
+use tepui_workload::services::id::INSTANCE_SEPARATOR;
 
 /// Options of `tepui status`.
 #[derive(Debug, clap::Args)]

@@ -30,7 +30,7 @@ impl StateKeys {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tepui_marathon_records::keys::{FRAMEWORK_ID, variable};
+    use tepui_workload::services::keys::{FRAMEWORK_ID, variable};
 
     #[test]
     fn masters_read_the_same_variables() {

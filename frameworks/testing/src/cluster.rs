@@ -4,7 +4,6 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use tepui_framework_machine::request::{WorkloadRequest, workload_json};
 use tepui_model::{
     Resources, Role,
     operation::{OfferOperation, OperationKind},
@@ -16,6 +15,7 @@ use tepui_model::{
         task_status::Reason,
     },
 };
+use tepui_workload::request::{WorkloadRequest, workload_json};
 
 /// A simulated agent.
 pub struct FakeAgent {

@@ -5,12 +5,12 @@
 
 use crate::{CanaryRecord, EarlierChecks, Framework, Protocol, Service, ServicePort};
 use std::{borrow::Cow, sync::Arc};
-use tepui_marathon_records::{
+use tepui_state::ClusterState;
+use tepui_workload::services::{
     DefinitionSummary, InstanceSummary, PortSummary, current_version,
     id::TaskId,
     keys::{self, APPS, CANARIES, FRAMEWORK_ID, INSTANCES},
 };
-use tepui_state::ClusterState;
 
 /// Returns the principal whose variables belong to a framework: they hold its ID. Without
 /// authentication, all clients share the empty principal.

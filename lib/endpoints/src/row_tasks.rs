@@ -1,8 +1,8 @@
 //! Finds the task records behind a row: one task, or the tasks of a pod instance.
 
-use tepui_marathon_records::{InstanceSummary, id::TaskId};
 use tepui_model::{id, wire::TaskState};
 use tepui_state::{ClusterState, TaskRecord};
+use tepui_workload::services::{InstanceSummary, id::TaskId};
 
 /// The tasks of a row, of which at least one is running, being killed or unreachable. With
 /// `is_early`, one that is being launched is enough.

@@ -4,10 +4,10 @@
 use crate::{Agent, Endpoint, EndpointState, Labels, NetworkMode, Protocol, Task};
 use prost::Message;
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
-use tepui_marathon_records::{definition_version, parse_version};
 use tepui_model::wire::{self, TaskState, container_info::docker_info::Network};
 use tepui_protocol::log;
 use tepui_state::TaskRecord;
+use tepui_workload::services::{definition_version, parse_version};
 
 /// Limit on the ports listed for one task, which may hold a range of thousands.
 const MAX_PORTS: usize = 256;

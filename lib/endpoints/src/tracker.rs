@@ -15,14 +15,14 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use tepui_marathon_records::{
+use tepui_model::{agent::Host, id::AgentId, wire};
+use tepui_protocol::log;
+use tepui_state::{AgentRecord, ClusterState, TaskRecord, is_being_removed, master_variables};
+use tepui_workload::services::{
     InstanceSummary,
     id::{PRE_DEPLOY_SUFFIX, TaskId, instance_index},
     keys::{self, RecordKey},
 };
-use tepui_model::{agent::Host, id::AgentId, wire};
-use tepui_protocol::log;
-use tepui_state::{AgentRecord, ClusterState, TaskRecord, is_being_removed, master_variables};
 
 /// A framework ID and the ID of a task or of a pod instance's row.
 type TaskKey = (Arc<str>, Arc<str>);

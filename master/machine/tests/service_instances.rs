@@ -2,9 +2,9 @@
 
 use crate::support::MasterHarness;
 use std::time::Duration;
-use tepui_marathon_records::reconciliation::InstanceDescription;
 use tepui_master_machine::output::MessageBody;
 use tepui_model::event::Event;
+use tepui_workload::services::reconciliation::InstanceDescription;
 
 const INSTANCE: &str = "web.instance-018bcfe5-74b3-7004-a121-cbecdb5cd037";
 

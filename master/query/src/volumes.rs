@@ -8,11 +8,11 @@ use crate::{
 };
 use serde::Serialize;
 use std::collections::BTreeSet;
-use tepui_marathon_records::id::{instance_index, parse_instance_id, service_id};
 use tepui_master_machine::model::{AgentId, FrameworkId};
 use tepui_protocol::log;
 use tepui_protocol::volumes::{ReleasedVolume, VolumeInfo, VolumeReport};
 use tepui_state::{AgentRecord, is_terminal};
+use tepui_workload::services::id::{instance_index, parse_instance_id, service_id};
 
 /// A row of `GET /tepui/v1/volumes`.
 #[derive(Debug, Serialize)]

@@ -5,10 +5,10 @@ use super::HOST;
 use crate::{checkers::nodes::ProtectedAgents, core::SimContext, network::SimHost, world::World};
 use prost::Message as _;
 use tepui_autoscaler_machine::{Agent, AgentState, Amounts, Capacity, Observation, Quota};
-use tepui_framework_machine::constraint::AgentFields;
 use tepui_model::{AgentId, Resources, Role, Scalar, wire};
 use tepui_protocol::log;
 use tepui_state::{AgentRecord, ClusterState};
+use tepui_workload::constraint::AgentFields;
 
 impl World {
     /// Tells the node checker which agents the masters know.

@@ -11,7 +11,7 @@ use crate::{
 };
 use std::time::Duration;
 use tepui_autoscaler_machine::{Amounts, Capacity, Config, Pool};
-use tepui_framework_machine::demand::WorkloadDemand;
+use tepui_workload::demand::WorkloadDemand;
 
 /// The pools, one for each rack.
 pub(super) const POOLS: [&str; RACKS] = ["rack0", "rack1"];

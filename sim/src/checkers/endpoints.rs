@@ -5,9 +5,9 @@ use super::availability::launch_of_row;
 use std::collections::{BTreeMap, BTreeSet};
 use tepui_endpoints::{EndpointState, EndpointTracker, Framework, Masters, Selection, Table, Task};
 use tepui_marathon_machine::InstanceId;
-use tepui_marathon_records::{InstanceSummary, id::TaskId, keys};
 use tepui_model::{id::AgentId, wire::TaskState};
 use tepui_state::{ClusterState, TaskRecord, is_being_removed};
+use tepui_workload::services::{InstanceSummary, id::TaskId, keys};
 
 /// The tracker is updated after this many changes, since a real one sees them in batches too.
 const CHANGES_PER_UPDATE: u64 = 5;

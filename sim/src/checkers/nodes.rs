@@ -9,10 +9,10 @@ use crate::autoscaler::plan::LOST_TIMEOUT;
 use prost::Message as _;
 use std::collections::{BTreeMap, BTreeSet};
 use tepui_autoscaler_machine::{Action, NODE_ATTRIBUTE, Status};
-use tepui_framework_machine::constraint::AgentFields;
 use tepui_model::wire;
 use tepui_protocol::log::AgentState;
 use tepui_state::ClusterState;
+use tepui_workload::constraint::AgentFields;
 
 /// The agents whose tasks the removal of a node must not harm.
 #[derive(Clone, Debug, Default)]

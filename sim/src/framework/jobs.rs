@@ -19,7 +19,8 @@ use tepui_chronos_machine::{
     state::ChronosView,
 };
 use tepui_endpoints::balancer::DrainStatus;
-use tepui_framework_machine::{Timestamp, demand::DemandReport};
+use tepui_framework_machine::Timestamp;
+use tepui_workload::demand::DemandReport;
 
 /// Maximum delay between a run's due time and its launch when nothing blocks it.
 const MAX_START_DELAY: Duration = Duration::from_secs(2);

@@ -28,9 +28,7 @@ use std::{
 };
 use tepui_chronos_machine::ChronosScheduler;
 use tepui_endpoints::balancer::DrainStatus;
-use tepui_framework_machine::{
-    Now, RecordWrite, SchedulerInput, StoredRecord, Timestamp, demand::DemandReport,
-};
+use tepui_framework_machine::{Now, RecordWrite, SchedulerInput, StoredRecord, Timestamp};
 use tepui_marathon_machine::MarathonScheduler;
 use tepui_master_machine::{
     input::{IdempotencyKey, StateRequest, VariableWrite as StateWrite, VersionCondition},
@@ -42,6 +40,7 @@ use tepui_model::{
 };
 use tepui_protocol::log::{self, AgentState};
 use tepui_state::ClusterState;
+use tepui_workload::demand::DemandReport;
 
 /// The variable that holds the leadership. Its last writer is the leader.
 const LEADER_KEY: &str = "leader";

@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 use tepui_endpoints::balancer::DrainStatus;
-use tepui_framework_machine::{Timestamp, demand::DemandReport};
+use tepui_framework_machine::Timestamp;
 use tepui_marathon_machine::{
     CommandReply, Instance, InstanceId, MarathonCommand, MarathonScheduler, PathId, Settings,
     command::{AgentFailures, RequestOrigin, RequestedChange},
@@ -27,6 +27,7 @@ use tepui_marathon_machine::{
 };
 use tepui_model::wire;
 use tepui_protocol::log::AgentState;
+use tepui_workload::demand::DemandReport;
 
 impl SimulatedScheduler for MarathonScheduler {
     const CHECKER: &'static str = "services";

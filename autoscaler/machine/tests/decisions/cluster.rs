@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeMap, time::Duration};
 use tepui_autoscaler_machine::*;
-use tepui_framework_machine::{
-    Instant, Now, RecordWrite, StoredRecord, Timestamp,
+use tepui_framework_machine::{Instant, Now, RecordWrite, StoredRecord, Timestamp};
+use tepui_workload::{
     constraint::AgentFields,
     demand::{DrainOutcome, WorkloadDemand},
 };

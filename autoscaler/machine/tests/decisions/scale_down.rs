@@ -2,7 +2,7 @@
 
 use crate::cluster::*;
 use tepui_autoscaler_machine::{AgentState::*, *};
-use tepui_framework_machine::demand::{DrainOutcome, WorkloadDemand};
+use tepui_workload::demand::{DrainOutcome, WorkloadDemand};
 
 fn with_outcome(on_drain: DrainOutcome) -> WorkloadDemand {
     WorkloadDemand {

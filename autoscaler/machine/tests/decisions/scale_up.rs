@@ -2,7 +2,7 @@
 
 use crate::cluster::*;
 use tepui_autoscaler_machine::*;
-use tepui_framework_machine::demand::{DrainOutcome, WorkloadDemand};
+use tepui_workload::demand::{DrainOutcome, WorkloadDemand};
 
 #[test]
 fn pending_work_is_packed_and_requested_once() {

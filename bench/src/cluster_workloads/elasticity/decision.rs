@@ -10,10 +10,8 @@ use std::{collections::BTreeMap, time::Duration};
 use tepui_autoscaler_machine::{
     Action, Amounts, Autoscaler, Config, Input, Observation, POOL_ATTRIBUTE, Pool,
 };
-use tepui_framework_machine::{
-    RecordWrite, StoredRecord,
-    demand::{DrainOutcome, WorkloadDemand},
-};
+use tepui_framework_machine::{RecordWrite, StoredRecord};
+use tepui_workload::demand::{DrainOutcome, WorkloadDemand};
 
 pub(super) const SLOWEST: &str = "decision, slowest case";
 const BASELINE: &str = "bare first-fit packing of as many tasks";

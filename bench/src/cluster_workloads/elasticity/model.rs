@@ -11,9 +11,11 @@ use tepui_autoscaler_machine::{
 };
 use tepui_framework_machine::{
     Instant, Now, Timestamp,
+    placement::{Candidate, Placement, Scorer},
+};
+use tepui_workload::{
     constraint::AgentFields,
     demand::{DrainOutcome, WorkloadDemand},
-    placement::{Candidate, Placement, Scorer},
     room::Room,
 };
 

@@ -7,13 +7,13 @@
 
 use super::options::RunOptions;
 use std::time::Duration;
-use tepui_framework_machine::{
+use tepui_operator_api::Api;
+use tepui_scheduler_api::{Driver, call, v1};
+use tepui_workload::{
     demand::{DEMAND_LABEL, WorkloadDemand},
     request::{WorkloadRequest, request_call},
     runtimes::RuntimeNeed,
 };
-use tepui_operator_api::Api;
-use tepui_scheduler_api::{Driver, call, v1};
 use tokio::time::Instant;
 
 /// How long the label may be lower than the number of pending tasks.

@@ -11,14 +11,13 @@ use std::{
     time::Duration,
 };
 use tepui_framework_machine::{
-    demand::WorkloadDemand,
     gang::{Gang, Member},
     gang_fit::ClusterTotals,
-    room::Room,
 };
 use tepui_model::Resources;
 use tepui_operator_api::Api;
 use tepui_scheduler_api::{call, v1};
+use tepui_workload::{demand::WorkloadDemand, room::Room};
 use tokio::time::Instant;
 use uuid::Uuid;
 

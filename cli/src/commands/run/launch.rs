@@ -3,12 +3,10 @@
 use super::{TaskRunner, placement, stream_output::OutputStreamer};
 use crate::sandbox::{self, AgentLocation, TaskLogReader};
 use anyhow::{Context as _, Result};
-use tepui_framework_machine::{
-    gang::{COUNT_VARIABLE, INDEX_VARIABLE, set_variable},
-    request::PRIORITY_LABEL,
-};
+use tepui_framework_machine::gang::{COUNT_VARIABLE, INDEX_VARIABLE, set_variable};
 use tepui_model::label::{READER, STDIN};
 use tepui_scheduler_api::v1;
+use tepui_workload::request::PRIORITY_LABEL;
 
 impl TaskRunner<'_> {
     /// Launches the pending tasks that fit, without waiting for the others.

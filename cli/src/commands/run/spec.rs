@@ -11,15 +11,14 @@ use crate::{
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 use std::ops::RangeInclusive;
-use tepui_framework_machine::offer_matching::{
-    ENGINE_DOWN_ATTRIBUTE, NETWORKS_DOWN_ATTRIBUTE, lacks_network,
-};
-use tepui_framework_machine::runtimes::{
-    AgentRuntimes, EngineObstacle, RUNTIMES_ATTRIBUTE, RuntimeNeed, find_engine_setting,
-};
-use tepui_framework_machine::{demand::WorkloadDemand, gang};
+use tepui_framework_machine::gang;
 use tepui_operator_api::{Api, list};
 use tepui_scheduler_api::{task, v1};
+use tepui_workload::demand::WorkloadDemand;
+use tepui_workload::offers::{ENGINE_DOWN_ATTRIBUTE, NETWORKS_DOWN_ATTRIBUTE, lacks_network};
+use tepui_workload::runtimes::{
+    AgentRuntimes, EngineObstacle, RUNTIMES_ATTRIBUTE, RuntimeNeed, find_engine_setting,
+};
 
 /// The ports that an agent manages unless its `--resources` lists others.
 const DEFAULT_AGENT_PORTS: RangeInclusive<u16> = 31000..=32000;
@@ -427,7 +426,7 @@ fn build_container(options: &RunOptions, files: Vec<v1::Volume>) -> Option<v1::C
 
 /// Returns whether `host` is the hostname of the offer's agent, or the name of its host.
 fn is_of_host(offer: &v1::Offer, host: &str) -> bool {
-    let agent = tepui_framework_machine::constraint::AgentFields::from(offer);
+    let agent = tepui_workload::constraint::AgentFields::from(offer);
     offer.hostname == host || agent.display_name() == host
 }
 

@@ -3,8 +3,8 @@
 use crate::{exit_code::FailureKind, time_format};
 use anyhow::{Result, ensure};
 use tepui_marathon::responses::{AppJson, HealthCheckResultJson, TaskJson, Version};
-use tepui_marathon_records::id::{TaskId, instance_index};
 use tepui_operator_api::is_terminal;
+use tepui_workload::services::id::{TaskId, instance_index};
 
 /// Returns the ID of the instance that a task belongs to. It stays the same across restarts.
 pub(crate) fn instance_id(task_id: &str) -> &str {

@@ -16,8 +16,8 @@ use crate::{
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use std::{process::ExitCode, time::Duration};
-use tepui_marathon_records::id::format_task_id;
 use tepui_operator_api::text;
+use tepui_workload::services::id::format_task_id;
 
 /// Number of lines of each stream in a failure report.
 const REPORT_LINES: usize = 10;

@@ -21,7 +21,7 @@ use std::{
     time::{Duration, Instant},
 };
 use tepui_marathon::responses::{AppJson, DeploymentResultJson};
-use tepui_marathon_records::id::{INSTANCE_SEPARATOR, PRE_DEPLOY_SUFFIX, task_id_prefix};
+use tepui_workload::services::id::{INSTANCE_SEPARATOR, PRE_DEPLOY_SUFFIX, task_id_prefix};
 
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Interval at which an unchanged state is printed again, with its reason.

@@ -1,10 +1,8 @@
 //! What the jobs run and wait for, as reported to the cluster autoscaler.
 
 use crate::{ChronosSettings, Job, graph::JobName, launch, runs::RunState, state::ChronosView};
-use tepui_framework_machine::{
-    demand::{DemandReport, DrainOutcome, WorkloadDemand},
-    offer_matching::PortRequest,
-};
+use tepui_framework_machine::offer_matching::PortRequest;
+use tepui_workload::demand::{DemandReport, DrainOutcome, WorkloadDemand};
 
 /// Returns a workload for each job that has a task, or a run that waits only for an offer. The cost
 /// does not depend on the number of idle jobs.

@@ -4,11 +4,9 @@ use crate::support::ChronosHarness;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tepui_chronos_machine::demand;
-use tepui_framework_machine::{
-    Scheduler as _, SchedulerInput,
-    demand::{DemandReport, DrainOutcome, WorkloadDemand},
-};
+use tepui_framework_machine::{Scheduler as _, SchedulerInput};
 use tepui_model::wire::{TaskState::*, task_status::Reason};
+use tepui_workload::demand::{DemandReport, DrainOutcome, WorkloadDemand};
 
 /// Creates a job that is never due, with the given fields, and requests `runs` runs of it.
 fn start_runs(harness: &mut ChronosHarness, name: &str, mut job: Value, runs: usize) {

@@ -3,8 +3,9 @@
 use crate::support::ChronosHarness;
 use serde_json::{Value, json};
 use std::time::Duration;
-use tepui_framework_machine::{call, offer_matching::HINTS_ATTRIBUTE};
+use tepui_framework_machine::call;
 use tepui_model::wire::{self, TaskState::TaskFinished};
+use tepui_workload::offers::HINTS_ATTRIBUTE;
 
 /// Submits a job that runs once. The cluster has 8 CPUs.
 fn submit(harness: &mut ChronosHarness, name: &str, mut job: Value) {

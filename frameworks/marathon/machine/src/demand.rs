@@ -7,11 +7,8 @@ use crate::{
     state::{LaunchQueueEntry, SchedulerView},
 };
 use std::collections::BTreeSet;
-use tepui_framework_machine::{
-    Timestamp,
-    demand::{DemandReport, DrainOutcome, WorkloadDemand},
-    offer_matching::PortRequest,
-};
+use tepui_framework_machine::{Timestamp, offer_matching::PortRequest};
+use tepui_workload::demand::{DemandReport, DrainOutcome, WorkloadDemand};
 
 /// Returns one workload for each configuration of an app that has placed or pending instances.
 pub fn report(view: &SchedulerView, now: Timestamp) -> DemandReport {

@@ -3,12 +3,13 @@
 use crate::{App, PathId, Version};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt, sync::Arc};
-use tepui_framework_machine::{Timestamp, constraint::AgentFields};
-use tepui_marathon_records::id::{
+use tepui_framework_machine::Timestamp;
+use tepui_model::id::Uuid;
+use tepui_workload::constraint::AgentFields;
+use tepui_workload::services::id::{
     APP_TASK_NAME, INSTANCE_SEPARATOR, TaskId, format_task_id, index_of, parse_instance_id,
     service_id,
 };
-use tepui_model::id::Uuid;
 
 /// The result of one health check for an instance.
 pub use tepui_framework_machine::health::HealthCheckState;

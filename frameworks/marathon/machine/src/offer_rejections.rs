@@ -8,12 +8,10 @@ use prost::Message;
 use std::collections::BTreeMap;
 use tepui_framework_machine::{
     Timestamp,
-    constraint::ConstraintTracker,
-    offer_matching::{
-        HINTS_ATTRIBUTE, MatchContext, MismatchReason, OfferRemainder, ResourceRequirements,
-    },
+    offer_matching::{MatchContext, MismatchReason, OfferRemainder, ResourceRequirements},
 };
 use tepui_model::wire;
+use tepui_workload::{constraint::ConstraintTracker, offers::HINTS_ATTRIBUTE};
 
 /// The last offer of each agent, decoded for matching and grouped by role.
 pub struct LastOffers(BTreeMap<String, Vec<DecodedOffer>>);
@@ -31,7 +29,7 @@ pub struct DecodedOffer {
 impl DecodedOffer {
     /// Returns whether the role's quota has limited the resource that the offer lacks.
     pub fn blames_quota(&self, reason: MismatchReason) -> bool {
-        self.remainder.hints.blames_quota(reason)
+        reason.blames_quota(&self.remainder.hints)
     }
 }
 

@@ -6,8 +6,8 @@ use tepui_framework_machine::{
     Timestamp,
     offer_matching::{MatchContext, OfferRemainder},
 };
-use tepui_marathon_records::reconciliation::{InstanceDescription, TaskDescription};
 use tepui_model::{Resources, wire};
+use tepui_workload::services::reconciliation::{InstanceDescription, TaskDescription};
 
 /// An instance of which the scheduler has no record: its tasks, its volumes, or both.
 #[derive(Clone, Debug)]

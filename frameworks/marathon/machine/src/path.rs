@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use std::{borrow::Borrow, fmt, sync::Arc};
-use tepui_marathon_records::id::{PRE_DEPLOY_SUFFIX, task_id_prefix};
+use tepui_workload::services::id::{PRE_DEPLOY_SUFFIX, task_id_prefix};
 
 /// Maximum length of a path. Paths are part of record names, and every group along a path has its
 /// own record.

@@ -12,7 +12,6 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tepui_framework_machine::constraint::AgentFields;
 use tepui_marathon_machine::{
     CommandRejection, CommandReply, Deployment, DeploymentId, Instance, InstanceId,
     MarathonCommand, PathId, Settings, State, TimestampedEvent, Version,
@@ -24,6 +23,7 @@ use tepui_marathon_machine::{
     state::SchedulerView,
     update,
 };
+use tepui_workload::constraint::AgentFields;
 
 const NOW: i64 = 1_797_442_148_518;
 const UUID: u128 = 0x5211_6080_fa3f_11f1_88e3_0242_756f_ca6a;

@@ -5,11 +5,7 @@ use crate::support::SchedulerHarness;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use std::{collections::BTreeSet, time::Duration};
-use tepui_framework_machine::{
-    Scheduler,
-    activity::ActivityKind,
-    demand::{DrainOutcome, WorkloadDemand},
-};
+use tepui_framework_machine::{Scheduler, activity::ActivityKind};
 use tepui_marathon_machine::{
     PathId, Settings,
     api::{self, ApiAction, ApiSnapshot},
@@ -18,6 +14,7 @@ use tepui_marathon_machine::{
     demand,
 };
 use tepui_model::wire::TaskState;
+use tepui_workload::demand::{DrainOutcome, WorkloadDemand};
 
 const AGENT: &str = "cpus:12;mem:4096;disk:1000;ports:[31000-31099]";
 

@@ -4,9 +4,9 @@ use crate::kept_room::{deploy, run_for, tasks};
 use crate::support::{self, SchedulerHarness};
 use serde_json::json;
 use tepui_framework_machine::Scheduler as _;
-use tepui_framework_machine::offer_matching::HINTS_ATTRIBUTE;
 use tepui_marathon_machine::MarathonScheduler;
 use tepui_model::wire;
+use tepui_workload::offers::HINTS_ATTRIBUTE;
 
 fn cluster(agents: &[(&str, u32)]) -> SchedulerHarness {
     let mut world = SchedulerHarness::new(support::settings());

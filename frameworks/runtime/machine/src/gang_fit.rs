@@ -1,14 +1,14 @@
 //! Tells whether a gang would fit if the cluster were empty. Offers cannot tell this: they hold only
 //! what is free.
 
-use crate::{
+use serde_json::Value;
+use std::collections::{BTreeMap, VecDeque};
+use tepui_model::{Resources, Role, wire::master::response::GetAgents};
+use tepui_workload::{
     constraint::{AgentFields, Constraint, ConstraintOperator, ConstraintTracker},
     demand::WorkloadDemand,
     room::Room,
 };
-use serde_json::Value;
-use std::collections::{BTreeMap, VecDeque};
-use tepui_model::{Resources, Role, wire::master::response::GetAgents};
 
 /// The agents' total resources, and the roles' quota limits.
 pub struct ClusterTotals {

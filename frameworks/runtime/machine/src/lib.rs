@@ -10,7 +10,6 @@
 //!
 //! - [`offer_matching`]: offer matching, which fits instances into resource offers;
 //! - [`placement`]: the choice among offers that match;
-//! - [`constraint`]: placement constraints;
 //! - [`offer_demand`]: when to send SUPPRESS and REVIVE;
 //! - [`storage_quota`]: limits on the size of the stored records;
 //! - [`feature_gate`]: when features that older releases lack may be stored;
@@ -20,7 +19,6 @@
 //! - [`task_outcome`]: classification of task statuses;
 //! - [`health`]: aggregation of health check results;
 //! - [`activity`]: events for the cluster's history;
-//! - [`demand`]: what a scheduler reports to the cluster autoscaler;
 //! - [`api`]: HTTP requests and responses, and the web UI's update streams;
 //! - [`timers`]: the timer queue;
 //! - [`kill_queue`]: KILL calls, retried until the task terminates.
@@ -36,8 +34,6 @@
 
 pub mod activity;
 pub mod api;
-pub mod constraint;
-pub mod demand;
 pub mod feature_gate;
 pub mod files;
 pub mod format;
@@ -50,8 +46,6 @@ pub mod now;
 pub mod offer_demand;
 pub mod offer_matching;
 pub mod placement;
-pub mod request;
-pub mod room;
 pub mod scheduler;
 pub mod storage_quota;
 pub mod task_outcome;
@@ -64,8 +58,6 @@ pub use scheduler::{
     InvalidRecord, RecordWrite, RequestId, Scheduler, SchedulerInput, SchedulerOutput, StoredRecord,
 };
 pub use storage_quota::{StorageLimitError, StorageQuota};
-/// Which agents can run which images.
-pub use tepui_image_runtimes as runtimes;
 /// Protobuf messages exchanged with the masters, UUIDs, and the monotonic time that timers use.
 pub use tepui_model::{Uuid, time::Instant, wire};
 /// Constructors for scheduler API calls.
@@ -75,13 +67,10 @@ pub use tepui_scheduler_machine::call;
 /// serves: `services` or `jobs`.
 pub fn gateway_labels(kind: &str) -> wire::Labels {
     let label = wire::Label {
-        key: GATEWAY_LABEL.to_owned(),
+        key: tepui_workload::GATEWAY_LABEL.to_owned(),
         value: Some(kind.to_owned()),
     };
     wire::Labels {
         labels: vec![label],
     }
 }
-
-/// The framework label that tells which kind of built-in scheduler a framework is.
-pub const GATEWAY_LABEL: &str = "tepui.gateway";

@@ -1,7 +1,7 @@
 //! The score by which services, jobs and `tepui run` choose among offers.
 
-use crate::room::Room;
 use std::time::Duration;
+use tepui_workload::room::Room;
 
 /// How long a task waits for a better offer, which another framework may be holding.
 pub const BETTER_OFFER_WAIT: Duration = Duration::from_secs(1);

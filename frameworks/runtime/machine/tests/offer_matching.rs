@@ -4,7 +4,6 @@ use proptest::prelude::*;
 use std::{collections::BTreeSet, time::Duration};
 use tepui_framework_machine::{
     Timestamp,
-    constraint::{Constraint, ConstraintTracker},
     offer_matching::{
         DiskType, InstanceReservation, MatchContext, MismatchReason, OfferMatch, OfferRemainder,
         PortRequest, ReservationOwner, ResourceRequirements, VolumeRequest,
@@ -16,6 +15,7 @@ use tepui_model::{
     operation::{OfferOperation, OperationKind},
     wire,
 };
+use tepui_workload::constraint::{Constraint, ConstraintTracker};
 
 fn offer(resources: &str) -> wire::Offer {
     let role = Role::from("web");

@@ -2,11 +2,11 @@
 
 use prost::Message;
 use tepui_auth::users::effective_user;
-use tepui_marathon_records::id::{service_id, service_prefix};
 use tepui_model::id::Uuid;
 use tepui_model::records::{Raw, Records};
 use tepui_protocol::log;
 use tepui_state::{ClusterState, TaskRecord};
+use tepui_workload::services::id::{service_id, service_prefix};
 
 /// The label that names the owner of a task or an executor.
 const OWNER_LABEL: &str = "tepui.owner";

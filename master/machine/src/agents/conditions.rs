@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use tepui_framework_machine::offer_matching::{ENGINE_DOWN_ATTRIBUTE, NETWORKS_DOWN_ATTRIBUTE};
-use tepui_framework_machine::runtimes::{AgentRuntimes, RUNTIMES_ATTRIBUTE};
 use tepui_model::attribute::{Attribute, AttributeValue, Attributes};
 use tepui_model::id::{AgentId, Principal};
 use tepui_protocol::link;
+use tepui_workload::offers::{ENGINE_DOWN_ATTRIBUTE, NETWORKS_DOWN_ATTRIBUTE};
+use tepui_workload::runtimes::{AgentRuntimes, RUNTIMES_ATTRIBUTE};
 
 use crate::authorization::agent_authz_requests;
 use crate::input::ConnectionId;

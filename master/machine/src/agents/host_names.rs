@@ -3,9 +3,9 @@
 //! Only offers have the name as an attribute. In the allocator, it would put each agent into a class
 //! of its own.
 
-use tepui_framework_machine::constraint::HOST_NAME_ATTRIBUTE;
 use tepui_model::attribute::{Attribute, AttributeValue, Attributes};
 use tepui_model::id::AgentId;
+use tepui_workload::constraint::HOST_NAME_ATTRIBUTE;
 
 use crate::machine::Machine;
 

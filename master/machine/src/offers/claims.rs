@@ -5,11 +5,11 @@ use core::time::Duration;
 use std::collections::BTreeMap;
 
 use tepui_allocator::Claim;
-use tepui_framework_machine::request::KEPT_ROOM_TIME;
 use tepui_model::id::{AgentId, FrameworkId};
 use tepui_model::resources::{Quantities, Resources};
 use tepui_model::role::Role;
 use tepui_model::time::Instant;
+use tepui_workload::request::KEPT_ROOM_TIME;
 
 use crate::machine::Machine;
 use crate::offers::demand::DemandId;

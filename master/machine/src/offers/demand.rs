@@ -9,17 +9,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tepui_allocator::Claim;
-use tepui_framework_machine::constraint::{Constraint, ConstraintTracker};
-use tepui_framework_machine::demand::{DEMAND_LABEL, DrainOutcome};
-use tepui_framework_machine::request::{
-    MAX_CONSTRAINTS, MAX_GANG_SIZE, MAX_REQUESTS, MAX_WORKLOAD_BYTES, WorkloadRequest,
-    workload_json,
-};
 use tepui_model::id::{AgentId, FrameworkId};
 use tepui_model::resources::{Quantities, Resources};
 use tepui_model::role::Role;
 use tepui_model::time::Instant;
 use tepui_model::wire;
+use tepui_workload::constraint::{Constraint, ConstraintTracker};
+use tepui_workload::demand::{DEMAND_LABEL, DrainOutcome};
+use tepui_workload::request::{
+    MAX_CONSTRAINTS, MAX_GANG_SIZE, MAX_REQUESTS, MAX_WORKLOAD_BYTES, WorkloadRequest,
+    workload_json,
+};
 
 use crate::counters::Counter;
 use crate::machine::Machine;

@@ -1,12 +1,12 @@
 //! Adds [`OfferHints`] to the offers for the built-in schedulers.
 
-use tepui_framework_machine::GATEWAY_LABEL;
-use tepui_framework_machine::offer_matching::{HINTS_ATTRIBUTE, OfferHints};
-use tepui_framework_machine::room::Room;
 use tepui_model::attribute::{Attribute, AttributeValue};
 use tepui_model::id::FrameworkId;
 use tepui_model::offer::Offer;
 use tepui_model::{Quantities, Scalar};
+use tepui_workload::GATEWAY_LABEL;
+use tepui_workload::offers::{HINTS_ATTRIBUTE, OfferHints};
+use tepui_workload::room::Room;
 
 use crate::machine::Machine;
 use std::collections::BTreeMap;

@@ -5,11 +5,11 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tepui_allocator::{Claim, Hold};
-use tepui_framework_machine::constraint::ConstraintTracker;
 use tepui_model::id::{AgentId, FrameworkId};
 use tepui_model::resources::Quantities;
 use tepui_model::role::Role;
 use tepui_model::time::Instant;
+use tepui_workload::constraint::ConstraintTracker;
 
 use crate::counters::Counter;
 use crate::machine::{Machine, holds_resources};

@@ -8,11 +8,11 @@
 use std::collections::BTreeMap;
 
 use prost::Message as _;
-use tepui_framework_machine::request::PRIORITY_LABEL;
 use tepui_model::id::{AgentId, FrameworkId, TaskId};
 use tepui_model::resources::Quantities;
 use tepui_model::role::Role;
 use tepui_model::wire;
+use tepui_workload::request::PRIORITY_LABEL;
 
 use crate::machine::{Machine, holds_resources};
 use crate::offers::claims::unreserved_amounts;

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use tepui_framework_machine::constraint::AgentFields;
-use tepui_framework_machine::offer_matching::lacks_network;
 use tepui_model::id::AgentId;
 use tepui_model::resources::{Quantities, Ranges, Resources};
+use tepui_workload::constraint::AgentFields;
+use tepui_workload::offers::lacks_network;
 
 use crate::agents::conditions::AgentCondition;
 use crate::machine::Machine;

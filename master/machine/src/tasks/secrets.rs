@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use prost::Message;
-use tepui_marathon_records::keys;
 use tepui_model::executor::ExecutorInfo;
 use tepui_model::id::Principal;
 use tepui_model::task::TaskInfo;
 use tepui_model::truncate::{MAX_LIST, MAX_NAME, truncate_display, truncate_str};
 use tepui_model::wire::{self, CommandInfo, ContainerInfo, Secret, secret};
+use tepui_workload::services::keys;
 
 use crate::machine::Machine;
 use crate::offers::accept::AcceptContext;

@@ -2,11 +2,11 @@
 //! task that has returned from one that is only remembered.
 
 use prost::Message as _;
-use tepui_marathon_records::definition_version;
-use tepui_marathon_records::id::TaskId as ServiceTaskId;
-use tepui_marathon_records::reconciliation::{self, InstanceDescription, TaskDescription};
 use tepui_model::wire;
 use tepui_state::TaskRecord;
+use tepui_workload::services::definition_version;
+use tepui_workload::services::id::TaskId as ServiceTaskId;
+use tepui_workload::services::reconciliation::{self, InstanceDescription, TaskDescription};
 
 use crate::machine::Machine;
 use crate::tasks::statuses::is_terminal;

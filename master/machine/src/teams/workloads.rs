@@ -6,13 +6,13 @@ use std::sync::Arc;
 use prost::Message as _;
 use tepui_auth::acls::Action;
 use tepui_auth::teams::{self, Component, Level, Need};
-use tepui_framework_machine::GATEWAY_LABEL;
 use tepui_model::executor::ExecutorInfo;
 use tepui_model::framework::FrameworkInfo;
 use tepui_model::operation::{OfferOperation, OperationKind};
 use tepui_model::role::Role;
 use tepui_model::task::TaskInfo;
 use tepui_model::wire::CommandInfo;
+use tepui_workload::GATEWAY_LABEL;
 
 use crate::machine::Machine;
 use crate::offers::accept::AcceptContext;

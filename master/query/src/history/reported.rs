@@ -5,10 +5,10 @@ use super::event::{EventLevel, HistoryEvent};
 use crate::{autoscaler, records};
 use serde::Deserialize;
 use std::sync::Arc;
-use tepui_marathon_records::keys::FRAMEWORK_ID;
 use tepui_master_machine::model::truncate::{MAX_NAME, truncate_str};
 use tepui_protocol::log;
 use tepui_state::ClusterState;
+use tepui_workload::services::keys::FRAMEWORK_ID;
 
 /// A larger value is ignored.
 const MAX_VALUE_BYTES: usize = 32 << 10;

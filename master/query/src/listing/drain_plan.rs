@@ -9,13 +9,10 @@ use super::{
     rows::{AgentRow, TaskRow},
     tables::{ListRow, ListingTables},
 };
-use crate::{
-    json::JsonWriter,
-    view::authorization::Approver,
-    workload::{job_of, service_of},
-};
+use crate::{json::JsonWriter, view::authorization::Approver};
 use std::collections::BTreeMap;
 use tepui_master_machine::model::wire::TaskState;
+use tepui_workload::owner::{job_of, service_of};
 
 /// What happens to a task in a graceful drain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -8,12 +8,9 @@ use super::{
     rows::{AgentRow, FrameworkRow, RoleRow, TaskRow},
     tables::{ListRow, ListingTables},
 };
-use crate::{
-    json::JsonWriter,
-    view::authorization::Approver,
-    workload::{Workload, job_of},
-};
-use tepui_marathon_records::id::{service_prefix, task_id_prefix};
+use crate::{json::JsonWriter, view::authorization::Approver, workload::Workload};
+use tepui_workload::owner::job_of;
+use tepui_workload::services::id::{service_prefix, task_id_prefix};
 
 /// Maximum number of search results.
 const MAX_RESULTS: usize = 20;

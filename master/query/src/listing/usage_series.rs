@@ -18,8 +18,8 @@ use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::atomic::{AtomicBool, Ordering},
 };
-use tepui_marathon_records::id::{service_id, service_prefix};
 use tepui_master_machine::model::AgentId;
+use tepui_workload::services::id::{service_id, service_prefix};
 
 const SERIES_NAMES: [&str; 5] = [
     "cpus_used",

@@ -11,10 +11,11 @@ use std::convert::Infallible;
 use tepui_endpoints::balancer::DrainStatus;
 use tepui_framework_machine::{
     Instant, InvalidRecord, Journal, JournalEffects, JournalOutput, Now, RecordWrite, RequestId,
-    Scheduler, SchedulerInput, StoredRecord, Timestamp, demand::DemandReport,
+    Scheduler, SchedulerInput, StoredRecord, Timestamp,
 };
 use tepui_model::wire::{self, scheduler::Call};
 use tepui_state::ClusterState;
+use tepui_workload::demand::DemandReport;
 
 /// A scheduler input other than a user command.
 pub(in super::super) type ClusterInput = SchedulerInput<Infallible>;

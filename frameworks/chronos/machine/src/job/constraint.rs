@@ -1,7 +1,7 @@
 //! Chronos placement constraints.
 
 use serde::{Deserialize, Serialize};
-use tepui_framework_machine::constraint;
+use tepui_workload::constraint;
 
 /// A placement constraint on an agent attribute.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

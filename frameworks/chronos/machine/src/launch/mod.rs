@@ -11,18 +11,15 @@ use crate::{
     runs::{MAX_OUTPUT_TAIL_BYTES, RunOverrides},
 };
 use tepui_framework_machine::{
-    Timestamp,
-    constraint::Constraint,
-    gang,
+    Timestamp, gang,
     offer_matching::{OfferRemainder, PortRequest, ResourceRequirements},
-    request::PRIORITY_LABEL,
-    runtimes::RuntimeNeed,
 };
 use tepui_model::{
     Role, Scalar,
     label::LAST_OUTPUT,
     wire::{self, CommandInfo, ExecutorId, ExecutorInfo, Label, Labels, TaskId, TaskInfo},
 };
+use tepui_workload::{constraint::Constraint, request::PRIORITY_LABEL, runtimes::RuntimeNeed};
 
 /// The inputs for launching one attempt of a run.
 pub(crate) struct RunLaunch<'a> {

@@ -1,8 +1,8 @@
 //! What an ended task has used, beside what it asked for.
 
 use serde::{Deserialize, Serialize};
-use tepui_framework_machine::room::Room;
 use tepui_model::wire::TaskStatus;
+use tepui_workload::room::Room;
 
 /// The agent's measurements of a task, and the task's request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]

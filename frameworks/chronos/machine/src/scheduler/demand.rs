@@ -5,11 +5,13 @@ use imbl::OrdMap;
 use std::{collections::BTreeMap, sync::Arc};
 use tepui_framework_machine::{
     Timestamp,
-    constraint::{Constraint, ConstraintTracker},
     offer_matching::{MismatchReason, PortRequest, ResourceRequirements},
-    runtimes::RuntimeNeed,
 };
 use tepui_model::Scalar;
+use tepui_workload::{
+    constraint::{Constraint, ConstraintTracker},
+    runtimes::RuntimeNeed,
+};
 
 /// The resources and constraints of a run, shared by all jobs with the same key.
 #[derive(Debug)]

@@ -8,7 +8,8 @@ use super::{
 };
 use crate::runs::RunId;
 use std::time::Duration;
-use tepui_framework_machine::{Instant, Timestamp, room::Room};
+use tepui_framework_machine::{Instant, Timestamp};
+use tepui_workload::room::Room;
 
 /// A blind hold is followed by this many times its length without one.
 const PAUSE_FACTOR: u32 = 4;

@@ -70,8 +70,9 @@ use std::{
 use tepui_framework_machine::{
     Instant, InvalidRecord, Now, Scheduler, SchedulerInput, SchedulerOutput, StorageQuota,
     StoredRecord, Timestamp, activity::Activity, kill_queue::KillQueue, offer_demand::OfferDemand,
-    placement::Scorer, request::RequestSchedule, wire,
+    placement::Scorer, wire,
 };
+use tepui_workload::request::RequestSchedule;
 
 /// Maximum number of runs changed in one step; large runs count for more. A step is stored
 /// atomically and must fit in one write, so the remaining work follows immediately in the next

@@ -16,8 +16,8 @@ use std::{
 use tepui_framework_machine::{
     offer_matching::{OfferMatch, OfferRemainder},
     placement::{BETTER_OFFER_WAIT, Candidate, Placement, Score},
-    room::Room,
 };
+use tepui_workload::room::Room;
 
 /// No further run gets a hold in a step that has examined this many agents for one.
 const MAX_FORECASTS: usize = 4096;
@@ -275,7 +275,7 @@ impl ChronosScheduler {
                     if reason.lacking_resource().is_some() && !offer.agent.free.covers(needs) {
                         search.too_small.push(index);
                     }
-                    let reason = if offer.remainder.hints.blames_quota(reason) {
+                    let reason = if reason.blames_quota(&offer.remainder.hints) {
                         DeclineReason::Quota
                     } else {
                         DeclineReason::Mismatch(reason)

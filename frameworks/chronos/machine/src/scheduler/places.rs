@@ -16,7 +16,8 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
-use tepui_framework_machine::{Now, Timestamp, room::Room};
+use tepui_framework_machine::{Now, Timestamp};
+use tepui_workload::room::Room;
 
 /// A queue of up to this many runs is ordered anew for each request.
 const MAX_UNCACHED_RUNS: usize = 1000;

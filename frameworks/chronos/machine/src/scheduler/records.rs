@@ -25,7 +25,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use tepui_framework_machine::{InvalidRecord, RecordWrite, StoredRecord, Timestamp};
 
 /// Name prefixes of the record types.
-pub(super) const JOBS_PREFIX: &str = "jobs/";
+pub(super) const JOBS_PREFIX: &str = tepui_workload::jobs::JOBS_PREFIX;
 pub(super) const LINKS_PREFIX: &str = "links/";
 pub(super) const RUNS_PREFIX: &str = "runs/";
 pub(super) const CALENDARS_PREFIX: &str = "calendars/";

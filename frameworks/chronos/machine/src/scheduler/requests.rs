@@ -3,7 +3,7 @@
 use super::{ChronosScheduler, queue::DemandGroup};
 use crate::demand::shape_of;
 use std::{cmp::Reverse, collections::BTreeSet};
-use tepui_framework_machine::{
+use tepui_workload::{
     demand::{DrainOutcome, WorkloadDemand},
     request::{MAX_REQUESTS, WorkloadRequest},
 };

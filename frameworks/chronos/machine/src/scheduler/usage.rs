@@ -8,7 +8,8 @@ use crate::{
 };
 use imbl::OrdMap;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use tepui_framework_machine::{Instant, Now, Timestamp, room::Room};
+use tepui_framework_machine::{Instant, Now, Timestamp};
+use tepui_workload::room::Room;
 
 /// A queued run is overdue after this many times the mean duration of a run.
 const PATIENCE_IN_RUNS: u32 = 10;

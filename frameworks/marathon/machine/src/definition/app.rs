@@ -7,7 +7,8 @@ use super::{
 };
 use crate::{PathId, Version};
 use std::{collections::BTreeMap, sync::Arc};
-use tepui_framework_machine::{constraint::Constraint, files::ConfigFile};
+use tepui_framework_machine::files::ConfigFile;
+use tepui_workload::constraint::Constraint;
 
 /// An app: a long-running service made up of identical instances.
 #[derive(Clone, Debug, PartialEq)]

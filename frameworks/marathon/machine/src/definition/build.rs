@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{PathId, command::CommandRejection};
 use std::time::Duration;
-use tepui_framework_machine::constraint::Constraint;
+use tepui_workload::constraint::Constraint;
 
 /// Default CPU cores per instance.
 pub(super) const DEFAULT_CPUS: f64 = 1.0;

@@ -2,7 +2,7 @@
 
 use super::{Protocol, network};
 use std::collections::BTreeMap;
-use tepui_framework_machine::constraint::Constraint;
+use tepui_workload::constraint::Constraint;
 
 /// The container in which an app's instances run.
 #[derive(Clone, Debug, PartialEq)]

@@ -3,8 +3,8 @@
 use super::{LaunchContext, MissingSecret, ports::AssignedPort, resolve_secret};
 use crate::definition::{EnvValue, NetworkMode, Pod, PodContainer};
 use std::collections::BTreeMap;
-use tepui_marathon_records::VERSION_VARIABLE;
 use tepui_model::wire::{Environment, environment::Variable};
+use tepui_workload::services::VERSION_VARIABLE;
 
 /// A label is omitted if its value or its prefixed name reaches this length.
 const MAX_LABEL_LENGTH: usize = 512;

@@ -22,14 +22,13 @@ use bytes::Bytes;
 use imbl::OrdMap;
 use ports::AssignedPort;
 use std::{collections::BTreeMap, time::Duration};
-use tepui_framework_machine::request::PRIORITY_LABEL;
-use tepui_framework_machine::{
-    call, files, offer_matching::ResourceRequirements, runtimes::RuntimeNeed,
-};
+use tepui_framework_machine::{call, files, offer_matching::ResourceRequirements};
 use tepui_model::{
     Role, Scalar, hash, time,
     wire::{self, CommandInfo, DiscoveryInfo, TaskInfo, command_info::Uri},
 };
+use tepui_workload::request::PRIORITY_LABEL;
+use tepui_workload::runtimes::RuntimeNeed;
 
 /// The inputs for building the task of an instance that has matched an offer.
 pub(crate) struct LaunchContext<'a> {

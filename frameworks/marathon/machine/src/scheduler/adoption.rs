@@ -12,8 +12,8 @@ use crate::{
     orphan::Orphan,
 };
 use std::sync::Arc;
-use tepui_framework_machine::constraint::ConstraintTracker;
-use tepui_marathon_records::{
+use tepui_workload::constraint::ConstraintTracker;
+use tepui_workload::services::{
     id::{APP_TASK_NAME, TaskId},
     reconciliation::TaskDescription,
 };

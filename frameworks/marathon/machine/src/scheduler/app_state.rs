@@ -15,16 +15,13 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use tepui_framework_machine::{
-    Timestamp,
-    constraint::{
-        Constraint,
-        ConstraintOperator::{MaxPer, Unique},
-        ConstraintTracker,
-    },
-    offer_matching::ResourceRequirements,
-};
+use tepui_framework_machine::{Timestamp, offer_matching::ResourceRequirements};
 use tepui_model::time::Instant;
+use tepui_workload::constraint::{
+    Constraint,
+    ConstraintOperator::{MaxPer, Unique},
+    ConstraintTracker,
+};
 
 /// The desired state of an app's instances.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

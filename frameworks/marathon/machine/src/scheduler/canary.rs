@@ -16,8 +16,8 @@ use tepui_framework_machine::{
     activity::{Activity, ActivityCause, ActivityKind},
     offer_matching::ResourceRequirements,
 };
-use tepui_marathon_records::CanaryRecord;
 use tepui_model::time::Instant;
+use tepui_workload::services::CanaryRecord;
 
 /// The working state of an app whose canaries wait for a decision.
 #[derive(Debug)]

@@ -5,11 +5,9 @@ use super::{MarathonScheduler, offers::OfferInUse, timers::SchedulerTimer};
 use crate::{Instance, PathId, launch};
 use imbl::OrdSet;
 use std::{collections::BTreeMap, sync::Arc};
-use tepui_framework_machine::{
-    offer_matching::{MismatchReason, ResourceRequirements},
-    request::KEPT_ROOM_TIME,
-};
+use tepui_framework_machine::offer_matching::{MismatchReason, ResourceRequirements};
 use tepui_model::{Scalar, time::Instant};
+use tepui_workload::request::KEPT_ROOM_TIME;
 
 /// The room that one instance has left.
 #[derive(Debug)]

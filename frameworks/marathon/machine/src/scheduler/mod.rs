@@ -113,9 +113,10 @@ use store::PendingChanges;
 use tepui_framework_machine::{
     Now, Scheduler, SchedulerInput, SchedulerOutput, StorageQuota, StoredRecord,
     activity::Activity, kill_queue::KillQueue, offer_demand::OfferDemand,
-    offer_matching::FreedPorts, request::RequestSchedule, scheduler::InvalidRecord,
+    offer_matching::FreedPorts, scheduler::InvalidRecord,
 };
 use tepui_model::{time::Instant, wire};
+use tepui_workload::request::RequestSchedule;
 use timers::TimerQueue;
 
 /// Maximum number of instances created, stopped or launched in one step. The writes of a step are

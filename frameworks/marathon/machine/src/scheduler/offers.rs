@@ -15,9 +15,9 @@ use tepui_framework_machine::{
         InstanceReservation, MatchContext, OfferMatch, OfferRemainder, ReservationOwner,
         ResourceRequirements,
     },
-    room::Room,
 };
 use tepui_model::wire::{self, Filters, OfferId, offer::Operation};
+use tepui_workload::room::Room;
 
 /// An offer that is being filled with operations and tasks.
 pub(super) struct OfferInUse {

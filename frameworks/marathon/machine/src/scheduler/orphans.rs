@@ -21,8 +21,8 @@ use crate::{
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tepui_framework_machine::call;
-use tepui_marathon_records::reconciliation::{self, InstanceDescription};
 use tepui_model::wire::{self, TaskStatus, scheduler::call::reconcile};
+use tepui_workload::services::reconciliation::{self, InstanceDescription};
 
 /// The delay before a description is requested again. A master of an earlier release sends none.
 const DESCRIPTION_TIMEOUT: Duration = Duration::from_secs(5);

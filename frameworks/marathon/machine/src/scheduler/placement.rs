@@ -16,11 +16,10 @@ use std::{
     sync::Arc,
 };
 use tepui_framework_machine::{
-    constraint::ConstraintTracker,
     offer_matching::{MismatchReason, OfferMatch, ResourceRequirements},
     placement::Candidate,
-    room::Room,
 };
+use tepui_workload::{constraint::ConstraintTracker, room::Room};
 
 /// Lower limit for the number of instances allowed per offer when `--max_instances_per_offer` is
 /// not set. This is Marathon's default.

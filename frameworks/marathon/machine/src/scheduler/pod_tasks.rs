@@ -8,8 +8,8 @@ use crate::{
     launch,
 };
 use tepui_framework_machine::Timestamp;
-use tepui_marathon_records::id::format_task_id;
 use tepui_model::{truncate::truncate_str, wire::TaskStatus};
+use tepui_workload::services::id::format_task_id;
 
 /// Termination messages are stored with the instance, and are truncated to this length.
 const MAX_MESSAGE_BYTES: usize = 500;

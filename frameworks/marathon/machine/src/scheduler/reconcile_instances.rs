@@ -12,8 +12,8 @@ use crate::{
     state::LaunchQueueEntry,
 };
 use std::sync::Arc;
-use tepui_framework_machine::constraint;
-use tepui_marathon_records::id::with_index;
+use tepui_workload::constraint;
+use tepui_workload::services::id::with_index;
 
 impl MarathonScheduler {
     /// Moves an app's instances toward its target, as far as is possible in this step.

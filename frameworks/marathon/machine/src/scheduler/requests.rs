@@ -3,7 +3,7 @@
 use super::MarathonScheduler;
 use crate::{PathId, demand};
 use std::cmp::Reverse;
-use tepui_framework_machine::request::{MAX_REQUESTS, WorkloadRequest};
+use tepui_workload::request::{MAX_REQUESTS, WorkloadRequest};
 
 impl MarathonScheduler {
     /// Schedules a REQUEST, because the demand may differ from what the master knows.

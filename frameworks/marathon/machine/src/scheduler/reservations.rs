@@ -6,14 +6,12 @@ use crate::{
     instance::{InstanceId, LocalVolume, Reservation},
     launch,
 };
-use tepui_framework_machine::{
-    constraint::ConstraintTracker,
-    offer_matching::{
-        DiskType, InstanceReservation, OfferRemainder, ReservationOwner, ResourceRequirements,
-        VolumeRequest,
-    },
+use tepui_framework_machine::offer_matching::{
+    DiskType, InstanceReservation, OfferRemainder, ReservationOwner, ResourceRequirements,
+    VolumeRequest,
 };
 use tepui_model::{PersistenceId, Principal, Scalar, id::Uuid};
+use tepui_workload::constraint::ConstraintTracker;
 
 /// Creates the reservation for an instance that has never been placed.
 pub(super) fn new_reservation(app: &App, mut next_uuid: impl FnMut() -> u128) -> Reservation {

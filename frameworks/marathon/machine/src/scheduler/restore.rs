@@ -17,10 +17,8 @@ use crate::{
     instance::{Condition, Goal, TaskLocation},
 };
 use std::{cmp::Reverse, collections::BTreeSet, sync::Arc};
-use tepui_framework_machine::{
-    activity::{Activity, ActivityCause, ActivityKind},
-    constraint::{AgentFields, Constraint, ConstraintOperator, ConstraintTracker},
-};
+use tepui_framework_machine::activity::{Activity, ActivityCause, ActivityKind};
+use tepui_workload::constraint::{AgentFields, Constraint, ConstraintOperator, ConstraintTracker};
 
 impl Instance {
     /// Returns whether the instance has yet to run on its restored volumes.

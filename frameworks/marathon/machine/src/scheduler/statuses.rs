@@ -12,13 +12,13 @@ use tepui_framework_machine::{
     Timestamp,
     task_outcome::{self, TaskOutcome},
 };
-use tepui_marathon_records::{
-    id::{APP_TASK_NAME, TaskId},
-    reconciliation,
-};
 use tepui_model::{
     truncate::{MAX_MESSAGE, truncate_str},
     wire::{TaskState, TaskStatus, task_status::Reason},
+};
+use tepui_workload::services::{
+    id::{APP_TASK_NAME, TaskId},
+    reconciliation,
 };
 
 /// Storage quota usage, in percent, above which failure messages are truncated to

@@ -10,8 +10,8 @@ use super::{
 };
 use crate::{Deployment, PathId};
 use std::{collections::BTreeSet, time::Duration};
-use tepui_marathon_records::reconciliation::{self, AGENT_QUERY_PREFIX};
 use tepui_model::wire::{self, TaskState, TaskStatus, scheduler::call::reconcile};
+use tepui_workload::services::reconciliation::{self, AGENT_QUERY_PREFIX};
 
 /// The interval at which the master is asked about agents that still lack their replacement.
 const QUERY_INTERVAL: Duration = Duration::from_secs(10);

@@ -2,14 +2,14 @@
 
 use super::SchedulerHarness;
 use tepui_marathon_machine::InstanceId;
-use tepui_marathon_records::{
+use tepui_model::wire::{self, TaskState, scheduler::Call};
+use tepui_workload::services::{
     VERSION_VARIABLE,
     reconciliation::{
         AGENT_QUERY_PREFIX, InstanceDescription, TaskDescription, mark_deactivated,
         mark_unconfirmed,
     },
 };
-use tepui_model::wire::{self, TaskState, scheduler::Call};
 
 impl SchedulerHarness {
     /// Sends a call to the cluster.

@@ -32,6 +32,12 @@ pub enum MismatchReason {
 }
 
 impl MismatchReason {
+    /// Returns whether the role's quota has limited the resource that is lacking.
+    pub fn blames_quota(self, hints: &tepui_workload::offers::OfferHints) -> bool {
+        let mut limited = hints.at_limit.iter();
+        limited.any(|name| Some(name.as_str()) == self.lacking_resource())
+    }
+
     /// All reasons, in the order in which they are checked.
     pub const ALL: [MismatchReason; 11] = [
         MismatchReason::UnfulfilledRole,

@@ -9,25 +9,19 @@
 //! launch, and later launches must use it.
 
 mod freed_ports;
-mod hints;
 mod mismatch_reason;
 mod plan;
 mod requirements;
 mod resize;
 
 pub use freed_ports::FreedPorts;
-pub use hints::{HINTS_ATTRIBUTE, OfferHints};
 pub use mismatch_reason::MismatchReason;
 pub use requirements::{
     DiskType, InstanceReservation, PortRequest, ReservationOwner, ResourceRequirements,
     VolumeRequest,
 };
 
-use crate::{
-    Timestamp,
-    constraint::{AgentFields, ConstraintTracker},
-    runtimes::{AgentRuntimes, EngineObstacle, RUNTIMES_ATTRIBUTE},
-};
+use crate::Timestamp;
 use plan::MatchPlan;
 use std::{sync::Arc, time::Duration};
 use tepui_model::{
@@ -35,20 +29,14 @@ use tepui_model::{
     resources::{Error, Ranges},
     wire::{self, offer::operation},
 };
-
-/// The attribute that the master adds to offers while their agent's container engine is down.
-pub const ENGINE_DOWN_ATTRIBUTE: &str = "tepui_engine_down";
-/// The attribute with the virtual networks that an offer's agent is not on, separated by commas.
-pub const NETWORKS_DOWN_ATTRIBUTE: &str = "tepui_networks_down";
-
-/// Returns whether the value of [`NETWORKS_DOWN_ATTRIBUTE`] names one of the `needed` networks.
-pub fn lacks_network(down: Option<&str>, needed: &[String]) -> bool {
-    down.is_some_and(|down| {
-        needed
-            .iter()
-            .any(|name| down.split(',').any(|it| it == name))
-    })
-}
+use tepui_workload::offers::{
+    ENGINE_DOWN_ATTRIBUTE, HINTS_ATTRIBUTE, NETWORKS_DOWN_ATTRIBUTE, OfferHints, lacks_network,
+};
+use tepui_workload::room::Room;
+use tepui_workload::{
+    constraint::{AgentFields, ConstraintTracker},
+    runtimes::{AgentRuntimes, EngineObstacle, RUNTIMES_ATTRIBUTE},
+};
 
 /// The inputs to offer matching other than the offer and the instance.
 #[derive(Clone, Debug, Default)]
@@ -91,6 +79,18 @@ pub struct OfferRemainder {
     pools: Vec<ResourcePool>,
     /// The port at which the next search for a free port starts.
     next_port: u64,
+}
+
+impl From<&OfferRemainder> for Room {
+    fn from(offer: &OfferRemainder) -> Room {
+        Room::from(Room::NAMES.map(|name| offer.remaining(name)))
+    }
+}
+
+impl From<&ResourceRequirements> for Room {
+    fn from(needs: &ResourceRequirements) -> Room {
+        Room::from([needs.cpus, needs.mem, needs.disk, needs.gpus])
+    }
 }
 
 /// The remaining amount of one resource in the offer.

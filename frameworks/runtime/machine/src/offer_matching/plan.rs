@@ -5,7 +5,6 @@ use super::{
     DiskType, InstanceReservation, MismatchReason, OfferMatch, OfferRemainder, PortRequest,
     ResourcePool, ResourceRequirements, VolumeRequest,
 };
-use crate::constraint::AgentFields;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -15,6 +14,7 @@ use tepui_model::{
     resources::{DiskInfo, DiskKind, Persistence, Ranges, Value},
     wire::{self, offer::operation, volume::Mode},
 };
+use tepui_workload::constraint::AgentFields;
 
 /// A tentative allocation from the resource pools of an offer.
 pub(super) struct MatchPlan<'a> {

@@ -1,6 +1,5 @@
 //! The resources that an instance requires from an offer.
 
-use crate::{constraint::ConstraintTracker, runtimes::RuntimeNeed};
 use std::collections::BTreeSet;
 use tepui_model::{
     PersistenceId, Principal, Role, Scalar,
@@ -8,6 +7,7 @@ use tepui_model::{
     resources::{Reservation, ReservationKind},
     wire,
 };
+use tepui_workload::{constraint::ConstraintTracker, runtimes::RuntimeNeed};
 
 /// The resources that an instance requires. Except for the reservation, they are the same for all
 /// instances of an app or job.

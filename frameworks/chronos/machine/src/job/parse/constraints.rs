@@ -3,7 +3,7 @@
 use super::{MAX_CONSTRAINTS, coerce, fields::FieldReader};
 use crate::job::{JobConstraint, JobConstraintOperator};
 use serde_json::Value;
-use tepui_framework_machine::constraint::ConstraintPattern;
+use tepui_workload::constraint::ConstraintPattern;
 
 /// Parses the `constraints` field. As in Chronos, a constraint with an unknown operator is ignored.
 pub(super) fn parse_constraints(fields: &mut FieldReader<'_, '_>) -> Vec<JobConstraint> {

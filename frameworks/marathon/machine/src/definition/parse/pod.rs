@@ -24,7 +24,7 @@ use crate::{
     },
 };
 use std::collections::BTreeMap;
-use tepui_framework_machine::constraint::ConstraintOperator;
+use tepui_workload::constraint::ConstraintOperator;
 
 /// Parses a client's pod definition.
 ///

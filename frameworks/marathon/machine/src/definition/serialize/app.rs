@@ -11,7 +11,7 @@ use crate::definition::{
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use tepui_framework_machine::constraint::Constraint;
+use tepui_workload::constraint::Constraint;
 
 impl Serialize for App {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

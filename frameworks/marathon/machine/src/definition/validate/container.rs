@@ -10,7 +10,7 @@ use crate::{
     settings::Settings,
 };
 use std::collections::BTreeSet;
-use tepui_framework_machine::constraint::ConstraintPattern;
+use tepui_workload::constraint::ConstraintPattern;
 
 pub(super) fn validate(draft: &AppDraft, settings: &Settings, errors: &mut ValidationErrors) {
     if let Some(definitions) = &draft.port_definitions {

@@ -28,7 +28,7 @@ use crate::{
     settings::Settings,
 };
 use std::collections::{BTreeMap, BTreeSet};
-use tepui_framework_machine::constraint::Constraint;
+use tepui_workload::constraint::Constraint;
 
 /// First validation pass: checks a complete draft in the current format.
 ///

@@ -20,7 +20,7 @@ use crate::{
     path::RESERVED_SEGMENTS,
     settings::Settings,
 };
-use tepui_framework_machine::constraint::Constraint;
+use tepui_workload::constraint::Constraint;
 
 /// First validation pass: checks the submitted fields.
 ///

@@ -8,7 +8,7 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
 use tepui_framework_machine::{RecordWrite, StoredRecord};
-use tepui_marathon_records::keys;
+use tepui_workload::services::keys;
 
 /// The current version of an app.
 #[derive(Debug, Serialize, Deserialize)]

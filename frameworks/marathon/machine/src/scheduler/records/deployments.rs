@@ -12,7 +12,7 @@ use std::{
     sync::Arc,
 };
 use tepui_framework_machine::{RecordWrite, StoredRecord, Timestamp};
-use tepui_marathon_records::{CanaryRecord, keys::CANARIES};
+use tepui_workload::services::{CanaryRecord, keys::CANARIES};
 
 /// Stored form of a [`Deployment`]. Its changes are not included; they are looked up in the history
 /// by `version`.

@@ -11,7 +11,8 @@ use crate::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
-use tepui_framework_machine::{RecordWrite, StoredRecord, Timestamp, constraint::AgentFields};
+use tepui_framework_machine::{RecordWrite, StoredRecord, Timestamp};
+use tepui_workload::constraint::AgentFields;
 
 /// Stored form of an [`Instance`], without the data that its next status update repeats. Timestamps
 /// are integers, which parse quickly: a new leader reads one record per instance.

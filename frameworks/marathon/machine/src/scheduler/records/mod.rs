@@ -27,7 +27,7 @@ pub(super) use instances::{
     FailureRecord, InstanceRecord, OrphanedReservationRecord, encode_failure, failure_record_name,
     write_for_instance,
 };
-pub(super) use tepui_marathon_records::keys::{
+pub(super) use tepui_workload::services::keys::{
     APPS, INSTANCES, SECRETS, secret as secret_record_name,
 };
 
@@ -45,7 +45,7 @@ pub(super) const RELEASED: &str = "released/";
 
 /// Returns how the names of a team's larger records start.
 pub(super) fn prefixes_of_team(team: &str) -> [String; 5] {
-    use tepui_marathon_records::keys;
+    use tepui_workload::services::keys;
     [
         format!("{}/{team}/", keys::APPS),
         format!("{}/{team}/", keys::DEFINITIONS),

@@ -1,4 +1,4 @@
-//! Tests that the readers in `tepui-marathon-records` understand the IDs and records that the
+//! Tests that the readers in `tepui-workload` understand the IDs and records that the
 //! scheduler writes for the stored samples, which cover every field and variant.
 
 use super::{
@@ -13,7 +13,7 @@ use crate::{
 };
 use std::collections::BTreeMap;
 use tepui_framework_machine::{Instant, Now, RecordWrite, StoredRecord, Timestamp};
-use tepui_marathon_records::{
+use tepui_workload::services::{
     DefinitionSummary, InstanceSummary, current_version,
     id::{TaskId, service_id, service_prefix},
     keys::{self, RecordKey},

@@ -13,10 +13,9 @@ use crate::{
 };
 use std::collections::BTreeMap;
 use tepui_format_test::{Coverage, Sample, assert_fields_vary, assert_variants, samples};
-use tepui_framework_machine::{
-    Instant, Now, RecordWrite, Timestamp, constraint::ConstraintOperator,
-};
-use tepui_marathon_records::{
+use tepui_framework_machine::{Instant, Now, RecordWrite, Timestamp};
+use tepui_workload::constraint::ConstraintOperator;
+use tepui_workload::services::{
     CanaryRecord,
     keys::{CANARIES, DEFINITIONS},
 };

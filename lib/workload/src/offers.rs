@@ -1,8 +1,21 @@
-//! What the master tells the built-in schedulers with an offer.
+//! The attributes that the master adds to offers.
 
-use super::MismatchReason;
 use crate::room::Room;
 use serde::{Deserialize, Serialize};
+
+/// The attribute that the master adds to offers while their agent's container engine is down.
+pub const ENGINE_DOWN_ATTRIBUTE: &str = "tepui_engine_down";
+/// The attribute with the virtual networks that an offer's agent is not on, separated by commas.
+pub const NETWORKS_DOWN_ATTRIBUTE: &str = "tepui_networks_down";
+
+/// Returns whether the value of [`NETWORKS_DOWN_ATTRIBUTE`] names one of the `needed` networks.
+pub fn lacks_network(down: Option<&str>, needed: &[String]) -> bool {
+    down.is_some_and(|down| {
+        needed
+            .iter()
+            .any(|name| down.split(',').any(|network| network == name))
+    })
+}
 
 /// The offer attribute whose text is [`OfferHints`] in JSON. It is omitted if they are empty.
 pub const HINTS_ATTRIBUTE: &str = "tepui_hints";
@@ -19,12 +32,4 @@ pub struct OfferHints {
     pub at_limit: Vec<String>,
     /// Whether the agent's GPUs were detected, not declared.
     pub has_detected_gpus: bool,
-}
-
-impl OfferHints {
-    /// Returns whether the role's quota has limited the resource that is lacking.
-    pub fn blames_quota(&self, reason: MismatchReason) -> bool {
-        let mut limited = self.at_limit.iter();
-        limited.any(|it| Some(it.as_str()) == reason.lacking_resource())
-    }
 }

@@ -1,6 +1,6 @@
 //! Reads the record of an instance.
 
-use crate::id::{APP_TASK_NAME, TaskId, format_task_id};
+use crate::services::id::{APP_TASK_NAME, TaskId, format_task_id};
 use serde::Deserialize;
 
 /// The fields of an instance's record that affect its endpoints.

@@ -5,7 +5,7 @@ use std::fmt::Display;
 
 /// Followed by a service's ID, which starts with a slash: its current version.
 pub const APPS: &str = "apps";
-/// Followed by a service's ID: its [`CanaryRecord`](crate::CanaryRecord), until the canaries are
+/// Followed by a service's ID: its [`CanaryRecord`](crate::services::CanaryRecord), until the canaries are
 /// promoted or given up.
 pub const CANARIES: &str = "canaries";
 /// Starts the name of a [`definition`].

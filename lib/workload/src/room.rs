@@ -1,6 +1,5 @@
 //! Amounts of the four resources that placement and holds count.
 
-use crate::offer_matching::{OfferRemainder, ResourceRequirements};
 use serde::{Deserialize, Serialize};
 use std::ops::{Add, Mul, Sub};
 use tepui_model::{Quantities, Scalar};
@@ -79,14 +78,9 @@ impl From<&Quantities> for Room {
     }
 }
 
-impl From<&ResourceRequirements> for Room {
-    fn from(needs: &ResourceRequirements) -> Room {
-        Room([needs.cpus, needs.mem, needs.disk, needs.gpus].map(Scalar::as_millis))
-    }
-}
-
-impl From<&OfferRemainder> for Room {
-    fn from(offer: &OfferRemainder) -> Room {
-        Room(Room::NAMES.map(|it| offer.remaining(it).as_millis()))
+impl From<[Scalar; 4]> for Room {
+    /// Takes the amounts in the order of [`Self::NAMES`].
+    fn from(amounts: [Scalar; 4]) -> Room {
+        Room(amounts.map(Scalar::as_millis))
     }
 }

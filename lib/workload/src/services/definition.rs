@@ -1,11 +1,11 @@
 //! Reads the records of an app or pod: its definitions, and which of them is current.
 
-use crate::pod;
+use crate::services::pod;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::{borrow::Cow, collections::BTreeMap};
 
-/// Returns the version in a record under [`APPS`](crate::keys::APPS).
+/// Returns the version in a record under [`APPS`](crate::services::keys::APPS).
 pub fn current_version(value: &[u8]) -> Option<String> {
     let record: Value = serde_json::from_slice(value).ok()?;
     record["version"].as_str().map(str::to_owned)
@@ -33,7 +33,7 @@ pub fn definition_version(task: &tepui_model::wire::TaskInfo) -> Option<&str> {
         .as_ref()?;
     // `--env_vars_prefix` may precede the name.
     let mut variables = environment.variables.iter();
-    let variable = variables.find(|it| it.name.ends_with(crate::VERSION_VARIABLE))?;
+    let variable = variables.find(|it| it.name.ends_with(crate::services::VERSION_VARIABLE))?;
     variable.value.as_deref()
 }
 

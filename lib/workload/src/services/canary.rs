@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The value of a record under [`CANARIES`](crate::keys::CANARIES).
+/// The value of a record under [`CANARIES`](crate::services::keys::CANARIES).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CanaryRecord {
     /// The instances of this version or a later one are canaries. In milliseconds since the Unix
