@@ -25,7 +25,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("tepui-linearizability", &[]),
     (
         "tepui-framework-testing",
-        &["tepui-framework-machine", "tepui-model"],
+        &["tepui-workload", "tepui-framework-machine", "tepui-model"],
     ),
     ("tepui-format-test", &[]),
     ("tepui-fields", &[]),

@@ -3,6 +3,7 @@
 mod accounting;
 mod agent_conditions;
 mod agent_proxy;
+mod alerts;
 mod authorization;
 mod autoscaler;
 mod availability;

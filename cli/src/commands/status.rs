@@ -16,6 +16,7 @@ use anyhow::Result;
 use serde_json::{Value, json};
 use std::process::ExitCode;
 use tepui_operator_api::{Api, list, text};
+use tepui_service::observability::alert::Alert;
 use tepui_workload::services::id::INSTANCE_SEPARATOR;
 
 /// Options of `tepui status`.
@@ -54,11 +55,11 @@ pub(crate) async fn run(context: &Context, options: StatusOptions) -> Result<Exi
         let all = scheduler_alerts::fetch_all(&api, &overview).await;
         if context.json {
             if let Some(fields) = overview.as_object_mut() {
-                fields.insert("alerts".to_owned(), all.into());
+                fields.insert("alerts".to_owned(), json!(all));
             }
             output::print_line(format_args!("{overview:#}"))?;
         } else {
-            print_overview(&overview, all)?;
+            print_overview(&overview, &all)?;
         }
         return Ok(ExitCode::SUCCESS);
     };
@@ -175,37 +176,15 @@ pub(crate) fn summary_fields(overview: &Value) -> Vec<(&'static str, String)> {
     ]
 }
 
-/// Returns the alerts of the overview: each one's level, its message, and a command that lists the
-/// affected objects.
-pub(crate) fn alerts(overview: &Value) -> Vec<(String, String, String)> {
-    let entries = overview["attention"].as_array().into_iter().flatten();
-    let quote = |word: &str| format!("'{}'", word.replace('\'', "'\\''"));
-    let rows = entries.map(|it| {
-        let (kind, filter) = (text(it, "about"), text(it, "where"));
-        let filter = format!("--where={}", quote(filter));
-        let command = match (list_by_kind(kind), kind) {
-            (Some(list), _) => format!("tepui {} list {filter}", list.singular),
-            (None, "masters") => "tepui master list".to_owned(),
-            (None, "services") => format!("tepui service explain {}", quote(text(it, "service"))),
-            (None, "orphans") => "tepui service orphans".to_owned(),
-            (None, "jobs") => format!("tepui job history {}", quote(text(it, "job"))),
-            (None, _) => format!("tepui events {filter}"),
-        };
-        let field = |name: &str| text(it, name).to_owned();
-        (field("level"), field("text"), command)
-    });
-    rows.collect()
-}
-
-fn print_overview(overview: &Value, all_alerts: Vec<Value>) -> Result<()> {
+fn print_overview(overview: &Value, alerts: &[Alert]) -> Result<()> {
     output::print_fields(&summary_fields(overview))?;
-    let alert_rows = alerts(&json!({ "attention": all_alerts }));
     output::print_line(format_args!(""))?;
-    if alert_rows.is_empty() {
+    if alerts.is_empty() {
         return Ok(output::print_line(format_args!("no alerts"))?);
     }
-    for (level, message, command) in alert_rows {
-        output::print_line(format_args!("{level:<8} {}", output::sanitize(&message)))?;
+    for alert in alerts {
+        let (level, command) = (alert.level.name(), alert.subject.command());
+        output::print_line(format_args!("{level:<8} {}", output::sanitize(&alert.text)))?;
         output::print_line(format_args!("         {}", output::sanitize(&command)))?;
     }
     Ok(())
@@ -236,15 +215,5 @@ mod tests {
                 "{fields:?}"
             );
         }
-    }
-
-    #[test]
-    fn alerts_about_workloads_name_their_commands() {
-        let alerts = alerts(&json!({"attention": [
-            {"about": "services", "service": "/shop/web"},
-            {"about": "jobs", "job": "a b"},
-        ]}));
-        assert_eq!(alerts[0].2, "tepui service explain '/shop/web'");
-        assert_eq!(alerts[1].2, "tepui job history 'a b'");
     }
 }

@@ -4,6 +4,7 @@ mod accept_batches;
 mod accounting;
 mod agent_loading;
 mod detected_gpus;
+mod directory;
 mod disconnected_frameworks;
 mod gangs;
 mod group_commit;

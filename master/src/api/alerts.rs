@@ -6,13 +6,15 @@
 use super::context::AppContext;
 use crate::shell::peers::{PeerContext, member_metadata};
 use std::collections::BTreeMap;
-use tepui_master_query::{
-    listing::{Alert, AlertLevel},
-    view::authorization::Approver,
-};
+use tepui_master_query::view::authorization::Approver;
 use tepui_service::{
-    auth::acls::{Action, EnforcedBy},
-    observability::{health, metrics::Metrics, system},
+    auth::acls::{Action, EnforcedBy, OPEN_ACTIONS_REMEDY},
+    observability::{
+        alert::{Alert, AlertKind, AlertLevel, Subject},
+        health,
+        metrics::Metrics,
+        system,
+    },
     security::unlisted_clients,
 };
 
@@ -28,20 +30,21 @@ const LAG_THRESHOLD_ENTRIES: u64 = 5000;
 pub(super) fn collect_alerts(app: &AppContext, approver: &Approver) -> Vec<Alert> {
     let mut alerts = follower_alerts(&app.peers);
     if app.leadership.borrow().leader.is_none() {
-        let message = "no leader elected: the cluster is read-only until a majority of the masters is available";
-        alerts.push(master_alert(AlertLevel::Error, message.to_owned()));
+        let problem = "no leader elected: the cluster is read-only until a majority of the masters is available";
+        alerts.push(master_alert(problem.to_owned()));
     }
     // The ACLs are part of the configuration.
     if approver.is_allowed(Action::ViewFlags)
-        && let Some(warning) = app
+        && let Some(problem) = app
             .settings
             .authorizer
             .current()
-            .open_actions_warning(EnforcedBy::Master)
+            .open_actions_problem(EnforcedBy::Master)
     {
-        alerts.push(master_alert(
-            AlertLevel::Warning,
-            format!("--acls: {warning}"),
+        alerts.push(Alert::warning(
+            AlertKind::Other,
+            format!("--acls: {problem}"),
+            OPEN_ACTIONS_REMEDY,
         ));
     }
     if approver.is_allowed(Action::ViewFlags) {
@@ -70,14 +73,7 @@ fn health_alerts(app: &AppContext) -> impl Iterator<Item = Alert> {
         &format!("master {}", app.settings.client_address()),
         &metrics,
     );
-    let findings = own.into_iter().chain(super::host_reports::findings(app));
-    findings.map(|it| {
-        if it.is_error {
-            master_alert(AlertLevel::Error, it.text())
-        } else {
-            master_alert(AlertLevel::Warning, it.text())
-        }
-    })
+    own.into_iter().chain(super::host_reports::findings(app))
 }
 
 fn access_alerts(app: &AppContext) -> impl Iterator<Item = Alert> {
@@ -96,20 +92,30 @@ fn access_alerts(app: &AppContext) -> impl Iterator<Item = Alert> {
         };
         format!("replace the tokens that expire within a week: {first}{others}")
     });
-    let clients = rules.directory().sso().and_then(unlisted_clients::warning);
-    let messages = provider.into_iter().chain(clients).chain(tokens);
-    messages.map(|it| master_alert(AlertLevel::Warning, it))
+    let clients = rules.directory().sso().and_then(unlisted_clients::problem);
+    let warning = |problem: String| {
+        Alert::new(
+            AlertLevel::Warning,
+            AlertKind::Other,
+            Subject::masters(),
+            problem,
+        )
+    };
+    [
+        provider.map(|problem| {
+            warning(problem).with_remedy("check that the masters can reach the provider")
+        }),
+        clients.map(|problem| warning(problem).with_urgent_remedy(unlisted_clients::REMEDY)),
+        tokens.map(|problem| warning(problem).with_remedy("`tepui token create` makes a new one")),
+    ]
+    .into_iter()
+    .flatten()
 }
 
-fn master_alert(level: AlertLevel, message: String) -> Alert {
-    Alert {
-        level,
-        list: "masters",
-        message,
-        filter: String::new(),
-        count: 1,
-        since: None,
-    }
+fn master_alert(problem: String) -> Alert {
+    Alert::new(AlertLevel::Error, AlertKind::Quorum, Subject::masters(), problem).with_remedy(
+        "check the host and `systemctl status tepui-master`, or replace the master if it will not return",
+    )
 }
 
 /// Returns an alert for each disconnected or lagging follower. Empty unless this master is the
@@ -136,7 +142,7 @@ fn follower_alerts(peers: &PeerContext) -> Vec<Alert> {
             (true, LAG_THRESHOLD_ENTRIES..) => format!("master {address} is {lag} entries behind"),
             _ => return None,
         };
-        Some(master_alert(AlertLevel::Error, message))
+        Some(master_alert(message))
     });
     alerts.collect()
 }
@@ -144,37 +150,35 @@ fn follower_alerts(peers: &PeerContext) -> Vec<Alert> {
 /// Returns an alert while so many agents are missing that the network is the likely cause.
 fn partition_alert(app: &AppContext) -> Option<Alert> {
     let health = app.shared.agent_health();
-    health.is_partition_suspected.then(|| Alert {
-        level: AlertLevel::Error,
-        list: "agents",
-        message: format!(
+    health.is_partition_suspected.then(|| {
+        let problem = format!(
             "a network partition is suspected (silent or unreachable agents: {}), so their services \
-             and jobs are replaced slowly; restore the network, or run `tepui agent gone` for \
-             agents that will not return",
+             and jobs are replaced slowly",
             health.missing
-        ),
-        filter: "state!=active,gone".to_owned(),
-        count: health.missing,
-        since: None,
+        );
+        let subject = Subject::rows("agents", "state!=active,gone");
+        Alert::new(AlertLevel::Error, AlertKind::Agents, subject, problem)
+            .with_urgent_remedy("restore the network, or run `tepui agent gone` for agents that will not return")
+            .counted(health.missing, None)
     })
 }
 
 /// Returns an alert while `--recovery_agent_removal_limit` holds back the removal of agents.
 fn paused_removal_alert(app: &AppContext) -> Option<Alert> {
     let status = app.shared.agent_removals();
-    status.is_paused.then(|| Alert {
-        level: AlertLevel::Error,
-        list: "agents",
-        message: format!(
-            "agent removal is paused: {} of {} agents have not reregistered (limit: {}%); restore \
-             the network, or run `tepui agent gone` for those that will not return",
+    status.is_paused.then(|| {
+        let problem = format!(
+            "agent removal is paused: {} of {} agents have not reregistered (limit: {}%)",
             status.missing,
             status.agents_at_recovery,
             app.settings.machine.recovery_agent_removal_percent
-        ),
-        filter: "state=recovering".to_owned(),
-        count: status.missing,
-        since: None,
+        );
+        let subject = Subject::rows("agents", "state=recovering");
+        Alert::new(AlertLevel::Error, AlertKind::Agents, subject, problem)
+            .with_urgent_remedy(
+                "restore the network, or run `tepui agent gone` for those that will not return",
+            )
+            .counted(status.missing, None)
     })
 }
 
@@ -195,13 +199,12 @@ fn flapping_agent_alerts(app: &AppContext) -> Vec<Alert> {
     let flapping = disconnects
         .into_iter()
         .filter(|(_, (_, count, _))| *count >= FLAPPING_THRESHOLD);
-    let alerts = flapping.map(|(id, (host, count, since))| Alert {
-        level: AlertLevel::Warning,
-        list: "events",
-        message: format!("{host} disconnected {count} times in the last 10 minutes"),
-        filter: format!("agent={id} event=agent_disconnected"),
-        count,
-        since: Some(since),
+    let alerts = flapping.map(|(id, (host, count, since))| {
+        let problem = format!("{host} disconnected {count} times in the last 10 minutes");
+        let subject = Subject::rows("events", format!("agent={id} event=agent_disconnected"));
+        Alert::new(AlertLevel::Warning, AlertKind::Agents, subject, problem)
+            .with_remedy("check the host's network and `journalctl -u tepui-agent`")
+            .counted(count, Some(since))
     });
     alerts.collect()
 }

@@ -4,8 +4,10 @@
 use super::context::AppContext;
 use std::collections::BTreeMap;
 use tepui_endpoints::consumers;
-use tepui_master_query::listing::{Alert, AlertLevel};
-use tepui_service::observability::system;
+use tepui_service::observability::{
+    alert::{Alert, AlertKind, AlertLevel, Subject},
+    system,
+};
 
 /// Limits on what an alert quotes, since clients choose these texts.
 const MAX_NAMES: usize = 3;
@@ -30,7 +32,8 @@ pub(super) fn collect(app: &AppContext) -> Vec<Alert> {
             _ => format!("load balancers {} have", join(&names)),
         };
         let message = format!("{subject} {problem}, and may route to tasks that have ended");
-        alerts.push(alert(AlertLevel::Error, message, names.len()));
+        let alert = alert(AlertLevel::Error, message, names.len());
+        alerts.push(alert.with_remedy("see `journalctl -u tepui-lb` on its host"));
     }
     let mut by_table = BTreeMap::<_, Vec<_>>::new();
     for (name, kept) in consumers::kept_tables(&state) {
@@ -46,12 +49,11 @@ pub(super) fn collect(app: &AppContext) -> Vec<Alert> {
                 "the endpoint table of another cluster is",
             )
         };
-        let message = format!(
-            "{what} still served by {}; to serve only this cluster's endpoints, run `tepui \
-             discovery accept --replace {id}`",
-            join(&names)
+        let problem = format!("{what} still served by {}", join(&names));
+        let remedy = format!(
+            "to serve only this cluster's endpoints, run `tepui discovery accept --replace {id}`"
         );
-        alerts.push(alert(level, message, names.len()));
+        alerts.push(alert(level, problem, names.len()).with_urgent_remedy(&remedy));
     }
     alerts
 }
@@ -68,13 +70,6 @@ fn join(names: &[&str]) -> String {
     }
 }
 
-fn alert(level: AlertLevel, message: String, count: usize) -> Alert {
-    Alert {
-        level,
-        list: "masters",
-        message,
-        filter: String::new(),
-        count,
-        since: None,
-    }
+fn alert(level: AlertLevel, problem: String, count: usize) -> Alert {
+    Alert::new(level, AlertKind::Balancers, Subject::masters(), problem).counted(count, None)
 }

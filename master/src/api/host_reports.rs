@@ -9,7 +9,12 @@ use tepui_service::{
         protocol::{Report, RestartProgress, RestartState},
         settings::FlagName,
     },
-    observability::{health::Finding, metrics::Metrics, system},
+    observability::{
+        alert::{Alert, AlertKind},
+        health,
+        metrics::Metrics,
+        system,
+    },
 };
 
 /// Bounds the time until hosts know of a new master, a rotation or their removal.
@@ -132,7 +137,7 @@ pub(super) fn all_have_renewed(app: &AppContext, hosts: &Hosts) -> bool {
 }
 
 /// Returns the hosts' problems. Only the leader knows any.
-pub(super) fn findings(app: &AppContext) -> Vec<Finding> {
+pub(super) fn findings(app: &AppContext) -> Vec<Alert> {
     let hosts = hosts::current(app);
     if hosts.is_unused() || !app.is_serving_as_leader() {
         return Vec::new();
@@ -149,14 +154,14 @@ pub(super) fn findings(app: &AppContext) -> Vec<Finding> {
         let name = &host.name;
         match state {
             HostState::Silent => silent.push(name.as_str()),
-            HostState::Failing(reason) => failing.push(Finding::error(
-                "certificates",
+            HostState::Failing(reason) => failing.push(Alert::error(
+                AlertKind::Certificates,
                 format!("host {name} cannot store its certificates: {reason}"),
                 "correct that on the host, which then tries again",
             )),
             HostState::Current if host.is_master() && !is_member(host) => {
-                left.push(Finding::warning(
-                    "quorum",
+                left.push(Alert::warning(
+                    AlertKind::Quorum,
                     format!("the master of host {name} is not a member"),
                     "run `tepui join` on it again, or remove it with `tepui host remove`",
                 ));
@@ -164,13 +169,16 @@ pub(super) fn findings(app: &AppContext) -> Vec<Finding> {
             _ => {}
         }
         if let Some((report, at)) = app.host_reports.reports.lock().get(id) {
-            clocks.extend(Finding::clock(&format!("host {name}"), report.time - at));
+            clocks.extend(health::clock_alert(
+                &format!("host {name}"),
+                report.time - at,
+            ));
         }
     }
     let silent = (!silent.is_empty()).then(|| {
         let names = name_some(silent);
-        Finding::warning(
-            "certificates",
+        Alert::warning(
+            AlertKind::Certificates,
             format!("certificates are not renewed on silent hosts: {names}"),
             "start the host and its unit tepui-host, or remove it with `tepui host remove`",
         )

@@ -9,7 +9,7 @@ use tepui_service::{
         Host, Hosts,
         protocol::{RestartRequest, ServerStatus},
     },
-    observability::health::Finding,
+    observability::alert::{Alert, AlertKind},
 };
 
 /// A request ends this long after it was last repeated, so an interrupted command leaves none.
@@ -39,7 +39,7 @@ impl RestartRequests {
 pub(super) fn findings<'a>(
     hosts: &Hosts,
     reports: impl Iterator<Item = (&'a Host, Option<ServerStatus>)>,
-) -> Vec<Finding> {
+) -> Vec<Alert> {
     let (mut outdated, mut too_old, mut differing) = (Vec::new(), Vec::new(), Vec::new());
     let mut overridden = BTreeSet::new();
     for (host, status) in reports {
@@ -65,7 +65,7 @@ pub(super) fn findings<'a>(
             name_some(outdated)
         );
         let remedy = "run `tepui host upgrade`";
-        found.push(Finding::warning("versions", problem, remedy));
+        found.push(Alert::warning(AlertKind::Versions, problem, remedy));
     }
     if !too_old.is_empty() {
         let problem = format!(
@@ -73,7 +73,7 @@ pub(super) fn findings<'a>(
             name_some(too_old)
         );
         let remedy = "install the masters' package there, and run `tepui host upgrade`";
-        found.push(Finding::warning("settings", problem, remedy));
+        found.push(Alert::warning(AlertKind::Settings, problem, remedy));
     }
     if !differing.is_empty() {
         let problem = format!(
@@ -82,7 +82,7 @@ pub(super) fn findings<'a>(
             name_some(differing)
         );
         let remedy = "`tepui host settings` names the files from which to remove their own values";
-        found.push(Finding::warning("settings", problem, remedy));
+        found.push(Alert::warning(AlertKind::Settings, problem, remedy));
     }
     found
 }

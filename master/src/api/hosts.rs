@@ -171,7 +171,7 @@ pub(super) async fn handle_list(
         })
     });
     let findings = host_reports::findings(&app).into_iter().map(|it| {
-        json!({"check": it.check, "error": it.is_error, "problem": it.problem, "remedy": it.remedy})
+        json!({"check": it.kind, "error": it.is_error(), "problem": it.problem, "remedy": it.remedy})
     });
     let list = json!({
         "ca": ca,

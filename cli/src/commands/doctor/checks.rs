@@ -2,41 +2,21 @@
 //! only a comparison of servers shows.
 
 use super::survey::Survey;
-use crate::commands::{network, rows, status};
-use serde_json::{Value, json};
+use crate::commands::{network, rows};
+use serde_json::Value;
 use std::collections::BTreeSet;
 use tepui_operator_api::text;
-use tepui_service::observability::health::{self, Finding};
+use tepui_service::observability::{
+    alert::{Alert, AlertKind},
+    health,
+};
 
-/// The checks, in the order of the report.
-pub(super) const NAMES: [&str; 14] = [
-    "quorum",
-    "versions",
-    "settings",
-    "clocks",
-    "certificates",
-    "backups",
-    "disks",
-    "open agents",
-    "agents",
-    "names",
-    "balancers",
-    "networks",
-    "workloads",
-    "other alerts",
-];
-
-pub(super) fn find_all(survey: &Survey) -> Vec<Finding> {
+pub(super) fn find_all(survey: &Survey) -> Vec<Alert> {
     let mut found = Vec::new();
     found.extend(quorum(survey));
     found.extend(versions(survey));
     found.extend(servers(survey));
-    found.extend(rows(&survey.hosts, "findings").iter().map(|it| Finding {
-        check: check_named(text(it, "check")),
-        is_error: it["error"] == true,
-        problem: text(it, "problem").to_owned(),
-        remedy: text(it, "remedy").to_owned(),
-    }));
+    found.extend(rows(&survey.hosts, "findings").iter().map(host_alert));
     found.extend(backups(survey));
     found.extend(names(survey));
     found.extend(
@@ -47,66 +27,23 @@ pub(super) fn find_all(survey: &Survey) -> Vec<Finding> {
     );
     found.extend(balancers(survey));
     found.extend(networks(survey));
-    let known: BTreeSet<String> = found.iter().map(Finding::text).collect();
-    let alerts = survey
-        .alerts
-        .iter()
-        .filter(|it| !known.contains(text(it, "text")));
-    found.extend(alerts.map(from_alert));
+    let known: BTreeSet<String> = found.iter().map(|alert| alert.text.clone()).collect();
+    let alerts = survey.alerts.iter();
+    found.extend(alerts.filter(|alert| !known.contains(&alert.text)).cloned());
     found
 }
 
-fn check_named(name: &str) -> &'static str {
-    NAMES
-        .into_iter()
-        .find(|it| *it == name)
-        .unwrap_or("other alerts")
-}
-
-fn from_alert(alert: &Value) -> Finding {
-    let (about, filter, message) = (
-        text(alert, "about"),
-        text(alert, "where"),
-        text(alert, "text"),
-    );
-    let (check, default_remedy) = match about {
-        "agents" if filter.starts_with("open=") => ("open agents", ""),
-        "agents" if filter.contains("disk") => ("disks", "free disk space on the agent"),
-        "agents" if filter.contains("engine") => ("agents", "start Docker on the agent"),
-        "agents" | "events" if filter.contains("agent") || about == "agents" => (
-            "agents",
-            "check the host and `systemctl status tepui-agent`, or run `tepui agent gone` if it will not return",
-        ),
-        "masters" if message.starts_with("load balancer") => {
-            ("balancers", "see `journalctl -u tepui-lb` on its host")
-        }
-        "masters" if message.contains("endpoint") => ("balancers", ""),
-        "masters" if message.starts_with("master ") && !message.contains("; ") => (
-            "quorum",
-            "check its host and `systemctl status tepui-master`, or replace it if it will not return",
-        ),
-        "masters" => ("other alerts", ""),
-        _ => ("workloads", ""),
-    };
-    let (problem, remedy) = match message.split_once("; ") {
-        Some((problem, remedy)) if matches!(about, "masters" | "agents") => {
-            (problem, remedy.to_owned())
-        }
-        _ if default_remedy.is_empty() => {
-            let commands = status::alerts(&json!({ "attention": [alert] }));
-            (message, format!("see `{}`", commands[0].2))
-        }
-        _ => (message, default_remedy.to_owned()),
-    };
-    Finding {
-        check,
-        is_error: alert["level"] == "error",
-        problem: problem.to_owned(),
-        remedy,
+fn host_alert(finding: &Value) -> Alert {
+    let kind = AlertKind::from(text(finding, "check").to_owned());
+    let (problem, remedy) = (text(finding, "problem").to_owned(), text(finding, "remedy"));
+    if finding["error"] == true {
+        Alert::error(kind, problem, remedy)
+    } else {
+        Alert::warning(kind, problem, remedy)
     }
 }
 
-fn quorum(survey: &Survey) -> Option<Finding> {
+fn quorum(survey: &Survey) -> Option<Alert> {
     let voters = Vec::from_iter(
         rows(&survey.members, "masters")
             .iter()
@@ -117,7 +54,7 @@ fn quorum(survey: &Survey) -> Option<Finding> {
         let missing = Vec::from_iter(missing.map(|it| text(it, "address"))).join(", ");
         let problem = format!("the cluster has no leader; unreachable masters: {missing}");
         let remedy = "start a majority of the masters; if they are lost for good, run `tepui master recover` on a survivor";
-        return Some(Finding::error("quorum", problem, remedy));
+        return Some(Alert::error(AlertKind::Quorum, problem, remedy));
     }
     let problem = match voters.len() {
         1 => "the only master's failure would stop the cluster".to_owned(),
@@ -127,14 +64,14 @@ fn quorum(survey: &Survey) -> Option<Finding> {
         ),
         _ => return None,
     };
-    Some(Finding::warning(
-        "quorum",
+    Some(Alert::warning(
+        AlertKind::Quorum,
         problem,
         "run three or five masters",
     ))
 }
 
-fn versions(survey: &Survey) -> Option<Finding> {
+fn versions(survey: &Survey) -> Option<Alert> {
     let masters = rows(&survey.members, "masters")
         .iter()
         .map(|it| text(it, "version"));
@@ -147,11 +84,11 @@ fn versions(survey: &Survey) -> Option<Finding> {
     (all.len() > 1).then(|| {
         let problem = format!("masters and agents run different releases: {}", all.join(", "));
         let remedy = "finish the upgrade; `tepui master list` and `tepui agent list --columns host,version` show each one's";
-        Finding::warning("versions", problem, remedy)
+        Alert::warning(AlertKind::Versions, problem, remedy)
     })
 }
 
-fn servers(survey: &Survey) -> Vec<Finding> {
+fn servers(survey: &Survey) -> Vec<Alert> {
     let leader = rows(&survey.members, "masters")
         .iter()
         .find(|it| it["role"] == "leader");
@@ -164,8 +101,8 @@ fn servers(survey: &Survey) -> Vec<Finding> {
         let subject = server.subject();
         match &server.metrics {
             Ok(metrics) => found.extend(health::findings(&subject, metrics)),
-            Err(error) => found.push(Finding::warning(
-                if server.id.is_some() { "agents" } else { "quorum" },
+            Err(error) => found.push(Alert::warning(
+                if server.id.is_some() { AlertKind::Agents } else { AlertKind::Quorum },
                 format!("cannot read the metrics of {subject}, so it was not checked: {error}"),
                 "check that it runs, that its certificate is valid, and that you may view the cluster",
             )),
@@ -173,13 +110,13 @@ fn servers(survey: &Survey) -> Vec<Finding> {
         if let Some((own, leaders)) = server.clock.zip(leader.and_then(|it| it.clock)) {
             // Only what the time of the requests cannot explain.
             let ahead = (own.0 - leaders.1).max(0.0) + (own.1 - leaders.0).min(0.0);
-            found.extend(Finding::clock(&subject, ahead));
+            found.extend(health::clock_alert(&subject, ahead));
         }
     }
     found
 }
 
-fn backups(survey: &Survey) -> Option<Finding> {
+fn backups(survey: &Survey) -> Option<Alert> {
     let metrics = survey
         .servers
         .iter()
@@ -187,30 +124,34 @@ fn backups(survey: &Survey) -> Option<Finding> {
     let intervals = Vec::from_iter(metrics.filter_map(|it| it.get(health::BACKUP_INTERVAL)));
     (!intervals.is_empty() && intervals.iter().all(|it| **it == 0.0)).then(|| {
         let problem = "no master takes scheduled backups".to_owned();
-        Finding::warning("backups", problem, "start the masters with --backup_dir")
+        Alert::warning(
+            AlertKind::Backups,
+            problem,
+            "start the masters with --backup_dir",
+        )
     })
 }
 
-fn names(survey: &Survey) -> impl Iterator<Item = Finding> {
+fn names(survey: &Survey) -> impl Iterator<Item = Alert> {
     let unresolved = survey.unresolved.iter().map(|name| {
         let problem = format!("the host name {name} does not resolve here");
-        Finding::warning(
-            "names",
+        Alert::warning(
+            AlertKind::Names,
             problem,
             "add it to DNS, or give its server another --hostname",
         )
     });
     unresolved.chain(survey.silent_dns.iter().map(|address| {
         let problem = format!("the DNS server at {address} does not respond on port 53");
-        Finding::warning(
-            "names",
+        Alert::warning(
+            AlertKind::Names,
             problem,
             "see `journalctl -u tepui-dns` there, and check firewalls",
         )
     }))
 }
 
-fn balancers(survey: &Survey) -> Vec<Finding> {
+fn balancers(survey: &Survey) -> Vec<Alert> {
     let balancers = rows(&survey.routes, "balancers");
     let failing = balancers
         .iter()
@@ -221,8 +162,8 @@ fn balancers(survey: &Survey) -> Vec<Finding> {
             text(it, "name"),
             it["errors"]
         );
-        Finding::error(
-            "balancers",
+        Alert::error(
+            AlertKind::Balancers,
             problem,
             "the console's Routes page and `tepui service endpoints` give the reasons",
         )
@@ -233,8 +174,8 @@ fn balancers(survey: &Survey) -> Vec<Finding> {
         .count();
     if balancers.is_empty() && routed > 0 {
         let problem = format!("{routed} services have routes, but no load balancer runs");
-        found.push(Finding::error(
-            "balancers",
+        found.push(Alert::error(
+            AlertKind::Balancers,
             problem,
             "start `tepui lb`, or the unit tepui-lb",
         ));
@@ -242,7 +183,7 @@ fn balancers(survey: &Survey) -> Vec<Finding> {
     found
 }
 
-fn networks(survey: &Survey) -> impl Iterator<Item = Finding> {
+fn networks(survey: &Survey) -> impl Iterator<Item = Alert> {
     let networks = rows(&survey.networks, "networks");
     networks.iter().filter_map(|it| {
         let (name, reason) = (text(it, "name"), it["problem"].as_str()?);
@@ -250,8 +191,8 @@ fn networks(survey: &Survey) -> impl Iterator<Item = Finding> {
             "the network {name} is ready on {}: {reason}",
             network::ready_agents(it)
         );
-        Some(Finding::warning(
-            "networks",
+        Some(Alert::warning(
+            AlertKind::Networks,
             problem,
             "`tepui network show` names the agents",
         ))
@@ -261,6 +202,7 @@ fn networks(survey: &Survey) -> impl Iterator<Item = Finding> {
 #[cfg(test)]
 mod tests {
     use super::{super::survey::Server, *};
+    use serde_json::json;
 
     fn master(address: &str, clock: (f64, f64), metrics: &[(&str, f64)]) -> Server {
         Server {
@@ -278,7 +220,7 @@ mod tests {
         let member = |address, role, version| json!({"address": address, "role": role, "version": version, "votes": true});
         let members = [member("a", "leader", "1"), member("b", "voter", "2")];
         let leader = master("a", (0.0, 1.0), &[(health::BACKUP_FAILED, 1.0)]);
-        let alert = health::findings("master a", leader.metrics.as_ref().unwrap())[0].text();
+        let alert = health::findings("master a", leader.metrics.as_ref().unwrap()).remove(0);
         let survey = Survey {
             members: json!({"leader": 1, "masters": members}),
             servers: vec![
@@ -287,25 +229,19 @@ mod tests {
                 master("slow", (0.0, 30.0), &[]),
             ],
             alerts: vec![
-                json!({"about": "masters", "text": alert}),
-                json!({"about": "agents", "where": "open=true", "text": "h is open; close it"}),
-                json!({"about": "agents", "where": "conditions=disk_pressure", "text": "h is full"}),
-                json!({"about": "services", "service": "/web", "text": "/web fails"}),
+                alert,
+                Alert::error(AlertKind::Disks, "h is full".into(), "free it"),
             ],
             routes: json!({"routes": [{"balancers": ["external"]}]}),
             unresolved: vec!["h".into()],
             ..Survey::default()
         };
         let found = find_all(&survey);
-        assert!(
-            found
-                .iter()
-                .all(|it| NAMES.contains(&it.check) && !it.remedy.is_empty())
-        );
-        let checks = Vec::from_iter(found.iter().map(|it| it.check)).join(",");
+        assert!(found.iter().all(|it| !it.remedy.is_empty()));
+        let checks = Vec::from_iter(found.iter().map(|it| it.kind.name())).join(",");
         assert_eq!(
             checks,
-            "quorum,versions,backups,clocks,names,balancers,open agents,disks,workloads"
+            "quorum,versions,backups,clocks,names,balancers,disks"
         );
         assert_eq!(
             found[3].problem,

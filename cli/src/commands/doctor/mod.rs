@@ -12,7 +12,7 @@ use crate::{Context, output};
 use anyhow::Result;
 use serde_json::{Value, json};
 use std::{path::PathBuf, process::ExitCode};
-use tepui_service::observability::health::Finding;
+use tepui_service::observability::alert::{Alert, AlertKind};
 
 /// Options of `tepui doctor`.
 #[derive(Debug, clap::Args)]
@@ -22,16 +22,12 @@ pub(crate) struct DoctorOptions {
     bundle: Option<PathBuf>,
 }
 
-fn level(finding: &Finding) -> &'static str {
-    if finding.is_error { "error" } else { "warning" }
-}
-
 /// Runs `tepui doctor`, which fails if it finds an error.
 pub(crate) async fn run(context: &Context, options: DoctorOptions) -> Result<ExitCode> {
     let survey = survey::take(context).await?;
     let findings = checks::find_all(&survey);
     let rows = findings.iter().map(|it| {
-        json!({"check": it.check, "level": level(it), "problem": it.problem, "remedy": it.remedy})
+        json!({"check": it.kind, "level": it.level, "problem": it.problem, "remedy": it.remedy})
     });
     let report = json!({"findings": Value::from_iter(rows)});
     if context.json {
@@ -46,16 +42,16 @@ pub(crate) async fn run(context: &Context, options: DoctorOptions) -> Result<Exi
             path.display()
         );
     }
-    Ok(if findings.iter().any(|it| it.is_error) {
+    Ok(if findings.iter().any(Alert::is_error) {
         ExitCode::FAILURE
     } else {
         ExitCode::SUCCESS
     })
 }
 
-fn print(findings: &[Finding], has_leader: bool) -> Result<()> {
-    for check in checks::NAMES {
-        let own = Vec::from_iter(findings.iter().filter(|it| it.check == check));
+fn print(findings: &[Alert], has_leader: bool) -> Result<()> {
+    for (kind, check) in AlertKind::ALL {
+        let own = Vec::from_iter(findings.iter().filter(|it| it.kind == kind));
         if own.is_empty() {
             // Most checks need the leader's view.
             let state = if has_leader { "ok" } else { "unknown" };
@@ -64,7 +60,10 @@ fn print(findings: &[Finding], has_leader: bool) -> Result<()> {
         for finding in own {
             let [problem, remedy] =
                 [&finding.problem, &finding.remedy].map(|it| output::sanitize(it));
-            output::print_line(format_args!("{:<8} {check}: {problem}", level(finding)))?;
+            output::print_line(format_args!(
+                "{:<8} {check}: {problem}",
+                finding.level.name()
+            ))?;
             output::print_line(format_args!("         {remedy}"))?;
         }
     }

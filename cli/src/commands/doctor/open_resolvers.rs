@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 use tepui_operator_api::text;
-use tepui_service::observability::health::Finding;
+use tepui_service::observability::alert::{Alert, AlertKind};
 
 /// The port of a DNS server's HTTP API.
 const API_PORT: u16 = 8123;
@@ -46,12 +46,12 @@ async fn read_settings(address: IpAddr) -> Result<Settings> {
     Ok(response.json().await?)
 }
 
-pub(super) fn finding(address: &IpAddr) -> Finding {
+pub(super) fn finding(address: &IpAddr) -> Alert {
     let problem = format!(
         "the DNS server at the public address {address} answers everyone, so others can use it \
          for attacks and list the cluster's names"
     );
     let remedy = "run `tepui host settings defaults --apply` and `tepui host upgrade`, or start it \
                   with --allow_clients=cluster; upgrade its host first if it runs 0.2.0";
-    Finding::warning("names", problem, remedy)
+    Alert::warning(AlertKind::Names, problem, remedy)
 }

@@ -86,7 +86,7 @@ pub(super) struct Survey {
     pub(super) members: Value,
     pub(super) overview: Value,
     /// Those of the masters and the schedulers.
-    pub(super) alerts: Vec<Value>,
+    pub(super) alerts: Vec<tepui_service::observability::alert::Alert>,
     pub(super) hosts: Value,
     pub(super) routes: Value,
     pub(super) networks: Value,

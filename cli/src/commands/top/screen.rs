@@ -75,12 +75,12 @@ fn render_header(state: &TopState) -> Vec<String> {
         bar("cpus", "cpus"),
         bar("memory", "mem"),
     ];
-    let alerts = status::alerts(&state.overview);
+    let alerts = crate::commands::scheduler_alerts::of_overview(&state.overview);
     lines.extend(
         alerts
             .iter()
             .take(MAX_ALERTS)
-            .map(|it| format!("! {}", sanitize(&it.1))),
+            .map(|alert| format!("! {}", sanitize(&alert.text))),
     );
     lines.push(String::new());
     lines

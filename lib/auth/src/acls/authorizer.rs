@@ -200,10 +200,10 @@ impl Authorizer {
         self.permissive().is_some() || self.directory.enforced
     }
 
-    /// Returns [`Acls::open_actions_warning`], if there are ACLs.
-    pub fn open_actions_warning(&self, daemon: EnforcedBy) -> Option<String> {
+    /// Returns [`Acls::open_actions_problem`], if there are ACLs.
+    pub fn open_actions_problem(&self, daemon: EnforcedBy) -> Option<String> {
         let acls = self.acls.as_ref().filter(|_| !self.directory.enforced);
-        acls?.open_actions_warning(daemon)
+        acls?.open_actions_problem(daemon)
     }
 
     fn permissive(&self) -> Option<bool> {

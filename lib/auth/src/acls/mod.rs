@@ -15,6 +15,7 @@ mod parse;
 
 pub use actions::{Action, ActionInfo, DefaultPolicy, EnforcedBy, ObjectKind};
 pub use authorizer::{Authorizer, Forbidden, OperatorSet};
+pub use open_actions::OPEN_ACTIONS_REMEDY;
 
 use std::collections::{BTreeMap, BTreeSet};
 

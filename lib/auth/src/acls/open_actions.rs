@@ -27,10 +27,14 @@ const DANGEROUS_REQUESTS: &[&[Action]] = &[
     &[KillStandaloneContainers],
 ];
 
+/// What to do about [`Acls::open_actions_problem`].
+pub const OPEN_ACTIONS_REMEDY: &str = "allow these actions to named principals only, and end the rules of \
+                                       each with one for principals of type NONE";
+
 impl Acls {
-    /// Returns a warning that names the dangerous actions which `daemon` allows, on at least one
+    /// Returns a sentence that names the dangerous actions which `daemon` allows, on at least one
     /// object, to an account that no rule lists.
-    pub fn open_actions_warning(&self, daemon: EnforcedBy) -> Option<String> {
+    pub fn open_actions_problem(&self, daemon: EnforcedBy) -> Option<String> {
         let permissive = self.permissive?;
         let is_open = |action: &Action| {
             // A master also authorizes the calls that it forwards to agents.
@@ -45,9 +49,7 @@ impl Acls {
             .collect();
         (!keys.is_empty()).then(|| {
             format!(
-                "every account can stop or enter the tasks of others through {}; allow these \
-                 actions to named principals only, and end the rules of each with one for \
-                 principals of type NONE",
+                "every account can stop or enter the tasks of others through {}",
                 keys.join(", ")
             )
         })
@@ -67,7 +69,7 @@ mod tests {
 
     fn warning(acls: &Value, daemon: EnforcedBy) -> String {
         authorizer(Some(acls))
-            .open_actions_warning(daemon)
+            .open_actions_problem(daemon)
             .unwrap_or_default()
     }
 

@@ -1,7 +1,12 @@
 //! The rules that find a server's problems in its metrics. The leader applies them to itself for
 //! its alerts, and `tepui doctor` to every master and agent.
 
-use super::{metrics::Metrics, prometheus::encoder, system};
+use super::{
+    alert::{Alert, AlertKind},
+    metrics::Metrics,
+    prometheus::encoder,
+    system,
+};
 use crate::{flags::CommonFlags, security::certificates::CertificateFile};
 use std::path::Path;
 
@@ -29,53 +34,15 @@ const BACKUP_GRACE_SECS: f64 = 300.0;
 /// The free disk space below which a master is in danger.
 pub const MIN_FREE_BYTES: f64 = 512.0 * 1024.0 * 1024.0;
 
-/// A problem, and what to do about it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Finding {
-    /// The check of `tepui doctor` that it belongs to.
-    pub check: &'static str,
-    /// Whether something has failed already.
-    pub is_error: bool,
-    /// What is wrong, and where.
-    pub problem: String,
-    /// What to do.
-    pub remedy: String,
-}
-
-impl Finding {
-    /// Creates a finding about something that has failed.
-    pub fn error(check: &'static str, problem: String, remedy: &str) -> Finding {
-        Finding {
-            is_error: true,
-            ..Finding::warning(check, problem, remedy)
-        }
-    }
-
-    /// Creates a finding about something that may fail.
-    pub fn warning(check: &'static str, problem: String, remedy: &str) -> Finding {
-        Finding {
-            check,
-            is_error: false,
-            problem,
-            remedy: remedy.to_owned(),
-        }
-    }
-
-    /// Creates the finding about a clock that is `ahead` seconds ahead of the leader's.
-    pub fn clock(subject: &str, ahead: f64) -> Option<Finding> {
-        let side = if ahead > 0.0 { "ahead of" } else { "behind" };
-        let problem = format!(
-            "the clock of {subject} is {:.0} s {side} the leader's",
-            ahead.abs()
-        );
-        let remedy = "run an NTP client, such as chrony, on every host";
-        (ahead.abs() > MAX_CLOCK_SKEW_SECS).then(|| Finding::warning("clocks", problem, remedy))
-    }
-
-    /// Returns the text of its alert.
-    pub fn text(&self) -> String {
-        format!("{}; {}", self.problem, self.remedy)
-    }
+/// Returns the alert about a clock that is `ahead` seconds ahead of the leader's.
+pub fn clock_alert(subject: &str, ahead: f64) -> Option<Alert> {
+    let side = if ahead > 0.0 { "ahead of" } else { "behind" };
+    let problem = format!(
+        "the clock of {subject} is {:.0} s {side} the leader's",
+        ahead.abs()
+    );
+    let remedy = "run an NTP client, such as chrony, on every host";
+    (ahead.abs() > MAX_CLOCK_SKEW_SECS).then(|| Alert::warning(AlertKind::Clocks, problem, remedy))
 }
 
 /// Adds the time, and the expiry of the certificate that ends first.
@@ -118,7 +85,7 @@ pub fn free_bytes(dir: &Path) -> Option<f64> {
 }
 
 /// Returns the problems in the metrics of `subject`, such as `master 10.0.0.1:5050`.
-pub fn findings(subject: &str, metrics: &Metrics) -> Vec<Finding> {
+pub fn findings(subject: &str, metrics: &Metrics) -> Vec<Alert> {
     let value = |name: &str| metrics.get(name).copied().unwrap_or_default();
     let mut found = Vec::new();
 
@@ -131,14 +98,14 @@ pub fn findings(subject: &str, metrics: &Metrics) -> Vec<Finding> {
     };
     if expiry > 0.0 && left <= 0.0 {
         let problem = format!("a certificate of {subject} has expired");
-        found.push(Finding::error("certificates", problem, remedy));
+        found.push(Alert::error(AlertKind::Certificates, problem, remedy));
     } else if expiry > 0.0 && !is_managed && left < CERTIFICATE_NOTICE_SECS {
         let when = match (left / DAY).ceil() {
             ..=1.0 => "a day".to_owned(),
             days => format!("{days} days"),
         };
         let problem = format!("a certificate of {subject} expires within {when}");
-        found.push(Finding::warning("certificates", problem, remedy));
+        found.push(Alert::warning(AlertKind::Certificates, problem, remedy));
     }
 
     let remedy = "its log has the reason; check --backup_dir and --backup_command";
@@ -148,10 +115,10 @@ pub fn findings(subject: &str, metrics: &Metrics) -> Vec<Finding> {
     );
     if value(BACKUP_FAILED) > 0.0 {
         let problem = format!("the last backup of {subject} failed");
-        found.push(Finding::error("backups", problem, remedy));
+        found.push(Alert::error(AlertKind::Backups, problem, remedy));
     } else if newest > 0.0 && value(TIME) - newest > max_age {
         let problem = format!("the next backup of {subject} is overdue");
-        found.push(Finding::warning("backups", problem, remedy));
+        found.push(Alert::warning(AlertKind::Backups, problem, remedy));
     }
 
     if metrics
@@ -160,7 +127,7 @@ pub fn findings(subject: &str, metrics: &Metrics) -> Vec<Finding> {
     {
         let problem = format!("{subject} has less than 512 MiB of free disk space");
         let remedy = "free some, because it stops when its disk is full";
-        found.push(Finding::warning("disks", problem, remedy));
+        found.push(Alert::warning(AlertKind::Disks, problem, remedy));
     }
     found
 }

@@ -1,5 +1,6 @@
 //! Logging, metrics, and information about the host and the build.
 
+pub mod alert;
 pub mod health;
 pub(crate) mod log_files;
 pub mod log_throttle;

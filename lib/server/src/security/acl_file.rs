@@ -45,7 +45,9 @@ impl AclSource {
 }
 
 fn all_warnings(acls: &Acls, from_parser: &[String], daemon: EnforcedBy) -> Vec<String> {
-    let open_actions = acls.open_actions_warning(daemon);
+    let open_actions = acls.open_actions_problem(daemon);
+    let open_actions =
+        open_actions.map(|problem| format!("{problem}; {}", tepui_auth::acls::OPEN_ACTIONS_REMEDY));
     let warnings = from_parser.iter().chain(&open_actions);
     warnings
         .map(|warning| format!("--acls: {warning}"))

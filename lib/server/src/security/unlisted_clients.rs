@@ -37,7 +37,7 @@ impl Seen {
         (clients.len() < MAX_CLIENTS && clients.insert(name.clone())).then_some(name)
     }
 
-    fn warning(&mut self, provider: &Provider) -> String {
+    fn problem(&mut self, provider: &Provider) -> String {
         let clients = self.clients_of(provider);
         let quoted: Vec<String> = clients.iter().map(|name| format!("{name:?}")).collect();
         let seen = match quoted.len() {
@@ -47,8 +47,7 @@ impl Seen {
         };
         format!(
             "single sign-on accepts access tokens from every client of the provider (other clients \
-             that this master has seen: {seen}); repeat `tepui sso set` with `--clients ID,...`, and \
-             list only those that you trust"
+             that this master has seen: {seen})"
         )
     }
 }
@@ -64,10 +63,14 @@ pub(super) fn record(provider: &Provider, client: &str) {
     }
 }
 
-/// Returns the text of a master's alert, if the settings accept every client.
-pub fn warning(provider: &Provider) -> Option<String> {
+/// What to do about a [`problem`].
+pub const REMEDY: &str =
+    "repeat `tepui sso set` with `--clients ID,...`, and list only those that you trust";
+
+/// Returns the problem of a master's alert, if the settings accept every client.
+pub fn problem(provider: &Provider) -> Option<String> {
     let is_open = provider.accepts_any_client();
-    is_open.then(|| SEEN.lock().warning(provider))
+    is_open.then(|| SEEN.lock().problem(provider))
 }
 
 #[cfg(test)]
@@ -79,13 +82,13 @@ mod tests {
         let (mut seen, mut provider) = (Seen::default(), Provider::default());
         assert!(seen.record(&provider, "a\nb").is_some());
         assert!(seen.record(&provider, "a\nb").is_none());
-        assert!(seen.warning(&provider).contains(r#"seen: "a\nb")"#));
+        assert!(seen.problem(&provider).contains(r#"seen: "a\nb")"#));
         for number in 0..100 {
             seen.record(&provider, &format!("{number}{}", "x".repeat(1000)));
         }
-        let warning = seen.warning(&provider);
+        let warning = seen.problem(&provider);
         assert!(warning.contains("perhaps more") && warning.len() < 1500);
         provider.since += 1;
-        assert!(seen.warning(&provider).contains("none yet"));
+        assert!(seen.problem(&provider).contains("none yet"));
     }
 }

@@ -5,7 +5,7 @@
 //! same work means the same version: the previous one keeps running beside a bad release.
 
 use super::{
-    overview::{Alert, AlertLevel, quote_filter_value},
+    overview::quote_filter_value,
     rows::TaskRow,
     tables::{ListRow, ListingTables},
 };
@@ -13,8 +13,10 @@ use crate::{
     view::authorization::Approver,
     workload::{Workload, service_version},
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use tepui_master_machine::model::wire::TaskState;
+use tepui_service::observability::alert::{Alert, AlertKind, AlertLevel, Subject};
+use tepui_workload::{jobs::JOBS_PREFIX, services::keys};
 
 /// Task failures within this many seconds count toward alerts.
 const FAILURE_WINDOW_SECS: f64 = 600.0;
@@ -34,11 +36,8 @@ fn work_key(task: &TaskRow) -> WorkKey<'_> {
     (task.framework_slot, Workload::of(&task.record))
 }
 
-/// Returns the alerts, each with the service or job that it is about, if any.
-pub(super) fn failure_alerts<'a>(
-    tables: &'a ListingTables,
-    approver: &Approver,
-) -> Vec<(Alert, Option<Workload<'a>>)> {
+/// Returns the alerts. Those about a service or job end when it is deleted or works again.
+pub(super) fn failure_alerts(tables: &ListingTables, approver: &Approver) -> Vec<Alert> {
     let failed = [
         TaskState::TaskFailed,
         TaskState::TaskError,
@@ -48,38 +47,95 @@ pub(super) fn failure_alerts<'a>(
     let recent = tables.tasks().filter(|it| {
         it.since > tables.timestamp - FAILURE_WINDOW_SECS && failed.contains(&it.state)
     });
-    let failures: Vec<&TaskRow> = recent
-        .filter(|it| it.is_visible(tables, approver))
-        .collect();
-    let agents = blamed_agents(tables, approver, &failures).into_iter();
-    let mut alerts: Vec<_> = agents
-        .map(|(id, count)| (agent_alert(tables, id, count), None))
-        .collect();
-    let mut by_work: BTreeMap<WorkKey<'a>, Vec<&TaskRow>> = BTreeMap::new();
-    for task in failures {
+    let mut by_work: BTreeMap<WorkKey<'_>, Vec<&TaskRow>> = BTreeMap::new();
+    for task in recent.filter(|task| task.is_visible(tables, approver)) {
         by_work.entry(work_key(task)).or_default().push(task);
     }
-    for ((_, workload), tasks) in by_work {
-        if tasks.len() >= FAILURE_THRESHOLD {
-            let subject = Some(workload).filter(|it| !matches!(it, Workload::Named(_)));
-            alerts.push((workload_alert(workload, &tasks), subject));
+    by_work.retain(|(_, workload), tasks| !is_deleted(tables, *workload, tasks[0]));
+    let failures: Vec<&TaskRow> = by_work.values().flatten().copied().collect();
+    let agents = blamed_agents(tables, approver, &failures).into_iter();
+    let mut alerts = Vec::from_iter(agents.map(|(id, count)| agent_alert(tables, id, count)));
+    by_work.retain(|_, tasks| tasks.len() >= FAILURE_THRESHOLD);
+    remove_recovered(tables, &mut by_work);
+    alerts.extend(
+        by_work
+            .iter()
+            .map(|((_, workload), tasks)| workload_alert(*workload, tasks)),
+    );
+    alerts
+}
+
+/// Returns whether the scheduler of `task` keeps its records in the state service, and has none for
+/// this workload.
+fn is_deleted(tables: &ListingTables, workload: Workload<'_>, task: &TaskRow) -> bool {
+    let prefix = match workload {
+        Workload::Service(_) => keys::APPS,
+        Workload::Job(_) => JOBS_PREFIX,
+        Workload::Named(_) => return false,
+    };
+    let Some(framework) = tables.framework_of(task) else {
+        return false;
+    };
+    let (state, record) = (tables.view.state(), &framework.record);
+    let id_variable = format!("{}{}", framework.name, keys::FRAMEWORK_ID);
+    let definition = keys::variable(&framework.name, &format!("{prefix}{}", workload.name()));
+    // Without authentication, all clients share the empty principal.
+    [record.principal.as_str(), ""].into_iter().any(|owner| {
+        let id = state.variable(owner, &id_variable);
+        id.is_some_and(|id| id.value == record.framework_id.as_bytes())
+            && state.variable(owner, &definition).is_none()
+    })
+}
+
+/// Removes the services and jobs with a task that was launched after their last failure, and succeeds.
+fn remove_recovered<'a>(
+    tables: &'a ListingTables,
+    by_work: &mut BTreeMap<WorkKey<'a>, Vec<&TaskRow>>,
+) {
+    let mut failures: BTreeMap<WorkKey<'a>, (f64, f64)> = BTreeMap::new();
+    for (key, tasks) in by_work
+        .iter()
+        .filter(|(key, _)| !matches!(key.1, Workload::Named(_)))
+    {
+        let last_at = tasks.iter().map(|task| task.since).fold(0.0, f64::max);
+        let lifetimes = tasks
+            .iter()
+            .map(|task| task.since - task.record.wall_launched);
+        failures.insert(*key, (last_at, lifetimes.fold(0.0, f64::max)));
+    }
+    let frameworks: BTreeSet<u32> = failures.keys().map(|(framework, _)| *framework).collect();
+    for task in frameworks
+        .into_iter()
+        .flat_map(|slot| tables.tasks_of_slot(slot))
+    {
+        let key = work_key(task);
+        let Some(&(last_at, longest_lifetime)) = failures.get(&key) else {
+            continue;
+        };
+        let has_succeeded = match key.1 {
+            Workload::Job(_) => task.state == TaskState::TaskFinished as i32,
+            _ => keeps_running(task, tables.timestamp, longest_lifetime),
+        };
+        if has_succeeded && task.record.wall_launched > last_at {
+            by_work.remove(&key);
         }
     }
-    alerts
+}
+
+/// Returns whether a task has clearly outlived those that failed.
+fn keeps_running(task: &TaskRow, now: f64, longest_lifetime: f64) -> bool {
+    task.state == TaskState::TaskRunning as i32
+        && now - task.since >= MIN_RUNNING_SECS.max(2.0 * longest_lifetime)
+        && task.last_status().and_then(|status| status.healthy) != Some(false)
 }
 
 fn agent_alert(tables: &ListingTables, agent: &str, count: usize) -> Alert {
     let host = tables.agent(agent).map_or(agent, |row| row.display_name());
-    Alert {
-        level: AlertLevel::Error,
-        list: "tasks",
-        message: format!(
-            "{count} tasks failed on {host} in the last 10 minutes; the same work succeeds on other agents"
-        ),
-        filter: format!("agent={agent} {FAILED_STATES} since<10m"),
-        count,
-        since: None,
-    }
+    let problem = format!(
+        "{count} tasks failed on {host} in the last 10 minutes; the same work succeeds on other agents"
+    );
+    let rows = Subject::rows("tasks", format!("agent={agent} {FAILED_STATES} since<10m"));
+    Alert::new(AlertLevel::Error, AlertKind::Workloads, rows, problem).counted(count, None)
 }
 
 fn workload_alert(workload: Workload<'_>, tasks: &[&TaskRow]) -> Alert {
@@ -91,19 +147,15 @@ fn workload_alert(workload: Workload<'_>, tasks: &[&TaskRow]) -> Alert {
     );
     // Clients of earlier releases apply the filter of a list that they do not know to the events,
     // which have no `state`.
-    let (list, filter) = match workload {
-        Workload::Service(_) => ("services", filter),
-        Workload::Job(_) => ("jobs", filter),
-        Workload::Named(_) => ("tasks", format!("{filter} {FAILED_STATES}")),
+    let subject = match workload {
+        Workload::Service(_) => Subject::service(&name, filter),
+        Workload::Job(_) => Subject::job(&name, filter),
+        Workload::Named(_) => Subject::rows("tasks", format!("{filter} {FAILED_STATES}")),
     };
-    Alert {
-        level: AlertLevel::Error,
-        list,
-        message: format!("{name} failed {} times in the last 10 minutes", tasks.len()),
-        filter,
-        count: tasks.len(),
-        since: tasks.iter().map(|it| it.since).min_by(f64::total_cmp),
-    }
+    let problem = format!("{name} failed {} times in the last 10 minutes", tasks.len());
+    let since = tasks.iter().map(|task| task.since).min_by(f64::total_cmp);
+    Alert::new(AlertLevel::Error, AlertKind::Workloads, subject, problem)
+        .counted(tasks.len(), since)
 }
 
 /// The recent failures of one version of a workload.
@@ -126,13 +178,9 @@ struct AgentFailures {
 impl VersionFailures<'_> {
     /// Takes into account a task of the same version that runs or has finished.
     fn add_success(&mut self, task: &TaskRow, now: f64) {
-        let keeps_running = || {
-            now - task.since >= MIN_RUNNING_SECS.max(2.0 * self.longest_lifetime)
-                && task.last_status().and_then(|it| it.healthy) != Some(false)
-        };
         let at = match task.state == TaskState::TaskFinished as i32 {
             true => task.since,
-            false if keeps_running() => now,
+            false if keeps_running(task, now, self.longest_lifetime) => now,
             false => return,
         };
         match self.by_agent.get_mut(task.record.agent_id.as_str()) {
@@ -301,6 +349,32 @@ mod tests {
                     .all(|it| it.starts_with("3 tasks failed on host-A")),
                 "{case}"
             );
+        }
+    }
+
+    #[test]
+    fn an_alert_ends_when_the_work_succeeds_again() {
+        let web = || TestTask::service("shop_web", "A");
+        let job = || TestTask::job("report", "A");
+        for (case, failing, other, count) in [
+            ("a new task runs", web(), web().running_for(7.0), 0),
+            (
+                "it has only just started",
+                web(),
+                web().running_for(-60.0),
+                1,
+            ),
+            (
+                "it is unhealthy",
+                web(),
+                web().running_for(7.0).unhealthy(),
+                1,
+            ),
+            ("an older task runs", web(), web(), 1),
+            ("a new run has finished", job(), job().finished(7.0), 0),
+            ("it still runs", job(), job().running_for(7.0), 1),
+        ] {
+            assert_eq!(alerts(&failing, vec![other]).len(), count, "{case}");
         }
     }
 

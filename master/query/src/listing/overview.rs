@@ -10,46 +10,14 @@ use super::{
 use crate::{json::JsonWriter, view::authorization::Approver};
 use std::collections::BTreeMap;
 use tepui_master_machine::AgentCondition;
+use tepui_service::observability::alert::{self, Alert, AlertKind, AlertLevel, Subject};
 
 /// A remaining failover timeout of more than a year is considered intentional and raises no alert.
 const UNLIMITED_FAILOVER_SECS: f64 = 365.0 * 86_400.0;
 /// Maximum number of alerts in a response.
 const MAX_ALERTS: usize = 20;
 
-/// The severity of an alert.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum AlertLevel {
-    /// A failure.
-    Error,
-    /// A less severe problem.
-    Warning,
-}
-
-impl AlertLevel {
-    fn name(self) -> &'static str {
-        match self {
-            AlertLevel::Error => "error",
-            AlertLevel::Warning => "warning",
-        }
-    }
-}
-
-/// A condition that needs an operator's attention.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Alert {
-    /// The severity.
-    pub level: AlertLevel,
-    /// The name of the list that contains the affected objects.
-    pub list: &'static str,
-    /// The text shown to the operator.
-    pub message: String,
-    /// A `where` expression that selects the affected rows in that list.
-    pub filter: String,
-    /// The number of affected objects or events.
-    pub count: usize,
-    /// When the condition began, in seconds since the epoch, if known.
-    pub since: Option<f64>,
-}
+const MISSING_AGENT_REMEDY: &str = "check the host and `systemctl status tepui-agent`, or run `tepui agent gone` if it will not return";
 
 /// The parts of the overview that do not come from the listing tables.
 #[derive(Debug, Clone, Default)]
@@ -122,17 +90,14 @@ fn add_agent_alerts(tables: &ListingTables, alerts: &mut Vec<Alert>) {
         let times = agents
             .iter()
             .filter_map(|it| it.info.record.wall_unreachable);
-        alerts.push(Alert {
-            level,
-            list: "agents",
-            message: match state {
-                "recovering" => format!("{subject} not yet reregistered after the leader change"),
-                state => format!("{subject} {state}"),
-            },
-            filter: format!("state={state}"),
-            count: agents.len(),
-            since: times.min_by(f64::total_cmp),
-        });
+        let problem = match state {
+            "recovering" => format!("{subject} not yet reregistered after the leader change"),
+            state => format!("{subject} {state}"),
+        };
+        let rows = Subject::rows("agents", format!("state={state}"));
+        let alert =
+            Alert::new(level, AlertKind::Agents, rows, problem).with_remedy(MISSING_AGENT_REMEDY);
+        alerts.push(alert.counted(agents.len(), times.min_by(f64::total_cmp)));
     }
 }
 
@@ -164,14 +129,17 @@ fn add_condition_alerts(tables: &ListingTables, alerts: &mut Vec<Alert>) {
                 "without a container engine: Docker is down, so only process tasks start there",
             ),
         };
-        alerts.push(Alert {
-            level,
-            list: "agents",
-            message: format!("{} {predicate}", describe_agents(&agents)),
-            filter: format!("conditions={}", condition.name()),
-            count: agents.len(),
-            since: None,
-        });
+        let (kind, remedy) = match condition {
+            AgentCondition::Silent | AgentCondition::HostDown => {
+                (AlertKind::Agents, MISSING_AGENT_REMEDY)
+            }
+            AgentCondition::DiskPressure => (AlertKind::Disks, "free disk space on the agent"),
+            AgentCondition::EngineDown => (AlertKind::Agents, "start Docker on the agent"),
+        };
+        let problem = format!("{} {predicate}", describe_agents(&agents));
+        let rows = Subject::rows("agents", format!("conditions={}", condition.name()));
+        let alert = Alert::new(level, kind, rows, problem).with_remedy(remedy);
+        alerts.push(alert.counted(agents.len(), None));
     }
 }
 
@@ -181,17 +149,15 @@ fn open_agents_alert(tables: &ListingTables) -> Option<Alert> {
         .iter()
         .filter(|agent| agent.is_open)
         .collect();
-    (!agents.is_empty()).then(|| Alert {
-        level: AlertLevel::Error,
-        list: "agents",
-        message: format!(
-            "{} open: the agent API, which runs commands, requires no authentication; set \
-             --http_credentials and --authenticate_http_readwrite",
+    (!agents.is_empty()).then(|| {
+        let problem = format!(
+            "{} open: the agent API, which runs commands, requires no authentication",
             describe_agents(&agents)
-        ),
-        filter: "open=true".to_owned(),
-        count: agents.len(),
-        since: None,
+        );
+        let rows = Subject::rows("agents", "open=true");
+        Alert::new(AlertLevel::Error, AlertKind::OpenAgents, rows, problem)
+            .with_urgent_remedy("set --http_credentials and --authenticate_http_readwrite")
+            .counted(agents.len(), None)
     })
 }
 
@@ -212,14 +178,13 @@ fn add_framework_alerts(tables: &ListingTables, approver: &Approver, alerts: &mu
         }
         let remaining = format_duration(remaining);
         let name = &framework.info.name;
-        alerts.push(Alert {
-            level: AlertLevel::Warning,
-            list: "frameworks",
-            message: format!("{name} is disconnected; its tasks will be killed in {remaining} unless it reconnects"),
-            filter: format!("id={}", framework.info.record.framework_id),
-            count: 1,
-            since: framework.info.record.wall_disconnected,
-        });
+        let record = &framework.info.record;
+        let problem = format!(
+            "{name} is disconnected; its tasks will be killed in {remaining} unless it reconnects"
+        );
+        let row = Subject::rows("frameworks", format!("id={}", record.framework_id));
+        let alert = Alert::new(AlertLevel::Warning, AlertKind::Workloads, row, problem);
+        alerts.push(alert.counted(1, record.wall_disconnected));
     }
 }
 
@@ -229,22 +194,18 @@ fn add_quota_alerts(tables: &ListingTables, approver: &Approver, alerts: &mut Ve
     for role in waiting.filter(|it| it.is_visible(tables, approver)) {
         let exhausted = exhausted_resources(role);
         if let Some(resource) = exhausted.first() {
-            alerts.push(Alert {
-                level: AlertLevel::Warning,
-                list: "roles",
-                message: format!(
-                    "role {} has reached its {resource} quota limit, and {} for offers",
-                    role.name,
-                    pluralize(
-                        role.waiting,
-                        "one framework is waiting",
-                        "frameworks are waiting"
-                    ),
-                ),
-                filter: format!("name={}", quote_filter_value(&role.name)),
-                count: role.waiting,
-                since: None,
-            });
+            let waiting = pluralize(
+                role.waiting,
+                "one framework is waiting",
+                "frameworks are waiting",
+            );
+            let problem = format!(
+                "role {} has reached its {resource} quota limit, and {waiting} for offers",
+                role.name
+            );
+            let row = Subject::rows("roles", format!("name={}", quote_filter_value(&role.name)));
+            let alert = Alert::new(AlertLevel::Warning, AlertKind::Workloads, row, problem);
+            alerts.push(alert.counted(role.waiting, None));
         }
     }
 }
@@ -284,9 +245,8 @@ pub fn render_overview(
     alerts.extend(open_agents_alert(tables).filter(|_| !approver.has_teams()));
     add_framework_alerts(tables, approver, &mut alerts);
     add_quota_alerts(tables, approver, &mut alerts);
-    let mut alerts: Vec<_> = alerts.into_iter().map(|it| (it, None)).collect();
     alerts.extend(failure_alerts(tables, approver));
-    alerts.sort_by_key(|(it, _)| (it.level, std::cmp::Reverse(it.count)));
+    alert::sort(&mut alerts);
     let visible = tables
         .frameworks()
         .iter()
@@ -343,23 +303,9 @@ pub fn render_overview(
                 });
             }
         });
-        it.array_field("attention", |it| {
-            for (alert, workload) in alerts.iter().take(MAX_ALERTS) {
-                it.object(|it| {
-                    it.string_field("level", alert.level.name());
-                    it.string_field("about", alert.list);
-                    if let Some(workload) = workload {
-                        it.string_field(workload.field(), &workload.name());
-                    }
-                    it.string_field("text", &alert.message);
-                    it.string_field("where", &alert.filter);
-                    it.integer_field("count", alert.count as u64);
-                    if let Some(since) = alert.since {
-                        it.double_field("since", since);
-                    }
-                });
-            }
-        });
+        alerts.truncate(MAX_ALERTS);
+        it.key("attention")
+            .raw(&serde_json::json!(alerts).to_string());
     });
     writer.finish()
 }

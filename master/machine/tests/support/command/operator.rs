@@ -32,6 +32,16 @@ pub(super) fn operator_request(harness: &mut MasterHarness, args: &CommandArgs<'
         "preemption" => OperatorRequest::UpdatePreemption(
             serde_json::from_str(args.arg(2)).expect("settings in JSON"),
         ),
+        "teams" => {
+            OperatorRequest::ChangeTeams(Box::new(tepui_master_machine::teams::SealedChange {
+                change: serde_json::from_str(args.arg(2)).expect("a change in JSON"),
+                random: [7; 32],
+            }))
+        }
+        "networks" => OperatorRequest::ChangeNetworks(
+            serde_json::from_str(args.arg(2)).expect("a change in JSON"),
+        ),
+        "get-networks" => OperatorRequest::GetNetworks { name: None },
         "get-preemption" => OperatorRequest::GetPreemption,
         "upgrade" => OperatorRequest::RaiseClusterVersion {
             version: args.arg(2).parse().expect("a version"),
