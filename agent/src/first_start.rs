@@ -5,12 +5,7 @@
 use crate::own_cgroup::ResourceLimits;
 use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
-use std::{
-    fs::{self, File},
-    io::{self, Write as _},
-    path::Path,
-    time::Duration,
-};
+use std::{fs, io, path::Path, time::Duration};
 use tepui_agent_machine::{Lifetime, model::time::WallTime};
 use tepui_protocol::link;
 
@@ -142,18 +137,12 @@ pub(crate) fn load(file: &Path) -> Result<Option<Value>> {
 /// Replaces a file atomically and durably. An unchanged one is not written, so that an agent can
 /// restart on a full disk.
 pub(crate) fn save(file: &Path, value: &Value) -> Result<()> {
-    let (text, temporary) = (value.to_string(), file.with_extension("tmp"));
+    let text = value.to_string();
     if fs::read_to_string(file).is_ok_and(|it| it == text) {
         return Ok(());
     }
-    let write = || {
-        let mut out = File::create(&temporary)?;
-        out.write_all(text.as_bytes())?;
-        out.sync_all()?;
-        fs::rename(&temporary, file)?;
-        File::open(file.with_file_name("."))?.sync_all()
-    };
-    write().with_context(|| format!("cannot write {}", file.display()))
+    tepui_safe_fs::replace_file(file, text.as_bytes())
+        .with_context(|| format!("cannot write {}", file.display()))
 }
 
 #[cfg(test)]

@@ -185,6 +185,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-marathon",
         &[
+            "tepui-workload",
             "tepui-framework-runtime",
             "tepui-marathon-machine",
             "tepui-operator-api",
@@ -263,6 +264,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-discovery",
         &[
+            "tepui-safe-fs",
             "tepui-endpoints",
             "tepui-operator-api",
             "tepui-scheduler-api",

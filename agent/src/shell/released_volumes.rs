@@ -17,8 +17,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, VecDeque},
-    fs,
-    io::{self, Write as _},
+    fs, io,
     os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, chown},
     path::{Path, PathBuf},
     sync::Arc,
@@ -152,12 +151,7 @@ impl ReleasedVolumes {
 
     fn save(&self, record: &Record) -> io::Result<()> {
         create_private_dir(&self.records_dir)?;
-        let temporary = self.records_dir.join("new");
-        let mut file = fs::File::create(&temporary)?;
-        file.write_all(&serde_json::to_vec(record)?)?;
-        file.sync_all()?;
-        fs::rename(temporary, self.record_file(record))?;
-        sync_dir(&self.records_dir)
+        tepui_safe_fs::replace_file(&self.record_file(record), &serde_json::to_vec(record)?)
     }
 
     /// Puts the latest data of `volume` back at `path`, whose parent must exist. Returns false if

@@ -6,8 +6,7 @@
 use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
-    fs,
-    io::{self, Write as _},
+    fs, io,
     ops::RangeInclusive,
     os::unix::fs::{MetadataExt, PermissionsExt, chown},
     path::{Path, PathBuf},
@@ -82,12 +81,10 @@ impl VolumeGids {
             io::Error::other("all groups are in use; extend the agent's --volume_gid_range")
         })?;
         // A record that a power failure loses would give two volumes the same group.
-        let temporary = records_dir.join("new");
-        let mut file = fs::File::create(&temporary)?;
-        file.write_all(&serde_json::to_vec(&record)?)?;
-        file.sync_all()?;
-        fs::rename(temporary, records_dir.join(gid.to_string()))?;
-        fs::File::open(&*records_dir)?.sync_all()?;
+        tepui_safe_fs::replace_file(
+            &records_dir.join(gid.to_string()),
+            &serde_json::to_vec(&record)?,
+        )?;
         Ok(gid)
     }
 }

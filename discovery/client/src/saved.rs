@@ -4,9 +4,8 @@
 use anyhow::{Context as _, Result, ensure};
 use serde::{Deserialize, Serialize};
 use std::{
-    fs::{self, File, OpenOptions},
-    io::{ErrorKind, Read as _, Write as _},
-    os::unix::fs::OpenOptionsExt as _,
+    fs::{self, File},
+    io::{ErrorKind, Read as _},
     path::Path,
     time::SystemTime,
 };
@@ -69,19 +68,10 @@ pub(crate) fn write(dir: &Path, masters: &str, table: &Table) -> Result<usize> {
         saved_at: now.as_secs(),
         masters: masters.to_owned(),
     })?;
-    let (path, temporary) = (dir.join(FILE), dir.join(format!("{FILE}.tmp")));
-    let write = || {
-        fs::create_dir_all(dir)?;
-        let mut options = OpenOptions::new();
-        options.write(true).create(true).truncate(true).mode(0o600);
-        let mut file = options.open(&temporary)?;
-        for part in [&header[..], b"\n", &body, b"\n"] {
-            file.write_all(part)?;
-        }
-        file.sync_all()?;
-        fs::rename(&temporary, &path)
-    };
-    let result = write().inspect_err(|_| _ = fs::remove_file(&temporary));
+    let path = dir.join(FILE);
+    let content = [&header[..], b"\n", &body, b"\n"].concat();
+    let result =
+        fs::create_dir_all(dir).and_then(|()| tepui_safe_fs::replace_file(&path, &content));
     result.with_context(|| format!("cannot write {}", path.display()))?;
     Ok(body.len())
 }

@@ -24,10 +24,10 @@ use tepui_framework_runtime::process::{self, RunningScheduler};
 use tepui_marathon_machine::MarathonScheduler;
 use tepui_service::startup;
 
-/// Placement constraints, for clients that predict where a service can run.
-pub use tepui_framework_runtime::machine::constraint;
 /// Response bodies, for clients.
 pub use tepui_marathon_machine::api::types as responses;
+/// Placement constraints, for clients that predict where a service can run.
+pub use tepui_workload::constraint;
 
 /// Handle to a scheduler that runs in this process.
 pub type MarathonHandle = RunningScheduler<MarathonScheduler>;

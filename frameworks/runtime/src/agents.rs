@@ -1,10 +1,10 @@
 //! Reads all agents from the master, as a scheduler would see them in offers.
 
-use crate::machine::constraint::HOST_NAME_ATTRIBUTE;
 use anyhow::Result;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use tepui_operator_api::{Api, Error, StatusCode, list, text};
+use tepui_workload::constraint::HOST_NAME_ATTRIBUTE;
 
 /// Returns the JSON of `GetAgents`, with the name of each agent's host among its attributes.
 ///

@@ -579,13 +579,7 @@ fn current_state_db_dir(dir: &Path) -> std::io::Result<String> {
 
 /// Makes `db_dir` the current state database with one atomic rename, which is durable on return.
 pub(crate) fn set_current_state_db_dir(dir: &Path, db_dir: &str) -> std::io::Result<()> {
-    use std::io::Write;
-    let new = dir.join("ROWS.new");
-    let mut file = std::fs::File::create(&new)?;
-    writeln!(file, "{db_dir}")?;
-    file.sync_all()?;
-    std::fs::rename(&new, dir.join(CURRENT_DB_FILE))?;
-    std::fs::File::open(dir)?.sync_all()
+    tepui_safe_fs::replace_file(&dir.join(CURRENT_DB_FILE), format!("{db_dir}\n").as_bytes())
 }
 
 fn remove_stale_state_dbs(dir: &Path, current: &str) -> std::io::Result<()> {

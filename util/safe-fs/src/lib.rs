@@ -17,7 +17,8 @@
 //! - A hard link to another user's file is opened only if the file is world-readable.
 //! - No call blocks on a FIFO or opens a device.
 //!
-//! [`ensure_private_dir`] keeps Tepui's own files out of the reach of tasks.
+//! [`ensure_private_dir`] keeps Tepui's own files out of the reach of tasks, and [`replace_file`]
+//! writes them durably.
 
 mod create;
 mod credentials;
@@ -28,6 +29,7 @@ mod open;
 mod permissions;
 mod pin;
 mod remove;
+mod replace;
 mod usage;
 mod walk;
 
@@ -37,6 +39,7 @@ pub use list::{DirEntry, MAX_ENTRIES};
 pub use permissions::{create_shared_dir, ensure_private_dir, set_private_umask};
 pub use pin::PinnedPath;
 pub use remove::remove_all;
+pub use replace::replace_file;
 
 use rustix::{
     fs::{self, CWD, Mode, OFlags, Stat},

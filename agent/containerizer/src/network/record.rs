@@ -3,11 +3,7 @@
 use super::cni_config::Attachment;
 use crate::runtime::{read_json, write_json};
 use serde::{Deserialize, Serialize};
-use std::{
-    fs::{self, File},
-    io::{self, Write},
-    path::Path,
-};
+use std::{fs::File, io, path::Path};
 
 const FILE_NAME: &str = "network.json";
 
@@ -37,13 +33,9 @@ impl NetworkRecord {
     pub async fn write(&self, dir: &Path) -> io::Result<()> {
         let (content, dir) = (serde_json::to_vec(self)?, dir.to_owned());
         let write = move || {
-            let temporary = dir.join("network.tmp");
-            let mut file = File::create(&temporary)?;
-            file.write_all(&content)?;
-            file.sync_all()?;
-            fs::rename(temporary, dir.join(FILE_NAME))?;
+            tepui_safe_fs::replace_file(&dir.join(FILE_NAME), &content)?;
             // The directory is new, and its parent may be.
-            let mut dirs = dir.ancestors().take(3);
+            let mut dirs = dir.ancestors().skip(1).take(2);
             dirs.try_for_each(|it| File::open(it)?.sync_all())
         };
         tokio::task::spawn_blocking(write).await?

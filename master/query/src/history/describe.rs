@@ -8,7 +8,7 @@ use super::{
 use crate::{
     records,
     view::authorization::{user_of_framework, user_of_task},
-    volumes, workload,
+    volumes,
 };
 use prost::Message as _;
 use std::collections::BTreeMap;

@@ -5,8 +5,8 @@
 //! release 343276d would show that line as an event.
 
 use std::{
-    fs::{self, File},
-    io::{self, ErrorKind, Write as _},
+    fs,
+    io::{self, ErrorKind},
     path::Path,
 };
 
@@ -48,10 +48,7 @@ pub(super) fn write_version_marker(directory: &Path) -> io::Result<()> {
     if check_version(directory)? == Some(FORMAT_VERSION) {
         return Ok(());
     }
-    // Synced before the rename: an empty marker after a power failure would disable the history.
-    let temporary = directory.join(format!("{MARKER_FILE_NAME}.tmp"));
-    let mut file = File::create(&temporary)?;
-    writeln!(file, "{FORMAT_VERSION}")?;
-    file.sync_all()?;
-    fs::rename(temporary, directory.join(MARKER_FILE_NAME))
+    // An empty marker after a power failure would disable the history.
+    let marker = format!("{FORMAT_VERSION}\n");
+    tepui_safe_fs::replace_file(&directory.join(MARKER_FILE_NAME), marker.as_bytes())
 }
