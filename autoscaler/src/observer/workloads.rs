@@ -1,4 +1,5 @@
-//! Reads what the built-in schedulers run and wait for, and the demand labels of other frameworks.
+//! Reads what the built-in schedulers run and wait for, and what other frameworks have requested or put
+//! into their label.
 
 use super::get;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
@@ -11,7 +12,7 @@ use tepui_model::{role, truncate::truncate_str};
 use tepui_operator_api::{Api, Error, text};
 use tepui_workload::{
     constraint::Constraint,
-    demand::{DEMAND_LABEL, DemandReport, WorkloadDemand},
+    demand::{DEMAND_LABEL, DemandReport, StatedDemand, WorkloadDemand},
 };
 
 /// How long one scheduler can delay a decision.
@@ -35,12 +36,15 @@ struct Scheduler {
 
 /// Adds the workloads to `observation`, and a warning for each framework that cannot be read.
 pub(crate) async fn read_workloads(api: &Api, observation: &mut Observation) -> Result<()> {
-    let (mut gateway, frameworks) =
-        tokio::try_join!(get::<Gateway>(api, "/tepui/v1/gateway", &[]), async {
+    let (mut gateway, mut stated, frameworks) = tokio::try_join!(
+        get::<Gateway>(api, "/tepui/v1/gateway", &[]),
+        read_stated(api),
+        async {
             let call = json!({"type": "GET_FRAMEWORKS"});
             let response = api.request("POST", "/api/v1", &[], &call).await;
             response.context("GET_FRAMEWORKS")
-        })?;
+        }
+    )?;
     gateway.services.retain(|it| it.kind != "other");
     let reads: Vec<_> = gateway.services.iter().map(|it| ask(api, it)).collect();
     let names = gateway.services.iter().map(|it| it.name.as_str());
@@ -50,8 +54,18 @@ pub(crate) async fn read_workloads(api: &Api, observation: &mut Observation) -> 
     for framework in frameworks.into_iter().flatten() {
         if framework["connected"] == true && framework["active"] == true {
             let info = &framework["framework_info"];
-            let demand = labeled_demand(info).with_context(|| format!("label {DEMAND_LABEL}"));
-            reports.push((text(info, "name"), demand.map(Vec::from_iter)));
+            let demand = match stated.frameworks.remove(text(&info["id"], "value")) {
+                Some(workloads) => {
+                    let checked = workloads
+                        .into_iter()
+                        .map(|demand| check_foreign(demand, info));
+                    checked.collect::<Result<_>>().context("REQUEST")
+                }
+                None => labeled_demand(info)
+                    .map(Vec::from_iter)
+                    .with_context(|| format!("label {DEMAND_LABEL}")),
+            };
+            reports.push((text(info, "name"), demand));
         }
     }
     for (name, report) in reports {
@@ -69,6 +83,15 @@ pub(crate) async fn read_workloads(api: &Api, observation: &mut Observation) -> 
         }
     }
     Ok(())
+}
+
+async fn read_stated(api: &Api) -> Result<StatedDemand> {
+    let stated = get(api, "/tepui/v1/demand", &[]).await;
+    stated.or_else(|error| match error.downcast_ref() {
+        // A master of release 0.2.0 or earlier.
+        Some(Error::Refused { status, .. }) if *status == 404 => Ok(StatedDemand::default()),
+        _ => Err(error),
+    })
 }
 
 async fn ask(api: &Api, scheduler: &Scheduler) -> Result<Vec<WorkloadDemand>> {
@@ -104,10 +127,15 @@ fn labeled_demand(info: &Value) -> Result<Option<WorkloadDemand>> {
         value.trim_start().starts_with('{'),
         "expected a JSON object"
     );
-    let mut demand: WorkloadDemand = serde_json::from_str(value)?;
+    let demand: WorkloadDemand = serde_json::from_str(value)?;
     if demand.pending == 0 {
         return Ok(None);
     }
+    check_foreign(demand, info).map(Some)
+}
+
+/// Checks and completes the demand of a framework that is not built in.
+fn check_foreign(mut demand: WorkloadDemand, info: &Value) -> Result<WorkloadDemand> {
     let roles: Vec<&str> = match info["roles"].as_array() {
         Some(roles) => roles.iter().filter_map(Value::as_str).collect(),
         None => vec![info["role"].as_str().unwrap_or("*")],
@@ -123,9 +151,9 @@ fn labeled_demand(info: &Value) -> Result<Option<WorkloadDemand>> {
     let name = Some(demand.name.as_str()).filter(|it| !it.is_empty());
     let name = truncate_str(name.unwrap_or(text(info, "name")), MAX_NAME_BYTES);
     demand.name = name.replace(char::is_control, " ");
-    // Any framework can set the label, so it must not make other tasks look movable.
+    // Any framework can state demand, so it must not make other tasks look movable.
     demand.placed.clear();
-    Ok(Some(demand))
+    Ok(demand)
 }
 
 /// Checks demand that a person wrote. An error starts with the name of the field.

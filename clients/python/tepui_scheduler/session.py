@@ -4,6 +4,7 @@ One lock guards the machine. A timer thread runs its timeouts, a reader thread o
 events, and a thread of gRPC writes the calls. The framework's code runs only on the framework's own threads.
 """
 
+import json
 import logging
 import random
 import threading
@@ -132,6 +133,14 @@ class Session:
     def revive(self, *roles: str) -> None:
         """Resumes offers for these roles, or for all, including the resources that were declined."""
         self._submit(Call(type=Call.REVIVE, revive=Call.Revive(roles=roles)))
+
+    def request(self, *workloads: Mapping[str, object]) -> None:
+        """States the work that waits for room, in place of any earlier request. It ends with the subscription."""
+        call = Call(type=Call.REQUEST, request=Call.Request())
+        for workload in workloads:
+            item = mesos.Value.Set(item=[json.dumps(dict(workload), allow_nan=False)])
+            call.request.requests.add().resources.add(name="tepui.demand", type=mesos.Value.SET, set=item)
+        self._submit(call)
 
     def reconcile(self, tasks: Mapping[str, str | None]) -> None:
         """Requests an update for each task, such as those that an earlier instance stored.

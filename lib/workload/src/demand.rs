@@ -1,7 +1,8 @@
 //! What a framework runs and waits for, as it reports it to the cluster autoscaler.
 //!
-//! The built-in schedulers serve a [`DemandReport`] at `GET /tepui/v1/demand`. Any other framework
-//! can put one [`WorkloadDemand`] into its label [`DEMAND_LABEL`].
+//! The built-in schedulers serve a [`DemandReport`] at `GET /tepui/v1/demand`. The masters serve
+//! what other frameworks have [requested](crate::request) as a [`StatedDemand`] at the same path. A
+//! framework may instead put one [`WorkloadDemand`] into its label [`DEMAND_LABEL`].
 
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +14,13 @@ pub const DEMAND_LABEL: &str = "tepui.demand";
 pub struct DemandReport {
     /// The workloads.
     pub workloads: Vec<WorkloadDemand>,
+}
+
+/// The workloads for which frameworks have asked the master for nodes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct StatedDemand {
+    /// By framework ID. A framework's list is empty if none of them waits.
+    pub frameworks: std::collections::BTreeMap<String, Vec<WorkloadDemand>>,
 }
 
 /// A set of identical instances: a version of a service, the runs of a job, or a `tepui run`.

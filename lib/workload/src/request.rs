@@ -60,6 +60,9 @@ pub struct WorkloadRequest {
     pub held: Option<String>,
     /// The label [`PRIORITY_LABEL`] that its tasks will have.
     pub priority: i64,
+    /// Whether the cluster autoscaler should add nodes for it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub wants_nodes: bool,
 }
 
 impl WorkloadRequest {

@@ -157,6 +157,7 @@ impl Machine {
             // The response omits what the principal may not view.
             OperatorRequest::GetPreemption
             | OperatorRequest::GetClaims
+            | OperatorRequest::GetDemand
             | OperatorRequest::GetNetworks { .. } => Vec::new(),
             OperatorRequest::Teardown { framework_id }
             | OperatorRequest::KillTask { framework_id, .. } => {

@@ -374,6 +374,8 @@ pub enum OperatorRequest {
     GetPreemption,
     /// GET `/tepui/v1/claims`. The response's message is the JSON. Read-only.
     GetClaims,
+    /// GET `/tepui/v1/demand`. The response's message is the JSON. Read-only.
+    GetDemand,
     /// `/tepui/v1/networks/update`.
     ChangeNetworks(tepui_network::Change),
     /// GET `/tepui/v1/networks`. The response's message is the JSON. Read-only.

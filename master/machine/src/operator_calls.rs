@@ -53,6 +53,9 @@ impl Machine {
             OperatorRequest::GetPreemption => {
                 return self.respond(reply, ResponseStatus::Ok, self.render_preemption(principal));
             }
+            OperatorRequest::GetDemand => {
+                return self.respond(reply, ResponseStatus::Ok, self.render_demand(principal));
+            }
             OperatorRequest::GetClaims => {
                 return self.respond(reply, ResponseStatus::Ok, self.render_claims(principal));
             }
@@ -142,6 +145,7 @@ impl Machine {
             | OperatorRequest::GetPreemption
             | OperatorRequest::PlanTeams(_)
             | OperatorRequest::GetNetworks { .. }
+            | OperatorRequest::GetDemand
             | OperatorRequest::GetClaims => {}
             OperatorRequest::AgentOperation {
                 agent_id,

@@ -47,6 +47,7 @@ pub(crate) fn describe_operator_request(request: &OperatorRequest) -> String {
             format!("UPDATE_PREEMPTION of {}", join_names(change.roles.keys()))
         }
         OperatorRequest::GetPreemption => "GET_PREEMPTION".to_owned(),
+        OperatorRequest::GetDemand => "GET_DEMAND".to_owned(),
         OperatorRequest::GetClaims => "GET_CLAIMS".to_owned(),
         OperatorRequest::GetNetworks { .. } => "GET_NETWORKS".to_owned(),
         OperatorRequest::ChangeNetworks(Change::Create(it)) => format!(

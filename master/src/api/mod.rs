@@ -250,6 +250,11 @@ fn routes() -> RouteTable<AppContext> {
             sharing::handle_claims,
         ),
         Route::call(
+            "tepui/v1/demand",
+            Restricted(ReadOnly, PerObject(&[ViewFrameworks, ViewRoles])),
+            sharing::handle_demand,
+        ),
+        Route::call(
             "tepui/v1/drain",
             Restricted(ReadWrite, PerObject(&[DrainAgents, MarkAgentsGone])),
             post_handlers::drain_gracefully,

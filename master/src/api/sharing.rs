@@ -1,5 +1,5 @@
-//! Handlers of `/tepui/v1/preemption` and `/tepui/v1/claims`. Only the leader's state machine knows
-//! what they show.
+//! Handlers of `/tepui/v1/preemption`, `/tepui/v1/claims` and `/tepui/v1/demand`. Only the leader's
+//! state machine knows what they show.
 
 use crate::api::{context::AppContext, post_handlers};
 use axum::response::Response;
@@ -31,6 +31,14 @@ pub(crate) async fn handle_claims(
     request: RoutedRequest,
 ) -> Result<Response, HttpRejection> {
     respond_to_query(&app, request, OperatorRequest::GetClaims).await
+}
+
+/// Handles `GET /tepui/v1/demand`.
+pub(crate) async fn handle_demand(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    respond_to_query(&app, request, OperatorRequest::GetDemand).await
 }
 
 /// Handles `GET /tepui/v1/preemption`.

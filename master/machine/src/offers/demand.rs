@@ -126,7 +126,7 @@ impl DemandTable {
         self.statements.is_empty()
     }
 
-    fn iter(&self) -> impl Iterator<Item = &Demand> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Demand> {
         self.statements.values().flat_map(|it| &it.demands)
     }
 

@@ -5,6 +5,7 @@ pub(crate) mod allocation;
 pub(crate) mod claim_reports;
 pub(crate) mod claims;
 pub(crate) mod demand;
+mod demand_report;
 pub(crate) mod explain;
 mod gangs;
 pub(crate) mod guarantees;
