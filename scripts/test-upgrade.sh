@@ -17,6 +17,10 @@ old=$(scripts/build-release.sh "$@")
 [ -n "${TEPUI_BIN:-}" ] || scripts/build-dev.sh
 new=${TEPUI_BIN:-${CARGO_TARGET_DIR:-target}/debug}
 python3 tests/releases/feature_gate.py "$new" "$old"
-# Earlier releases have no scheduler, or no ACLs.
-[ $# -gt 0 ] || python3 tests/releases/access.py "$old" "$new"
+# Earlier releases have no scheduler, no ACLs or no teams.
+if [ $# -eq 0 ]; then
+    python3 tests/releases/access.py "$old" "$new"
+    [ -x /usr/lib/cni/bridge ] || scripts/packages.sh containernetworking-plugins
+    unshare --net sh -c 'ip link set lo up && exec "$@"' - python3 tests/releases/mixed_directory.py "$old" "$new"
+fi
 exec python3 tests/releases/rolling_upgrade.py "$old" "$new"

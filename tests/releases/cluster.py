@@ -344,6 +344,17 @@ class Cluster:
         self.last_leader = leader = self.wait_for("a leader", find)
         return leader
 
+    def elect(self, master: Server) -> None:
+        def is_leader() -> bool:
+            leader = self.leader()
+            if leader is not master:
+                members = self.get_from_leader("/tepui/v1/masters")["masters"]
+                [target] = [member["id"] for member in members if member["address"] == master.address]
+                self.request(leader, "POST", "/tepui/v1/masters/transfer", {"to": target})
+            return leader is master
+
+        self.wait_for(f"{master.name} to become the leader", is_leader)
+
     def wait_for_agents(self) -> list[str]:
         """Waits until all agents are registered. Returns their ids."""
 

@@ -97,18 +97,6 @@ class RollingUpgrade:
         self.cluster.wait_for("the followers to catch up", followers_are_current)
         require(self.cluster.wait_for_agents() == self.agent_ids, "an agent has a new id")
 
-    def elect(self, master: Server) -> None:
-        def is_leader() -> bool:
-            leader = self.cluster.leader()
-            if leader is not master:
-                members = self.cluster.get_from_leader("/tepui/v1/masters")["masters"]
-                [target] = [member["id"] for member in members if member["address"] == master.address]
-                self.cluster.request(leader, "POST", "/tepui/v1/masters/transfer", {"to": target})
-            return leader is master
-
-        self.cluster.wait_for(f"{master.name} to become the leader", is_leader)
-        self.wait_until_stable()
-
     def read_lines(self, task_id: str, file: str) -> list[str]:
         sandboxes = self.cluster.sandboxes(task_id)
         require(len(sandboxes) == 1, f"{task_id} was started {len(sandboxes)} times")
@@ -158,6 +146,10 @@ class RollingUpgrade:
                 diverged = metrics.get("tepui/raft/diverged") or metrics.get("tepui/raft/state_replacements")
                 require(not diverged, f"the state of {master.name} differed from the leader's")
         require_unchanged(self.expected, self.read_stored_data(self.new))
+
+    def elect(self, master: Server) -> None:
+        self.cluster.elect(master)
+        self.wait_until_stable()
 
     def stage(self, description: str) -> None:
         """Verifies the cluster under a newly elected leader of each release that is present, the new one first."""
