@@ -64,7 +64,8 @@ class DemandTest(ClusterTest):
         subprocess.run(allow, check=True, capture_output=True)
         web = self.subscribe("web")
         web.request(large | {"role": "web"})
-        batch.expect(Update, terminal=True)
+        batch.expect(Update, state="TASK_KILLED")
+        batch.teardown()
         self.fill_agent(web)
 
         web.teardown()
