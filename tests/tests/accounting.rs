@@ -36,8 +36,9 @@ fn usage_survives_the_kill_of_the_leader() -> Result<()> {
     let info = json!({"user": "root", "name": "f", "principal": "ada", "failover_timeout": 600});
     let mut scheduler = TestScheduler::subscribe(cluster.address(leader), info)?;
     let offer = scheduler.wait_for_offer(|_| true)?;
-    let id = "shop_web.instance-7b1c0e52-1111-4222-8333-444455556666._app.1";
-    let service = command_task(id, &offer, 1.0, 1024.0, "sleep 1000");
+    let id = "cache-1";
+    let mut service = command_task(id, &offer, 1.0, 1024.0, "sleep 1000");
+    service["labels"] = json!({"labels": [{"key": "tepui.service", "value": "shop/web"}]});
     let mut job = command_task("short", &offer, 0.5, 32.0, "true");
     job["name"] = json!("ChronosTask:report");
     job["labels"] = json!({"labels": [{"key": "tepui.owner", "value": "=1,\"x\"\n"}]});
@@ -68,7 +69,7 @@ fn usage_survives_the_kill_of_the_leader() -> Result<()> {
     );
     let table = usage(&cluster, "--by=day,service")?;
     ensure!(
-        table.contains("CPU-HOURS") && table.contains("/shop/web"),
+        table.contains("CPU-HOURS") && table.contains("shop/web"),
         "{table}"
     );
     ensure!(cpu_seconds(&cluster, "--to=2020-02-29")? == 0.0);

@@ -197,7 +197,11 @@ fn master_reports_usage_series_and_event_history() -> Result<()> {
     }
 
     let instance = "shop_web.instance-7b1c0e52-1111-4222-8333-444455556666._app.1";
-    launch_task(&mut framework, instance, "sleep 1000")?;
+    let offer = framework.wait_for_offer(|offer| scheduler::scalar_amount(offer, "cpus") >= 0.1)?;
+    let mut task = scheduler::command_task(instance, &offer, 0.1, 32.0, "sleep 1000");
+    let version = json!({"name": "MARATHON_APP_VERSION", "value": "1"});
+    task["command"]["environment"] = json!({"variables": [version]});
+    framework.launch(&offer, vec![task])?;
     framework.wait_for_state(instance, "TASK_RUNNING")?;
     wait_for("the service's usage series", WAIT_TIMEOUT, || {
         let series = http::get(master, "/tepui/v1/usage/series?service=/shop/web")?;

@@ -42,6 +42,9 @@ fn remedies_run_and_alerts_end_when_the_work_is_deleted() -> Result<()> {
         ensure!(!printed.is_empty(), "{remedy}");
     }
 
+    let counted = r#"tepui_master_alerts{kind="workloads",level="error"} 2"#;
+    ensure!(tepui.get("/metrics")?.text().contains(counted));
+
     team.run("service delete /shop/typo")?;
     team.run("job delete shop.typo")?;
     wait_for("the end of the alerts", DEFAULT_TIMEOUT, || {

@@ -220,11 +220,11 @@ fn agent_can_be_drained_and_reactivated() -> Result<()> {
         ensure!(stdout.contains(expected), "{line}: {stdout}");
     }
 
-    // A task with the ID of a service instance, and no other agent to move to.
+    // A task with the ID and the version of a service instance, and no other agent to move to.
     stdout_of(&cluster, "agent reactivate S0")?;
     stdout_of(
         &cluster,
-        "run -d --name=shop_db.instance-7b1c0e52-1111-4222-8333-444455556666._app.1 -- sleep 1000",
+        "run -d --env=MARATHON_APP_VERSION=1 --name=shop_db.instance-7b1c0e52-1111-4222-8333-444455556666._app.1 -- sleep 1000",
     )?;
     wait_for("the instance to be listed", DEFAULT_TIMEOUT, || {
         Ok(stdout_of(&cluster, "ps")?.contains("shop_db").then_some(()))

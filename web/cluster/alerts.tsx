@@ -12,6 +12,7 @@ export interface MasterAlert {
   level: string;
   about: string;
   text: string;
+  remedy?: string;
   where: string;
   since?: number;
   service?: string;
@@ -21,6 +22,7 @@ export interface MasterAlert {
 interface Alert {
   level: string;
   text: string;
+  remedy?: string | undefined;
   address: string;
   since?: number | undefined;
 }
@@ -55,7 +57,9 @@ function AlertItems({ alerts }: { alerts: Alert[] }): JSX.Element {
         return (
           <li key={it.text} class={mark}>
             <Shape mark={mark} />
-            <a href={it.address}>{it.text}</a>
+            <a href={it.address} title={it.remedy}>
+              {it.text}
+            </a>
             {it.since && (
               <span class="muted">
                 for <Ago at={it.since} />

@@ -15,7 +15,7 @@ export interface SummaryRow {
   /** `3 of 3 healthy`, `next run in 5 min`. */
   detail: string;
   /** A full sentence for the overview's alerts, if it needs attention. */
-  alert?: { level: 'error' | 'warning'; text: string };
+  alert?: { level: 'error' | 'warning'; text: string; remedy?: string };
 }
 
 export interface Section {

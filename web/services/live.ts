@@ -14,6 +14,7 @@ export interface Alert {
   level: 'error' | 'warning';
   service: string;
   text: string;
+  remedy?: string;
 }
 
 /** The canaries of a service. Errors and requests are counted since they started. */

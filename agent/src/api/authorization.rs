@@ -14,7 +14,7 @@ use tepui_containerizer::{sandbox, users};
 use tepui_protocol::link;
 use tepui_service::{
     auth::{
-        acls::{Action, Authorizer, Forbidden},
+        acls::{Action, Authorizer, CallRule, Forbidden},
         users::effective_user,
     },
     http::api_error::ApiError,
@@ -290,8 +290,8 @@ impl SandboxPath<'_> {
     }
 }
 
-/// Authorizes an operator call. Calls that only list state pass here, and their results are
-/// filtered instead.
+/// Authorizes an operator call. Those whose rule depends on their arguments or results pass here,
+/// and are checked by `filter_view`, `authorize_file` or `container_access`.
 ///
 /// # Errors
 /// Returns 403 if the client is not authorized.
@@ -300,51 +300,10 @@ pub(super) fn authorize_call(
     client: &ClientIdentity,
     kind: Type,
 ) -> Result<(), ApiError> {
-    let Some(action) = required_action(kind) else {
+    let CallRule::Always(action) = CallRule::of(kind) else {
         return Ok(());
     };
     authorize(app, client, action, None).map_err(|it| deny(client, kind.as_str_name(), &it))
-}
-
-/// Returns the action that a call requires regardless of its arguments.
-#[allow(deprecated)]
-fn required_action(kind: Type) -> Option<Action> {
-    match kind {
-        // Allowed for every client.
-        Type::Unknown | Type::GetHealth | Type::GetVersion | Type::GetLoggingLevel => None,
-        // Authorized like `/metrics/snapshot`, in `common_endpoints::get_metrics`.
-        Type::GetMetrics => None,
-        // The results are filtered by `filter_view`.
-        Type::GetState
-        | Type::GetContainers
-        | Type::GetFrameworks
-        | Type::GetExecutors
-        | Type::GetOperations
-        | Type::GetTasks
-        | Type::GetAgent => None,
-        // Authorized per file by `authorize_file`.
-        Type::ListFiles | Type::ReadFile => None,
-        // Authorized per container in `container_access`.
-        Type::LaunchContainer
-        | Type::LaunchNestedContainer
-        | Type::LaunchNestedContainerSession
-        | Type::WaitContainer
-        | Type::WaitNestedContainer
-        | Type::KillContainer
-        | Type::KillNestedContainer
-        | Type::RemoveContainer
-        | Type::RemoveNestedContainer
-        | Type::AttachContainerInput
-        | Type::AttachContainerOutput => None,
-        Type::GetFlags => Some(Action::ViewFlags),
-        Type::SetLoggingLevel => Some(Action::SetLogLevel),
-        Type::GetResourceProviders => Some(Action::ViewResourceProviders),
-        Type::AddResourceProviderConfig
-        | Type::UpdateResourceProviderConfig
-        | Type::RemoveResourceProviderConfig => Some(Action::ModifyResourceProviderConfigs),
-        Type::MarkResourceProviderGone => Some(Action::MarkResourceProvidersGone),
-        Type::PruneImages => Some(Action::PruneImages),
-    }
 }
 
 #[cfg(test)]

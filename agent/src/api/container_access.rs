@@ -11,7 +11,7 @@ use tepui_agent_machine::model::{ContainerId, wire::agent::call::Type};
 use tepui_service::{
     auth::{
         Principal, Realm,
-        acls::Action,
+        acls::{Action, CallRule},
         teams::team_of_unix_user,
         users::{effective_user, is_root},
     },
@@ -84,25 +84,13 @@ impl Caller {
         call: &ContainerCall,
         what: &str,
     ) -> Result<(), ApiError> {
-        use Action::*;
         if self.is_owner || !app.rules().replaces_defaults() {
             return Ok(());
         }
-        let (nested, standalone) = match &call.operation {
-            Operation::Launch(it) if it.is_session => {
-                (LaunchNestedContainerSessionsUnderParentWithUser, None)
-            }
-            Operation::Launch(_) => (
-                LaunchNestedContainersUnderParentWithUser,
-                Some(LaunchStandaloneContainers),
-            ),
-            Operation::Wait => (WaitNestedContainers, Some(WaitStandaloneContainers)),
-            Operation::Kill(_) => (KillNestedContainers, Some(KillStandaloneContainers)),
-            Operation::Remove => (RemoveNestedContainers, Some(RemoveStandaloneContainers)),
-            Operation::AttachInput => (AttachContainersInput, None),
-            Operation::AttachOutput => (AttachContainersOutput, None),
+        let CallRule::Container(rule) = CallRule::of(call.kind) else {
+            unreachable!("a container call has a rule for containers");
         };
-        if let Some(action) = standalone.filter(|_| call.id.parent.is_none()) {
+        if let Some(action) = rule.standalone.filter(|_| call.id.parent.is_none()) {
             let permitted = authorize(app, &self.client, action, None);
             permitted.map_err(|it| deny(&self.client, what, &it))?;
             // The rules for the user of a task must also hold if its container has no parent.
@@ -111,7 +99,7 @@ impl Caller {
             }
         }
         let user = owner(app, &call.id).await?;
-        self.require(app, nested, user.as_deref(), what)?;
+        self.require(app, rule.nested, user.as_deref(), what)?;
         // Check this before the parent is looked up, so that a denial is not hidden by a 400.
         if let Operation::Launch(launch) = &call.operation
             && let Some(user) = launch.command.as_ref().and_then(|it| it.user.as_deref())
@@ -180,10 +168,11 @@ impl Caller {
 }
 
 fn as_user_action(kind: Type) -> Action {
-    match kind {
-        Type::LaunchNestedContainerSession => Action::LaunchNestedContainerSessionsAsUser,
-        _ => Action::LaunchNestedContainersAsUser,
-    }
+    let as_user = match CallRule::of(kind) {
+        CallRule::Container(rule) => rule.as_user,
+        _ => None,
+    };
+    as_user.unwrap_or(Action::LaunchNestedContainersAsUser)
 }
 
 /// Returns the user of the task, executor or standalone container that encloses a container.

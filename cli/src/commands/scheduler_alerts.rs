@@ -48,8 +48,11 @@ pub(super) fn of_overview(overview: &Value) -> Vec<Alert> {
         .collect()
 }
 
-/// Reads an alert of the service scheduler.
+/// Reads an alert of the service scheduler. One of release 0.2.0 does not name its list.
 fn reported_alert(reported: &Value, subject: Subject) -> Alert {
+    if let Some(alert) = Alert::from_json(reported).filter(|alert| !alert.subject.list.is_empty()) {
+        return alert;
+    }
     let level = if reported["level"] == "error" {
         AlertLevel::Error
     } else {

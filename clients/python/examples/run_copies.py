@@ -5,12 +5,13 @@ import sys
 from tepui_scheduler import Offers, Resources, Session, Subscribed, Update, framework, task
 
 masters, count, command = sys.argv[1], int(sys.argv[2]), sys.argv[3]
-waiting, finished = count, 0
+waiting, stated, finished = count, 0, 0
 
 with Session(masters, framework("run-copies")) as session:
     for event in session:
         if isinstance(event, Subscribed):
             print(f"subscribed at {event.master} as {event.framework_id}")
+            stated = 0
         elif isinstance(event, Offers):
             print(f"offers: {len(event.offers)}")
             for offer in event.offers:
@@ -28,3 +29,6 @@ with Session(masters, framework("run-copies")) as session:
                 print(f"retrying after {event.state}: {event.status.message}")
         if finished >= count:
             session.teardown()
+        elif stated != waiting:
+            session.request({"cpus": 0.1, "mem": 32, "pending": waiting, "wants_nodes": True})
+            stated = waiting

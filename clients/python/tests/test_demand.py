@@ -5,9 +5,10 @@ import json
 import os
 import signal
 import subprocess
+import sys
 from pathlib import Path
 
-from local_cluster import BIN, PORTS, ClusterTest, wait_for
+from local_cluster import BIN, EXAMPLE, PORTS, TIMEOUT, ClusterTest, wait_for
 from tepui_scheduler import Resources, Subscribed, Update, framework, task
 from test_session import Framework
 
@@ -44,29 +45,41 @@ class DemandTest(ClusterTest):
         session.launch(offer, [task("large", "sleep 300", resources)])
         session.expect(Update, state="TASK_RUNNING")
 
-    def test_a_request_gets_a_node_and_preempts(self):
+    def start_elastic_cluster(self):
+        """Starts a cluster without agents, and returns the directory of the autoscaler's nodes."""
         self.start_masters()
         nodes = self.dir / "nodes"
         self.addCleanup(stop_agents, nodes)
         config = self.write("autoscaler.toml", POOL.format(nodes=nodes))
         self.start("autoscaler", self.tepui("autoscaler", f"--config={config}", f"--port={next(PORTS)}"))
+        return nodes
 
+    def run_tutorial(self):
+        example = self.start("example", [sys.executable, EXAMPLE, self.addresses, "1", "true"])
+        self.assertEqual(example.wait(TIMEOUT), 0)
+
+    def test_the_tutorial_gets_a_node(self):
+        nodes = self.start_elastic_cluster()
+        self.run_tutorial()
+        wait_for("the removal of the node", lambda: not any(nodes.iterdir()))
+
+    def test_the_tutorial_preempts(self):
+        self.start_cluster()
+        batch = self.subscribe("batch")
+        self.fill_agent(batch)
+        batch.suppress()
+        allow = self.tepui("preemption", "set", "--preempts", "*", "--preemptible", "batch")
+        subprocess.run(allow, check=True, capture_output=True)
+        self.run_tutorial()
+        batch.expect(Update, state="TASK_KILLED")
+
+    def test_only_a_request_that_wants_nodes_gets_them(self):
+        nodes = self.start_elastic_cluster()
         batch = self.subscribe("batch")
         large = {"role": "batch", "cpus": 2, "mem": 32, "pending": 1}
         batch.request(large | {"name": "patient"}, large | {"name": "eager", "wants_nodes": True})
         stated = wait_for("the demand", lambda: json.loads(self.http("/tepui/v1/demand"))["frameworks"])
         self.assertEqual([workload["name"] for own in stated.values() for workload in own], ["eager"])
         self.fill_agent(batch)
-        batch.request()
-        batch.suppress()
-
-        allow = self.tepui("preemption", "set", "--preempts", "web", "--preemptible", "batch")
-        subprocess.run(allow, check=True, capture_output=True)
-        web = self.subscribe("web")
-        web.request(large | {"role": "web"})
-        batch.expect(Update, state="TASK_KILLED")
         batch.teardown()
-        self.fill_agent(web)
-
-        web.teardown()
         wait_for("the removal of the node", lambda: not any(nodes.iterdir()))

@@ -1,22 +1,24 @@
 //! The contract between the masters and the schedulers. It is pure, and depends on neither.
 //!
+//! - [`scheduler`]: the kinds of built-in schedulers, and the features that any framework can ask for;
 //! - [`owner`]: the service or job that a task belongs to;
 //! - [`demand`] and [`request`]: waiting work and its priority, as a framework states it;
 //! - [`constraint`], [`room`] and [`runtimes`]: where that work fits;
 //! - [`offers`]: what the master adds to offers;
-//! - [`services`] and [`jobs`]: the records that a scheduler keeps, and that masters read.
+//! - [`services`] and [`jobs`]: the records that a scheduler keeps, and that masters read;
+//! - [`alert`]: how both describe a problem.
 
+pub mod alert;
 pub mod constraint;
 pub mod demand;
+pub mod encoded;
 pub mod jobs;
 pub mod offers;
 pub mod owner;
 pub mod request;
 pub mod room;
+pub mod scheduler;
 pub mod services;
 
 /// Which agents can run which images.
 pub use tepui_image_runtimes as runtimes;
-
-/// The framework label that tells which kind of built-in scheduler a framework is.
-pub const GATEWAY_LABEL: &str = "tepui.gateway";

@@ -71,3 +71,33 @@ fn daemon_gets_the_first_offer_of_a_new_agent() {
     cluster.launch(SERVICES, 1, 1);
     assert_eq!(cluster.offered(JOBS), 3);
 }
+
+#[test]
+fn any_framework_can_ask_for_kept_room() {
+    for (options, offered_to_jobs) in [("label=tepui.features:kept_room", 0), ("", 1)] {
+        let mut cluster = RoomCluster::new(1);
+        cluster.fill(options);
+        cluster.call(SERVICES, "suppress", "");
+        cluster.subscribe("");
+        cluster.end(0);
+        cluster.request(SERVICES, json!({"cpus": 1, "kept": ["m1-S0"]}));
+        cluster.wait(30);
+        assert_eq!(cluster.offered(JOBS), offered_to_jobs, "{options}");
+    }
+}
+
+#[test]
+fn kept_room_stays_within_the_quota_limit() {
+    let mut cluster = RoomCluster::new(1);
+    cluster.fill("roles=team label=tepui.features:kept_room");
+    cluster.call(SERVICES, "suppress", "");
+    cluster.run("operator quota team limits=cpus:1 force");
+    cluster.subscribe("");
+    for task in 0..4 {
+        cluster.end(task);
+    }
+    let workload = json!({"role": "team", "cpus": 4, "kept": ["m1-S0"]});
+    cluster.request(SERVICES, workload);
+    cluster.wait(30);
+    assert_eq!(cluster.offered(JOBS), 3);
+}

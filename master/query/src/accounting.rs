@@ -19,6 +19,7 @@ const EPOCH: Date = Date::constant(1970, 1, 1);
 const DIMENSIONS: [&str; 5] = ["day", "role", "owner", "service", "job"];
 const DAY: usize = 0;
 const ROLE: usize = 1;
+const SERVICE: usize = 3;
 const AMOUNTS: [&str; 3] = ["cpu_hours", "mem_gb_hours", "gpu_hours"];
 
 /// The names of a row, in the order of `by`, and its usage.
@@ -92,7 +93,13 @@ impl UsageQuery {
                     Some(it) => [&day, &it.role, &it.owner, &it.service, &it.job],
                     None => [&day, OTHER, OTHER, OTHER, OTHER],
                 };
-                let is_match = self.filters.iter().all(|(index, it)| names[*index] == it);
+                let is_match = self.filters.iter().all(|(index, wanted)| match *index {
+                    // Only the services of a service scheduler start with a slash.
+                    SERVICE => {
+                        names[SERVICE].trim_start_matches('/') == wanted.trim_start_matches('/')
+                    }
+                    index => names[index] == wanted,
+                });
                 if is_match && is_visible(account.as_ref(), approver) {
                     let key = self.by.iter().map(|it| names[*it].to_owned()).collect();
                     for sums in [groups.entry(key).or_default(), &mut total] {

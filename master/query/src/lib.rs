@@ -16,4 +16,3 @@ pub mod listing;
 pub mod records;
 pub mod view;
 pub mod volumes;
-pub mod workload;

@@ -7,18 +7,14 @@ use tepui_master_machine::model::{
 };
 use tepui_protocol::log;
 use tepui_service::proto::wire::fields;
-use tepui_state::AgentRecord;
+use tepui_state::{AgentRecord, TaskRecord};
+use tepui_workload::{
+    owner::{self, Owner},
+    services::id::service_prefix,
+};
 
 /// The field number of `labels` in `mesos.v1.TaskInfo`.
 const TASK_LABELS_FIELD: u32 = 10;
-/// `executor` of `TaskInfo`, and `command` of both it and `ExecutorInfo`.
-const EXECUTOR_FIELD: u32 = 5;
-const COMMAND_FIELD: u32 = 7;
-/// `CommandInfo.environment`, its `variables`, and their `name` and `value`.
-const ENVIRONMENT_FIELD: u32 = 2;
-const VARIABLES_FIELD: u32 = 1;
-const VARIABLE_NAME_FIELD: u32 = 1;
-const VARIABLE_VALUE_FIELD: u32 = 2;
 
 /// Decodes the `AgentInfo` that the agent registered with. Returns an empty one if the record was
 /// written by a version that did not store it.
@@ -85,12 +81,13 @@ pub(crate) fn label_pairs(info: &[u8]) -> Vec<(String, String)> {
         .collect()
 }
 
-/// Returns a variable of the command of an encoded `mesos.v1.TaskInfo`, or else of its executor's.
-pub(crate) fn environment_variable<'a>(info: &'a [u8], name: &str) -> Option<&'a str> {
-    let owner = fields(info, EXECUTOR_FIELD).last().unwrap_or(info);
-    let command = fields(owner, COMMAND_FIELD).last()?;
-    let environment = fields(command, ENVIRONMENT_FIELD).last()?;
-    let variable = fields(environment, VARIABLES_FIELD)
-        .find(|it| fields(it, VARIABLE_NAME_FIELD).next() == Some(name.as_bytes()))?;
-    str::from_utf8(fields(variable, VARIABLE_VALUE_FIELD).next()?).ok()
+/// Returns the service or job that a task belongs to.
+pub(crate) fn owner_of(task: &TaskRecord) -> Owner<'_> {
+    Owner::of_task(task.task_id.as_str(), task.name(), task.info_payload())
+}
+
+/// Returns the version of the service's definition that a task was launched with.
+pub(crate) fn service_version(task: &TaskRecord) -> Option<&str> {
+    service_prefix(task.task_id.as_str())?;
+    owner::service_version(task.info_payload())
 }

@@ -19,7 +19,7 @@ use tepui_service::{
     auth::{
         acls::{
             Action::{self, *},
-            Authorizer,
+            Authorizer, CallRule, ContainerRule,
         },
         privileged::{NestedRequest, classify_nested},
         users::{effective_user, is_root},
@@ -188,85 +188,46 @@ pub(super) async fn authorize_call(
 }
 
 /// Returns the permissions that a call requires, or `None` if it lacks the field for its type.
-#[allow(deprecated)]
-fn required_permissions<'a>(call: &'a Call) -> Option<Vec<(Action, AclObject<'a>)>> {
-    let all = |actions: &[Action]| {
-        actions
+fn required_permissions(call: &Call) -> Option<Vec<(Action, AclObject<'_>)>> {
+    Some(match CallRule::of(call.r#type()) {
+        CallRule::Open => Vec::new(),
+        CallRule::Metrics => vec![(GetEndpoints, AclObject::Named("/metrics/snapshot"))],
+        CallRule::Always(action) => vec![(action, AclObject::All)],
+        CallRule::Filtered(actions) => actions
             .iter()
-            .map(|it| (*it, AclObject::All))
-            .collect::<Vec<_>>()
-    };
-    let on = |action, id: &'a ContainerId| vec![(action, AclObject::ContainerUser(id))];
-    let either = |nested, standalone, id: &'a ContainerId| match id.parent {
-        Some(_) => on(nested, id),
-        None => all(&[standalone]),
-    };
-    let nested = [
-        LaunchNestedContainersAsUser,
-        LaunchNestedContainersUnderParentWithUser,
-    ];
-    Some(match call.r#type() {
-        Type::Unknown | Type::GetHealth | Type::GetVersion | Type::GetLoggingLevel => Vec::new(),
-        Type::GetMetrics => vec![(GetEndpoints, AclObject::Named("/metrics/snapshot"))],
-        Type::GetFlags => all(&[ViewFlags]),
-        Type::SetLoggingLevel => all(&[SetLogLevel]),
-        Type::ListFiles | Type::ReadFile => all(&[AccessSandboxes, AccessMesosLogs]),
-        Type::GetState => all(&[ViewFrameworks, ViewExecutors, ViewTasks]),
-        Type::GetContainers => all(&[ViewFrameworks, ViewContainers]),
-        Type::GetFrameworks | Type::GetOperations => all(&[ViewFrameworks]),
-        Type::GetExecutors => all(&[ViewFrameworks, ViewExecutors]),
-        Type::GetTasks => all(&[ViewFrameworks, ViewTasks]),
-        Type::GetAgent => all(&[ViewRoles]),
-        Type::GetResourceProviders => all(&[ViewResourceProviders]),
-        Type::AddResourceProviderConfig
-        | Type::UpdateResourceProviderConfig
-        | Type::RemoveResourceProviderConfig => all(&[ModifyResourceProviderConfigs]),
-        Type::MarkResourceProviderGone => all(&[MarkResourceProvidersGone]),
-        Type::PruneImages => all(&[PruneImages]),
-        Type::LaunchNestedContainer => launch_of(call)?.permissions(nested),
-        Type::LaunchContainer => match launch_of(call)? {
-            it if it.id.parent.is_some() => it.permissions(nested),
-            _ => all(&[LaunchStandaloneContainers]),
-        },
-        Type::LaunchNestedContainerSession => launch_of(call)?.permissions([
-            LaunchNestedContainerSessionsAsUser,
-            LaunchNestedContainerSessionsUnderParentWithUser,
-        ]),
+            .map(|action| (*action, AclObject::All))
+            .collect(),
+        CallRule::Container(rule) => container_permissions(call, rule)?,
+    })
+}
+
+#[allow(deprecated)]
+fn container_permissions(call: &Call, rule: ContainerRule) -> Option<Vec<(Action, AclObject<'_>)>> {
+    // The calls that have NESTED in their name are never about a standalone container.
+    let (id, may_be_standalone) = match call.r#type() {
+        Type::WaitContainer => (&call.wait_container.as_ref()?.container_id, true),
+        Type::KillContainer => (&call.kill_container.as_ref()?.container_id, true),
+        Type::RemoveContainer => (&call.remove_container.as_ref()?.container_id, true),
+        Type::WaitNestedContainer => (&call.wait_nested_container.as_ref()?.container_id, false),
+        Type::KillNestedContainer => (&call.kill_nested_container.as_ref()?.container_id, false),
+        Type::RemoveNestedContainer => {
+            (&call.remove_nested_container.as_ref()?.container_id, false)
+        }
+        Type::AttachContainerOutput => {
+            (&call.attach_container_output.as_ref()?.container_id, false)
+        }
         Type::AttachContainerInput => match &call.attach_container_input.as_ref()?.container_id {
-            Some(id) => on(AttachContainersInput, id),
-            None => all(&[AttachContainersInput]),
+            Some(id) => (id, false),
+            None => return Some(vec![(rule.nested, AclObject::All)]),
         },
-        Type::AttachContainerOutput => on(
-            AttachContainersOutput,
-            &call.attach_container_output.as_ref()?.container_id,
-        ),
-        Type::WaitNestedContainer => on(
-            WaitNestedContainers,
-            &call.wait_nested_container.as_ref()?.container_id,
-        ),
-        Type::KillNestedContainer => on(
-            KillNestedContainers,
-            &call.kill_nested_container.as_ref()?.container_id,
-        ),
-        Type::RemoveNestedContainer => on(
-            RemoveNestedContainers,
-            &call.remove_nested_container.as_ref()?.container_id,
-        ),
-        Type::WaitContainer => either(
-            WaitNestedContainers,
-            WaitStandaloneContainers,
-            &call.wait_container.as_ref()?.container_id,
-        ),
-        Type::KillContainer => either(
-            KillNestedContainers,
-            KillStandaloneContainers,
-            &call.kill_container.as_ref()?.container_id,
-        ),
-        Type::RemoveContainer => either(
-            RemoveNestedContainers,
-            RemoveStandaloneContainers,
-            &call.remove_container.as_ref()?.container_id,
-        ),
+        kind => (launch_of(call)?.id, kind == Type::LaunchContainer),
+    };
+    Some(match (rule.standalone, rule.as_user) {
+        (Some(action), _) if may_be_standalone && id.parent.is_none() => {
+            vec![(action, AclObject::All)]
+        }
+        (_, Some(as_user)) => launch_of(call)?.permissions([as_user, rule.nested]),
+        (_, None) => vec![(rule.nested, AclObject::ContainerUser(id))],
     })
 }
 

@@ -6,16 +6,17 @@
 use super::context::AppContext;
 use crate::shell::peers::{PeerContext, member_metadata};
 use std::collections::BTreeMap;
-use tepui_master_query::view::authorization::Approver;
+use tepui_master_query::{listing::all_alerts, view::authorization::Approver};
 use tepui_service::{
     auth::acls::{Action, EnforcedBy, OPEN_ACTIONS_REMEDY},
+    http::common_endpoints::run_blocking,
     observability::{
         alert::{Alert, AlertKind, AlertLevel, Subject},
         health,
         metrics::Metrics,
         system,
     },
-    security::unlisted_clients,
+    security::{access::ClientIdentity, unlisted_clients},
 };
 
 /// Agent disconnections within this many seconds count toward an alert.
@@ -56,6 +57,31 @@ pub(super) fn collect_alerts(app: &AppContext, approver: &Approver) -> Vec<Alert
     alerts.extend(paused_removal_alert(app));
     alerts.extend(flapping_agent_alerts(app));
     alerts
+}
+
+/// Adds the number of the overview's alerts that `client` would see, by kind and level. Only the
+/// leader counts them.
+pub(super) async fn export_counts(
+    app: &AppContext,
+    client: &ClientIdentity,
+    metrics: &mut Metrics,
+) {
+    let Ok(view) = app.snapshot().await else {
+        return;
+    };
+    let tables = app.tables_cache.get_or_build(view).await;
+    let approver = app.approver(client);
+    let own = collect_alerts(app, &approver);
+    let alerts = run_blocking(move || all_alerts(&tables, &approver, own)).await;
+    for (kind, name) in AlertKind::ALL {
+        for level in [AlertLevel::Error, AlertLevel::Warning] {
+            let same = alerts
+                .iter()
+                .filter(|alert| (alert.kind, alert.level) == (kind, level));
+            let key = format!("tepui/alerts/{}/{}", name.replace(' ', "_"), level.name());
+            metrics.insert(key, same.count() as f64);
+        }
+    }
 }
 
 /// Adds the metrics that the rules of [`health`] read.

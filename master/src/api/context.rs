@@ -593,6 +593,14 @@ impl CommonEndpoints for AppContext {
     async fn metrics(&self) -> Result<BTreeMap<String, f64>, ApiError> {
         Ok(metrics::collect(self).await)
     }
+
+    async fn add_scraped_metrics(
+        &self,
+        client: &ClientIdentity,
+        metrics: &mut BTreeMap<String, f64>,
+    ) {
+        super::alerts::export_counts(self, client, metrics).await;
+    }
 }
 
 /// Where the leader is, from this master's point of view.

@@ -62,15 +62,3 @@ pub use storage_quota::{StorageLimitError, StorageQuota};
 pub use tepui_model::{Uuid, time::Instant, wire};
 /// Constructors for scheduler API calls.
 pub use tepui_scheduler_machine::call;
-
-/// Returns the framework labels that tell the masters' gateway which API a built-in scheduler
-/// serves: `services` or `jobs`.
-pub fn gateway_labels(kind: &str) -> wire::Labels {
-    let label = wire::Label {
-        key: tepui_workload::GATEWAY_LABEL.to_owned(),
-        value: Some(kind.to_owned()),
-    };
-    wire::Labels {
-        labels: vec![label],
-    }
-}

@@ -9,11 +9,13 @@
 //! - A missing principal or object matches only `ANY` and `NONE`.
 
 mod actions;
+mod agent_calls;
 mod authorizer;
 mod open_actions;
 mod parse;
 
 pub use actions::{Action, ActionInfo, DefaultPolicy, EnforcedBy, ObjectKind};
+pub use agent_calls::{CallRule, ContainerRule};
 pub use authorizer::{Authorizer, Forbidden, OperatorSet};
 pub use open_actions::OPEN_ACTIONS_REMEDY;
 

@@ -50,6 +50,15 @@ pub trait CommonEndpoints: Authenticator + Send + Sync + 'static {
 
     /// Returns all metrics by name.
     fn metrics(&self) -> impl Future<Output = Result<BTreeMap<String, f64>, ApiError>> + Send;
+
+    /// Adds the metrics that cost too much for `/metrics/snapshot`, which programs poll in loops.
+    fn add_scraped_metrics(
+        &self,
+        _client: &ClientIdentity,
+        _metrics: &mut BTreeMap<String, f64>,
+    ) -> impl Future<Output = ()> + Send {
+        std::future::ready(())
+    }
 }
 
 /// Returns the routes of the common endpoints.
@@ -211,10 +220,9 @@ async fn handle_prometheus_metrics<S: CommonEndpoints>(
     let (action, path) = (Action::GetEndpoints, "/metrics/snapshot");
     authorize(&*service, &client, action, Some(path))
         .map_err(|forbidden| deny(&client, "GET /metrics", &forbidden))?;
-    let (metrics, options) = (
-        service.metrics().await?,
-        ResponseOptions::from_request(&parts),
-    );
+    let mut metrics = service.metrics().await?;
+    service.add_scraped_metrics(&client, &mut metrics).await;
+    let options = ResponseOptions::from_request(&parts);
     let render = move || {
         options.body(
             prometheus::CONTENT_TYPE,

@@ -1,6 +1,5 @@
 //! Logging, metrics, and information about the host and the build.
 
-pub mod alert;
 pub mod health;
 pub(crate) mod log_files;
 pub mod log_throttle;
@@ -9,3 +8,5 @@ pub mod metrics;
 pub mod prometheus;
 pub mod system;
 pub mod version;
+
+pub use tepui_workload::alert;

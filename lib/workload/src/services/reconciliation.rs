@@ -15,12 +15,6 @@ const DEACTIVATED_AGENT_LABEL: &str = "tepui.deactivated_agent";
 /// With an agent's ID, makes the ID of a task that never exists. No service's ID has a colon.
 pub const AGENT_QUERY_PREFIX: &str = "agent:";
 
-/// Returns whether a framework is a service scheduler, by its label for the gateway.
-pub fn is_service_scheduler(info: &wire::FrameworkInfo) -> bool {
-    let mut labels = info.labels.iter().flat_map(|it| &it.labels);
-    labels.any(|it| it.key == "tepui.gateway" && it.value() == "services")
-}
-
 /// Marks a reply as being about a task whose agent is silent.
 pub fn mark_unconfirmed(status: &mut TaskStatus) {
     add_label(status, SILENT_AGENT_LABEL);

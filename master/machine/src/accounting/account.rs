@@ -2,27 +2,17 @@
 
 use prost::Message;
 use tepui_auth::users::effective_user;
-use tepui_model::id::Uuid;
-use tepui_model::records::{Raw, Records};
 use tepui_protocol::log;
 use tepui_state::{ClusterState, TaskRecord};
-use tepui_workload::services::id::{service_id, service_prefix};
+use tepui_workload::{encoded, owner::Owner, services::id::service_id};
 
 /// The label that names the owner of a task or an executor.
 const OWNER_LABEL: &str = "tepui.owner";
 /// Longer names of owners, services and jobs are truncated.
 const MAX_NAME_BYTES: usize = 255;
 
-/// Field numbers in `mesos.v1`. Decoding whole messages would slow down every launch.
+/// The number of `FrameworkInfo.user`.
 const FRAMEWORK_USER: u32 = 1;
-const TASK_EXECUTOR: u32 = 5;
-const TASK_LABELS: u32 = 10;
-const EXECUTOR_LABELS: u32 = 14;
-const COMMAND: u32 = 7;
-const COMMAND_USER: u32 = 5;
-const LABEL: u32 = 1;
-const LABEL_KEY: u32 = 1;
-const LABEL_VALUE: u32 = 2;
 
 /// The names under which usage is summed. None of them changes while a task runs.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Message)]
@@ -50,27 +40,26 @@ pub struct Account {
 impl Account {
     pub(super) fn of_task(state: &ClusterState, task: &TaskRecord) -> Account {
         let info = task.info_payload();
-        let user = text(info, &[COMMAND, COMMAND_USER])
-            .or_else(|| text(info, &[TASK_EXECUTOR, COMMAND, COMMAND_USER]));
-        let job = task.name().strip_prefix("ChronosTask:");
-        let owner = owner_label(info, TASK_LABELS);
+        let user = encoded::command_user(info).or_else(|| encoded::executor_user(info));
+        let owner = encoded::task_label(info, OWNER_LABEL);
+        let workload = Owner::of_task(task.task_id.as_str(), task.name(), info);
         Account {
             role: task.role().to_owned(),
-            service: service_name(service_prefix(task.task_id.as_str())),
-            job: truncate(job.unwrap_or_default()).to_owned(),
+            service: service_name(Some(workload)),
+            job: truncate(workload.job().unwrap_or_default()).to_owned(),
             ..Account::with_users(state, task.framework_id.as_str(), user, owner)
         }
     }
 
     pub(super) fn of_executor(state: &ClusterState, executor: &log::Executor) -> Account {
         let info = &executor.executor_info_payload;
-        let user = text(info, &[COMMAND, COMMAND_USER]);
-        let owner = owner_label(info, EXECUTOR_LABELS);
+        let user = encoded::command_user(info);
+        let owner = encoded::executor_label(info, OWNER_LABEL);
         let mut resources = executor.resources.iter();
         let role = resources.find_map(|it| it.allocation_info.as_ref()?.role.as_deref());
         Account {
             role: role.unwrap_or("*").to_owned(),
-            service: service_name(pod_prefix(&executor.executor_id)),
+            service: service_name(Owner::of_executor(&executor.executor_id, info)),
             ..Account::with_users(state, &executor.framework_id, user, owner)
         }
     }
@@ -82,7 +71,8 @@ impl Account {
         owner: Option<&str>,
     ) -> Account {
         let framework = state.framework_by_str(framework_id);
-        let framework_user = framework.and_then(|it| text(&it.info_payload, &[FRAMEWORK_USER]));
+        let framework_user =
+            framework.and_then(|record| encoded::text(&record.info_payload, &[FRAMEWORK_USER]));
         let framework_user = effective_user(framework_user.unwrap_or_default());
         let user = effective_user(user.unwrap_or(framework_user));
         let owners = [owner, framework.map(|it| it.principal.as_str())];
@@ -96,43 +86,14 @@ impl Account {
     }
 }
 
-/// Returns the service's prefix in the ID of a pod's executor: `instance-PREFIX.UUID[.INCARNATION]`.
-fn pod_prefix(executor_id: &str) -> Option<&str> {
-    let (rest, last) = executor_id.strip_prefix("instance-")?.rsplit_once('.')?;
-    let (prefix, uuid) = match last.parse::<u32>() {
-        Ok(_) => rest.rsplit_once('.')?,
-        Err(_) => (rest, last),
-    };
-    Uuid::parse(uuid).map(|_| prefix)
-}
-
-fn service_name(prefix: Option<&str>) -> String {
-    prefix.map(truncate).map(service_id).unwrap_or_default()
+fn service_name(workload: Option<Owner<'_>>) -> String {
+    match workload {
+        Some(Owner::Service(prefix)) => service_id(truncate(prefix)),
+        Some(Owner::LabeledService(name)) => name.to_owned(),
+        _ => String::new(),
+    }
 }
 
 fn truncate(name: &str) -> &str {
     &name[..name.floor_char_boundary(MAX_NAME_BYTES)]
-}
-
-fn owner_label(info: &[u8], labels_field: u32) -> Option<&str> {
-    let mut labels = fields(info, labels_field).flat_map(|it| fields(it, LABEL));
-    let label = labels.find(|it| text(it, &[LABEL_KEY]) == Some(OWNER_LABEL))?;
-    text(label, &[LABEL_VALUE])
-}
-
-/// Returns the string at a path of field numbers in an encoded message.
-fn text<'a>(message: &'a [u8], path: &[u32]) -> Option<&'a str> {
-    match path.split_first() {
-        Some((number, rest)) => fields(message, *number)
-            .filter_map(|it| text(it, rest))
-            .last(),
-        None => str::from_utf8(message).ok(),
-    }
-}
-
-fn fields(message: &[u8], number: u32) -> impl Iterator<Item = &[u8]> {
-    Records::new(message).filter_map(move |record| match record {
-        Ok((found, Raw::Bytes(payload))) if found == number => Some(payload),
-        _ => None,
-    })
 }

@@ -10,6 +10,7 @@ use tepui_model::resources::{Quantities, Resources};
 use tepui_model::role::Role;
 use tepui_model::time::Instant;
 use tepui_workload::request::KEPT_ROOM_TIME;
+use tepui_workload::scheduler::{Feature, claims_gateway};
 
 use crate::machine::Machine;
 use crate::offers::demand::DemandId;
@@ -97,7 +98,7 @@ impl Machine {
         agent_id: &AgentId,
         resources: &Resources,
     ) {
-        if self.built_in_kind(framework_id) == Some("services")
+        if self.has_feature(framework_id, Feature::KeptRoom)
             && let Some(role) = resources.iter().find_map(|it| it.allocation_role.clone())
         {
             let room = Claim {
@@ -105,8 +106,27 @@ impl Machine {
                 role,
                 amounts: unreserved_amounts(resources),
             };
-            self.keep_room(agent_id, room);
+            if self.may_keep(&room) {
+                self.keep_room(agent_id, room);
+            }
         }
+    }
+
+    /// Returns whether the role could use all of its kept room, with `room`, within its quota limit.
+    /// Otherwise short tasks on one agent after another could withhold the whole cluster.
+    fn may_keep(&self, room: &Claim) -> bool {
+        let info = self.framework_infos.get(&room.framework);
+        // The service scheduler gives up the room that it does not need.
+        if info.is_some_and(|info| claims_gateway(&info.wire)) || self.state.quotas().len() == 0 {
+            return true;
+        }
+        let mut kept = room.amounts.clone();
+        for claim in self.claims.values().flatten() {
+            if matches!(claim.purpose, ClaimPurpose::Kept { .. }) && claim.room.role == room.role {
+                kept.add(&claim.room.amounts);
+            }
+        }
+        self.allocator.is_within_limits(&room.role, &kept)
     }
 
     /// Withholds room briefly, and longer if the framework confirms that it needs it.

@@ -12,6 +12,7 @@ use tepui_model::id::AgentId;
 use tepui_model::resources::Quantities;
 use tepui_model::role::Role;
 use tepui_model::time::Instant;
+use tepui_workload::scheduler::Feature;
 
 use crate::machine::Machine;
 use crate::offers::claims::{CLAIM_MARGIN, ClaimPurpose, TimedClaim};
@@ -88,7 +89,7 @@ impl Machine {
         let mut before = std::mem::take(&mut self.guarantee_rounds.due);
         for (framework, role) in self.allocator.clients_in_order() {
             if self.preemption_priority(&role).is_none()
-                || self.built_in_kind(&framework).is_some()
+                || self.has_feature(&framework, Feature::StatesDemand)
                 || self.demands.has_stated(&framework)
                 || self.guarantee_rounds.due.contains_key(&role)
                 || self.guarantee_rounds.awaits_launch(&role)

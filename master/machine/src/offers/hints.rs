@@ -1,33 +1,26 @@
-//! Adds [`OfferHints`] to the offers for the built-in schedulers.
+//! Adds [`OfferHints`] to the offers for the frameworks that want them.
 
 use tepui_model::attribute::{Attribute, AttributeValue};
 use tepui_model::id::FrameworkId;
 use tepui_model::offer::Offer;
 use tepui_model::{Quantities, Scalar};
-use tepui_workload::GATEWAY_LABEL;
 use tepui_workload::offers::{HINTS_ATTRIBUTE, OfferHints};
 use tepui_workload::room::Room;
+use tepui_workload::scheduler::Feature;
 
 use crate::machine::Machine;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 impl Machine {
-    /// Returns `services` or `jobs` for a built-in scheduler.
-    pub(crate) fn built_in_kind(&self, framework_id: &FrameworkId) -> Option<&str> {
-        let labels = self
-            .framework_infos
-            .get(framework_id)?
-            .wire
-            .labels
-            .as_ref()?;
-        let label = labels.labels.iter().find(|it| it.key == GATEWAY_LABEL)?;
-        Some(label.value()).filter(|it| ["services", "jobs"].contains(it))
+    pub(crate) fn has_feature(&self, framework_id: &FrameworkId, feature: Feature) -> bool {
+        let info = self.framework_infos.get(framework_id);
+        info.is_some_and(|info| feature.is_on(&info.wire))
     }
 
     /// Adds the hints to the offers of one event. Readers of the master's state do not see them.
     pub(crate) fn add_hints(&self, framework_id: &FrameworkId, offers: &mut [Arc<Offer>]) {
-        if self.built_in_kind(framework_id).is_none() {
+        if !self.has_feature(framework_id, Feature::Hints) {
             return;
         }
         let mut counts = BTreeMap::new();

@@ -10,6 +10,7 @@ use tepui_model::resources::Quantities;
 use tepui_model::role::Role;
 use tepui_model::time::Instant;
 use tepui_workload::constraint::ConstraintTracker;
+use tepui_workload::scheduler::Feature;
 
 use crate::counters::Counter;
 use crate::machine::{Machine, holds_resources};
@@ -180,12 +181,11 @@ impl Machine {
                     || is_later
                         && self.preemption_priority(role) <= self.preemption_priority(&room.role);
                 is_later |= is_own;
-                let kind = self.built_in_kind(framework_id);
-                if yields && kind == Some("jobs") {
+                if yields && self.has_feature(framework_id, Feature::Backfill) {
                     hold.backfillers.insert(client.clone());
                 }
                 // A service never waits beside idle room.
-                if !yields || kind.is_some() {
+                if !yields || self.has_feature(framework_id, Feature::HeldRoom) {
                     open_to.insert(client.clone());
                 }
             }
@@ -264,9 +264,8 @@ impl Machine {
             return None;
         }
         let tasks = self.state.tasks_of_agent(agent_id);
-        let tasks = tasks.filter(|(id, _, it)| {
-            holds_resources(it) && self.built_in_kind(id) != Some("services")
-        });
+        let tasks = tasks
+            .filter(|(id, _, it)| holds_resources(it) && !self.has_feature(id, Feature::KeptRoom));
         let mut tasks = Vec::from_iter(tasks.map(|(.., it)| it));
         tasks.sort_by(|one, other| one.wall_launched.total_cmp(&other.wall_launched));
         let (mut free, mut wait) = (free.quantities(), Duration::ZERO);

@@ -4,6 +4,7 @@
 use prost::Message as _;
 use tepui_model::wire;
 use tepui_state::TaskRecord;
+use tepui_workload::scheduler::SchedulerKind;
 use tepui_workload::services::definition_version;
 use tepui_workload::services::id::TaskId as ServiceTaskId;
 use tepui_workload::services::reconciliation::{self, InstanceDescription, TaskDescription};
@@ -21,7 +22,9 @@ impl Machine {
         status: &mut wire::TaskStatus,
     ) {
         let framework = self.framework_infos.get(&task.framework_id);
-        if !framework.is_some_and(|it| reconciliation::is_service_scheduler(&it.wire)) {
+        if !framework
+            .is_some_and(|info| SchedulerKind::of(&info.wire) == Some(SchedulerKind::Services))
+        {
             return;
         }
         if !self.agents.is_connected(&task.agent_id) || self.silence.is_silent(&task.agent_id) {

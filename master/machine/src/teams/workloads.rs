@@ -12,7 +12,7 @@ use tepui_model::operation::{OfferOperation, OperationKind};
 use tepui_model::role::Role;
 use tepui_model::task::TaskInfo;
 use tepui_model::wire::CommandInfo;
-use tepui_workload::GATEWAY_LABEL;
+use tepui_workload::scheduler::{GATEWAY_LABEL, claims_gateway};
 
 use crate::machine::Machine;
 use crate::offers::accept::AcceptContext;
@@ -37,8 +37,7 @@ fn is_within_name(framework: &str, scheduler: &str) -> bool {
 
 /// Returns whether a framework says that it is a built-in scheduler.
 pub(super) fn is_built_in(info: &FrameworkInfo) -> bool {
-    let mut labels = info.wire.labels.iter().flat_map(|it| &it.labels);
-    labels.any(|it| it.key == GATEWAY_LABEL)
+    claims_gateway(&info.wire)
 }
 
 fn framework_as(info: FrameworkInfo, user: &str) -> FrameworkInfo {

@@ -62,9 +62,9 @@ pub(super) fn to_history_events(raw_event: RawEvent, hosts: &Hosts) -> Vec<Histo
     if let Some(record) = &task {
         event.task = record.task_id.as_str().into();
         event.name = truncate_name(record.name());
-        event.service =
-            truncate_name(&tepui_workload::owner::service_of(&event.task).unwrap_or_default());
-        event.job = truncate_name(tepui_workload::owner::job_of(&event.task).unwrap_or_default());
+        let owner = records::owner_of(record);
+        event.service = truncate_name(&owner.service().unwrap_or_default());
+        event.job = truncate_name(owner.job().unwrap_or_default());
         event.role = record.role().into();
         event.task_user = user_of_task(record.info_payload()).map(|it| truncate_name(&it));
     }

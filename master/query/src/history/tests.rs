@@ -413,7 +413,24 @@ fn task_failures_name_their_service_or_job() {
         "shop_web.instance-52116080-fa3f-11f1-88e3-0242756fca6a._app.1",
         "ct:1797000000123:0:backup:",
     ];
-    master.commit(tasks.map(launch_task), None);
+    let mut launches = tasks.map(launch_task);
+    if let [Kind::LaunchTask(service), Kind::LaunchTask(job)] = &mut launches {
+        let variables = vec![wire::environment::Variable {
+            name: "MARATHON_APP_VERSION".into(),
+            value: Some("v1".into()),
+            ..Default::default()
+        }];
+        let info = wire::TaskInfo {
+            command: Some(wire::CommandInfo {
+                environment: Some(wire::Environment { variables }),
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        service.task.as_mut().unwrap().task_info_payload = info.encode_to_vec().into();
+        job.task.as_mut().unwrap().name = "ChronosTask:backup".into();
+    }
+    master.commit(launches, None);
     let failures = tasks.map(|it| update_task(it, TaskState::TaskFailed, None));
     master.commit(failures, None);
     let events = master.replay_from(0);

@@ -12,7 +12,7 @@ use super::{
 use crate::{json::JsonWriter, view::authorization::Approver};
 use std::collections::BTreeMap;
 use tepui_master_machine::model::wire::TaskState;
-use tepui_workload::owner::{job_of, service_of};
+use tepui_workload::owner::Owner;
 
 /// What happens to a task in a graceful drain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,13 +70,10 @@ impl Room<'_> {
 
 /// Returns the kind and name of the task's workload, and what happens to the task.
 fn classify(task: &TaskRow, room: &mut Room<'_>) -> (&'static str, String, Outcome) {
-    let task_id = task.record.task_id.as_str();
-    if let Some(job) = job_of(task_id) {
-        return ("job", job.to_owned(), Outcome::Finishes);
-    }
-    let Some(service) = service_of(task_id) else {
-        let name = task.record.name().to_owned();
-        return ("task", name, Outcome::OtherFramework);
+    let service = match crate::records::owner_of(&task.record) {
+        Owner::Job(job) => return ("job", job.to_owned(), Outcome::Finishes),
+        service @ Owner::Service(_) => service.name(),
+        other => return ("task", other.name(), Outcome::OtherFramework),
     };
     let resources = task.record.resources();
     let mut disks = resources.iter().filter_map(|it| it.disk.as_ref());
@@ -119,7 +116,7 @@ pub fn render_drain_plan(
         if task.record.agent_id.as_str() == agent_id {
             tasks.push(task);
         } else if task.state == TaskState::TaskRunning as i32
-            && let Some(service) = service_of(task.record.task_id.as_str())
+            && let Some(service) = crate::records::owner_of(&task.record).service()
         {
             let key = (task.record.framework_id.as_str(), service);
             *running_elsewhere.entry(key).or_default() += 1;

@@ -10,13 +10,13 @@ use super::{
     tables::{ListRow, ListingTables},
 };
 use crate::{
+    records::{owner_of, service_version},
     view::authorization::Approver,
-    workload::{Workload, service_version},
 };
 use std::collections::{BTreeMap, BTreeSet};
 use tepui_master_machine::model::wire::TaskState;
 use tepui_service::observability::alert::{Alert, AlertKind, AlertLevel, Subject};
-use tepui_workload::{jobs::JOBS_PREFIX, services::keys};
+use tepui_workload::{jobs::JOBS_PREFIX, owner::Owner, services::keys};
 
 /// Task failures within this many seconds count toward alerts.
 const FAILURE_WINDOW_SECS: f64 = 600.0;
@@ -30,10 +30,10 @@ const MAX_SUCCESS_AGE_SECS: f64 = 60.0;
 const FAILED_STATES: &str = "state=failed,error,lost";
 
 /// A framework's interner slot, and one of its workloads.
-type WorkKey<'a> = (u32, Workload<'a>);
+type WorkKey<'a> = (u32, Owner<'a>);
 
 fn work_key(task: &TaskRow) -> WorkKey<'_> {
-    (task.framework_slot, Workload::of(&task.record))
+    (task.framework_slot, owner_of(&task.record))
 }
 
 /// Returns the alerts. Those about a service or job end when it is deleted or works again.
@@ -67,11 +67,11 @@ pub(super) fn failure_alerts(tables: &ListingTables, approver: &Approver) -> Vec
 
 /// Returns whether the scheduler of `task` keeps its records in the state service, and has none for
 /// this workload.
-fn is_deleted(tables: &ListingTables, workload: Workload<'_>, task: &TaskRow) -> bool {
+fn is_deleted(tables: &ListingTables, workload: Owner<'_>, task: &TaskRow) -> bool {
     let prefix = match workload {
-        Workload::Service(_) => keys::APPS,
-        Workload::Job(_) => JOBS_PREFIX,
-        Workload::Named(_) => return false,
+        Owner::Service(_) => keys::APPS,
+        Owner::Job(_) => JOBS_PREFIX,
+        Owner::LabeledService(_) | Owner::Named(_) => return false,
     };
     let Some(framework) = tables.framework_of(task) else {
         return false;
@@ -95,7 +95,7 @@ fn remove_recovered<'a>(
     let mut failures: BTreeMap<WorkKey<'a>, (f64, f64)> = BTreeMap::new();
     for (key, tasks) in by_work
         .iter()
-        .filter(|(key, _)| !matches!(key.1, Workload::Named(_)))
+        .filter(|(key, _)| !matches!(key.1, Owner::Named(_)))
     {
         let last_at = tasks.iter().map(|task| task.since).fold(0.0, f64::max);
         let lifetimes = tasks
@@ -113,7 +113,7 @@ fn remove_recovered<'a>(
             continue;
         };
         let has_succeeded = match key.1 {
-            Workload::Job(_) => task.state == TaskState::TaskFinished as i32,
+            Owner::Job(_) => task.state == TaskState::TaskFinished as i32,
             _ => keeps_running(task, tables.timestamp, longest_lifetime),
         };
         if has_succeeded && task.record.wall_launched > last_at {
@@ -138,7 +138,7 @@ fn agent_alert(tables: &ListingTables, agent: &str, count: usize) -> Alert {
     Alert::new(AlertLevel::Error, AlertKind::Workloads, rows, problem).counted(count, None)
 }
 
-fn workload_alert(workload: Workload<'_>, tasks: &[&TaskRow]) -> Alert {
+fn workload_alert(workload: Owner<'_>, tasks: &[&TaskRow]) -> Alert {
     let (name, framework) = (workload.name(), &tasks[0].record.framework_id);
     let filter = format!(
         "{}={} framework={framework}",
@@ -148,9 +148,11 @@ fn workload_alert(workload: Workload<'_>, tasks: &[&TaskRow]) -> Alert {
     // Clients of earlier releases apply the filter of a list that they do not know to the events,
     // which have no `state`.
     let subject = match workload {
-        Workload::Service(_) => Subject::service(&name, filter),
-        Workload::Job(_) => Subject::job(&name, filter),
-        Workload::Named(_) => Subject::rows("tasks", format!("{filter} {FAILED_STATES}")),
+        Owner::Service(_) => Subject::service(&name, filter),
+        Owner::Job(_) => Subject::job(&name, filter),
+        Owner::LabeledService(_) | Owner::Named(_) => {
+            Subject::rows("tasks", format!("{filter} {FAILED_STATES}"))
+        }
     };
     let problem = format!("{name} failed {} times in the last 10 minutes", tasks.len());
     let since = tasks.iter().map(|task| task.since).min_by(f64::total_cmp);

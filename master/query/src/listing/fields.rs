@@ -11,7 +11,7 @@ use super::{
         FieldValue, ListField,
     },
 };
-use crate::{records, view::authorization::Approver, workload};
+use crate::{records, view::authorization::Approver};
 use std::{borrow::Cow, sync::Arc};
 use tepui_master_machine::{
     auth::acls::Action,
@@ -103,14 +103,14 @@ impl ListRow for TaskRow {
         ListField::searchable("id", |_, it| FieldValue::text(it.record.task_id.as_str())),
         ListField::searchable("name", |_, it| FieldValue::text(it.record.name())),
         ListField::searchable("service", |_, it| {
-            let service = tepui_workload::owner::service_of(it.record.task_id.as_str());
+            let service = records::owner_of(&it.record).service();
             service.map_or(FieldValue::Null, |it| FieldValue::Text(it.into()))
         }),
         ListField::new("version", Text, |_, it| {
-            optional_text(workload::service_version(&it.record))
+            optional_text(records::service_version(&it.record))
         }),
         ListField::searchable("job", |_, it| {
-            optional_text(tepui_workload::owner::job_of(it.record.task_id.as_str()))
+            optional_text(records::owner_of(&it.record).job())
         }),
         ListField::searchable("state", |_, it| FieldValue::text(task_state_name(it))),
         ListField::new("since", Time, |_, it| FieldValue::time(it.since)),

@@ -36,7 +36,7 @@ mod value;
 pub use drain_plan::render_drain_plan;
 pub use fit::{FitQuery, render_fit};
 pub use heatmap::render_heatmap;
-pub use overview::{ClusterSummary, render_overview};
+pub use overview::{ClusterSummary, all_alerts, render_overview};
 pub use page::{ListKind, ListPage, PageQuery, RenderedRow, build_history_page};
 pub use query::InvalidQuery;
 pub use search::render_search;

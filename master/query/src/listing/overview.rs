@@ -230,15 +230,12 @@ fn count_occurrences<'a>(states: impl Iterator<Item = &'a str>) -> BTreeMap<&'a 
     counts
 }
 
-/// Returns the overview as JSON, limited to what the reader may see. `poll_interval_secs` tells the
-/// client when to poll again.
-pub fn render_overview(
+/// Adds the alerts that follow from the tables to a master's own. The worst comes first.
+pub fn all_alerts(
     tables: &ListingTables,
     approver: &Approver,
-    cluster: ClusterSummary,
-    poll_interval_secs: f64,
-) -> String {
-    let mut alerts = cluster.alerts;
+    mut alerts: Vec<Alert>,
+) -> Vec<Alert> {
     add_agent_alerts(tables, &mut alerts);
     add_condition_alerts(tables, &mut alerts);
     // Teams close every agent's port.
@@ -247,6 +244,18 @@ pub fn render_overview(
     add_quota_alerts(tables, approver, &mut alerts);
     alerts.extend(failure_alerts(tables, approver));
     alert::sort(&mut alerts);
+    alerts
+}
+
+/// Returns the overview as JSON, limited to what the reader may see. `poll_interval_secs` tells the
+/// client when to poll again.
+pub fn render_overview(
+    tables: &ListingTables,
+    approver: &Approver,
+    cluster: ClusterSummary,
+    poll_interval_secs: f64,
+) -> String {
+    let mut alerts = all_alerts(tables, approver, cluster.alerts);
     let visible = tables
         .frameworks()
         .iter()

@@ -8,9 +8,9 @@ use super::{
     rows::{AgentRow, FrameworkRow, RoleRow, TaskRow},
     tables::{ListRow, ListingTables},
 };
-use crate::{json::JsonWriter, view::authorization::Approver, workload::Workload};
-use tepui_workload::owner::job_of;
-use tepui_workload::services::id::{service_prefix, task_id_prefix};
+use crate::{json::JsonWriter, records::owner_of, view::authorization::Approver};
+use tepui_workload::owner::Owner;
+use tepui_workload::services::id::task_id_prefix;
 
 /// Maximum number of search results.
 const MAX_RESULTS: usize = 20;
@@ -49,17 +49,17 @@ struct SearchHit<'a> {
     /// The name under which an agent's host has joined.
     host_name: &'a str,
     /// A task's service or job.
-    workload: Option<Workload<'a>>,
+    workload: Option<Owner<'a>>,
     detail: String,
 }
 
 /// Matches a task's service or job. `service_query` is the query in the form of a task ID prefix,
 /// which saves converting the ID of every task.
 fn workload_quality(task: &TaskRow, query: &str, service_query: &str) -> Option<MatchQuality> {
-    let id = task.record.task_id.as_str();
-    match job_of(id) {
-        Some(job) => match_quality(job, query),
-        None => match_quality(service_prefix(id)?, service_query),
+    match owner_of(&task.record) {
+        Owner::Service(prefix) => match_quality(prefix, service_query),
+        Owner::Job(name) | Owner::LabeledService(name) => match_quality(name, query),
+        Owner::Named(_) => None,
     }
 }
 
@@ -101,8 +101,8 @@ fn search_list<'a, R: ListRow>(
             host_name,
             workload: row
                 .as_task()
-                .map(|it| Workload::of(&it.record))
-                .filter(|it| !matches!(it, Workload::Named(_))),
+                .map(|it| owner_of(&it.record))
+                .filter(|it| !matches!(it, Owner::Named(_))),
             detail: detail(tables, row),
         }
     });

@@ -67,7 +67,7 @@ impl TestTask {
         let id = format!("ct:#:0:{name}:");
         TestTask {
             id,
-            ..TestTask::plain("run", agent)
+            ..TestTask::plain(&format!("ChronosTask:{name}"), agent)
         }
     }
 

@@ -10,6 +10,7 @@ use super::{
 };
 use crate::{
     json::JsonWriter,
+    records::owner_of,
     view::{authorization::Approver, totals::holds_resources},
 };
 use parking_lot::{Mutex, MutexGuard};
@@ -19,7 +20,6 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
 };
 use tepui_master_machine::model::AgentId;
-use tepui_workload::services::id::{service_id, service_prefix};
 
 const SERIES_NAMES: [&str; 5] = [
     "cpus_used",
@@ -156,10 +156,11 @@ fn measure_services(tables: &ListingTables) -> BTreeMap<SeriesKey, Values> {
         .tasks()
         .filter(|it| !it.record.completed && holds_resources(&it.record))
     {
-        let Some(prefix) = service_prefix(task.record.task_id.as_str()) else {
+        let owner = owner_of(&task.record);
+        if !owner.is_service() {
             continue;
-        };
-        let service = services.entry((task.framework_slot, prefix, tables.user_of(task)));
+        }
+        let service = services.entry((task.framework_slot, owner, tables.user_of(task)));
         let (_, sums, instances, executors) =
             service.or_insert_with(|| (task, TaskSums::default(), 0, BTreeSet::new()));
         sums.add(tables, task);
@@ -169,9 +170,9 @@ fn measure_services(tables: &ListingTables) -> BTreeMap<SeriesKey, Values> {
     let services =
         services
             .into_iter()
-            .filter_map(|((_, prefix, user), (task, sums, instances, _))| {
+            .filter_map(|((_, owner, user), (task, sums, instances, _))| {
                 let key = SeriesKey {
-                    service: service_id(prefix),
+                    service: owner.name(),
                     framework: task.record.framework_id.as_str().to_owned(),
                     framework_user: tables.framework_of(task)?.user.clone(),
                     user: user.to_owned(),

@@ -7,10 +7,8 @@ use tepui_master_machine::model::wire;
 use tepui_master_query::view::authorization::user_of_framework;
 use tepui_protocol::log;
 use tepui_service::proto::wire::fields;
+use tepui_workload::scheduler::SchedulerKind;
 
-/// The framework label in which a built-in scheduler gives its kind. It is part of the replicated
-/// state, so the kind is known even while the scheduler is down.
-const KIND_LABEL: &str = "tepui.gateway";
 const DEFAULT_SERVICES_NAME: &str = "marathon";
 const DEFAULT_JOBS_NAME: &str = "chronos";
 /// The name under which DC/OS clients expect jobs.
@@ -61,16 +59,14 @@ impl<'a> Service<'a> {
         Service { name, record }
     }
 
+    /// The labels are replicated, so the kind is known even while the scheduler is down.
     pub(super) fn kind(&self) -> Kind {
         let lists = fields(&self.record.info_payload, field::LABELS);
-        let lists = lists.filter_map(|it| wire::Labels::decode(it).ok());
-        let label = lists
-            .flat_map(|it| it.labels)
-            .find(|it| it.key == KIND_LABEL);
-        match label.and_then(|it| it.value).as_deref() {
-            Some("services") => Kind::Services,
-            Some("jobs") => Kind::Jobs,
-            _ => Kind::Other,
+        let mut lists = lists.filter_map(|labels| wire::Labels::decode(labels).ok());
+        match lists.find_map(|labels| SchedulerKind::from_labels(&labels)) {
+            Some(SchedulerKind::Services) => Kind::Services,
+            Some(SchedulerKind::Jobs) => Kind::Jobs,
+            None => Kind::Other,
         }
     }
 
@@ -181,7 +177,7 @@ pub(super) mod tests {
         registered: f64,
     ) -> log::Framework {
         let label = wire::Label {
-            key: KIND_LABEL.to_owned(),
+            key: tepui_workload::scheduler::GATEWAY_LABEL.to_owned(),
             value: Some(kind.to_owned()),
         };
         let info = wire::FrameworkInfo {

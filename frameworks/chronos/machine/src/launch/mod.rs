@@ -123,7 +123,7 @@ pub(crate) fn build_task_info(launch: RunLaunch<'_>) -> TaskInfo {
     let container = container.map(|it| container::build_container_info(it.clone(), &launch.ports));
     let container = container::with_files(container, &job.files);
     let task = TaskInfo {
-        name: format!("ChronosTask:{}", job.name),
+        name: format!("{}{}", tepui_workload::owner::JOB_TASK_PREFIX, job.name),
         task_id: TaskId {
             value: launch.task_id.to_owned(),
         },

@@ -6,10 +6,11 @@ use crate::{
     runs::{Attempt, Run},
 };
 use std::{collections::BTreeSet, time::Duration};
-use tepui_framework_machine::{call, gateway_labels};
+use tepui_framework_machine::call;
 use tepui_model::wire::{
     self, FrameworkInfo, framework_info::Capability, scheduler::call::reconcile,
 };
+use tepui_workload::scheduler::SchedulerKind;
 
 /// Maximum number of tasks in one RECONCILE call.
 const RECONCILE_BATCH_SIZE: usize = 1000;
@@ -177,7 +178,7 @@ pub(super) fn framework_info(settings: &ChronosSettings) -> FrameworkInfo {
         checkpoint: Some(true),
         principal: settings.principal.clone(),
         webui_url: Some(settings.webui_url.clone()),
-        labels: Some(gateway_labels("jobs")),
+        labels: Some(SchedulerKind::Jobs.labels()),
         capabilities: capabilities
             .map(|it| Capability {
                 r#type: Some(it as i32),

@@ -1,24 +1,22 @@
 //! The alerts that only this scheduler can raise. The CLI and the console show their text as it is.
 
-use super::{serialize::app_instances, types::AlertJson};
+use super::serialize::app_instances;
 use crate::{App, PathId, release::ReleasePhase, state::SchedulerView};
 use std::collections::BTreeMap;
 use tepui_framework_machine::Timestamp;
+use tepui_workload::alert::{Alert, AlertKind, AlertLevel, Subject};
 
 fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-fn alert(level: &str, service: &PathId, text: String) -> AlertJson {
-    AlertJson {
-        level: level.to_owned(),
-        service: service.to_string(),
-        text,
-    }
+fn alert(level: AlertLevel, service: &PathId, problem: String) -> Alert {
+    let subject = Subject::service(&service.to_string(), "");
+    Alert::new(level, AlertKind::Workloads, subject, problem)
 }
 
 /// Returns the most severe alert about a service.
-pub(super) fn of_service(view: &SchedulerView, app: &App, now: Timestamp) -> Option<AlertJson> {
+pub(super) fn of_service(view: &SchedulerView, app: &App, now: Timestamp) -> Option<Alert> {
     let (id, run) = (&app.id, app.id.pre_deploy_run());
     let stranded = app_instances(&view.state, id)
         .chain(app_instances(&view.state, &run))
@@ -31,27 +29,25 @@ pub(super) fn of_service(view: &SchedulerView, app: &App, now: Timestamp) -> Opt
             Some(_) => ", which gives up its volumes",
             None => "",
         };
-        let text = format!(
-            "{id} waits for its instance on the unreachable host {host}; if that host is off for \
-             good, run `tepui agent gone {agent}`{loss}"
-        );
-        return Some(alert("error", id, text));
+        let problem = format!("{id} waits for its instance on the unreachable host {host}");
+        let remedy = format!("if that host is off for good, run `tepui agent gone {agent}`{loss}");
+        return Some(alert(AlertLevel::Error, id, problem).with_urgent_remedy(&remedy));
     }
     if let Some(ReleasePhase::Resize(text)) = view.state.releases.get(id).map(|it| &it.phase) {
-        return Some(alert("warning", id, format!("{id} is {text}")));
+        return Some(alert(AlertLevel::Warning, id, format!("{id} is {text}")));
     }
     let queued = view.queue.get(id).or(view.queue.get(&run))?;
     if let Some(reason) = queued.unplaceable() {
-        return Some(alert("error", id, format!("{id} {reason}")));
+        return Some(alert(AlertLevel::Error, id, format!("{id} {reason}")));
     }
     let instances = counted(queued.count as usize, "instance");
     let text = format!("{id} has {instances} waiting for resources");
     let is_delayed = queued.delayed_until.is_some_and(|it| it > now);
-    (!is_delayed).then(|| alert("warning", id, text))
+    (!is_delayed).then(|| alert(AlertLevel::Warning, id, text))
 }
 
 /// Returns an alert for each service that has orphans.
-pub(super) fn of_orphans(view: &SchedulerView) -> Vec<AlertJson> {
+pub(super) fn of_orphans(view: &SchedulerView) -> Vec<Alert> {
     let mut counts: BTreeMap<&PathId, (usize, usize)> = BTreeMap::new();
     for orphan in view.orphans.values() {
         let (tasks, volumes) = counts.entry(&orphan.id.app).or_default();
@@ -60,16 +56,18 @@ pub(super) fn of_orphans(view: &SchedulerView) -> Vec<AlertJson> {
     }
     let alerts = counts.into_iter().map(|(id, (tasks, volumes))| {
         let (tasks, volumes) = (counted(tasks, "task"), counted(volumes, "volume"));
-        let remedy = if view.state.apps.contains_key(id) {
+        let adoption = if view.state.apps.contains_key(id) {
             "the service cannot use them"
         } else {
             "apply the service's file to adopt them"
         };
-        let text = format!(
-            "{id} has {tasks} and {volumes} that the scheduler has no record of: {remedy}; \
-             `tepui service orphans discard {id}` removes them"
+        let problem = format!(
+            "{id} has {tasks} and {volumes} that the scheduler has no record of: {adoption}"
         );
-        alert("warning", id, text)
+        let remedy = format!("`tepui service orphans discard {id}` removes them");
+        let mut alert = alert(AlertLevel::Warning, id, problem).with_urgent_remedy(&remedy);
+        "orphans".clone_into(&mut alert.subject.list);
+        alert
     });
     alerts.collect()
 }

@@ -536,15 +536,3 @@ pub struct OrphanJson {
     /// The persistence IDs of its volumes.
     pub volumes: Vec<String>,
 }
-
-/// An alert about a service, in `/tepui/v1/services`.
-#[derive(Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct AlertJson {
-    /// `error` or `warning`.
-    pub level: String,
-    /// The service's ID.
-    pub service: String,
-    /// A full sentence.
-    pub text: String,
-}

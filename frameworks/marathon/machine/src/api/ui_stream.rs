@@ -5,7 +5,7 @@ use super::{
     alerts,
     response::AsString,
     serialize::{TaskCounts, app_instances},
-    types::{AlertJson, ReleaseJson},
+    types::ReleaseJson,
 };
 use crate::{
     App, Deployment, DeploymentId, PathId, State,
@@ -18,6 +18,7 @@ use tepui_framework_machine::{
     Timestamp,
     api::ui_stream::{changed_keys, encode, epoch_seconds, is_false, is_zero},
 };
+use tepui_workload::alert::Alert;
 
 /// One message of the stream: a full snapshot or a delta.
 #[derive(Serialize)]
@@ -35,7 +36,7 @@ struct UiUpdate<'a> {
     /// An alert for each service with orphans. A delta omits the list if it is unchanged, and a
     /// snapshot if it is empty.
     #[serde(skip_serializing_if = "Option::is_none")]
-    orphans: Option<Vec<AlertJson>>,
+    orphans: Option<Vec<Alert>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     framework: Option<&'a str>,
     /// There is no leader, so this is the last known state.
@@ -68,7 +69,7 @@ struct AppRow<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     unplaceable: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    alert: Option<AlertJson>,
+    alert: Option<Alert>,
     #[serde(skip_serializing_if = "Option::is_none")]
     release: Option<ReleaseJson>,
     /// The end of the restart backoff.

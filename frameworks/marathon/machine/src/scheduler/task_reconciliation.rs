@@ -8,11 +8,12 @@ use prost::Message;
 use std::collections::BTreeSet;
 use std::{sync::Arc, time::Duration};
 use tepui_framework_machine::placement::Scorer;
-use tepui_framework_machine::{Timestamp, call, gateway_labels};
+use tepui_framework_machine::{Timestamp, call};
 use tepui_model::time::Instant;
 use tepui_model::wire::{
     self, FrameworkInfo, framework_info::Capability, scheduler::call::reconcile,
 };
+use tepui_workload::scheduler::SchedulerKind;
 
 /// Maximum number of tasks in one RECONCILE call.
 const MAX_TASKS_PER_RECONCILE: usize = 1000;
@@ -192,7 +193,7 @@ pub(super) fn framework_info(settings: &Settings) -> FrameworkInfo {
         checkpoint: Some(true),
         principal: settings.principal.clone(),
         webui_url: Some(settings.webui_url.clone()),
-        labels: Some(gateway_labels("services")),
+        labels: Some(SchedulerKind::Services.labels()),
         capabilities: capabilities
             .map(|(it, _)| Capability {
                 r#type: Some(it as i32),

@@ -609,6 +609,14 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         ),
     ),
     (
+        "tepui/alerts/{kind}/{level:error|warning}",
+        metric(
+            Gauge,
+            "tepui_master_alerts",
+            "The leader's alerts in `tepui status`, as far as the client may see them. Not in the snapshot.",
+        ),
+    ),
+    (
         "tepui/partition_suspected",
         metric(
             Gauge,
