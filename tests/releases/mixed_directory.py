@@ -1,14 +1,58 @@
-"""Checks that tokens and networks reach old and new agents under old and new leaders, and outlast the migration.
+"""Checks that tokens and networks reach old and new agents of old and new leaders, under load, and outlast the migration.
 
 Usage: mixed_directory.py OLD_BINARIES NEW_BINARIES
 Run it in a network namespace of its own, in which the agents create their links.
 """
 
+import contextlib
 import json
+import subprocess
 import sys
+import threading
 from pathlib import Path
 
-from cluster import CheckError, Cluster, Server, require
+from cluster import TRANSIENT_ERRORS, CheckError, Cluster, Server, require
+
+
+class Load:
+    """Runs short tasks in the team's role, and reads from every server with the team's token."""
+
+    def __init__(self, cluster: Cluster, binaries: Path, token: str) -> None:
+        self.cluster, self.binaries, self.token = cluster, binaries, token
+        self.runs, self.reads = 0, 0
+        self.refusals: list[str] = []
+        self.is_stopped = threading.Event()
+        self.threads = [threading.Thread(target=work, daemon=True) for work in (self.run_tasks, self.read)]
+        for thread in self.threads:
+            thread.start()
+
+    def run_tasks(self) -> None:
+        while not self.is_stopped.wait(0.1):
+            # A run fails if its master or agent stops. Each stage requires some that succeed.
+            with contextlib.suppress(CheckError, subprocess.TimeoutExpired):
+                self.cluster.cli(self.binaries, "run", "--role=shop", "--instances=4", "--patience=10", "--", "true")
+                self.runs += 1
+
+    def read(self) -> None:
+        while not self.is_stopped.wait(0.05):
+            for server in self.cluster.servers:
+                with contextlib.suppress(*TRANSIENT_ERRORS):
+                    headers = {"Authorization": f"Bearer {self.token}"}
+                    connection, response = self.cluster.open(server, "GET", "/state", None, headers)
+                    connection.close()
+                    self.reads += 1
+                    if response.status in (401, 403) and server in self.cluster.agents:
+                        self.refusals.append(f"{server.name}: {response.status}")
+
+    def expect_progress(self) -> None:
+        before = self.runs
+        self.cluster.wait_for("tasks of the team", lambda: self.runs > before)
+        require(not self.refusals, f"a valid token was refused: {self.refusals[:5]}")
+
+    def stop(self) -> None:
+        self.is_stopped.set()
+        for thread in self.threads:
+            thread.join()
 
 
 class Upgrade:
@@ -25,6 +69,8 @@ class Upgrade:
         self.tepui("team create shop")
         self.tepui("network create shop.back --subnet 10.64.0.0/16")
         self.first_token = self.tepui("token create shop/first")
+        self.expect_status(self.first_token, 200)
+        self.load = Load(cluster, old, self.first_token)
 
     def tepui(self, line: str) -> str:
         return self.cluster.cli(self.old, *line.split()).decode().strip()
@@ -56,6 +102,7 @@ class Upgrade:
         self.tepui(f"network create n{self.changes} --subnet 10.{64 + self.changes}.0.0/16")
         self.expect_ready(f"n{self.changes}")
         self.tepui(f"--yes network remove n{self.changes}")
+        self.load.expect_progress()
 
     def stage(self, description: str) -> None:
         for label, binaries in (("new", self.new), ("old", self.old)):
@@ -81,6 +128,8 @@ class Upgrade:
         for server in cluster.servers:
             server.start(self.new)
         self.stage("everything restarted")
+        self.load.stop()
+        print(f"==> teams and networks: {self.load.runs} runs and {self.load.reads} reads in between")
 
 
 if __name__ == "__main__":
