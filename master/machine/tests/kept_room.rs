@@ -91,7 +91,7 @@ fn kept_room_stays_within_the_quota_limit() {
     let mut cluster = RoomCluster::new(1);
     cluster.fill("roles=team label=tepui.features:kept_room");
     cluster.call(SERVICES, "suppress", "");
-    cluster.run("operator quota team limits=cpus:1 force");
+    cluster.run("operator quota team limits=cpus:1 force=true");
     cluster.subscribe("");
     for task in 0..4 {
         cluster.end(task);
