@@ -445,7 +445,7 @@ impl RaftThread {
             RaftEvent::LeaderElection(cause) => self.log_leader_election(cause),
             RaftEvent::DiskStalled(next) => tracing::error!(
                 next,
-                "the log disk is stalled: transferring leadership to another master"
+                "the log disk is stalled or much slower than another master's: transferring leadership to another master"
             ),
             RaftEvent::ProposalRejected { term, error } => {
                 tracing::info!(%error, term, "a proposal was rejected; stepping down as leader");

@@ -21,6 +21,10 @@ use crate::{
 /// A log write that takes longer than this counts as stalled. The value exceeds the latency of a
 /// healthy disk but is less than users will wait. A false alarm costs only a leadership transfer.
 const DISK_STALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// A leader's write is slow if it takes this long, and a peer has needed at most half as long.
+const SLOW_WRITE_TIME: Duration = Duration::from_millis(750);
+/// A leader hands over during its next slow write after this many in a row.
+const MAX_SLOW_WRITES: u32 = 2;
 
 /// An input to the driver. Times come from a monotonic clock of the caller's choice.
 #[derive(Debug)]
@@ -208,6 +212,10 @@ pub struct RaftDriver<D: LogReader> {
     last_issued_write: u64,
     last_completed_write: u64,
     last_write_progress_at: Duration,
+    /// How long a peer took for the entries of the write in progress, if it has finished first.
+    peer_write_time: Option<Duration>,
+    /// The number of slow writes since the last one that was not.
+    slow_writes: u32,
     compaction: LogCompactionTracker,
     // Index of a snapshot that a peer may still be loading, and the total log bytes when it was
     // sent.
@@ -255,6 +263,8 @@ impl<D: LogReader> RaftDriver<D> {
             last_issued_write: 0,
             last_completed_write: 0,
             last_write_progress_at: now,
+            peer_write_time: None,
+            slow_writes: 0,
             snapshot_in_transfer: None,
             flushed_index: applied,
             flushing_index: applied,
@@ -353,6 +363,12 @@ impl<D: LogReader> RaftDriver<D> {
             }
             DriverInput::LogWritten(number) => {
                 if number > self.last_completed_write {
+                    self.slow_writes = if self.is_write_slow(now) {
+                        self.slow_writes + 1
+                    } else {
+                        0
+                    };
+                    self.peer_write_time = None;
                     self.last_completed_write = number;
                     self.last_write_progress_at = now;
                     self.node.on_persisted(number);
@@ -456,17 +472,27 @@ impl<D: LogReader> RaftDriver<D> {
             self.last_write_progress_at = now;
             return;
         }
-        if self.disk_stall_duration(now) <= DISK_STALL_TIMEOUT
-            || self.node.is_transferring_leadership()
-        {
+        let waited = self.disk_stall_duration(now);
+        let is_late = waited >= SLOW_WRITE_TIME / 10;
+        if is_late && self.peer_write_time.is_none() && self.pick_transfer_target().is_some() {
+            self.peer_write_time = Some(waited);
+        }
+        let is_slow = self.slow_writes >= MAX_SLOW_WRITES && self.is_write_slow(now);
+        if (waited <= DISK_STALL_TIMEOUT && !is_slow) || self.node.is_transferring_leadership() {
             return;
         }
         if let Some(target) = self.pick_transfer_target() {
+            self.slow_writes = 0;
             output
                 .effects
                 .push(DriverEffect::Report(RaftEvent::DiskStalled(target)));
             self.node.transfer_leadership(target);
         }
+    }
+
+    fn is_write_slow(&self, now: Duration) -> bool {
+        let waited = self.disk_stall_duration(now);
+        waited >= SLOW_WRITE_TIME && self.peer_write_time.is_some_and(|peer| peer * 2 <= waited)
     }
 
     // Returns the active voter that has persisted the most entries beyond this node's own. Returns

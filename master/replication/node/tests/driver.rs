@@ -269,6 +269,28 @@ fn leader_with_stalled_disk_transfers_to_healthy_peer() {
 }
 
 #[test]
+fn only_a_leader_whose_disk_is_slower_than_its_peers_hands_over() {
+    for is_alone in [true, false] {
+        let mut cluster = TestCluster::new(3);
+        cluster.advance_time(Duration::from_secs(1));
+        let leader = cluster.leader().expect("a leader");
+        for _ in 0..4 {
+            for is_stalled in [true, false] {
+                for id in (1..=3).filter(|id| *id == leader || !is_alone) {
+                    cluster.host(id).is_disk_stalled = is_stalled;
+                }
+                if is_stalled && cluster.leader() == Some(leader) {
+                    cluster.propose(leader, "slow");
+                    cluster.advance_time(Duration::from_millis(1500));
+                }
+                cluster.run_until_idle();
+            }
+        }
+        assert_eq!(cluster.host(leader).transfer_target.is_some(), is_alone);
+    }
+}
+
+#[test]
 fn leadership_confirmations_are_coalesced() {
     let mut cluster = TestCluster::new(3);
     cluster.advance_time(Duration::from_secs(1));
