@@ -23,6 +23,8 @@ pub(crate) struct Restore {
     /// The IDs of the backup's tasks that are missing or not ready in the earlier table, which is
     /// newer than the backup. They have probably ended.
     doubtful: BTreeSet<Arc<str>>,
+    /// Those of them that the backup lists as ready. Another becomes ready only if it does run.
+    doubtful_ready: BTreeSet<Arc<str>>,
 }
 
 impl Restore {
@@ -32,10 +34,13 @@ impl Restore {
         let kept = services.filter(|it| ready_addresses(&earlier, it).next().is_some());
         let tasks = restored.tasks.keys();
         let earlier_state = |key| earlier.tasks.get(key).map(|it| it.state);
-        let doubtful = tasks.filter(|it| earlier_state(*it) != Some(EndpointState::Ready));
+        let doubtful = tasks.filter(|key| earlier_state(*key) != Some(EndpointState::Ready));
+        let doubtful = Vec::from_iter(doubtful.map(|key| &restored.tasks[key]));
+        let doubtful_ready = (doubtful.iter()).filter(|task| task.state == EndpointState::Ready);
         Restore {
+            doubtful_ready: doubtful_ready.map(|task| task.id.clone()).collect(),
             kept: kept.map(|it| (it.clone(), 0)).collect(),
-            doubtful: doubtful.map(|it| it.1.clone()).collect(),
+            doubtful: doubtful.iter().map(|task| task.id.clone()).collect(),
             began: now,
             earlier,
             restored,
@@ -95,7 +100,7 @@ impl Restore {
                 .filter(|it| it.state == EndpointState::Ready)
                 .peekable();
             let has_caught_up = ready.peek().is_some()
-                && !(is_in_doubt && ready.any(|it| self.doubtful.contains(&it.id)));
+                && !(is_in_doubt && ready.any(|task| self.doubtful_ready.contains(&task.id)));
             !has_caught_up && *silent < MAX_SILENT_PROBES
         });
         let mut table = self.restored.clone();

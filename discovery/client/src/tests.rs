@@ -178,6 +178,16 @@ fn a_restore_keeps_neither_dead_nor_overtaken_endpoints() {
 }
 
 #[test]
+fn a_task_that_becomes_ready_after_a_restore_is_served_at_once() {
+    let during_upgrade = [("web", 1, "ready"), ("web", 2, "starting")];
+    let mut guard = serving(&during_upgrade);
+    guard.receive(START, table("a", 2, &[("web", 2, "starting")]));
+    assert_eq!(ports(&guard, "web"), [1]);
+    guard.receive(START, table("a", 2, &[("web", 2, "ready")]));
+    assert_eq!(ports(&guard, "web"), [2]);
+}
+
+#[test]
 fn a_restore_does_not_bring_back_a_task_that_has_stopped_serving() {
     for state in ["draining", "unreachable", "starting"] {
         let mut guard = serving(&[("web", 1, state), ("web", 2, "ready")]);
