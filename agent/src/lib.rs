@@ -353,6 +353,14 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
     // Those that a changed flag has ended must not return with its old value.
     settings.overrides.save(&settings.work_dir)?;
     let machine = machine.with_departure_policy(settings.departure_policy(started_at)?);
+    let machine = match machine.confirmed_resources() {
+        // An earlier release kept no copy.
+        Some(current) => {
+            shell::former_resources::save(&settings.work_dir, &current);
+            machine
+        }
+        None => machine.with_former_resources(shell::former_resources::load(&settings.work_dir)?),
+    };
     for flag in machine.misread_flags() {
         tracing::warn!(
             "--{flag}: an earlier release misread the file, and the agent keeps the value that it \
@@ -646,10 +654,18 @@ impl AgentHandle {
     /// Shuts the agent down after [`exited`](AgentHandle::exited). First waits for killed tasks to
     /// exit and for queued messages to be sent to the masters.
     pub async fn finish(self) {
-        if self.has_left() {
+        let has_stopped = if self.has_left() {
             self.containers.await_killed(DEPARTURE_GRACE_PERIOD).await;
             self.containers.destroy_all(DEPARTURE_GRACE_PERIOD).await;
-        } else if !self.containers.await_killed(TASK_SHUTDOWN_TIMEOUT).await {
+            true
+        } else {
+            self.containers.await_killed(TASK_SHUTDOWN_TIMEOUT).await
+        };
+        if has_stopped {
+            use tepui_protocol::link::{AgentMessage, TasksStopped, agent_message::Kind};
+            let kind = Some(Kind::TasksStopped(TasksStopped {}));
+            self.links.try_broadcast(&AgentMessage { kind });
+        } else {
             tracing::warn!(
                 "timed out waiting for tasks to exit; the agent will kill them at its next start"
             );

@@ -251,6 +251,7 @@ async fn start_with_settings(mut settings: MasterSettings) -> Result<MasterHandl
         tables_cache: Arc::default(),
         series: Arc::default(),
         agent_relay: Arc::default(),
+        volume_copies: Arc::default(),
         agent_directories: Arc::default(),
         agent_monitor: Default::default(),
         endpoints: Default::default(),

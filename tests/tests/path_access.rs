@@ -114,6 +114,22 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
     ("agent/src/shell/gc.rs", "parent directories of sandboxes"),
     ("agent/src/shell/volume_gids.rs", "volume roots, records"),
     ("agent/src/shell/volumes.rs", "volume roots"),
+    (
+        "agent/src/shell/former_resources.rs",
+        "the agent's own record",
+    ),
+    (
+        "agent/src/shell/volume_copy/attributes.rs",
+        "a volume, from a thread whose root it is",
+    ),
+    (
+        "agent/src/shell/volume_copy/receive.rs",
+        "a volume, from a thread whose root it is",
+    ),
+    (
+        "agent/src/shell/volume_copy/send.rs",
+        "a volume, from a thread whose root it is",
+    ),
     ("agent/src/shell/disk_wipes.rs", "volume roots, markers"),
     (
         "agent/src/shell/released_volumes.rs",

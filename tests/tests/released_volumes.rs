@@ -318,10 +318,10 @@ fn only_volumes_of_services_are_kept_and_only_for_the_retention() -> Result<()> 
     fs::write(released.join("k.json"), record.to_string())?;
     fs::create_dir_all(released.join("k/rows"))?;
     cluster.restart_agent(0, AGENT)?;
-    wait_for_event(&cluster, "volume_purged", "old", "its retention ended")?;
     wait_for_row(&cluster, "v", |it| it["state"] == "released")?;
 
     cluster.restart_agent(0, &[AGENT, &["--volume_retention=0secs"]].concat())?;
+    wait_for_event(&cluster, "volume_purged", "old", "its retention ended")?;
     wait_for_event(&cluster, "volume_purged", "v", "its retention ended")?;
     Volume::of_service("w").create(&cluster)?;
     Volume::of_service("w").destroy(&cluster)?;

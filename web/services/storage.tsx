@@ -32,7 +32,9 @@ interface ListedVolume {
   root?: string;
   size_mb: number;
   used_mb?: number;
-  state: 'in_use' | 'idle' | 'released';
+  state: 'in_use' | 'idle' | 'released' | 'away';
+  /** Why its agent takes no tasks. */
+  reason?: string;
   released_at?: number;
   purge_at?: number;
 }
@@ -48,7 +50,7 @@ export function useVolumes(query: { service?: string | undefined; framework?: st
   return { volumes, problem: problem.value };
 }
 
-const MARKS: Record<Volume['state'], Mark> = { in_use: 'running', idle: 'ended', released: 'changing' };
+const MARKS: Record<Volume['state'], Mark> = { in_use: 'running', idle: 'ended', released: 'changing', away: 'failed' };
 
 function Use({ of }: { of: Volume }): JSX.Element {
   if (of.used_mb === undefined) return <span class="muted">not measured</span>;

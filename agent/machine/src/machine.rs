@@ -51,6 +51,8 @@ pub struct Machine {
     pub(crate) random_counter: u64,
     /// Whether a master has said that an operator marked the agent gone.
     pub(crate) is_gone: bool,
+    /// What is stored beside the volumes, for a registration without checkpoints.
+    pub(crate) former_resources: Option<tepui_protocol::link::FormerResources>,
     /// Open links to masters.
     pub(crate) links: BTreeMap<LinkId, crate::registration::MasterLinkState>,
     /// The link on which the agent is registered.
@@ -136,6 +138,7 @@ impl Machine {
             seed,
             random_counter: 0,
             is_gone: false,
+            former_resources: None,
             counters: crate::MessageCounters::default(),
             links: BTreeMap::new(),
             registered_link: None,

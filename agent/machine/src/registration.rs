@@ -235,7 +235,23 @@ impl Machine {
                 .collect(),
             principal: String::new(),
             term: 0,
+            former: (self.former_resources.clone()).filter(|_| agent_state.total.is_none()),
         }
+    }
+
+    /// Sets what an agent without checkpoints tells the masters about its volumes.
+    #[must_use]
+    pub fn with_former_resources(mut self, former: Option<link::FormerResources>) -> Machine {
+        self.former_resources = former;
+        self
+    }
+
+    /// Returns the total resources and their cluster, once a master has confirmed them.
+    pub fn confirmed_resources(&self) -> Option<link::FormerResources> {
+        Some(link::FormerResources {
+            cluster_id: self.state.fence.cluster_id.clone(),
+            total: self.state.total.clone()?,
+        })
     }
 
     /// Returns the total resources with reservations and volumes applied, or the configured

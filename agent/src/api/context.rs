@@ -85,6 +85,7 @@ pub(crate) struct ApiContext {
     pub(crate) nested: Arc<NestedContainers>,
     pub(crate) usage_history: Arc<UsageHistory>,
     pub(crate) volumes: Arc<VolumeManager>,
+    pub(super) sent_passes: super::volume_copies::SentPasses,
     /// Seconds since the epoch.
     pub(crate) start_time: f64,
     /// Host name of the master that the agent is registered with.
@@ -116,6 +117,7 @@ impl ApiContext {
             nested: shared.nested,
             usage_history: shared.usage_history,
             volumes: shared.volumes,
+            sent_passes: Default::default(),
             start_time: system::now(),
             master_hostname: Mutex::new(None),
         }

@@ -17,6 +17,7 @@ mod process_io;
 mod reconfigure;
 mod search;
 mod v0;
+mod volume_copies;
 mod volumes;
 
 use axum::{Router, extract, response::Response};
@@ -120,6 +121,16 @@ fn routes() -> RouteTable<ApiContext> {
             tepui_protocol::volumes::PURGE_ROUTE,
             Public,
             volumes::handle_purge,
+        ),
+        Route::call(
+            tepui_protocol::volumes::SEND_ROUTE,
+            Public,
+            volume_copies::handle_send,
+        ),
+        Route::call(
+            tepui_protocol::volumes::RECEIVE_ROUTE,
+            Public,
+            volume_copies::handle_receive,
         ),
     ]);
     RouteTable::new(ACTORS, routes)

@@ -258,6 +258,17 @@ impl MachineLoop {
                 }
                 let result = self.log.append(&records);
                 self.log_write_state(&result);
+                let is_total = |record: &tepui_protocol::link::Record| {
+                    matches!(
+                        record.kind,
+                        Some(tepui_protocol::link::record::Kind::Totals(_))
+                    )
+                };
+                if records.iter().any(is_total)
+                    && let Some(current) = self.barrier.machine().confirmed_resources()
+                {
+                    super::former_resources::save(self.log.work_dir(), &current);
+                }
                 result.map(|()| self.sinks.counters.observe(&records))
             }
             DiskRequest::ReleaseReserve => {

@@ -21,7 +21,7 @@ use std::{
     os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, chown},
     path::{Path, PathBuf},
     sync::Arc,
-    time::Duration,
+    time::{Duration, Instant},
 };
 use tepui_containerizer::sandbox;
 use tepui_protocol::volumes::{ReleasedVolume, VolumeChange, VolumeEvent, VolumeInfo};
@@ -32,6 +32,9 @@ use tokio::sync::Notify;
 const RELEASED_DIR: &str = ".released";
 /// Maximum number of events that wait for a master. The oldest is dropped first.
 const MAX_EVENTS: usize = 1000;
+
+/// How long after its start the agent purges nothing for its age. The clock may not have been set yet.
+const CLOCK_SETTLING_TIME: Duration = Duration::from_secs(10 * 60);
 
 /// The stored record of a released volume.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -49,9 +52,20 @@ struct Record {
     /// Set while the record cannot be written, as on a full disk.
     #[serde(skip)]
     is_unsaved: bool,
+    /// Its age when this process first saw it, and when that was.
+    #[serde(skip)]
+    first_seen: Option<(Duration, Instant)>,
 }
 
 impl Record {
+    /// Returns whether both the wall clock and the elapsed time say that it is older than `retention`.
+    fn has_expired(&self, retention: Duration) -> bool {
+        let has_elapsed =
+            |(age, seen_at): (Duration, Instant)| age + seen_at.elapsed() >= retention;
+        self.released_at + retention.as_secs_f64() <= system::now()
+            && self.first_seen.is_some_and(has_elapsed)
+    }
+
     /// Returns the directory that holds the data now.
     fn data_dir(&self) -> PathBuf {
         match self.mount {
@@ -98,6 +112,11 @@ impl ReleasedVolumes {
                 Err(error) => log_failure(&file, Err(error)),
             }
         }
+        for record in &mut records {
+            let age = Duration::try_from_secs_f64(system::now() - record.released_at);
+            let limit = retention.saturating_sub(CLOCK_SETTLING_TIME);
+            record.first_seen = Some((age.unwrap_or_default().min(limit), Instant::now()));
+        }
         records.sort_by(|one, other| one.released_at.total_cmp(&other.released_at));
         wipes.resume(|marker| records.iter().any(|it| it.key == marker));
         ReleasedVolumes {
@@ -125,6 +144,7 @@ impl ReleasedVolumes {
             mount: is_mount.then(|| (metadata.uid(), metadata.mode() & 0o7777)),
             used_bytes: None,
             is_unsaved: false,
+            first_seen: Some((Duration::ZERO, Instant::now())),
         };
         let mut records = self.records.lock();
         let saved = self.save(&record);
@@ -200,8 +220,8 @@ impl ReleasedVolumes {
 
     /// Purges the volumes whose retention has ended, and writes the records that are unsaved.
     pub(super) fn expire(&self) {
-        let cutoff = system::now() - self.retention.as_secs_f64();
-        while self.purge_now(|it| it.released_at <= cutoff, VolumeChange::Expired) {}
+        let has_expired = |record: &Record| record.has_expired(self.retention);
+        while self.purge_now(has_expired, VolumeChange::Expired) {}
         for record in self.records.lock().iter_mut().filter(|it| it.is_unsaved) {
             let mark = |()| match record.mount {
                 Some(_) => self.wipes.mark(&record.path, &record.key),
@@ -211,10 +231,29 @@ impl ReleasedVolumes {
         }
     }
 
-    /// Purges the volumes on the file system of `dir`, oldest first, until its pressure ends.
+    /// Purges the volumes on the file system of `dir`, oldest first, until its pressure ends. If all of
+    /// them together would not end it, none is purged.
     pub(super) fn make_room(&self, dir: &Path) {
         let Some(device) = device_of(dir) else { return };
         let is_on_device = |it: &Record| it.shared_device() == Some(device);
+        self.measure();
+        let Some(mut space) = disk_space(dir) else {
+            return;
+        };
+        for record in self
+            .records
+            .lock()
+            .iter()
+            .filter(|record| is_on_device(record))
+        {
+            let freed = record.used_bytes.unwrap_or_default();
+            space.free.bytes = space.free.bytes.saturating_add(freed);
+        }
+        // The volumes' files are not counted, so they may be what has used up the inodes.
+        space.free.inodes = space.total.inodes;
+        if !space.has_room() {
+            return;
+        }
         while disk_space(dir).is_some_and(|it| !it.has_room())
             && self.purge_now(is_on_device, VolumeChange::DiskPressure)
         {}

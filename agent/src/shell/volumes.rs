@@ -7,8 +7,11 @@ use crate::shell::{
     container_spec::volume_path,
     disk_wipes::{DiskWipes, remove_durably},
     released_volumes::{ReleasedVolumes, prepare_release},
+    volume_copy,
 };
+use parking_lot::Mutex;
 use std::{
+    collections::BTreeSet,
     fs, io,
     os::unix::{ffi::OsStrExt as _, fs::PermissionsExt as _},
     path::{Path, PathBuf},
@@ -33,6 +36,10 @@ const TRASH_DIR: &str = ".destroyed";
 /// data was gone.
 const GONE_DIR: &str = ".gone";
 
+/// Directory under `volumes` with an empty file for each volume that is to be a copy of another, until
+/// the copy is complete. Only such a volume takes a copy. No task can use it, and it is not kept.
+const INCOMING_DIR: &str = ".incoming";
+
 /// The mode of a role's directory that only one team may enter.
 const CLOSED_ROLE_MODE: u32 = 0o710;
 
@@ -42,6 +49,8 @@ pub(crate) struct VolumeManager {
     work_dir: PathBuf,
     trash_sequence: AtomicU64,
     wipes: Arc<DiskWipes>,
+    /// The volumes that a pass of a copy is being applied to.
+    receiving: Mutex<BTreeSet<PathBuf>>,
     pub(crate) released: ReleasedVolumes,
 }
 
@@ -57,6 +66,7 @@ impl VolumeManager {
         VolumeManager {
             work_dir: work_dir.to_owned(),
             trash_sequence: AtomicU64::new(0),
+            receiving: Mutex::default(),
             released: ReleasedVolumes::load(work_dir, retention, wipes.clone()),
             wipes,
         }
@@ -67,12 +77,22 @@ impl VolumeManager {
     /// # Errors
     /// Fails if that takes too long, or if the volume's own data could not be restored.
     pub(crate) fn wait_until_usable(&self, path: &Path) -> Result<(), String> {
+        self.check_data(path)?;
+        self.wipes.wait(path)
+    }
+
+    /// Fails if what is at `path` is not the volume's own, complete data.
+    pub(crate) fn check_data(&self, path: &Path) -> Result<(), String> {
         if self.gone_marker(path).exists() {
             return Err(format!(
                 "the volume {} cannot be restored, because its data is gone; to start with an \
-                 empty volume, kill the instance with ?wipe=true in the Marathon API",
+                 empty volume, run `tepui volume wipe SERVICE`",
                 path.display()
             ));
+        }
+        if self.is_incoming(path) {
+            let path = path.display();
+            return Err(format!("the volume {path} is an incomplete copy"));
         }
         if self.released.occupies(path) {
             return Err(format!(
@@ -80,12 +100,48 @@ impl VolumeManager {
                 path.display()
             ));
         }
-        self.wipes.wait(path)
+        Ok(())
     }
 
     fn gone_marker(&self, path: &Path) -> PathBuf {
         let dir = self.work_dir.join("volumes").join(GONE_DIR);
         dir.join(marker_name(path))
+    }
+
+    fn incoming_marker(&self, path: &Path) -> PathBuf {
+        let dir = self.work_dir.join("volumes").join(INCOMING_DIR);
+        dir.join(marker_name(path))
+    }
+
+    /// Returns whether the volume at `path` waits for a copy.
+    pub(crate) fn is_incoming(&self, path: &Path) -> bool {
+        self.incoming_marker(path).exists()
+    }
+
+    /// Applies one pass of a copy to the volume at `path`. After the last, tasks can use it. Blocks.
+    pub(crate) fn receive(
+        &self,
+        path: &Path,
+        pass: impl io::Read + Send,
+        is_last: bool,
+    ) -> io::Result<()> {
+        if !self.receiving.lock().insert(path.to_owned()) {
+            return Err(io::Error::other("the volume is receiving another copy"));
+        }
+        let receive = || {
+            if !self.is_incoming(path) {
+                return Err(io::Error::other("the volume does not wait for a copy"));
+            }
+            self.wipes.wait(path).map_err(io::Error::other)?;
+            volume_copy::receive(path, pass)?;
+            if is_last {
+                remove_durably(&self.incoming_marker(path))?;
+            }
+            Ok(())
+        };
+        let result = receive();
+        self.receiving.lock().remove(path);
+        result
     }
 
     /// Executes a volume command. Failures are only logged: tasks that use a volume that could not
@@ -139,14 +195,24 @@ impl VolumeManager {
             return remove_durably(&gone);
         }
         if wants_data && !self.has_own_data(path, is_mount) {
-            gone.parent().map_or(Ok(()), fs::create_dir_all)?;
-            fs::File::create(&gone)?.sync_all()?;
+            create_marker(&gone)?;
             let reason = "it was to be restored, but its data is gone";
             return Err(io::Error::other(reason));
+        }
+        if reservation_label(&wire, "incoming") == Some("true") && !self.has_files(path) {
+            create_marker(&self.incoming_marker(path))?;
         }
         self.released.vacate(path)?;
         create_shared_dir(path)?;
         remove_durably(&gone)
+    }
+
+    /// Returns whether `path` holds more than a new disk does, other than the data of a former volume.
+    fn has_files(&self, path: &Path) -> bool {
+        let mut entries = fs::read_dir(path).into_iter().flatten().flatten();
+        !self.released.occupies(path)
+            && !self.wipes.is_wiping(path)
+            && entries.any(|entry| entry.file_name() != "lost+found")
     }
 
     /// Returns whether there is a volume at `path` already, as there is when a CREATE is repeated.
@@ -170,11 +236,20 @@ impl VolumeManager {
                 return Ok(());
             }
         }
+        self.set_aside(volume, path)?;
+        // Only now, or a crash would leave an incomplete copy to be kept.
+        remove_durably(&self.incoming_marker(path))
+    }
+
+    /// Releases the data of a destroyed volume, or starts to delete it.
+    fn set_aside(&self, volume: &Resource, path: &Path) -> io::Result<()> {
+        let is_mount = volume.is_disk(DiskKind::Mount);
         // No task has run on a disk that is occupied or being wiped.
         if !path.exists() || self.released.occupies(path) || self.wipes.is_wiping(path) {
             return Ok(());
         }
         if let Some(info) = VolumeInfo::from_wire(&volume.to_wire()).filter(is_of_service)
+            && !self.is_incoming(path)
             && self.released.keep(info, path, is_mount)?
         {
             return Ok(());
@@ -241,6 +316,11 @@ pub(super) fn close_role_dir(volume: &Path, gid: u32) -> io::Result<()> {
 fn is_of_service(volume: &VolumeInfo) -> bool {
     let instance = volume.instance.as_deref();
     volume.framework_id.is_some() && instance.and_then(parse_instance_id).is_some()
+}
+
+fn create_marker(file: &Path) -> io::Result<()> {
+    file.parent().map_or(Ok(()), fs::create_dir_all)?;
+    tepui_safe_fs::replace_file(file, &[])
 }
 
 fn marker_name(path: &Path) -> String {

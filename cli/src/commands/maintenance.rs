@@ -6,6 +6,7 @@
 
 use crate::{
     Context,
+    commands::volume::{self, notice::Stranding},
     confirm::{self, Impact},
     exit_code::FailureKind,
     ids,
@@ -134,6 +135,11 @@ pub(crate) async fn run(context: &Context, options: MaintenanceOptions) -> Resul
         }
         MaintenanceCommand::Down(machines) => {
             let machines = machines.resolve(&api, &hosts).await?;
+            let names: Vec<&str> = machines
+                .iter()
+                .map(|machine| text(machine, "hostname"))
+                .collect();
+            volume::notice::print_stranded(context, &names, Stranding::UntilReturn).await;
             let question = format!("Shut down the agents on {}?", hosts.display(&machines));
             confirm::prompt(context, Impact::Irreversible, &question)?;
             let request = json!({ "machines": machines });
@@ -224,7 +230,11 @@ impl JoinedHosts {
         let machines = windows
             .iter()
             .flat_map(|window| super::rows(window, "machine_ids"));
-        let named = machines.filter(|machine| self.name_of(machine) == Some(name));
+        let named = machines.filter(|machine| {
+            self.name_of(machine) == Some(name)
+                || machine["hostname"] == name
+                || machine["ip"] == name
+        });
         Ok(named.cloned().collect())
     }
 }

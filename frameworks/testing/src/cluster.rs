@@ -56,6 +56,8 @@ pub struct FakeTask {
 pub struct FakeCluster {
     /// The agents by ID.
     pub agents: BTreeMap<String, FakeAgent>,
+    /// The master's clock, if replies about unknown tasks carry it.
+    pub time: Option<tepui_framework_machine::Timestamp>,
     /// The tasks by ID.
     pub tasks: BTreeMap<String, FakeTask>,
     /// Outstanding offers by ID: agent, role and resources.
@@ -370,7 +372,11 @@ impl FakeCluster {
     /// Queues a status update with the task's current state, or TASK_GONE if the task is unknown.
     pub fn report_task(&mut self, id: &str, reason: Option<Reason>) {
         let Some(task) = self.tasks.get(id) else {
-            return self.queue_status_update(id, None, TaskState::TaskGone, reason);
+            self.queue_status_update(id, None, TaskState::TaskGone, reason);
+            if let Some(status) = self.pending_updates.last_mut() {
+                status.timestamp = self.time.map(|time| time.0 as f64 / 1e3);
+            }
+            return;
         };
         let agent = task.info.agent_id.value.clone();
         let state = if self.agents[&agent].is_reachable {

@@ -113,6 +113,24 @@ impl Host {
         host
     }
 
+    /// Returns the commands of `ip` that put links back on their bridges, if both exist. Each link is
+    /// given after its bridge.
+    pub fn attach_commands(&self, ports: &[(&str, &str)]) -> String {
+        let is_loose = |(bridge, port): &&(&str, &str)| {
+            self.links.contains_key(*bridge)
+                && self
+                    .links
+                    .get(*port)
+                    .is_some_and(|link| link.master.is_empty())
+        };
+        let commands = ports.iter().filter(is_loose).map(|(bridge, port)| {
+            format!(
+                "link set dev {port} master {bridge} up\nlink set dev {port} type bridge_slave hairpin on\n"
+            )
+        });
+        commands.collect()
+    }
+
     /// Returns whether a task is on a virtual network.
     pub fn has_network_tasks(&self) -> bool {
         let mut links = self.links.values();

@@ -5,11 +5,17 @@ use serde::{Deserialize, Serialize};
 use tepui_proto::mesos::v1::Resource;
 
 pub use crate::generated::tepui::volume::v1::{
-    MeasuredVolume, ReleasedVolume, VolumeEvent as VolumeEventMessage, VolumeInfo, VolumeReport,
+    CopyEntry, CopyPiece, CopyRecord, ExtendedAttribute, MeasuredVolume, ReleasedVolume,
+    VolumeEvent as VolumeEventMessage, VolumeInfo, VolumeReport, copy_entry, copy_record,
 };
 
 /// The agent's route that purges the released volume named by the query parameter `key`.
 pub const PURGE_ROUTE: &str = "tepui/v1/volumes/purge";
+/// The agent's route that responds with one pass of a volume's copy. The query has `role`, `id`, the
+/// ID `to` of the new volume, the number `pass`, counted from 1, and `last`.
+pub const SEND_ROUTE: &str = "tepui/v1/volumes/send";
+/// The agent's route that takes such a pass. The query has `role`, `id` and `last`.
+pub const RECEIVE_ROUTE: &str = "tepui/v1/volumes/receive";
 
 impl VolumeInfo {
     /// Describes a resource, if it is a persistent volume.

@@ -60,6 +60,10 @@ pub struct AgentRecord {
     pub resource_version_uuid: String,
     /// The principal that registered the agent, if agent authentication is enabled.
     pub principal: String,
+    /// Set on a gone agent that no operator has given up.
+    pub absence: Option<log::Absence>,
+    /// Whether the cluster was restored or recovered, and the agent has not registered since.
+    pub is_awaited: bool,
     total: Arc<[u8]>,
 }
 
@@ -82,6 +86,8 @@ impl From<&log::Agent> for AgentRecord {
             last_command: agent.last_command,
             resource_version_uuid: agent.resource_version_uuid.clone(),
             principal: agent.principal.clone(),
+            absence: agent.absence,
+            is_awaited: agent.is_awaited,
             capabilities: agent.capabilities[..].into(),
             total: encode_total(&agent.total),
         }
@@ -103,6 +109,31 @@ impl AgentRecord {
     /// Returns the agent's state, or the default state if this release does not know the value.
     pub fn state(&self) -> log::AgentState {
         log::AgentState::try_from(self.state).unwrap_or_default()
+    }
+
+    /// Returns whether an operator has declared that the agent and its volumes will not return.
+    pub fn is_given_up(&self) -> bool {
+        self.state() == log::AgentState::Gone && self.absence.is_none()
+    }
+
+    /// Says why the agent takes no tasks, as in "node3, which is drained".
+    pub fn unavailability(&self) -> Option<&'static str> {
+        use log::absence::Reason;
+        Some(
+            match (self.state(), self.absence.map(|absence| absence.reason())) {
+                (_, Some(Reason::Maintenance)) => "was shut down for maintenance",
+                (_, Some(Reason::Replaced)) => "was replaced by an agent without its disk",
+                (_, Some(Reason::HostRemoved)) => "was removed from the cluster",
+                (_, Some(Reason::Left | Reason::Unknown)) => "has left the cluster",
+                (log::AgentState::Gone, _) => "was marked gone",
+                (log::AgentState::Unreachable, _) => "is unreachable",
+                _ if self.disconnected_at_ns.is_some() => "is disconnected",
+                _ if self.is_draining() => "is draining",
+                _ if self.drain.is_some() => "is drained",
+                _ if self.deactivated => "is deactivated",
+                _ => return None,
+            },
+        )
     }
 
     /// Returns the deadline of the graceful drain in progress, in seconds since the Unix epoch.
@@ -181,6 +212,10 @@ impl AnyRecord for AgentRecord {
         buffer.put_nonzero(17, self.last_command);
         buffer.put_bytes(18, self.resource_version_uuid.as_bytes());
         buffer.put_bytes(19, self.principal.as_bytes());
+        if let Some(absence) = &self.absence {
+            encoding::message::encode(20, absence, &mut buffer);
+        }
+        buffer.put_nonzero(21, self.is_awaited.into());
         buffer
     }
 }

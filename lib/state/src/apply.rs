@@ -315,6 +315,15 @@ impl ClusterState {
     // ------------------------------------------------------------ the cluster
 
     fn apply_form_cluster(&mut self, op: &log::FormCluster) {
+        // Only a restored or recovered cluster has agents already.
+        if self.can_write("tepui.log.v1.Agent", "is_awaited") {
+            let known: Vec<AgentId> = self.agents().map(|(id, _)| id.clone()).collect();
+            for id in known {
+                self.edit_agent(id.as_str(), |record| {
+                    record.is_awaited = record.state() != log::AgentState::Gone;
+                });
+            }
+        }
         self.edit_cluster(|record| {
             record.cluster_id.clone_from(&op.cluster_id);
             record.incarnation = op.incarnation;
@@ -361,6 +370,7 @@ impl ClusterState {
             record.set_state(log::AgentState::Admitted);
             record.disconnected_at_ns = None;
             record.wall_unreachable = None;
+            record.is_awaited = false;
             record.wall_reregistered = Some(op.wall_time);
         });
     }
@@ -370,7 +380,12 @@ impl ClusterState {
         self.edit_agent(&op.agent_id, |record| {
             record.set_state(log::AgentState::Gone);
             record.wall_gone = Some(op.wall_time);
+            record.absence = op.absence;
+            record.is_awaited = false;
         });
+        if op.absence.is_some() {
+            return self.clear_removed_agent(&id, op.wall_time);
+        }
         self.clear_agent_dependents(&id, &|id| {
             let message = format!("Agent {id} has been marked gone");
             let reason = Reason::AgentRemovedByOperator;
@@ -381,10 +396,14 @@ impl ClusterState {
     fn apply_remove_agent(&mut self, op: &log::RemoveAgent) {
         let id = to_agent_id(&op.agent_id);
         self.delete_agent(&id);
-        self.clear_agent_dependents(&id, &|id| {
+        self.clear_removed_agent(&id, op.wall_time);
+    }
+
+    fn clear_removed_agent(&mut self, id: &AgentId, wall_time: f64) {
+        self.clear_agent_dependents(id, &|id| {
             let message = format!("Agent {id} removed");
             let reason = Reason::AgentRemoved;
-            master_status(TaskState::TaskLost, reason, op.wall_time, message)
+            master_status(TaskState::TaskLost, reason, wall_time, message)
         });
     }
 

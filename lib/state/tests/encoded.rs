@@ -81,6 +81,8 @@ prop_compose! {
         (capabilities, total) in (vec(string(), 0..3), vec(string(), 0..3)),
     ) -> log::Agent {
         log::Agent {
+            absence: Some(log::Absence { reason: 3, may_run_tasks: true }),
+            is_awaited: true,
             agent_id, state, info_payload, address, version, capabilities, boot_id, wall_registered, wall_reregistered,
             disconnected_at_ns, wall_unreachable, wall_gone, deactivated, last_command, resource_version_uuid, principal,
             total: total.into_iter().map(|name| wire::Resource { name, ..Default::default() }).collect(),

@@ -245,6 +245,7 @@ fn agent_unreachable_gone_and_removed() {
     for (kind, is_retained, final_state) in [
         (
             Kind::MarkGone(log::MarkGone {
+                absence: None,
                 agent_id: agent_id(),
                 wall_time,
             }),

@@ -90,6 +90,7 @@ fn operation((kind, a, b, c): (u8, u8, u8, u8)) -> log::Operation {
             wall_time,
         }),
         7 if c % 3 == 0 => Kind::MarkGone(log::MarkGone {
+            absence: None,
             agent_id,
             wall_time,
         }),

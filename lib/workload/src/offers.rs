@@ -32,4 +32,8 @@ pub struct OfferHints {
     pub at_limit: Vec<String>,
     /// Whether the agent's GPUs were detected, not declared.
     pub has_detected_gpus: bool,
+    /// Whether the cluster was restored, and an agent that has not registered since may run tasks of
+    /// which there is no record.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_agents: bool,
 }

@@ -60,4 +60,5 @@ pub use agents::removal_limits::AgentRemovalStatus;
 pub use agents::silence::AgentHealthSummary;
 pub use config::MachineConfig;
 pub use machine::Machine;
+pub use networks::table_problem as network_table_problem;
 pub use offers::claim_reports::{ClaimKind, ClaimReport};

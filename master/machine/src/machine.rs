@@ -20,6 +20,7 @@ use tepui_protocol::{link, log};
 use tepui_state::{ClusterState, TaskRecord, is_being_removed};
 
 use crate::accounting::Accounting;
+use crate::agents::absence::Absences;
 use crate::agents::agent_gc;
 use crate::agents::agent_table::{AgentAddr, AgentFeatures, AgentTable, AgentTableEntry};
 use crate::agents::conditions::ConditionTable;
@@ -78,6 +79,7 @@ pub struct Machine {
     pub(crate) drain_deadlines: Timers<AgentId>,
     /// When each agent with a lifetime starts its final drain.
     pub(crate) lifetime_drains: Timers<AgentId>,
+    pub(crate) absences: Absences,
     pub(crate) leases: LeaseTimers,
     pub(crate) update_buffer: UpdateBuffer,
     pub(crate) watches: Watches,
@@ -189,6 +191,7 @@ impl Machine {
             inverse_offers: InverseOfferTable::default(),
             drain_deadlines: Timers::new(),
             lifetime_drains: Timers::new(),
+            absences: Absences::default(),
             leases: LeaseTimers::new(),
             update_buffer: UpdateBuffer::default(),
             watches: Watches::default(),
@@ -211,6 +214,7 @@ impl Machine {
         machine.recover_agents();
         machine.recover_silences();
         machine.recover_deactivated_agents();
+        machine.absences = Absences::load(&machine.state);
         machine.recover_drain_deadlines();
         machine.recover_leases();
         machine.recover_victims();

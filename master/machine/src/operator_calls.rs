@@ -213,9 +213,9 @@ impl Machine {
 
     /// Marks an agent as permanently gone. Also succeeds if it is unreachable or already gone.
     fn mark_agent_gone(&mut self, agent_id: &AgentId) -> Result<(), OperatorRejection> {
-        match self.state.agent(agent_id).map(|record| record.state()) {
+        match self.state.agent(agent_id) {
             None => Err(unknown_agent(agent_id)),
-            Some(log::AgentState::Gone) => Ok(()),
+            Some(record) if record.is_given_up() => Ok(()),
             Some(_) => {
                 self.remove_agent(agent_id, AgentRemovalReason::Gone);
                 Ok(())

@@ -38,6 +38,9 @@ pub struct VolumeRow {
     #[serde(skip_serializing_if = "Option::is_none")]
     used_mb: Option<f64>,
     state: &'static str,
+    /// Why its agent takes no tasks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     released_at: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -104,7 +107,7 @@ pub fn list(
     let hosts = view.unfiltered().hosts();
     // Every client may view every agent.
     let agents = view.unfiltered().state().agents();
-    for (id, agent) in agents.filter(|it| it.1.state() != log::AgentState::Gone) {
+    for (id, agent) in agents.filter(|(_, record)| !record.is_given_up()) {
         let report = reports.get(id).and_then(|it| it.volumes.as_deref());
         let mut volumes = AgentVolumes::new(agent, report);
         volumes.existing.retain(is_selected);
@@ -118,13 +121,21 @@ pub fn list(
         for volume in volumes.existing {
             let mut measured = report.iter().flat_map(|it| &it.measured);
             let measured = measured.find(|it| it.id == volume.id && it.role == volume.role);
-            let state = if in_use.contains(&(volume.role.clone(), volume.id.clone())) {
+            let state = if agent.state() != log::AgentState::Admitted {
+                "away"
+            } else if in_use.contains(&(volume.role.clone(), volume.id.clone())) {
                 "in_use"
             } else {
                 "idle"
             };
             let used_bytes = measured.map(|it| it.used_bytes);
-            rows.push(VolumeRow::new(volume, id, host, used_bytes, state));
+            let name = host.1.unwrap_or(host.0);
+            rows.push(VolumeRow {
+                reason: agent
+                    .unavailability()
+                    .map(|reason| format!("{name} {reason}")),
+                ..VolumeRow::new(volume, id, host, used_bytes, state)
+            });
         }
         rows.extend(volumes.released.into_iter().map(|it| VolumeRow {
             released_at: Some(it.released_at),
@@ -172,6 +183,7 @@ impl VolumeRow {
             size_mb: volume.size_mb,
             used_mb: used_bytes.map(crate::agent_reports::megabytes),
             state,
+            reason: None,
             released_at: None,
             purge_at: None,
         }

@@ -108,6 +108,7 @@ pub(crate) struct AppContext {
     pub(crate) series: Arc<ClusterTimeSeries>,
     /// Relays proxied reads over the agent links.
     pub(crate) agent_relay: Arc<AgentRelay>,
+    pub(crate) volume_copies: Arc<super::volume_copies::VolumeCopies>,
     /// The agents' copies of the teams, users and tokens.
     pub(crate) agent_directories: Arc<super::agent_directories::AgentDirectories>,
     /// Finds silent agents and dead hosts.

@@ -63,7 +63,14 @@ impl HostReports {
 /// Returns a host's last report to this leader in its term, and its age in seconds.
 pub(super) fn last(app: &AppContext, id: &str) -> Option<(Report, f64)> {
     let (report, at) = app.host_reports.reports.lock().get(id)?.clone();
-    (at >= app.shared.status().elected_time).then(|| (report, system::now() - at))
+    let now = system::now();
+    is_of_term(at, app.shared.status().elected_time, now).then_some((report, now - at))
+}
+
+/// Returns whether a report arrived after the election. The clock may have been set back in between,
+/// or since the report.
+fn is_of_term(arrived: f64, elected: f64, now: f64) -> bool {
+    arrived <= now && (arrived >= elected || elected > now)
 }
 
 /// Lists the first few of some names.
@@ -100,7 +107,7 @@ impl HostState {
     }
 
     fn of(hosts: &Hosts, last: Option<&(Report, f64)>, elected: f64, now: f64) -> HostState {
-        let last = last.filter(|it| it.1 >= elected);
+        let last = last.filter(|(_, arrived)| is_of_term(*arrived, elected, now));
         let silence = now - last.map_or(elected, |it| it.1);
         if silence > (SILENT_POLLS * poll_seconds(hosts)) as f64 {
             return HostState::Silent;

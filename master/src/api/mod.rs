@@ -52,6 +52,7 @@ mod traffic;
 pub(crate) mod usage;
 mod v0;
 pub(crate) mod v0_counters;
+mod volume_copies;
 mod volumes;
 mod web_ui;
 
@@ -457,6 +458,14 @@ fn routes() -> RouteTable<AppContext> {
                 PerObject(&[ViewFrameworks, ViewRoles, DestroyVolumes]),
             ),
             volumes::handle,
+        ),
+        Route::call(
+            "tepui/v1/volumes/copy",
+            Restricted(
+                ReadWrite,
+                PerObject(&[ViewFrameworks, ViewRoles, DestroyVolumes]),
+            ),
+            volume_copies::handle,
         ),
         Route::call(
             "unreserve",

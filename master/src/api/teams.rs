@@ -86,10 +86,11 @@ fn render(directory: &Directory, reader: &str, grants: &Grants) -> Value {
         let has_password = directory.secret_hash(name).is_some();
         Some(json!({"name": name, "grants": held, "password": has_password}))
     });
-    let tokens = directory.tokens.iter().filter(|(name, _)| {
+    let tokens = directory.tokens.iter().filter(|(name, token)| {
         let owner = name.rsplit_once('/').map_or("", |it| it.0);
         let is_managed = directory.teams.contains_key(owner) && manages(owner);
-        is_operator || is_managed || owner == reader || *name == reader
+        let is_visible = is_operator || is_managed || owner == reader || *name == reader;
+        is_visible && token.expires > system::now() as u64
     });
     let tokens = tokens.map(|(name, it)| {
         let grants = directory.grants(Some(name));

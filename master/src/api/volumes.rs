@@ -11,7 +11,7 @@ use std::{sync::Arc, time::Duration};
 use tepui_master_machine::model::AgentId;
 use tepui_master_query::volumes::{self, AgentVolumes};
 use tepui_protocol::link::Fetch;
-use tepui_protocol::volumes::PURGE_ROUTE;
+use tepui_protocol::volumes::{PURGE_ROUTE, VolumeInfo};
 use tepui_service::{
     auth::{Realm, acls::Action, teams::unix_user},
     http::{
@@ -56,7 +56,7 @@ pub(crate) async fn handle(
     Ok(run_blocking(render).await)
 }
 
-fn param(parts: &Parts, name: &str) -> Option<String> {
+pub(super) fn param(parts: &Parts, name: &str) -> Option<String> {
     query_param(parts.uri.query(), name).filter(|it| !it.is_empty())
 }
 
@@ -110,12 +110,7 @@ async fn purge(
         });
     }
     for released in &found.released {
-        let owner = match app.rules().teams() {
-            Some(it) => it.team_of_role(&released.volume.role).map(unix_user),
-            None => released.volume.principal.clone(),
-        };
-        authorize(app, client, Action::DestroyVolumes, owner.as_deref())
-            .map_err(|it| ApiError::new(StatusCode::FORBIDDEN, it.to_string()))?;
+        authorize_destroy(app, client, &released.volume)?;
     }
     for released in &found.released {
         let request = request_purge(app, client, agent, &released.key);
@@ -124,6 +119,19 @@ async fn purge(
         result.map_err(|_| ApiError::new(StatusCode::GATEWAY_TIMEOUT, timed_out))??;
     }
     Ok(())
+}
+
+pub(super) fn authorize_destroy(
+    app: &AppContext,
+    client: &ClientIdentity,
+    volume: &VolumeInfo,
+) -> Result<(), ApiError> {
+    let owner = match app.rules().teams() {
+        Some(teams) => teams.team_of_role(&volume.role).map(unix_user),
+        None => volume.principal.clone(),
+    };
+    authorize(app, client, Action::DestroyVolumes, owner.as_deref())
+        .map_err(|refusal| ApiError::new(StatusCode::FORBIDDEN, refusal.to_string()))
 }
 
 async fn request_purge(

@@ -258,6 +258,32 @@ impl Site {
         self.cluster.dir().join("agent-0")
     }
 
+    pub fn cluster(&mut self) -> &mut Cluster {
+        &mut self.cluster
+    }
+
+    /// Adds an agent, and returns its ID once it is active.
+    pub fn add_agent(&mut self) -> Result<String> {
+        let resources = resources_with_free_ports("cpus:8;mem:2048;disk:1000")?;
+        let mut flags = Vec::from_iter(self.agent_flags.iter().map(String::as_str));
+        flags[1] = &resources;
+        let index = self.cluster.start_agent(&flags)?;
+        wait_for("the new agent", DEFAULT_TIMEOUT, || {
+            let all = self.ops.get("/slaves")?.json()?;
+            let agent = &all["slaves"][index];
+            Ok(agent["id"]
+                .as_str()
+                .filter(|_| agent["active"] == true)
+                .map(str::to_owned))
+        })
+    }
+
+    /// Starts the agent again in its work directory, and does not wait for it to register.
+    pub fn respawn_agent(&mut self) -> Result<()> {
+        let flags = Vec::from_iter(self.agent_flags.iter().map(String::as_str));
+        self.cluster.respawn_agent(0, &flags)
+    }
+
     /// Kills the master, and restarts the agent in its work directory.
     pub fn restart_agent_alone(&mut self) -> Result<()> {
         self.cluster.master.kill()?;

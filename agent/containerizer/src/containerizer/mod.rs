@@ -217,6 +217,7 @@ impl Containerizer {
         }
         let networks = Networks::open(&config.network, docker.as_ref().map(PauseContainers::new))
             .map_err(ContainerizerError::file("read", &config.network.state_dir))?;
+        tokio::spawn(Networks::keep_repaired(Arc::downgrade(&networks)));
         let parents = process.iter().flat_map(ProcessLauncher::protected_parents);
         let slice = shared_parent.and_then(|it| it.slice().cloned());
         let memory_protection = MemoryProtection::start(slice, parents.collect());

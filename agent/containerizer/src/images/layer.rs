@@ -17,7 +17,7 @@ use rustix::{
 use std::{
     ffi::OsStr,
     fs::{self, File, Permissions},
-    io::{self, BufRead, BufReader, Read},
+    io::{self, BufReader, Read},
     os::unix::{
         ffi::OsStrExt,
         fs::{PermissionsExt, chroot, lchown, symlink},
@@ -30,6 +30,11 @@ use tar::EntryType;
 pub(super) const MAX_DIRECTORY_BYTES: usize = 128 << 20;
 /// Marks a directory that hides its copies in the lower layers.
 pub(super) const OPAQUE: &str = "trusted.overlay.opaque";
+
+/// Disk pressure starts below this much free space, or below a tenth of a smaller disk.
+const PRESSURE_BYTES: u64 = 1 << 30;
+/// The free space is checked after each this many unpacked bytes.
+const RESERVE_CHECK_BYTES: u64 = 1 << 20;
 
 /// The most that a layer may unpack to.
 #[derive(Clone, Copy)]
@@ -52,7 +57,11 @@ pub(crate) fn unpack(
         chroot(dir)?;
         std::env::set_current_dir("/")?;
         rustix::process::umask(Mode::from_raw_mode(0o022));
-        unpack_into_root(decompress(input)?, limits)
+        let guarded = ReserveGuard {
+            inner: decompress(input)?,
+            unchecked_bytes: RESERVE_CHECK_BYTES,
+        };
+        unpack_into_root(BufReader::with_capacity(BUFFER_BYTES, guarded), limits)
     };
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().spawn_scoped(scope, confined)?;
@@ -61,7 +70,7 @@ pub(crate) fn unpack(
 }
 
 /// Goes by the content, because the archives of `docker save` have no media types.
-fn decompress<'a>(mut input: impl Read + 'a) -> io::Result<impl BufRead + 'a> {
+fn decompress<'a>(mut input: impl Read + 'a) -> io::Result<impl Read + 'a> {
     let mut magic = Vec::new();
     input.by_ref().take(4).read_to_end(&mut magic)?;
     let input = io::Cursor::new(magic.clone()).chain(input);
@@ -72,7 +81,30 @@ fn decompress<'a>(mut input: impl Read + 'a) -> io::Result<impl BufRead + 'a> {
         }
         _ => Box::new(input),
     };
-    Ok(BufReader::with_capacity(BUFFER_BYTES, decoder))
+    Ok(decoder)
+}
+
+/// Fails before the file system of the thread's root is so full that the agent has disk pressure.
+struct ReserveGuard<R> {
+    inner: R,
+    unchecked_bytes: u64,
+}
+
+impl<R: Read> Read for ReserveGuard<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.unchecked_bytes >= RESERVE_CHECK_BYTES {
+            self.unchecked_bytes = 0;
+            let disk = rustix::fs::statvfs("/")?;
+            let [total, free] = [disk.f_blocks, disk.f_bavail].map(|blocks| blocks * disk.f_frsize);
+            let reserve = (total / 10).min(PRESSURE_BYTES) + 4 * RESERVE_CHECK_BYTES;
+            if total > 0 && free < reserve {
+                return Err(Errno::NOSPC.into());
+            }
+        }
+        let length = self.inner.read(buffer)?;
+        self.unchecked_bytes += length as u64;
+        Ok(length)
+    }
 }
 
 /// Hashes what it reads.

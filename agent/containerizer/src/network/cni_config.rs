@@ -107,6 +107,17 @@ pub(super) fn describe_skipped(dir: &Path, name: &str) -> Option<String> {
     ))
 }
 
+impl Attachment {
+    /// Returns the plugin that maps its ports, if it has any.
+    pub fn port_mapper(&self) -> Option<&Object> {
+        let maps_ports = |plugin: &&Object| {
+            let config = plugin.get("runtimeConfig");
+            config.is_some_and(|config| config.get("portMappings").is_some())
+        };
+        self.plugins.iter().find(maps_ports)
+    }
+}
+
 impl CniNetwork {
     /// Returns a network whose configuration is generated.
     pub fn generated(config: Value) -> CniNetwork {

@@ -14,6 +14,7 @@ mod plan;
 mod plugins;
 mod record;
 mod release;
+mod repair;
 
 pub(crate) use etc_files::ETC_FILES;
 pub use overlay::VirtualNetworks;

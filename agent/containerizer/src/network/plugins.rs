@@ -98,6 +98,15 @@ impl PluginRunner<'_> {
         outcome
     }
 
+    /// Runs only the plugin that maps the ports of a complete attachment.
+    pub async fn run_port_mapper(&self, verb: &str, attachment: &Attachment) -> Result<(), String> {
+        if let Some(plugin) = attachment.port_mapper() {
+            self.run(verb, attachment, plugin, attachment.result.as_ref())
+                .await?;
+        }
+        Ok(())
+    }
+
     /// Runs one plugin and returns its output.
     async fn run(
         &self,

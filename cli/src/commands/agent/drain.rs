@@ -7,6 +7,10 @@ use super::{
 };
 use crate::{
     Context,
+    commands::volume::{
+        notice::{Stranding, print_stranded},
+        relocate::VolumesToMove,
+    },
     confirm::{self, Impact},
     exit_code::FailureKind,
     ids,
@@ -45,6 +49,9 @@ pub(super) struct DrainOptions {
     /// With --migrate, stop the tasks that remain after this time (default: 10m)
     #[arg(long, value_name = "TIME", value_parser = time_format::parse_duration, requires = "migrate")]
     deadline: Option<Duration>,
+    /// With --migrate, first move the instances that have volumes, with their data
+    #[arg(long, requires = "migrate")]
+    volumes: bool,
     /// Address of the service scheduler, which --migrate asks for placement constraints (default:
     /// reached through the masters)
     #[arg(long, env = "TEPUI_SERVICES", value_name = "HOST:PORT")]
@@ -54,9 +61,20 @@ pub(super) struct DrainOptions {
 /// Runs `tepui agent drain`.
 pub(super) async fn run(context: &Context, api: &Api, options: DrainOptions) -> Result<()> {
     let agent = ids::resolve(api, &AGENTS, &options.agent.agent).await?;
-    let notice = predict(context, api, text(&agent, "id"), &options).await;
+    let (id, scheduler) = (text(&agent, "id"), options.services.as_deref());
+    let moving = if options.volumes {
+        Some(VolumesToMove::on_agent(context, scheduler, id).await?)
+    } else {
+        None
+    };
+    let notice = predict(context, api, id, &options, moving.as_ref()).await;
     for line in &notice.lines {
         eprintln!("tepui: {}", output::sanitize(line));
+    }
+    if let Some(moving) = &moving {
+        moving.announce();
+    } else if options.gone {
+        print_stranded(context, &[id], Stranding::GivenUp).await;
     }
     let impact = if options.gone || notice.has_outage {
         Impact::Irreversible
@@ -64,6 +82,13 @@ pub(super) async fn run(context: &Context, api: &Api, options: DrainOptions) -> 
         Impact::Normal
     };
     confirm::prompt(context, impact, &confirmation_question("Drain", &agent))?;
+    // Before the drain, so that an instance whose move fails can start here again.
+    if let Some(moving) = &moving {
+        moving.run(None, false).await?;
+        if options.gone {
+            print_stranded(context, &[id], Stranding::GivenUp).await;
+        }
+    }
     if options.migrate {
         start_graceful(api, &agent, &options).await?;
     } else {
@@ -77,26 +102,48 @@ pub(super) async fn run(context: &Context, api: &Api, options: DrainOptions) -> 
     print_state(context, &agent, &state)
 }
 
-/// Marks an agent gone, after moving its tasks if it is connected.
-pub(crate) async fn retire(api: &Api, agent: &Value, deadline: Option<Duration>) -> Result<()> {
-    let is_lost = matches!(text(agent, "state"), "unreachable" | "disconnected");
+/// Moves an agent's tasks if it is connected, and marks it gone. One that `has_volumes` is not marked,
+/// which would give them up; the masters remove it together with its host.
+pub(crate) async fn retire(
+    api: &Api,
+    agent: &Value,
+    deadline: Option<Duration>,
+    has_volumes: bool,
+) -> Result<()> {
+    let is_lost = matches!(
+        text(agent, "state"),
+        "unreachable" | "disconnected" | "recovering"
+    );
     if is_lost || format_field(agent, "conditions").contains("silent") {
-        return super::send_agent_call(api, "MARK_AGENT_GONE", agent).await;
+        if !has_volumes {
+            super::send_agent_call(api, "MARK_AGENT_GONE", agent).await?;
+        }
+        return Ok(());
     }
     let seconds = deadline.map(|it| it.as_secs_f64());
-    let request = json!({"agent_id": agent["id"], "deadline_seconds": seconds, "mark_gone": true});
+    let request =
+        json!({"agent_id": agent["id"], "deadline_seconds": seconds, "mark_gone": !has_volumes});
     api.post("/tepui/v1/drain", &request).await?;
     wait_until_drained(api, agent, None).await.map(drop)
 }
 
 /// Describes what the drain will do. A prediction that fails never prevents the drain.
-async fn predict(context: &Context, api: &Api, id: &str, options: &DrainOptions) -> DrainNotice {
+async fn predict(
+    context: &Context,
+    api: &Api,
+    id: &str,
+    options: &DrainOptions,
+    moving: Option<&VolumesToMove>,
+) -> DrainNotice {
     let mut plan = DrainPlan::fetch(api, id).await.unwrap_or_else(|error| {
         eprintln!("tepui: cannot tell which services are affected: {error:#}");
         DrainPlan::default()
     });
     if !options.migrate {
         return plan.describe_immediate();
+    }
+    if let Some(moving) = moving {
+        plan.leave_out(&moving.services());
     }
     let scheduler = options.services.as_deref();
     if let Err(error) = plan.check_constraints(context, scheduler, id).await {

@@ -14,7 +14,10 @@ use crate::{
 use anyhow::Result;
 use serde::Deserialize;
 use serde_json::Value;
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 use tepui_marathon::{
     constraint::{AgentFields, Constraint, ConstraintTracker},
     responses::AppJson,
@@ -124,7 +127,8 @@ impl Workload {
     }
 }
 
-fn agent_fields(agent: &Value) -> AgentFields {
+/// Returns what constraints see of an agent's row.
+pub(crate) fn agent_fields(agent: &Value) -> AgentFields {
     AgentFields {
         hostname: text(agent, "host").into(),
         region: agent["region"].as_str().map(Into::into),
@@ -153,6 +157,12 @@ impl DrainPlan {
     pub(super) async fn fetch(api: &Api, agent_id: &str) -> Result<DrainPlan> {
         let plan = get_json(api, "drain/plan", &[("agent", agent_id)]).await?;
         Ok(serde_json::from_value(plan)?)
+    }
+
+    /// Drops the services that will have left before the drain.
+    pub(super) fn leave_out(&mut self, services: &BTreeSet<&str>) {
+        let has_left = |own: &Workload| own.is_service() && services.contains(own.name.as_str());
+        self.workloads.retain(|workload| !has_left(workload));
     }
 
     /// Corrects the prediction for services whose constraints, strategy or deployment keep them
@@ -214,6 +224,11 @@ impl DrainPlan {
                 };
             }
             notice.lines.push(line);
+        }
+        let has_volume = |own: &Workload| own.is_service() && own.outcome == "persistent_volume";
+        if self.workloads.iter().any(has_volume) {
+            let hint = "use --volumes to move services with their volumes";
+            notice.lines.push(hint.to_owned());
         }
         notice
     }

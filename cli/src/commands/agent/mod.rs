@@ -1,7 +1,7 @@
 //! `tepui agent` and its short form `tepui agents`.
 
 mod drain;
-mod drain_plan;
+pub(crate) mod drain_plan;
 mod set;
 
 pub(super) use drain::retire;
@@ -9,6 +9,7 @@ pub(super) use drain::retire;
 use crate::{
     Context,
     commands::mesos_json,
+    commands::volume::notice::{Stranding, print_stranded},
     confirm::{self, Impact},
     host_names, ids,
     lists::{
@@ -113,6 +114,7 @@ pub(crate) async fn run(context: &Context, options: AgentCommandOptions) -> Resu
         }
         AgentCommand::Gone(args) => {
             let agent = ids::resolve(&api, &AGENTS, &args.agent).await?;
+            print_stranded(context, &[text(&agent, "id")], Stranding::GivenUp).await;
             confirm::prompt(
                 context,
                 Impact::Irreversible,

@@ -3,7 +3,10 @@
 use super::{change, fetch, identity::Identity, rows, units};
 use crate::{
     Context,
-    commands::{agent, master},
+    commands::{
+        agent, master,
+        volume::notice::{Stranding, print_stranded},
+    },
     confirm::{self, Impact},
     exit_code::FailureKind,
     lists::{ListOptions, columns::AGENTS},
@@ -87,14 +90,20 @@ pub(super) async fn run(context: &Context, api: &Api, options: RemoveOptions) ->
          all other hosts and run this command as root on it",
         host.name
     );
+    let mut agents = Vec::new();
+    for agent in agents_at(api, host.address).await? {
+        let has_volumes =
+            print_stranded(context, &[text(&agent, "id")], Stranding::UntilReturn).await;
+        agents.push((agent, has_volumes));
+    }
     let question = format!(
         "Remove host {}? Its tasks move, and its volumes stay behind.",
         host.name
     );
     confirm::prompt(context, Impact::Irreversible, &question)?;
 
-    for agent in agents_at(api, host.address).await? {
-        agent::retire(api, &agent, options.deadline).await?;
+    for (agent, has_volumes) in agents {
+        agent::retire(api, &agent, options.deadline, has_volumes).await?;
     }
     if let Some(member) = member {
         master::remove_member(context, &member["id"].to_string(), false).await?;

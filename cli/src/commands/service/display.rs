@@ -25,6 +25,9 @@ use tepui_marathon::responses::{
 };
 use tepui_operator_api::text;
 
+/// The most tasks whose trouble `explain` describes.
+const MAX_TROUBLED_TASKS: usize = 5;
+
 /// A row of the service list.
 #[derive(Serialize)]
 #[serde(transparent)]
@@ -169,6 +172,7 @@ fn service_state(app: &AppJson, queue_entry: Option<&QueueItem>) -> &'static str
         Some(entry) if entry.count > 0 => "waiting",
         _ if !app.deployments().is_empty() => "deploying",
         _ if app.definition.instances == 0 && !has_tasks => "suspended",
+        _ if !has_tasks && !app.definition.daemon => "waiting",
         _ => "running",
     }
 }
@@ -435,6 +439,12 @@ fn format_explanation(app: &AppJson, queue_entry: Option<&QueueItemJson>) -> Vec
         let obstacles = launch_obstacles(id, queue_entry);
         lines.extend(obstacles.iter().map(|obstacle| format!("  {obstacle}")));
     }
+    lines.extend(
+        app.tasks()
+            .iter()
+            .filter_map(|task| describe_trouble(app, task))
+            .take(MAX_TROUBLED_TASKS),
+    );
     for deployment in app.deployments() {
         lines.push(format!("deployment {} is in progress", deployment.id));
     }
@@ -443,6 +453,28 @@ fn format_explanation(app: &AppJson, queue_entry: Option<&QueueItemJson>) -> Vec
         lines.push(format!("last failure ({age} ago): {}", failure.message));
     }
     lines
+}
+
+/// Says why a task that was launched does not serve.
+fn describe_trouble(app: &AppJson, task: &TaskJson) -> Option<String> {
+    let host = &task.host;
+    if task.state == "TASK_UNREACHABLE" {
+        return Some(format!("an instance is on {host}, which is unreachable"));
+    }
+    let mut failed = task
+        .health_check_results
+        .iter()
+        .filter(|result| !result.alive);
+    let cause = failed.find_map(|result| result.last_failure_cause.as_deref());
+    let problem = match (instance::health(app, task), cause) {
+        ("unhealthy" | "unknown", Some(cause)) => format!("fails its health check: {cause}"),
+        ("unhealthy", None) => "fails its health check".to_owned(),
+        ("unknown", None) => "has not passed its health check yet".to_owned(),
+        _ => return None,
+    };
+    Some(output::sanitize(&format!(
+        "the instance on {host} {problem}"
+    )))
 }
 
 /// Returns the reasons why the instances in a launch queue entry have not been launched.
@@ -468,7 +500,7 @@ pub(super) fn launch_obstacles(id: &str, queue_entry: &QueueItemJson) -> Vec<Str
             describe_decline_reason(&step.reason)
         ));
     }
-    if offers.processed_offers_count == 0 {
+    if offers.processed_offers_count == 0 && queue_entry.obstacle.is_none() {
         lines.push("no offers received yet; run `tepui explain` for the reason".to_owned());
     }
     lines

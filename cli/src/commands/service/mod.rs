@@ -18,6 +18,8 @@ pub(crate) mod instance;
 pub(crate) mod logs;
 mod orphans;
 mod progress;
+mod rebalance;
+pub(crate) mod relocation;
 mod rollback;
 pub(crate) mod routing;
 pub(crate) mod wait;
@@ -98,6 +100,8 @@ enum SchedulerCommand {
         #[command(flatten)]
         change: DeploymentOptions,
     },
+    /// Spread instances again after a host has joined or returned; each is replaced before it stops
+    Rebalance(rebalance::RebalanceOptions),
     /// List or cancel the deployments in progress
     #[command(visible_alias = "deployment")]
     Deployments {
@@ -177,6 +181,7 @@ pub(crate) async fn run(context: &Context, options: ServiceOptions) -> Result<Ex
             let app = client.fetch_app(&args.service).await?;
             display::show(context, client, app).await?;
         }
+        SchedulerCommand::Rebalance(options) => rebalance::run(context, client, options).await?,
         SchedulerCommand::Apply(args) => apply::run(context, client, &args, true).await?,
         SchedulerCommand::Create(args) => apply::run(context, client, &args, args.update).await?,
         SchedulerCommand::Scale {

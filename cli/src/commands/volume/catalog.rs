@@ -33,6 +33,8 @@ pub(crate) struct VolumeRow {
     pub(super) size_mb: f64,
     pub(super) used_mb: Option<f64>,
     pub(super) state: String,
+    /// Why its agent takes no tasks.
+    pub(super) reason: Option<String>,
     pub(super) released_at: Option<f64>,
     pub(super) purge_at: Option<f64>,
 }

@@ -1,8 +1,10 @@
-//! `tepui volume`: lists persistent volumes, and restores or purges the released ones.
+//! `tepui volume`: lists, moves and wipes persistent volumes, and restores or purges released ones.
 
 mod catalog;
 pub(crate) mod notice;
+pub(crate) mod relocate;
 mod restore;
+mod wipe;
 
 use crate::{
     Context,
@@ -37,8 +39,13 @@ enum VolumeCommand {
         #[arg(value_name = "SERVICE|VOLUME")]
         name: String,
     },
+    /// Move an instance to another host with its volumes; it stops only for the last changes
+    #[command(visible_alias = "mv")]
+    Move(relocate::MoveOptions),
     /// Give a service released volumes back; a deleted service is created again
     Restore(restore::RestoreOptions),
+    /// Release an instance's volumes, also on a host that is away, and start it with empty ones
+    Wipe(wipe::WipeOptions),
     /// Erase the data of released volumes now
     Purge {
         /// Services, for all their released volumes, or IDs of released volumes
@@ -76,7 +83,9 @@ pub(crate) async fn run(context: &Context, options: VolumeOptions) -> Result<Exi
     match options.command {
         VolumeCommand::List { service } => list(context, service.as_deref()).await?,
         VolumeCommand::Show { name } => show(context, name).await?,
+        VolumeCommand::Move(options) => relocate::run(context, options).await?,
         VolumeCommand::Restore(options) => restore::run(context, options).await?,
+        VolumeCommand::Wipe(options) => wipe::run(context, options).await?,
         VolumeCommand::Purge { names } => purge(context, &names).await?,
     }
     Ok(ExitCode::SUCCESS)
@@ -108,7 +117,11 @@ async fn list(context: &Context, name: Option<&str>) -> Result<()> {
         let group = format!("{path}/");
         volumes.retain(|it| it.service.ends_with(&path) || it.service.starts_with(&group));
     }
-    output::print_table_or(context, &volumes, COLUMNS, "no volumes found")?;
+    let mut columns = COLUMNS.to_vec();
+    if volumes.iter().any(|volume| volume.reason.is_some()) {
+        columns.push(("REASON", |volume| volume.reason.clone().unwrap_or_default()));
+    }
+    output::print_table_or(context, &volumes, &columns, "no volumes found")?;
     Ok(())
 }
 
@@ -132,6 +145,7 @@ async fn show(context: &Context, name: String) -> Result<()> {
         output::print_fields(&[
             ("volume", it.id.clone()),
             ("state", it.state.replace('_', " ")),
+            ("reason", it.reason.clone().unwrap_or_default()),
             ("service", it.service.clone()),
             ("instance", it.instance.clone()),
             ("index", it.index.iter().map(u16::to_string).collect()),

@@ -1,7 +1,7 @@
-//! Tells the user which volumes a change releases.
+//! Tells the user which volumes a change releases or strands.
 
 use super::catalog;
-use crate::commands::service::client::MarathonClient;
+use crate::{Context, commands::service::client::MarathonClient};
 use std::collections::BTreeSet;
 
 /// Names the volumes of `services` on standard error, before a change that deletes those services.
@@ -48,4 +48,49 @@ pub(crate) fn print_remedy(service: &str) {
         "tepui: released data is kept, for 24 hours by default; `tepui volume restore {service}` \
          brings it back"
     );
+}
+
+/// What becomes of the volumes on an agent that is taken away.
+#[derive(Clone, Copy)]
+pub(crate) enum Stranding {
+    /// Their services wait until the host returns with its disk.
+    UntilReturn,
+    /// Their services start again with empty ones.
+    GivenUp,
+}
+
+/// Names the volumes on some agents on standard error. `agents` are IDs or hostnames. Returns whether
+/// there are any, or may be.
+pub(crate) async fn print_stranded(
+    context: &Context,
+    agents: &[&str],
+    stranding: Stranding,
+) -> bool {
+    let mut volumes = match catalog::fetch_in_time(context).await {
+        Ok(volumes) => volumes,
+        Err(error) => {
+            eprintln!("tepui: warning: cannot tell which volumes stay behind: {error:#}");
+            return true;
+        }
+    };
+    volumes.retain(|volume| {
+        !volume.is_released()
+            && (agents.contains(&volume.agent_id.as_str())
+                || agents.contains(&volume.host.as_str()))
+    });
+    let (verb, outlook) = match stranding {
+        Stranding::UntilReturn => (
+            "strands",
+            "a service waits for its volume until the host returns; `tepui volume wipe SERVICE` \
+             starts it with an empty one",
+        ),
+        Stranding::GivenUp => ("gives up", "a service starts again with an empty volume"),
+    };
+    for volume in &volumes {
+        eprintln!("tepui: warning: this {verb} {}", volume.describe());
+    }
+    if !volumes.is_empty() {
+        eprintln!("tepui: {outlook}");
+    }
+    !volumes.is_empty()
 }

@@ -11,6 +11,7 @@ use crate::{
     },
     confirm::{self, Impact},
     exit_code::FailureKind,
+    lists::{columns::AGENTS, pages::ListQuery},
     output::{self, try_println},
     time_format,
 };
@@ -21,6 +22,7 @@ use std::{
     time::{Duration, Instant},
 };
 use tepui_marathon::responses::{ReleasedInstance, ReleasedVolume, RestoreJson};
+use tepui_operator_api::text;
 
 /// Instances that were released within this many seconds count as released together.
 const BATCH_SECONDS: f64 = 600.0;
@@ -39,6 +41,9 @@ pub(super) struct RestoreOptions {
     /// Stop waiting after this time, such as 90s or 5m, with status 124 (default: 10 minutes)
     #[arg(long, value_name = "TIME", requires = "wait", value_parser = time_format::parse_duration)]
     timeout: Option<Duration>,
+    /// Restore a service's volumes although an agent is away that may have more of them
+    #[arg(long)]
+    partial: bool,
     #[command(flatten)]
     marathon: MarathonAddress,
 }
@@ -66,7 +71,11 @@ pub(super) async fn run(context: &Context, options: RestoreOptions) -> Result<()
                  volumes, and you can name one by its ID"
             ))
         );
-        fitting(client, &id, sets).await?
+        let sets = fitting(client, &id, sets).await?;
+        if app.is_none() && !options.partial {
+            refuse_partial(context, client, &id, sets.len()).await?;
+        }
+        sets
     } else {
         let named = catalog::select(&volumes, &options.names)?;
         if let Some(volume) = named.iter().find(|it| !it.is_released()) {
@@ -101,10 +110,58 @@ pub(super) async fn run(context: &Context, options: RestoreOptions) -> Result<()
         await_instances(context, client, &id, &restored, timeout).await?;
     }
     if context.json || options.wait {
-        let result = json!({ "service": id, "created": app.is_none(), "restored": restored });
-        output::print_result(context, &result, "done")?;
+        let wanted = client.fetch_app_by_id(&id).await?.definition.instances as usize;
+        let empty = if app.is_none() {
+            wanted.saturating_sub(sets.len())
+        } else {
+            0
+        };
+        let result = json!({
+            "service": id, "created": app.is_none(), "restored": restored, "empty_instances": empty,
+        });
+        let summary = match empty {
+            0 => "done".to_owned(),
+            _ => format!(
+                "restored {} of {wanted} instances; the others start empty",
+                sets.len()
+            ),
+        };
+        output::print_result(context, &result, &summary)?;
     }
     Ok(())
+}
+
+/// Fails if a deleted service had more instances than are `found`, and an agent is away. Its released
+/// volumes are not listed, so their instances would start empty.
+async fn refuse_partial(
+    context: &Context,
+    client: &MarathonClient,
+    id: &str,
+    found: usize,
+) -> Result<()> {
+    let query = ListQuery {
+        path: AGENTS.path,
+        filter: "state=disconnected,unreachable,recovering".to_owned(),
+        ..ListQuery::default()
+    };
+    let away = query.fetch_all(&context.api()?).await?;
+    let Some(agent) = away.first() else {
+        return Ok(());
+    };
+    // A scheduler of release 0.2.0 does not tell.
+    let last = client
+        .request("GET", &format!("/tepui/v1/restore{id}"), &[], &Value::Null)
+        .await;
+    let wanted = last.ok().and_then(|last| last["instances"].as_u64());
+    let Some(wanted) = wanted.filter(|wanted| *wanted > found as u64) else {
+        return Ok(());
+    };
+    let host = agent["host_name"].as_str().unwrap_or(text(agent, "host"));
+    bail!(
+        "found the volumes of {found} of the {wanted} instances of {id}, and {host}, which is {}, may \
+         have more; restore when it is back, or add --partial to start the others empty",
+        text(agent, "state")
+    )
 }
 
 /// Returns the service that `names` refer to, and whether they name it rather than its volumes.

@@ -21,6 +21,7 @@ fn job(schedule: &str, extra_fields: &Value) -> Value {
 fn set_wall_clock(harness: &mut ChronosHarness, wall: Timestamp) {
     harness.now.wall = wall;
     harness.advance(Duration::from_secs(10));
+    harness.deliver_updates();
     harness.launch_pending();
 }
 
@@ -137,5 +138,20 @@ fn explicit_future_start_and_small_skew_do_not_rewind() {
     set_wall_clock(&mut harness, START.after(HOUR / 4));
     harness.advance(HOUR);
     harness.launch_pending();
+    assert_eq!(scheduled_hours(&harness), [(1, 1)]);
+}
+
+#[test]
+fn a_clock_that_is_behind_the_masters_repeats_no_run() {
+    let mut harness = ChronosHarness::new();
+    harness.post_job(job("0 1 * * *", &Value::Null));
+    harness.advance(HOUR);
+    harness.launch_pending();
+    assert_eq!(harness.end_tasks("a", TaskFinished), 1);
+    let correct_time = harness.now.wall;
+    harness.cluster.time = Some(correct_time);
+    set_wall_clock(&mut harness, Timestamp(correct_time.0 - 2 * 3_600_000));
+    set_wall_clock(&mut harness, correct_time.after(Duration::from_secs(20)));
+    assert_eq!(harness.end_tasks("a", TaskFinished), 0);
     assert_eq!(scheduled_hours(&harness), [(1, 1)]);
 }

@@ -144,6 +144,8 @@ pub enum RequestedChange {
     Promote(PathId),
     /// `POST /tepui/v1/restore/ID`
     RestoreVolumes(PathId, Vec<ReleasedInstance>),
+    /// `POST /tepui/v1/moves/ID`
+    Move(PathId, crate::moves::MoveStep),
     /// `DELETE /v2/apps/ID`
     DeleteApp(PathId),
     /// `POST /v2/apps/ID/restart`
@@ -230,6 +232,8 @@ pub enum CommandReply {
     Killed(Vec<Arc<crate::Instance>>),
     /// The steps and changes that a dry run would deploy.
     Plan(Vec<DeploymentStep>, crate::state::RootGroupChanges),
+    /// How far a move has come.
+    Move(crate::moves::MoveStatus),
     /// The command succeeded and has no result.
     Done,
     /// The command was rejected and nothing changed.

@@ -35,6 +35,7 @@ mod features;
 pub mod fuzzing;
 pub mod instance;
 mod launch;
+pub mod moves;
 pub mod offer_rejections;
 pub mod orphan;
 pub mod path;

@@ -218,8 +218,33 @@ pub struct LaunchQueueEntry {
     pub delayed_until: Option<Timestamp>,
     /// The reason why no offer can launch the instances, such as a missing secret.
     pub launch_blocker: Option<String>,
+    /// The first volume that a waiting instance cannot reach.
+    pub missing_volume: Option<MissingVolume>,
     /// Offer statistics since the app's last configuration change.
     pub offers: OfferStatistics,
+}
+
+/// A volume on an agent that takes no tasks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MissingVolume {
+    /// The index of its instance, in a stateful service.
+    pub index: Option<u16>,
+    /// The name of the agent's host.
+    pub host: String,
+    /// What the master says of the agent, such as "is drained".
+    pub reason: String,
+    /// Whether the agent is no longer part of the cluster.
+    pub is_host_removed: bool,
+}
+
+impl std::fmt::Display for MissingVolume {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.index {
+            Some(index) => write!(f, "the volume of index {index}")?,
+            None => f.write_str("its volume")?,
+        }
+        write!(f, " is on {}, which {}", self.host, self.reason)
+    }
 }
 
 /// Offer matching statistics of one app in the launch queue.

@@ -71,6 +71,7 @@ pub(crate) fn authorize_command(
         UpdateApp { app: id, .. }
         | UpdatePod { pod: id, .. }
         | Promote(id)
+        | Move(id, _)
         | DeleteApp(id)
         | RestartApp(id)
         | ScalePod(id, _)

@@ -8,6 +8,7 @@ mod control_plane_faults;
 mod definitions;
 mod failover;
 mod kept_room;
+mod moves;
 mod random;
 mod releases;
 mod restored_backups;

@@ -468,8 +468,18 @@ fn running_member_stays_if_a_backup_has_an_earlier_one_of_its_index() {
     let backup = world.records.clone();
     world.cluster.add_agent("b", "cpus:8;mem:4096", "");
     set_reachable(world, "a", false);
-    world.send_command(RequestedChange::DeleteApp(PathId::new("/web")), "");
-    apply(world, &db, "");
+    let lost = world.cluster.tasks_on_agent("a").remove(0);
+    let wipe = RequestedChange::Kill {
+        instances: vec![
+            tepui_marathon_machine::InstanceId::from_task_id(&lost)
+                .unwrap()
+                .0,
+        ],
+        scale: false,
+        wipe: true,
+    };
+    world.send_command(wipe, "");
+    run_for(world, 5);
     let running = world.cluster.tasks_on_agent("b");
     assert_eq!(running.len(), 1);
     (world.records, world.is_restored) = (backup, true);

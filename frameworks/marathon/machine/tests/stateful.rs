@@ -155,3 +155,27 @@ fn kill_with_scale_takes_only_the_highest_index() {
         assert_eq!(indexes(world, false), left);
     }
 }
+
+#[test]
+fn a_service_that_is_applied_again_waits_for_its_unreachable_member() {
+    let world = &mut cluster(&[("a", 1), ("b", 4)]);
+    apply(world, &etcd("v1"), "");
+    let lost = world.cluster.tasks_on_agent("a").remove(0);
+    world.cluster.agents.get_mut("a").unwrap().is_reachable = false;
+    world.cluster.report_task(&lost, None);
+    run_for(world, 5);
+    let id = InstanceId::from_task_id(&lost).unwrap().0;
+    world.send_command(RequestedChange::DeleteApp(id.app.clone()), "force");
+    run_for(world, 5);
+    assert!(is_settled(world));
+    world.fail_over();
+    apply(world, &etcd("v2"), "");
+    run_for(world, 100);
+    assert_eq!(world.cluster.tasks_on_agent("b").len(), 2);
+    world
+        .cluster
+        .set_task_state(&lost, TaskState::TaskGoneByOperator, "");
+    world.cluster.pending_updates.last_mut().unwrap().state = TaskState::TaskGoneByOperator as i32;
+    run_for(world, 5);
+    assert_eq!(commands(world), "v2 v2 v2");
+}

@@ -16,7 +16,7 @@ use tepui_marathon_machine::{
 };
 use tepui_model::{Resource, wire::TaskState};
 
-fn db(cpus: u32, size: u32) -> Value {
+pub fn db(cpus: u32, size: u32) -> Value {
     let volume =
         json!({"containerPath": "/var/lib/db", "mode": "RW", "persistent": {"size": size}});
     json!({"id": "/shop/db", "cmd": "db", "cpus": cpus, "container": {"type": "MESOS", "volumes": [volume]}})
@@ -43,7 +43,7 @@ fn holdings(world: &SchedulerHarness, task: &str) -> (f64, f64, String) {
     )
 }
 
-fn only_task(world: &SchedulerHarness) -> String {
+pub fn only_task(world: &SchedulerHarness) -> String {
     let [task] = crate::kept_room::tasks(world, "shop_db")
         .try_into()
         .unwrap();
@@ -56,7 +56,7 @@ pub fn has_idle_reservation(world: &SchedulerHarness) -> bool {
 }
 
 /// Describes the volume of a task as the masters will once it is released.
-fn released(world: &SchedulerHarness, task: &str) -> ReleasedInstance {
+pub fn released(world: &SchedulerHarness, task: &str) -> ReleasedInstance {
     let agent = world.cluster.tasks[task].info.agent_id.value.clone();
     ReleasedInstance {
         instance: task.split("._app").next().unwrap().to_owned(),

@@ -65,6 +65,8 @@ pub enum ActivityKind {
     CanaryPromoted,
     /// A service was given released volumes back.
     VolumeRestored,
+    /// An instance has moved to another agent with its volumes.
+    VolumeMoved,
 }
 
 impl ActivityKind {
@@ -82,6 +84,7 @@ impl ActivityKind {
             ActivityKind::PreDeploySucceeded => "preDeploy commands succeeded",
             ActivityKind::CanaryPromoted => "canaries were promoted",
             ActivityKind::VolumeRestored => "volumes were restored",
+            ActivityKind::VolumeMoved => "volumes were moved",
             ActivityKind::JobCreated => "jobs were created",
             ActivityKind::JobChanged => "jobs were changed",
             ActivityKind::JobDeleted => "jobs were deleted",

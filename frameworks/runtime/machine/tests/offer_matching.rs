@@ -277,7 +277,7 @@ fn reservation_is_created_reused_and_released() {
                 volume("p", DiskType::Path, 60),
             ],
             is_new: true,
-            is_restored: false,
+            contents: tepui_framework_machine::offer_matching::VolumeContents::Empty,
         }),
         ..requirements(1, 10, &[PortRequest::Any])
     };

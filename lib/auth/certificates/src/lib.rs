@@ -79,6 +79,8 @@ fn params(common_name: &str, names: Vec<String>, now: u64, life: u64) -> Result<
 
 fn ca_params(name: &str, now: u64) -> Result<CertificateParams> {
     let mut params = params(name, Vec::new(), now, CA_SECONDS)?;
+    // Clients keep a CA for years, so it must be valid even if the clock was ahead when it was made.
+    params.not_before = date_time_ymd(2000, 1, 1);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     Ok(params)

@@ -300,7 +300,9 @@ impl Directory {
             next.session_key = secrets::encode(random);
             next.derive_session_key();
         }
-        remove_where(&mut next.tokens, |_, token| token.expires <= now);
+        if let Change::CreateToken { name, .. } = &change {
+            next.make_room_for_token(name, now);
+        }
         next.change(caller, change, now)?;
         // An account with tokens stays, so that no team takes its name and with it their scopes.
         let tokens = &next.tokens;
@@ -544,6 +546,19 @@ impl Directory {
         }
         team.root = change.root.unwrap_or(team.root);
         Ok(())
+    }
+
+    /// An expired token stays until its name or its place is needed, since the clock may be wrong.
+    fn make_room_for_token(&mut self, name: &str, now: u64) {
+        let owner = name.rsplit_once('/').map_or("", |(owner, _)| owner);
+        let owned = self.tokens.range(format!("{owner}/")..format!("{owner}0"));
+        let is_full = owned.clone().count() >= MAX_TOKENS_PER_OWNER;
+        let expired =
+            owned.filter(|(own, token)| token.expires <= now && (is_full || *own == name));
+        let replaced = expired.min_by_key(|(own, token)| (*own != name, token.expires));
+        if let Some(replaced) = replaced.map(|(own, _)| own.clone()) {
+            self.tokens.remove(&replaced);
+        }
     }
 
     fn check_new_token(&mut self, name: &str, scope: &Grants) -> Result<(), ChangeError> {

@@ -127,6 +127,10 @@ pub(crate) async fn handle_request(
     if !is_grpc {
         csrf::add_security_headers(&mut response);
     }
+    // The header that hyper would add stands still after the clock was set back.
+    if let Ok(date) = httpdate::fmt_http_date(std::time::SystemTime::now()).try_into() {
+        response.headers_mut().entry(header::DATE).or_insert(date);
+    }
     if !is_grpc && !drain_body(&unread, expects_continue).await && is_http1 {
         let close = HeaderValue::from_static("close");
         response.headers_mut().insert(header::CONNECTION, close);

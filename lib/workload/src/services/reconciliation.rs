@@ -4,13 +4,14 @@
 //!   what the agent last reported.
 //! - A reply to a request that names no agent has an [`InstanceDescription`] as its `data`.
 //! - A reply to a [query about an agent](AGENT_QUERY_PREFIX) says whether that is
-//!   [deactivated](is_deactivated).
+//!   [deactivated](is_deactivated), and why it [takes no tasks](unavailability).
 
 use prost::Message;
 use tepui_model::wire::{self, TaskStatus, task_status::Reason};
 
 const SILENT_AGENT_LABEL: &str = "tepui.silent_agent";
 const DEACTIVATED_AGENT_LABEL: &str = "tepui.deactivated_agent";
+const UNAVAILABILITY_LABEL: &str = "tepui.unavailable_agent";
 
 /// With an agent's ID, makes the ID of a task that never exists. No service's ID has a colon.
 pub const AGENT_QUERY_PREFIX: &str = "agent:";
@@ -33,6 +34,22 @@ pub fn mark_deactivated(status: &mut TaskStatus) {
 /// Returns whether a status is a reply about an agent that an operator has deactivated.
 pub fn is_deactivated(status: &TaskStatus) -> bool {
     has_label(status, DEACTIVATED_AGENT_LABEL)
+}
+
+/// Adds to a reply why its agent takes no tasks, as in "node3, which is drained".
+pub fn set_unavailability(status: &mut TaskStatus, reason: &str) {
+    let labels = status.labels.get_or_insert_default();
+    labels.labels.push(wire::Label {
+        key: UNAVAILABILITY_LABEL.to_owned(),
+        value: Some(reason.to_owned()),
+    });
+}
+
+/// Returns why the agent of a reply takes no tasks.
+pub fn unavailability(status: &TaskStatus) -> Option<&str> {
+    let mut labels = status.labels.iter().flat_map(|labels| &labels.labels);
+    let label = labels.find(|label| label.key == UNAVAILABILITY_LABEL)?;
+    label.value.as_deref()
 }
 
 fn add_label(status: &mut TaskStatus, key: &str) {

@@ -10,6 +10,7 @@
 //! | command unconfirmed | - | the command is resent |
 //! | any | boot ID changed | the agent keeps its ID |
 //! | agent known | work directory wiped | new ID; tasks of the old ID are LOST |
+//! | agent removed | has volumes | new ID, with the reservations of the old one |
 //! | resources differ | other resources checkpointed | the log wins |
 
 use std::sync::Arc;
@@ -63,6 +64,10 @@ impl Machine {
                 self.remove_agent(&known, AgentRemovalReason::Replaced);
             }
         }
+        let total = match repeated.as_ref().and_then(|known| self.state.agent(known)) {
+            Some(record) => record.resources(),
+            None => self.take_over_reservations(&registration)?,
+        };
         let agent_id = match repeated {
             Some(agent_id) => {
                 self.close_previous_link(&agent_id);
@@ -70,9 +75,6 @@ impl Machine {
             }
             None => self.next_unused_agent_id(),
         };
-        // Ignore any reservations and volumes that the agent remembers from a previous ID. The log
-        // owned them and dropped them with that ID.
-        let total = registration.info.resources.clone();
         let mut record = self.build_agent_record(&agent_id, &registration, &total);
         record.wall_registered = self.wall.as_secs();
         self.log_operation(Kind::PutAgent(Box::new(log::PutAgent {
@@ -165,8 +167,11 @@ impl Machine {
         let should_adopt = match &known {
             None => true,
             Some(record) => {
-                if record.state() == log::AgentState::Gone {
+                if record.is_given_up() {
                     return Err(RegistrationRejection::gone());
+                } else if record.state() == log::AgentState::Gone {
+                    let message = "the agent was removed; restart it to register as a new agent";
+                    return Err(RegistrationRejection::shutdown(message));
                 }
                 self.check_same_host(record, &registration)?;
                 // After a restore from backup, the agent may know more than the log.
@@ -233,6 +238,7 @@ impl Machine {
             agent_id: agent_id.as_str().to_owned(),
             wall_time: self.wall.as_secs(),
         }));
+        self.absences.settle(&agent_id);
         self.confirm_commands(&agent_id, registration.register.commands_done);
         self.supersede_stale_totals(&agent_id, &total);
         self.counters.increment(Counter::SlaveReregistrations);

@@ -1,13 +1,13 @@
 //! Garbage collection of unreachable and gone agents. They are removed from the cluster state after
-//! two weeks, or oldest first when there are too many.
+//! two weeks, or oldest first when there are too many. One with volumes stays until it is given up.
 
 use core::time::Duration;
 use std::collections::BTreeSet;
 
 use tepui_model::id::{AgentId, FrameworkId};
 use tepui_protocol::log;
-use tepui_protocol::log::operation::Kind;
 
+use crate::agents::absence::has_volumes;
 use crate::machine::Machine;
 
 /// `--registry_gc_interval`.
@@ -38,6 +38,7 @@ impl Machine {
             .state
             .agents()
             .filter(|(_, record)| record.state() != log::AgentState::Admitted)
+            .filter(|(_, record)| record.is_given_up() || !has_volumes(record))
             .map(|(id, record)| {
                 let since = record.wall_gone.or(record.wall_unreachable);
                 (since.unwrap_or_default(), id.clone())
@@ -56,10 +57,7 @@ impl Machine {
             }
             let tasks = self.state.tasks_of_agent(&agent_id);
             let frameworks: BTreeSet<FrameworkId> = tasks.map(|(id, _, _)| id.clone()).collect();
-            self.log_operation(Kind::RemoveAgent(log::RemoveAgent {
-                agent_id: agent_id.as_str().to_owned(),
-                wall_time: self.wall.as_secs(),
-            }));
+            self.log_removal(&agent_id, None);
             for framework_id in &frameworks {
                 self.track_idle_framework(framework_id);
             }

@@ -58,6 +58,7 @@ impl Machine {
                     .insert(connection, held.networks_hash);
                 return;
             }
+            FromAgent::TasksStopped(_) => return self.handle_tasks_stopped(connection),
             of_registered_agent => of_registered_agent,
         };
         // Ignore messages before registration, and after the link was replaced or the agent
@@ -66,13 +67,14 @@ impl Machine {
             return;
         };
         match kind {
-            // The first five are handled above. The I/O shell reassembles `Piece` messages, and passes
+            // The first six are handled above. The I/O shell reassembles `Piece` messages, and passes
             // the last two to readers.
             FromAgent::Register(_)
             | FromAgent::Attach(_)
             | FromAgent::Conditions(_)
             | FromAgent::NetworkReport(_)
             | FromAgent::HeldCopies(_)
+            | FromAgent::TasksStopped(_)
             | FromAgent::Piece(_)
             | FromAgent::Usage(_)
             | FromAgent::VolumeReport(_) => {}

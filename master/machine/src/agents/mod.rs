@@ -1,5 +1,6 @@
 //! Agents: registration, health checks, draining, maintenance and removal.
 
+pub(crate) mod absence;
 pub(crate) mod admission;
 pub(crate) mod adoption;
 pub(crate) mod agent_gc;

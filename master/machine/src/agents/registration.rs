@@ -95,6 +95,13 @@ impl Machine {
             self.send_registered(&bound, true);
             return;
         }
+        // Also if it is refused, as during maintenance.
+        if register.agent_id.is_empty()
+            && !self.absences.links.contains_key(&connection)
+            && let Some(address) = AgentAddr::parse(&register.address)
+        {
+            self.confirm_tasks_stopped_at(&address);
+        }
         let attached = self
             .validate_registration(connection, principal.as_ref(), register)
             .and_then(|registration| self.admit_agent(registration));

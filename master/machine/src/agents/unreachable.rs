@@ -26,6 +26,8 @@ pub(crate) enum AgentRemovalReason {
     Replaced,
     /// The agent's host is DOWN for maintenance.
     MachineDown,
+    /// An operator removed the agent's host from the cluster.
+    HostRemoved,
     /// An operator marked the agent gone.
     Gone,
 }
@@ -40,6 +42,7 @@ impl Machine {
         self.conditions.forget_link(connection);
         self.networks.reports.remove(&connection);
         self.networks.held_hashes.remove(&connection);
+        self.absences.links.remove(&connection);
         if let Some(agent_id) = self.agents.find_by_connection(connection).cloned() {
             self.detach_agent(&agent_id);
         }
@@ -129,6 +132,7 @@ impl Machine {
         if self.state.agent(agent_id).is_none() {
             return;
         }
+        let absence = self.absence_after(agent_id, removal_reason);
         self.rescind_agent_offers(agent_id);
         self.rescind_inverse_offers(agent_id);
         self.cancel_unreachable(agent_id);
@@ -151,13 +155,19 @@ impl Machine {
                 Reason::AgentRemoved,
                 "Agent removed: its machine is down for maintenance".to_owned(),
             ),
+            AgentRemovalReason::HostRemoved => (
+                TaskState::TaskLost,
+                Reason::AgentRemoved,
+                "Agent removed: its host was removed from the cluster".to_owned(),
+            ),
             AgentRemovalReason::Gone => (
                 TaskState::TaskGoneByOperator,
                 Reason::AgentRemovedByOperator,
                 "Agent was marked gone by an operator".to_owned(),
             ),
         };
-        for (framework_id, task_id) in self.task_keys_of_agent(agent_id) {
+        let mut tasks = self.task_keys_of_agent(agent_id);
+        for (framework_id, task_id) in tasks.clone() {
             // Frameworks without PARTITION_AWARE also get the older reason code.
             let reason = if self.is_partition_aware(&framework_id) {
                 reason
@@ -178,18 +188,26 @@ impl Machine {
             agent_id,
             removal_reason == AgentRemovalReason::Gone,
         );
-        let id = agent_id.as_str().to_owned();
-        let wall_time = self.wall.as_secs();
-        self.log_operation(match removal_reason {
-            AgentRemovalReason::Gone => Kind::MarkGone(log::MarkGone {
-                agent_id: id,
-                wall_time,
-            }),
-            _ => Kind::RemoveAgent(log::RemoveAgent {
-                agent_id: id,
-                wall_time,
-            }),
-        });
+        if removal_reason == AgentRemovalReason::Gone {
+            self.absences.settle(agent_id);
+            self.log_operation(Kind::MarkGone(log::MarkGone {
+                agent_id: agent_id.as_str().to_owned(),
+                wall_time: self.wall.as_secs(),
+                absence: None,
+            }));
+        } else {
+            self.log_removal(agent_id, absence);
+        }
+        // TASK_LOST does not say whether a task has ended. The reply to a reconciliation does.
+        let knows_more = absence.is_some()
+            || matches!(
+                removal_reason,
+                AgentRemovalReason::Replaced | AgentRemovalReason::HostRemoved
+            );
+        tasks.retain(|(framework_id, _)| knows_more && self.is_service_scheduler(framework_id));
+        for (framework_id, task_id) in tasks {
+            self.reconcile_task(&framework_id, &task_id, Some(agent_id));
+        }
         let Some(link) = link else {
             return;
         };
@@ -203,7 +221,9 @@ impl Machine {
             AgentRemovalReason::Replaced => self
                 .counters
                 .increment(Counter::SlaveRemovalsReasonRegistered),
-            AgentRemovalReason::MachineDown | AgentRemovalReason::Gone => {}
+            AgentRemovalReason::MachineDown
+            | AgentRemovalReason::HostRemoved
+            | AgentRemovalReason::Gone => {}
         }
         if let Some(connection) = link.connection {
             self.send_on_agent_link(
@@ -213,7 +233,11 @@ impl Machine {
                     is_gone: matches!(removal_reason, AgentRemovalReason::Gone),
                 }),
             );
-            self.close_connection(Destination::Agent(connection), ResponseStatus::Ok, &message);
+            if absence.is_some_and(|absence| absence.may_run_tasks) {
+                self.absences.links.insert(connection, agent_id.clone());
+            } else {
+                self.close_connection(Destination::Agent(connection), ResponseStatus::Ok, &message);
+            }
         }
     }
 

@@ -20,6 +20,10 @@ impl Machine {
             );
             return Err(OperatorRejection::new(BadRequest, message));
         }
+        if let Some(problem) = &self.networks.problem {
+            let message = format!("{problem}; restore the masters from a backup");
+            return Err(OperatorRejection::new(Conflict, message));
+        }
         let mut table = self.table_with_current_hosts();
         let conflict = match change {
             Change::Create(new) => {

@@ -25,6 +25,8 @@ pub(crate) struct NetworkState {
     table: Table,
     /// The message with the whole table, once an agent has needed it.
     full_update: Option<ToAgent>,
+    /// Why the stored table cannot be read. No network then changes, here or on an agent.
+    problem: Option<String>,
     /// The hash of the table.
     hash: u64,
     /// The hash of the copy that the agent on a link has, until it registers.
@@ -33,6 +35,15 @@ pub(crate) struct NetworkState {
     pub(crate) is_stale: bool,
     /// By link, because a report precedes the registration.
     pub(crate) reports: BTreeMap<ConnectionId, Report>,
+}
+
+/// Returns why the stored table of virtual networks cannot be read.
+pub fn table_problem(state: &ClusterState) -> Option<String> {
+    let stored = state.variable(master_variables::OWNER, master_variables::NETWORKS)?;
+    let error = serde_json::from_slice::<Table>(&stored.value).err()?;
+    Some(format!(
+        "the stored table of virtual networks cannot be read ({error})"
+    ))
 }
 
 impl NetworkState {
@@ -44,6 +55,7 @@ impl NetworkState {
         };
         NetworkState {
             hash: table.hash(),
+            problem: table_problem(state),
             table,
             // An earlier release stored no DNS servers without a network.
             is_stale: true,
@@ -138,7 +150,7 @@ impl Machine {
         let variable = self
             .state
             .variable(master_variables::OWNER, master_variables::NETWORKS);
-        if variable.is_some() && self.has_directory_records() {
+        if variable.is_some() && self.has_directory_records() && self.networks.problem.is_none() {
             let change = self.networks.table.change_since(&Table::default());
             self.replace_variable(master_variables::NETWORKS, change);
         }
@@ -146,7 +158,7 @@ impl Machine {
 
     /// Stores the table, and tells the connected agents other than `except` what has changed.
     fn publish_networks(&mut self, table: Table, except: Option<&AgentId>) {
-        if table == self.networks.table {
+        if table == self.networks.table || self.networks.problem.is_some() {
             return;
         }
         if self.has_directory_records() {

@@ -15,7 +15,9 @@ use tepui_model::wire::task_status::Reason;
 use tepui_model::wire::{self, OperationState, TaskState};
 use tepui_protocol::log;
 use tepui_state::TaskRecord;
+use tepui_workload::services::reconciliation;
 
+use crate::agents::absence::may_run_tasks;
 use crate::counters::Counter;
 use crate::input::ConnectionId;
 use crate::machine::Machine;
@@ -205,6 +207,8 @@ impl Machine {
             return;
         }
         let record = agent_id.and_then(|agent_id| self.state.agent(agent_id));
+        let is_stopping = record.is_some_and(|record| may_run_tasks(record))
+            && self.is_service_scheduler(framework_id);
         let (state, message, unreachable_time) = match record.map(|record| (record.state(), record))
         {
             Some((log::AgentState::Admitted, _)) => (
@@ -217,12 +221,17 @@ impl Machine {
                 "Reconciliation: Task is unreachable",
                 Some(WallTime(record.wall_unreachable.unwrap_or_default())),
             ),
-            Some((log::AgentState::Gone, _)) => (
+            Some((_, record)) if is_stopping => (
+                TaskState::TaskUnreachable,
+                "Reconciliation: The agent was removed, and may still be stopping the task",
+                record.wall_gone.map(WallTime),
+            ),
+            Some((log::AgentState::Gone, record)) if record.is_given_up() => (
                 TaskState::TaskGoneByOperator,
                 "Reconciliation: Task is gone",
                 None,
             ),
-            Some((log::AgentState::Unspecified, _)) | None => (
+            Some((log::AgentState::Gone | log::AgentState::Unspecified, _)) | None => (
                 TaskState::TaskUnknown,
                 "Reconciliation: Task is unknown",
                 None,
@@ -238,6 +247,9 @@ impl Machine {
         }
         .to_task_status();
         status.unreachable_time = unreachable_time.map(WallTime::to_wire);
+        if is_stopping {
+            reconciliation::mark_unconfirmed(&mut status);
+        }
         self.add_agent_details(&mut status);
         self.send_event_when(
             framework_id,
@@ -327,7 +339,9 @@ impl Machine {
             let state = match record.map(|record| record.state()) {
                 _ if awaiting_reregistration => OperationState::OperationRecovering,
                 Some(log::AgentState::Unreachable) => OperationState::OperationUnreachable,
-                Some(log::AgentState::Gone) => OperationState::OperationGoneByOperator,
+                _ if record.is_some_and(|record| record.is_given_up()) => {
+                    OperationState::OperationGoneByOperator
+                }
                 _ => OperationState::OperationUnknown,
             };
             let status = wire::OperationStatus {

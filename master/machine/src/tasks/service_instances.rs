@@ -2,13 +2,14 @@
 //! task that has returned from one that is only remembered.
 
 use prost::Message as _;
+use tepui_model::id::AgentId;
 use tepui_model::wire;
 use tepui_state::TaskRecord;
-use tepui_workload::scheduler::SchedulerKind;
 use tepui_workload::services::definition_version;
 use tepui_workload::services::id::TaskId as ServiceTaskId;
 use tepui_workload::services::reconciliation::{self, InstanceDescription, TaskDescription};
 
+use crate::AgentCondition;
 use crate::machine::Machine;
 use crate::tasks::statuses::is_terminal;
 
@@ -21,10 +22,7 @@ impl Machine {
         is_brief: bool,
         status: &mut wire::TaskStatus,
     ) {
-        let framework = self.framework_infos.get(&task.framework_id);
-        if !framework
-            .is_some_and(|info| SchedulerKind::of(&info.wire) == Some(SchedulerKind::Services))
-        {
+        if !self.is_service_scheduler(&task.framework_id) {
             return;
         }
         if !self.agents.is_connected(&task.agent_id) || self.silence.is_silent(&task.agent_id) {
@@ -34,7 +32,7 @@ impl Machine {
         }
     }
 
-    /// Completes the reply to a query about an agent. Conditions are left out: all agents may
+    /// Completes the reply to a query about an agent. A condition does not count as deactivation: all agents may
     /// have the same one, and an upgrade that passed over them would stop every instance of a daemon.
     pub(crate) fn add_agent_details(&self, status: &mut wire::TaskStatus) {
         let Some(agent_id) = status
@@ -44,7 +42,21 @@ impl Machine {
         else {
             return;
         };
-        if self.is_deactivated(&agent_id.into()) {
+        let agent_id = AgentId::from(agent_id);
+        let conditions = self.conditions.get(&agent_id);
+        let of_host = conditions.iter().next().map(|condition| match condition {
+            AgentCondition::Silent | AgentCondition::HostDown => "does not answer",
+            AgentCondition::DiskPressure => "is under disk pressure",
+            AgentCondition::EngineDown => "has no working Docker engine",
+        });
+        let record = self.state.agent(&agent_id);
+        if let Some(reason) = record
+            .and_then(|record| record.unavailability())
+            .or(of_host)
+        {
+            reconciliation::set_unavailability(status, reason);
+        }
+        if self.is_deactivated(&agent_id) {
             reconciliation::mark_deactivated(status);
         }
     }

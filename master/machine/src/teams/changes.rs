@@ -124,6 +124,7 @@ impl Machine {
             for role in [Role::Lb, Role::Dns] {
                 self.remove_variables_of(&role.common_name(id));
             }
+            self.remove_agents_of(&Role::Agent.common_name(id));
         }
         self.use_directory(next);
         self.networks.is_stale |= have_hosts_changed;

@@ -305,6 +305,9 @@ impl EntryEvents {
                     &it.agent_id,
                 );
             }
+            Kind::MarkGone(mark) if mark.absence.is_some() => {
+                self.push_agent_removal(state, operation_index, &mark.agent_id);
+            }
             Kind::MarkGone(it) => {
                 let tasks = std::mem::take(&mut self.tasks_lost_with_agent);
                 self.push_agent_event(
@@ -314,18 +317,8 @@ impl EntryEvents {
                     &it.agent_id,
                 );
             }
-            Kind::RemoveAgent(it) => {
-                let tasks = std::mem::take(&mut self.tasks_lost_with_agent);
-                let existing = state.agent(&AgentId::from(it.agent_id.as_str()));
-                // Removing an agent that is no longer admitted is only garbage collection.
-                if existing.is_some_and(|it| it.state() == log::AgentState::Admitted) {
-                    self.push_agent_event(
-                        state,
-                        operation_index,
-                        RawEventKind::AgentRemoved(tasks),
-                        &it.agent_id,
-                    );
-                }
+            Kind::RemoveAgent(removal) => {
+                self.push_agent_removal(state, operation_index, &removal.agent_id);
             }
             Kind::SetAgentActivation(it) => {
                 let draining = DrainState::Draining as i32;
@@ -535,6 +528,16 @@ impl EntryEvents {
         });
         let last = self.events.len() - 1;
         &mut self.events[last]
+    }
+
+    fn push_agent_removal(&mut self, state: &ClusterState, operation_index: usize, agent_id: &str) {
+        let tasks = std::mem::take(&mut self.tasks_lost_with_agent);
+        let existing = state.agent(&AgentId::from(agent_id));
+        // Removing an agent that is no longer admitted is only garbage collection.
+        if existing.is_some_and(|record| record.state() == log::AgentState::Admitted) {
+            let kind = RawEventKind::AgentRemoved(tasks);
+            self.push_agent_event(state, operation_index, kind, agent_id);
+        }
     }
 
     fn push_agent_event(

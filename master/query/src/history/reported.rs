@@ -18,7 +18,7 @@ const MAX_TEXT_BYTES: usize = 2 << 10;
 
 /// The event types that a scheduler may report. Those that start with `job_` are about a job, and
 /// the others about a service.
-const EVENT_TYPES: [(&str, EventLevel); 17] = [
+const EVENT_TYPES: [(&str, EventLevel); 18] = [
     ("service_deployed", EventLevel::Info),
     ("service_scaled", EventLevel::Info),
     ("service_autoscaled", EventLevel::Info),
@@ -30,6 +30,7 @@ const EVENT_TYPES: [(&str, EventLevel); 17] = [
     ("pre_deploy_succeeded", EventLevel::Info),
     ("canary_promoted", EventLevel::Info),
     ("volume_restored", EventLevel::Info),
+    ("volume_moved", EventLevel::Info),
     ("job_created", EventLevel::Info),
     ("job_changed", EventLevel::Info),
     ("job_deleted", EventLevel::Info),

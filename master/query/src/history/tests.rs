@@ -180,6 +180,7 @@ fn failures_and_operator_actions_are_recorded() {
     // A status update is retried until it is acknowledged.
     master.commit([failed(), failed()], None);
     let gone = log::MarkGone {
+        absence: None,
         agent_id: "S".into(),
         wall_time: 1.0,
     };

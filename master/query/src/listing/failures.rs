@@ -6,7 +6,7 @@
 
 use super::{
     overview::quote_filter_value,
-    rows::TaskRow,
+    rows::{ParsedFrameworkInfo, TaskRow},
     tables::{ListRow, ListingTables},
 };
 use crate::{
@@ -27,7 +27,7 @@ const MIN_RUNNING_SECS: f64 = 5.0;
 /// A task that finished earlier than this before the first failure proves nothing: the job or its
 /// input may have broken since.
 const MAX_SUCCESS_AGE_SECS: f64 = 60.0;
-const FAILED_STATES: &str = "state=failed,error,lost";
+const FAILED_STATES: &str = "state=failed,error,lost,dropped";
 
 /// A framework's interner slot, and one of its workloads.
 type WorkKey<'a> = (u32, Owner<'a>);
@@ -36,17 +36,21 @@ fn work_key(task: &TaskRow) -> WorkKey<'_> {
     (task.framework_slot, owner_of(&task.record))
 }
 
+/// A dropped task has failed if its agent refused it. A master drops tasks for passing reasons.
+fn has_failed(task: &TaskRow) -> bool {
+    match TaskState::try_from(task.state) {
+        Ok(TaskState::TaskFailed | TaskState::TaskError | TaskState::TaskLost) => true,
+        Ok(TaskState::TaskDropped) => {
+            (task.last_status()).is_some_and(|status| !status.uuid.is_empty())
+        }
+        _ => false,
+    }
+}
+
 /// Returns the alerts. Those about a service or job end when it is deleted or works again.
 pub(super) fn failure_alerts(tables: &ListingTables, approver: &Approver) -> Vec<Alert> {
-    let failed = [
-        TaskState::TaskFailed,
-        TaskState::TaskError,
-        TaskState::TaskLost,
-    ]
-    .map(|it| it as i32);
-    let recent = tables.tasks().filter(|it| {
-        it.since > tables.timestamp - FAILURE_WINDOW_SECS && failed.contains(&it.state)
-    });
+    let recent = (tables.tasks())
+        .filter(|task| task.since > tables.timestamp - FAILURE_WINDOW_SECS && has_failed(task));
     let mut by_work: BTreeMap<WorkKey<'_>, Vec<&TaskRow>> = BTreeMap::new();
     for task in recent.filter(|task| task.is_visible(tables, approver)) {
         by_work.entry(work_key(task)).or_default().push(task);
@@ -73,12 +77,23 @@ fn is_deleted(tables: &ListingTables, workload: Owner<'_>, task: &TaskRow) -> bo
         Owner::Job(_) => JOBS_PREFIX,
         Owner::LabeledService(_) | Owner::Named(_) => return false,
     };
-    let Some(framework) = tables.framework_of(task) else {
-        return false;
-    };
+    let framework = tables.framework_of(task);
+    let record = format!("{prefix}{}", workload.name());
+    framework.is_some_and(|framework| lacks_record(tables, framework, &record))
+}
+
+pub(super) fn is_service_deleted(
+    tables: &ListingTables,
+    framework: &ParsedFrameworkInfo,
+    id: &str,
+) -> bool {
+    lacks_record(tables, framework, &format!("{}{id}", keys::APPS))
+}
+
+fn lacks_record(tables: &ListingTables, framework: &ParsedFrameworkInfo, name: &str) -> bool {
     let (state, record) = (tables.view.state(), &framework.record);
     let id_variable = format!("{}{}", framework.name, keys::FRAMEWORK_ID);
-    let definition = keys::variable(&framework.name, &format!("{prefix}{}", workload.name()));
+    let definition = keys::variable(&framework.name, name);
     // Without authentication, all clients share the empty principal.
     [record.principal.as_str(), ""].into_iter().any(|owner| {
         let id = state.variable(owner, &id_variable);

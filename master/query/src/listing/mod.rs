@@ -9,6 +9,7 @@
 //! All readers share the same tables. Expensive tables are rebuilt only once their age exceeds 50
 //! times their build time, which limits rebuilding to 2% of one CPU.
 
+mod absent_agents;
 mod amounts;
 mod drain_plan;
 mod events;

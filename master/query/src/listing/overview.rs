@@ -243,6 +243,15 @@ pub fn all_alerts(
     add_framework_alerts(tables, approver, &mut alerts);
     add_quota_alerts(tables, approver, &mut alerts);
     alerts.extend(failure_alerts(tables, approver));
+    let unreadable = tepui_master_machine::network_table_problem(tables.view.state());
+    alerts.extend(unreadable.map(|problem| {
+        Alert::error(
+            AlertKind::Networks,
+            problem,
+            "restore the masters from a backup",
+        )
+    }));
+    alerts.extend(super::absent_agents::alerts(tables, approver));
     alert::sort(&mut alerts);
     alerts
 }

@@ -55,6 +55,11 @@ impl Kernel {
         Ok(memberships)
     }
 
+    pub async fn attach(&mut self, ports: &[(&str, &str)]) -> Result<(), String> {
+        let _lock = lock().await?;
+        batch("ip", &read_host().await?.attach_commands(ports)).await
+    }
+
     pub async fn remove_unused_networks(&mut self) -> Result<(), String> {
         let _lock = lock().await?;
         match read_host().await? {

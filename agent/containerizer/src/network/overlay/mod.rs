@@ -48,6 +48,11 @@ struct Applied {
     has_left: bool,
 }
 
+/// Returns the host's rules for address translation.
+pub(super) async fn nat_rules() -> Result<String, String> {
+    commands::run("iptables-save", &["-t", "nat"], "").await
+}
+
 impl VirtualNetworks {
     pub(super) fn new(config: &NetworkConfig) -> VirtualNetworks {
         VirtualNetworks {
@@ -99,6 +104,11 @@ impl VirtualNetworks {
             self.set_up_bridge(applied).await?;
         }
         forwarding
+    }
+
+    /// Puts the links of tasks back on their bridges. Each is given after its bridge.
+    pub(super) async fn attach(&self, ports: &[(&str, &str)]) -> Result<(), String> {
+        self.applied.lock().await.kernel.attach(ports).await
     }
 
     /// Removes the host's links, routes and rules, except those that another agent still uses.

@@ -225,6 +225,8 @@ pub(super) fn enable(request: &ApiRequest<'_>) -> HandlerResult {
     request.submit_no_content(ChronosCommand::SetDisabled(request.path_name(), false))
 }
 
+const ARRAY_IN_PROGRESS: &str = "a run is in progress, and its indexes that have not started will use the new definition; kill the run first if all must use the same";
+
 /// `POST preview`: returns the next `count` (default 10) due times of the job in the body, and
 /// errors or warnings by field. Nothing is stored. With `apply=true`, the response for an existing
 /// job also has its `current` and its `updated` definition.
@@ -244,6 +246,18 @@ pub(super) fn preview(request: &ApiRequest<'_>) -> HandlerResult {
                 job = job.applied_to(old, &body);
                 preview.current = Some(comparable_fields(old));
                 preview.updated = Some(comparable_fields(&job));
+                let name = job.name.as_str().into();
+                let mut runs = request.view().state.runs_of(&name);
+                let is_running = runs.any(|run| run.has_started() && !run.is_finished());
+                if is_running && old.array.is_some() && preview.current != preview.updated {
+                    preview
+                        .notices
+                        .get_or_insert_default()
+                        .push(super::types::FieldErrorsJson {
+                            errors: vec![ARRAY_IN_PROGRESS.to_owned()],
+                            path: "/array".to_owned(),
+                        });
+                }
             }
             preview.runs = Some(format_next_runs(&job, request.snapshot.now, count));
         }

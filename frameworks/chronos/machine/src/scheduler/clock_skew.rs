@@ -1,15 +1,33 @@
 //! Recovery after a wall clock, of this leader or the previous one, was far ahead and has been
 //! corrected.
+//!
+//! A clock that is set back may as well have become wrong, and a rewind would then repeat runs. So a
+//! schedule is rewound only once the master's clock agrees.
 
-use super::ChronosScheduler;
+use super::{ChronosScheduler, timers::ChronosTimer};
 use crate::{
     Job,
     graph::JobName,
     runs::{Run, RunCause, RunOutcome, SkipReason},
     schedule::MAX_CLOCK_SKEW,
 };
-use std::sync::Arc;
-use tepui_framework_machine::Now;
+use std::{sync::Arc, time::Duration};
+use tepui_framework_machine::{
+    Instant, Now, Timestamp, call,
+    wire::{self, TaskStatus, scheduler::call::reconcile},
+};
+
+/// The ID of a task and an agent that never exist. The reply to their reconciliation has the master's time.
+pub(super) const CLOCK_QUERY: &str = "clock:";
+/// The interval between such queries while a schedule is ahead, and how long an agreement counts.
+const CLOCK_QUERY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The comparison of the wall clock with the master's.
+#[derive(Debug, Default)]
+pub(super) struct ClockCheck {
+    agrees_until: Option<Instant>,
+    next_query_at: Option<Instant>,
+}
 
 impl ChronosScheduler {
     /// Marks all jobs dirty if the wall clock jumped far back since the last step. Nothing else
@@ -17,6 +35,41 @@ impl ChronosScheduler {
     pub(super) fn detect_clock_rewind(&mut self, now: Now) {
         let expected = self.now.wall.after(now.monotonic - self.now.monotonic);
         if expected > now.wall.after(MAX_CLOCK_SKEW) {
+            self.clock_check.agrees_until = None;
+            self.dirty_jobs.extend(self.state.jobs.keys().cloned());
+        }
+    }
+
+    /// Returns whether the master has just confirmed the time. If not, asks it.
+    fn is_clock_confirmed(&mut self, waiting: &JobName) -> bool {
+        let (now, check) = (self.now.monotonic, &mut self.clock_check);
+        if check.agrees_until.is_some_and(|until| now < until) {
+            return true;
+        }
+        if self.session.is_subscribed && check.next_query_at.is_none_or(|at| at <= now) {
+            check.next_query_at = Some(now + CLOCK_QUERY_INTERVAL);
+            let value = CLOCK_QUERY.to_owned();
+            self.output
+                .calls
+                .push(call::reconcile(vec![reconcile::Task {
+                    task_id: wire::TaskId {
+                        value: value.clone(),
+                    },
+                    agent_id: Some(wire::AgentId { value }),
+                }]));
+        }
+        let timer = ChronosTimer::Job(waiting.clone());
+        self.timers.set(now + CLOCK_QUERY_INTERVAL, timer);
+        false
+    }
+
+    pub(super) fn handle_clock_reply(&mut self, status: &TaskStatus) {
+        // Float-to-integer casts saturate.
+        let masters = status
+            .timestamp
+            .map(|seconds| Timestamp((seconds * 1e3) as i64));
+        if masters.is_none_or(|masters| masters.since(self.now.wall) < MAX_CLOCK_SKEW / 2) {
+            self.clock_check.agrees_until = Some(self.now.monotonic + CLOCK_QUERY_INTERVAL);
             self.dirty_jobs.extend(self.state.jobs.keys().cloned());
         }
     }
@@ -28,7 +81,7 @@ impl ChronosScheduler {
     /// the wrong clock, and have really passed, are handled now.
     pub(super) fn rewind_schedule(&mut self, name: &JobName, job: &Arc<Job>) {
         let now = self.now.wall;
-        if !job.schedule().is_some_and(|it| it.is_ahead(now)) {
+        if !job.schedule().is_some_and(|it| it.is_ahead(now)) || !self.is_clock_confirmed(name) {
             return;
         }
         let (mut first_missed, mut restored_repetitions) = (None, 0);

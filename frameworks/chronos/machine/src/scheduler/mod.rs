@@ -125,6 +125,7 @@ pub struct ChronosScheduler {
     deadlines: BTreeMap<RunId, reconcile::RunDeadline>,
     session: session::SubscriptionState,
     agent_health: agent_health::AgentHealth,
+    clock_check: clock_skew::ClockCheck,
     /// The timestamp of the latest notification in this leader term.
     last_notification_at: Option<Timestamp>,
     kills: KillQueue,

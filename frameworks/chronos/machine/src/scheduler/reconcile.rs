@@ -323,7 +323,16 @@ impl ChronosScheduler {
                 // Wait for the master to confirm this through reconciliation.
                 return None;
             }
-            let unreachable_timeout = self.settings.unreachable_timeout;
+            // The other members of a gang would hold their resources in vain.
+            let is_of_gang = self
+                .state
+                .run(&run.id.whole())
+                .is_some_and(|whole| whole.is_gang());
+            let unreachable_timeout = if is_of_gang {
+                Duration::ZERO
+            } else {
+                self.settings.unreachable_timeout
+            };
             let deadline = self.deadline(run, unreachable.since, unreachable_timeout);
             if deadline > self.now.monotonic {
                 return Some(deadline);

@@ -58,6 +58,7 @@ pub(super) fn recover(
         deadlines: BTreeMap::new(),
         session: SubscriptionState::default(),
         agent_health: Default::default(),
+        clock_check: Default::default(),
         last_notification_at: None,
         timers: ChronosTimerQueue::default(),
         seed,

@@ -16,6 +16,9 @@ impl ChronosScheduler {
     /// Handles a status update, whether from a state change or from reconciliation.
     pub(super) fn handle_status_update(&mut self, status: &TaskStatus) {
         let task_id = &status.task_id.value;
+        if task_id == super::clock_skew::CLOCK_QUERY {
+            return self.handle_clock_reply(status);
+        }
         let outcome = TaskOutcome::from_status(status);
         let is_unreachable = outcome == TaskOutcome::Unreachable;
         if outcome.is_terminal() || is_unreachable {

@@ -37,6 +37,19 @@ pub(super) fn of_service(view: &SchedulerView, app: &App, now: Timestamp) -> Opt
         return Some(alert(AlertLevel::Warning, id, format!("{id} is {text}")));
     }
     let queued = view.queue.get(id).or(view.queue.get(&run))?;
+    if let Some(volume) = &queued.missing_volume {
+        let waiting = alert(AlertLevel::Error, id, format!("{id} waits: {volume}"));
+        let index = volume.index.map(|index| format!(" --index {index}"));
+        let remedy = format!(
+            "bring that host back, or run `tepui volume wipe {id}{}` to start with an empty volume",
+            index.unwrap_or_default()
+        );
+        return Some(if volume.is_host_removed {
+            waiting.with_urgent_remedy(&remedy)
+        } else {
+            waiting.with_remedy(&remedy)
+        });
+    }
     if let Some(reason) = queued.unplaceable() {
         return Some(alert(AlertLevel::Error, id, format!("{id} {reason}")));
     }

@@ -17,6 +17,7 @@ mod embed;
 mod error;
 pub mod events;
 mod groups;
+mod moves;
 mod offers;
 mod orphans;
 mod pod_status;

@@ -18,6 +18,14 @@ pub(super) fn promote(ctx: &RequestContext<'_>) -> HandlerResult {
     })
 }
 
+/// Returns the number of instances that a restore has room for, also in a deleted service.
+pub(super) fn restore_capacity(ctx: &RequestContext<'_>) -> HandlerResult {
+    let versions = ctx.view.state.history.apps.get(&ctx.id);
+    let last = versions.and_then(|versions| versions.values().next_back());
+    let app = last.map_or_else(|| ctx.app(), Ok)?;
+    Ok(response::ok(&serde_json::json!({ "instances": app.instances })).into())
+}
+
 pub(super) fn restore(ctx: &RequestContext<'_>) -> HandlerResult {
     let RestoreJson { instances } = ctx.parse_body()?;
     ctx.submit(

@@ -1,8 +1,8 @@
 //! The route table: paths, methods and handlers.
 
 use super::{
-    apply, apps, autoscale, deployments, groups, orphans, pods, pods_as_apps, queue, releases,
-    request::HandlerResult, request::RequestContext, secrets, server, tasks, versions,
+    apply, apps, autoscale, deployments, groups, moves, orphans, pods, pods_as_apps, queue,
+    releases, request::HandlerResult, request::RequestContext, secrets, server, tasks, versions,
 };
 use crate::PathId;
 use tepui_framework_machine::api::request::allow_header;
@@ -169,13 +169,20 @@ pub(super) const ROUTES: &[Route] = &[
     ),
     json_route("/tepui/v1/autoscale/{id}", &[("GET", autoscale::get)]),
     json_route("/tepui/v1/demand", &[("GET", queue::demand)]),
+    json_route("/tepui/v1/moves/{id}", &[("POST", moves::step)]),
     json_route("/tepui/v1/orphans", &[("GET", orphans::list)]),
     json_route("/tepui/v1/orphans/{id}", &[("DELETE", orphans::discard)]),
     json_route("/tepui/v1/pods", &[("GET", pods_as_apps::list)]),
     json_route("/tepui/v1/pods/{id}", &[("GET", pods_as_apps::get)]),
     json_route("/tepui/v1/promote/{id}", &[("POST", releases::promote)]),
     json_route("/tepui/v1/queue/{id}", &[("GET", queue::get)]),
-    json_route("/tepui/v1/restore/{id}", &[("POST", releases::restore)]),
+    json_route(
+        "/tepui/v1/restore/{id}",
+        &[
+            ("GET", releases::restore_capacity),
+            ("POST", releases::restore),
+        ],
+    ),
 ];
 
 impl Route {

@@ -344,7 +344,8 @@ impl TaskCounts {
             counts.running += u32::from(condition == Running);
             counts.staged += u32::from(matches!(condition, Provisioned | Staging | Starting));
             let mut results = instance.health.iter().filter_map(|it| it.alive).peekable();
-            if results.peek().is_some() {
+            // The results of an unreachable task are only its last ones.
+            if results.peek().is_some() && !condition.is_unreachable() {
                 if results.all(|alive| alive) {
                     counts.healthy += 1;
                 } else {

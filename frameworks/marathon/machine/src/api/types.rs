@@ -11,6 +11,7 @@ pub use crate::{
     Version,
     command::{ReleasedInstance, ReleasedVolume},
     deployment::ActionKind,
+    moves::{MovePhase, MoveStatus, MoveStep, MoveTarget, VolumeToCopy},
 };
 
 use super::{

@@ -130,6 +130,8 @@ pub(super) struct AppState {
     pub queued_since: Option<Timestamp>,
     /// The time since which they have been passing over offers in the hope of better ones.
     pub passed_over_since: Option<Timestamp>,
+    /// The agents on which a task has just failed, and until when they are avoided.
+    pub avoided_agents: BTreeMap<String, Instant>,
     /// Offer statistics since the last configuration change.
     pub offer_stats: OfferStatistics,
     /// Incremented whenever an instance starts waiting or a waiting instance changes.
@@ -164,6 +166,7 @@ impl AppState {
             launch_backoff: None,
             queued_since: None,
             passed_over_since: None,
+            avoided_agents: BTreeMap::new(),
             offer_stats: OfferStatistics::default(),
             waiting_generation: 0,
             offer_request: None,
@@ -343,7 +346,7 @@ impl AppState {
         match action.kind {
             _ if action.awaits_pre_deploy || self.canary.is_some() => false,
             ActionKind::Start => true,
-            ActionKind::Stop => self.instance_index.is_empty(),
+            ActionKind::Stop => self.instance_index.has_only_unreachable_leftovers(),
             ActionKind::Restart => {
                 let counts = self.instance_index.instance_counts();
                 if self.is_daemon() {

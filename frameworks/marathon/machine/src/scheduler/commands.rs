@@ -98,6 +98,7 @@ impl MarathonScheduler {
                 CommandReply::Done
             }
             RequestedChange::Promote(id) => self.promote(id, command.force),
+            RequestedChange::Move(id, step) => self.step_move(id, step, command.force),
             RequestedChange::RestoreVolumes(id, released) => {
                 self.restore_volumes(id, released, command)
             }
@@ -267,6 +268,7 @@ impl MarathonScheduler {
         if !deployment.is_rollback {
             deployment.deadline = self.deployment_deadline(&deployment);
         }
+        let continued = self.continued_pre_deploy(&deployment, &next);
         self.out.writes.extend(writes);
         self.state.instance_count = self.state.instance_count_after(&next.changes);
         self.state.ports = next.ports;
@@ -285,7 +287,7 @@ impl MarathonScheduler {
             for id in conflicts.into_iter().rev() {
                 let reason = options.rollback_of.filter(|(it, _)| *it == id);
                 let reason = reason.map_or(CANCELED_REASON, |(_, it)| it);
-                self.abort_deployment(id, reason);
+                self.abort_deployment_except(id, reason, continued.as_ref());
             }
         } else {
             // The rollback of a deployment that has not started does not wait for that deployment,

@@ -268,6 +268,16 @@ impl MarathonScheduler {
     /// Aborts a deployment without a rollback. Each app keeps its current mix of old and new
     /// instances.
     pub(super) fn abort_deployment(&mut self, id: DeploymentId, reason: &str) {
+        self.abort_deployment_except(id, reason, None);
+    }
+
+    /// Aborts a deployment, but lets the `preDeploy` command of the app `continued` run on.
+    pub(super) fn abort_deployment_except(
+        &mut self,
+        id: DeploymentId,
+        reason: &str,
+        continued: Option<&PathId>,
+    ) {
         let Some(deployment) = self.state.deployments.get(&id).cloned() else {
             return;
         };
@@ -285,7 +295,7 @@ impl MarathonScheduler {
             };
             self.give_up_canaries(app);
             self.review_reservations(app);
-            if action.awaits_pre_deploy {
+            if action.awaits_pre_deploy && continued != Some(app) {
                 self.stop_pre_deploy(app);
             }
         }

@@ -65,6 +65,8 @@ pub(super) struct InstanceIndex {
     stopped: BTreeSet<u128>,
     /// Instances that are being removed permanently.
     decommissioned: BTreeSet<u128>,
+    /// How many of them are unreachable.
+    unreachable_decommissioned: usize,
 }
 
 /// The set of [`InstanceIndex`] that an instance belongs to.
@@ -79,6 +81,10 @@ enum InstanceCategory {
     Decommissioned,
 }
 
+fn is_unreachable_leftover(instance: &Instance) -> bool {
+    instance.goal == Goal::Decommissioned && instance.condition.is_unreachable()
+}
+
 impl InstanceIndex {
     /// Creates an empty index. Instances with the configuration of `app` count as new; if `app` is
     /// `None`, all count as old.
@@ -89,6 +95,7 @@ impl InstanceIndex {
             old: RankedInstances::default(),
             new: RankedInstances::default(),
             outgoing: RankedInstances::default(),
+            unreachable_decommissioned: 0,
             inactive: BTreeSet::new(),
             stopping: BTreeSet::new(),
             stopping_unreachable: BTreeSet::new(),
@@ -136,6 +143,7 @@ impl InstanceIndex {
 
     /// Adds an instance in its current state.
     pub fn add(&mut self, instance: &Instance) {
+        self.unreachable_decommissioned += usize::from(is_unreachable_leftover(instance));
         let (uuid, key) = (instance.id.uuid, self.kill_order_key(instance));
         let is_new = match self.category(instance) {
             InstanceCategory::Old => self.old.insert(key),
@@ -152,6 +160,7 @@ impl InstanceIndex {
 
     /// Removes an instance, which must be in the state in which it was added.
     pub fn remove(&mut self, instance: &Instance) {
+        self.unreachable_decommissioned -= usize::from(is_unreachable_leftover(instance));
         let (uuid, key) = (&instance.id.uuid, self.kill_order_key(instance));
         let was_present = match self.category(instance) {
             InstanceCategory::Old => self.old.remove(&key),
@@ -211,6 +220,12 @@ impl InstanceIndex {
     /// Returns whether the index holds no instance in any category.
     pub fn is_empty(&self) -> bool {
         self.decommissioned.is_empty() && self.not_decommissioned().next().is_none()
+    }
+
+    /// Returns whether every instance is to be deleted, and only waits for news of its agent.
+    pub fn has_only_unreachable_leftovers(&self) -> bool {
+        self.not_decommissioned().next().is_none()
+            && self.decommissioned.len() == self.unreachable_decommissioned
     }
 
     /// Returns the unhealthy and migrating instances, which are stopped once their replacements are up.

@@ -54,7 +54,8 @@ impl MarathonScheduler {
     /// Requests offers for an app while it has a launchable instance, and withdraws the request
     /// otherwise.
     pub(super) fn update_offer_demand(&mut self, id: &PathId) {
-        let (now, has_open_change) = (self.now.monotonic, self.has_open_reservation_change(id));
+        let now = self.now.monotonic;
+        let has_open_change = self.has_open_reservation_change(id) || self.is_preparing_move(id);
         let Some(app_state) = self.app_states.get_mut(id) else {
             return;
         };

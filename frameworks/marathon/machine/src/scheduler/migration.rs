@@ -14,7 +14,18 @@ use std::sync::Arc;
 
 impl MarathonScheduler {
     pub(super) fn departure_of(&self, instance: &Instance) -> Option<Departure> {
-        self.departure(&instance.reachable_location()?.agent_id)
+        let agent = &instance.reachable_location()?.agent_id;
+        if self.is_replaced_by_move(instance) {
+            return Some(Departure::Started);
+        }
+        self.departure(agent)
+    }
+
+    pub(super) fn review_migrations(&mut self, id: &PathId) {
+        if let Some(app_state) = self.app_states.get_mut(id) {
+            app_state.is_migration_stale = true;
+            self.dirty_apps.insert(id.clone());
+        }
     }
 
     pub(super) fn instances_of(&self, id: &PathId) -> impl Iterator<Item = &Arc<Instance>> {
@@ -51,7 +62,9 @@ impl MarathonScheduler {
             return;
         };
         let is_stale = std::mem::take(&mut app_state.is_migration_stale);
-        let is_affected = !self.departing_agents.is_empty() || app_state.migrating_count > 0;
+        let is_affected = !self.departing_agents.is_empty()
+            || app_state.migrating_count > 0
+            || self.moves.contains_key(id);
         let is_free = app_state.active_action.is_none() && id.pre_deploy_of().is_none();
         let may_move = is_stale && is_affected && is_free;
         let Some(app) = app_state.app.clone().filter(|_| may_move) else {

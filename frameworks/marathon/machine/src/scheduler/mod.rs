@@ -21,6 +21,7 @@
 //! | `autoscale` | setting instance counts according to the load |
 //! | `warm_up` | `minReadySeconds`: when a replacement without checks counts as up |
 //! | `departing_agents`, `migration` | inverse offers, and moving instances off their agents |
+//! | `moves` | moving one instance, with its volumes, for a client |
 //! | `offers`, `placement` | matching offers and launching waiting instances |
 //! | `placement_preference` | the agents that waiting instances avoid |
 //! | `launch_queue`, `roles` | which apps need offers, and for which roles |
@@ -30,6 +31,7 @@
 //! | `reservation_changes`, `restore` | resizing reservations, and bringing released volumes back |
 //! | `statuses`, `health`, `unreachable` | status updates, check results and unreachable agents |
 //! | `failed_agents` | dead hosts and suspected network partitions, as the master reports them |
+//! | `blocked_instances` | waiting instances whose volumes or earlier tasks are on a missing agent |
 //! | `vacated_agents` | agents that wait for a daemon's replacement |
 //! | `orphans`, `adoption` | tasks and volumes that belong to no recorded instance |
 //! | `catching_up` | inherited and adopted instances whose state may be out of date |
@@ -42,6 +44,7 @@ mod activity;
 mod adoption;
 mod app_state;
 mod autoscale;
+mod blocked_instances;
 mod canary;
 mod cancel;
 mod catching_up;
@@ -50,7 +53,6 @@ mod connection_draining;
 mod departing_agents;
 mod deploy;
 mod failed_agents;
-mod gone_agents;
 mod health;
 mod history;
 mod ids;
@@ -62,6 +64,7 @@ mod launch_backoff;
 mod launch_queue;
 mod members;
 mod migration;
+mod moves;
 mod offer_ranking;
 mod offers;
 mod orphaned_reservations;
@@ -152,6 +155,9 @@ pub struct MarathonScheduler {
     orphans: OrdMap<InstanceId, Arc<Orphan>>,
     description_requests: orphans::DescriptionRequests,
     failed_agents: failed_agents::FailedAgents,
+    blocked: blocked_instances::BlockedInstances,
+    /// The instance that each service is moving for a client.
+    moves: BTreeMap<PathId, moves::InstanceMove>,
     /// The recovered instances of which no agent has told this leader. The records may be from a
     /// backup, so their next task IDs may have been used already.
     inherited_instances: BTreeSet<InstanceId>,

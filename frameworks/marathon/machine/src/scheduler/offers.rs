@@ -82,6 +82,7 @@ impl MarathonScheduler {
             match OfferRemainder::new(&offer, &context) {
                 Ok(mut remainder) => {
                     remainder.freed_ports = self.freed_ports.get(&offer.agent_id.value).cloned();
+                    self.blocked.awaits_agents = remainder.hints.awaits_agents;
                     self.session.zones.insert(remainder.agent.zone.clone());
                     open.push(OfferInUse {
                         free: Room::from(&remainder),
@@ -128,7 +129,9 @@ impl MarathonScheduler {
     /// Fills offers with waiting instances, accepts the used offers and declines the rest.
     pub(super) fn match_offers(&mut self, mut offers: Vec<OfferInUse>) {
         self.confirm_reservations(&offers);
+        self.prepare_moves(&mut offers);
         for offer in &mut offers {
+            self.follow_moved_reservations(offer);
             self.release_orphaned_reservations(offer);
             self.change_reservations(offer);
             self.launch_on_reservations(offer);
@@ -175,6 +178,37 @@ impl MarathonScheduler {
             .is_some();
     }
 
+    /// Finds the volumes of a host that has returned with another agent ID.
+    fn follow_moved_reservations(&mut self, offer: &OfferInUse) {
+        let (agent_id, agent) = (&offer.remainder.agent_id.value, &offer.remainder.agent);
+        for owner in offer.remainder.reservation_owners() {
+            let id = reservations::owning_instance(&owner);
+            let Some(id) = id.filter(|_| offer.has_volumes_of(&owner)) else {
+                continue;
+            };
+            self.move_orphaned_reservation(&id, offer);
+            let idle = self.instance(&id).filter(|instance| {
+                let location = instance
+                    .reservation
+                    .as_ref()
+                    .and(instance.location.as_ref());
+                !instance.condition.has_task()
+                    && location.is_some_and(|location| location.agent_id != *agent_id)
+            });
+            if let Some(instance) = idle.cloned() {
+                let location = TaskLocation {
+                    agent_id: agent_id.clone(),
+                    agent: agent.clone(),
+                    ports: Vec::new(),
+                };
+                self.put_instance(Instance {
+                    location: Some(Arc::new(location)),
+                    ..Instance::clone(&instance)
+                });
+            }
+        }
+    }
+
     /// Launches resident instances whose reservations and volumes are in this offer.
     fn launch_on_reservations(&mut self, offer: &mut OfferInUse) {
         for owner in offer.remainder.reservation_owners() {
@@ -182,6 +216,7 @@ impl MarathonScheduler {
             let is_launchable = |it: &&Arc<Instance>| {
                 it.is_waiting()
                     && it.reservation.is_some()
+                    && (self.held_for_move(&it.id.app)).is_none_or(|(_, held)| *held != it.id)
                     && self.has_quota_for_launch(&it.id.app, Some(it))
             };
             if offer.is_full(usize::MAX) {

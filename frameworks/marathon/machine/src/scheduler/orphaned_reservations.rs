@@ -85,6 +85,28 @@ impl MarathonScheduler {
             .insert(id, orphan);
     }
 
+    /// Takes back the order to release an instance's reservation.
+    pub(super) fn withdraw_release(&mut self, id: &InstanceId) {
+        let mut tracked = self.orphaned_reservations.0.iter();
+        let found = tracked.find(|(_, orphans)| orphans.contains_key(id));
+        if let Some(key) = found.map(|(key, _)| key.clone()) {
+            self.remove_orphaned_reservations(&key, vec![id.clone()]);
+        }
+    }
+
+    /// Tracks a reservation on the offer's agent, if it is to be released and was on another.
+    pub(super) fn move_orphaned_reservation(&mut self, id: &InstanceId, offer: &OfferInUse) {
+        let agent = &offer.remainder.agent_id.value;
+        let mut tracked = self.orphaned_reservations.0.iter();
+        let found = tracked.find(|((own, _), orphans)| own != agent && orphans.contains_key(id));
+        if let Some(key) = found.map(|(key, _)| key.clone()) {
+            self.acquire_role(&key.1);
+            self.remove_orphaned_reservations(&key, vec![id.clone()]);
+            self.schedule_release(id, agent, &key.1);
+            self.release_role(&key.1);
+        }
+    }
+
     /// Adds operations that release the offer's reservations for deleted instances, and stops
     /// tracking reservations that are gone.
     pub(super) fn release_orphaned_reservations(&mut self, offer: &mut OfferInUse) {
@@ -92,11 +114,14 @@ impl MarathonScheduler {
             return;
         };
         let mut offered = BTreeSet::new();
+        let being_filled = BTreeSet::from_iter(self.move_successors().cloned());
         let owners = offer.remainder.reservation_owners().into_iter();
         for owner in owners.filter(|it| it.framework_id == framework_id) {
             let id = reservations::owning_instance(&owner);
             let instance = id.as_ref().and_then(|it| self.instance(it));
-            if instance.is_some_and(|it| it.reservation.is_some()) {
+            if instance.is_some_and(|it| it.reservation.is_some())
+                || id.as_ref().is_some_and(|id| being_filled.contains(id))
+            {
                 continue;
             }
             let agent = &offer.remainder.agent_id.value;
@@ -118,6 +143,9 @@ impl MarathonScheduler {
         };
         let mut finished = Vec::new();
         for (id, entry) in orphans {
+            if being_filled.contains(id) {
+                entry.last_activity = self.now.wall;
+            }
             entry.was_offered |= offered.contains(id);
             let has_timed_out =
                 self.now.wall.since(entry.last_activity) > MISSING_RESERVATION_TIMEOUT;

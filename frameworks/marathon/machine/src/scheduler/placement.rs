@@ -47,6 +47,8 @@ struct PendingApp {
     /// Offers that are worse than `tolerated`, and are tried only after all others.
     deferred: Vec<usize>,
     tolerated: AgentPreference,
+    /// Whether a better offer than those may yet come.
+    may_get_better_offer: bool,
     /// Lower comes first. A daemon cannot use another agent instead.
     precedence: (bool, Reverse<i32>),
     /// Match result per offer, for the launch queue statistics.
@@ -153,6 +155,7 @@ impl MarathonScheduler {
                     blocked_by_constraint: Vec::new(),
                     deferred: Vec::new(),
                     tolerated: AgentPreference::Preferred,
+                    may_get_better_offer: false,
                     outcomes: BTreeMap::new(),
                 });
             }
@@ -235,6 +238,8 @@ impl MarathonScheduler {
                 }
                 preference if preference > pending.tolerated => {
                     pending.deferred.push(index);
+                    pending.may_get_better_offer |=
+                        preference != AgentPreference::Failed || pending.agents.is_some();
                     continue;
                 }
                 _ => {}
@@ -285,7 +290,9 @@ impl MarathonScheduler {
             return launched;
         }
         if pending.deferred.is_empty()
-            || !instance.is_some_and(|it| self.may_use_avoided_agents(&it))
+            || !instance.is_some_and(|instance| {
+                !pending.may_get_better_offer || self.may_use_avoided_agents(&instance)
+            })
         {
             return false;
         }
@@ -384,6 +391,7 @@ impl MarathonScheduler {
             .find(|it| {
                 it.reservation.is_none()
                     && is_on_its_side(it)
+                    && !self.blocked.may_run_elsewhere(it)
                     && self.has_quota_for_launch(id, Some(it))
             })
             .cloned()

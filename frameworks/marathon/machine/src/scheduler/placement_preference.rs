@@ -1,12 +1,18 @@
 //! The agents that a waiting instance avoids although its constraints allow them.
 
 use super::{MarathonScheduler, app_state::AppTarget, timers::SchedulerTimer};
-use crate::{App, Instance};
+use crate::{App, Instance, instance::Condition};
 use std::time::Duration;
 use tepui_framework_machine::{offer_matching::OfferRemainder, placement::BETTER_OFFER_WAIT};
 
 /// How long the last instance waits for another agent than the one that has all the others.
 const SECOND_AGENT_WAIT: Duration = Duration::from_secs(3);
+
+/// How long an app avoids an agent on which a task has failed early.
+const FAILED_AGENT_TIME: Duration = Duration::from_secs(5 * 60);
+
+/// A task that has run for longer says nothing about its agent when it fails.
+const EARLY_FAILURE_TIME: Duration = Duration::from_secs(10);
 
 /// How suitable an agent is for an app's next instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -14,6 +20,8 @@ pub(super) enum AgentPreference {
     Preferred,
     /// Used only after a wait for a preferred agent.
     Crowded,
+    /// The app has just failed there. Used last, but without a wait if all agents are on offer.
+    Failed,
     /// Used only if no other agent has room.
     Avoided,
     /// Not used, because the instance would replace one that is leaving such an agent, or
@@ -22,10 +30,11 @@ pub(super) enum AgentPreference {
 }
 
 impl MarathonScheduler {
-    /// Rates an offer's agent. An instance avoids departing agents and, in an upgrade, agents where
-    /// `UNIQUE` or `MAX_PER` would be violated if the old instances counted. Those constraints often
-    /// protect a fixed port or a lock. If not all of the cluster's `agents` are on offer, it also avoids
-    /// an agent or a zone that has its even share of the app.
+    /// Rates an offer's agent. An instance avoids departing agents, those on which its app has just
+    /// failed and, in an upgrade, agents where `UNIQUE` or `MAX_PER` would be violated if the old
+    /// instances counted. Those constraints often protect a fixed port or a lock. If not all of the
+    /// cluster's `agents` are on offer, it also avoids an agent or a zone that has its even share of
+    /// the app.
     pub(super) fn agent_preference(
         &self,
         app: &App,
@@ -49,6 +58,11 @@ impl MarathonScheduler {
                 AgentPreference::Avoided
             };
         }
+        match self.replacement_agent(&app.id) {
+            Some(target) if target == offer.agent_id.value => return AgentPreference::Preferred,
+            Some(_) => return AgentPreference::Avoided,
+            None => {}
+        }
         let agent = &offer.agent;
         let is_beside_old_instance = matches!(app_state.target, AppTarget::Replace(_))
             && app_state.exclusion_tracker.first_violated(agent).is_some()
@@ -59,10 +73,27 @@ impl MarathonScheduler {
             replicas.on_agent(&offer.agent_id.value) >= even_share(agents)
                 || zones > 1 && replicas.in_zone(&agent.zone) >= even_share(zones)
         });
+        let has_failed = (app_state.avoided_agents.get(&offer.agent_id.value))
+            .is_some_and(|until| self.now.monotonic < *until);
         match is_beside_old_instance {
             true => AgentPreference::Avoided,
+            false if has_failed => AgentPreference::Failed,
             false if is_crowded => AgentPreference::Crowded,
             false => AgentPreference::Preferred,
+        }
+    }
+
+    /// Has the app's next launches prefer other agents, if this task has failed early.
+    pub(super) fn avoid_agent_of(&mut self, failed: &Instance) {
+        let (now, app_state) = (self.now, self.app_states.get_mut(&failed.id.app));
+        let (Some(app_state), Some(location)) = (app_state, &failed.location) else {
+            return;
+        };
+        let is_early = |started_at| now.wall.since(started_at) < EARLY_FAILURE_TIME;
+        if failed.condition == Condition::Failed && failed.started_at.is_none_or(is_early) {
+            let avoided = &mut app_state.avoided_agents;
+            avoided.retain(|_, until| now.monotonic < *until);
+            avoided.insert(location.agent_id.clone(), now.monotonic + FAILED_AGENT_TIME);
         }
     }
 

@@ -68,6 +68,7 @@ impl MarathonScheduler {
             self.complete_action(id);
         } else if app_state.is_idle() {
             self.app_states.remove(id);
+            self.blocked.forget_service(id);
         }
     }
 
@@ -328,7 +329,15 @@ impl MarathonScheduler {
 
     /// Updates the app's entry in the launch queue that clients read.
     pub(super) fn update_queue_entry(&mut self, id: &PathId) {
-        let (now, lack_of_room) = (self.now, self.lack_of_room(id));
+        self.watch_obstacles(id);
+        let (now, missing_volume) = (self.now, self.missing_volume(id));
+        let obstacle = (missing_volume.as_ref().map(ToString::to_string))
+            .or_else(|| {
+                let host = self.held_for_move(id)?.0.agent.display_name();
+                Some(format!("its volume is being moved to {host}"))
+            })
+            .or_else(|| self.member_obstacle(id))
+            .or_else(|| self.lack_of_room(id));
         let waiting = self.app_states.get_mut(id).and_then(|app_state| {
             let count = app_state.instance_index.waiting_count();
             if count == 0 {
@@ -346,7 +355,8 @@ impl MarathonScheduler {
                 count,
                 since,
                 delayed_until: backoff.map(|it| it.until_wall),
-                launch_blocker: app_state.launch_blocker.clone().or(lack_of_room),
+                launch_blocker: app_state.launch_blocker.clone().or(obstacle),
+                missing_volume,
                 offers: app_state.offer_stats,
             })
         });

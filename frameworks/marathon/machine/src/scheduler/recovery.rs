@@ -126,6 +126,8 @@ pub(super) fn recover(
         state,
         unconfirmed_reservations: BTreeSet::new(),
         catching_up: BTreeSet::new(),
+        blocked: Default::default(),
+        moves: BTreeMap::new(),
         app_states: BTreeMap::new(),
         dirty_apps: BTreeSet::new(),
         deployment_progress: BTreeMap::new(),

@@ -121,6 +121,19 @@ impl MarathonScheduler {
                 .is_some_and(|it| classify_intent(&it.0, app) != AppChangeKind::Replace)
     }
 
+    /// Returns the app whose running `preDeploy` command a new deployment takes over, because it
+    /// changes only the number of that app's instances.
+    pub(super) fn continued_pre_deploy(
+        &self,
+        deployment: &Deployment,
+        next: &RootGroupUpdate,
+    ) -> Option<PathId> {
+        let id = deployment.pre_deploys.first()?;
+        let (held, new) = (self.state.apps.get(id)?, next.tree.apps.get(id)?);
+        let is_scale = classify_intent(held, new) == AppChangeKind::Scale;
+        (is_scale && next.changes.apps.len() == 1).then(|| id.clone())
+    }
+
     /// Publishes what the app's deployment waits for.
     pub(super) fn update_release(&mut self, id: &PathId) {
         let action = self

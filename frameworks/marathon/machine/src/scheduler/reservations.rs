@@ -8,7 +8,7 @@ use crate::{
 };
 use tepui_framework_machine::offer_matching::{
     DiskType, InstanceReservation, OfferRemainder, ReservationOwner, ResourceRequirements,
-    VolumeRequest,
+    VolumeContents, VolumeRequest,
 };
 use tepui_model::{PersistenceId, Principal, Scalar, id::Uuid};
 use tepui_workload::constraint::ConstraintTracker;
@@ -127,7 +127,7 @@ pub(super) fn reservation_for_instance(
         principal: template.principal.clone(),
         volumes: volumes.collect(),
         is_new: true,
-        is_restored: false,
+        contents: VolumeContents::Empty,
     }
 }
 
@@ -168,6 +168,6 @@ pub(super) fn to_instance_reservation(
         principal: settings.principal.as_deref().map(Principal::from),
         volumes: volumes.collect(),
         is_new,
-        is_restored: false,
+        contents: VolumeContents::Empty,
     }
 }

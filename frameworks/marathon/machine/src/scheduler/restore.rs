@@ -17,7 +17,10 @@ use crate::{
     instance::{Condition, Goal, TaskLocation},
 };
 use std::{cmp::Reverse, collections::BTreeSet, sync::Arc};
-use tepui_framework_machine::activity::{Activity, ActivityCause, ActivityKind};
+use tepui_framework_machine::{
+    activity::{Activity, ActivityCause, ActivityKind},
+    offer_matching::VolumeContents,
+};
 use tepui_workload::constraint::{AgentFields, Constraint, ConstraintOperator, ConstraintTracker};
 
 impl Instance {
@@ -60,6 +63,9 @@ impl MarathonScheduler {
         let Some(app) = self.state.apps.get(id).cloned() else {
             return reply;
         };
+        for stale in self.holders_of(id, &instances) {
+            self.decommission_without_release(&stale);
+        }
         for replaced in self.replaced_by(&app, &instances) {
             self.set_goal(&replaced, Goal::Decommissioned);
         }
@@ -99,7 +105,10 @@ impl MarathonScheduler {
                 released.len()
             )));
         }
-        let held = self.instances_of(id).flat_map(|it| &it.reservation);
+        // After a restore of the masters, an instance may wait for volumes that were released since.
+        let held = (self.instances_of(id))
+            .filter(|instance| instance.condition.has_task() || instance.is_restoring())
+            .flat_map(|instance| &instance.reservation);
         let mut volumes = BTreeSet::from_iter(held.flat_map(|it| &it.volumes).map(|it| it.uuid));
         let (mut indexes, mut instances) = (BTreeSet::new(), Vec::new());
         for source in released {
@@ -195,6 +204,18 @@ impl MarathonScheduler {
         self.apply_definition_change(&command, DeployOptions::of(&command))
     }
 
+    /// Returns the instances whose records name one of the volumes of `restored`.
+    fn holders_of(&self, id: &PathId, restored: &[Instance]) -> Vec<Arc<Instance>> {
+        let uuids = |instance: &Instance| -> BTreeSet<u128> {
+            let volumes = instance.reservation.iter().flat_map(|own| &own.volumes);
+            volumes.map(|volume| volume.uuid).collect()
+        };
+        let wanted: BTreeSet<u128> = restored.iter().flat_map(uuids).collect();
+        let instances = self.instances_of(id);
+        let holders = instances.filter(|instance| !uuids(instance).is_disjoint(&wanted));
+        holders.cloned().collect()
+    }
+
     /// Returns the instances that make way: those with the same indexes, or else the surplus.
     fn replaced_by(&self, app: &App, restored: &[Instance]) -> Vec<InstanceId> {
         if app.stateful {
@@ -244,7 +265,7 @@ impl MarathonScheduler {
             self.dirty_apps.insert(app.id.clone());
             return self.increase_launch_backoff(instance);
         }
-        (reservation.is_new, reservation.is_restored) = (true, true);
+        (reservation.is_new, reservation.contents) = (true, VolumeContents::Restored);
         let roots = instance
             .reservation
             .iter()

@@ -80,9 +80,20 @@ impl MarathonScheduler {
         if (is_from_agent || is_confirmed) && is_latest && !condition.is_unreachable() {
             self.confirm_inherited(&instance);
         }
+        if is_confirmed && !condition.is_unreachable() {
+            self.blocked.note_running(&instance);
+        }
+        // The agent was removed, and the master will not say unasked when it has stopped the task.
+        if condition.is_unreachable()
+            && reconciliation::is_unconfirmed(status)
+            && let Some(location) = &instance.location
+        {
+            self.await_confirmation(task_id, &location.agent_id);
+        }
         // What the master remembers of a silent agent does not show that the task is back.
         if instance.condition.is_unreachable()
             && condition.has_task()
+            && !condition.is_unreachable()
             && reconciliation::is_unconfirmed(status)
             && let Some(location) = &instance.location
         {
@@ -281,10 +292,16 @@ impl MarathonScheduler {
         if should_be_running && needs_backoff && !is_external_cause && !is_refused {
             self.increase_launch_backoff(after);
             self.count_deployment_failure(after);
+            self.avoid_agent_of(after);
         }
         if after.reservation.is_some() && is_missing(status) {
             // What confirmed the task may have been an update from a backup.
             self.inherited_instances.insert(id.clone());
+        }
+        // A task can be refused after its volumes were created. New ones for each attempt would pile up.
+        let is_refusal = condition == Condition::Error || status.uuid.is_some();
+        if is_refusal && after.is_reservation_unconfirmed() && !is_refused {
+            self.unconfirmed_reservations.insert(id.clone());
         }
         if after.goal == Goal::Decommissioned {
             self.expunge_instance(id);

@@ -34,6 +34,10 @@ pub(super) enum SchedulerTimer {
     Description(String),
     /// The deployment may have exceeded its deadline.
     DeploymentDeadline(DeploymentId),
+    /// Check what keeps instances with volumes or indexes waiting.
+    ReviewObstacles,
+    /// The client of the app's move may have stopped renewing it.
+    MoveLease(PathId),
     /// Reconcile all tasks with the master.
     Reconcile,
     /// Ask the master about the agents that wait for a daemon's replacement.

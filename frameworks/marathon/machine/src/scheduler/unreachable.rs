@@ -44,10 +44,12 @@ impl Instance {
 
 impl MarathonScheduler {
     /// Returns whether an unreachable instance that is to be removed can be forgotten at once. Its
-    /// task is dealt with as an unknown one if it comes back.
+    /// task is dealt with as an unknown one if it comes back. A member is remembered even after its
+    /// service, because a new one of that name would start its index.
     pub(super) fn may_abandon(&self, instance: &Instance) -> bool {
         let app_state = self.app_states.get(&instance.id.app);
-        !instance.waits_until_gone() || app_state.is_none_or(|it| it.target == AppTarget::Stop)
+        let is_deleted = app_state.is_none_or(|state| state.target == AppTarget::Stop);
+        !instance.waits_until_gone() || is_deleted && instance.id.index().is_none()
     }
 
     /// Stops waiting for the unreachable tasks that an earlier change of a deleted app has removed.
@@ -55,7 +57,9 @@ impl MarathonScheduler {
         let removed = self
             .instances_of(app)
             .filter(|it| it.goal == Goal::Decommissioned);
-        let awaited = removed.filter(|it| it.condition.is_unreachable());
+        let awaited = removed.filter(|instance| {
+            instance.condition.is_unreachable() && instance.id.index().is_none()
+        });
         for id in awaited.map(|it| it.id.clone()).collect::<Vec<_>>() {
             self.expunge_instance(&id);
         }
@@ -149,6 +153,8 @@ impl MarathonScheduler {
                 SchedulerTimer::ConfirmTasks => self.handle_confirmation_timer(),
                 SchedulerTimer::Description(task_id) => self.repeat_description_request(&task_id),
                 SchedulerTimer::DeploymentDeadline(id) => self.check_deployment_deadline(id),
+                SchedulerTimer::ReviewObstacles => self.review_obstacles(),
+                SchedulerTimer::MoveLease(id) => self.check_move_lease(id),
                 SchedulerTimer::Reconcile => self.reconcile_tasks(),
                 SchedulerTimer::VacatedAgents => self.query_vacated_agents(),
                 SchedulerTimer::ReconcileUnconfirmed(delay) => {

@@ -114,9 +114,7 @@ impl MarathonScheduler {
 
     /// Handles the master's reply, which is TASK_GONE for an agent that is admitted.
     pub(super) fn handle_agent_reply(&mut self, agent: &str, status: &TaskStatus) {
-        if status.state() == TaskState::TaskGoneByOperator {
-            self.give_up_idle_volumes_on(agent);
-        }
+        self.note_agent_of_volumes(agent, status);
         if status.state() != TaskState::TaskGone || reconciliation::is_deactivated(status) {
             self.forget_vacated_agent(agent);
         }

@@ -141,6 +141,7 @@ fn apply_change(
         | RequestedChange::ReportMeasurements(_)
         | RequestedChange::ReportTraffic(..)
         | RequestedChange::Promote(_)
+        | RequestedChange::Move(..)
         | RequestedChange::RestoreVolumes(..)
         | RequestedChange::SetSecret(..) => Err(CommandRejection::Malformed(
             "this command does not change any app or group definition".into(),

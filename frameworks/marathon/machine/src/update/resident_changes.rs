@@ -77,8 +77,8 @@ fn resize_error(from: &App, to: &App, may_shrink: bool) -> Option<(&'static str,
         };
         return Some((field, format!("the volume '{path}' {error}")));
     }
-    let error = "host ports and GPUs cannot be changed with persistent volumes";
-    (fixed_resources(from) != fixed_resources(to)).then(|| (field, error.to_owned()))
+    let error = "GPUs cannot be changed with persistent volumes";
+    (from.gpus != to.gpus).then(|| (field, error.to_owned()))
 }
 
 /// Returns whether a change gives the reservations of an app's instances another size.
@@ -98,7 +98,7 @@ fn persistent_volumes(app: &App) -> Vec<(&str, &PersistentVolume)> {
     volumes
 }
 
-/// Returns the reserved resources that never change: GPUs and host ports.
+/// Returns the reserved resources that are never resized: GPUs and host ports.
 fn fixed_resources(app: &App) -> (u32, bool, Vec<Option<u16>>) {
     let mappings = app.container.iter().flat_map(|it| &it.port_mappings);
     let mut ports: Vec<_> = mappings.flatten().map(|it| it.host_port).collect();

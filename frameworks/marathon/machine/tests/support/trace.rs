@@ -182,6 +182,7 @@ fn format_reply(reply: &CommandReply) -> String {
         CommandReply::Plan(steps, _) => {
             format!("plan {}", steps.iter().map(format_step).collect::<String>())
         }
+        CommandReply::Move(status) => format!("move {:?}", status.phase),
         CommandReply::Done => "done".into(),
         CommandReply::Rejected(
             CommandRejection::UnparsableFields(errors) | CommandRejection::InvalidFields(errors),

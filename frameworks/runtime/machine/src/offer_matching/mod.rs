@@ -18,7 +18,7 @@ pub use freed_ports::FreedPorts;
 pub use mismatch_reason::MismatchReason;
 pub use requirements::{
     DiskType, InstanceReservation, PortRequest, ReservationOwner, ResourceRequirements,
-    VolumeRequest,
+    VolumeContents, VolumeRequest,
 };
 
 use crate::Timestamp;

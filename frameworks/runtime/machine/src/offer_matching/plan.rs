@@ -25,6 +25,8 @@ pub(super) struct MatchPlan<'a> {
     pub ports: Vec<Option<u16>>,
     /// The last port that was chosen for a [`PortRequest::Any`].
     pub last_port: Option<u64>,
+    /// Set while ports are matched that an existing reservation does not have.
+    lacks_reserved_ports: bool,
 }
 
 /// The part of one pool that a plan uses.
@@ -43,6 +45,7 @@ impl<'a> MatchPlan<'a> {
             allocations: Vec::new(),
             ports: Vec::new(),
             last_port: None,
+            lacks_reserved_ports: false,
         }
     }
 
@@ -52,7 +55,10 @@ impl<'a> MatchPlan<'a> {
         let remaining = &pool.remaining;
         let is_eligible = match &self.requirements.reservation {
             Some(reservation) if reservation.is_new => remaining.is_unreserved(),
-            Some(reservation) => pool.owner.as_ref() == Some(&reservation.owner),
+            Some(reservation) => {
+                pool.owner.as_ref() == Some(&reservation.owner)
+                    || self.lacks_reserved_ports && remaining.is_unreserved()
+            }
             None => {
                 let accepted_roles = &self.requirements.accepted_roles;
                 let accepts = match remaining.reservation_role() {
@@ -207,6 +213,19 @@ impl<'a> MatchPlan<'a> {
 
     /// Allocates a host port for each port request.
     pub fn match_ports(&mut self) -> Result<(), MismatchReason> {
+        let reservation = self.requirements.reservation.as_ref();
+        let mut result = self.match_usable_ports();
+        // An instance that has moved to another network may need ports that it never reserved.
+        if result.is_err() && reservation.is_some_and(|reservation| !reservation.is_new) {
+            self.ports.clear();
+            self.lacks_reserved_ports = true;
+            result = self.match_usable_ports();
+            self.lacks_reserved_ports = false;
+        }
+        result
+    }
+
+    fn match_usable_ports(&mut self) -> Result<(), MismatchReason> {
         let requested = &self.requirements.ports;
         if requested.is_empty() {
             return Ok(());

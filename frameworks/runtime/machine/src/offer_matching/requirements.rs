@@ -60,8 +60,19 @@ pub struct InstanceReservation {
     pub volumes: Vec<VolumeRequest>,
     /// Whether the reservation still has to be created.
     pub is_new: bool,
-    /// Whether the new volumes are to get the data that the agent has kept under their IDs.
-    pub is_restored: bool,
+    /// What the new volumes are to hold.
+    pub contents: VolumeContents,
+}
+
+/// Where the data of a new volume comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum VolumeContents {
+    /// It has none.
+    Empty,
+    /// The agent has kept it under the volume's ID.
+    Restored,
+    /// It is copied from another agent. No task can use the volume until the copy is complete.
+    Incoming,
 }
 
 /// The owner of a reservation, as recorded in its labels.
@@ -130,6 +141,7 @@ const FRAMEWORK_ID_LABEL: &str = "framework_id";
 const INSTANCE_ID_LABEL: &str = "instance_id";
 /// Tells the agent not to create an empty volume in place of one whose data is gone.
 const RESTORED_LABEL: &str = "restored";
+const INCOMING_LABEL: &str = "incoming";
 
 impl InstanceReservation {
     /// Returns the Mesos reservation, labeled with its owner.
@@ -142,7 +154,11 @@ impl InstanceReservation {
             label(FRAMEWORK_ID_LABEL, &self.owner.framework_id),
             label(INSTANCE_ID_LABEL, &self.owner.instance_id),
         ];
-        labels.extend(self.is_restored.then(|| label(RESTORED_LABEL, "true")));
+        match self.contents {
+            VolumeContents::Empty => {}
+            VolumeContents::Restored => labels.push(label(RESTORED_LABEL, "true")),
+            VolumeContents::Incoming => labels.push(label(INCOMING_LABEL, "true")),
+        }
         Reservation {
             kind: ReservationKind::Dynamic,
             role: role.clone(),

@@ -1,0 +1,145 @@
+//! `tepui volume move`, `tepui agent drain --volumes` and `tepui service rebalance`.
+
+use crate::{
+    returning_hosts::{apply, database, wait_for_text},
+    teams::site::{Client, Site, expect},
+};
+use anyhow::{Context as _, Result, ensure};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use tepui_tests::{cluster::wait_for, http::DEFAULT_TIMEOUT};
+
+/// Appends the next number to a file, and a last line when it is stopped.
+const COUNTER: &str = "trap 'echo stopped >>data/ends; exit' TERM; touch data/log; \
+    while :; do echo $(($(wc -l <data/log) + 1)) >>data/log; sleep 0.05; done";
+
+fn volumes(tepui: &Client, state: &str) -> Result<Vec<Value>> {
+    let all: Vec<Value> = serde_json::from_value(tepui.json("volume list")?)?;
+    Ok(all
+        .into_iter()
+        .filter(|row| row["state"] == state)
+        .collect())
+}
+
+#[test]
+fn a_team_moves_its_volume_with_the_last_write() -> Result<()> {
+    let mut site = Site::start()?;
+    let (shop, lab) = site.enable_teams()?;
+    let mut definition = database();
+    definition["cmd"] = COUNTER.into();
+    apply(&shop, &definition)?;
+    wait_for_text(&shop, "exec /shop/db -- cat data/log", "\n3\n")?;
+    let target = site.add_agent()?;
+    lab.refused("volume move /shop/db", "/shop/db")?;
+    shop.run(&format!("volume move /shop/db --to {target}"))?;
+
+    let (new, old) = (volumes(&shop, "in_use")?, volumes(&shop, "released")?);
+    ensure!(
+        new.len() == 1 && new[0]["agent_id"] == target && old.len() == 1,
+        "{new:?} {old:?}"
+    );
+    ensure!(shop.run("exec /shop/db -- cat data/ends")? == "stopped\n");
+    let log = shop.run("exec /shop/db -- cat data/log")?;
+    ensure!(
+        log.lines()
+            .zip(1..)
+            .all(|(line, number)| line == number.to_string()),
+        "{log}"
+    );
+    wait_for_text(&shop, "events", "has moved the volumes")?;
+    shop.refused(&format!("volume move /shop/db --to {target}"), "already")?;
+
+    // Nobody can overwrite a volume that is in use.
+    let id = new[0]["id"].as_str().context("no ID")?.replace('#', "%23");
+    let copy = format!(
+        "/tepui/v1/volumes/copy?from_agent={target}&from={id}&to_agent={target}&to={id}&pass=1&last=true"
+    );
+    expect(lab.send("POST", &copy, &Value::Null)?, 409, "has no volume")?;
+    wait_for("the refusal", DEFAULT_TIMEOUT, || {
+        let response = shop.send("POST", &copy, &Value::Null)?;
+        expect(response, 200, "does not wait for a copy").map(Some)
+    })
+}
+
+#[test]
+fn a_canceled_move_keeps_no_incomplete_copy() -> Result<()> {
+    let mut site = Site::start()?;
+    let tepui = site.account("ops");
+    apply(&tepui, &database())?;
+    let mark = wait_for_text(&tepui, "exec /shop/db -- cat data/mark", "shop_db")?;
+    site.add_agent()?;
+    let step = |step: Value| {
+        tepui
+            .send("POST", "/service/marathon/tepui/v1/moves/shop/db", &step)?
+            .json()
+    };
+    let instance = &volumes(&tepui, "in_use")?[0]["instance"];
+    let id = step(json!({"step": "start", "instance": instance}))?["id"].take();
+    wait_for("the stop", DEFAULT_TIMEOUT, || {
+        Ok((step(json!({"step": "stop", "id": id}))?["phase"] == "stopped").then_some(()))
+    })?;
+    wait_for_text(&tepui, "service explain /shop/db", "is being moved to")?;
+    step(json!({"step": "cancel", "id": id}))?;
+    wait_for_text(&tepui, "exec /shop/db -- cat data/mark", &mark)?;
+    let roles = site.cluster().dir().join("agent-1/volumes");
+    wait_for("the removal of the new volume", DEFAULT_TIMEOUT, || {
+        let is_marked = std::fs::read_dir(roles.join(".incoming"))?.next().is_some();
+        Ok((!is_marked && volumes(&tepui, "idle")?.is_empty()).then_some(()))
+    })?;
+    ensure!(std::fs::read_dir(roles.join(".released"))?.next().is_none());
+    Ok(())
+}
+
+#[test]
+fn a_drain_moves_members_with_their_volumes() -> Result<()> {
+    let mut site = Site::start()?;
+    let (tepui, mut definition) = (site.account("ops"), database());
+    (definition["stateful"], definition["instances"]) = (true.into(), 2.into());
+    apply(&tepui, &definition)?;
+    let marks = || {
+        let read = |index| format!("exec /shop/db --index {index} -- cat data/mark");
+        let marks = (0..2).map(|index| wait_for_text(&tepui, &read(index), "shop_db"));
+        marks.collect::<Result<Vec<_>>>()
+    };
+    let (before, target) = (marks()?, site.add_agent()?);
+    tepui.run("agent drain S0 --migrate --volumes")?;
+    ensure!(marks()? == before);
+    let moved = volumes(&tepui, "in_use")?;
+    ensure!(
+        moved.iter().filter(|row| row["agent_id"] == target).count() == 2,
+        "{moved:?}"
+    );
+    Ok(())
+}
+
+#[test]
+fn a_rebalance_spreads_instances_and_leaves_volumes_unless_asked() -> Result<()> {
+    let mut site = Site::start()?;
+    let (tepui, mut definition) = (site.account("ops"), database());
+    definition["instances"] = 2.into();
+    apply(&tepui, &definition)?;
+    let web =
+        json!({"id": "/shop/web", "cmd": "sleep 999", "cpus": 0.1, "mem": 32, "instances": 2});
+    apply(&tepui, &web)?;
+    wait_for("both services", DEFAULT_TIMEOUT, || {
+        Ok((tepui.run("service list")?.matches("2/2").count() == 2).then_some(()))
+    })?;
+    site.add_agent()?;
+    let agents = |service: &str| {
+        let shown = tepui.json(&format!("service show {service}"))?;
+        let tasks = shown["tasks"].as_array().context("no tasks")?.iter();
+        anyhow::Ok(BTreeSet::from_iter(tasks.map(|task| task["slaveId"].to_string())).len())
+    };
+    ensure!(
+        tepui
+            .run("service rebalance --dry-run")?
+            .ends_with("would move 1 instance\n")
+    );
+    ensure!(agents("/shop/web")? == 1);
+    tepui.run("service rebalance")?;
+    ensure!((agents("/shop/web")?, agents("/shop/db")?) == (2, 1));
+    tepui.run("service rebalance /shop/db --volumes")?;
+    ensure!(agents("/shop/db")? == 2);
+    ensure!(tepui.run("service rebalance --volumes")? == "nothing to move\n");
+    Ok(())
+}

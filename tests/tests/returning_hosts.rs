@@ -1,0 +1,151 @@
+//! A volume outlives its agent's ID, and a service waits for it until someone gives it up.
+
+use crate::teams::site::{Client, Site};
+use anyhow::{Result, ensure};
+use serde_json::{Value, json};
+use std::fs;
+use tepui_tests::{cluster::wait_for, http::DEFAULT_TIMEOUT};
+
+const HOST: &str = "127.0.0.1";
+
+pub fn database() -> Value {
+    json!({
+        "id": "/shop/db", "cpus": 0.1, "mem": 32, "backoffSeconds": 0,
+        "cmd": "[ -e data/mark ] || echo $MESOS_TASK_ID >data/mark; echo mark $(cat data/mark); exec sleep 999",
+        "container": {"type": "MESOS", "volumes": [{"containerPath": "data", "mode": "RW", "persistent": {"size": 8}}]},
+    })
+}
+
+pub fn apply(tepui: &Client, definition: &Value) -> Result<()> {
+    let file = tempfile::Builder::new().suffix(".json").tempfile()?;
+    fs::write(file.path(), definition.to_string())?;
+    tepui
+        .run(&format!("apply -f {}", file.path().display()))
+        .map(drop)
+}
+
+pub fn wait_for_text(tepui: &Client, command: &str, text: &str) -> Result<String> {
+    wait_for(text, DEFAULT_TIMEOUT, || {
+        let output = tepui.command(command).output()?;
+        let output = String::from_utf8(output.stdout)?;
+        ensure!(output.contains(text), "{output}");
+        Ok(Some(output))
+    })
+}
+
+/// Returns the ID of the first task that had the running instance's volume.
+fn mark(tepui: &Client) -> Result<String> {
+    wait_for_text(tepui, "service list", "1/1")?;
+    wait_for_text(tepui, "exec /shop/db -- cat data/mark", "shop_db")
+}
+
+fn start() -> Result<(Site, Client, String)> {
+    let site = Site::start()?;
+    let tepui = site.account("ops");
+    apply(&tepui, &database())?;
+    let mark = mark(&tepui)?;
+    Ok((site, tepui, mark))
+}
+
+fn warnings(tepui: &Client, command: &str) -> Result<String> {
+    let output = tepui.command(command).output()?;
+    let warnings = String::from_utf8(output.stderr)?;
+    ensure!(output.status.success(), "{command}: {warnings}");
+    Ok(warnings)
+}
+
+fn shut_down_for_maintenance(site: &mut Site, tepui: &Client) -> Result<()> {
+    let host = tepui.json("volume list")?[0]["host"].take();
+    let host = host.as_str().unwrap_or(HOST);
+    tepui.run(&format!(
+        "maintenance schedule {host} --start 2099-01-01T00:00:00Z"
+    ))?;
+    let warned = warnings(tepui, &format!("maintenance down {host}"))?;
+    ensure!(warned.contains("this strands volume"), "{warned}");
+    site.cluster().agents[0].wait_for_exit(DEFAULT_TIMEOUT)?;
+    wait_for_text(tepui, "volume list", "away")?;
+    wait_for_text(
+        tepui,
+        "service explain /shop/db",
+        "which was shut down for maintenance",
+    )?;
+    wait_for_text(tepui, "status", "tepui volume wipe /shop/db")?;
+    tepui.run(&format!("maintenance up {host}")).map(drop)
+}
+
+#[test]
+fn a_host_gets_its_volume_back_after_maintenance_and_without_its_checkpoints() -> Result<()> {
+    let (mut site, tepui, first) = start()?;
+    for loses_checkpoints in [false, true] {
+        shut_down_for_maintenance(&mut site, &tepui)?;
+        if loses_checkpoints {
+            fs::remove_dir_all(site.agent_dir().join("meta"))?;
+        }
+        site.respawn_agent()?;
+        ensure!(mark(&tepui)? == first);
+        let volumes = tepui.json("volume list")?;
+        ensure!(
+            volumes[0]["state"] == "in_use" && volumes[1].is_null(),
+            "{volumes}"
+        );
+    }
+    Ok(())
+}
+
+#[test]
+fn a_wiped_volume_is_released_when_its_host_returns_and_can_be_restored() -> Result<()> {
+    let (mut site, tepui, first) = start()?;
+    shut_down_for_maintenance(&mut site, &tepui)?;
+    tepui.run("volume wipe /shop/db")?;
+    site.respawn_agent()?;
+    ensure!(mark(&tepui)? != first);
+    wait_for_text(&tepui, "volume list", "released")?;
+    tepui.run("volume restore /shop/db --wait")?;
+    ensure!(mark(&tepui)? == first);
+    Ok(())
+}
+
+#[test]
+fn marking_an_agent_gone_names_the_volume_that_is_lost() -> Result<()> {
+    let (_site, tepui, _) = start()?;
+    let warned = warnings(&tepui, "agent gone S0")?;
+    ensure!(warned.contains("this gives up volume"), "{warned}");
+    wait_for_text(&tepui, "status", "/shop/db lost its volume")?;
+    tepui.run("service delete /shop/db --force")?;
+    wait_for("the end of the alert", DEFAULT_TIMEOUT, || {
+        Ok((!tepui
+            .json("status")?
+            .to_string()
+            .contains("lost its volume"))
+        .then_some(()))
+    })
+}
+
+#[test]
+fn refused_launches_keep_their_one_volume() -> Result<()> {
+    let site = Site::start()?;
+    let mut definition = database();
+    definition["user"] = "no-such-user".into();
+    apply(&site.ops, &definition)?;
+    wait_for("several refusals", DEFAULT_TIMEOUT, || {
+        let tasks = site.ops.run("task list --all")?;
+        Ok((tasks.matches("shop_db").count() >= 3).then_some(()))
+    })?;
+    let volumes = site.ops.json("volume list")?;
+    ensure!(!volumes[0].is_null() && volumes[1].is_null(), "{volumes}");
+    wait_for_text(&site.ops, "status", "/shop/db failed").map(drop)
+}
+
+#[test]
+fn a_service_with_a_volume_can_change_its_host_ports() -> Result<()> {
+    let (_site, tepui, first) = start()?;
+    let mut definition = database();
+    definition["portDefinitions"] = json!([{"port": 0}, {"port": 0}, {"port": 0}]);
+    apply(&tepui, &definition)?;
+    wait_for("the new ports", DEFAULT_TIMEOUT, || {
+        let service = tepui.json("service show /shop/db")?;
+        Ok(service["tasks"][0]["ports"][2].as_u64())
+    })?;
+    ensure!(mark(&tepui)? == first);
+    Ok(())
+}
