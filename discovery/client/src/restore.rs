@@ -23,8 +23,9 @@ pub(crate) struct Restore {
     /// The IDs of the backup's tasks that are missing or not ready in the earlier table, which is
     /// newer than the backup. They have probably ended.
     doubtful: BTreeSet<Arc<str>>,
-    /// Those of them that the backup lists as ready. Another becomes ready only if it does run.
-    doubtful_ready: BTreeSet<Arc<str>>,
+    /// The services of which the restored cluster has stopped a kept task. It has moved on, so what it
+    /// lists as ready is no longer the backup's word.
+    overtaken: BTreeSet<Arc<str>>,
 }
 
 impl Restore {
@@ -34,13 +35,11 @@ impl Restore {
         let kept = services.filter(|it| ready_addresses(&earlier, it).next().is_some());
         let tasks = restored.tasks.keys();
         let earlier_state = |key| earlier.tasks.get(key).map(|it| it.state);
-        let doubtful = tasks.filter(|key| earlier_state(*key) != Some(EndpointState::Ready));
-        let doubtful = Vec::from_iter(doubtful.map(|key| &restored.tasks[key]));
-        let doubtful_ready = (doubtful.iter()).filter(|task| task.state == EndpointState::Ready);
+        let doubtful = tasks.filter(|it| earlier_state(*it) != Some(EndpointState::Ready));
         Restore {
-            doubtful_ready: doubtful_ready.map(|task| task.id.clone()).collect(),
             kept: kept.map(|it| (it.clone(), 0)).collect(),
-            doubtful: doubtful.iter().map(|task| task.id.clone()).collect(),
+            doubtful: doubtful.map(|it| it.1.clone()).collect(),
+            overtaken: BTreeSet::new(),
             began: now,
             earlier,
             restored,
@@ -52,6 +51,14 @@ impl Restore {
     }
 
     pub fn receive(&mut self, restored: Table) {
+        let state = |table: &Table, key| table.tasks.get(key).map(|task| task.state);
+        let stopped = self.earlier.tasks.keys().filter(|key| {
+            state(&self.earlier, *key) == Some(EndpointState::Ready)
+                && state(&self.restored, *key) == Some(EndpointState::Ready)
+                && matches!(state(&restored, *key), None | Some(EndpointState::Draining))
+        });
+        self.overtaken
+            .extend(stopped.map(|(service, _)| service.clone()));
         self.restored = restored;
     }
 
@@ -99,8 +106,9 @@ impl Restore {
             let mut ready = tasks
                 .filter(|it| it.state == EndpointState::Ready)
                 .peekable();
+            let is_in_doubt = is_in_doubt && !self.overtaken.contains(service);
             let has_caught_up = ready.peek().is_some()
-                && !(is_in_doubt && ready.any(|task| self.doubtful_ready.contains(&task.id)));
+                && !(is_in_doubt && ready.any(|it| self.doubtful.contains(&it.id)));
             !has_caught_up && *silent < MAX_SILENT_PROBES
         });
         let mut table = self.restored.clone();

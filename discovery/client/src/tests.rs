@@ -178,12 +178,12 @@ fn a_restore_keeps_neither_dead_nor_overtaken_endpoints() {
 }
 
 #[test]
-fn a_task_that_becomes_ready_after_a_restore_is_served_at_once() {
-    let during_upgrade = [("web", 1, "ready"), ("web", 2, "starting")];
-    let mut guard = serving(&during_upgrade);
-    guard.receive(START, table("a", 2, &[("web", 2, "starting")]));
+fn an_upgrade_that_goes_on_after_a_restore_is_followed() {
+    let mut guard = serving(&[("web", 1, "ready"), ("web", 2, "starting")]);
+    let new = ("web", 2, "ready");
+    guard.receive(START, table("a", 2, &[("web", 1, "ready"), new]));
     assert_eq!(ports(&guard, "web"), [1]);
-    guard.receive(START, table("a", 2, &[("web", 2, "ready")]));
+    guard.receive(START, table("a", 2, &[("web", 1, "draining"), new]));
     assert_eq!(ports(&guard, "web"), [2]);
 }
 
