@@ -112,6 +112,7 @@ fn add_releases(SimPlan { cluster, steps }: &mut SimPlan) {
     cluster.initial_version = tepui_state::VERSION;
     let scheduler = &mut cluster.frameworks[0];
     scheduler.released = &ReleasedService::ALL[..3];
+    scheduler.moves_instances = SimRng::new(cluster.seed, "moves").chance(500);
     if scheduler.kind == WorkloadKind::Pods || random.chance(500) {
         return;
     }

@@ -84,6 +84,8 @@ pub struct FrameworkSpec {
     pub contest: Option<Contest>,
     /// If there are any, the users of a service scheduler define only these services.
     pub released: &'static [ReleasedService],
+    /// Whether those users also move instances, with their volumes.
+    pub moves_instances: bool,
     /// Whether the users of a job scheduler also run arrays and gangs.
     pub has_task_sets: bool,
 }
@@ -158,6 +160,7 @@ impl FrameworkSpec {
             is_calm: false,
             contest: None,
             released: &[],
+            moves_instances: false,
             has_task_sets: false,
         }
     }
@@ -235,6 +238,7 @@ impl FrameworkSpec {
             is_calm: false,
             contest: None,
             released: &[],
+            moves_instances: false,
             has_task_sets: false,
         }
     }

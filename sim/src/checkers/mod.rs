@@ -17,6 +17,7 @@ pub mod history;
 pub mod jobs;
 pub mod launch_once;
 pub mod leaders;
+pub mod moves;
 pub mod nodes;
 pub mod offers;
 pub mod operator_requests;

@@ -104,6 +104,8 @@ pub struct ReleaseChecker {
     tasks: BTreeMap<String, (LaunchId, Build)>,
     /// The builds whose canaries wait for a decision.
     on_trial: BTreeSet<Build>,
+    /// The copies of volumes.
+    pub moves: super::moves::MoveChecker,
     /// What has happened so far.
     pub counts: ReleaseCounts,
 }
@@ -179,6 +181,7 @@ impl ReleaseChecker {
         let user = tasks.find(|(task, (launch, _))| {
             volume_of(truth, task) == Some(volume) && services.has_data(truth, launch)
         });
+        let user = user.filter(|_| !self.moves.is_replaced(volume));
         user.map_or(Ok(()), |(task, _)| {
             Err(format!("the scheduler destroys the volume of {task}"))
         })
@@ -197,6 +200,10 @@ impl ReleaseChecker {
         }
         let change = command.map(|it| &it.change);
         self.follow_trials(change, after)?;
+        self.moves.follow(after);
+        if matches!(change, Some(RequestedChange::Move(..))) {
+            self.moves.reply = None;
+        }
         if matches!(change, Some(RequestedChange::Kill { .. })) {
             return Ok(());
         }
@@ -336,6 +343,9 @@ impl ReleaseChecker {
         if launch.0.app.pre_deploy_of().is_some() {
             return self.check_migration(truth, task, build);
         }
+        if let Some(volume) = volume_of(truth, task) {
+            self.moves.check_started(task, volume)?;
+        }
         let history = self.history(build);
         let mut migrations = history.migrations.iter();
         let is_migrated = migrations.any(|it| {
@@ -411,7 +421,8 @@ impl ReleaseChecker {
             let is_back = other_launch.0 != *instance
                 && services.forgotten_instances().any(|it| it == instance);
             if services.has_data(truth, other_launch) && !is_back {
-                if volume_of(truth, other) != volume_of(truth, task) {
+                let origin = |task| volume_of(truth, task).map(|own| self.moves.origin(own));
+                if origin(other) != origin(task) {
                     return Err(format!("{task} lacks the volume of {other}"));
                 }
                 is_resized |= other_build.volume_size < build.volume_size;

@@ -2,6 +2,7 @@
 
 mod calm_users;
 mod elastic_users;
+mod moving_users;
 mod pod_users;
 mod release_users;
 mod users;
@@ -61,6 +62,9 @@ impl SimulatedScheduler for MarathonScheduler {
         spec: &FrameworkSpec,
         view: &SchedulerView,
     ) -> Option<MarathonCommand> {
+        if spec.moves_instances && random.chance(300) {
+            return moving_users::draw_start(random, view);
+        }
         if !spec.released.is_empty() {
             return release_users::draw_command(random, spec, view);
         }
@@ -95,6 +99,7 @@ impl SimulatedScheduler for MarathonScheduler {
         calm_users::decide_on_orphans(random, spec, view)
             .or_else(|| release_users::attend_canaries(random, view))
             .or_else(|| wipe_instance_without_volume(core, view))
+            .or_else(|| moving_users::draw_step(core, random))
     }
 
     fn drain_command(status: DrainStatus) -> Option<MarathonCommand> {
@@ -128,6 +133,8 @@ impl SimulatedScheduler for MarathonScheduler {
             core.checkers
                 .services
                 .on_version_acknowledged(framework, *version);
+        } else if let CommandReply::Move(status) = reply {
+            core.check_releases(|releases, truth, _| releases.moves.check_reply(truth, status));
         }
     }
 

@@ -106,6 +106,7 @@ pub const ALL: &[Scenario] = &[
     starvation::WITHDRAWN_DEMAND,
     releases::STATEFUL_SERVICES,
     releases::RESIZED_VOLUMES,
+    releases::MOVED_VOLUMES,
     releases::PRE_DEPLOYS,
     releases::CANARIES,
 ];

@@ -31,6 +31,26 @@ pub(super) const RESIZED_VOLUMES: Scenario = Scenario {
     check: |world| check_at_least(counts(world).resizes, 1, "volumes grew"),
 };
 
+pub(super) const MOVED_VOLUMES: Scenario = Scenario {
+    name: "moved_volumes",
+    invariant: "a moved instance starts on a copy with every write, or else stays on its volume",
+    plan: |seed| {
+        let scheduler = FrameworkSpec {
+            moves_instances: true,
+            ..FrameworkSpec::services(true)
+        };
+        failovers(
+            seed,
+            scheduler,
+            &[ReleasedService::Database, ReleasedService::Cache],
+        )
+    },
+    check: |world| {
+        let moves = &world.core.checkers.releases.moves;
+        check_at_least(moves.started_on_copies, 1, "tasks started on a copy")
+    },
+};
+
 pub(super) const PRE_DEPLOYS: Scenario = Scenario {
     name: "pre_deploys",
     invariant: "a version's preDeploy runs once, and succeeds before any instance of it starts",

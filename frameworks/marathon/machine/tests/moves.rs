@@ -138,3 +138,19 @@ fn an_instance_without_volumes_is_replaced_on_the_named_agent() {
         }
     }
 }
+
+#[test]
+fn a_backup_from_during_a_move_does_not_undo_it() {
+    let world = &mut cluster(&[("a", 4), ("b", 4)]);
+    apply(world, &with(&db(1, 10), json!({"stateful": true})), "");
+    let id = start(world, &only_task(world), None);
+    let backup = world.records.clone();
+    stop(world, &id);
+    step(world, MoveStep::Finish { id }).unwrap();
+    run_for(world, 8);
+    let moved = only_task(world);
+    (world.records, world.is_restored) = (backup, true);
+    world.fail_over();
+    run_for(world, 60);
+    assert_eq!(only_task(world), moved);
+}

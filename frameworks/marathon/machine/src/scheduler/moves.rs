@@ -349,7 +349,7 @@ impl MarathonScheduler {
                 return;
             };
             offer.operations.extend(placed.operations);
-            self.schedule_release(&current.successor, &agent_id, &new.role);
+            self.store_release(&current.successor, &agent_id, &new.role, true);
             current.reservation = Some(Arc::new(new));
         } else {
             current.phase = MovePhase::Replacing;

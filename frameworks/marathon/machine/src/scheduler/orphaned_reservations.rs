@@ -52,10 +52,21 @@ impl OrphanedReservations {
 impl MarathonScheduler {
     /// Records that an instance's reservation is to be released the next time its agent offers it.
     pub(super) fn schedule_release(&mut self, id: &InstanceId, agent: &str, role: &str) {
+        self.store_release(id, agent, role, false);
+    }
+
+    pub(super) fn store_release(
+        &mut self,
+        id: &InstanceId,
+        agent: &str,
+        role: &str,
+        incoming: bool,
+    ) {
         let record = OrphanedReservationRecord {
             agent: agent.to_owned(),
             role: role.to_owned(),
             since: self.now.wall,
+            incoming,
         };
         self.out.writes.push(RecordWrite::Put(record.to_record(id)));
         self.track_orphaned_reservation(id.clone(), record);
@@ -99,10 +110,11 @@ impl MarathonScheduler {
         let agent = &offer.remainder.agent_id.value;
         let mut tracked = self.orphaned_reservations.0.iter();
         let found = tracked.find(|((own, _), orphans)| own != agent && orphans.contains_key(id));
-        if let Some(key) = found.map(|(key, _)| key.clone()) {
+        let found = found.map(|(key, orphans)| (key.clone(), orphans[id].record.incoming));
+        if let Some((key, incoming)) = found {
             self.acquire_role(&key.1);
             self.remove_orphaned_reservations(&key, vec![id.clone()]);
-            self.schedule_release(id, agent, &key.1);
+            self.store_release(id, agent, &key.1, incoming);
             self.release_role(&key.1);
         }
     }
@@ -159,8 +171,15 @@ impl MarathonScheduler {
     /// Records that a task of a deleted instance is still using its reservation. Returns whether
     /// there is one to release.
     pub(super) fn mark_reservation_in_use(&mut self, id: &InstanceId, agent: &str) -> bool {
-        let orphan = self.orphaned_reservations.get_mut(id, agent);
-        orphan.map(|it| it.last_activity = self.now.wall).is_some()
+        let Some(orphan) = self.orphaned_reservations.get_mut(id, agent) else {
+            return false;
+        };
+        orphan.last_activity = self.now.wall;
+        let has_moved = orphan.record.incoming;
+        if has_moved {
+            self.withdraw_release(id);
+        }
+        !has_moved
     }
 
     /// Stops tracking reservations whose agent has not returned within [`RELEASE_TIMEOUT`].

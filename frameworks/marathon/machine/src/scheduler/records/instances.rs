@@ -324,6 +324,10 @@ pub struct OrphanedReservationRecord {
     pub role: String,
     /// When the reservation became orphaned.
     pub since: Timestamp,
+    /// Whether its volumes were made for a move. If a task uses them, the move has finished, and this
+    /// record is from a backup.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub incoming: bool,
 }
 
 impl OrphanedReservationRecord {
