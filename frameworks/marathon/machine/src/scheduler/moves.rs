@@ -5,8 +5,8 @@
 //! copies the rest, and finishes. That swaps the instances' records in one write.
 //!
 //! A move is not stored, and lasts only while its client renews it. What is stored is the order to
-//! release the new volumes, which the move holds back and its finish withdraws. So after any fault
-//! before the finish, the instance runs on its old volumes, and the new ones are destroyed.
+//! release the new volumes, which is held back during the move and withdrawn by its finish. So after
+//! any fault before the finish, the instance runs on its old volumes, and the new ones are destroyed.
 
 use super::{
     MarathonScheduler,
@@ -210,9 +210,11 @@ impl MarathonScheduler {
     fn stop_for_move(&mut self, current: &mut InstanceMove, source: &Instance, force: bool) {
         if current.phase == MovePhase::Reserved {
             let mut others = self.instances_of(&source.id.app);
-            let is_other_down = others.any(|other| {
-                other.id != source.id && other.goal == Goal::Running && !other.is_up()
-            });
+            let is_down = |other: &Instance| match other.goal {
+                Goal::Running => !other.is_up(),
+                Goal::Stopped | Goal::Decommissioned => other.condition.has_task(),
+            };
+            let is_other_down = others.any(|other| other.id != source.id && is_down(other));
             let must_wait = is_other_down && source.is_up() && !force;
             current.obstacle =
                 must_wait.then(|| "another instance is down; --force stops this one too".into());
@@ -268,9 +270,7 @@ impl MarathonScheduler {
         self.moves.remove(id);
         self.review_migrations(id);
         self.request_offers_again(id);
-        if let Some(reservation) = &ended.reservation {
-            (self.offer_demand).request_offers(&reservation.role, self.now.monotonic);
-        }
+        self.give_up_copy(&ended.successor);
         (ended.phase, ended.obstacle) = (phase, None);
         ended.status()
     }
@@ -349,7 +349,8 @@ impl MarathonScheduler {
                 return;
             };
             offer.operations.extend(placed.operations);
-            self.store_release(&current.successor, &agent_id, &new.role, true);
+            let original = Some(current.source.id.to_string());
+            self.store_release(&current.successor, &agent_id, &new.role, original);
             current.reservation = Some(Arc::new(new));
         } else {
             current.phase = MovePhase::Replacing;
@@ -365,9 +366,8 @@ impl MarathonScheduler {
         (self.moves.get(id)).is_some_and(|current| current.phase == MovePhase::Preparing)
     }
 
-    /// Returns the instances whose volumes are being filled, and must not be released yet.
-    pub(super) fn move_successors(&self) -> impl Iterator<Item = &InstanceId> {
-        self.moves.values().map(|current| &current.successor)
+    pub(super) fn is_move_successor(&self, id: &InstanceId) -> bool {
+        (self.moves.get(&id.app)).is_some_and(|current| current.successor == *id)
     }
 
     /// Returns the target of the move that keeps an instance of this service stopped, and that instance.

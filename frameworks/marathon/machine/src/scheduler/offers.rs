@@ -129,6 +129,7 @@ impl MarathonScheduler {
     /// Fills offers with waiting instances, accepts the used offers and declines the rest.
     pub(super) fn match_offers(&mut self, mut offers: Vec<OfferInUse>) {
         self.confirm_reservations(&offers);
+        self.review_inherited_copies(&offers);
         self.prepare_moves(&mut offers);
         for offer in &mut offers {
             self.follow_moved_reservations(offer);

@@ -42,6 +42,14 @@ impl OrphanedReservations {
         all.map(|it| it.record.role.as_str())
     }
 
+    /// Returns the instances that hold a copy, each with the instance that has the original.
+    fn copies(&self) -> impl Iterator<Item = (&InstanceId, InstanceId)> {
+        self.0.values().flatten().filter_map(|(id, orphan)| {
+            let (original, _) = InstanceId::from_task_id(orphan.record.copy_of.as_ref()?)?;
+            Some((id, original))
+        })
+    }
+
     fn get_mut(&mut self, id: &InstanceId, agent: &str) -> Option<&mut OrphanedReservation> {
         let on_agent = self.0.range_mut((agent.to_owned(), String::new())..);
         let mut on_agent = on_agent.take_while(|((it, _), _)| it == agent);
@@ -52,7 +60,7 @@ impl OrphanedReservations {
 impl MarathonScheduler {
     /// Records that an instance's reservation is to be released the next time its agent offers it.
     pub(super) fn schedule_release(&mut self, id: &InstanceId, agent: &str, role: &str) {
-        self.store_release(id, agent, role, false);
+        self.store_release(id, agent, role, None);
     }
 
     pub(super) fn store_release(
@@ -60,13 +68,13 @@ impl MarathonScheduler {
         id: &InstanceId,
         agent: &str,
         role: &str,
-        incoming: bool,
+        copy_of: Option<String>,
     ) {
         let record = OrphanedReservationRecord {
             agent: agent.to_owned(),
             role: role.to_owned(),
             since: self.now.wall,
-            incoming,
+            copy_of,
         };
         self.out.writes.push(RecordWrite::Put(record.to_record(id)));
         self.track_orphaned_reservation(id.clone(), record);
@@ -96,6 +104,37 @@ impl MarathonScheduler {
             .insert(id, orphan);
     }
 
+    /// Lets a copy be released, because its original stays in use.
+    pub(super) fn give_up_copy(&mut self, id: &InstanceId) {
+        let mut tracked = self.orphaned_reservations.0.values_mut();
+        if let Some(orphan) = tracked.find_map(|orphans| orphans.get_mut(id)) {
+            orphan.record.copy_of = None;
+            self.out
+                .writes
+                .push(RecordWrite::Put(orphan.record.to_record(id)));
+            (self.offer_demand).request_offers(&orphan.record.role, self.now.monotonic);
+        }
+    }
+
+    /// Decides on the copies of an earlier leader's moves. One is released once its original has been
+    /// seen. If that is given up first, the copy may be the only one, and is kept as an orphan.
+    pub(super) fn review_inherited_copies(&mut self, offers: &[OfferInUse]) {
+        let copies = self.orphaned_reservations.copies();
+        let inherited = copies.filter(|(copy, _)| !self.is_move_successor(copy));
+        for (copy, original) in Vec::from_iter(inherited.map(|(copy, of)| (copy.clone(), of))) {
+            let Some(original) = self.instance(&original) else {
+                self.withdraw_release(&copy);
+                continue;
+            };
+            let owner = self.reservation_of(original, &original.app).owner;
+            if offers.iter().any(|offer| offer.has_volumes_of(&owner))
+                || original.condition.has_task() && !self.inherited_instances.contains(&original.id)
+            {
+                self.give_up_copy(&copy);
+            }
+        }
+    }
+
     /// Takes back the order to release an instance's reservation.
     pub(super) fn withdraw_release(&mut self, id: &InstanceId) {
         let mut tracked = self.orphaned_reservations.0.iter();
@@ -110,11 +149,11 @@ impl MarathonScheduler {
         let agent = &offer.remainder.agent_id.value;
         let mut tracked = self.orphaned_reservations.0.iter();
         let found = tracked.find(|((own, _), orphans)| own != agent && orphans.contains_key(id));
-        let found = found.map(|(key, orphans)| (key.clone(), orphans[id].record.incoming));
-        if let Some((key, incoming)) = found {
+        let found = found.map(|(key, orphans)| (key.clone(), orphans[id].record.copy_of.clone()));
+        if let Some((key, copy_of)) = found {
             self.acquire_role(&key.1);
             self.remove_orphaned_reservations(&key, vec![id.clone()]);
-            self.store_release(id, agent, &key.1, incoming);
+            self.store_release(id, agent, &key.1, copy_of);
             self.release_role(&key.1);
         }
     }
@@ -126,13 +165,17 @@ impl MarathonScheduler {
             return;
         };
         let mut offered = BTreeSet::new();
-        let being_filled = BTreeSet::from_iter(self.move_successors().cloned());
+        let copies = self
+            .orphaned_reservations
+            .copies()
+            .map(|(copy, _)| copy.clone());
+        let held_back = BTreeSet::from_iter(copies);
         let owners = offer.remainder.reservation_owners().into_iter();
         for owner in owners.filter(|it| it.framework_id == framework_id) {
             let id = reservations::owning_instance(&owner);
             let instance = id.as_ref().and_then(|it| self.instance(it));
             if instance.is_some_and(|it| it.reservation.is_some())
-                || id.as_ref().is_some_and(|id| being_filled.contains(id))
+                || id.as_ref().is_some_and(|id| held_back.contains(id))
             {
                 continue;
             }
@@ -155,7 +198,7 @@ impl MarathonScheduler {
         };
         let mut finished = Vec::new();
         for (id, entry) in orphans {
-            if being_filled.contains(id) {
+            if held_back.contains(id) {
                 entry.last_activity = self.now.wall;
             }
             entry.was_offered |= offered.contains(id);
@@ -175,7 +218,7 @@ impl MarathonScheduler {
             return false;
         };
         orphan.last_activity = self.now.wall;
-        let has_moved = orphan.record.incoming;
+        let has_moved = orphan.record.copy_of.is_some();
         if has_moved {
             self.withdraw_release(id);
         }

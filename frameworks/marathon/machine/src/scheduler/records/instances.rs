@@ -324,10 +324,10 @@ pub struct OrphanedReservationRecord {
     pub role: String,
     /// When the reservation became orphaned.
     pub since: Timestamp,
-    /// Whether its volumes were made for a move. If a task uses them, the move has finished, and this
-    /// record is from a backup.
-    #[serde(default, skip_serializing_if = "is_false")]
-    pub incoming: bool,
+    /// The instance whose volumes were being copied to these. If the record is from a backup, the move
+    /// may have finished since.
+    #[serde(default, rename = "copyOf", skip_serializing_if = "Option::is_none")]
+    pub copy_of: Option<String>,
 }
 
 impl OrphanedReservationRecord {
