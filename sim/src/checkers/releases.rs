@@ -320,6 +320,8 @@ impl ReleaseChecker {
             };
             let others = new.values().filter(|it| it.id.index() != Some(index));
             let others = others.filter(|it| !has_successor(it.id.index()));
+            // The masters report a silent agent to the scheduler before they mark it unreachable.
+            let others = others.filter(|other| !other.condition.is_unreachable());
             let mut others = others.filter_map(|it| running_task(it));
             if let Some(other) = others.find(|it| !may_be_lost(truth, it))
                 && (instance.is_restarting || !has_successor(Some(index)))

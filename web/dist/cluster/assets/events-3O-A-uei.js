@@ -1,1 +1,0 @@
-import{z as e}from"./index-BR4WNzIQ.js";import{Events as t}from"./events-vvXeTj00.js";import{t as n}from"./preact-DvbPBA2G.js";function r(){return n(`div`,{class:`page full`,children:[n(e,{title:`Events`}),n(t,{})]})}export{r as default};
