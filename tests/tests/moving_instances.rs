@@ -11,7 +11,16 @@ use tepui_tests::{cluster::wait_for, http::DEFAULT_TIMEOUT};
 
 /// Appends the next number to a file, and a last line when it is stopped.
 const COUNTER: &str = "trap 'echo stopped >>data/ends; exit' TERM; touch data/log; \
-    while :; do echo $(($(wc -l <data/log) + 1)) >>data/log; sleep 0.05; done";
+    n=$(wc -l <data/log); while :; do n=$((n + 1)); echo $n >>data/log; sleep 0.05; done";
+
+/// A service moves only after its deployment.
+fn deploy(tepui: &Client, definition: &Value) -> Result<()> {
+    apply(tepui, definition)?;
+    wait_for("the deployment", DEFAULT_TIMEOUT, || {
+        let deployments = tepui.get("/service/marathon/v2/deployments")?.json()?;
+        Ok((deployments == json!([])).then_some(()))
+    })
+}
 
 fn volumes(tepui: &Client, state: &str) -> Result<Vec<Value>> {
     let all: Vec<Value> = serde_json::from_value(tepui.json("volume list")?)?;
@@ -27,11 +36,12 @@ fn a_team_moves_its_volume_with_the_last_write() -> Result<()> {
     let (shop, lab) = site.enable_teams()?;
     let mut definition = database();
     definition["cmd"] = COUNTER.into();
-    apply(&shop, &definition)?;
+    deploy(&shop, &definition)?;
     wait_for_text(&shop, "exec /shop/db -- cat data/log", "\n3\n")?;
     let target = site.add_agent()?;
     lab.refused("volume move /shop/db", "/shop/db")?;
     shop.run(&format!("volume move /shop/db --to {target}"))?;
+    wait_for_text(&shop, "volume list", "released")?;
 
     let (new, old) = (volumes(&shop, "in_use")?, volumes(&shop, "released")?);
     ensure!(
@@ -65,7 +75,7 @@ fn a_team_moves_its_volume_with_the_last_write() -> Result<()> {
 fn a_canceled_move_keeps_no_incomplete_copy() -> Result<()> {
     let mut site = Site::start()?;
     let tepui = site.account("ops");
-    apply(&tepui, &database())?;
+    deploy(&tepui, &database())?;
     let mark = wait_for_text(&tepui, "exec /shop/db -- cat data/mark", "shop_db")?;
     site.add_agent()?;
     let step = |step: Value| {
@@ -95,7 +105,7 @@ fn a_drain_moves_members_with_their_volumes() -> Result<()> {
     let mut site = Site::start()?;
     let (tepui, mut definition) = (site.account("ops"), database());
     (definition["stateful"], definition["instances"]) = (true.into(), 2.into());
-    apply(&tepui, &definition)?;
+    deploy(&tepui, &definition)?;
     let marks = || {
         let read = |index| format!("exec /shop/db --index {index} -- cat data/mark");
         let marks = (0..2).map(|index| wait_for_text(&tepui, &read(index), "shop_db"));
@@ -117,13 +127,10 @@ fn a_rebalance_spreads_instances_and_leaves_volumes_unless_asked() -> Result<()>
     let mut site = Site::start()?;
     let (tepui, mut definition) = (site.account("ops"), database());
     definition["instances"] = 2.into();
-    apply(&tepui, &definition)?;
+    deploy(&tepui, &definition)?;
     let web =
         json!({"id": "/shop/web", "cmd": "sleep 999", "cpus": 0.1, "mem": 32, "instances": 2});
-    apply(&tepui, &web)?;
-    wait_for("both services", DEFAULT_TIMEOUT, || {
-        Ok((tepui.run("service list")?.matches("2/2").count() == 2).then_some(()))
-    })?;
+    deploy(&tepui, &web)?;
     site.add_agent()?;
     let agents = |service: &str| {
         let shown = tepui.json(&format!("service show {service}"))?;
