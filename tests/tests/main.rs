@@ -88,4 +88,5 @@ mod torture;
 mod v0_protocol;
 mod version;
 mod virtual_networks;
+mod withdrawn_offers;
 mod zookeeper;

@@ -278,12 +278,14 @@ impl MasterProcess {
             return;
         }
         // Only a reply to the master proves that both directions work.
-        let is_reply = match &message.kind {
-            Some(agent_message::Kind::Pong(_) | agent_message::Kind::Attach(_)) => true,
-            // An injected, invalid registration has no address.
-            Some(agent_message::Kind::Register(register)) => !register.address.is_empty(),
-            _ => false,
-        };
+        let is_reply = matches!(
+            &message.kind,
+            Some(
+                agent_message::Kind::Pong(_)
+                    | agent_message::Kind::Attach(_)
+                    | agent_message::Kind::Register(_)
+            )
+        );
         if let Some(SimHost::Agent(agent)) = core.net.client(conn)
             && is_reply
         {

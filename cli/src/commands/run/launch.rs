@@ -1,11 +1,11 @@
 //! Turns offers into the tasks of a run, and starts to copy their output.
 
-use super::{TaskRunner, placement, stream_output::OutputStreamer};
+use super::{RunTask, TaskRunner, placement, stream_output::OutputStreamer};
 use crate::sandbox::{self, AgentLocation, TaskLogReader};
 use anyhow::{Context as _, Result};
 use tepui_framework_machine::gang::{COUNT_VARIABLE, INDEX_VARIABLE, set_variable};
 use tepui_model::label::{READER, STDIN};
-use tepui_scheduler_api::v1;
+use tepui_scheduler_api::{call, v1};
 use tepui_workload::request::PRIORITY_LABEL;
 
 impl TaskRunner<'_> {
@@ -35,6 +35,20 @@ impl TaskRunner<'_> {
         self.driver.launch(offer, vec![task], filters).await?;
         self.follow_output(index, source);
         Ok(())
+    }
+
+    /// Makes a task pending again, because its offer was withdrawn before the launch arrived.
+    pub(super) async fn await_another_offer(&mut self, index: usize) {
+        let pending = RunTask::new(self.tasks[index].id.clone());
+        if let Some(output) = std::mem::replace(&mut self.tasks[index], pending).output {
+            output.abort();
+        }
+        let is_any_launched = !self.active_tasks().is_empty();
+        (self.progress).send_modify(|progress| progress.launched = is_any_launched);
+        self.demand.report(self.pending_tasks()).await;
+        if let Ok(permit) = self.driver.reserve().await {
+            permit.call(call::revive(Vec::new()));
+        }
     }
 
     /// Records that a task goes to the offer's agent. Returns the task and a reader of its output.

@@ -423,6 +423,13 @@ impl TaskRunner<'_> {
                 let Some(index) = self.tasks.iter().position(|it| it.id == *id) else {
                     return Ok(());
                 };
+                if status.reason() == v1::task_status::Reason::InvalidOffers
+                    && !self.options.is_gang()
+                    && *self.interrupted.borrow() == 0
+                {
+                    self.await_another_offer(index).await;
+                    return Ok(());
+                }
                 let task = &mut self.tasks[index];
                 task.reached_running |= status.state() == v1::TaskState::TaskRunning;
                 if task::is_terminal(status.state()) && task.terminal_status.is_none() {

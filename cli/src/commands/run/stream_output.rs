@@ -46,6 +46,11 @@ impl OutputStreamer {
         }
     }
 
+    /// Ends the copy for a task that never existed.
+    pub(super) fn abort(self) {
+        self.copy.abort();
+    }
+
     /// Waits until both streams have been copied to their end.
     pub(super) async fn finish(self) -> Result<CopiedOutput> {
         let [(stdout, stdout_lost), (stderr, stderr_lost)] = self.copy.await?;
