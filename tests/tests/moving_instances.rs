@@ -59,7 +59,7 @@ fn a_team_moves_its_volume_with_the_last_write() -> Result<()> {
     wait_for_text(&shop, "events", "has moved the volumes")?;
     shop.refused(&format!("volume move /shop/db --to {target}"), "already")?;
 
-    // Nobody can overwrite a volume that is in use.
+    // A copy cannot overwrite a volume that is in use.
     let id = new[0]["id"].as_str().context("no ID")?.replace('#', "%23");
     let copy = format!(
         "/tepui/v1/volumes/copy?from_agent={target}&from={id}&to_agent={target}&to={id}&pass=1&last=true"

@@ -23,8 +23,8 @@ pub(crate) struct Restore {
     /// The IDs of the backup's tasks that are missing or not ready in the earlier table, which is
     /// newer than the backup. They have probably ended.
     doubtful: BTreeSet<Arc<str>>,
-    /// The services of which the restored cluster has stopped a kept task. It has moved on, so what it
-    /// lists as ready is no longer the backup's word.
+    /// The services of which the restored cluster has stopped a kept task. Their ready tasks in the
+    /// restored table are current, not left over from the backup.
     overtaken: BTreeSet<Arc<str>>,
 }
 

@@ -34,7 +34,7 @@ use tokio::{
 
 /// How long a request waits for the end of its pass.
 const POLL_TIME: Duration = Duration::from_secs(1);
-/// A pass is canceled and forgotten when nobody has asked about it for this long.
+/// A pass is canceled and dropped this long after its last request.
 const ABANDONED_AFTER: Duration = Duration::from_secs(20);
 const MAX_ERROR_BYTES: usize = 64 << 10;
 

@@ -50,7 +50,7 @@ pub(crate) fn print_remedy(service: &str) {
     );
 }
 
-/// What becomes of the volumes on an agent that is taken away.
+/// What happens to the volumes of an agent that is removed.
 #[derive(Clone, Copy)]
 pub(crate) enum Stranding {
     /// Their services wait until the host returns with its disk.

@@ -81,7 +81,11 @@ impl ChronosScheduler {
     /// the wrong clock, and have really passed, are handled now.
     pub(super) fn rewind_schedule(&mut self, name: &JobName, job: &Arc<Job>) {
         let now = self.now.wall;
-        if !job.schedule().is_some_and(|it| it.is_ahead(now)) || !self.is_clock_confirmed(name) {
+        if !job
+            .schedule()
+            .is_some_and(|schedule| schedule.is_ahead(now))
+            || !self.is_clock_confirmed(name)
+        {
             return;
         }
         let (mut first_missed, mut restored_repetitions) = (None, 0);

@@ -63,6 +63,7 @@ impl MarathonScheduler {
         self.store_release(id, agent, role, None);
     }
 
+    /// Like [`Self::schedule_release`]. With `copy_of`, the release waits for [`Self::give_up_copy`].
     pub(super) fn store_release(
         &mut self,
         id: &InstanceId,
@@ -165,22 +166,20 @@ impl MarathonScheduler {
             return;
         };
         let mut offered = BTreeSet::new();
-        let copies = self
-            .orphaned_reservations
-            .copies()
-            .map(|(copy, _)| copy.clone());
-        let held_back = BTreeSet::from_iter(copies);
         let owners = offer.remainder.reservation_owners().into_iter();
         for owner in owners.filter(|it| it.framework_id == framework_id) {
             let id = reservations::owning_instance(&owner);
             let instance = id.as_ref().and_then(|it| self.instance(it));
-            if instance.is_some_and(|it| it.reservation.is_some())
-                || id.as_ref().is_some_and(|id| held_back.contains(id))
-            {
+            if instance.is_some_and(|it| it.reservation.is_some()) {
                 continue;
             }
-            let agent = &offer.remainder.agent_id.value;
-            if let Some(id) = id.clone().filter(|_| instance.is_none())
+            let (agent, has_instance) = (&offer.remainder.agent_id.value, instance.is_some());
+            let orphans = &mut self.orphaned_reservations;
+            let tracked = id.as_ref().and_then(|id| orphans.get_mut(id, agent));
+            if tracked.is_some_and(|orphan| orphan.record.copy_of.is_some()) {
+                continue;
+            }
+            if let Some(id) = id.clone().filter(|_| !has_instance)
                 && self.orphaned_reservations.get_mut(&id, agent).is_none()
                 && let orphan = Orphan::idle(id, offer.remainder.reserved_for(&owner))
                 && orphan.has_volumes()
@@ -198,7 +197,7 @@ impl MarathonScheduler {
         };
         let mut finished = Vec::new();
         for (id, entry) in orphans {
-            if held_back.contains(id) {
+            if entry.record.copy_of.is_some() {
                 entry.last_activity = self.now.wall;
             }
             entry.was_offered |= offered.contains(id);
