@@ -215,6 +215,7 @@ fn add_host(count: u64) -> Result<Cost> {
         subnet: "10.0.0.0/8".to_owned(),
         host_prefix: None,
         mtu: None,
+        port: None,
     };
     let mut before = Table::default();
     before.create(&network, &[]).map_err(Error::msg)?;

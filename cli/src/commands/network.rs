@@ -15,6 +15,8 @@ use tokio::time::{Instant, sleep};
 
 pub(crate) const PATH: &str = "/tepui/v1/networks";
 pub(crate) const UPDATE_PATH: &str = "/tepui/v1/networks/update";
+/// The UDP port of a network that has none of its own.
+pub(crate) const USUAL_PORT: u16 = 4789;
 /// How long `create` waits for the agents' reports.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -59,14 +61,23 @@ struct CreateOptions {
     /// MTU of the tasks' interfaces [default: 50 less than each host's]
     #[arg(long, value_name = "BYTES")]
     mtu: Option<u16>,
+    /// UDP port of its VXLAN packets, from 1024 [default: 4789]
+    #[arg(long)]
+    port: Option<u16>,
 }
 
-const NETWORK_COLUMNS: [TableColumn; 6] = [
+const NETWORK_COLUMNS: [TableColumn; 7] = [
     ("NAME", |it| text(it, "name").to_owned()),
     ("TEAM", |it| text(it, "team").to_owned()),
     ("SUBNET", |it| text(it, "subnet").to_owned()),
     ("HOSTS", |it| format!("{}/{}", it["hosts"], it["max_hosts"])),
     ("READY", ready_agents),
+    ("PORT", |network| {
+        network["port"]
+            .as_u64()
+            .unwrap_or(USUAL_PORT.into())
+            .to_string()
+    }),
     ("PROBLEM", |it| text(it, "problem").to_owned()),
 ];
 
@@ -142,13 +153,18 @@ async fn create(context: &Context, api: &Api, options: CreateOptions) -> Result<
         subnet,
         host_prefix,
         mtu,
+        port,
     } = options;
     confirm::prompt(
         context,
         Impact::Normal,
         &format!("Create the network {name}?"),
     )?;
-    let new = json!({"name": name, "subnet": subnet, "host_prefix": host_prefix, "mtu": mtu});
+    let mut new = json!({"name": name, "subnet": subnet, "host_prefix": host_prefix, "mtu": mtu});
+    // Older masters refuse the field.
+    if let Some(port) = port {
+        new["port"] = port.into();
+    }
     api.post(UPDATE_PATH, &json!({ "create": new })).await?;
     let network = wait_for_agents(api, &name).await?;
     output::print_result(context, &network, &summary(&network))

@@ -19,6 +19,8 @@ const DOCKER_BRIDGE_BYTES: usize = 15;
 const PEERS: &str = "TEPUI-PEERS";
 /// The most ranges of hosts in one chain. A packet passes at most twice as many rules at 4,096 hosts.
 const PEERS_PER_CHAIN: usize = 64;
+/// The most that the match `multiport` takes.
+const MAX_MATCHED_PORTS: usize = 15;
 const PASS_REPLIES: &str = "-m conntrack --ctstate RELATED,ESTABLISHED -j RETURN";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,18 +88,19 @@ fn close_all_but_mapped_ports(links: &str) -> String {
 }
 
 /// A task could otherwise send packets that are wrapped for another network.
-fn close_tunnel_port(links: &str) -> String {
-    format!("-i {links} -p udp --dport {PORT} -j DROP")
+fn close_tunnel_port(links: &str, port: u16) -> String {
+    format!("-i {links} -p udp --dport {port} -j DROP")
 }
 
-fn network_isolation(memberships: &[Membership]) -> Vec<String> {
+fn network_isolation(memberships: &[Membership], table: &Table) -> Vec<String> {
     let links = format!("{LINK_PREFIX}+");
-    let mut rules = vec![
-        close_tunnel_port(&links),
-        close_tunnel_port("docker0"),
-        PASS_REPLIES.to_owned(),
-        close_loopback(&links),
-    ];
+    let mut rules = Vec::new();
+    for port in table.tunnel_ports() {
+        rules.extend([&links, "docker0"].map(|links| close_tunnel_port(links, port)));
+        // The bridge's own rules close the usual port.
+        rules.extend((port != PORT).then(|| close_tunnel_port(bridge::LINK, port)));
+    }
+    rules.extend([PASS_REPLIES.to_owned(), close_loopback(&links)]);
     for member in memberships {
         rules.extend([
             format!("-i {} ! -s {} -j DROP", member.bridge(), member.subnet),
@@ -116,7 +119,7 @@ fn network_isolation(memberships: &[Membership]) -> Vec<String> {
 fn bridge_isolation(bridge: &Bridge) -> Vec<String> {
     let link = bridge::LINK;
     vec![
-        close_tunnel_port(link),
+        close_tunnel_port(link, PORT),
         PASS_REPLIES.to_owned(),
         close_loopback(link),
         format!("-i {link} ! -s {} -j DROP", bridge.subnet),
@@ -143,7 +146,10 @@ fn masquerade(source: Ipv4Net, network: Ipv4Net) -> String {
 
 /// Returns the chains that drop VXLAN packets of other senders than the table's hosts.
 fn peer_chains(table: &Table) -> Vec<Chain> {
-    let hosts: Vec<Ipv4Net> = table.hosts.keys().copied().map(Ipv4Net::from).collect();
+    let hosts = table.with_orphans().flat_map(|part| part.hosts.keys());
+    let hosts: Vec<Ipv4Net> = hosts.copied().map(Ipv4Net::from).collect();
+    let ports = table.tunnel_ports().into_iter().take(MAX_MATCHED_PORTS);
+    let ports: Vec<String> = ports.map(|port| port.to_string()).collect();
     let mut ranges = Ipv4Net::aggregate(&hosts);
     ranges.sort();
     let pass_only = |ranges: &[Ipv4Net]| {
@@ -152,7 +158,13 @@ fn peer_chains(table: &Table) -> Vec<Chain> {
     };
     let mut rules = vec![
         "! -p udp -j RETURN".to_owned(),
-        format!("-p udp ! --dport {PORT} -j RETURN"),
+        match &ports[..] {
+            [port] => format!("-p udp ! --dport {port} -j RETURN"),
+            _ => format!(
+                "-p udp -m multiport ! --dports {} -j RETURN",
+                ports.join(",")
+            ),
+        },
     ];
     let mut chains = Vec::new();
     let mut rest = &ranges[..];
@@ -175,7 +187,7 @@ impl Rules {
     pub fn of_networks(memberships: &[Membership], table: &Table, host: &Host) -> Rules {
         let outbound = memberships.iter();
         let outbound = outbound.map(|member| masquerade(member.subnet, member.network.subnet));
-        let isolation = network_isolation(memberships);
+        let isolation = network_isolation(memberships, table);
         let forwarding = forwarding(&format!("{LINK_PREFIX}+"), host);
         let mut chains = vec![
             Chain::new("mangle", "TEPUI-ISOLATE", &["INPUT", "FORWARD"], isolation),

@@ -4,7 +4,7 @@
 //! names that host as its gateway on the VXLAN link, and static entries lead from there to its MAC
 //! address and back to the host. Nothing is learned or flooded.
 
-use crate::{Lease, Network, PORT, Table, bridge, table::overlap};
+use crate::{Lease, Network, Table, bridge, table::overlap};
 use core::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 use serde_json::{Value, json};
@@ -299,16 +299,21 @@ impl Membership {
         let mut commands = bridge_commands(host, &bridge, self.subnet);
         // The alias records what the link was made for.
         let address = self.address;
+        let alias = match self.network.port {
+            Some(port) => format!("{address}:{port}"),
+            None => address.to_string(),
+        };
         let existing = host.links.get(&tunnel);
-        if existing.is_none_or(|it| it.alias != address.to_string()) {
+        if existing.is_none_or(|link| link.alias != alias) {
             commands.extend(existing.map(|_| format!("link delete dev {tunnel}\n")));
             // Behind NAT, the address is not the host's own.
             let local = host.link_with(address).map(|_| format!("local {address}"));
             commands += &format!(
-                "link add name {tunnel} address {} type vxlan id {} dstport {PORT} nolearning {}\n\
-                 link set dev {tunnel} alias {address}\n",
+                "link add name {tunnel} address {} type vxlan id {} dstport {} nolearning {}\n\
+                 link set dev {tunnel} alias {alias}\n",
                 mac_address(address),
                 FIRST_VNI.saturating_add(self.network.id),
+                self.network.tunnel_port(),
                 local.unwrap_or_default(),
             );
         }

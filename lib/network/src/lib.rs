@@ -19,7 +19,7 @@ pub use table::{Change, Lease, Network, NewNetwork, Table, Update, host_address}
 
 use std::collections::BTreeMap;
 
-/// The UDP port of VXLAN.
+/// The UDP port of VXLAN, unless a network has its own.
 pub const PORT: u16 = 4789;
 
 /// The networks that an agent knows, each with the reason if it cannot start tasks on it.

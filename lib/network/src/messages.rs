@@ -16,12 +16,14 @@ impl Network {
             subnet,
             host_prefix,
             mtu,
+            port,
         } = self;
         log::Network {
             id,
             subnet: subnet.to_string(),
             host_prefix: host_prefix.into(),
             mtu: mtu.map(u32::from),
+            port: port.map(u32::from),
         }
     }
 
@@ -31,6 +33,7 @@ impl Network {
             subnet: record.subnet.parse().ok()?,
             host_prefix: record.host_prefix.try_into().ok()?,
             mtu: record.mtu.map(u16::try_from).transpose().ok()?,
+            port: record.port.map(u16::try_from).transpose().ok()?,
         })
     }
 }
@@ -52,6 +55,18 @@ impl Table {
             }
         }
         table
+    }
+
+    /// Returns the name of a network or host that [`Table::from_records`] would leave out.
+    pub fn find_unreadable<'a>(
+        mut records: impl Iterator<Item = &'a DirectoryRecord>,
+    ) -> Option<&'a str> {
+        let unreadable = records.find(|DirectoryRecord { name, kind }| match kind {
+            Some(Kind::Network(record)) => Network::from_record(record).is_none(),
+            Some(Kind::NetworkHost(_)) => name.parse::<Ipv4Addr>().is_err(),
+            _ => false,
+        });
+        unreadable.map(|record| record.name.as_str())
     }
 
     /// Returns the change that turns the records of `before` into those of this table.
@@ -196,8 +211,7 @@ mod tests {
     use serde_json::json;
 
     fn table(network: &str, hosts: serde_json::Value) -> Table {
-        let networks =
-            json!({network: {"id": 2, "subnet": "10.9.0.0/16", "host_prefix": 24, "mtu": 1400}});
+        let networks = json!({network: {"id": 2, "subnet": "10.9.0.0/16", "host_prefix": 24, "mtu": 1400, "port": 8472}});
         let stored = json!({"last_id": 2, "networks": networks, "hosts": hosts, "nameservers": ["10.0.0.2", "fd00::1"]});
         serde_json::from_value(stored).unwrap()
     }

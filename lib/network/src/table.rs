@@ -1,6 +1,6 @@
 //! The networks and their hosts. A host has one slot, which selects its subnet in every network.
 
-use crate::dns;
+use crate::{PORT, dns};
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
@@ -9,6 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 const MAX_NETWORKS: usize = 64;
 /// Every host has a route to every other.
 const MAX_HOSTS: u32 = 4096;
+/// One firewall rule names them all, and those of orphans too.
+const MAX_PORTS: usize = 7;
+const MIN_PORT: u16 = 1024;
 const MAX_NAME_BYTES: usize = 63;
 /// An ID must fit into the name of a link.
 const MAX_ID: u32 = 999_999;
@@ -35,9 +38,17 @@ pub struct Network {
     pub host_prefix: u8,
     /// The MTU of tasks, if it is not derived from each host's.
     pub mtu: Option<u16>,
+    /// The UDP port of its VXLAN packets, if it is not [`PORT`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub port: Option<u16>,
 }
 
 impl Network {
+    /// Returns the UDP port of its VXLAN packets.
+    pub fn tunnel_port(&self) -> u16 {
+        self.port.unwrap_or(PORT)
+    }
+
     /// Returns how many hosts it has room for.
     pub fn max_hosts(&self) -> u32 {
         let bits = self.host_prefix.saturating_sub(self.subnet.prefix_len());
@@ -90,6 +101,8 @@ pub struct NewNetwork {
     pub host_prefix: Option<u8>,
     /// See [`Network::mtu`].
     pub mtu: Option<u16>,
+    /// See [`Network::port`].
+    pub port: Option<u16>,
 }
 
 impl NewNetwork {
@@ -140,11 +153,15 @@ impl NewNetwork {
         if self.mtu.is_some_and(|it| !(576..=9000).contains(&it)) {
             return Err("mtu: expected 576 to 9000".to_owned());
         }
+        if self.port.is_some_and(|port| port < MIN_PORT) {
+            return Err(format!("port: expected {MIN_PORT} to 65535"));
+        }
         Ok(Network {
             id,
             subnet,
             host_prefix,
             mtu: self.mtu,
+            port: self.port.filter(|port| *port != PORT),
         })
     }
 }
@@ -176,6 +193,10 @@ pub struct Table {
     pub hosts: BTreeMap<Ipv4Addr, u32>,
     /// The cluster's DNS servers, where the masters know them.
     pub nameservers: Vec<IpAddr>,
+    /// Only in an agent's copy: the networks that restored masters lack, each with the hosts that
+    /// it had. They serve their running tasks until the masters give their ID or subnet away.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub orphans: Vec<Table>,
 }
 
 /// What the leader tells an agent.
@@ -214,6 +235,12 @@ impl Table {
         if self.networks.len() >= MAX_NETWORKS || network.id > MAX_ID {
             return Err(format!(
                 "a cluster has at most {MAX_NETWORKS} networks at a time, and {MAX_ID} in all"
+            ));
+        }
+        let ports = self.tunnel_ports();
+        if ports.len() >= MAX_PORTS && !ports.contains(&network.tunnel_port()) {
+            return Err(format!(
+                "port: a cluster's networks use at most {MAX_PORTS} ports; choose one of {ports:?}"
             ));
         }
         if let Some((name, other)) = self.networks.iter().find(|it| overlap(it.1.subnet, subnet)) {
@@ -295,6 +322,22 @@ impl Table {
         })
     }
 
+    /// Returns this table, and then those of its orphans.
+    pub fn with_orphans(&self) -> impl Iterator<Item = &Table> + Clone {
+        core::iter::once(self).chain(&self.orphans)
+    }
+
+    /// Returns whether it has a network, or an orphan.
+    pub fn has_networks(&self) -> bool {
+        self.with_orphans().any(|part| !part.networks.is_empty())
+    }
+
+    /// Returns the UDP ports of its networks and orphans.
+    pub fn tunnel_ports(&self) -> BTreeSet<u16> {
+        let networks = self.with_orphans().flat_map(|part| part.networks.values());
+        networks.map(Network::tunnel_port).collect()
+    }
+
     /// Returns the cluster's DNS servers in the order in which a host asks them.
     pub fn nameservers_for(&self, host: IpAddr) -> Vec<SocketAddr> {
         let servers = self.nameservers.iter();
@@ -321,12 +364,14 @@ impl Table {
     /// Returns the table after an update.
     #[must_use]
     pub fn updated(&self, update: Update) -> Table {
-        match update {
+        let mut next = match update {
             // Masters that know of no network, as after a restore, take none from running tasks.
-            Update::Full(table) if table.last_id == 0 => Table {
-                nameservers: table.nameservers,
-                ..self.clone()
-            },
+            Update::Full(table) if table.last_id == 0 => {
+                return Table {
+                    nameservers: table.nameservers,
+                    ..self.clone()
+                };
+            }
             Update::Full(table) => table,
             Update::Delta { table, removed } => {
                 let mut hosts = self.hosts.clone();
@@ -336,6 +381,23 @@ impl Table {
                 hosts.extend(&table.hosts);
                 Table { hosts, ..table }
             }
-        }
+        };
+        let orphans = self.with_orphans().filter_map(|part| part.lost_in(&next));
+        next.orphans = orphans.collect();
+        next
+    }
+
+    /// Returns the networks that `next` has never had, and whose addresses it does not use.
+    fn lost_in(&self, next: &Table) -> Option<Table> {
+        let mut networks = self.networks.clone();
+        networks.retain(|_, network| {
+            let mut current = next.networks.values();
+            network.id > next.last_id && !current.any(|other| overlap(other.subnet, network.subnet))
+        });
+        (!networks.is_empty()).then(|| Table {
+            networks,
+            hosts: self.hosts.clone(),
+            ..Table::default()
+        })
     }
 }

@@ -73,6 +73,7 @@ fn invalid_networks_are_refused_by_field() {
         (json!({"subnet": "10.65.0.0/23"}), "the cluster needs 3"),
         (json!({"host_prefix": 255}), "host_prefix"),
         (json!({"mtu": 0}), "mtu"),
+        (json!({"port": 53}), "port: expected"),
     ] {
         let error = create(fields).unwrap_err();
         assert!(error.contains(expected), "{expected}: {error}");
@@ -184,4 +185,28 @@ fn jumps_are_looked_up_in_a_table_that_iptables_save_omits() {
             .script(&installed)
             .contains("-D FORWARD -j TEPUI-FORWARD\n")
     );
+}
+
+#[test]
+fn a_network_that_a_restore_has_lost_stays_until_its_id_or_subnet_is_given_away() {
+    let masters = |last_id: u32, networks: Value| {
+        let table = json!({"last_id": last_id, "networks": networks});
+        Update::Full(serde_json::from_value(table).unwrap())
+    };
+    let other =
+        |id: u32, subnet: &str| json!({"b": {"id": id, "subnet": subnet, "host_prefix": 24}});
+    let restored = table().updated(masters(5, json!({})));
+    let kept = restored.updated(masters(6, other(6, "10.65.0.0/16")));
+    let lease = |table: &Table| table.lease("a", address(2)).unwrap();
+    assert_eq!(
+        kept.orphans.iter().map(lease).collect::<Vec<_>>(),
+        [lease(&table())]
+    );
+    for update in [
+        masters(6, other(6, "10.64.128.0/17")),
+        masters(7, other(7, "10.65.0.0/16")),
+    ] {
+        assert_eq!(restored.updated(update).orphans, []);
+    }
+    assert!(!table().updated(masters(7, json!({}))).has_networks());
 }

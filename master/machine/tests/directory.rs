@@ -61,3 +61,21 @@ fn raising_the_version_moves_the_directory_into_records() {
     let logged = create_team(&mut master, "last");
     assert!(logged < 200, "one team took {logged} bytes");
 }
+
+#[test]
+fn a_network_gets_its_own_port_only_once_no_master_would_drop_it() {
+    let mut master = MasterHarness::new();
+    let supports = |master: &mut MasterHarness, version| {
+        master.replica = master.replica.clone().with_supported_version(version);
+        let _ = master.start_term();
+    };
+    let create =
+        r#"operator networks {"create":{"name":"back","subnet":"10.90.0.0/16","port":8472}}"#;
+    supports(&mut master, DIRECTORY_RECORDS_VERSION - 1);
+    let refusal = format!("{:?}", master.run(create).messages);
+    assert!(refusal.contains("port: needs cluster version"), "{refusal}");
+    supports(&mut master, DIRECTORY_RECORDS_VERSION);
+    let _ = master.run(&format!("operator upgrade {DIRECTORY_RECORDS_VERSION}"));
+    let _ = master.run(create);
+    assert!(networks_of_next_leader(&mut master).contains("8472"));
+}

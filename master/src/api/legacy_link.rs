@@ -74,6 +74,8 @@ pub(super) fn downgrade(message: &mut MasterMessage) {
     match &mut message.kind {
         Some(Kind::Fetch(fetch)) if fetch.is_post => fetch.path.insert_str(0, legacy::POST_PREFIX),
         Some(Kind::NetworkUpdate(update)) => {
+            // It would ignore the port, and call a network ready on which it reaches nobody.
+            update.networks.retain(|_, network| network.port.is_none());
             let json = json!(Update::from_message(update)).to_string();
             message.kind = Some(carry(legacy::NETWORKS_PATH, "update", json));
         }
@@ -113,6 +115,25 @@ mod tests {
         };
         upgrade(&mut message);
         message.kind
+    }
+
+    #[test]
+    fn an_older_agent_is_not_told_of_a_network_with_its_own_port() {
+        let networks = json!({"networks": {
+            "usual": {"id": 1, "subnet": "10.64.0.0/16", "host_prefix": 24},
+            "moved": {"id": 2, "subnet": "10.65.0.0/16", "host_prefix": 24, "port": 8472},
+        }});
+        let update = Update::Full(serde_json::from_value(networks).unwrap());
+        let mut message = MasterMessage {
+            fence: None,
+            kind: Some(master_message::Kind::NetworkUpdate(update.to_message())),
+        };
+        downgrade(&mut message);
+        let Some(master_message::Kind::Fetch(carrier)) = message.kind else {
+            panic!("expected a fetch");
+        };
+        let json = &carrier.headers[0].value;
+        assert!(json.contains("usual") && !json.contains("moved"), "{json}");
     }
 
     #[test]

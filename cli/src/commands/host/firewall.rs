@@ -4,14 +4,15 @@
 //! addresses. That is why the result is a warning.
 
 use super::{config, files, units};
-use std::ops::RangeInclusive;
+use crate::commands::network::USUAL_PORT;
+use serde_json::Value;
+use std::{collections::BTreeSet, ops::RangeInclusive};
 use tepui_service::auth::hosts::{Host, Role};
 
 /// The agents' default for tasks, and the service scheduler's for the balancers.
 const TASK_PORTS: Ports = 31000..=32000;
 const SERVICE_PORTS: Ports = 10000..=20000;
 const DNS_PORT: u16 = 53;
-const VXLAN_PORT: u16 = 4789;
 /// The interfaces of virtual networks, and the tasks' bridge. `+` stands for any ending.
 const INTERFACES: [&str; 2] = ["tpnet+", "tpbridge"];
 const VRRP: &str = "112";
@@ -45,7 +46,7 @@ impl Needs {
                         needs.udp.push(DNS_PORT..=DNS_PORT);
                     }
                     needs.tcp.push(TASK_PORTS);
-                    needs.udp.push(VXLAN_PORT..=VXLAN_PORT);
+                    needs.udp.push(USUAL_PORT..=USUAL_PORT);
                     needs.forwarded.extend(INTERFACES);
                 }
                 Role::Lb => {
@@ -254,8 +255,7 @@ fn firewalld_zone(host: &Host) -> Option<String> {
 }
 
 /// Returns the name of the host's firewall, and the commands that it still needs.
-fn inspect(host: &Host) -> (&'static str, Vec<String>) {
-    let needs = Needs::of(host);
+fn inspect(host: &Host, needs: Needs) -> (&'static str, Vec<String>) {
     // These two write the rules of the others.
     if let Some(zone) = firewalld_zone(host) {
         let trusted = ask(&["firewall-cmd", "--zone=trusted", "--list-interfaces"]);
@@ -290,9 +290,37 @@ fn inspect(host: &Host) -> (&'static str, Vec<String>) {
     (name, commands)
 }
 
+/// Reads the networks' own UDP ports from an agent's copy of their table.
+fn parse_own_ports(copy: &str) -> BTreeSet<u16> {
+    let table: Value = serde_json::from_str(copy).unwrap_or_default();
+    let networks = table["networks"].as_object().into_iter().flatten();
+    let ports = networks.filter_map(|(_, network)| network["port"].as_u64()?.try_into().ok());
+    ports.collect()
+}
+
 /// Prints a warning if a firewall on this host is in the way. It changes no rule.
 pub(super) fn warn(host: &Host) {
-    let (name, commands) = inspect(host);
+    warn_about(host, Needs::of(host));
+}
+
+/// Does the same for the networks' own ports, which a host learns once its agent has registered.
+pub(super) fn warn_about_networks(host: &Host) {
+    let copy = files::read(&format!("{}/networks.json", files::AGENT_STATE));
+    let ports = parse_own_ports(&copy.ok().flatten().unwrap_or_default());
+    if !ports.is_empty() {
+        let udp = ports.into_iter().map(|port| port..=port).collect();
+        warn_about(
+            host,
+            Needs {
+                udp,
+                ..Needs::default()
+            },
+        );
+    }
+}
+
+fn warn_about(host: &Host, needs: Needs) {
+    let (name, commands) = inspect(host, needs);
     if commands.is_empty() {
         return;
     }
@@ -314,10 +342,17 @@ mod tests {
     fn agent() -> Needs {
         Needs {
             tcp: vec![5051..=5051, TASK_PORTS],
-            udp: vec![VXLAN_PORT..=VXLAN_PORT],
+            udp: vec![USUAL_PORT..=USUAL_PORT],
             forwarded: vec!["tpnet+"],
             vrrp: false,
         }
+    }
+
+    #[test]
+    fn the_networks_own_ports_come_from_the_agents_copy() {
+        let copy = r#"{"networks":{"a":{"id":1},"b":{"id":2,"port":8472}}}"#;
+        assert_eq!(parse_own_ports(copy), [8472].into());
+        assert!(parse_own_ports("").is_empty());
     }
 
     #[test]

@@ -165,6 +165,7 @@ pub(crate) async fn run(context: &Context, options: JoinOptions) -> Result<ExitC
     setup::start(&units::of(&identity.host))?;
     setup::finish(&identity.host)?;
     wait_until_ready(&applicant, &identity, &joined.files.masters).await?;
+    firewall::warn_about_networks(&identity.host);
     let Host {
         name, components, ..
     } = &identity.host;

@@ -1,9 +1,10 @@
 //! Creates and removes virtual networks.
 
 use prost::Message as _;
+use std::collections::BTreeSet;
 use tepui_model::wire::{self, TaskState};
 use tepui_network::{Change, host_address};
-use tepui_state::{MASTER_VARIABLES_VERSION, TaskRecord};
+use tepui_state::{DIRECTORY_RECORDS_VERSION, MASTER_VARIABLES_VERSION, TaskRecord};
 
 use super::host_of;
 use crate::machine::{Machine, holds_resources};
@@ -34,14 +35,14 @@ impl Machine {
                 table
                     .create(new, &servers)
                     .map_err(|it| OperatorRejection::new(BadRequest, it))?;
-                let is_running =
-                    |it: &TaskRecord| is_new && it.state == TaskState::TaskRunning as i32;
-                self.find_task_on(&new.name, is_running).map(|it| {
-                    format!(
-                        "name: task {} is on a CNI or Docker network of this name; choose another",
-                        it.task_id
-                    )
-                })
+                if table.networks[&new.name].port.is_some() && !self.has_directory_records() {
+                    let message = format!(
+                        "port: needs cluster version {DIRECTORY_RECORDS_VERSION}, and the cluster \
+                         is at version {version}: upgrade all masters, then run `tepui master upgrade`"
+                    );
+                    return Err(OperatorRejection::new(BadRequest, message));
+                }
+                is_new.then(|| self.creation_conflict(&new.name)).flatten()
             }
             Change::Remove { name } => {
                 table.networks.remove(name).ok_or_else(unknown_network)?;
@@ -73,6 +74,37 @@ impl Machine {
             }
         }
         Ok(())
+    }
+
+    /// Returns how a new network would harm a running task.
+    fn creation_conflict(&self, name: &str) -> Option<String> {
+        let is_running = |task: &TaskRecord| task.state == TaskState::TaskRunning as i32;
+        let reported = self
+            .networks
+            .reports
+            .values()
+            .flat_map(|report| report.keys());
+        let orphans: BTreeSet<&str> = reported
+            .filter(|name| !self.networks.table.networks.contains_key(*name))
+            .map(String::as_str)
+            .collect();
+        if orphans.contains(name) {
+            return None;
+        }
+        if let Some(task) = self.find_task_on(name, is_running) {
+            return Some(format!(
+                "name: task {} is on a CNI or Docker network of this name; choose another",
+                task.task_id
+            ));
+        }
+        // The new network would get the ID of one that a restore has lost.
+        orphans.into_iter().find_map(|orphan| {
+            let task = &self.find_task_on(orphan, is_running)?.task_id;
+            Some(format!(
+                "task {task} is on the network '{orphan}', which the masters' backup lacked: create \
+                 that network again first, or stop its tasks"
+            ))
+        })
     }
 
     fn find_task_on(

@@ -39,8 +39,15 @@ pub(crate) struct NetworkState {
 
 /// Returns why the stored table of virtual networks cannot be read.
 pub fn table_problem(state: &ClusterState) -> Option<String> {
-    let stored = state.variable(master_variables::OWNER, master_variables::NETWORKS)?;
-    let error = serde_json::from_slice::<Table>(&stored.value).err()?;
+    let error = match state.variable(master_variables::OWNER, master_variables::NETWORKS) {
+        Some(stored) => serde_json::from_slice::<Table>(&stored.value)
+            .err()?
+            .to_string(),
+        None => {
+            let name = Table::find_unreadable(state.directory().iter())?;
+            format!("the record of '{name}' is invalid")
+        }
+    };
     Some(format!(
         "the stored table of virtual networks cannot be read ({error})"
     ))
@@ -49,13 +56,16 @@ pub fn table_problem(state: &ClusterState) -> Option<String> {
 impl NetworkState {
     pub(crate) fn load(state: &ClusterState) -> NetworkState {
         let stored = state.variable(master_variables::OWNER, master_variables::NETWORKS);
+        let problem = table_problem(state);
         let table = match stored {
+            // Agents would take a partial table for the removal of the rest.
+            _ if problem.is_some() => Table::default(),
             Some(variable) => serde_json::from_slice(&variable.value).unwrap_or_default(),
             None => Table::from_records(state.directory().iter()),
         };
         NetworkState {
             hash: table.hash(),
-            problem: table_problem(state),
+            problem,
             table,
             // An earlier release stored no DNS servers without a network.
             is_stale: true,

@@ -149,6 +149,7 @@ impl Machine {
             "subnet": network.subnet,
             "host_prefix": network.host_prefix,
             "mtu": network.mtu,
+            "port": network.tunnel_port(),
             "hosts": self.networks.table.hosts.values().filter(|it| **it < network.max_hosts()).count(),
             "max_hosts": network.max_hosts(),
             "ready": count("ready"),

@@ -36,21 +36,23 @@ impl Kernel {
     pub async fn apply(&mut self, table: &Table, address: Ipv4Addr) -> Result<Memberships, String> {
         let _lock = lock().await?;
         let mut host = read_host().await?;
-        let networks = table.networks.iter();
-        let mut memberships: Memberships = networks
-            .map(|(name, network)| {
-                (
-                    name.clone(),
-                    Membership::new(table, *network, &host, address),
-                )
-            })
-            .collect();
-        let joined: Vec<Membership> = memberships.values().flatten().copied().collect();
+        let mut parts = Vec::new();
+        for part in table.with_orphans() {
+            let networks = part.networks.iter();
+            parts.extend(networks.map(|(name, network)| {
+                (part, name, Membership::new(part, *network, &host, address))
+            }));
+        }
+        let joined = parts.iter().flat_map(|(_, _, membership)| membership);
+        let joined: Vec<Membership> = joined.copied().collect();
         self.keep_only(&joined, table, &host).await?;
-        for membership in memberships.values_mut() {
-            if let Ok(joining) = *membership {
-                *membership = join(joining, table, &mut host).await.map(|()| joining);
+        let mut memberships = Memberships::new();
+        for (part, name, mut membership) in parts {
+            if let Ok(joining) = membership {
+                membership = join(joining, part, &mut host).await.map(|()| joining);
             }
+            // An orphan may have the name of a current network, which comes first.
+            memberships.entry(name.clone()).or_insert(membership);
         }
         Ok(memberships)
     }

@@ -76,7 +76,7 @@ impl VirtualNetworks {
     pub async fn reconcile(&self) -> Report {
         let mut applied = self.applied.lock().await;
         let table = self.table();
-        let has_networks = !table.networks.is_empty();
+        let has_networks = table.has_networks();
         if has_networks || !Arc::ptr_eq(&applied.table, &table) {
             self.apply(&mut applied).await;
         }
@@ -120,7 +120,7 @@ impl VirtualNetworks {
             return;
         }
         let mut outcomes = Vec::new();
-        if !table.networks.is_empty() {
+        if table.has_networks() {
             outcomes.push(kernel.remove_unused_networks().await);
         }
         outcomes.push(kernel.remove_unused_bridge().await);
@@ -192,8 +192,9 @@ impl VirtualNetworks {
             .plugins
             .first()
             .and_then(|plugin| plugin.get("bridge"));
+        let has_network = |part: &Table| part.networks.contains_key(&attachment.network);
         link.is_some_and(|link| link == bridge::LINK)
-            || self.table().networks.contains_key(&attachment.network)
+            || self.table().with_orphans().any(has_network)
     }
 
     /// Exempts new container networks from the rules against routing, ahead of the next repair.
@@ -244,8 +245,13 @@ impl VirtualNetworks {
     pub(super) async fn wait_for_loss(&self, leases: &[(String, Lease)]) {
         let host = host_address(self.config.host_address);
         let is_lost = |table: &Arc<Table>| {
-            let current = |name| table.lease(name, host?);
-            table.last_id > 0 && leases.iter().any(|it| current(&it.0) != Some(it.1))
+            let is_held = |(name, lease): &(String, Lease)| {
+                let mut held = table
+                    .with_orphans()
+                    .filter_map(|part| part.lease(name, host?));
+                held.any(|held| held == *lease)
+            };
+            table.last_id > 0 && !leases.iter().all(is_held)
         };
         // The sender outlives this call.
         let _ = self.table.subscribe().wait_for(is_lost).await;
@@ -267,6 +273,8 @@ impl VirtualNetworks {
             self.apply(&mut applied).await;
         }
         let configs = names.iter().enumerate().filter_map(|(index, name)| {
+            // An orphan takes no new task.
+            applied.table.networks.get(*name)?;
             Some(match applied.memberships.get(*name)? {
                 Ok(it) => Ok(((*name).to_owned(), it.cni_config(DATA_DIR, index == 0))),
                 Err(problem) => Err(format!(
