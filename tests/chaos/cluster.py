@@ -1,6 +1,8 @@
 """A scenario's cluster: its parts, and the faults and checks that involve several of them."""
 
 import re
+import shutil
+import signal
 from collections.abc import Collection
 from pathlib import Path
 
@@ -11,7 +13,7 @@ from .network import AGENTS, BALANCERS, IP, MASTERS, Network
 from .report import Report
 from .security import Security
 from .stack import Setup, Stack
-from .system import now, read, require, wait
+from .system import now, read, require, sleep, wait
 from .traffic import Traffic
 from .workload import Workload
 
@@ -34,6 +36,7 @@ class Cluster:
         for host in self.setup.small_disks:
             self.hosts.mount_small_disk(host)
         self.hosts.set_clock(self.setup.clocks, 0)
+        self.hosts.set_sync_delay(self.setup.slow_disks, 0)
         self.report.every(0.25, self.daemons.supervise)
         self.report.every(0.25, self.stack.sync_nodes)
         self.stack.start_masters()
@@ -67,10 +70,30 @@ class Cluster:
         return since
 
     def heal(self) -> float:
-        """Ends all partitions, pauses, outages and full disks, and returns the time."""
+        """Ends all partitions, pauses, outages, and full or slow disks, and returns the time."""
         self.network.heal()
         self.hosts.free_disks()
+        self.hosts.set_sync_delay(self.setup.slow_disks, 0)
         return self.daemons.resume(*self.daemons.names())
+
+    def back_up(self) -> None:
+        """Stops the writer, because writes after a backup are lost by design, and saves the masters' state."""
+        self.workload.set_writing(False)
+        self.client.cli("master", "backup", "--output", str(self.hosts.dir / "cluster.backup"), check=True)
+
+    def restore(self, stopped: Collection[str], downtime: float = 0) -> float:
+        """Stops daemons, replaces the masters' state with the backup, and starts them. Returns when they stopped."""
+        since = self.daemons.kill(*stopped, restart=False, number=signal.SIGTERM)
+        sleep(downtime)
+        for host in MASTERS:
+            shutil.rmtree(self.hosts.work_dir(host))
+        paths = f"--input={self.hosts.dir}/cluster.backup", f"--work-dir={self.hosts.work_dir('m2')}"
+        self.client.cli("master", "restore", *paths, check=True)
+        # All masters keep their flags, including --peers.
+        self.daemons.resume("m2")
+        self.client.leader()
+        self.daemons.resume(*stopped)
+        return since
 
     def haproxy_pids(self, host: str) -> list[int]:
         """Returns HAProxy's processes, its master first."""

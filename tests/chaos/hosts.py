@@ -47,6 +47,12 @@ class Hosts:
     def work_dir(self, host: str) -> Path:
         return self.disk(host) / "work"
 
+    def registry(self, host: str) -> Path:
+        """Returns the directory from which a host's agent pulls images. It is not on the host's disk."""
+        path = self.dir / f"{host}.images"
+        path.mkdir(exist_ok=True)
+        return path
+
     # Processes
 
     def cgroup(self, host: str) -> str:
@@ -140,6 +146,26 @@ class Hosts:
             (disk / "filler").unlink()
             run("mount", "-o", f"remount,{SMALL_DISK}", disk)
 
+    def set_sync_delay(self, hosts: Iterable[str], seconds: float) -> None:
+        """Makes every sync take longer. It must have been set once before the host's daemons were added."""
+        for host in hosts:
+            self.report.note(f"syncs on {host} take {seconds} s more")
+            write(self.dir / f"{host}.sync-delay", "." * round(seconds * 1000))
+
+    def discard_unsynced(self, host: str, path: Path) -> None:
+        """Cuts off what a host with a slow disk has appended to a file since its last completed sync."""
+        sizes = dict(line.split() for line in read(self.dir / f"{host}.syncs").splitlines())
+        status = path.stat()
+        synced = int(sizes[str(status.st_ino)])
+        self.report.note(f"{path} loses {status.st_size - synced} bytes")
+        os.truncate(path, synced)
+
+    def _slow_sync_library(self) -> Path:
+        library = self.dir / "slow_sync.so"
+        if not library.exists():
+            run("cc", "-shared", "-fPIC", "-o", library, Path(__file__).with_name("slow_sync.c"), "-ldl")
+        return library
+
     # Clocks
 
     def set_clock(self, hosts: Iterable[str], offset: int) -> None:
@@ -160,4 +186,9 @@ class Hosts:
                 "FAKETIME_FORCE_MONOTONIC_FIX": "0",
                 "NO_FAKE_STAT": "1",
             }
+        delay = self.dir / f"{host}.sync-delay"
+        if delay.exists():
+            libraries = f"{self._slow_sync_library()} {variables.get('LD_PRELOAD', '')}"
+            variables |= {"LD_PRELOAD": libraries.strip(), "SYNC_DELAY_FILE": str(delay)}
+            variables["SYNC_LOG_FILE"] = str(self.dir / f"{host}.syncs")
         return variables

@@ -53,6 +53,7 @@ class Network:
         self.report = report
         self.hosts: list[str] = []
         self._rules: set[DropRule] = set()
+        self._loss_percent = 0
 
     def create(self) -> None:
         isolate_process()
@@ -86,7 +87,23 @@ class Network:
         self.report.note(f"drop packets from {senders} to {receivers}, port {port or 'any'}")
         return self._apply(self._rules | {(receiver, sender, port) for receiver in receivers for sender in senders})
 
+    def lose_packets(self, percent: int) -> float:
+        """Drops a random share of the packets between the hosts, but none of the client's. Returns the time."""
+        self.report.note(f"lose {percent} % of the packets")
+        self._loss_percent = percent
+        for host in self.hosts:
+            self._load_rules(host)
+        return now()
+
+    def set_link(self, host: str, is_up: bool) -> None:
+        """Plugs a host's cable in, or pulls it. Unlike a cut, the host notices. `heal` does not undo it."""
+        state = "up" if is_up else "down"
+        self.report.note(f"link of {host} {state}")
+        run("ip", "link", "set", f"v{host}", state)
+
     def heal(self) -> None:
+        if self._loss_percent:
+            self.lose_packets(0)
         self._apply(set())
 
     def reachable(self, hosts: list[str]) -> list[str]:
@@ -112,6 +129,9 @@ class Network:
             for receiver, sender, port in self._rules
             if receiver == host
         ]
+        if self._loss_percent:
+            sources = ", ".join(IP[other] for other in self.hosts if other != host)
+            drops.append(f"ip saddr {{ {sources} }} numgen random mod 100 < {self._loss_percent} drop; ")
         # Packets for Docker containers are forwarded.
         local, forwarded = "".join(drops), "".join(f"iifname eth0 {it}" for it in drops)
         table = f"""

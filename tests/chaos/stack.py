@@ -48,6 +48,8 @@ class Setup:
 
     # Hosts whose disks it fills.
     small_disks: Sequence[str] = ()
+    # Hosts whose syncs it delays.
+    slow_disks: Sequence[str] = ()
     # Hosts whose clocks it sets.
     clocks: Sequence[str] = ()
     # Each agent has its own Docker engine, and /web runs in containers on a bridge network.
@@ -58,7 +60,7 @@ class Setup:
     virtual_ip: bool = False
     # A Consul server and `tepui consul`.
     consul: bool = False
-    # The agents also run the test image without their engines. It needs `docker`.
+    # The agents run the images in `Hosts.registry` themselves. With `docker`, the test image is there.
     native_images: bool = False
     # Events, backups, sandboxes and released volumes expire within minutes.
     short_retention: bool = False
@@ -95,6 +97,8 @@ class Stack:
     def start_agents(self) -> None:
         for host in AGENTS:
             flags = self._start_dockerd(host) if self.setup.docker else ["--containerizers=process"]
+            if self.setup.native_images:
+                flags += ["--image_runtime=native", f"--docker_registry={self.hosts.registry(host)}"]
             if self.setup.short_retention:
                 flags += ["--gc_delay=5mins", "--volume_retention=2mins"]
             self._start_agent(host, "--resources=cpus:4;mem:1024;disk:200;ports:[31000-32000]", *flags)
@@ -121,11 +125,10 @@ class Stack:
         self.daemons.add(f"dockerd-{host}", host, "dockerd", f"--config-file={path}")
         require(f"dockerd answers on {host}", lambda: self.docker_answers(host))
         run("env", f"DOCKER_HOST=unix://{socket}", ROOT / "scripts/test-image.sh", DOCKER_IMAGE)
-        flags = ["--containerizers=docker,process", f"--docker_socket={socket}"]
         if self.setup.native_images:
-            run("docker", f"--host=unix://{socket}", "save", "-o", disk / f"{DOCKER_IMAGE}.tar", DOCKER_IMAGE)
-            flags += ["--image_runtime=native", f"--docker_registry={disk}"]
-        return flags
+            archive = self.hosts.registry(host) / f"{DOCKER_IMAGE}.tar"
+            run("docker", f"--host=unix://{socket}", "save", "-o", archive, DOCKER_IMAGE)
+        return ["--containerizers=docker,process", f"--docker_socket={socket}"]
 
     def docker_answers(self, host: str) -> bool:
         command = ["docker", f"--host=unix://{self.hosts.disk(host)}/docker.sock", "version"]

@@ -123,6 +123,10 @@ class Workload:
         """Returns the task IDs that the job's command has recorded."""
         return read(self.dir / f"{job}.runs").split()
 
+    def statuses(self, job: str) -> list[str]:
+        """Returns the status of each run in the job's history."""
+        return [run["status"] for run in self.client.get(CHRONOS, f"/v1/scheduler/job/{job}/runs") or []]
+
     def collect_history(self) -> None:
         for job in "tick", "child":
             for entry in self.client.get(CHRONOS, f"/v1/scheduler/job/{job}/runs") or []:

@@ -13,22 +13,13 @@ RESTORE_EFFECT = "Definitions return to the backup. All instances keep serving, 
 
 
 def lose_and_restore(c: Cluster, stopped: list[str]) -> None:
-    backup = str(c.hosts.dir / "cluster.backup")
-    # Writes after the backup are lost by design.
-    c.workload.set_writing(False)
-    c.client.cli("master", "backup", "--output", backup, check=True)
+    c.back_up()
     c.check_upgrade(60, delay=5)
     c.workload.put_app("later", cmd="exec sleep 86400")
     require("/later runs", lambda: c.client.tasks("later"))
     later, db = c.client.tasks("later"), c.client.tasks("db")
 
-    since = c.daemons.kill(*stopped, restart=False, number=signal.SIGTERM)
-    for host in MASTERS:
-        shutil.rmtree(c.hosts.work_dir(host))
-    c.client.cli("master", "restore", "--input", backup, "--work-dir", str(c.hosts.work_dir("m2")), check=True)
-    # All masters keep their flags, including --peers.
-    c.daemons.resume("m2")
-    c.client.leader()
+    since = c.restore(stopped)
     restored = c.heal_and_converge(90)
     c.workload.set_writing(True)
     runs = len(c.workload.runs("tick"))
@@ -50,6 +41,20 @@ def restore(c: Cluster) -> None:
 def restore_under_schedulers(c: Cluster) -> None:
     """The same restore, while the schedulers keep running."""
     lose_and_restore(c, MASTERS)
+
+
+@scenario("The upgrade completes, and no request fails.", jobs="none")
+def upgrade_across_restore(c: Cluster) -> None:
+    """The masters are lost while an upgrade's instances start, and are restored from a backup of that moment."""
+    c.workload.set_writing(False)
+    since = c.workload.upgrade(delay=6)
+    require("the new instances start", lambda: len(c.hosts.task_pids("web")) == 6)
+    c.back_up()
+    # The new instances become ready while there is no master.
+    c.restore(c.daemons.names(MASTERS + SCHEDULERS), downtime=8)
+    c.heal_and_converge()
+    sleep(10)
+    c.traffic.check(since)
 
 
 @scenario("An alert. Balancers, DNS and Consul keep their tables. Tasks keep running.", Setup(consul=True), jobs="none")

@@ -1,4 +1,4 @@
-"""Full disks and damaged files."""
+"""Full and slow disks, and damaged files."""
 
 import os
 import re
@@ -63,6 +63,19 @@ def agent_disk_full(c: Cluster) -> None:
     c.check_upgrade(45)
     c.client.cli("agent", "list")
     c.traffic.check(since, targets=BALANCERS)
+
+
+@scenario("An alert names the disk. Writes pause until another master leads.", Setup(slow_disks=MASTERS))
+def leader_slow_disk(c: Cluster) -> None:
+    """Every sync takes 1.5 s on the leader's disk."""
+    leader, since = c.client.leader(), now()
+    c.hosts.set_sync_delay([leader], 1.5)
+    c.report.recovers(20, "another master leads", lambda: c.client.leader() != leader, since)
+    c.check_alert("the slow disk", rf"disk of master {re.escape(IP[leader])}\b.* is slow", 30)
+    c.check_upgrade()
+    sleep_until(since + 40)
+    c.measure_write_pause(since, 20)
+    c.traffic.check(since)
 
 
 def flip_bit(path: Path, offset: int) -> None:
