@@ -1,8 +1,8 @@
 //! Workloads that run a whole cluster over real sockets.
 //!
 //! The masters are the binaries in this executable's directory. Except in `tasks`, `pods`, `peers`,
-//! `arrays`, the Docker workloads and the upgrades of `discovery`, the agents are [`crate::noop_agent`]s, which
-//! start no processes, so only the cost of masters, agent links and frameworks is measured.
+//! `arrays`, `volume-move`, the Docker workloads and the upgrades of `discovery`, the agents are
+//! [`crate::noop_agent`]s, which start no processes, so only the cost of masters, agent links and frameworks is measured.
 //! Frameworks use only the public v1 API, so `-p master=HOST:PORT` can measure any Mesos v1
 //! master with its own agents.
 
@@ -36,6 +36,7 @@ mod offers;
 mod parts;
 pub(crate) mod peers;
 mod pods;
+mod postgres;
 mod raw_http;
 mod readers;
 mod scale;
@@ -43,6 +44,7 @@ mod services;
 mod snapshot;
 mod tasks;
 mod trace;
+mod volume_move;
 mod wait;
 
 use crate::harness::workload::Workload;
@@ -65,6 +67,7 @@ pub(crate) static ALL: &[&Workload] = &[
     &arrays::WORKLOAD,
     &discovery::WORKLOAD,
     &pods::WORKLOAD,
+    &volume_move::WORKLOAD,
     &elasticity::WORKLOAD,
     &leader_failover::WORKLOAD,
     &peers::WORKLOAD,
