@@ -570,6 +570,7 @@ fn started_event() -> ContainerEvent {
         pid: 1,
         ip_addresses: vec!["10.2.0.1".to_owned(), "fd00::1".to_owned()],
         data: None,
+        labels: Vec::new(),
     }
 }
 

@@ -288,7 +288,7 @@ fn orphan_container_is_killed_after_work_dir_removal() -> Result<()> {
     let running = scheduler.wait_for_state("orphan", "TASK_RUNNING")?;
     let address = &running["container_status"]["network_infos"][0]["ip_addresses"][0]["ip_address"];
     let label = json!({ "key": "Docker.NetworkSettings.IPAddress", "value": address });
-    ensure!(running["labels"]["labels"] == json!([label]), "{running}");
+    ensure!(running["labels"]["labels"][0] == label, "{running}");
     let name = container_name(&running)?;
     ensure!(container_pids()?.contains_key(&name), "{running}");
     cluster.agents[0].kill()?;

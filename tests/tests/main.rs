@@ -35,6 +35,7 @@ mod golden_replay;
 mod groups;
 mod hostile;
 mod hosts;
+mod image_digests;
 mod images;
 mod import;
 mod isolation;

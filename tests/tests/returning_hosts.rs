@@ -70,6 +70,7 @@ fn shut_down_for_maintenance(site: &mut Site, tepui: &Client) -> Result<()> {
         "which was shut down for maintenance",
     )?;
     wait_for_text(tepui, "status", "tepui volume wipe /shop/db")?;
+    crate::moving_instances::expect_metrics(site, &["instances_waiting_for_volume_gauge 1"])?;
     tepui.run(&format!("maintenance up {host}")).map(drop)
 }
 

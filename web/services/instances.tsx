@@ -21,6 +21,8 @@ interface Instance extends Row, Omit<Task, 'state'> {
   since: number | undefined;
   /** It is still to be replaced. */
   old: boolean;
+  /** The start of the digest of each image that it runs. */
+  digest: string;
   app: Whole;
 }
 
@@ -96,6 +98,8 @@ const columns: Choice<Instance>[] = [
 
 const indexColumn: Choice<Instance> = { name: 'index', title: 'Index', width: 70, sort: 'index', line: 1, show: (it) => it.index !== undefined && `#${it.index}` };
 
+const digestColumn: Choice<Instance> = { name: 'digest', title: 'Digest', width: 130, sort: 'digest', line: 2, show: (instance) => <code>{instance.digest}</code> };
+
 const containers: Choice<Instance> = { name: 'containers', title: 'Containers', isWide: true, width: 290, show: (it) => <ContainerLinks of={it} /> };
 
 /** The containers take the place of the health, which they include, and push out the ports and the age if there is no room. */
@@ -103,6 +107,7 @@ const podColumns = columns.map((it) => (it.name === 'health' ? containers : ['po
 
 export function Instances({ app, row }: { app: Whole; row: App | undefined }) {
   const outdated = outdatedVersions(app, row?.old ?? 0);
+  const digests = new Map(app.images?.flatMap(({ digest, tasks }) => tasks.map((task) => [task, digest.replace(/^.*:/, '').slice(0, 12)] as const)));
   const rows = app.tasks.map((it) => ({
     ...it,
     key: podTaskOf(it.id)?.instance ?? it.id,
@@ -111,6 +116,7 @@ export function Instances({ app, row }: { app: Whole; row: App | undefined }) {
     health: healthOf(it, app, Boolean(row?.checked) && !outdated.has(it.version ?? ''), now.peek()),
     since: timeOf(it.startedAt ?? it.stagedAt),
     old: outdated.has(it.version ?? ''),
+    digest: (it.containers ?? [it]).flatMap((task) => digests.get(task.id) ?? []).join(' '),
     app,
   }));
   return (
@@ -118,7 +124,7 @@ export function Instances({ app, row }: { app: Whole; row: App | undefined }) {
       title="Instances"
       list={{ rows, times: ['since'] }}
       example="host=a7, health=unhealthy"
-      columns={[...(row?.stateful ? [indexColumn] : []), ...(app.pod ? podColumns : columns)]}
+      columns={[...(row?.stateful ? [indexColumn] : []), ...(app.pod ? podColumns : columns).toSpliced(-1, 0, ...(app.imageWarning ? [digestColumn] : []))]}
       always={[]}
       sort={row?.stateful ? 'index' : '-old,state'}
       nothing={<Notice title={app.instances === 0 ? `No instances: this ${app.pod ? 'pod' : 'service'} is suspended` : 'No instances started yet'} />}

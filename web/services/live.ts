@@ -40,6 +40,18 @@ export interface Release {
   canary?: Canary;
 }
 
+export type MovePhase = 'preparing' | 'reserved' | 'stopping' | 'stopped' | 'replacing' | 'done' | 'canceled';
+
+/** The move of one instance to another host. */
+export interface Moving {
+  instance: string;
+  from: string;
+  to?: string;
+  phase: MovePhase;
+  obstacle?: string;
+  copied_bytes: number;
+}
+
 /** An app in a few words; what is zero or false is left out. */
 interface Told {
   id: string;
@@ -54,6 +66,7 @@ interface Told {
   unplaceable?: string;
   alert?: Alert;
   release?: Release;
+  moving?: Moving;
   delayed_until?: number;
   failed_at?: number;
   deploying?: boolean;

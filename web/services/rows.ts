@@ -62,6 +62,9 @@ export interface Whole {
   disk: number;
   gpus: number;
   pod?: Pod;
+  /** With `embed=app.images`. */
+  images?: { image: string; digest: string; tasks: string[] }[];
+  imageWarning?: string;
 }
 
 interface Reasons {

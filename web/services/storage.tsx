@@ -9,7 +9,7 @@ import type { Choice } from '../kit/browse';
 import type { Question } from '../kit/dialog';
 import { count, dateTime, megabytes } from '../kit/format';
 import { hostName } from '../kit/hosts';
-import { Bar, State, Until, type Mark } from '../kit/small';
+import { Bar, Shape, State, Until, type Mark } from '../kit/small';
 import { apps, framework } from './live';
 import { AgentLink } from './master';
 import { change } from './plan';
@@ -72,9 +72,27 @@ export const VOLUME_COLUMNS: Choice<Volume>[] = [
   { name: 'purge_at', title: 'Purged', width: 110, sort: 'purge_at', line: 2, show: (it) => <Until at={it.purge_at} /> },
 ];
 
-function describe(it: Volume): string {
+export function describe(it: Volume): string {
   const used = it.used_mb === undefined ? '' : `${megabytes(it.used_mb)} of `;
   return `${nameOf(it)}${it.service ? ` of ${it.service}` : ''} on ${hostName(it.host)} (${used}${megabytes(it.size_mb)})`;
+}
+
+/** An item of a list of concerns for each volume whose agent takes no tasks. */
+export function AbsentVolumes({ volumes }: { volumes: Volume[] }): JSX.Element {
+  const absent = volumes.filter((volume) => volume.state === 'away');
+  return (
+    <>
+      {absent.slice(0, NAMED).map((volume) => (
+        <li key={volume.key} class="failed">
+          <Shape mark="failed" />
+          <span>
+            {nameOf(volume)} {volume.service && `of ${volume.service} `}is away: {volume.reason ?? `${hostName(volume.host)} takes no tasks`}. Bring that host back, or wipe the volume to start with an empty one.
+          </span>
+        </li>
+      ))}
+      {absent.length > NAMED && <li class="muted">and {count(absent.length - NAMED)} more</li>}
+    </>
+  );
 }
 
 /** Names the volumes that the deletion of `services` releases. */

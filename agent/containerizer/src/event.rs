@@ -164,6 +164,10 @@ pub struct StartedContainer {
     /// Docker's inspect response as JSON (`data` of the `TASK_RUNNING` update); `None` for
     /// processes.
     pub inspect: Option<String>,
+    /// The Docker engine's ID of the image.
+    pub image_id: Option<String>,
+    /// The digest that the image had in its registry. For one from an archive, its ID.
+    pub image_digest: Option<String>,
     /// Start time in milliseconds since the epoch.
     pub started_ms: u64,
 }

@@ -48,25 +48,38 @@ impl Machine {
         };
         if let Some(task) = self.state.tasks.get(key) {
             add_check_results(&mut status, task);
-            // Clients read the latest TASK_RUNNING, so updates for check results have the label too.
-            if state == TaskState::TaskRunning && task.summary().is_docker {
-                status.labels = self.docker_ip_label(key);
+            // Clients read the latest TASK_RUNNING, so updates for check results have the labels too.
+            if state == TaskState::TaskRunning {
+                let address = task.summary().is_docker.then(|| self.docker_ip_label(key));
+                let mut labels = Vec::from_iter(address.flatten());
+                labels.extend(self.running_labels.get(key).into_iter().flatten().cloned());
+                status.labels = (!labels.is_empty()).then_some(wire::Labels { labels });
             }
         }
         status
     }
 
     /// Returns the label with the container's IPv4 address. With host networking there is none.
-    fn docker_ip_label(&self, key: &TaskKey) -> Option<wire::Labels> {
+    fn docker_ip_label(&self, key: &TaskKey) -> Option<wire::Label> {
         let addresses = &self.state.container_of(key)?.ip_addresses;
         let address = addresses.iter().find(|it| !it.contains(':'))?;
-        let label = wire::Label {
+        Some(wire::Label {
             key: DOCKER_IP_LABEL.into(),
             value: Some(address.clone()),
-        };
-        Some(wire::Labels {
-            labels: vec![label],
         })
+    }
+
+    /// Also drops the labels of removed tasks, once they are the majority.
+    fn remember_labels(&mut self, key: &TaskKey, labels: Vec<wire::Label>) {
+        let (known, tasks) = (&mut self.running_labels, &self.state.tasks);
+        if known.len() > 2 * tasks.len() {
+            known.retain(|key, _| tasks.contains_key(key));
+        }
+        if labels.is_empty() {
+            known.remove(key);
+        } else {
+            known.insert(key.clone(), labels);
+        }
     }
 
     /// Returns the addresses of a task's container, or of its parent. With host networking there
@@ -134,7 +147,11 @@ impl Machine {
                 pid,
                 ip_addresses,
                 data,
-            } => self.handle_container_started(&key, pid, ip_addresses, data),
+                labels,
+            } => {
+                self.remember_labels(&key, labels);
+                self.handle_container_started(&key, pid, ip_addresses, data);
+            }
             ContainerEvent::LaunchFailed {
                 killed,
                 cause,

@@ -103,6 +103,8 @@ pub enum ContainerEvent {
         ip_addresses: Vec<String>,
         /// The `data` of the TASK_RUNNING update: Docker's inspect output.
         data: Option<String>,
+        /// Labels for each TASK_RUNNING update.
+        labels: Vec<wire::Label>,
     },
     /// The container never started.
     LaunchFailed {

@@ -80,6 +80,8 @@ pub struct Machine {
     pub(crate) oversubscribed: Resources,
     /// Host users that tasks have run as since the agent started.
     pub(crate) known_users: BTreeSet<String>,
+    /// The labels that each task's container started with. Container recovery restores them.
+    pub(crate) running_labels: BTreeMap<TaskKey, Vec<wire::Label>>,
     /// `None` for an agent that never leaves on its own.
     pub(crate) departure: Option<crate::departure::Departure>,
     /// Whether container recovery has finished.
@@ -147,6 +149,7 @@ impl Machine {
             ping_timer: crate::registration::PingTimer::default(),
             task_update_manager: StatusUpdateManager::default(),
             known_users: BTreeSet::new(),
+            running_labels: BTreeMap::new(),
             operation_update_manager: StatusUpdateManager::default(),
             subscriptions: BTreeMap::new(),
             pending_executor_exits: Vec::new(),

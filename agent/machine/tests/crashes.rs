@@ -463,6 +463,7 @@ fn started() -> ContainerEvent {
         pid: 1,
         ip_addresses: Vec::new(),
         data: None,
+        labels: Vec::new(),
     }
 }
 

@@ -403,6 +403,7 @@ impl TestAgent {
                     pid: 42,
                     ip_addresses: vec![words[2].into()],
                     data: None,
+                    labels: Vec::new(),
                 },
             ),
             "resized" => self.send_container_event(words[1], ContainerEvent::Resized),
@@ -649,6 +650,7 @@ fn started() -> ContainerEvent {
         pid: 42,
         ip_addresses: Vec::new(),
         data: None,
+        labels: Vec::new(),
     }
 }
 

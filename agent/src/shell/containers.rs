@@ -569,6 +569,11 @@ fn convert_started(container: containerizer::StartedContainer) -> ContainerEvent
         pid: container.pid,
         ip_addresses: container.ip_addresses,
         data: container.inspect,
+        labels: Vec::from_iter(
+            container
+                .image_digest
+                .map(tepui_workload::image_digest::label),
+        ),
     }
 }
 

@@ -5,6 +5,7 @@
 //! - [`demand`] and [`request`]: waiting work and its priority, as a framework states it;
 //! - [`constraint`], [`room`] and [`runtimes`]: where that work fits;
 //! - [`offers`]: what the master adds to offers;
+//! - [`image_digest`]: which image a task runs;
 //! - [`services`] and [`jobs`]: the records that a scheduler keeps, and that masters read;
 //! - [`alert`]: how both describe a problem.
 
@@ -12,6 +13,7 @@ pub mod alert;
 pub mod constraint;
 pub mod demand;
 pub mod encoded;
+pub mod image_digest;
 pub mod jobs;
 pub mod offers;
 pub mod owner;

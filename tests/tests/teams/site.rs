@@ -264,9 +264,13 @@ impl Site {
 
     /// Adds an agent, and returns its ID once it is active.
     pub fn add_agent(&mut self) -> Result<String> {
-        let resources = resources_with_free_ports("cpus:8;mem:2048;disk:1000")?;
+        self.add_agent_with(&resources_with_free_ports("cpus:8;mem:2048;disk:1000")?)
+    }
+
+    /// Like [`Site::add_agent`], with this `--resources` flag.
+    pub fn add_agent_with(&mut self, resources: &str) -> Result<String> {
         let mut flags = Vec::from_iter(self.agent_flags.iter().map(String::as_str));
-        flags[1] = &resources;
+        flags[1] = resources;
         let index = self.cluster.start_agent(&flags)?;
         wait_for("the new agent", DEFAULT_TIMEOUT, || {
             let all = self.ops.get("/slaves")?.json()?;

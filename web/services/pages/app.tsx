@@ -24,6 +24,7 @@ import { Instances } from '../instances';
 import { call, path, to } from '../links';
 import { apps, problem, statusPathOf, useFollowed, type App } from '../live';
 import { ServiceLogs } from '../logs';
+import { hasMoveConcern, MoveConcern, rebalance } from '../moves';
 import { Rollout } from '../rollout';
 import type { Queued, Whole } from '../rows';
 import { AppState, GroupLink, Health } from '../small';
@@ -33,8 +34,8 @@ import { Versions } from '../versions';
 const Events = page(() => import('../../cluster/events').then((it) => ({ default: it.Events })));
 
 /** What somebody should know before anything else. */
-function Concerns({ app, queued, routeErrors }: { app: Whole; queued: Queued | undefined; routeErrors: string[] }) {
-  if (!queued && routeErrors.length === 0) return null;
+function Concerns({ app, row, queued, routeErrors }: { app: Whole; row: App | undefined; queued: Queued | undefined; routeErrors: string[] }) {
+  if (!queued && routeErrors.length === 0 && !app.imageWarning && !(row && hasMoveConcern(row))) return null;
   const mark = queued?.unplaceable ? 'failed' : 'changing';
   return (
     <ul class="concerns">
@@ -45,6 +46,13 @@ function Concerns({ app, queued, routeErrors }: { app: Whole; queued: Queued | u
             {queued.unplaceable ? `This service ${queued.unplaceable}` : `${counted(queued.count, 'instance is', 'instances are')} waiting: ${reasonOf(queued)}`}.{' '}
             <a href={to(appPage(app.id), { tab: 'explain' })}>View details</a>
           </span>
+        </li>
+      )}
+      {row && <MoveConcern row={row} />}
+      {app.imageWarning && (
+        <li class="changing">
+          <Shape mark="changing" />
+          <span>{app.imageWarning.split('`').map((part, index) => (index % 2 ? <code key={index}>{part}</code> : part))}.</span>
         </li>
       )}
       {routeErrors.map((it) => (
@@ -75,7 +83,7 @@ function Overview({ app, row, endpoints }: { app: Whole; row: App | undefined; e
   );
 }
 
-function Buttons({ row }: { row: App }) {
+function Buttons({ app, row }: { app: Whole; row: App }) {
   const { route } = useLocation();
   const isSuspended = row.instances === 0;
   const leave = () => route(to(groupPage(parentOf(row.id))));
@@ -88,6 +96,11 @@ function Buttons({ row }: { row: App }) {
       <Act needs="change" question={() => restart(row)}>
         Restart
       </Act>
+      {isConsole && !row.daemon && row.instances > 1 && (
+        <Act needs="change" question={() => rebalance(app, row)}>
+          Rebalance
+        </Act>
+      )}
       <Act needs="change" question={() => (isSuspended ? resume(row) : suspend(row))}>
         {isSuspended ? 'Resume' : 'Suspend'}
       </Act>
@@ -100,7 +113,7 @@ function Buttons({ row }: { row: App }) {
 
 function One({ id }: { id: string }) {
   const row = apps.value?.find((it) => it.id === id);
-  const answer = useFollowed<{ app: Whole }>(call(statusPathOf(id)), (it) => it.apps.has(id));
+  const answer = useFollowed<{ app: Whole }>(call(statusPathOf(id), { embed: 'app.images' }), (it) => it.apps.has(id));
   const isWaiting = (row?.waiting ?? 0) > 0;
   const queue = useFollowed<{ queue: Queued[] }>(isWaiting ? call(`tepui/v1/queue${id}`) : undefined, (it) => it.apps.has(id));
   const endpoints = useEndpoints(id);
@@ -118,7 +131,7 @@ function One({ id }: { id: string }) {
   return (
     <div class="services-section page full">
       <Head title={id} state={row && <AppState of={row} />}>
-        {row && <Buttons row={row} />}
+        {row && <Buttons app={app} row={row} />}
       </Head>
       <p class="sum">
         {parentOf(id) !== '/' && (
@@ -136,7 +149,7 @@ function One({ id }: { id: string }) {
           </>
         )}
       </p>
-      <Concerns app={app} queued={queued} routeErrors={routeErrorsOf(endpoints.value.value)} />
+      <Concerns app={app} row={row} queued={queued} routeErrors={routeErrorsOf(endpoints.value.value)} />
       <Tabs
         page={path(appPage(id))}
         all={[

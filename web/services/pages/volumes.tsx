@@ -7,8 +7,9 @@ import { isConsole } from '../../kit/mount';
 import { Notice } from '../../kit/notice';
 import { Head } from '../../kit/parts';
 import { apps, framework } from '../live';
+import { hasMoveConcern, InstanceVolumeActions, MoveConcern } from '../moves';
 import { AppLink, Path } from '../small';
-import { purge, restore, useVolumes, VOLUME_COLUMNS, type Volume } from '../storage';
+import { AbsentVolumes, purge, restore, useVolumes, VOLUME_COLUMNS, type Volume } from '../storage';
 
 const isOwn = (it: Volume): boolean => it.framework_id === framework.value;
 
@@ -19,7 +20,7 @@ function Service({ of }: { of: Volume }): JSX.Element {
 
 function Actions({ of, all }: { of: Volume; all: Volume[] }): JSX.Element | null {
   const { service } = of;
-  if (of.state !== 'released') return null;
+  if (of.state !== 'released') return isOwn(of) ? <InstanceVolumeActions of={of} all={all} /> : null;
   return (
     <span class="pairs">
       {service && isOwn(of) && (
@@ -47,9 +48,18 @@ export default function Page(): JSX.Element {
   ];
   // A scheduler's proxy turns the 404 of an earlier master into 502.
   const isUnsupported = !volumes && (problem?.status === 404 || problem?.status === 502);
+  const moving = apps.value?.filter((row) => row.resident && hasMoveConcern(row)) ?? [];
   return (
     <div class="services-section page full">
       <Head title="Volumes" />
+      {(moving.length > 0 || volumes?.some((volume) => volume.state === 'away')) && (
+        <ul class="concerns">
+          {moving.map((row) => (
+            <MoveConcern key={row.id} row={row} isNamed />
+          ))}
+          <AbsentVolumes volumes={volumes ?? []} />
+        </ul>
+      )}
       {isUnsupported ? (
         <Notice title="The list of volumes is not available">The leading master cannot be reached, or is of an earlier release.</Notice>
       ) : (

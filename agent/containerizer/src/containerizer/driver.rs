@@ -69,12 +69,15 @@ impl ContainerizerInner {
                     pid: 0,
                     ip_addresses: Vec::new(),
                     inspect: None,
+                    image_id: None,
+                    image_digest: None,
                     started_ms: now_ms(),
                 });
                 if handle.spec.kind != ContainerizerKind::Process {
                     handle.update_progress(|it| it.started_ms = started.started_ms);
                 }
                 let started = self.with_addresses(&handle.spec, started);
+                let started = self.with_image_digest(&handle.spec, started).await;
                 *handle.phase.lock() = ContainerPhase::Running(started.clone());
                 self.remove_spare_pause(&handle.spec);
                 self.refresh_memory_protection();

@@ -1,9 +1,11 @@
-//! Gives a launching process task the root file system of its image.
+//! Gives a launching process task the root file system of its image, and names a container's image.
 
 use super::{ContainerHandle, ContainerizerInner};
 use crate::{
+    event::StartedContainer,
     images::{RootFs, image_of},
     process::LaunchError,
+    spec::ContainerSpec,
     users::User,
 };
 
@@ -31,5 +33,19 @@ impl ContainerizerInner {
             _ = handle.wait_for_kill() => return Err(LaunchError::killed()),
         };
         provisioner.provision(spec, image, user).await.map(Some)
+    }
+
+    /// Adds the digest of the container's image, if it has one and that can be found out.
+    pub(super) async fn with_image_digest(
+        &self,
+        spec: &ContainerSpec,
+        mut started: StartedContainer,
+    ) -> StartedContainer {
+        started.image_digest = match (&started.image_id, &self.docker, &self.provisioner) {
+            (Some(id), Some(engine), _) => engine.images.digest(id, spec).await,
+            (None, _, Some(provisioner)) => provisioner.digest(&spec.container_id),
+            _ => None,
+        };
+        started
     }
 }

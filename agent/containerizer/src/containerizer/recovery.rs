@@ -166,6 +166,8 @@ impl ContainerizerInner {
                             pid: 0,
                             ip_addresses: Vec::new(),
                             inspect: None,
+                            image_id: None,
+                            image_digest: None,
                             started_ms: progress.started_ms,
                         });
                     Some(Ok((started, RunningContainer::Docker(attached))))
@@ -199,6 +201,8 @@ impl ContainerizerInner {
                     pid: 0,
                     ip_addresses: Vec::new(),
                     inspect: None,
+                    image_id: None,
+                    image_digest: None,
                     started_ms: progress.started_ms,
                 };
                 Some(Ok((started, RunningContainer::Group)))
@@ -231,6 +235,7 @@ impl ContainerizerInner {
             Some(Ok((started, running))) => {
                 self.recover_gpus(&handle);
                 let started = self.with_addresses(&handle.spec, started);
+                let started = self.with_image_digest(&handle.spec, started).await;
                 self.trim_launch_record(&container_dir, &handle);
                 *handle.phase.lock() = ContainerPhase::Running(started.clone());
                 self.containers.lock().insert(id.clone(), handle.clone());

@@ -79,25 +79,7 @@ impl PulledImages {
 
     /// Marks the image of a launching container as used. Returns `None` if it has no image.
     pub fn lease(&self, spec: &ContainerSpec) -> Option<ImageLease<'_>> {
-        let container = spec.container.as_ref()?;
-        let unified = || {
-            Some(
-                &container
-                    .mesos
-                    .as_ref()?
-                    .image
-                    .as_ref()?
-                    .docker
-                    .as_ref()?
-                    .name,
-            )
-        };
-        let name = if super::is_unified(spec) {
-            unified()?
-        } else {
-            &container.docker.as_ref()?.image
-        };
-        let reference = full_reference(name);
+        let reference = full_reference(image_name(spec)?);
         self.images
             .lock()
             .sort_by_key(|it| it.reference == reference);
@@ -106,6 +88,11 @@ impl PulledImages {
             images: self,
             reference,
         })
+    }
+
+    /// Returns the digest under which the image `id` was pulled for a container, or else its ID.
+    pub async fn digest(&self, id: &str, spec: &ContainerSpec) -> Option<String> {
+        digest_of(&self.inspect(id).await.ok()??, image_name(spec)?)
     }
 
     /// Runs the `pull` of `image`, and records the image unless someone else had put it there.
@@ -222,6 +209,32 @@ impl PulledImages {
     }
 }
 
+fn image_name(spec: &ContainerSpec) -> Option<&str> {
+    let container = spec.container.as_ref()?;
+    if super::is_unified(spec) {
+        let image = container.mesos.as_ref()?.image.as_ref()?;
+        Some(&image.docker.as_ref()?.name)
+    } else {
+        Some(&container.docker.as_ref()?.image)
+    }
+}
+
+/// An image has a digest for each repository that it was pulled from. The engine shortens their names.
+fn digest_of(image: &Value, name: &str) -> Option<String> {
+    if let Some((_, pinned)) = name.split_once('@') {
+        return Some(pinned.to_owned());
+    }
+    let wanted = parse_reference(name).name;
+    let entries = image["RepoDigests"].as_array().into_iter().flatten();
+    let entries = entries.filter_map(|entry| entry.as_str()?.split_once('@'));
+    let closest = entries
+        .max_by_key(|(repository, _)| (*repository == wanted, wanted.ends_with(*repository)));
+    closest.map_or_else(
+        || image_id(&image["Id"]),
+        |(_, digest)| Some(digest.to_owned()),
+    )
+}
+
 /// Returns an image ID with its algorithm, which Podman omits in some responses.
 fn image_id(value: &Value) -> Option<String> {
     let id = value.as_str()?;
@@ -237,4 +250,24 @@ fn full_reference(image: &str) -> String {
     let reference = parse_reference(image);
     let separator = if image.contains('@') { '@' } else { ':' };
     format!("{}{separator}{}", reference.name, reference.tag)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_digest_is_that_of_the_named_repository() {
+        let digests = ["nginx@sha256:a", "mirror.example/nginx@sha256:b"];
+        let image = serde_json::json!({"Id": "c", "RepoDigests": digests});
+        for (name, expected) in [
+            ("docker.io/library/nginx:stable", "sha256:a"),
+            ("mirror.example/nginx", "sha256:b"),
+            ("nginx@sha256:d", "sha256:d"),
+        ] {
+            assert_eq!(digest_of(&image, name).unwrap(), expected);
+        }
+        let built = serde_json::json!({"Id": "c", "RepoDigests": []});
+        assert_eq!(digest_of(&built, "shop").unwrap(), "sha256:c");
+    }
 }

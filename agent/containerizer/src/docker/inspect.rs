@@ -93,6 +93,8 @@ pub(super) fn started_from_inspect(
             .unwrap_or(0),
         ip_addresses: ip_addresses(inspect),
         inspect: status_data(json, spec),
+        image_id: inspect.image.clone(),
+        image_digest: None,
         started_ms: now_ms(),
     }
 }

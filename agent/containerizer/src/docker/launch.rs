@@ -184,6 +184,8 @@ impl DockerBackend {
                 pid: 0,
                 ip_addresses: Vec::new(),
                 inspect: self.inspect_json(spec).await,
+                image_id: None,
+                image_digest: None,
                 started_ms: now_ms(),
             }),
             Err(_) => None,

@@ -85,6 +85,8 @@ impl PauseContainers {
             pid: running_pid(&details).ok_or("the pause container exited at once")?,
             ip_addresses: inspect::ip_addresses(&details),
             inspect: None,
+            image_id: None,
+            image_digest: None,
             started_ms: now_ms(),
         })
     }

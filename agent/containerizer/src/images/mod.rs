@@ -169,6 +169,12 @@ impl Provisioner {
         (created.await).map_err(|error| LaunchError::runtime(error.to_string()))?
     }
 
+    /// Returns the digest of a container's image.
+    pub fn digest(&self, id: &str) -> Option<String> {
+        let image = self.store.image_of_container(id)?;
+        Some(image.manifest.as_ref()?.as_str().to_owned())
+    }
+
     /// Deletes what an ended container wrote to its root file system. Idempotent.
     pub async fn release(&self, id: &str) {
         let (store, owned) = (self.store.clone(), id.to_owned());

@@ -97,7 +97,9 @@ impl Provisioner {
                 let json = blocking(move || saved.config()).await;
                 let json =
                     json.map_err(|error| format!("cannot read its configuration: {error}"))?;
-                settings::parse(reference.whole(), &json, None)?
+                let mut image = settings::parse(reference.whole(), &json, None)?;
+                image.manifest = Some(Digest::of(&json));
+                image
             }
         };
         let in_repository = |digest: &Digest| {

@@ -52,7 +52,8 @@ pub(crate) struct Image {
     /// Their names in the store, lowest first.
     pub(super) layers: Vec<Digest>,
     pub(super) settings: RunSettings,
-    /// The digest of the manifest or index that the reference named in its registry.
+    /// The digest of the manifest or index that the reference named in its registry. An archive has
+    /// neither, so the digest of its configuration stands in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) manifest: Option<Digest>,
 }
@@ -215,6 +216,10 @@ impl ImageStore {
         fs::set_permissions(dir.join("upper"), Permissions::from_mode(0o755))?;
         write_json(&dir.join(CONTAINER_IMAGE), &**image)?;
         Ok(dir)
+    }
+
+    pub fn image_of_container(&self, id: &str) -> Option<Arc<Image>> {
+        self.index.lock().containers.get(id).cloned()
     }
 
     pub fn containers(&self) -> Vec<String> {

@@ -607,6 +607,8 @@ pub(crate) fn started_event(shim: &Shim) -> StartedContainer {
         pid: shim.state.task.pid as u32,
         ip_addresses: Vec::new(),
         inspect: None,
+        image_id: None,
+        image_digest: None,
         started_ms: shim.state.started_ms,
     }
 }

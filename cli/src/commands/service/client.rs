@@ -185,7 +185,7 @@ impl MarathonClient {
 
     /// Fetches a service with its tasks.
     pub(crate) async fn fetch_app_by_id(&self, id: &str) -> Result<Service> {
-        let query = [("embed", "app.readiness")];
+        let query = [("embed", "app.readiness"), ("embed", "app.images")];
         let get = async |path: String| self.0.get::<SingleAppJson<Service>>(&path, &query).await;
         let response = match get(super::app_path(id)).await {
             Err(error) if is_not_found(&error) => get(format!("{PODS_PATH}{id}")).await,

@@ -18,7 +18,10 @@ use crate::{
 use anyhow::Result;
 use serde::Serialize;
 use serde_json::{Value, json};
-use std::io::{self, IsTerminal as _};
+use std::{
+    collections::BTreeMap,
+    io::{self, IsTerminal as _},
+};
 use tepui_marathon::responses::{
     ActionJson, ActionKind, AppJson, AutoscaleStatusJson, CanaryJson, PlanJson,
     PodContainerSummary, QueueItemJson, TaskJson, Version,
@@ -65,10 +68,13 @@ struct TaskRow<'a> {
     state: &'a str,
     ports: Vec<u16>,
     health: &'static str,
+    /// The start of its image's digest.
+    digest: &'a str,
 }
 
-fn task_columns<'a>(is_stateful: bool) -> Vec<TableColumn<TaskRow<'a>>> {
-    let columns: [TableColumn<TaskRow<'a>>; 8] = [
+/// Digests have a column only if they differ within a version.
+fn task_columns<'a>(app: &AppJson) -> Vec<TableColumn<TaskRow<'a>>> {
+    let columns: [TableColumn<TaskRow<'a>>; 9] = [
         ("INDEX", |row| join(row.instance.index, "")),
         ("TASK", |row| row.id.to_owned()),
         ("STATE", |row| {
@@ -81,8 +87,10 @@ fn task_columns<'a>(is_stateful: bool) -> Vec<TableColumn<TaskRow<'a>>> {
         }),
         ("HEALTH", |row| row.health.to_owned()),
         ("VERSION", |row| format_version(row.instance.version)),
+        ("DIGEST", |row| row.digest.to_owned()),
     ];
-    columns[usize::from(!is_stateful)..].to_vec()
+    let end = columns.len() - usize::from(app.image_warning.is_none());
+    columns[usize::from(!app.definition.stateful)..end].to_vec()
 }
 
 /// Returns the number of instances that a service should have. A daemon has one for each agent that
@@ -277,6 +285,14 @@ pub(super) async fn show(context: &Context, client: &MarathonClient, app: Servic
         ("version", format_version(definition.version)),
         ("versions", join(versions.iter().take(5), " ")),
     ];
+    fields.extend(app.images.iter().map(|image| {
+        let tasks = output::format_count(image.tasks.len(), "task");
+        (
+            "digest",
+            format!("{} ({}, {tasks})", image.digest, image.image),
+        )
+    }));
+    fields.extend(app.image_warning.clone().map(|text| ("warning", text)));
     fields.extend(format_release(&app).into_iter().map(|it| ("release", it)));
     if has_persistent_volumes(&app.json) {
         let volumes = volume::describe_all(context, id).await;
@@ -288,14 +304,14 @@ pub(super) async fn show(context: &Context, client: &MarathonClient, app: Servic
     let containers = definition.pod_containers().iter();
     fields.extend(containers.map(|container| ("container", describe_container(container))));
     output::print_fields(&fields)?;
-    let tasks = app.tasks().iter();
+    let (tasks, digests) = (app.tasks().iter(), short_digests(&app));
     let mut tasks: Vec<TaskRow> = tasks
-        .flat_map(|task| task_rows(&app, task, &names))
+        .flat_map(|task| task_rows(&app, task, &names, &digests))
         .collect();
     tasks.sort_by_key(|row| row.instance.index);
     if !tasks.is_empty() {
         output::print_line(format_args!(""))?;
-        output::print_text_table(&tasks, &task_columns(definition.stateful))?;
+        output::print_text_table(&tasks, &task_columns(&app))?;
     }
     Ok(())
 }
@@ -347,14 +363,31 @@ fn describe_container(container: &PodContainerSummary) -> String {
     format!("{}: {}", container.name, join(words, " "))
 }
 
+/// Returns the first 12 digits of each task's image digest, by task ID.
+fn short_digests<'a>(app: &'a AppJson) -> BTreeMap<&'a str, &'a str> {
+    let digests = app.images.iter().flat_map(|image| {
+        let digits = image.digest.rsplit(':').next().unwrap_or_default();
+        let short = digits.get(..12).unwrap_or(digits);
+        image.tasks.iter().map(move |task| (task.as_str(), short))
+    });
+    digests.collect()
+}
+
 /// Returns the table rows of an instance: its task, or one task for each container of a pod.
-fn task_rows<'a>(app: &AppJson, instance: &'a TaskJson<'a>, names: &HostNames) -> Vec<TaskRow<'a>> {
+fn task_rows<'a>(
+    app: &AppJson,
+    instance: &'a TaskJson<'a>,
+    names: &HostNames,
+    digests: &BTreeMap<&str, &'a str>,
+) -> Vec<TaskRow<'a>> {
     let is_starting = instance::is_in_grace_period(app, instance, time_format::now());
+    let digest = |task: &str| digests.get(task).copied().unwrap_or_default();
     let starting = is_starting.then_some("starting (grace period)");
     if instance.containers.is_empty() {
         return vec![TaskRow {
             instance,
             id: &instance.id,
+            digest: digest(&instance.id),
             host: names.display(&instance.host),
             state: &instance.state,
             ports: instance.ports.to_vec(),
@@ -364,6 +397,7 @@ fn task_rows<'a>(app: &AppJson, instance: &'a TaskJson<'a>, names: &HostNames) -
     let rows = instance.containers.iter().map(|container| TaskRow {
         instance,
         id: &container.id,
+        digest: digest(&container.id),
         host: names.display(&instance.host),
         state: &container.state,
         ports: container.ports.values().copied().collect(),
@@ -434,6 +468,7 @@ fn format_explanation(app: &AppJson, queue_entry: Option<&QueueItemJson>) -> Vec
     let instances = output::format_count(desired_count(app), "instance");
     let mut lines = vec![format!("{id}: {running} of {instances} running")];
     lines.extend(format_release(app).iter().map(|it| output::sanitize(it)));
+    lines.extend(app.image_warning.as_deref().map(output::sanitize));
     if let Some(queue_entry) = queue_entry {
         lines.push(format!("{} waiting to launch", queue_entry.count));
         let obstacles = launch_obstacles(id, queue_entry);

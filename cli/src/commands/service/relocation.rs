@@ -113,7 +113,7 @@ impl RunningMove<'_> {
         eprintln!("{}: {}", self.plan.service, output::sanitize(text));
     }
 
-    async fn step(&mut self, step: fn(String) -> MoveStep) -> Result<()> {
+    async fn step(&mut self, step: impl FnOnce(String) -> MoveStep) -> Result<()> {
         let step = step(self.status.id.clone());
         let status = self.plan.send(self.client, &step).await?;
         if status.obstacle != self.status.obstacle
@@ -146,7 +146,7 @@ impl RunningMove<'_> {
     /// Returns the new host.
     async fn lead(&mut self) -> Result<String> {
         use MovePhase::{Preparing, Replacing, Reserved, Stopping};
-        let renew = |id| MoveStep::Renew { id };
+        let renew = MoveStep::renew;
         let has_room = self.repeat(renew, &[Preparing], ROOM_TIMEOUT).await?;
         let Some(target) = self.status.target.clone().filter(|_| has_room) else {
             let unknown = "no offer came: the host is full or inactive, or the quota is used up";
@@ -208,7 +208,8 @@ impl RunningMove<'_> {
                 self.copied_bytes = before + progress.bytes;
                 if renewed_at.elapsed() >= RENEWAL_INTERVAL {
                     renewed_at = Instant::now();
-                    self.step(|id| MoveStep::Renew { id }).await?;
+                    let copied_bytes = Some(self.copied_bytes);
+                    self.step(|id| MoveStep::Renew { id, copied_bytes }).await?;
                     self.report(&format!(
                         "pass {pass}, {} MB so far",
                         self.copied_bytes >> 20

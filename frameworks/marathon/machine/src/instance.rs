@@ -131,6 +131,8 @@ pub struct Instance {
     pub is_warming_up: bool,
     /// Whether the instance is stopped as soon as a replacement on another agent is up. Not stored.
     pub is_migrating: bool,
+    /// The digest of the image that an app's task runs, as its agent reported it. Not stored.
+    pub image_digest: Option<Arc<str>>,
     /// The tasks of a pod instance's latest launch, one per container in definition order. Empty
     /// for an app, and before the first launch. `condition` is aggregated from them.
     pub containers: Vec<ContainerTask>,
@@ -153,6 +155,8 @@ pub struct ContainerTask {
     pub exit_code: Option<i32>,
     /// Allocated host ports by endpoint name. Endpoints without a host port are omitted.
     pub ports: BTreeMap<String, u16>,
+    /// As [`Instance::image_digest`].
+    pub image_digest: Option<Arc<str>>,
 }
 
 /// The desired state of an instance.

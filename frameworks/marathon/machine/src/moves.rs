@@ -15,9 +15,13 @@ pub enum MoveStep {
         agent: Option<String>,
     },
     /// Only asks for the status.
+    #[serde(rename_all = "camelCase")]
     Renew {
         /// The ID of the move.
         id: String,
+        /// How much the client has copied, which is only shown to others.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        copied_bytes: Option<u64>,
     },
     /// Stops an instance with volumes, and keeps it stopped.
     Stop {
@@ -34,6 +38,14 @@ pub enum MoveStep {
         /// The ID of the move.
         id: String,
     },
+}
+
+impl MoveStep {
+    /// Returns a renewal that reports no progress.
+    pub fn renew(id: String) -> MoveStep {
+        let copied_bytes = None;
+        MoveStep::Renew { id, copied_bytes }
+    }
 }
 
 /// How far a move has come.
@@ -94,4 +106,32 @@ pub struct VolumeToCopy {
     pub from: String,
     /// The new volume, on the target's agent.
     pub to: String,
+}
+
+/// A move in progress, as the console shows it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct MoveProgress {
+    /// The ID of the instance that leaves.
+    pub instance: String,
+    /// The name of its host.
+    pub from: String,
+    /// The name of the target's host, once room has been found.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub to: Option<String>,
+    /// How far it has come.
+    pub phase: MovePhase,
+    /// What keeps it in this phase.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub obstacle: Option<String>,
+    /// What its client has reported last.
+    pub copied_bytes: u64,
+}
+
+/// The numbers of moves that have ended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct EndedMoves {
+    /// The instance has left its agent.
+    pub finished: u64,
+    /// The move was canceled, was not renewed, or lost its instance.
+    pub failed: u64,
 }

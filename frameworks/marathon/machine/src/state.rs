@@ -8,6 +8,7 @@ use crate::{
     autoscale::AutoscaleState,
     command::SecretValue,
     instance::{Instance, InstanceId, TaskFailure},
+    moves::{EndedMoves, MoveProgress},
     orphan::Orphan,
     release::Release,
     update::ServicePorts,
@@ -201,6 +202,10 @@ pub struct SchedulerView {
     pub autoscale_decisions: u64,
     /// The tasks and volumes without a record that are kept until an operator decides.
     pub orphans: OrdMap<InstanceId, Arc<Orphan>>,
+    /// The move that each service has in progress.
+    pub moves: OrdMap<PathId, MoveProgress>,
+    /// The moves that have ended in this leader term.
+    pub ended_moves: EndedMoves,
 }
 
 /// A launch queue entry: the instances of one app that wait to be launched.
@@ -235,6 +240,8 @@ pub struct MissingVolume {
     pub reason: String,
     /// Whether the agent is no longer part of the cluster.
     pub is_host_removed: bool,
+    /// How many instances of the service wait for such a volume, including this one.
+    pub waiting_instances: usize,
 }
 
 impl std::fmt::Display for MissingVolume {

@@ -360,6 +360,8 @@ pub fn visible_view(access: &Access, view: SchedulerView) -> SchedulerView {
         autoscaling: with_prefixes(&view.autoscaling, &paths),
         autoscale_decisions: view.autoscale_decisions,
         orphans: filtered(&view.orphans, |id, _| is_visible(&id.app)),
+        moves: with_prefixes(&view.moves, &paths),
+        ended_moves: view.ended_moves,
     }
 }
 

@@ -111,6 +111,7 @@ fn instance(state: &State, condition: Condition) -> Instance {
         reservation: None,
         is_restarting: false,
         is_warming_up: false,
+        image_digest: None,
         is_migrating: false,
         containers: Vec::new(),
     }

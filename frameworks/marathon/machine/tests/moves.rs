@@ -131,7 +131,7 @@ fn an_instance_without_volumes_is_replaced_on_the_named_agent() {
             let id = start(world, &task, Some(&target));
             run_for(world, 8);
             assert_eq!(
-                step(world, MoveStep::Renew { id }).unwrap().phase,
+                step(world, MoveStep::renew(id)).unwrap().phase,
                 MovePhase::Done
             );
             assert_eq!(agent_of(world, &only_task(world)), target);

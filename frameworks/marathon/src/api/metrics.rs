@@ -101,6 +101,11 @@ impl MarathonMetrics {
                 .filter(|it| is_in(&it.phase))
                 .count() as f64
         };
+        let missing = view
+            .queue
+            .values()
+            .flat_map(|queued| &queued.missing_volume);
+        let without_volume: usize = missing.map(|volume| volume.waiting_instances).sum();
         let term = self.lock_term();
         let leader_seconds = term
             .leader_since
@@ -116,7 +121,9 @@ impl MarathonMetrics {
             ("instances.running.gauge", running),
             ("instances.staged.gauge", staged),
             ("instances.unreachable.gauge", unreachable),
+            ("instances.waiting-for-volume.gauge", without_volume as f64),
             ("leadership.duration.gauge.seconds", leader_seconds),
+            ("moves.active.gauge", view.moves.len() as f64),
             ("pods.active.gauge", pods as f64),
             (
                 "releases.canary.gauge",
@@ -137,6 +144,8 @@ impl MarathonMetrics {
         counters.entry("tasks.launched.counter".into()).or_default();
         let decisions = view.autoscale_decisions;
         counters.insert("autoscale.decisions.counter".to_owned(), decisions);
+        counters.insert("moves.finished.counter".into(), view.ended_moves.finished);
+        counters.insert("moves.failed.counter".into(), view.ended_moves.failed);
         let event_stream_bytes = self.event_stream_bytes.load(Ordering::Relaxed);
         let name = "http.responses.event-stream.size.counter.bytes";
         counters.insert(name.to_owned(), event_stream_bytes);
@@ -193,6 +202,19 @@ mod tests {
             (
                 "instances_orphaned",
                 "Instances without a record whose tasks or volumes are kept.",
+            ),
+            (
+                "instances_waiting_for_volume",
+                "Instances that cannot start because the agent of their volume is away.",
+            ),
+            (
+                "moves_active",
+                "Instances that are being moved by `tepui volume move` or a rebalance.",
+            ),
+            ("moves_finished", "Moves finished under this leader."),
+            (
+                "moves_failed",
+                "Moves that were canceled, or whose client was lost, under this leader.",
             ),
             ("instances_running", "Running instances."),
             (

@@ -5,6 +5,7 @@ use prost::Message as _;
 use tepui_model::id::AgentId;
 use tepui_model::wire;
 use tepui_state::TaskRecord;
+use tepui_workload::image_digest;
 use tepui_workload::services::definition_version;
 use tepui_workload::services::id::TaskId as ServiceTaskId;
 use tepui_workload::services::reconciliation::{self, InstanceDescription, TaskDescription};
@@ -12,6 +13,13 @@ use tepui_workload::services::reconciliation::{self, InstanceDescription, TaskDe
 use crate::AgentCondition;
 use crate::machine::Machine;
 use crate::tasks::statuses::is_terminal;
+
+fn image_label(task: &TaskRecord) -> Option<wire::Label> {
+    let newest = task.agent_statuses().last()?.decode();
+    let labels = wire::Labels::decode(&newest.labels_payload[..]).ok()?;
+    let digest = image_digest::find(&labels.labels)?;
+    Some(image_digest::label(digest.to_owned()))
+}
 
 impl Machine {
     /// Completes the reply about a known task, if its framework is a service scheduler. A brief reply
@@ -24,6 +32,10 @@ impl Machine {
     ) {
         if !self.is_service_scheduler(&task.framework_id) {
             return;
+        }
+        // The scheduler does not store it.
+        if let Some(label) = image_label(task) {
+            status.labels.get_or_insert_default().labels.push(label);
         }
         if !self.agents.is_connected(&task.agent_id) || self.silence.is_silent(&task.agent_id) {
             reconciliation::mark_unconfirmed(status);

@@ -26,7 +26,7 @@ pub(super) fn draw_step(core: &SimContext, random: &mut SimRng) -> Option<Marath
     let step = match reply.phase {
         MovePhase::Done | MovePhase::Canceled => return None,
         _ if core.workload_stopped || random.chance(50) => MoveStep::Cancel { id },
-        MovePhase::Preparing | MovePhase::Replacing => MoveStep::Renew { id },
+        MovePhase::Preparing | MovePhase::Replacing => MoveStep::renew(id),
         MovePhase::Reserved | MovePhase::Stopping => MoveStep::Stop { id },
         MovePhase::Stopped => MoveStep::Finish { id },
     };

@@ -1,7 +1,7 @@
 //! The alerts that only this scheduler can raise. The CLI and the console show their text as it is.
 
-use super::serialize::app_instances;
-use crate::{App, PathId, release::ReleasePhase, state::SchedulerView};
+use super::{images, serialize::app_instances};
+use crate::{App, PathId, State, release::ReleasePhase, state::SchedulerView};
 use std::collections::BTreeMap;
 use tepui_framework_machine::Timestamp;
 use tepui_workload::alert::{Alert, AlertKind, AlertLevel, Subject};
@@ -17,6 +17,26 @@ fn alert(level: AlertLevel, service: &PathId, problem: String) -> Alert {
 
 /// Returns the most severe alert about a service.
 pub(super) fn of_service(view: &SchedulerView, app: &App, now: Timestamp) -> Option<Alert> {
+    of_waiting(view, app, now).or_else(|| of_images(&view.state, app))
+}
+
+/// Returns an alert if instances of one version run different images.
+pub(super) fn of_images(state: &State, app: &App) -> Option<Alert> {
+    let (id, name) = (&app.id, images::ambiguous_name(state, &app.id)?);
+    let problem = format!("{id} runs different images as {name}");
+    let field = if app.is_pod() {
+        "forcePull"
+    } else {
+        "forcePullImage"
+    };
+    let remedy = format!(
+        "deploy it with a new tag, or with `@` and a digest from `tepui service show {id}` after the \
+         name; or set `{field}` and restart it"
+    );
+    Some(alert(AlertLevel::Warning, id, problem).with_urgent_remedy(&remedy))
+}
+
+fn of_waiting(view: &SchedulerView, app: &App, now: Timestamp) -> Option<Alert> {
     let (id, run) = (&app.id, app.id.pre_deploy_run());
     let stranded = app_instances(&view.state, id)
         .chain(app_instances(&view.state, &run))

@@ -7,6 +7,7 @@ use super::request::RequestContext;
 pub(super) struct EmbedOptions {
     pub(super) counts: bool,
     pub(super) deployments: bool,
+    pub(super) images: bool,
     pub(super) last_task_failure: bool,
     pub(super) readiness: bool,
     pub(super) task_stats: bool,
@@ -37,6 +38,7 @@ impl EmbedOptions {
             match unprefixed.unwrap_or(value) {
                 "counts" => embed.counts = true,
                 "deployments" => embed.deployments = true,
+                "images" => embed.images = true,
                 "lastTaskFailure" => embed.last_task_failure = true,
                 "readiness" => embed.readiness = true,
                 "taskStats" => embed.task_stats = true,

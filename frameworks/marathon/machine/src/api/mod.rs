@@ -17,6 +17,7 @@ mod embed;
 mod error;
 pub mod events;
 mod groups;
+mod images;
 mod moves;
 mod offers;
 mod orphans;

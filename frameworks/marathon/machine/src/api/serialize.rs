@@ -1,7 +1,9 @@
 //! JSON forms of apps and tasks, serialized directly from the state without copying it.
 
 use super::{
+    alerts,
     embed::EmbedOptions,
+    images,
     response::AsString,
     types::{
         AppCountsJson, AppJson, HealthCheckResultJson, IdJson, LastFailureJson,
@@ -86,6 +88,13 @@ impl<'a> AppRenderer<'a> {
                 .task_stats
                 .then(|| StatsByVersionJson::new(app, instances(), self.now)),
             release: self.state.releases.get(&app.id).map(|it| (&**it).into()),
+            images: if embed.images {
+                images::list(self.state, &app.id)
+            } else {
+                Vec::new()
+            },
+            image_warning: (embed.images.then(|| alerts::of_images(self.state, app)))
+                .and_then(|alert| Some(alert?.text)),
         }
     }
 }
@@ -103,6 +112,8 @@ pub(super) fn created_app_json(app: &App, deployment: DeploymentId) -> impl Seri
         last_task_failure: None,
         tasks_stats: None,
         release: None,
+        images: Vec::new(),
+        image_warning: None,
     }
 }
 

@@ -75,6 +75,24 @@ pub struct AppJson<'a, Definition = AppSummary> {
     /// Tepui-specific: what its deployment waits for before it replaces instances.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub release: Option<ReleaseJson>,
+    /// Tepui-specific: the images that its tasks run.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub images: Vec<RunningImageJson>,
+    /// Tepui-specific: the problem and its remedy, if instances of one version run different images.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub image_warning: Option<String>,
+}
+
+/// An image that tasks of a service run.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RunningImageJson {
+    /// Its name in their definition.
+    pub image: String,
+    /// What that name stood for on their agents.
+    pub digest: String,
+    /// Their IDs.
+    pub tasks: Vec<String>,
 }
 
 /// What a service's deployment waits for.

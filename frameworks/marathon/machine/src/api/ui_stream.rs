@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     App, Deployment, DeploymentId, PathId, State,
+    moves::MoveProgress,
     state::{LaunchQueueEntry, SchedulerView},
 };
 use imbl::ordmap::DiffItem;
@@ -72,6 +73,8 @@ struct AppRow<'a> {
     alert: Option<Alert>,
     #[serde(skip_serializing_if = "Option::is_none")]
     release: Option<ReleaseJson>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    moving: Option<&'a MoveProgress>,
     /// The end of the restart backoff.
     #[serde(skip_serializing_if = "Option::is_none")]
     delayed_until: Option<f64>,
@@ -150,6 +153,8 @@ pub fn delta(before: &SchedulerView, view: &SchedulerView, now: Timestamp) -> Op
     changed_apps.extend(changed_keys(&old.failures, &new.failures));
     changed_apps.extend(changed_keys(&old.releases, &new.releases));
     changed_apps.extend(changed_keys(&before.queue, &view.queue));
+    let moving = before.moves.keys().chain(view.moves.keys());
+    changed_apps.extend(moving.filter(|id| before.moves.get(*id) != view.moves.get(*id)));
     let services = Vec::from_iter(changed_apps.iter().filter_map(|it| it.pre_deploy_of()));
     changed_apps.retain(|it| it.pre_deploy_of().is_none());
     changed_apps.extend(&services);
@@ -236,6 +241,7 @@ impl<'a> AppRow<'a> {
             unplaceable: queued.and_then(LaunchQueueEntry::unplaceable),
             alert: alerts::of_service(view, app, now),
             release: state.releases.get(&app.id).map(|it| (&**it).into()),
+            moving: view.moves.get(&app.id),
             delayed_until: queued.and_then(delayed_until),
             failed_at: state
                 .failures

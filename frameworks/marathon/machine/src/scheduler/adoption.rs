@@ -201,6 +201,7 @@ impl MarathonScheduler {
             check: None,
             reservation,
             is_restarting: false,
+            image_digest: None,
             is_warming_up: false,
             is_migrating: false,
             containers,

@@ -96,18 +96,21 @@ impl MarathonScheduler {
 
     /// Returns the first volume that a waiting instance of a service cannot reach.
     pub(super) fn missing_volume(&self, id: &PathId) -> Option<MissingVolume> {
-        self.waiting_with_identity(id).find_map(|instance| {
+        let mut blocked = self.waiting_with_identity(id).filter_map(|instance| {
             let location = instance
                 .reservation
                 .as_ref()
                 .and(instance.location.as_ref())?;
-            let (reason, is_removed) = self.blocked.unavailable_agents.get(&location.agent_id)?;
-            Some(MissingVolume {
-                index: instance.id.index(),
-                host: location.agent.display_name().to_owned(),
-                reason: reason.clone(),
-                is_host_removed: *is_removed,
-            })
+            let agent = self.blocked.unavailable_agents.get(&location.agent_id)?;
+            Some((instance, location, agent))
+        });
+        let (instance, location, (reason, is_removed)) = blocked.next()?;
+        Some(MissingVolume {
+            index: instance.id.index(),
+            host: location.agent.display_name().to_owned(),
+            reason: reason.clone(),
+            is_host_removed: *is_removed,
+            waiting_instances: 1 + blocked.count(),
         })
     }
 

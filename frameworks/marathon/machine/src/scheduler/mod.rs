@@ -101,6 +101,7 @@ use crate::{
     autoscale::AutoscaleState,
     command::SecretValue,
     event::MarathonEvent,
+    moves::EndedMoves,
     orphan::Orphan,
     state::{LaunchQueueEntry, SchedulerView},
 };
@@ -158,6 +159,7 @@ pub struct MarathonScheduler {
     blocked: blocked_instances::BlockedInstances,
     /// The instance that each service is moving for a client.
     moves: BTreeMap<PathId, moves::InstanceMove>,
+    ended_moves: EndedMoves,
     /// The recovered instances of which no agent has told this leader. The records may be from a
     /// backup, so their next task IDs may have been used already.
     inherited_instances: BTreeSet<InstanceId>,
@@ -315,6 +317,8 @@ impl Scheduler for MarathonScheduler {
             autoscaling: self.autoscaling.clone(),
             autoscale_decisions: self.autoscale_decisions,
             orphans: self.orphans.clone(),
+            moves: self.move_progress(),
+            ended_moves: self.ended_moves,
         }
     }
 

@@ -18,8 +18,9 @@ use super::{
 use crate::{
     CommandRejection, CommandReply, Instance, InstanceId, PathId,
     instance::{Condition, Goal, Reservation, TaskLocation},
-    moves::{MovePhase, MoveStatus, MoveStep, MoveTarget, VolumeToCopy},
+    moves::{MovePhase, MoveProgress, MoveStatus, MoveStep, MoveTarget, VolumeToCopy},
 };
+use imbl::OrdMap;
 use std::{sync::Arc, time::Duration};
 use tepui_framework_machine::{
     activity::{Activity, ActivityCause, ActivityKind},
@@ -43,6 +44,7 @@ pub(super) struct InstanceMove {
     reservation: Option<Arc<Reservation>>,
     phase: MovePhase,
     obstacle: Option<String>,
+    copied_bytes: u64,
     expires_at: Instant,
 }
 
@@ -71,6 +73,23 @@ impl InstanceMove {
         }
     }
 
+    fn progress(&self) -> MoveProgress {
+        let host = |location: &TaskLocation| location.agent.display_name().to_owned();
+        MoveProgress {
+            instance: self.source.id.to_string(),
+            from: self
+                .source
+                .location
+                .as_deref()
+                .map(host)
+                .unwrap_or_default(),
+            to: self.target.as_deref().map(host),
+            phase: self.phase,
+            obstacle: self.obstacle.clone(),
+            copied_bytes: self.copied_bytes,
+        }
+    }
+
     fn may_use(&self, agent: &str) -> bool {
         let source = self.source.location.as_ref();
         source.is_some_and(|source| source.agent_id != agent)
@@ -90,7 +109,7 @@ impl MarathonScheduler {
     pub(super) fn step_move(&mut self, app: &PathId, step: &MoveStep, force: bool) -> CommandReply {
         let result = match step {
             MoveStep::Start { instance, agent } => self.start_move(app, instance, agent.clone()),
-            MoveStep::Renew { id }
+            MoveStep::Renew { id, .. }
             | MoveStep::Stop { id }
             | MoveStep::Finish { id }
             | MoveStep::Cancel { id } => self.continue_move(app, id, step, force),
@@ -133,6 +152,7 @@ impl MarathonScheduler {
             reservation: None,
             phase: MovePhase::Preparing,
             obstacle: None,
+            copied_bytes: 0,
             expires_at: self.now.monotonic + LEASE,
         };
         if let Some(agent) = &planned.wanted_agent
@@ -183,6 +203,13 @@ impl MarathonScheduler {
         }
         if matches!(step, MoveStep::Cancel { .. }) {
             return Ok(self.end_move(current, MovePhase::Canceled));
+        }
+        if let MoveStep::Renew {
+            copied_bytes: Some(bytes),
+            ..
+        } = step
+        {
+            current.copied_bytes = *bytes;
         }
         current.expires_at = self.now.monotonic + LEASE;
         let status = current.status();
@@ -268,6 +295,10 @@ impl MarathonScheduler {
     fn end_move(&mut self, mut ended: InstanceMove, phase: MovePhase) -> MoveStatus {
         let id = &ended.source.id.app;
         self.moves.remove(id);
+        match phase {
+            MovePhase::Done => self.ended_moves.finished += 1,
+            _ => self.ended_moves.failed += 1,
+        }
         self.review_migrations(id);
         self.request_offers_again(id);
         self.give_up_copy(&ended.successor);
@@ -360,6 +391,13 @@ impl MarathonScheduler {
             agent: offer.remainder.agent.clone(),
             ports: Vec::new(),
         }));
+    }
+
+    pub(super) fn move_progress(&self) -> OrdMap<PathId, MoveProgress> {
+        let moves = self.moves.iter();
+        moves
+            .map(|(id, current)| (id.clone(), current.progress()))
+            .collect()
     }
 
     pub(super) fn is_preparing_move(&self, id: &PathId) -> bool {

@@ -317,6 +317,7 @@ impl MarathonScheduler {
             reservation: reservation.or_else(|| instance.reservation.clone()),
             is_restarting: false,
             is_warming_up: false,
+            image_digest: None,
             is_migrating: false,
             containers: containers.unwrap_or_default(),
             app,

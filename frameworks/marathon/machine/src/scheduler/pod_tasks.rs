@@ -29,6 +29,7 @@ pub(super) fn launched_tasks(
         started_at: None,
         message: None,
         exit_code: None,
+        image_digest: None,
         ports,
     });
     tasks.collect()

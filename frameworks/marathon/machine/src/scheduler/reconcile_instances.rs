@@ -264,6 +264,7 @@ impl MarathonScheduler {
             reservation: None,
             is_restarting: false,
             is_warming_up: false,
+            image_digest: None,
             is_migrating: false,
             containers: Vec::new(),
         }

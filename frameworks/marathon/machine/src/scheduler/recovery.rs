@@ -128,6 +128,7 @@ pub(super) fn recover(
         catching_up: BTreeSet::new(),
         blocked: Default::default(),
         moves: BTreeMap::new(),
+        ended_moves: Default::default(),
         app_states: BTreeMap::new(),
         dirty_apps: BTreeSet::new(),
         deployment_progress: BTreeMap::new(),

@@ -16,6 +16,7 @@ use tepui_model::{
     truncate::{MAX_MESSAGE, truncate_str},
     wire::{TaskState, TaskStatus, task_status::Reason},
 };
+use tepui_workload::image_digest;
 use tepui_workload::services::{
     id::{APP_TASK_NAME, TaskId},
     reconciliation,
@@ -168,6 +169,13 @@ impl MarathonScheduler {
         let addresses = task_outcome::ip_addresses(status);
         if !addresses.is_empty() {
             after.addresses = addresses;
+        }
+        if let Some(digest) = image_digest::of_status(status) {
+            let known = match update.container {
+                Some(index) => &mut after.containers[index].image_digest,
+                None => &mut after.image_digest,
+            };
+            *known = Some(digest.into());
         }
         let health_changes =
             super::health::apply_check_results(&mut after, before.is_healthy(), update);

@@ -91,6 +91,7 @@ impl From<ContainerRecord> for ContainerTask {
             started_at: record.started_at.map(Timestamp),
             message: record.message,
             exit_code: record.exit_code,
+            image_digest: None,
             ports: record.ports,
         }
     }
@@ -239,6 +240,7 @@ impl InstanceRecord {
             reservation,
             is_restarting: self.is_ending,
             is_warming_up: false,
+            image_digest: None,
             is_migrating: false,
             containers: self.containers.into_iter().map(Into::into).collect(),
         }
