@@ -12,13 +12,15 @@ use std::{
     time::Duration,
 };
 use tepui_containerizer::VirtualNetworks;
-use tepui_network::{Report, Table, Update};
+use tepui_network::{Findings, Report, Table, Update};
 use tepui_protocol::link::{AgentMessage, Fence, NetworkUpdate, agent_message::Kind};
 use tokio::{sync::Notify, time::sleep};
 
 const FILE: &str = "meta/networks.json";
 /// Interval between repairs, as after a reload of the host's firewall.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(10);
+/// The same during the first probes of a network.
+const FIRST_PROBES_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Applies and saves the updates that the leading master sends.
 pub(crate) struct NetworkCopy {
@@ -115,21 +117,27 @@ impl NetworkCopy {
                 saved = table;
             }
             let report = self.networks.reconcile().await;
+            let probes = self.networks.probe().await;
             log_changes(&reported, &report);
             let down = report.values().flatten().count();
             counters.networks_down.store(down as u64, Relaxed);
             // Repeat an unchanged report too, because a master that panics forgets it.
             if !(report.is_empty() && reported.is_empty()) {
-                links.report_networks(build_report(&report));
+                links.report_networks(build_report(&report, &probes.findings));
             }
             reported = report;
             if let Some(relay) = &self.relay {
                 relay.repair().await;
                 relay.count(&counters);
             }
+            let interval = if probes.is_starting {
+                FIRST_PROBES_INTERVAL
+            } else {
+                REPAIR_INTERVAL
+            };
             tokio::select! {
                 () = self.changed.notified() => {}
-                () = sleep(REPAIR_INTERVAL) => {}
+                () = sleep(interval) => {}
             }
         }
     }
@@ -161,10 +169,9 @@ fn log_changes(before: &Report, after: &Report) {
     }
 }
 
-fn build_report(report: &Report) -> AgentMessage {
+fn build_report(report: &Report, findings: &Findings) -> AgentMessage {
+    let message = tepui_network::report_with_findings(report.clone(), findings);
     AgentMessage {
-        kind: Some(Kind::NetworkReport(tepui_network::report_message(
-            report.clone(),
-        ))),
+        kind: Some(Kind::NetworkReport(message)),
     }
 }

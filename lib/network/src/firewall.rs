@@ -9,6 +9,7 @@ use crate::{
     bridge::{self, Bridge},
     dns,
     host::{Host, LINK_PREFIX, Membership},
+    probe,
 };
 use ipnet::Ipv4Net;
 use std::collections::BTreeSet;
@@ -189,6 +190,8 @@ impl Rules {
         let outbound = outbound.map(|member| masquerade(member.subnet, member.network.subnet));
         let isolation = network_isolation(memberships, table);
         let forwarding = forwarding(&format!("{LINK_PREFIX}+"), host);
+        let counting = memberships.iter().flat_map(probe::counting_rules).collect();
+        let answering = memberships.iter().map(probe::answering_rule).collect();
         let mut chains = vec![
             Chain::new("mangle", "TEPUI-ISOLATE", &["INPUT", "FORWARD"], isolation),
             Chain::new("filter", "TEPUI-FORWARD", &["FORWARD"], forwarding),
@@ -198,6 +201,8 @@ impl Rules {
                 &["POSTROUTING"],
                 outbound.collect(),
             ),
+            Chain::new("mangle", probe::CHAIN, &["INPUT", "POSTROUTING"], counting),
+            Chain::new("filter", "TEPUI-ANSWER", &["INPUT"], answering),
         ];
         // Behind NAT, the other hosts' packets may come from addresses that the table lacks.
         let own = memberships.first();

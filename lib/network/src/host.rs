@@ -224,9 +224,15 @@ pub struct PeerCommands {
     pub ip: String,
 }
 
-fn mac_address(address: Ipv4Addr) -> String {
+pub(crate) fn mac_octets(address: Ipv4Addr) -> [u8; 6] {
     let [a, b, c, d] = address.octets();
-    format!("02:74:{a:02x}:{b:02x}:{c:02x}:{d:02x}")
+    [0x02, 0x74, a, b, c, d]
+}
+
+fn mac_address(address: Ipv4Addr) -> String {
+    mac_octets(address)
+        .map(|octet| format!("{octet:02x}"))
+        .join(":")
 }
 
 /// Returns the address that a host has in its own subnet.
@@ -293,6 +299,22 @@ impl Membership {
         self.link_prefix() + "vx"
     }
 
+    pub(crate) fn vni(&self) -> u32 {
+        FIRST_VNI.saturating_add(self.network.id)
+    }
+
+    /// Returns the subnets and addresses of the other hosts, in the order of the addresses.
+    pub(crate) fn peers(
+        &self,
+        table: &Table,
+        host: &Host,
+    ) -> impl Iterator<Item = (Ipv4Net, Ipv4Addr)> {
+        let peers = table.hosts.keys().copied().filter(|peer| {
+            *peer != self.address && !peer.is_loopback() && host.link_with(*peer).is_none()
+        });
+        peers.filter_map(|peer| Some((table.subnet_of(&self.network, peer).ok()?, peer)))
+    }
+
     /// Returns the commands of `ip` that create or repair the two links.
     pub fn link_commands(&self, host: &Host) -> String {
         let (bridge, tunnel, mtu) = (self.bridge(), self.tunnel(), self.mtu);
@@ -312,7 +334,7 @@ impl Membership {
                 "link add name {tunnel} address {} type vxlan id {} dstport {} nolearning {}\n\
                  link set dev {tunnel} alias {alias}\n",
                 mac_address(address),
-                FIRST_VNI.saturating_add(self.network.id),
+                self.vni(),
                 self.network.tunnel_port(),
                 local.unwrap_or_default(),
             );
@@ -328,11 +350,9 @@ impl Membership {
     /// Returns the commands that route to the other hosts. `host` must have the links.
     pub fn peer_commands(&self, table: &Table, host: &Host) -> PeerCommands {
         let (tunnel, gateway) = (self.tunnel(), first_address(self.subnet));
-        let peers = table.hosts.keys().filter(|it| {
-            **it != self.address && !it.is_loopback() && host.link_with(**it).is_none()
-        });
-        let peers =
-            peers.filter_map(|it| Some((table.subnet_of(&self.network, *it).ok()?, Some(*it))));
+        let peers = self
+            .peers(table, host)
+            .map(|(subnet, peer)| (subnet, Some(peer)));
         // Keeps the packets for unassigned addresses from leaving by the default route.
         let wanted = BTreeSet::from_iter(peers.chain([(self.network.subnet, None)]));
         let routes = host.routes.iter().filter(|it| it.link == tunnel);

@@ -1,6 +1,6 @@
 //! Virtual networks, without I/O: the [`Table`] that the leading master keeps and sends to agents,
-//! and the commands that put a [`host`] and its [`firewall`] on them. Also the host's own
-//! [`bridge`], and the addresses at which tasks find [`dns`].
+//! and the commands that put a [`host`] and its [`firewall`] on them. A [`probe`] checks the result. Also the
+//! host's own [`bridge`], and the addresses at which tasks find [`dns`].
 //!
 //! # Invariants
 //! - No two networks overlap, and no two hosts have the same slot.
@@ -12,9 +12,10 @@ pub mod dns;
 pub mod firewall;
 pub mod host;
 mod messages;
+pub mod probe;
 mod table;
 
-pub use messages::{read_report, report_message};
+pub use messages::{read_findings, read_report, report_message, report_with_findings};
 pub use table::{Change, Lease, Network, NewNetwork, Table, Update, host_address};
 
 use std::collections::BTreeMap;
@@ -24,6 +25,9 @@ pub const PORT: u16 = 4789;
 
 /// The networks that an agent knows, each with the reason if it cannot start tasks on it.
 pub type Report = BTreeMap<String, Option<String>>;
+
+/// What an agent's probes have found on each network. Older agents send none.
+pub type Findings = BTreeMap<String, probe::Finding>;
 
 #[cfg(test)]
 mod tests;

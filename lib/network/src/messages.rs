@@ -1,11 +1,11 @@
 //! The table as records of the directory, and its updates and reports as messages of the agent link.
 
-use crate::{Network, Report, Table, Update};
+use crate::{Findings, Network, Report, Table, Update, probe::Finding};
 use core::net::Ipv4Addr;
 use prost::Message as _;
 use tepui_model::hash;
 use tepui_protocol::{
-    link::{NetworkReport, NetworkStatus, NetworkUpdate},
+    link::{NetworkProbe, NetworkReport, NetworkStatus, NetworkUpdate},
     log::{self, ChangeDirectory, DirectoryRecord, DirectoryTable, directory_record::Kind},
 };
 
@@ -187,14 +187,51 @@ impl Update {
     }
 }
 
-/// Returns a report's form on the link.
+/// Returns the form on the link of a report from an agent that sends no probes.
 pub fn report_message(report: Report) -> NetworkReport {
-    let networks = report.into_iter();
+    report_with_findings(report, &Findings::new())
+}
+
+/// Returns a report's form on the link.
+pub fn report_with_findings(report: Report, findings: &Findings) -> NetworkReport {
+    let networks = report.into_iter().map(|(name, problem)| {
+        let probe = findings.get(&name).map(|finding| NetworkProbe {
+            is_unfinished: finding.is_unfinished,
+            silent_peers: finding
+                .silent_peers
+                .iter()
+                .map(|peer| peer.to_bits())
+                .collect(),
+            is_forwarding_blocked: finding.is_forwarding_blocked,
+        });
+        NetworkStatus {
+            name,
+            problem,
+            probe,
+        }
+    });
     NetworkReport {
-        networks: networks
-            .map(|(name, problem)| NetworkStatus { name, problem })
-            .collect(),
+        networks: networks.collect(),
     }
+}
+
+/// Reads the findings in a report.
+pub fn read_findings(message: &NetworkReport) -> Findings {
+    let findings = message.networks.iter().filter_map(|status| {
+        let probe = status.probe.as_ref()?;
+        let finding = Finding {
+            is_unfinished: probe.is_unfinished,
+            silent_peers: probe
+                .silent_peers
+                .iter()
+                .copied()
+                .map(Ipv4Addr::from)
+                .collect(),
+            is_forwarding_blocked: probe.is_forwarding_blocked,
+        };
+        Some((status.name.clone(), finding))
+    });
+    findings.collect()
 }
 
 /// Reads a report's form on the link.

@@ -179,7 +179,10 @@ fn jumps_are_looked_up_in_a_table_that_iptables_save_omits() {
     assert!(rules.hidden_jumps("*filter\nCOMMIT\n").is_empty());
     let jumps = rules.hidden_jumps("# Table `filter' is incompatible, use 'nft' tool.\n");
     let installed: Vec<String> = jumps.iter().map(firewall::Jump::saved_form).collect();
-    assert_eq!(installed, ["-A FORWARD -j TEPUI-FORWARD"]);
+    assert_eq!(
+        installed,
+        ["-A FORWARD -j TEPUI-FORWARD", "-A INPUT -j TEPUI-ANSWER"]
+    );
     assert!(
         rules
             .script(&installed)

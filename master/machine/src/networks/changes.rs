@@ -83,7 +83,7 @@ impl Machine {
             .networks
             .reports
             .values()
-            .flat_map(|report| report.keys());
+            .flat_map(|report| report.problems.keys());
         let orphans: BTreeSet<&str> = reported
             .filter(|name| !self.networks.table.networks.contains_key(*name))
             .map(String::as_str)

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::json;
 use tepui_auth::hosts::Role;
 use tepui_model::id::AgentId;
-use tepui_network::{Report, Table, Update, host_address};
+use tepui_network::{Findings, Report, Table, Update, host_address};
 use tepui_protocol::link::master_message::Kind as ToAgent;
 use tepui_protocol::log::{AgentState, operation::Kind};
 use tepui_state::{ClusterState, master_variables};
@@ -34,7 +34,14 @@ pub(crate) struct NetworkState {
     /// Whether the hosts or the DNS servers may have changed.
     pub(crate) is_stale: bool,
     /// By link, because a report precedes the registration.
-    pub(crate) reports: BTreeMap<ConnectionId, Report>,
+    pub(crate) reports: BTreeMap<ConnectionId, AgentReport>,
+}
+
+/// An agent's last word on its networks.
+#[derive(Debug)]
+pub(crate) struct AgentReport {
+    problems: Report,
+    findings: Findings,
 }
 
 /// Returns why the stored table of virtual networks cannot be read.

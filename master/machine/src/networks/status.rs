@@ -1,14 +1,16 @@
 //! Which agents can start tasks on which virtual networks, for offers and for clients.
 
+use core::net::Ipv4Addr;
 use prost::Message as _;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use tepui_auth::teams::{Level, Need};
 use tepui_model::id::{AgentId, Principal};
-use tepui_network::Network;
+use tepui_network::{Network, probe::Finding};
 use tepui_protocol::link::NetworkReport;
 use tepui_protocol::log::AgentState;
 
-use super::{changes::unknown_network, host_of};
+use super::{AgentReport, changes::unknown_network, host_of};
 use crate::input::ConnectionId;
 use crate::machine::Machine;
 use crate::operator_calls::OperatorRejection;
@@ -22,23 +24,58 @@ enum Status<'a> {
     Pending,
     Failed(&'a str),
     Disconnected,
+    /// This and the next two come from probes. They are only shown, and keep no task away.
+    Probing,
+    /// Nothing arrives at this UDP port.
+    PortClosed(u16),
+    ForwardingBlocked,
 }
 
-impl<'a> Status<'a> {
+impl Status<'_> {
     fn name(self) -> &'static str {
         match self {
             Status::Ready => "ready",
-            Status::Pending => "pending",
-            Status::Failed(_) => "failed",
+            Status::Pending | Status::Probing => "pending",
+            Status::Failed(_) | Status::PortClosed(_) | Status::ForwardingBlocked => "failed",
             Status::Disconnected => "disconnected",
         }
     }
 
-    fn problem(self) -> Option<&'a str> {
-        match self {
-            Status::Failed(problem) => Some(problem),
-            Status::Pending => Some("the agent has not reported yet; upgrade it if it is older"),
-            Status::Ready | Status::Disconnected => None,
+    fn problem(self) -> Option<String> {
+        Some(match self {
+            Status::Failed(problem) => problem.to_owned(),
+            Status::Pending => {
+                "the agent has not reported yet; upgrade it if it is older".to_owned()
+            }
+            Status::Probing => "the agent is still probing the other hosts".to_owned(),
+            Status::PortClosed(port) => format!(
+                "no packet of the other hosts arrives; open UDP port {port} in its firewall, and in \
+                 any between the hosts"
+            ),
+            Status::ForwardingBlocked => {
+                "its firewall drops forwarded packets; allow the interfaces \
+                 tpnet+, in firewalld's zone trusted or ahead of a last REJECT or DROP in FORWARD"
+                    .to_owned()
+            }
+            Status::Ready | Status::Disconnected => return None,
+        })
+    }
+
+    /// Returns the status of a host that has joined. Silence counts only if one of the peers is
+    /// among the hosts that are known to be `probing`.
+    fn of_finding(finding: &Finding, network: &Network, probing: &BTreeSet<Ipv4Addr>) -> Self {
+        let is_cut_off = finding
+            .silent_peers
+            .iter()
+            .any(|peer| probing.contains(peer));
+        if finding.is_unfinished && (is_cut_off || finding.silent_peers.is_empty()) {
+            Status::Probing
+        } else if is_cut_off {
+            Status::PortClosed(network.tunnel_port())
+        } else if finding.is_forwarding_blocked {
+            Status::ForwardingBlocked
+        } else {
+            Status::Ready
         }
     }
 }
@@ -52,7 +89,10 @@ impl Machine {
         if message.encoded_len() > MAX_REPORT_BYTES {
             return;
         }
-        let report = tepui_network::read_report(message);
+        let report = AgentReport {
+            findings: tepui_network::read_findings(&message),
+            problems: tepui_network::read_report(message),
+        };
         let agent = self.agents.find_by_connection(connection).cloned();
         let before = agent.as_ref().and_then(|it| self.networks_down(it));
         self.networks.reports.insert(connection, report);
@@ -69,7 +109,7 @@ impl Machine {
             .networks
             .reports
             .get(&connection)
-            .and_then(|it| it.get(name))
+            .and_then(|report| report.problems.get(name))
         {
             Some(None) => Status::Ready,
             Some(Some(problem)) => Status::Failed(problem),
@@ -116,32 +156,59 @@ impl Machine {
         let (_, network) = visible
             .find(|it| it.0 == name)
             .ok_or_else(unknown_network)?;
-        let agents = self.network_agents(name).map(|(id, address, status)| {
-            let host = host_of(address);
-            json!({
-                "id": id.as_str(),
-                "address": host,
-                "subnet": host.and_then(|it| self.networks.table.subnet_of(network, it).ok()),
-                "state": status.name(),
-                "problem": status.problem(),
-            })
-        });
+        let agents = self
+            .network_agents(name, network)
+            .map(|(id, address, status)| {
+                let host = host_of(address);
+                json!({
+                    "id": id.as_str(),
+                    "address": host,
+                    "subnet": host.and_then(|it| self.networks.table.subnet_of(network, it).ok()),
+                    "state": status.name(),
+                    "problem": status.problem(),
+                })
+            });
         let mut row = self.network_row(name, network);
         row["agents"] = agents.collect();
         Ok(row.to_string())
     }
 
-    fn network_agents(&self, name: &str) -> impl Iterator<Item = (&AgentId, &str, Status<'_>)> {
-        let agents = self
-            .state
-            .agents()
-            .filter(|it| it.1.state() != AgentState::Gone);
-        agents.map(move |(id, it)| (id, it.address.as_str(), self.network_status(id, name)))
+    fn network_finding(&self, agent_id: &AgentId, name: &str) -> Option<&Finding> {
+        let report = self
+            .networks
+            .reports
+            .get(&self.agents.connection(agent_id)?)?;
+        report.findings.get(name)
+    }
+
+    fn network_agents(
+        &self,
+        name: &str,
+        network: &Network,
+    ) -> impl Iterator<Item = (&AgentId, &str, Status<'_>)> {
+        let agents = || {
+            let all = self.state.agents();
+            all.filter(|(_, agent)| agent.state() != AgentState::Gone)
+        };
+        let probing = agents().filter(|(id, _)| self.network_finding(id, name).is_some());
+        let probing: BTreeSet<Ipv4Addr> = probing
+            .filter_map(|(_, agent)| host_of(&agent.address))
+            .collect();
+        agents().map(move |(id, agent)| {
+            let status = match (
+                self.network_status(id, name),
+                self.network_finding(id, name),
+            ) {
+                (Status::Ready, Some(finding)) => Status::of_finding(finding, network, &probing),
+                (status, _) => status,
+            };
+            (id, agent.address.as_str(), status)
+        })
     }
 
     fn network_row(&self, name: &str, network: &Network) -> Value {
         let teams = &self.config.authorizer.directory().teams;
-        let statuses = Vec::from_iter(self.network_agents(name).map(|it| it.2));
+        let statuses = Vec::from_iter(self.network_agents(name, network).map(|it| it.2));
         let count = |name| statuses.iter().filter(|it| it.name() == name).count();
         json!({
             "name": name,

@@ -28,6 +28,15 @@ fn set(value: &str) -> Result<(), String> {
     fs::write(SETTING, value).map_err(|error| format!("cannot write to {SETTING}: {error}"))
 }
 
+/// Forwards what arrives on one link, whatever the host's setting is.
+pub(super) fn turn_on_for(link: &str) -> io::Result<()> {
+    let setting = format!("/proc/sys/net/ipv4/conf/{link}/forwarding");
+    if fs::read(&setting)?.starts_with(b"0") {
+        fs::write(setting, "1")?;
+    }
+    Ok(())
+}
+
 fn record_error(error: io::Error) -> String {
     format!("cannot write to {DATA_DIR}: {error}")
 }

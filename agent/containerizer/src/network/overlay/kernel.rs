@@ -5,6 +5,7 @@ use super::{
     commands::{batch, lock, read_host},
     firewall::Firewall,
     forwarding,
+    prober::Plans,
 };
 use std::{
     net::{Ipv4Addr, UdpSocket},
@@ -16,12 +17,15 @@ use tepui_network::{
     dns,
     firewall::Rules,
     host::{Host, Membership},
+    probe::Plan,
 };
 
 /// The host's network stack.
 #[derive(Default)]
 pub(super) struct Kernel {
     firewall: Firewall,
+    /// The probes of the networks that the host has joined.
+    pub probe_plans: Plans,
 }
 
 /// Returns whether an agent of this host has set the built-in bridge up.
@@ -34,6 +38,7 @@ pub(super) fn has_bridge() -> bool {
 impl Kernel {
     /// Makes the host match the table. One network's failure does not affect the others.
     pub async fn apply(&mut self, table: &Table, address: Ipv4Addr) -> Result<Memberships, String> {
+        self.probe_plans.clear();
         let _lock = lock().await?;
         let mut host = read_host().await?;
         let mut parts = Vec::new();
@@ -52,7 +57,15 @@ impl Kernel {
                 membership = join(joining, part, &mut host).await.map(|()| joining);
             }
             // An orphan may have the name of a current network, which comes first.
-            memberships.entry(name.clone()).or_insert(membership);
+            if !memberships.contains_key(name) {
+                let plan = membership
+                    .as_ref()
+                    .ok()
+                    .and_then(|joined| Plan::new(*joined, part, &host));
+                self.probe_plans
+                    .extend(plan.map(|plan| (name.clone(), plan)));
+                memberships.insert(name.clone(), membership);
+            }
         }
         Ok(memberships)
     }

@@ -5,11 +5,13 @@ mod commands;
 mod firewall;
 mod forwarding;
 mod kernel;
+mod prober;
 
 use super::{NetworkConfig, cni_config::Attachment, plugins};
 use crate::cluster_dns::{ClusterDns, MAX_NAMESERVERS};
 use commands::DATA_DIR;
 use kernel::Kernel;
+use prober::{ProbeRound, Prober};
 use serde_json::Value;
 use std::{
     collections::BTreeMap,
@@ -34,6 +36,7 @@ pub struct VirtualNetworks {
     config: NetworkConfig,
     table: watch::Sender<Arc<Table>>,
     applied: Mutex<Applied>,
+    prober: Mutex<Prober>,
 }
 
 #[derive(Default)]
@@ -59,6 +62,7 @@ impl VirtualNetworks {
             config: config.clone(),
             table: watch::Sender::default(),
             applied: Mutex::default(),
+            prober: Mutex::new(Prober::new()),
         }
     }
 
@@ -89,6 +93,17 @@ impl VirtualNetworks {
         let all = applied.memberships.iter();
         all.map(|(name, it)| (name.clone(), it.as_ref().err().map(shorten)))
             .collect()
+    }
+
+    /// Checks that the packets of the networks that were last reconciled get through. Launches do
+    /// not wait for it.
+    pub async fn probe(&self) -> ProbeRound {
+        let plans = self.applied.lock().await.kernel.probe_plans.clone();
+        let round = self.prober.lock().await.run_round(&plans).await;
+        round.unwrap_or_else(|error| {
+            tracing::debug!(error, "cannot probe the virtual networks");
+            ProbeRound::default()
+        })
     }
 
     async fn repair_host(&self, applied: &mut Applied, has_networks: bool) -> Result<(), String> {
