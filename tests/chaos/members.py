@@ -27,7 +27,7 @@ class Members:
             record() {{ echo $1 $TEPUI_TASK_INDEX $(cat data/owner) >>{self._journal}; }}
             trap 'record stop; sleep {stop_delay}; exit' TERM
             record start; sleep 86400 & wait"""
-        self._fields: dict[str, object] = {
+        self.fields: dict[str, object] = {
             "cmd": cluster.workload.exclusive("member$TEPUI_TASK_INDEX", script.strip()),
             "stateful": True,
             "instances": self.count,
@@ -35,13 +35,13 @@ class Members:
             "constraints": on_hosts(*hosts),
         }
         if volumes:
-            self._fields["container"] = {"type": "MESOS", "volumes": [VOLUME]}
+            self.fields["container"] = {"type": "MESOS", "volumes": [VOLUME]}
         self.apply()
         require("the members run", lambda: self.is_complete() and len(self.journal()) >= self.count)
         require("each host has a member", lambda: sorted(host for _, host in self.running()) == hosts, 0)
 
     def apply(self, **changes: object) -> None:
-        self.cluster.workload.put_app("members", **(self._fields | changes))
+        self.cluster.workload.put_app("members", **(self.fields | changes))
 
     def running(self) -> list[tuple[int, str]]:
         """Returns the index and the host of each task that has a process."""

@@ -1,13 +1,15 @@
 """Volumes whose host is away, and released volumes, which must stay until their retention ends."""
 
+import json
 import signal
 
+from ..client import MARATHON
 from ..cluster import Cluster
-from ..members import Members
+from ..members import VOLUME, Members
 from ..network import IP, MASTERS, SCHEDULERS
 from ..registry import scenario
 from ..stack import Setup
-from ..system import require, sleep
+from ..system import require, sleep, write
 from .agents import PING_TIMEOUT_LIMIT
 
 
@@ -67,3 +69,28 @@ def clock_released_volume(c: Cluster) -> None:
         c.hosts.set_clock(["a1"], offset)
         sleep(10)
     members.check_restore()
+
+
+@scenario("The service restarts on the network, with its data.")
+def volume_joins_network(c: Cluster) -> None:
+    """The leader is killed while a service with a volume moves from its host's network to a virtual one."""
+    members = Members(c, ["a1"], volumes=True)
+    c.client.cli("network", "create", "inner", "--subnet=10.64.0.0/16", check=True)
+    definition = members.fields | {
+        "id": "/members",
+        "cpus": 0.1,
+        "mem": 32,
+        "networks": [{"mode": "container", "name": "inner"}],
+        "container": {"type": "MESOS", "volumes": [VOLUME], "portMappings": [{"containerPort": 5432}]},
+    }
+    c.client.cli("apply", "-f", str(write(c.hosts.dir / "members.json", json.dumps(definition))), check=True)
+    since = c.daemons.kill(c.client.leader())
+
+    def has_moved() -> bool:
+        tasks = (c.client.get(MARATHON, "/v2/apps/members/tasks") or {}).get("tasks", [])
+        addresses = [address["ipAddress"] for task in tasks for address in task.get("ipAddresses", [])]
+        has_started = [row[0] for row in members.journal()].count("start") > 1
+        return has_started and members.is_complete() and any(address.startswith("10.64.") for address in addresses)
+
+    c.report.recovers(60, "the service runs on the network", has_moved, since)
+    members.check_kept_data()
