@@ -130,6 +130,8 @@ pub(crate) enum RecoverMode {
     Reconnect,
     /// Tasks are killed, and the agent exits.
     Cleanup,
+    /// Tasks get their grace period, and the agent exits. The host stays on its networks.
+    Stop,
 }
 
 impl FlagValue for RecoverMode {
@@ -137,7 +139,8 @@ impl FlagValue for RecoverMode {
         match text {
             "reconnect" => Ok(RecoverMode::Reconnect),
             "cleanup" => Ok(RecoverMode::Cleanup),
-            _ => Err(format!("{text:?} is neither reconnect nor cleanup").into()),
+            "stop" => Ok(RecoverMode::Stop),
+            _ => Err(format!("{text:?} is not reconnect, cleanup or stop").into()),
         }
     }
 }

@@ -212,7 +212,8 @@ flags! {
         /// Changes to resources and attributes that are allowed: any (but no reduction below what
         /// is in use), additive, or equal (none).
         pub reconfiguration_policy: PolicyFlag = "any",
-        /// How to handle the tasks of the previous run: reconnect, or cleanup (kill them and exit).
+        /// How to handle the tasks of the previous run: reconnect, cleanup (kill them and exit), or
+        /// stop (give them their grace period and exit, as before a shutdown of the host).
         pub recover: RecoverMode = "reconnect",
         /// Maximum initial backoff between registration attempts. It doubles up to one minute.
         pub registration_backoff_factor: Duration = "1secs",

@@ -127,7 +127,7 @@ pub fn start(flags: &[String]) -> futures_util::future::LocalBoxFuture<'_, Resul
         let settings = AgentSettings::from_flags(parsed, &mut errors);
         errors.finish()?;
         start_with_settings(settings).await?.context(
-        "--recover=cleanup only kills the tasks of the previous run; it does not start an agent",
+        "--recover=cleanup and stop only end the tasks of the previous run; they start no agent",
     )
     })
 }
@@ -191,7 +191,7 @@ fn check_startup(settings: &mut AgentSettings, errors: &mut StartupErrors) {
     if errors.messages().is_empty() {
         errors.check(settings.check_reconfiguration());
     }
-    if settings.flags.recover != RecoverMode::Cleanup && !may_rejoin(settings) {
+    if settings.flags.recover == RecoverMode::Reconnect && !may_rejoin(settings) {
         errors.check(first_start::check_not_gone(&settings.work_dir, false));
     }
     certificates::check_expiry(&CertificateFile::of(&settings.startup_info.common), errors);
@@ -296,7 +296,7 @@ fn exit_after_timeout() {
     std::process::exit(1);
 }
 
-/// Starts an agent with parsed settings. With `--recover=cleanup`, it only destroys the containers
+/// Starts an agent with parsed settings. With `--recover=cleanup` or `stop`, it only ends the containers
 /// of the previous run and returns `None`.
 ///
 /// # Errors
@@ -305,7 +305,7 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
     let clock = AgentClock::start();
     let started_at = clock.wall();
     let stored_log = StoredLog::read(&settings.work_dir)?;
-    if settings.flags.recover != RecoverMode::Cleanup {
+    if settings.flags.recover == RecoverMode::Reconnect {
         first_start::check_not_gone(&settings.work_dir, may_rejoin(&settings))?;
     }
     let listener = Listener::bind(settings.listen)
@@ -332,6 +332,14 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
     }
     // Running tasks are waiting for it.
     networks.start_relay().await;
+    if settings.flags.recover == RecoverMode::Stop {
+        let mut events = container_events;
+        tokio::spawn(async move { while events.recv().await.is_some() {} });
+        let stopped = containerizer.stop_previous_run().await;
+        containerizer.detach();
+        stopped.context("cannot stop the containers of the previous run")?;
+        return Ok(None);
+    }
     if !stored_log.is_confirmed() {
         let mut running = containerizer.find_running().await?;
         // Containers that were launched through the API have records of their own.

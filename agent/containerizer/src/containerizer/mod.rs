@@ -16,6 +16,7 @@ mod ports;
 mod process_gpus;
 mod recovery;
 mod sessions;
+mod shutdown;
 mod usage;
 
 pub use description::ContainerDescription;
