@@ -1,6 +1,9 @@
 //! The commands that alerts name work, and an alert ends with its cause.
 
-use crate::teams::site::{Client, Site};
+use crate::{
+    returning_hosts::{apply, wait_for_text},
+    teams::site::{Client, Site},
+};
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 use tepui_tests::{cluster::wait_for, http::DEFAULT_TIMEOUT};
@@ -50,4 +53,13 @@ fn remedies_run_and_alerts_end_when_the_work_is_deleted() -> Result<()> {
     wait_for("the end of the alerts", DEFAULT_TIMEOUT, || {
         Ok(workload_alerts(tepui, "alerts")?.is_empty().then_some(()))
     })
+}
+
+#[test]
+fn explain_names_a_health_check_that_has_never_passed() -> Result<()> {
+    let site = Site::start()?;
+    let check = json!({"protocol": "HTTP", "path": "/", "intervalSeconds": 1});
+    let deaf = json!({"id": "/deaf", "cmd": "exec sleep 999", "cpus": 0.1, "mem": 32, "healthChecks": [check]});
+    apply(&site.ops, &deaf)?;
+    wait_for_text(&site.ops, "service explain /deaf", "its health check").map(drop)
 }

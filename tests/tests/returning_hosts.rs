@@ -123,6 +123,17 @@ fn marking_an_agent_gone_names_the_volume_that_is_lost() -> Result<()> {
 }
 
 #[test]
+fn a_service_says_that_the_host_of_its_volume_is_drained() -> Result<()> {
+    let (_site, tepui, first) = start()?;
+    tepui.run("agent drain S0 --yes")?;
+    let explanation = wait_for_text(&tepui, "service explain /shop/db", "which is drained")?;
+    ensure!(!explanation.contains("no offers"), "{explanation}");
+    tepui.run("agent reactivate S0")?;
+    ensure!(mark(&tepui)? == first);
+    Ok(())
+}
+
+#[test]
 fn refused_launches_keep_their_one_volume() -> Result<()> {
     let site = Site::start()?;
     let mut definition = database();

@@ -60,6 +60,15 @@ fn an_image_is_root_only_in_a_team_that_may_be() -> Result<()> {
 }
 
 #[test]
+fn a_mesos_container_runs_as_a_user_that_the_host_lacks() -> Result<()> {
+    let (site, _images) = start_without_engine()?;
+    let line = format!("run --containerizer mesos --user 54321 {IMAGE} -- id");
+    let identity = site.ops.run(&line)?;
+    ensure!(identity.contains("uid=54321"), "{identity}");
+    Ok(())
+}
+
+#[test]
 fn work_that_needs_the_engine_waits_and_says_so() -> Result<()> {
     let (site, _images) = start_without_engine()?;
     let ops = &site.ops;

@@ -135,3 +135,18 @@ fn only_a_master_is_certified_under_the_name_of_its_host() {
         assert!(master_names(&host).is_empty(), "{unfit}");
     }
 }
+
+/// rustls ignores the dates of a trust anchor, but OpenSSL does not.
+#[test]
+fn a_ca_made_by_a_clock_that_was_ahead_is_valid_after_its_correction() {
+    let ahead = now() + 8 * 3600;
+    let first = new_authority(None, 120, ahead).unwrap();
+    let rotated = new_authority(Some(&first), 120, ahead).unwrap();
+    for ca in [first.cluster, first.peers, rotated.cluster, rotated.peers] {
+        for pem in ca.chain.iter().chain([&ca.root]) {
+            let der = CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
+            let (_, certificate) = x509_parser::parse_x509_certificate(&der).unwrap();
+            assert!(certificate.validity().is_valid(), "{}", ca.name);
+        }
+    }
+}
