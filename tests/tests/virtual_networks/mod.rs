@@ -3,6 +3,10 @@
 mod bridge;
 mod closed_hosts;
 mod names;
+mod probes;
+mod repairs;
+mod restores;
+mod shutdown;
 
 use crate::teams::site::Site;
 use anyhow::{Context as _, Result, ensure};
@@ -175,6 +179,33 @@ fn tasks_reach_their_own_network_on_other_hosts_and_no_other() -> Result<()> {
         }
         let is_clean = "! (ip link; iptables-save; find /run/tepui-networks -type f -name '10.*') | grep -i 'tpnet\\|tepui'";
         (0..2).try_for_each(|host| eventually(|| on_host(cluster, host, is_clean).map(drop)))
+    })
+}
+
+#[test]
+fn a_network_with_its_own_port_needs_and_guards_only_that() -> Result<()> {
+    with_cluster(|cluster| {
+        let create = "network create back --subnet 10.65.0.0/16 --port";
+        refused(cluster.tepui(create, &["53"]), "port: expected 1024")?;
+        cluster.tepui(create, &["8472"])?;
+        assert_eq!(cluster.json("network show back")?["port"], 8472);
+        let close = "iptables -w -I INPUT -p udp --dport 4789 -j DROP";
+        (0..2).try_for_each(|host| on_host(cluster, host, close).map(drop))?;
+        let near = serve(cluster, "near", "back", 0)?;
+        let far = serve(cluster, "far", "back", 1)?;
+        assert_eq!(eventually(|| in_task(cluster, "near", &ask(&far)))?, near);
+
+        in_task(
+            cluster,
+            "near",
+            &format!("bash -c 'echo >/dev/udp/{HUB}/8472'"),
+        )?;
+        std::net::UdpSocket::bind((HUB, 0))?.send_to(b"x", (cluster.hosts[0].address(), 8472))?;
+        for rule in ["tpnet.*8472", "TEPUI-PEERS"] {
+            let has_dropped = format!(r"iptables-save -c | grep '^\[1:.*{rule} -j DROP'");
+            eventually(|| on_host(cluster, 0, &has_dropped))?;
+        }
+        Ok(())
     })
 }
 
