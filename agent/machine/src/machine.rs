@@ -53,6 +53,8 @@ pub struct Machine {
     pub(crate) is_gone: bool,
     /// What is stored beside the volumes, for a registration without checkpoints.
     pub(crate) former_resources: Option<tepui_protocol::link::FormerResources>,
+    /// Whether the agent has given its ID up, and is about to exit.
+    pub(crate) has_shut_down: bool,
     /// Open links to masters.
     pub(crate) links: BTreeMap<LinkId, crate::registration::MasterLinkState>,
     /// The link on which the agent is registered.
@@ -141,6 +143,7 @@ impl Machine {
             random_counter: 0,
             is_gone: false,
             former_resources: None,
+            has_shut_down: false,
             counters: crate::MessageCounters::default(),
             links: BTreeMap::new(),
             registered_link: None,

@@ -31,6 +31,9 @@ impl Machine {
         }
         self.reset_ping_timer(from);
         match kind {
+            // They were on their way, and would bring the old ID back or start a task.
+            From::Registered(_) if self.has_shut_down && !self.has_left() => {}
+            From::Command(_) if self.has_shut_down => {}
             From::Registered(it) => self.handle_registered(from, it),
             From::Ping(it) => self.handle_ping(from, it.connected),
             From::Command(it) => self.handle_command(from, it),

@@ -398,6 +398,7 @@ impl Machine {
 
     /// Kills all tasks and executors, and exits. The agent ID is not reused.
     pub(crate) fn shut_down(&mut self, reason: String) {
+        self.has_shut_down = true;
         self.kill_everything();
         self.set_identity(link::Identity::default());
         self.push_process_command(ProcessCommand::Exit(reason));
