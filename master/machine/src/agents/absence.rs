@@ -68,6 +68,24 @@ impl Machine {
         info.is_some_and(|info| SchedulerKind::of(&info.wire) == Some(SchedulerKind::Services))
     }
 
+    /// Returns whether tasks may run that a restore has hidden from a scheduler: their agent is
+    /// missing, or the scheduler has yet to ask for them.
+    pub(crate) fn may_have_unreported_tasks(&self, framework_id: &FrameworkId) -> bool {
+        self.absences.awaits_agents()
+            || self.state.cluster().incarnation > 1
+                && !self.frameworks.has_listed_tasks(framework_id)
+                && self.is_service_scheduler(framework_id)
+    }
+
+    /// Reports the instances on an awaited agent, ahead of any offer that says it has returned.
+    pub(crate) fn report_instances_on(&mut self, agent_id: &AgentId) {
+        for (framework_id, task_id) in self.task_keys_of_agent(agent_id) {
+            if self.is_service_scheduler(&framework_id) {
+                self.reconcile_task(&framework_id, &task_id, Some(agent_id));
+            }
+        }
+    }
+
     /// Returns what must be remembered of an agent that is about to be removed, if anything.
     pub(crate) fn absence_after(
         &self,

@@ -263,6 +263,9 @@ impl Machine {
         }
         self.mark_operations_pending(&agent_id);
         self.is_readmitting = false;
+        if known.is_some_and(|record| record.is_awaited) {
+            self.report_instances_on(&agent_id);
+        }
         // The agent's last task may have been removed just now, or while it was unreachable.
         self.finish_drain_if_empty(&agent_id);
         self.resume_graceful_drain(&agent_id);

@@ -165,6 +165,12 @@ impl FrameworkTable {
         Some(session)
     }
 
+    /// Returns whether an implicit reconciliation has completed since the framework subscribed.
+    pub(crate) fn has_listed_tasks(&self, framework_id: &FrameworkId) -> bool {
+        let reconciliation = self.reconciliations.get(framework_id);
+        reconciliation.is_some_and(|pending| pending.has_listed_tasks)
+    }
+
     /// Returns the reconciliation state of all frameworks that requested one.
     pub(crate) fn reconciliations(&self) -> impl Iterator<Item = &PendingReconciliation> {
         self.reconciliations.values()

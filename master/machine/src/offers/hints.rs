@@ -50,7 +50,7 @@ impl Machine {
                     .collect(),
                 has_detected_gpus: (self.agents.get(&offer.agent_id))
                     .is_some_and(|it| it.capabilities.detected_gpus),
-                awaits_agents: self.absences.awaits_agents(),
+                awaits_agents: self.may_have_unreported_tasks(framework_id),
             };
             if hints != OfferHints::default()
                 && let Ok(json) = serde_json::to_string(&hints)

@@ -43,6 +43,8 @@ pub(crate) struct PendingReconciliation {
     implicit: Option<ImplicitScan>,
     // Number of replies that may be sent before waiting for the client to read them.
     credit: usize,
+    /// Whether this subscription has been told of all its tasks.
+    pub(crate) has_listed_tasks: bool,
 }
 
 /// Progress of an implicit reconciliation, which visits all tasks of a framework in ID order.
@@ -60,6 +62,7 @@ impl Default for PendingReconciliation {
             explicit: VecDeque::new(),
             implicit: None,
             credit: RECONCILE_BATCH_SIZE,
+            has_listed_tasks: false,
         }
     }
 }
@@ -88,6 +91,7 @@ impl PendingReconciliation {
 
     /// Moves the implicit scan to `up_to`. `None` means that the scan has reached the end.
     fn advance_scan(&mut self, up_to: Option<TaskId>) {
+        self.has_listed_tasks |= up_to.is_none();
         match (up_to, &mut self.implicit) {
             (Some(up_to), Some(scan)) => scan.after = Some(up_to),
             (None, Some(scan)) if scan.restart => *scan = ImplicitScan::default(),

@@ -37,6 +37,14 @@ impl BlockedInstances {
         }
     }
 
+    /// Records that an instance's task is missing. What said that it runs may have been a backup.
+    pub fn note_missing(&mut self, instance: &Instance) {
+        let seen = self.seen_indexes.get_mut(&instance.id.app);
+        if let Some((seen, index)) = seen.zip(instance.id.index()) {
+            seen.remove(&index);
+        }
+    }
+
     pub fn forget_service(&mut self, id: &PathId) {
         self.seen_indexes.remove(id);
     }
@@ -116,6 +124,15 @@ impl MarathonScheduler {
 
     /// Returns a sentence on the first member of a service that waits for missing agents.
     pub(super) fn member_obstacle(&self, id: &PathId) -> Option<String> {
+        let mut waiting = self.waiting_with_identity(id);
+        if let Some(member) =
+            waiting.find(|member| self.description_requests.has_index_of(&member.id))
+        {
+            return Some(format!(
+                "index {} may still have a task without a record; see `tepui service orphans`",
+                member.id.index()?
+            ));
+        }
         let mut waiting = self.waiting_with_identity(id);
         let member = waiting.find(|instance| {
             instance.reservation.is_none() && self.blocked.may_run_elsewhere(instance)

@@ -217,6 +217,7 @@ impl MarathonScheduler {
             let is_launchable = |it: &&Arc<Instance>| {
                 it.is_waiting()
                     && it.reservation.is_some()
+                    && !self.description_requests.has_index_of(&it.id)
                     && (self.held_for_move(&it.id.app)).is_none_or(|(_, held)| *held != it.id)
                     && self.has_quota_for_launch(&it.id.app, Some(it))
             };

@@ -28,7 +28,7 @@ use tepui_workload::services::reconciliation::{self, InstanceDescription};
 const DESCRIPTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The tasks whose description has been requested, by app and task ID. The value tells whether the
-/// first request is still open.
+/// first request is still open. A member's task stays here until it is adopted or has ended.
 #[derive(Debug, Default)]
 pub(super) struct DescriptionRequests(BTreeMap<PathId, BTreeMap<String, bool>>);
 
@@ -37,6 +37,19 @@ impl DescriptionRequests {
     pub fn blocks_launch(&self, app: &PathId) -> bool {
         let mut tasks = self.0.get(app).into_iter().flat_map(|it| it.values());
         tasks.any(|is_first| *is_first)
+    }
+
+    /// Returns whether a task without a record may run the index of this instance.
+    pub fn has_index_of(&self, member: &InstanceId) -> bool {
+        let tasks = self.0.get(&member.app).into_iter().flat_map(BTreeMap::keys);
+        let mut owners = tasks.filter_map(|task_id| InstanceId::from_task_id(task_id));
+        member.index().is_some() && owners.any(|(owner, _)| owner.index() == member.index())
+    }
+
+    fn contains(&self, app: &PathId, task_id: &str) -> bool {
+        self.0
+            .get(app)
+            .is_some_and(|tasks| tasks.contains_key(task_id))
     }
 
     fn remove(&mut self, app: &PathId, task_id: &str) -> bool {
@@ -72,7 +85,10 @@ impl MarathonScheduler {
             return;
         };
         if condition.is_unreachable() {
-            return self.end_description_request(&id.app, task_id);
+            if self.description_requests.contains(&id.app, task_id) {
+                self.settle_description_request(&id, incarnation, task_id);
+            }
+            return;
         }
         let is_superseded = self.instance(&id).is_some_and(|it| {
             it.incarnation > incarnation || it.incarnation == incarnation && it.condition.has_task()
@@ -95,7 +111,28 @@ impl MarathonScheduler {
             }
             return;
         }
-        self.end_description_request(&id.app, task_id);
+        self.settle_description_request(&id, incarnation, task_id);
+    }
+
+    /// Lets a service launch again. A member that was not adopted goes on blocking its index, and is
+    /// asked about until it ends.
+    fn settle_description_request(&mut self, id: &InstanceId, incarnation: u32, task_id: &str) {
+        let is_adopted = self.instance(id).is_some_and(|instance| {
+            instance.incarnation == incarnation && instance.condition.has_task()
+        });
+        if is_adopted || id.index().is_none() {
+            return self.end_description_request(&id.app, task_id);
+        }
+        let requests = self.description_requests.0.entry(id.app.clone());
+        match requests.or_default().insert(task_id.to_owned(), false) {
+            Some(true) => self.request_offers_again(&id.app),
+            Some(false) => {}
+            None => {
+                let timer = SchedulerTimer::Description(task_id.to_owned());
+                self.timers
+                    .reset(self.now.monotonic + DESCRIPTION_TIMEOUT, timer);
+            }
+        }
     }
 
     fn handle_unknown_task_end(

@@ -392,6 +392,7 @@ impl MarathonScheduler {
                 it.reservation.is_none()
                     && is_on_its_side(it)
                     && !self.blocked.may_run_elsewhere(it)
+                    && !self.description_requests.has_index_of(&it.id)
                     && self.has_quota_for_launch(id, Some(it))
             })
             .cloned()

@@ -83,6 +83,8 @@ impl MarathonScheduler {
         }
         if is_confirmed && !condition.is_unreachable() {
             self.blocked.note_running(&instance);
+        } else if is_missing(status) {
+            self.blocked.note_missing(&instance);
         }
         // The agent was removed, and the master will not say unasked when it has stopped the task.
         if condition.is_unreachable()
