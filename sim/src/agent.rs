@@ -8,6 +8,7 @@ mod checkpoints;
 mod executors;
 mod links;
 mod options;
+mod removal;
 
 use crate::{
     clock::{MILLI, SECOND, SimClock},
@@ -18,6 +19,7 @@ use crate::{
     trace::note,
 };
 use bytes::Bytes;
+pub(crate) use links::FIRST_INVALID_MESSAGE;
 use links::summarize_message;
 use options::agent_options;
 use prost::Message as _;
@@ -55,6 +57,8 @@ const LEADER_ANNOUNCEMENT_TIMEOUT: u64 = SECOND;
 pub enum AgentEvent {
     /// The process starts.
     Start,
+    /// A removed agent has waited for its containers to end.
+    Exit,
     /// The scan for containers of a previous process has finished.
     Recover,
     /// The state machine's deadline has arrived. Holds the timer generation.
@@ -80,6 +84,7 @@ impl AgentEvent {
     pub fn kind(&self) -> u64 {
         match self {
             AgentEvent::Start => 1,
+            AgentEvent::Exit => 11,
             AgentEvent::Recover => 2,
             AgentEvent::Wake(generation) => 3 ^ generation << 4,
             AgentEvent::DiskCompleted => 4,
@@ -133,6 +138,7 @@ struct AgentProcess {
     /// The deadline of the current timer. Timers of an older `timer_generation` are ignored.
     wakes_at: Option<Instant>,
     timer_generation: u64,
+    /// Whether the agent has been removed, and only waits for its containers to end.
     stopped: bool,
 }
 
@@ -170,6 +176,10 @@ pub struct SimAgent {
     pub containers: SimContainers,
     // The durable checkpoint records, encoded.
     records: Vec<Bytes>,
+    /// The copy of the reservations that lies beside the volumes.
+    former_resources: Option<link::FormerResources>,
+    /// How long the agent stays down after its next exit, if that is a planned one.
+    planned_downtime: Option<u64>,
     /// Number of records after the last compaction.
     compacted_len: usize,
     last_subscription_id: u64,
@@ -195,6 +205,8 @@ impl SimAgent {
             reserve: DiskReserve::Released,
             containers: SimContainers::default(),
             records: Vec::new(),
+            former_resources: None,
+            planned_downtime: None,
             compacted_len: 0,
             last_subscription_id: 0,
             process: None,
@@ -301,17 +313,6 @@ impl SimAgent {
         self.containers.destroy_all(core, self.number);
     }
 
-    /// Reboots the host and deletes all of the agent's data.
-    pub fn wipe(&mut self, core: &mut SimContext) {
-        self.reboot(core);
-        self.records.clear();
-        self.free_records = 0;
-        self.reserve = DiskReserve::Released;
-        core.checkers.commands.on_agent_wiped(self.number);
-        core.checkers.tasks.on_agent_wiped(self.number);
-        core.checkers.volumes.on_agent_wiped(self.number);
-    }
-
     fn start(&mut self, core: &mut SimContext) {
         if self.process.is_some() || self.is_disabled {
             return;
@@ -338,6 +339,7 @@ impl SimAgent {
             Ok(it) => it,
             Err(text) => return core.report_violation("start", format!("{}: {text}", self.host())),
         };
+        let machine = self.attach_former_resources(core, machine);
         let initial_records = initial_output.records.clone();
         let (barrier, compacted) =
             CheckpointBarrier::new(machine, initial_output, core.shape.limits.max_held_records);
@@ -392,7 +394,8 @@ impl SimAgent {
                 self.apply_container_transition(core, id, transition)
             }
             AgentEvent::Executor(_, id, event) => self.handle_executor_event(core, id, event),
-            _ if self.process.is_none() => {}
+            AgentEvent::Exit => self.exit(core),
+            _ if self.process.as_ref().is_none_or(|process| process.stopped) => {}
             AgentEvent::Recover => self.recover(core),
             AgentEvent::Wake(generation) => {
                 let current = self.process.as_mut();
@@ -468,7 +471,7 @@ impl SimAgent {
     // ------------------------------------------------------------ event loop
 
     fn enqueue_input(&mut self, core: &mut SimContext, input: AgentInput) {
-        if let Some(process) = &mut self.process {
+        if let Some(process) = self.process.as_mut().filter(|process| !process.stopped) {
             process.input_queue.push_back(input);
             self.drain_inputs(core, None);
         }
@@ -574,7 +577,7 @@ impl SimAgent {
     fn step(&mut self, core: &mut SimContext, input: checkpoint_barrier::BarrierInput) {
         self.note_overdue_executors(core);
         let (now, wall) = (self.clock.now(core.now), self.clock.wall(core.now));
-        let Some(process) = &mut self.process else {
+        let Some(process) = self.process.as_mut().filter(|process| !process.stopped) else {
             return;
         };
         let output = process.barrier.step(now, wall, input);
@@ -636,20 +639,7 @@ impl SimAgent {
                     }
                 }
                 ProcessCommand::FollowLeader(address) => self.follow_leader(core, &address),
-                ProcessCommand::Exit(reason) => {
-                    note!(core, self.host(), "exits: {reason}");
-                    let verdict = core.checkers.check_host_removal(self.number);
-                    core.report_if_err("nodes", verdict);
-                    core.checkers.tasks.on_agent_exited(self.number);
-                    if let Some(process) = &mut self.process {
-                        process.stopped = true;
-                    }
-                    // The supervisor restarts the agent, which then registers under a new id.
-                    self.crash(core);
-                    self.containers.destroy_all(core, self.number);
-                    self.start_after(core, 3 * SECOND);
-                    return;
-                }
+                ProcessCommand::Exit(reason) => return self.begin_exit(core, &reason),
             }
         }
     }

@@ -71,7 +71,8 @@ impl World {
             self.clear_maintenance();
             self.clear_quota_guarantees();
             self.declare_awaited_agent_gone();
-            self.reactivate_agent_for_constraint();
+            self.give_up_lost_agent();
+            self.reactivate_needed_agent();
             self.with_autoscaler(|it, world| it.end_stuck_drains(world));
             if !has_recovered && self.discovery.is_some() {
                 has_recovered = self.check_recovery(idle);

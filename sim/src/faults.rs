@@ -2,11 +2,13 @@
 //! faults.
 
 use crate::{
+    checkers::availability::Eviction,
     clock::{MILLI, SECOND},
     core::SimEvent,
     framework::SINGLE_INSTANCE_TASK_PREFIX,
     invalid_requests,
     network::{NetworkQuality, SimHost},
+    offer_strategies::parse_agent_index,
     plan::{Fault, OperatorAction, PlanStep},
     trace::note,
     world::World,
@@ -16,9 +18,11 @@ use tepui_marathon_machine::InstanceId;
 use tepui_master_machine::input::OperatorRequest;
 use tepui_model::{
     AgentId, Role, Scalar,
+    agent::Host,
     resources::{Reservation, Resource},
     wire,
 };
+use tepui_protocol::log::AgentState;
 use tepui_replication_node::{MemberChange, NodeId, RaftMembership};
 
 /// A pending replacement of a Raft node that lost its disk.
@@ -111,8 +115,16 @@ impl World {
             }
             Fault::WipeAgent { agent, duration } => {
                 self.agents[agent].wipe(&mut self.core);
-                self.core.checkers.fences.on_agent_wiped(agent);
                 self.agents[agent].start_after(&mut self.core, duration);
+            }
+            Fault::LoseCheckpoints { agent, duration } => {
+                self.evict(agent, Eviction::Emptied);
+                self.agents[agent].lose_checkpoints(&mut self.core);
+                self.agents[agent].start_after(&mut self.core, duration);
+            }
+            Fault::AgentLeaves { agent, duration } => {
+                self.evict(agent, Eviction::Emptied);
+                self.agents[agent].leave(&mut self.core, duration);
             }
             Fault::CrashFramework {
                 framework,
@@ -192,6 +204,9 @@ impl World {
                 }
             }
             Fault::SetWallClock { host, error } => {
+                if let SimHost::Framework(number) = host {
+                    self.frameworks[number].wall_clock_error = error as f64;
+                }
                 if let Some(clock) = self.clock_of(host) {
                     clock.set_wall_offset(error as f64);
                 }
@@ -384,7 +399,11 @@ impl World {
             .leader()
             .and_then(|it| self.masters[it].process.as_ref());
         if let Some(process) = leader {
+            let agents = process.committed.state.agents();
+            let agents = agents.filter(|(_, record)| record.state() != AgentState::Gone);
+            let agents = agents.map(|(id, _)| id.to_string()).collect();
             self.backup = Some(process.back_up());
+            self.core.checkers.availability.backed_up_agents = agents;
             note!(self.core, SimHost::Operator, "takes a backup");
         }
     }
@@ -545,11 +564,7 @@ impl World {
                 }
             }
             OperatorAction::MachineDown { agent } => {
-                self.core.checkers.tasks.on_agent_decommissioned(agent);
-                self.core
-                    .checkers
-                    .availability
-                    .on_agent_evicted(agent, true);
+                self.evict(agent, Eviction::Down);
                 self.operator.down_agents.insert(agent);
                 OperatorRequest::StartMaintenance {
                     machines: vec![machine_id(agent)],
@@ -562,13 +577,15 @@ impl World {
                 }
             }
             OperatorAction::Drain { agent, mark_gone } => {
-                let Some(agent_id) = self.decommission(agent) else {
+                let Some(agent_id) = self.agent_id(agent) else {
                     return;
                 };
-                self.core
-                    .checkers
-                    .availability
-                    .on_agent_evicted(agent, mark_gone);
+                let eviction = if mark_gone {
+                    Eviction::Gone
+                } else {
+                    Eviction::Emptied
+                };
+                self.evict(agent, eviction);
                 OperatorRequest::DrainAgent {
                     agent_id,
                     max_grace_period_ns: Some(SECOND),
@@ -576,14 +593,11 @@ impl World {
                 }
             }
             OperatorAction::DrainGracefully { agent, deadline } => {
-                let Some(agent_id) = self.decommission(agent) else {
+                let Some(agent_id) = self.agent_id(agent) else {
                     return;
                 };
                 // Its deadline is so short that it usually ends as a forced drain.
-                self.core
-                    .checkers
-                    .availability
-                    .on_agent_evicted(agent, false);
+                self.evict(agent, Eviction::Emptied);
                 OperatorRequest::DrainAgentGracefully {
                     agent_id,
                     deadline: std::time::Duration::from_secs(deadline),
@@ -592,13 +606,10 @@ impl World {
                 }
             }
             OperatorAction::MarkGone { agent } => {
-                let Some(agent_id) = self.decommission(agent) else {
+                let Some(agent_id) = self.agent_id(agent) else {
                     return;
                 };
-                self.core
-                    .checkers
-                    .availability
-                    .on_agent_evicted(agent, true);
+                self.evict(agent, Eviction::Gone);
                 OperatorRequest::MarkAgentGone { agent_id }
             }
             OperatorAction::Deactivate { agent } => {
@@ -687,29 +698,80 @@ impl World {
         let is_replaced = |id: &str| {
             let mut current = self.agents.iter().map(|it| it.id());
             // The task may be from before a restore, and its agent removed since.
-            let state = self.leader_state();
+            let record = self
+                .leader_state()
+                .and_then(|(_, state)| state.agent(&id.into()));
             current.all(|it| !it.is_empty() && it != id)
-                && state.is_some_and(|(_, it)| it.agent(&id.into()).is_some())
+                && record.is_some_and(|record| record.absence.is_none())
         };
-        if let Some((_, task)) = awaited.find(|(_, it)| is_replaced(&it.agent_id))
+        if let Some((id, task)) = awaited.find(|(_, it)| is_replaced(&it.agent_id))
             && self.core.checkers.operator_requests.pending_count() == 0
         {
             let agent_id = task.agent_id.as_str().into();
+            if let Some(plan) = self.core.checkers.tasks.plan(id) {
+                self.evict(plan.agent, Eviction::Gone);
+            }
             let request = OperatorRequest::MarkAgentGone { agent_id };
             self.operator.submit(&mut self.core, request);
         }
     }
 
-    /// Reactivates an agent at the end of a run, if a service with a placement constraint waits. The
-    /// agent may be the only one of the rack that is next in turn.
-    pub(crate) fn reactivate_agent_for_constraint(&mut self) {
+    /// Declares an agent gone that cannot return and is waited for, as the alerts ask, at the end of a
+    /// run. In odd seeds, users wipe the instances of a removed agent instead.
+    pub(crate) fn give_up_lost_agent(&mut self) {
+        if self.core.checkers.operator_requests.pending_count() > 0 {
+            return;
+        }
+        if let Some((agent_id, host)) = self.find_lost_agent() {
+            self.evict(host, Eviction::Gone);
+            let request = OperatorRequest::MarkAgentGone { agent_id };
+            self.operator.submit(&mut self.core, request);
+        }
+    }
+
+    /// Returns an agent that a restore awaits or whose volumes were wiped, if its host has a new ID.
+    fn find_lost_agent(&self) -> Option<(AgentId, usize)> {
+        let mut services = self
+            .frameworks
+            .iter()
+            .flat_map(|framework| framework.style.released);
+        services.next()?;
+        let mut records = self.leader_state()?.1.agents();
+        records.find_map(|(id, record)| {
+            let host = parse_agent_index(&Host::from_payload(&record.info_payload).hostname);
+            let disks = record
+                .total()
+                .into_iter()
+                .filter_map(|resource| resource.disk);
+            let mut volumes = disks.filter_map(|disk| disk.persistence);
+            let is_wiped =
+                volumes.any(|volume| self.core.checkers.volumes.is_lost(host, &volume.id));
+            let is_waited_for = match record.state() {
+                AgentState::Unreachable => is_wiped || record.is_awaited,
+                _ => is_wiped && record.absence.is_some() && self.core.shape.seed.is_multiple_of(2),
+            };
+            (is_waited_for && self.agent_id(host)? != *id).then(|| (id.clone(), host))
+        })
+    }
+
+    /// Reactivates an agent at the end of a run, if a service may wait for it. The agent may have its
+    /// volumes, or be the only one of the rack that is next in turn.
+    pub(crate) fn reactivate_needed_agent(&mut self) {
         if self.core.checkers.operator_requests.pending_count() > 0 {
             return;
         }
         let fixed_size = self.frameworks.iter().filter(|it| !it.style.is_elastic);
         let reports = fixed_size.filter_map(|it| it.demand(&self.core));
         let mut workloads = reports.flat_map(|it| it.workloads);
-        if !workloads.any(|it| it.pending > 0 && !it.constraints.is_empty()) {
+        let is_constrained = workloads.any(|it| it.pending > 0 && !it.constraints.is_empty());
+        let has_volumes = self.frameworks.iter().any(|framework| {
+            framework
+                .style
+                .released
+                .iter()
+                .any(|service| service.has_volume())
+        });
+        if !is_constrained && !has_volumes {
             return;
         }
         let Some((_, state)) = self.leader_state() else {
@@ -717,6 +779,7 @@ impl World {
         };
         let unused = state
             .agents()
+            .filter(|(_, record)| record.state() == AgentState::Admitted)
             .find(|(_, it)| !it.is_draining() && (it.deactivated || it.drain.is_some()))
             .map(|(id, _)| id.clone());
         if let Some(agent_id) = unused {
@@ -751,10 +814,11 @@ impl World {
         (!id.is_empty()).then(|| id.as_str().into())
     }
 
-    fn decommission(&mut self, agent: usize) -> Option<AgentId> {
-        let id = self.agent_id(agent)?;
-        self.core.checkers.tasks.on_agent_decommissioned(agent);
-        Some(id)
+    /// Tells the checkers that an operator ends the tasks of an agent.
+    fn evict(&mut self, agent: usize, eviction: Eviction) {
+        let checkers = &mut self.core.checkers;
+        checkers.tasks.on_agent_decommissioned(agent);
+        checkers.availability.on_agent_evicted(agent, eviction);
     }
 }
 

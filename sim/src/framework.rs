@@ -247,6 +247,8 @@ pub struct SimFramework {
     pub is_slow_reader: bool,
     /// Whether the framework is finished and must not be restarted.
     pub retired: bool,
+    /// The error of its host's wall clock, in seconds. It outlasts the process.
+    pub wall_clock_error: f64,
     random: SimRng,
     /// Whether it uses Tepui's client session rather than the third-party client.
     uses_native_client: bool,
@@ -271,6 +273,7 @@ impl SimFramework {
             store: FrameworkStore::default(),
             is_slow_reader: false,
             retired: false,
+            wall_clock_error: 0.0,
             random: SimRng::new(core.shape.seed, &format!("framework {number}")),
             process: None,
             leader: None,

@@ -101,8 +101,8 @@ impl SimPlan {
     }
 }
 
-/// Gives half of the plans users who release builds. Half of those with apps have volumes, and
-/// nothing that takes an agent away for good: its instances would wait for ever.
+/// Gives half of the plans users who release builds, and the faults that test them. Half of those with
+/// apps have volumes.
 fn add_releases(SimPlan { cluster, steps }: &mut SimPlan) {
     let mut random = SimRng::new(cluster.seed, "released services");
     if random.chance(500) {
@@ -113,25 +113,105 @@ fn add_releases(SimPlan { cluster, steps }: &mut SimPlan) {
     let scheduler = &mut cluster.frameworks[0];
     scheduler.released = &ReleasedService::ALL[..3];
     scheduler.moves_instances = SimRng::new(cluster.seed, "moves").chance(500);
-    if scheduler.kind == WorkloadKind::Pods || random.chance(500) {
-        return;
+    scheduler.recreates_services = SimRng::new(cluster.seed, "deletions").chance(250);
+    if scheduler.kind != WorkloadKind::Pods && random.chance(500) {
+        scheduler.kind = WorkloadKind::Services { has_volumes: true };
+        scheduler.released = ReleasedService::ALL;
+        // The reservations of a removed framework would stay for ever.
+        steps
+            .retain(|(_, step)| !matches!(step, PlanStep::Action(OperatorAction::Teardown { .. })));
     }
-    scheduler.kind = WorkloadKind::Services { has_volumes: true };
-    scheduler.released = ReleasedService::ALL;
-    steps.retain(|(_, step)| {
-        use OperatorAction::*;
-        !matches!(
-            step,
-            PlanStep::Fault(Fault::WipeAgent { .. })
-                | PlanStep::Action(
-                    Drain { .. }
-                        | DrainGracefully { .. }
-                        | Deactivate { .. }
-                        | MachineDown { .. }
-                        | Teardown { .. }
-                )
-        )
-    });
+    for _ in 0..random.below(4) {
+        let agent = random.index(cluster.agents);
+        let at = random.between(8 * SECOND, cluster.duration);
+        if random.chance(300) {
+            // The agent does not hear of its removal, or the masters do not.
+            let cut = Fault::Partition {
+                from: [SimHost::Agent(agent)].into(),
+                to: (0..cluster.masters).map(SimHost::Master).collect(),
+                symmetric: true,
+                duration: random.between(SECOND, 25 * SECOND),
+            };
+            steps.push((at - random.below(2 * SECOND), PlanStep::Fault(cut)));
+        }
+        let removal = *random.pick(AgentRemoval::ALL);
+        steps.extend(removal.steps(agent, at, draw_duration(&mut random)));
+    }
+    if random.chance(300) {
+        let (host, at) = (SimHost::Framework(0), random.below(cluster.duration));
+        let error = *random.pick(&[20, 7200, 30 * 3600]) * *random.pick(&[-1, 1]);
+        let corrected_at = (at + draw_duration(&mut random)).min(cluster.duration - 1);
+        for (at, error) in [(at, error), (corrected_at, 0)] {
+            steps.push((at, PlanStep::Fault(Fault::SetWallClock { host, error })));
+        }
+    }
+    if random.chance(200) {
+        let slow = slow_leader_disk(cluster, random.between(5 * SECOND, 20 * SECOND));
+        steps.push((random.below(cluster.duration), PlanStep::Fault(slow)));
+    }
+    steps.retain(|(at, _)| *at < cluster.duration);
+    steps.sort_by_key(|(at, _)| *at);
+}
+
+/// Returns a fault with which the leader's syncs take 1.5 seconds on average.
+pub(crate) fn slow_leader_disk(cluster: &ClusterSpec, duration: u64) -> Fault {
+    let (low, high) = cluster.sync_latency;
+    Fault::SlowDisk {
+        master: 0,
+        target_leader: true,
+        factor: 3 * SECOND / (low + high),
+        duration,
+    }
+}
+
+/// A way to take an agent out of the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AgentRemoval {
+    Maintenance,
+    Signal,
+    DrainAndSignal,
+    LostCheckpoints,
+    MarkedGone,
+    WipedDisk,
+}
+
+impl AgentRemoval {
+    /// All of them. The last two give the agent's volumes up.
+    pub(crate) const ALL: &[AgentRemoval] = {
+        use AgentRemoval::*;
+        &[
+            Maintenance,
+            Signal,
+            DrainAndSignal,
+            LostCheckpoints,
+            MarkedGone,
+            WipedDisk,
+        ]
+    };
+
+    /// Returns the steps that remove an agent at `at`, and let its host return after `duration`.
+    pub(crate) fn steps(self, agent: usize, at: u64, duration: u64) -> Vec<(u64, PlanStep)> {
+        let action = |at, action| (at, PlanStep::Action(action));
+        let fault = |fault| (at, PlanStep::Fault(fault));
+        let (agents, mark_gone) = ([agent].into(), false);
+        match self {
+            AgentRemoval::Maintenance => vec![
+                action(at - SECOND, OperatorAction::Schedule { agents }),
+                action(at, OperatorAction::MachineDown { agent }),
+                action(at + duration, OperatorAction::MachineUp { agent }),
+            ],
+            AgentRemoval::Signal => vec![fault(Fault::AgentLeaves { agent, duration })],
+            AgentRemoval::DrainAndSignal => vec![
+                action(at - 3 * SECOND, OperatorAction::Drain { agent, mark_gone }),
+                fault(Fault::AgentLeaves { agent, duration }),
+            ],
+            AgentRemoval::LostCheckpoints => {
+                vec![fault(Fault::LoseCheckpoints { agent, duration })]
+            }
+            AgentRemoval::MarkedGone => vec![action(at, OperatorAction::MarkGone { agent })],
+            AgentRemoval::WipedDisk => vec![fault(Fault::WipeAgent { agent, duration })],
+        }
+    }
 }
 
 /// Adds faults that hit most of the cluster at once to a plan with a built-in scheduler.

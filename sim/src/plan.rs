@@ -207,6 +207,20 @@ pub enum Fault {
         /// The downtime.
         duration: u64,
     },
+    /// An agent's checkpoints are deleted while it is down. Its containers and volumes remain.
+    LoseCheckpoints {
+        /// The agent's number.
+        agent: usize,
+        /// The downtime.
+        duration: u64,
+    },
+    /// An agent gets SIGUSR1. It leaves the cluster, and later joins under a new ID.
+    AgentLeaves {
+        /// The agent's number.
+        agent: usize,
+        /// The downtime.
+        duration: u64,
+    },
     /// A scheduler crashes and is restarted later.
     CrashFramework {
         /// The framework's number.

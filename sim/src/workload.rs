@@ -86,6 +86,8 @@ pub struct FrameworkSpec {
     pub released: &'static [ReleasedService],
     /// Whether those users also move instances, with their volumes.
     pub moves_instances: bool,
+    /// Whether those users often delete a service, and create it again.
+    pub recreates_services: bool,
     /// Whether the users of a job scheduler also run arrays and gangs.
     pub has_task_sets: bool,
 }
@@ -111,6 +113,11 @@ impl ReleasedService {
         use ReleasedService::*;
         &[Members, Migrating, Canaried, Database, Cache]
     };
+
+    /// Returns whether its instances have a volume.
+    pub fn has_volume(self) -> bool {
+        matches!(self, ReleasedService::Database | ReleasedService::Cache)
+    }
 
     /// Returns the service's ID.
     pub fn id(self) -> &'static str {
@@ -161,6 +168,7 @@ impl FrameworkSpec {
             contest: None,
             released: &[],
             moves_instances: false,
+            recreates_services: false,
             has_task_sets: false,
         }
     }
@@ -239,6 +247,7 @@ impl FrameworkSpec {
             contest: None,
             released: &[],
             moves_instances: false,
+            recreates_services: false,
             has_task_sets: false,
         }
     }

@@ -49,6 +49,15 @@ impl SimAgent {
     ) -> checkpoint_barrier::BarrierInput {
         match request {
             DiskRequest::Write { records, .. } => {
+                let is_total = |record: &link::Record| {
+                    matches!(record.kind, Some(link::record::Kind::Totals(_)))
+                };
+                if records.iter().any(is_total)
+                    && let Some(process) = &self.process
+                    && let Some(current) = process.barrier.machine().confirmed_resources()
+                {
+                    self.save_former_resources(current);
+                }
                 if self.disk_full {
                     let Some(remaining) = self.free_records.checked_sub(records.len()) else {
                         return checkpoint_barrier::BarrierInput::DiskFailed;
@@ -102,7 +111,7 @@ impl SimAgent {
     }
 }
 
-fn persistence_id(resource: &wire::Resource) -> String {
+pub(super) fn persistence_id(resource: &wire::Resource) -> String {
     let disk = resource.disk.as_ref();
     let persistence = disk.and_then(|it| it.persistence.as_ref());
     persistence.map_or_else(String::new, |it| it.id.clone())

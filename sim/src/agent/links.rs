@@ -17,6 +17,10 @@ use tepui_agent_machine::{
 };
 use tepui_protocol::link::{self, master_message};
 
+/// Begins the invalid messages that a fault injects. They always make the master close the link.
+pub(crate) const FIRST_INVALID_MESSAGE: link::agent_message::Kind =
+    link::agent_message::Kind::CommandsDone(link::CommandsDone { up_to: u64::MAX });
+
 impl SimAgent {
     pub(super) fn connect_to_master(&mut self, core: &mut SimContext, master: usize, attempt: u64) {
         let host = self.host();
@@ -225,7 +229,7 @@ impl SimAgent {
             ..wire::TaskStatus::default()
         };
         let kinds = [
-            Kind::CommandsDone(link::CommandsDone { up_to: u64::MAX }),
+            FIRST_INVALID_MESSAGE,
             Kind::CommandsDone(link::CommandsDone { up_to: 0 }),
             Kind::TaskUpdate(link::TaskUpdate {
                 framework_id: framework_id.clone(),

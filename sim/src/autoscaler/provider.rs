@@ -168,7 +168,6 @@ impl SimProvider {
             note!(world.core, "provider", "destroys {node}, agent {host}");
             world.agents[host].wipe(&mut world.core);
             world.agents[host].is_disabled = true;
-            world.core.checkers.fences.on_agent_wiped(host);
             world.core.checkers.nodes.on_node_destroyed(host);
         }
     }

@@ -27,6 +27,17 @@ pub struct GroundTruth<'a> {
     pub containers: &'a LaunchOnceChecker,
 }
 
+/// How an operator ends the tasks of an agent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Eviction {
+    /// By a drain, with SIGUSR1, or by deleting its checkpoints.
+    Emptied,
+    /// By taking its host down for maintenance.
+    Down,
+    /// By declaring it gone, which also gives its volumes up.
+    Gone,
+}
+
 /// One launch of an instance: the task of an app, or the tasks of a pod.
 #[derive(Debug, Default)]
 struct Launch {
@@ -94,10 +105,16 @@ pub struct AvailabilityChecker {
     launches: BTreeMap<LaunchId, Launch>,
     /// The ready instances that each service needs. A restore removes no entry: only users delete.
     required: BTreeMap<PathId, usize>,
-    /// The agents that an operator has drained by force, taken down or declared gone.
+    /// The agents that an operator has evicted in any way.
     evicted_agents: BTreeSet<usize>,
     /// The agents that an operator has taken down or declared gone.
+    removed_agents: BTreeSet<usize>,
+    /// The agents that an operator has declared gone.
     gone_agents: BTreeSet<usize>,
+    /// The instances that users have wiped.
+    wiped_instances: BTreeSet<InstanceId>,
+    /// The IDs of the agents in the backup. Restored masters can wait only for these.
+    pub backed_up_agents: BTreeSet<String>,
     /// The services that the scheduler knows to have a balancer.
     balanced: BTreeSet<PathId>,
     /// Whether the masters were replaced from a backup.
@@ -141,10 +158,15 @@ fn has_launch(view: &SchedulerView, (id, incarnation): &LaunchId) -> bool {
 }
 
 impl AvailabilityChecker {
-    /// Records that an operator kills the tasks of an agent, which may end as a gone one.
-    pub fn on_agent_evicted(&mut self, agent: usize, is_gone: bool) {
+    /// Records that an operator ends the tasks of an agent.
+    pub fn on_agent_evicted(&mut self, agent: usize, eviction: Eviction) {
         self.evicted_agents.insert(agent);
-        self.gone_agents.extend(is_gone.then_some(agent));
+        if eviction != Eviction::Emptied {
+            self.removed_agents.insert(agent);
+        }
+        if eviction == Eviction::Gone {
+            self.gone_agents.insert(agent);
+        }
     }
 
     /// Records that the masters were replaced from a backup.
@@ -241,7 +263,10 @@ impl AvailabilityChecker {
                 instances,
                 wipe: true,
                 ..
-            }) => self.give_up(|it| instances.contains(it)),
+            }) => {
+                self.wiped_instances.extend(instances.iter().cloned());
+                self.give_up(|id| instances.contains(id));
+            }
             Some(RequestedChange::DiscardOrphans(service)) => self.give_up(|it| it.app == *service),
             Some(_) => {
                 let services = before.state.apps.keys();
@@ -332,7 +357,7 @@ impl AvailabilityChecker {
             && truth.now < launch.drains_until
             && launch.is_serving(truth)
             && !launch.is_kill_requested(truth)
-            && !launch.is_evicted(truth, &self.gone_agents)
+            && !launch.is_evicted(truth, &self.removed_agents)
         {
             return Err(format!("{task} is killed before the balancer released it"));
         }
@@ -445,10 +470,34 @@ impl AvailabilityChecker {
     }
 
     /// Returns whether a user, an operator or a restore has made the scheduler give a launch up.
-    pub(super) fn is_written_off(&self, truth: GroundTruth<'_>, id: &LaunchId) -> bool {
+    fn is_written_off(&self, truth: GroundTruth<'_>, id: &LaunchId) -> bool {
         self.launches.get(id).is_some_and(|it| {
-            it.is_given_up || it.is_forgotten || it.is_evicted(truth, &self.gone_agents)
+            it.is_given_up || it.is_forgotten || it.is_evicted(truth, &self.removed_agents)
         })
+    }
+
+    /// Returns whether a task that has started may run beside another of its index. Someone must have
+    /// vouched for its end, or a restore must have lost its agent.
+    pub(super) fn may_overlap(&self, truth: GroundTruth<'_>, id: &LaunchId, task: &str) -> bool {
+        let agent_id = truth.containers.agent_id_of(task);
+        let is_agent_lost = agent_id.is_some_and(|id| !self.backed_up_agents.contains(id));
+        self.launches.get(id).is_some_and(|launch| {
+            self.wiped_instances.contains(&id.0)
+                || launch.is_evicted(truth, &self.gone_agents)
+                || launch.is_forgotten && is_agent_lost
+        })
+    }
+
+    /// Returns whether a launch need not have the volume of the others of its index or instance.
+    pub(super) fn may_change_volume(&self, truth: GroundTruth<'_>, id: &LaunchId) -> bool {
+        self.launches.get(id).is_some_and(|launch| {
+            launch.is_given_up || launch.is_forgotten || launch.is_evicted(truth, &self.gone_agents)
+        })
+    }
+
+    /// Returns whether a user has wiped an instance, or an operator has declared its agent gone.
+    pub(super) fn is_data_given_up(&self, instance: &InstanceId, agent: usize) -> bool {
+        self.wiped_instances.contains(instance) || self.gone_agents.contains(&agent)
     }
 
     /// Returns the instances of which a restore has lost a launch.

@@ -42,6 +42,11 @@ impl LaunchOnceChecker {
             .insert(container.to_owned(), agent_id.to_owned());
     }
 
+    /// Returns the id that the agent had when it launched a task that has started.
+    pub fn agent_id_of(&self, task: &str) -> Option<&String> {
+        self.agent_ids.get(&self.executions.get(task)?.container)
+    }
+
     /// Records that the agent is killing the container.
     pub fn on_kill_requested(&mut self, container: &str) {
         self.killing.insert(container.to_owned());

@@ -1,6 +1,7 @@
 //! Follows the client that moves instances, and checks that the copy in use has every write.
 
 use super::{availability::GroundTruth, releases::is_running};
+use crate::offer_strategies::parse_agent_index;
 use std::collections::{BTreeMap, BTreeSet};
 use tepui_marathon_machine::{
     InstanceId,
@@ -14,6 +15,8 @@ struct LastPass {
     from: String,
     /// The ID of the instance that is to get the copy.
     successor: String,
+    /// The number of the agent that has the copy.
+    host: usize,
     /// Whether a scheduler has had that instance.
     is_accepted: bool,
     /// Whether the original has been written to since.
@@ -43,10 +46,15 @@ impl MoveChecker {
         self.reply = Some(status.clone());
         let target = status.target.iter();
         let target = target.filter(|_| status.phase == MovePhase::Stopped);
+        let host = status
+            .target
+            .as_ref()
+            .map(|target| parse_agent_index(&target.host));
         for volume in target.flat_map(|target| &target.volumes) {
             let pass = LastPass {
                 from: volume.from.clone(),
                 successor: status.id.clone(),
+                host: host.unwrap_or(usize::MAX),
                 is_accepted: false,
                 is_outdated: false,
             };
@@ -96,6 +104,14 @@ impl MoveChecker {
     pub fn is_replaced(&self, volume: &str) -> bool {
         let mut copies = self.copies.values();
         copies.any(|pass| pass.from == volume && pass.is_accepted && !pass.is_outdated)
+    }
+
+    /// Returns the instances that have taken over a volume's data, each with its agent's number.
+    pub fn successors<'a>(&'a self, volume: &'a str) -> impl Iterator<Item = (InstanceId, usize)> {
+        let accepted = self.copies.values().filter(|pass| pass.is_accepted);
+        accepted
+            .filter(move |pass| self.origin(&pass.from) == self.origin(volume))
+            .filter_map(|pass| Some((InstanceId::from_task_id(&pass.successor)?.0, pass.host)))
     }
 
     /// Returns the first volume that had the data of this one.

@@ -94,6 +94,8 @@ pub struct ReleaseCounts {
     pub canaries: u64,
     /// The tasks that started on a volume that had been smaller.
     pub resizes: u64,
+    /// The tasks that started on a volume that had been used under another agent ID.
+    pub returned_volumes: u64,
 }
 
 /// Judges the tasks that run a [`Build`].
@@ -409,15 +411,22 @@ impl ReleaseChecker {
             let has_index = index.is_some() && other.0.index() == index;
             other != launch && (other.0 == *instance || has_index && other.0.app == instance.app)
         });
-        let mut is_resized = false;
+        let (mut is_resized, mut has_returned) = (false, false);
         for (other, (other_launch, other_build)) in others {
-            if services.is_written_off(truth, launch)
-                || services.is_written_off(truth, other_launch)
+            if let Some(index) = index.filter(|_| is_running(truth, other))
+                && !services.may_overlap(truth, launch, task)
+                && !services.may_overlap(truth, other_launch, other)
+            {
+                return Err(format!("index {index} runs twice: {other} and {task}"));
+            }
+            // A moved instance may be given up before its first task.
+            let volume = volume_of(truth, other).into_iter();
+            let mut successors = volume.flat_map(|volume| self.moves.successors(volume));
+            if successors.any(|(id, agent)| services.is_data_given_up(&id, agent))
+                || services.may_change_volume(truth, launch)
+                || services.may_change_volume(truth, other_launch)
             {
                 continue;
-            }
-            if let Some(index) = index.filter(|_| is_running(truth, other)) {
-                return Err(format!("index {index} runs twice: {other} and {task}"));
             }
             // After a restore, an instance may come back to displace its empty replacement.
             let is_back = other_launch.0 != *instance
@@ -427,10 +436,15 @@ impl ReleaseChecker {
                 if origin(other) != origin(task) {
                     return Err(format!("{task} lacks the volume of {other}"));
                 }
+                let agent_id = |task| truth.containers.agent_id_of(task);
+                has_returned |= volume_of(truth, task).is_some()
+                    && volume_of(truth, task) == volume_of(truth, other)
+                    && agent_id(other).is_some_and(|id| Some(id) != agent_id(task));
                 is_resized |= other_build.volume_size < build.volume_size;
             }
         }
         self.counts.resizes += u64::from(is_resized);
+        self.counts.returned_volumes += u64::from(has_returned);
         Ok(())
     }
 

@@ -140,6 +140,14 @@ impl StatusUpdateChecker {
         }
     }
 
+    /// Records a task's state in the log. A lost task counts as reported, even to a slow reader.
+    pub fn on_state_committed(&mut self, task: &str, state: i32) {
+        if state == TaskState::TaskLost as i32 {
+            let received = self.received_states.entry(task.to_owned()).or_default();
+            received.is_reported_absent = true;
+        }
+    }
+
     /// Forgets terminal states, since restored masters may report the task states in the backup.
     pub fn on_backup_restored(&mut self) {
         for it in self.received_states.values_mut() {

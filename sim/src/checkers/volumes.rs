@@ -9,6 +9,7 @@ pub struct VolumeChecker {
     create_requested: BTreeSet<String>,
     destroy_requested: BTreeSet<String>,
     shared: BTreeSet<String>,
+    wiped_agents: BTreeSet<usize>,
     // The running tasks per agent and volume. The key includes the agent because an agent that
     // joins a cluster whose state was lost may bring a volume whose name is reused elsewhere.
     running_tasks: BTreeMap<(usize, String), BTreeSet<String>>,
@@ -116,6 +117,14 @@ impl VolumeChecker {
     /// Forgets the volumes of an agent whose disk was wiped.
     pub fn on_agent_wiped(&mut self, agent: usize) {
         self.directories.remove(&agent);
+        self.wiped_agents.insert(agent);
+    }
+
+    /// Returns whether an agent's disk has been wiped, and lacks a volume.
+    pub fn is_lost(&self, agent: usize, volume: &str) -> bool {
+        let directories = self.directories.get(&agent);
+        self.wiped_agents.contains(&agent)
+            && directories.is_none_or(|directories| !directories.contains_key(volume))
     }
 
     /// Returns the volumes on an agent's disk.

@@ -156,10 +156,12 @@ impl SimFramework {
                 "cannot create the state service client".to_owned(),
             );
         };
+        let mut clock = SimClock::new(core.now, core.now, 0);
+        clock.set_wall_offset(self.wall_clock_error);
         self.leader = Some(Box::new(LeaderProcess {
             state_client,
             phase: LeaderPhase::Acquiring,
-            clock: SimClock::new(core.now, core.now, 0),
+            clock,
             pending_calls: VecDeque::new(),
             agents: BTreeMap::new(),
             wakes_at: u64::MAX,

@@ -11,6 +11,7 @@ use super::leader::{ConvergenceContext, SimulatedScheduler, TrackedTask};
 use crate::{
     checkers::services::check_up_instances,
     core::SimContext,
+    offer_strategies::parse_agent_index,
     random::SimRng,
     workload::{Contest, FrameworkSpec, WorkloadKind},
 };
@@ -232,21 +233,26 @@ fn instances(view: &SchedulerView) -> impl Iterator<Item = &Instance> {
     all.map(|it| &**it)
 }
 
-/// Gives up an instance from a backup that waits for a volume which was destroyed since.
+/// Gives up an instance that waits for a volume which was on a wiped disk, or which was destroyed
+/// after a backup.
 fn wipe_instance_without_volume(
     core: &SimContext,
     view: &SchedulerView,
 ) -> Option<MarathonCommand> {
     let checkers = &core.checkers;
-    let instance = instances(view).find(|instance| {
-        let mut volumes = instance.reservation.iter().flat_map(|it| &it.volumes);
-        checkers.availability.is_restored
-            && instance.is_waiting()
-            && volumes.any(|it| {
-                checkers
-                    .volumes
-                    .may_be_destroyed(&it.persistence_id(&instance.id.app))
-            })
+    let mut waiting = instances(view).filter(|instance| instance.is_waiting());
+    let instance = waiting.find(|instance| {
+        let queued = view.queue.get(&instance.id.app);
+        let missing = queued.and_then(|queued| queued.missing_volume.as_ref());
+        let is_noticed = core.healed && missing.is_some_and(|volume| volume.is_host_removed);
+        let location = instance.location.as_ref().filter(|_| is_noticed);
+        let host = location.map(|location| parse_agent_index(&location.agent.hostname));
+        let mut volumes = instance.reservation.iter().flat_map(|own| &own.volumes);
+        volumes.any(|volume| {
+            let id = volume.persistence_id(&instance.id.app);
+            checkers.availability.is_restored && checkers.volumes.may_be_destroyed(&id)
+                || host.is_some_and(|host| checkers.volumes.is_lost(host, &id))
+        })
     })?;
     let change = RequestedChange::Kill {
         instances: vec![instance.id.clone()],

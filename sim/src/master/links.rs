@@ -5,6 +5,7 @@
 
 use super::{MasterEvent, MasterHost, MasterProcess};
 use crate::{
+    agent::FIRST_INVALID_MESSAGE,
     clock::SECOND,
     core::SimContext,
     network::{ConnEnd, ConnId, SimFrame, SimHost},
@@ -30,6 +31,8 @@ struct AgentLinkState {
     session: Option<ConnectionId>,
     /// Whether the link holds an invitation slot.
     holds_slot: bool,
+    /// Whether the session has had invalid messages. The state machine accepts none after them.
+    is_spoiled: bool,
     /// The leader last announced on the idle link.
     announced_leader: Option<Option<usize>>,
     /// An uninvited registration and all later messages, held until the invitation.
@@ -63,6 +66,7 @@ impl AgentLinkTable {
             self.slots_in_use -= 1;
         }
         link.announced_leader = None;
+        link.is_spoiled = false;
         let session = link.session.take()?;
         self.sessions.remove(&session);
         Some(session)
@@ -274,6 +278,8 @@ impl MasterProcess {
             }
             return;
         };
+        link.is_spoiled |= message.kind == Some(FIRST_INVALID_MESSAGE);
+        let is_spoiled = link.is_spoiled;
         if !self.monitor.on_received(connection, &message) {
             return;
         }
@@ -288,6 +294,7 @@ impl MasterProcess {
         );
         if let Some(SimHost::Agent(agent)) = core.net.client(conn)
             && is_reply
+            && !is_spoiled
         {
             core.checkers.tasks.on_agent_contact(core.now, agent);
         }

@@ -304,6 +304,13 @@ impl MasterProcess {
                     let verdict = core.checkers.tasks.check_launch_committed(&task.task_id);
                     core.report_if_err("history", verdict);
                 }
+                if let Some(Kind::UpdateTask(update)) = &operation.kind
+                    && let Some(status) = &update.status
+                {
+                    core.checkers
+                        .updates
+                        .on_state_committed(&update.task_id, status.state);
+                }
                 if let Some(id) = operation.kind.as_ref().and_then(removed_framework) {
                     core.checkers.tasks.on_framework_removed(core.now, id);
                 }

@@ -8,6 +8,7 @@ use crate::{
     checkers::tasks::TaskRequest,
     clock::{MILLI, SECOND},
     disk::HUNG_DISK_FACTOR,
+    generate::slow_leader_disk,
     network::{NetworkQuality, SimHost},
     plan::{ClusterSpec, Fault, OperatorAction, PlanStep, ShellLimits},
     random::SimRng,
@@ -149,6 +150,27 @@ pub(super) const HANGING_DISKS: Scenario = Scenario {
         check_max_terms(world, 5)
             .and(check_at_least(terms, 5, "terms"))
             .and(check_tasks_ran(world, 0, 40))
+    },
+};
+
+/// The leader's syncs take 1.2 to 1.8 seconds, so its disk never counts as hung.
+pub(super) const SLOW_LEADER_DISK: Scenario = Scenario {
+    name: "slow_leader_disk",
+    invariant: "a leader whose disk is much slower than its followers' hands over, once",
+    plan: |seed| {
+        let cluster = ClusterSpec {
+            sync_latency: (4 * MILLI, 6 * MILLI),
+            ..cluster_spec(
+                seed,
+                vec![FrameworkSpec::services(false), FrameworkSpec::batch()],
+            )
+        };
+        let slow = slow_leader_disk(&cluster, 25 * SECOND);
+        plan(cluster, vec![fault(10 * SECOND, slow)])
+    },
+    check: |world| {
+        let terms = world.core.checkers.history.term_count() as u64;
+        check_max_terms(world, 2).and(check_at_least(terms, 2, "terms"))
     },
 };
 

@@ -13,6 +13,7 @@ mod releases;
 mod resources;
 mod services;
 mod starvation;
+mod stateful;
 mod tasks;
 
 use crate::{
@@ -109,6 +110,11 @@ pub const ALL: &[Scenario] = &[
     releases::MOVED_VOLUMES,
     releases::PRE_DEPLOYS,
     releases::CANARIES,
+    stateful::RETURNING_VOLUMES,
+    stateful::ABANDONED_VOLUMES,
+    stateful::RESTORED_MEMBERS,
+    stateful::RECREATED_MEMBERS,
+    masters::SLOW_LEADER_DISK,
 ];
 
 // ------------------------------------------------------------ final checks

@@ -36,7 +36,9 @@ pub(super) fn draw_command(
         create: false,
     };
     let (is_pod, count) = (spec.kind == WorkloadKind::Pods, random.below(5) as u32);
-    let change = match (random.below(20), deployment) {
+    let is_deleted = spec.recreates_services && random.chance(250);
+    let choice = if is_deleted { 0 } else { random.below(20) };
+    let change = match (choice, deployment) {
         _ if !view.state.apps.contains_key(&id) => draw_release(random, spec, &id, view)?,
         (0, _) if is_pod => RequestedChange::DeletePod(id),
         (0, _) => RequestedChange::DeleteApp(id),
@@ -100,7 +102,7 @@ pub(super) fn draw_release(
 ) -> Option<RequestedChange> {
     use ReleasedService::*;
     let service = *spec.released.iter().find(|it| it.id() == id.as_str())?;
-    let has_volume = matches!(service, Database | Cache);
+    let has_volume = service.has_volume();
     let size = view.state.apps.get(id).and_then(|it| Build::of(it));
     let size = size.map_or(10, |it| it.volume_size + 5 * random.below(2));
     let weight = *random.pick(&[0, 10, 50]);
