@@ -146,7 +146,9 @@ impl Machine {
         let Some(record) = self.state.agent(known) else {
             return false;
         };
-        record.boot_id == registration.register.boot_id
+        // A record from a backup does not tell what has happened since.
+        !record.is_awaited
+            && record.boot_id == registration.register.boot_id
             && record.info_payload == registration.register.info_payload
             && record.last_command == 0
             && record.wall_reregistered.is_none()
