@@ -320,6 +320,7 @@ async fn start_with_settings(mut settings: MasterSettings) -> Result<MasterHandl
     tokio::spawn(api::agent_directories::follow(app.clone()));
     tokio::spawn(api::sso::refresh_keys(app.clone()));
     tokio::spawn(api::hosts::finish_rotations(app.clone()));
+    tokio::spawn(api::host_clocks::hand_over_while_outvoted(app.clone()));
     if let Some(dir) = app.settings.flags.backup_dir.clone() {
         tokio::spawn(scheduled_backups::run(app.clone(), dir));
     }

@@ -180,6 +180,11 @@ impl RaftHandle {
         self.shared.log_write_counters.get()
     }
 
+    /// Returns whether the last few syncs of the log have all been slow.
+    pub fn is_disk_slow(&self) -> bool {
+        self.shared.log_write_counters.is_disk_slow()
+    }
+
     /// Returns how many leader elections this master has started and leaderships it has lost since
     /// startup, by cause.
     pub fn leader_election_counts(

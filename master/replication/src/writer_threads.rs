@@ -51,6 +51,10 @@ impl WriterProgress {
     }
 }
 
+/// A disk is slow while [`SLOW_SYNCS`] syncs in a row have taken this long.
+const SLOW_SYNC_TIME: Duration = Duration::from_millis(500);
+const SLOW_SYNCS: u64 = 3;
+
 /// Counters of log writes.
 #[derive(Debug, Default)]
 pub(crate) struct LogWriteCounters {
@@ -59,12 +63,26 @@ pub(crate) struct LogWriteCounters {
     bytes: AtomicU64,
     // The longest write since the last call to `take_max_latency`.
     max_latency_nanos: AtomicU64,
+    // The number of slow syncs since the last one that was not.
+    slow_syncs: AtomicU64,
 }
 
 impl LogWriteCounters {
     fn record_latency(&self, latency: Duration) {
         let nanos = u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX);
         self.max_latency_nanos.fetch_max(nanos, Ordering::Relaxed);
+    }
+
+    fn record_sync(&self, latency: Duration) {
+        if latency >= SLOW_SYNC_TIME {
+            self.slow_syncs.fetch_add(1, Ordering::Relaxed);
+        } else {
+            self.slow_syncs.store(0, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn is_disk_slow(&self) -> bool {
+        self.slow_syncs.load(Ordering::Relaxed) >= SLOW_SYNCS
     }
 
     /// Returns the longest write latency since the last call.
@@ -133,7 +151,11 @@ pub(crate) fn run_log_writer(
         if let Err(error) = db.write(group.iter().map(|it| &it.batch)) {
             return fatal_reporter.report(&FatalReplicaError::Disk(error));
         }
-        counters.record_latency(start.elapsed());
+        let latency = start.elapsed();
+        counters.record_latency(latency);
+        if group.iter().any(|write| write.batch.must_sync) {
+            counters.record_sync(latency);
+        }
         counters.record_write(&group);
         if let Some(last) = group.last() {
             progress.set(last.number);
@@ -240,5 +262,21 @@ fn spawn_snapshot_sender(db: StateDb, sink: SnapshotSink) {
         // `recv` fails if the sender exited before it took the snapshot.
         Ok(_) => drop(started_rx.recv()),
         Err(error) => tracing::warn!(%error, "cannot spawn a thread to send a snapshot"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_is_slow_only_while_every_sync_is() {
+        let counters = LogWriteCounters::default();
+        let after = |millis| {
+            counters.record_sync(Duration::from_millis(millis));
+            counters.is_disk_slow()
+        };
+        let slow = [900, 900, 5, 900, 900, 900, 5].map(after);
+        assert_eq!(slow, [false, false, false, false, false, true, false]);
     }
 }

@@ -89,6 +89,9 @@ pub(super) fn export_health(app: &AppContext, metrics: &mut Metrics) {
     health::export_metrics(&app.settings.certificate_files(), metrics);
     let free = health::free_bytes(&app.settings.work_dir);
     metrics.extend(free.map(|it| (health::DISK_FREE.to_owned(), it)));
+    let member = app.peers.local_member.get();
+    let is_slow = member.is_some_and(|member| member.handle.is_disk_slow());
+    metrics.insert(health::DISK_SLOW.to_owned(), is_slow.into());
     app.backups.export_metrics(&app.settings.flags, metrics);
 }
 
@@ -144,7 +147,7 @@ fn master_alert(problem: String) -> Alert {
     )
 }
 
-/// Returns an alert for each disconnected or lagging follower. Empty unless this master is the
+/// Returns an alert for each disconnected, lagging or slow follower. Empty unless this master is the
 /// leader.
 fn follower_alerts(peers: &PeerContext) -> Vec<Alert> {
     let Some(membership) = peers.local_member.get() else {
@@ -155,6 +158,7 @@ fn follower_alerts(peers: &PeerContext) -> Vec<Alert> {
     }
     let connected = peers.inbound_links.lock().clone();
     let lag = peers.replication_lag.borrow().clone();
+    let slow_disks = peers.slow_disks.lock().clone();
     let members = peers.members.borrow();
     let followers = members.ids().into_iter();
     let followers = followers.filter(|id| *id != membership.identity.node_id);
@@ -166,6 +170,9 @@ fn follower_alerts(peers: &PeerContext) -> Vec<Alert> {
         let message = match (connected.contains_key(&id), lag) {
             (false, _) => format!("master {address} is disconnected"),
             (true, LAG_THRESHOLD_ENTRIES..) => format!("master {address} is {lag} entries behind"),
+            _ if slow_disks.get(&id) == Some(&true) => {
+                return Some(health::slow_disk_alert(&format!("master {address}")));
+            }
             _ => return None,
         };
         Some(master_alert(message))

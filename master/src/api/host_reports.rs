@@ -1,6 +1,6 @@
 //! What the hosts have last told this leader, and the problems that follow from it.
 
-use super::{context::AppContext, host_servers, hosts};
+use super::{context::AppContext, host_clocks::HostClocks, host_servers, hosts};
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, net::SocketAddr};
 use tepui_service::{
@@ -35,6 +35,7 @@ const MAX_OVERRIDDEN: usize = 20;
 pub(crate) struct HostReports {
     /// The last report of each host, and when it arrived.
     reports: Mutex<BTreeMap<String, (Report, f64)>>,
+    pub(super) clocks: HostClocks,
     pub(super) restarts: host_servers::RestartRequests,
 }
 
@@ -239,5 +240,20 @@ mod tests {
         assert_eq!(state(2, 1005.0, 1070.0), "silent");
         // A report to an earlier term of this master says nothing about today.
         assert_eq!(state(2, 900.0, 1020.0), "unknown");
+    }
+
+    #[test]
+    fn a_report_counts_after_the_clock_was_set_back_to_before_the_election() {
+        let hosts = Hosts {
+            authority: tepui_certificates::new_authority(None, 120, 0).ok(),
+            ..Hosts::default()
+        };
+        let state = |arrived: f64| {
+            let last = (Report::default(), arrived);
+            HostState::of(&hosts, Some(&last), 30_000.0, 1020.0).name()
+        };
+        assert_eq!(state(1015.0), "current");
+        // It arrived before the correction, so its age is not known.
+        assert_eq!(state(30_005.0), "unknown");
     }
 }

@@ -2,7 +2,7 @@
 //! certificates.
 
 use crate::{
-    api::{context::AppContext, host_reports, post_handlers, teams},
+    api::{context::AppContext, host_clocks, host_reports, post_handlers, teams},
     config::supported_cluster_version,
 };
 use axum::response::Response;
@@ -99,6 +99,15 @@ fn authority_of(hosts: &Hosts) -> Result<&Authority, ApiError> {
     hosts.authority.as_ref().ok_or_else(missing)
 }
 
+/// Fails while this master must not date a certificate.
+fn check_clock(app: &AppContext) -> Result<(), ApiError> {
+    if host_clocks::outvoting_masters(app).is_empty() {
+        return Ok(());
+    }
+    let message = "the leader's clock disagrees with those of the other masters: try again when another one leads";
+    Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message))
+}
+
 fn forbidden(message: impl Into<String>) -> ApiError {
     ApiError::new(StatusCode::FORBIDDEN, message)
 }
@@ -158,7 +167,9 @@ pub(super) async fn handle_list(
         }
         row
     });
-    let tokens = hosts.tokens.iter().map(|(id, token)| {
+    let now = system::now() as u64;
+    let tokens = hosts.tokens.iter().filter(|(_, token)| token.expires > now);
+    let tokens = tokens.map(|(id, token)| {
         let mut row = json!(token);
         row["id"] = json!(id);
         row
@@ -255,6 +266,7 @@ pub(super) async fn handle_update(
         Update::StartRotation {
             certificate_seconds,
         } => {
+            check_clock(&app)?;
             let previous = authority_of(&hosts)?;
             let seconds = certificate_seconds.unwrap_or(previous.certificate_seconds);
             let now = system::now() as u64;
@@ -323,7 +335,11 @@ fn files_for(
     Renewal { keys, report, .. }: Renewal,
 ) -> Result<HostFiles, ApiError> {
     let (authority, now) = (authority_of(hosts)?, system::now());
-    let is_due = authority.is_due(report.held, now as u64);
+    if host.is_master() {
+        app.host_reports.clocks.record(host.address, report.time);
+    }
+    // The host keeps its certificates, and asks again soon.
+    let is_due = authority.is_due(report.held, now as u64) && check_clock(app).is_ok();
     let issued =
         is_due.then(|| tepui_certificates::issue(authority, (id, host), &keys, now as u64));
     app.host_reports.record(id, report, now);
@@ -378,6 +394,7 @@ async fn join(
     by: &ClientIdentity,
     request: JoinRequest,
 ) -> Result<Value, ApiError> {
+    check_clock(app)?;
     let (hosts, token) = (current(app), id_of(&request.token));
     let id = identify(&hosts, &request.renewal)?;
     let host = hosts.admit(&token, &id, request.host.clone(), system::now() as u64);

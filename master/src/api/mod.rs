@@ -25,6 +25,7 @@ pub(crate) mod forward;
 pub(crate) mod gateway;
 mod get_handlers;
 pub(crate) mod grpc;
+pub(crate) mod host_clocks;
 mod host_reports;
 mod host_servers;
 pub(crate) mod hosts;

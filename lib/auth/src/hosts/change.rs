@@ -277,13 +277,17 @@ impl Hosts {
         })?;
         let is_for_node = token.node.is_some();
         let limit = if is_for_node { MAX_HOSTS } else { MAX_TOKENS };
-        let alike = self
-            .tokens
-            .values()
-            .filter(|it| it.node.is_some() == is_for_node);
-        check(alike.count() < limit, || {
-            format!("there are {limit} join tokens: revoke one first")
-        })?;
+        let alike = self.tokens.iter();
+        let alike = alike.filter(|(_, other)| other.node.is_some() == is_for_node);
+        // An expired token stays until its place is needed, since the clock may be wrong.
+        if alike.clone().count() >= limit {
+            let expired = alike.filter(|(_, other)| other.expires <= now);
+            let oldest = expired.min_by_key(|(_, other)| other.expires);
+            let oldest = oldest.map(|(id, _)| id.clone());
+            let oldest =
+                oldest.ok_or(format!("there are {limit} join tokens: revoke one first"))?;
+            self.tokens.remove(&oldest);
+        }
         self.tokens.insert(id, token);
         Ok(())
     }
@@ -332,7 +336,6 @@ impl Hosts {
         change: HostChange,
         now: u64,
     ) -> Result<(), String> {
-        self.tokens.retain(|_, it| it.expires > now);
         let generation = self.generation();
         let new_token = |components, seconds, node| JoinToken {
             components,

@@ -336,3 +336,10 @@ fn invalid_settings_are_refused_by_name() {
     }
     assert!(set(&cluster(), "dns.domain", Some("cluster")).is_ok());
 }
+
+#[test]
+fn a_clock_that_was_ahead_deletes_no_join_token() {
+    let change = Change::Hosts(HostChange::SetSettings(BTreeMap::new()).into());
+    let later = cluster().apply("operator", change, NOW + 3600, &[0; 32]);
+    join(&later.unwrap(), "a", host(2, &[Agent])).unwrap();
+}

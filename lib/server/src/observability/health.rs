@@ -18,6 +18,8 @@ pub const CERTIFICATE_EXPIRY: &str = "tepui/certificate/expiry_secs";
 pub const CERTIFICATE_MANAGED: &str = "tepui/certificate/managed";
 /// The free space at a master's work directory.
 pub const DISK_FREE: &str = "tepui/disk/free_bytes";
+/// 1 while the syncs of a master's log are slow.
+pub const DISK_SLOW: &str = "tepui/disk/slow";
 /// A master's `--backup_interval`, or 0 if it takes no backups.
 pub const BACKUP_INTERVAL: &str = "tepui/backup/interval_secs";
 /// When its newest backup was taken, or 0.
@@ -43,6 +45,13 @@ pub fn clock_alert(subject: &str, ahead: f64) -> Option<Alert> {
     );
     let remedy = "run an NTP client, such as chrony, on every host";
     (ahead.abs() > MAX_CLOCK_SKEW_SECS).then(|| Alert::warning(AlertKind::Clocks, problem, remedy))
+}
+
+/// Returns the alert about a master whose syncs are slow.
+pub fn slow_disk_alert(subject: &str) -> Alert {
+    let problem = format!("the disk of {subject} is slow: every sync takes over half a second");
+    let remedy = "repair the disk that has its --work_dir, or move other work off it";
+    Alert::warning(AlertKind::Disks, problem, remedy)
 }
 
 /// Adds the time, and the expiry of the certificate that ends first.
@@ -128,6 +137,9 @@ pub fn findings(subject: &str, metrics: &Metrics) -> Vec<Alert> {
         let problem = format!("{subject} has less than 512 MiB of free disk space");
         let remedy = "free some, because it stops when its disk is full";
         found.push(Alert::warning(AlertKind::Disks, problem, remedy));
+    }
+    if value(DISK_SLOW) > 0.0 {
+        found.push(slow_disk_alert(subject));
     }
     found
 }

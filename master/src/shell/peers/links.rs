@@ -162,12 +162,13 @@ async fn run_link(
         kind: Some(Kind::Ends(peers.link_header(local_member, peer))),
     };
     let queue = peers.queue(peer);
-    let frames = stream::unfold((Some(first), queue.clone()), |(first, queue)| async move {
+    let state = (Some(first), queue.clone(), local_member.handle.clone());
+    let frames = stream::unfold(state, |(first, queue, raft)| async move {
         let frame = match first {
             Some(first) => first,
-            None => build_frame(queue.take().await),
+            None => build_frame(queue.take().await, raft.is_disk_slow()),
         };
-        Some((frame, (None, queue)))
+        Some((frame, (None, queue, raft)))
     });
     let mut replies = match client.link(peers.request_with_key_id(frames)).await {
         Ok(replies) => replies.into_inner(),
@@ -189,8 +190,11 @@ async fn run_link(
     bail!("the link to {} was closed", member.raft_address)
 }
 
-fn build_frame(items: Vec<PeerMessage>) -> Frame {
-    let mut messages = Messages::default();
+fn build_frame(items: Vec<PeerMessage>, is_disk_slow: bool) -> Frame {
+    let mut messages = Messages {
+        is_disk_slow,
+        ..Messages::default()
+    };
     for item in items {
         if item.is_snapshot_notice {
             messages.tickets.push(item.bytes)

@@ -103,6 +103,8 @@ pub(crate) struct PeerContext {
     pub(crate) admission_lock: tokio::sync::Mutex<()>,
     /// Number of log entries that each peer is behind. Updated only on the leader.
     pub(crate) replication_lag: watch::Sender<BTreeMap<NodeId, u64>>,
+    /// Whether each member has last said that its disk is slow.
+    pub(crate) slow_disks: Mutex<BTreeMap<NodeId, bool>>,
     /// Number of open links from each member to this master.
     pub(crate) inbound_links: Mutex<BTreeMap<NodeId, u32>>,
     /// Commands for the bootstrap task. The receiver is dropped once the store exists.
@@ -188,6 +190,7 @@ impl PeerContext {
             transfer_slot: Mutex::default(),
             admission_lock: tokio::sync::Mutex::default(),
             replication_lag: watch::Sender::default(),
+            slow_disks: Mutex::default(),
             inbound_links: Mutex::default(),
             bootstrap_requests,
             divergence: divergence::DivergenceMetrics::default(),

@@ -271,6 +271,10 @@ impl Peer for PeerService {
         let reader = tokio::spawn(async move {
             while let Some(Ok(frame)) = frames.next().await {
                 if let Some(Kind::Messages(messages)) = frame.kind {
+                    link.peers
+                        .slow_disks
+                        .lock()
+                        .insert(from, messages.is_disk_slow);
                     deliver_to_raft(&link, messages).await;
                 }
             }

@@ -954,6 +954,14 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         ),
     ),
     (
+        "tepui/disk/slow",
+        metric(
+            Gauge,
+            "tepui_master_disk_slow",
+            "1 if each of the last three syncs of this master's log took over half a second.",
+        ),
+    ),
+    (
         "tepui/hosts/{state}",
         metric(
             Gauge,
