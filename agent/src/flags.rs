@@ -57,6 +57,9 @@ flags! {
         pub cgroups_inherit: Option<bool>,
         /// Apply the memory limit to swap as well.
         pub cgroups_limit_swap: bool = "false",
+        /// End a whole task when the kernel kills one of its processes for lack of memory. Otherwise
+        /// the others go on. Does not apply to the Docker engine's containers.
+        pub cgroups_oom_group: bool = "true",
         /// Name of the parent cgroup of process tasks. Unless it is set, Docker tasks run there
         /// too, and a host with systemd and cgroup v2 runs all tasks in tepui.slice instead.
         pub cgroups_root: Option<String> = "tepui",

@@ -104,6 +104,8 @@ pub struct ProcessConfig {
     pub enable_cfs: bool,
     /// `--cgroups_limit_swap`: the memory limit applies to memory plus swap.
     pub limit_swap: bool,
+    /// `--cgroups_oom_group`: an OOM kill of one process ends its whole task.
+    pub oom_group: bool,
     /// Devices that non-root tasks may open in addition to the defaults (`--allowed_devices`).
     pub allowed_devices: Vec<DeviceRule>,
     /// Maximum number of processes and threads per container; `None` for no limit.
@@ -129,6 +131,7 @@ impl Default for ProcessConfig {
             cgroups_root: "tepui".into(),
             enable_cfs: true,
             limit_swap: false,
+            oom_group: true,
             allowed_devices: Vec::new(),
             // More than any reasonable task needs, but less than the pid limit of a small host.
             pids_limit: Some(16_384),

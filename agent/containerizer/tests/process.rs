@@ -286,6 +286,21 @@ async fn shim_enforces_max_completion_time() {
 }
 
 #[tokio::test]
+async fn without_the_oom_group_a_task_outlives_its_child() {
+    let mut env = TestEnv::with_config(|config| {
+        config.process.as_mut().expect("processes").oom_group = false;
+    })
+    .await;
+    // The agent would look for kills during the sleep.
+    let command = "sh -c 'x=x; while true; do x=$x$x; done'; test $? = 137 && sleep 2";
+    let mut spec = env.spec(ContainerizerKind::Process, "parent", command);
+    spec.amounts.mem = 32.0;
+    let termination = env.run(&spec).await;
+    assert!(termination.exit.is_success(), "{termination:?}");
+    assert_eq!(termination.limitation, None);
+}
+
+#[tokio::test]
 async fn oom_kill_is_reported_as_memory_limitation() {
     let mut env = TestEnv::new().await;
     // First the shell itself exceeds the limit, then a child whose death the task ignores.

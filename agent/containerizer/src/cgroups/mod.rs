@@ -53,6 +53,8 @@ pub struct CgroupLimits {
     pub memory_reservation: Option<u64>,
     /// Whether the hard limit applies to memory plus swap.
     pub limit_swap: bool,
+    /// Whether the OOM killer kills all processes together, which only v2 can.
+    pub oom_group: bool,
     /// Maximum number of processes and threads.
     pub pids: Option<u64>,
 }

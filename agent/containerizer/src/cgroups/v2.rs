@@ -168,10 +168,8 @@ impl CgroupV2 {
                 if limits.limit_swap && file("memory.swap.max").exists() {
                     write_value(file("memory.swap.max"), 0)?;
                 }
-                // A task that has lost one process is useless, so let the OOM killer kill all of
-                // them.
                 if file("memory.oom.group").exists() {
-                    write_value(file("memory.oom.group"), 1)?;
+                    write_value(file("memory.oom.group"), u8::from(limits.oom_group))?;
                 }
             }
         }
@@ -272,6 +270,7 @@ mod tests {
                 memory: Some(64 << 20),
                 memory_reservation: Some(32 << 20),
                 limit_swap: true,
+                oom_group: true,
                 pids: Some(100),
             })
             .expect("create");
@@ -287,6 +286,13 @@ mod tests {
             let actual = fs::read_to_string(group.dir().join(name)).unwrap_or_default();
             assert_eq!(actual, value, "{name}");
         }
+        let ungrouped = CgroupLimits {
+            memory: Some(64 << 20),
+            ..CgroupLimits::default()
+        };
+        group.create(&ungrouped).expect("create");
+        let setting = fs::read_to_string(group.dir().join("memory.oom.group"));
+        assert_eq!(setting.expect("read"), "0");
     }
 
     #[test]

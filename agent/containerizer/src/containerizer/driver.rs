@@ -455,7 +455,7 @@ impl ContainerizerInner {
         let mut kill = handle.kill.subscribe();
         // Also handle a kill that was requested before this subscription.
         kill.mark_changed();
-        let (mut oom_events, mut oom_watch_pending) = (None, true);
+        let (mut oom_events, mut oom_watch_pending) = (None, handle.oom.is_grouped);
         let oom_watch_delay = tokio::time::sleep(OOM_WATCH_DELAY);
         tokio::pin!(oom_watch_delay);
         let end = loop {

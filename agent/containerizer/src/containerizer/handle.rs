@@ -2,6 +2,7 @@
 //! pending kill.
 
 use crate::{
+    config::ContainerizerConfig,
     error::ContainerizerError,
     event::{Exit, Limitation, StartedContainer},
     process::oom::OomAccount,
@@ -65,9 +66,13 @@ pub(super) enum ContainerPhase {
 }
 
 impl ContainerHandle {
-    pub(super) fn new(container_dir: ContainerDir, spec: ContainerSpec) -> ContainerHandle {
+    pub(super) fn new(
+        container_dir: ContainerDir,
+        spec: ContainerSpec,
+        config: &ContainerizerConfig,
+    ) -> ContainerHandle {
         ContainerHandle {
-            oom: OomAccount::new(&container_dir),
+            oom: OomAccount::new(&container_dir, config),
             container_dir,
             amounts: Mutex::new(spec.amounts.clone()),
             was_resized: AtomicBool::new(false),

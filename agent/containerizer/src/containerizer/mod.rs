@@ -316,7 +316,7 @@ impl Containerizer {
         }
         let id = spec.container_id.clone();
         let dir = self.inner.runtime_dirs.choose(&id, spec.kind);
-        let handle = Arc::new(ContainerHandle::new(dir, spec));
+        let handle = Arc::new(ContainerHandle::new(dir, spec, &self.inner.config));
         {
             let mut containers = self.inner.containers.lock();
             if containers.contains_key(&id) {

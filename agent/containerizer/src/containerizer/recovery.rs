@@ -151,7 +151,11 @@ impl ContainerizerInner {
                 return gone(None);
             }
         };
-        let handle = Arc::new(ContainerHandle::new(container_dir.clone(), spec));
+        let handle = Arc::new(ContainerHandle::new(
+            container_dir.clone(),
+            spec,
+            &self.config,
+        ));
         let progress = container_dir.read_progress();
         let found = match (handle.spec.kind, &self.docker, &self.process) {
             (ContainerizerKind::Docker, Some(engine), _) => match engine
@@ -293,7 +297,7 @@ impl ContainerizerInner {
         if let Ok(Some(spec)) = container_dir.read_spec()
             && spec.container_id == id
         {
-            let handle = ContainerHandle::new(container_dir.clone(), spec);
+            let handle = ContainerHandle::new(container_dir.clone(), spec, &self.config);
             if !self.should_remove_orphans(handle.spec.kind) {
                 return;
             }

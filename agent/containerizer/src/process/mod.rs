@@ -227,6 +227,7 @@ impl ProcessLauncher {
             memory_reservation: (amounts.mem_limit.is_some() && amounts.mem > 0.0)
                 .then(|| cgroups::memory_bytes(amounts.mem)),
             limit_swap: self.config.limit_swap,
+            oom_group: self.config.oom_group,
             pids: self.config.pids_limit,
         }
     }

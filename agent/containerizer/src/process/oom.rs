@@ -4,21 +4,27 @@
 //! processes first, so the kills during a session are taken for the session's. Their count is in
 //! a file, for the agent's next run.
 
-use crate::{cgroups::Cgroup, runtime::ContainerDir};
+use crate::{cgroups::Cgroup, config::ContainerizerConfig, runtime::ContainerDir};
 use parking_lot::Mutex;
 use std::{fs, path::PathBuf};
 
 /// Accounts for the OOM kills of one container.
 #[derive(Debug)]
 pub(crate) struct OomAccount {
+    /// Whether the kill of one process ends the task.
+    pub is_grouped: bool,
     open_sessions: Mutex<usize>,
     /// Holds the kernel's count as of the last session.
     record: PathBuf,
 }
 
 impl OomAccount {
-    pub fn new(dir: &ContainerDir) -> OomAccount {
+    pub fn new(dir: &ContainerDir, config: &ContainerizerConfig) -> OomAccount {
         OomAccount {
+            is_grouped: config
+                .process
+                .as_ref()
+                .is_none_or(|process| process.oom_group),
             open_sessions: Mutex::new(0),
             record: dir.file("session-oom-kills"),
         }
@@ -34,12 +40,12 @@ impl OomAccount {
         let mut open = self.open_sessions.lock();
         self.excuse(group.oom_kills());
         *open -= 1;
-        group.set_oom_group(*open == 0);
+        group.set_oom_group(self.is_grouped && *open == 0);
     }
 
     /// Restores the setting for open sessions, after the cgroup's limits were written again.
     pub fn after_resize(&self, group: &Cgroup) {
-        group.set_oom_group(*self.open_sessions.lock() == 0);
+        group.set_oom_group(self.is_grouped && *self.open_sessions.lock() == 0);
     }
 
     /// Returns whether a kill could be a session's.

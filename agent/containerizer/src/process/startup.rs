@@ -178,6 +178,7 @@ async fn open_cgroup_tree(
         memory: Some(cgroups::memory_bytes(64.0)),
         memory_reservation: None,
         limit_swap: config.limit_swap,
+        oom_group: config.oom_group,
         pids: config.pids_limit,
     };
     let probe_result = match group.create(&limits) {
