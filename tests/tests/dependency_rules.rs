@@ -102,6 +102,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "tepui-image-runtimes",
             "tepui-model",
             "tepui-tls",
+            "tepui-workload",
         ],
     ),
     ("tepui-shim", &[]),

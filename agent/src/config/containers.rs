@@ -82,6 +82,10 @@ impl AgentSettings {
         }
         config.network.host_address = identity.address.ip();
         config.network.dns = dns.clone();
+        config
+            .network
+            .cluster_domain
+            .clone_from(&flags.cluster_dns_domain.0);
         if flags.cluster_dns {
             config.network.cluster_dns = containerizer::ClusterDns::enabled();
         }
@@ -143,6 +147,7 @@ impl AgentSettings {
             cgroups_root: flags.cgroups_root.clone().unwrap_or(defaults.cgroups_root),
             enable_cfs,
             limit_swap: flags.cgroups_limit_swap,
+            oom_group: flags.cgroups_oom_group,
             allowed_devices,
             switch_user: flags.switch_user,
             volume_disks: self.volume_disks(),

@@ -77,7 +77,7 @@ fn answer_from_zone(
     };
     let mut response = Response::new(request, code, config, out);
     response.set_authoritative();
-    if names::has_index(name) {
+    if names::has_index(name) || tepui_endpoints::short_names::is_in_zone(name) {
         response.limit_ttl(if is_empty {
             INDEX_NEGATIVE_TTL
         } else {

@@ -2,7 +2,7 @@
 
 use crate::config::Config;
 use std::{net::IpAddr, slice, sync::Arc};
-use tepui_endpoints::{EndpointState, Protocol, Table, Task};
+use tepui_endpoints::{EndpointState, Protocol, Table, Task, short_names};
 
 const MAX_LABEL: usize = 63;
 const MAX_NAME: usize = 253;
@@ -185,6 +185,8 @@ pub(crate) struct Instance {
     framework: Box<str>,
     is_ready: bool,
     index: Option<u16>,
+    /// The host name of a stateful service's member, with the zone of its group.
+    member_name: Option<Box<str>>,
     addresses: Box<[IpAddr]>,
     host_address: IpAddr,
     host_ports: Box<[u16]>,
@@ -195,7 +197,12 @@ pub(crate) struct Instance {
 impl Instance {
     /// Returns `None` if the names of the task or its framework have no usable character.
     pub(crate) fn new(task: &Task, table: &Table, config: &Config) -> Option<Instance> {
-        let framework = framework_name(&table.services.get(&task.service)?.framework, config);
+        let service = table.services.get(&task.service)?;
+        let framework = framework_name(&service.framework, config);
+        let member_name = task.index.filter(|_| service.is_app).and_then(|index| {
+            let zone = short_names::zone(&service.framework, &service.name)?;
+            Some(format!("{}.{zone}", short_names::member(&service.name, index)).into())
+        });
         let discovery_name = task.discovery_name.as_ref().filter(|it| !it.is_empty());
         let mut spellings = vec![label(discovery_name.unwrap_or(&task.name), config)];
         spellings.extend(discovery_name.map(|it| it.to_ascii_lowercase()));
@@ -229,6 +236,7 @@ impl Instance {
             framework: framework.into(),
             is_ready: task.state == EndpointState::Ready,
             index: task.index,
+            member_name,
             addresses: task.addresses.as_slice().into(),
             host_address: task.host_address,
             host_ports: task.host_ports.as_slice().into(),
@@ -295,6 +303,11 @@ impl Instance {
                 visit(name, data);
             }
         };
+        if let Some(name) = &self.member_name {
+            for address in &self.addresses {
+                add(name, Data::Address(*address));
+            }
+        }
         let views = [View::READY, View::HOST, View::ALL];
         let views = views.into_iter().filter(|it| self.is_in(*it, with_all));
         let views = views.map(|it| (it, String::new(), it.suffix()));

@@ -21,6 +21,7 @@ pub mod request;
 pub mod room;
 pub mod scheduler;
 pub mod services;
+pub mod short_names;
 
 /// Which agents can run which images.
 pub use tepui_image_runtimes as runtimes;

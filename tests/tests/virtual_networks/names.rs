@@ -100,3 +100,41 @@ fn tasks_on_every_network_resolve_all_names_and_do_not_wait_for_a_dead_server() 
         clean_up_host(cluster, 0)
     })
 }
+
+#[test]
+fn members_keep_their_host_names_and_resolve_each_other_by_them() -> Result<()> {
+    with_cluster(|cluster| {
+        let server = NetworkNamespace::new(20)?;
+        let _dns = start_dns(cluster, server, "")?;
+        let list = format!("--cluster_dns_servers={}", server.address());
+        for host in 0..2 {
+            cluster.agents[host].kill()?;
+            cluster.agents[host] = cluster.spawn_agent(host, &["--cluster_dns=true", &list])?;
+        }
+        let marathon = MarathonProcess::spawn(cluster.dir.path(), &MASTER.to_string(), 8080, &[])?;
+        marathon.wait_for_leader()?;
+        let members = json!({
+            "id": "/shop/etcd", "stateful": true, "instances": 2, "cpus": 0.1, "mem": 32,
+            "cmd": "exec sleep 600",
+            "networks": [{"mode": "container", "name": "front"}],
+            "constraints": [["hostname", "UNIQUE"]],
+        });
+        let file = cluster.dir.path().join("etcd.json");
+        fs::write(&file, members.to_string())?;
+        eventually(|| cluster.tepui(&format!("apply --wait -f {}", file.display()), &[]))?;
+        let member =
+            |index, script| in_task(cluster, &format!("/shop/etcd --index {index}"), script);
+        let check_names = || -> Result<()> {
+            assert_eq!(member(0, "hostname")?, "etcd-0");
+            assert_eq!(member(1, "hostname")?, "etcd-1");
+            let lookup = format!(
+                "getent ahosts etcd-1 | grep -w {}",
+                member(1, "hostname -i")?
+            );
+            eventually(|| in_task(cluster, "/shop/etcd --index 0", &lookup)).map(drop)
+        };
+        check_names()?;
+        cluster.tepui("service restart /shop/etcd --wait", &[])?;
+        check_names()
+    })
+}

@@ -19,18 +19,21 @@ const HOST_RESOLV_CONFS: [&str; 2] = ["/etc/resolv.conf", "/run/systemd/resolve/
 const MAX_COPIED_BYTES: u64 = 1 << 20;
 
 /// Writes the files of a CNI network. `dns` has the candidates for the DNS settings, best first.
+/// `search` goes before their search domains.
 pub(super) fn write(
     dir: &Path,
     hostname: &str,
     addresses: &[IpAddr],
     mut dns: Vec<DnsSettings>,
+    search: Option<String>,
 ) -> io::Result<()> {
     let host_files = HOST_RESOLV_CONFS.iter().flat_map(fs::read_to_string);
     dns.extend(host_files.map(|it| DnsSettings::from_host_resolv_conf(&it)));
     let mut hosts = "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n".to_owned();
     hosts.extend(addresses.iter().map(|it| format!("{it}\t{hostname}\n")));
-    let resolv_conf = DnsSettings::first_of(&dns).to_resolv_conf();
-    let contents = [resolv_conf, hosts, format!("{hostname}\n")];
+    let mut settings = DnsSettings::first_of(&dns);
+    settings.search.splice(..0, search);
+    let contents = [settings.to_resolv_conf(), hosts, format!("{hostname}\n")];
     let mut files = ETC_FILES.into_iter().zip(contents);
     files.try_for_each(|(name, content)| write_readable(&dir.join(name), content.as_bytes()))
 }

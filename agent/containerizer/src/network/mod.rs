@@ -60,6 +60,8 @@ pub struct NetworkConfig {
     pub dns: DefaultDns,
     /// `--cluster_dns`.
     pub cluster_dns: ClusterDns,
+    /// `--cluster_dns_domain`.
+    pub cluster_domain: String,
     /// The address at which other hosts reach this one.
     pub host_address: IpAddr,
 }
@@ -74,6 +76,7 @@ impl NetworkConfig {
             plugin_timeout: Duration::from_secs(60),
             dns: DefaultDns::default(),
             cluster_dns: ClusterDns::default(),
+            cluster_domain: "mesos".into(),
             host_address: Ipv4Addr::LOCALHOST.into(),
         }
     }
@@ -309,7 +312,15 @@ impl Networks {
             self.virtual_networks.admit_new_links().await;
         }
         if is_cni {
-            etc_files::write(&dir, hostname, &addresses, self.dns_candidates(&record))
+            let domain = &self.config.cluster_domain;
+            let search = plan::dns_zone(spec).map(|zone| format!("{zone}.{domain}"));
+            etc_files::write(
+                &dir,
+                hostname,
+                &addresses,
+                self.dns_candidates(&record),
+                search,
+            )
         } else {
             record.write(&dir).await
         }

@@ -11,6 +11,7 @@ use tepui_model::wire::{
     self,
     container_info::{Type, docker_info::Network},
 };
+use tepui_workload::short_names;
 
 /// Maximum length of a host name in Linux.
 const MAX_HOSTNAME_LEN: usize = 64;
@@ -150,6 +151,14 @@ fn plan_docker(
     Ok(NetworkPlan::Cni(vec![
         CniNetwork::generated(config).attachment(&info, 0)?,
     ]))
+}
+
+/// Returns the zone in which the container looks up short names, if it names a valid one.
+pub(super) fn dns_zone(spec: &ContainerSpec) -> Option<&str> {
+    let labels = named_networks(spec).flat_map(|info| &info.labels);
+    let mut labels = labels.flat_map(|labels| &labels.labels);
+    let zone = labels.find(|label| label.key == short_names::ZONE_LABEL)?;
+    Some(zone.value()).filter(|zone| short_names::is_zone(zone))
 }
 
 /// Returns `container.hostname`, or else the container's ID.

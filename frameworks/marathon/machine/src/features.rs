@@ -24,7 +24,20 @@ pub(crate) const FEATURES: &[Feature] = &[
     feature("restoring volumes", |it| {
         it.name.starts_with("instances/") && has_field(it, "/reservation/restoring")
     }),
+    SHORT_NAMES,
 ];
+
+/// New services get them without asking, so they wait for `tepui master upgrade`: until then, an
+/// upgrade can be undone.
+pub(crate) const SHORT_NAMES: Feature = Feature {
+    name: "shortNames",
+    format_version: 3,
+    cluster_version: 5,
+    is_used_by: |record| {
+        defines(record, "/shortNames", "/pod/shortNames")
+            || record.name.starts_with("definitions/") && has_field(record, "/hasShortNames")
+    },
+};
 
 const fn feature(name: &'static str, is_used_by: fn(&StoredRecord) -> bool) -> Feature {
     Feature {

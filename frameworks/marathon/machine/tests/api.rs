@@ -77,7 +77,7 @@ fn state_with_app(app: Value) -> State {
         queue: false,
         origin: RequestOrigin::default(),
     };
-    let next = update::compute_update(&state, &settings(), &command, Version(NOW)).unwrap();
+    let next = update::compute_update(&state, &settings(), &command, Version(NOW), true).unwrap();
     state.instance_count = state.instance_count_after(&next.changes);
     state.apps = next.tree.apps;
     state.groups = next.tree.groups;
@@ -422,7 +422,7 @@ fn parse_errors_and_validation_errors_have_different_messages() {
             ApiAction::Respond(response) => response,
             ApiAction::Submit(command, render_reply) => {
                 let result =
-                    update::compute_update(&state, &settings(), &command, Version(NOW + 1));
+                    update::compute_update(&state, &settings(), &command, Version(NOW + 1), true);
                 render_reply(CommandReply::Rejected(result.unwrap_err().rejection))
             }
             _ => panic!("{request}: expected a response or a command"),

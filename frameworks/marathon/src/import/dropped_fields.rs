@@ -115,7 +115,7 @@ fn build_definition(body: &Value, is_pod: bool, settings: &Settings) -> Result<V
         queue: false,
         origin: RequestOrigin::default(),
     };
-    let updated = update::compute_update(&state, &settings, &command, Version(1))
+    let updated = update::compute_update(&state, &settings, &command, Version(1), false)
         .map_err(|it| anyhow!("{}", it.rejection))?;
     let app = updated
         .tree

@@ -1,7 +1,7 @@
 //! The app definition, and what a change to each of its fields means for running instances.
 
 use super::{
-    Autoscale, Check, Container, ExternalVolume, HealthCheck, KillSelection, Network,
+    Autoscale, Check, Container, ExternalVolume, HealthCheck, KillSelection, Network, NetworkMode,
     PersistentVolume, Pod, PortDefinition, PreDeploy, ReadinessCheck, Route, UnhealthyStrategy,
     UnreachableStrategy, UpgradeStrategy, VolumeKind,
 };
@@ -35,6 +35,8 @@ pub struct App {
     pub autoscale: Option<Autoscale>,
     /// Tepui-specific: each instance has an index, which no two run at once.
     pub stateful: bool,
+    /// Tepui-specific: turns [short names](VersionInfo::has_short_names) on or off.
+    pub short_names: Option<bool>,
     /// Tepui-specific: configuration files to mount.
     pub files: Vec<ConfigFile>,
     /// Tepui-specific: a command that must succeed before a new version gets instances.
@@ -126,6 +128,15 @@ impl App {
         self.pod.is_some()
     }
 
+    /// Returns whether short names would change anything for the app's instances.
+    pub(crate) fn can_have_short_names(&self) -> bool {
+        self.networks.iter().any(|network| match network.mode {
+            NetworkMode::Container => true,
+            NetworkMode::Bridge => self.stateful,
+            NetworkMode::Host => false,
+        })
+    }
+
     /// Returns whether the app has persistent volumes, which pin its instances to their agents.
     pub fn is_resident(&self) -> bool {
         self.persistent_volumes().next().is_some()
@@ -211,6 +222,7 @@ pub(crate) fn classify_change(from: &App, to: &App) -> AppChangeKind {
         priority,
         autoscale,
         stateful,
+        short_names,
         files,
         pre_deploy,
         routes,
@@ -261,6 +273,7 @@ pub(crate) fn classify_change(from: &App, to: &App) -> AppChangeKind {
         || *daemon != to.daemon
         || *priority != to.priority
         || *stateful != to.stateful
+        || *short_names != to.short_names
         || *files != to.files
         || *pre_deploy != to.pre_deploy
         || *cpus != to.cpus
@@ -332,6 +345,9 @@ pub struct VersionInfo {
     /// The last restart, or the last change that requires replacing instances. Instances of this
     /// version or later are up to date.
     pub renewed_at: Version,
+    /// Whether instances resolve their group's short names, and members have host names. A
+    /// definition that does not say keeps this from the one before it.
+    pub has_short_names: bool,
 }
 
 /// Exponential backoff between launches after task failures.

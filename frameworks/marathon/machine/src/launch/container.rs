@@ -11,6 +11,10 @@ use tepui_model::wire::{
     container_info::{DockerInfo, MesosInfo, Type, docker_info},
     volume::{Mode, Source, source},
 };
+use tepui_workload::short_names;
+
+/// The parameters of Docker that set the host name, or share another's.
+const HOST_NAME_PARAMETERS: [&str; 5] = ["hostname", "h", "uts", "net", "network"];
 
 /// Builds the `ContainerInfo`, or returns `None` for a plain process.
 pub(super) fn build_container_info(
@@ -51,9 +55,20 @@ pub(super) fn build_container_info(
         mesos,
         network_infos: build_network_infos(launch, mode, engine, ports),
         linux_info: container.and_then(|it| it.linux_info.as_ref().map(build_linux_info)),
+        hostname: member_host_name(launch),
         tty_info: tty_info.map(|_| wire::TtyInfo::default()),
         ..ContainerInfo::default()
     }))
+}
+
+/// Returns the host name of a stateful service's member, unless Docker's parameters decide on it.
+pub(super) fn member_host_name(launch: &LaunchContext<'_>) -> Option<String> {
+    let app = launch.app;
+    let (index, _) = launch.member.filter(|_| app.version_info.has_short_names)?;
+    let docker = app.container.iter().flat_map(|container| &container.docker);
+    let mut parameters = docker.flat_map(|docker| &docker.parameters);
+    let is_decided = parameters.any(|(key, _)| HOST_NAME_PARAMETERS.contains(&key.as_str()));
+    (!is_decided).then(|| short_names::member(app.id.as_str(), index))
 }
 
 fn build_docker_info(
@@ -135,6 +150,8 @@ pub(super) fn build_network_infos(
     {
         return Vec::new();
     }
+    let zone = short_names::zone(&launch.settings.framework_name, launch.app.id.as_str());
+    let zone = zone.filter(|_| launch.app.version_info.has_short_names);
     let networks = launch.app.networks.iter().map(|network| {
         let name = network.name.as_deref();
         let is_on_network = |port: &&AssignedPort<'_>| {
@@ -155,13 +172,18 @@ pub(super) fn build_network_infos(
                 protocol: Some((*protocol).to_owned()),
             })
         });
+        let mut labels = network.labels.clone();
+        labels.extend(
+            zone.clone()
+                .map(|zone| (short_names::ZONE_LABEL.to_owned(), zone)),
+        );
         NetworkInfo {
             ip_addresses: vec![wire::network_info::IpAddress::default()],
             name: match mode {
                 NetworkMode::Bridge => Some(launch.settings.bridge_name.clone()),
                 _ => network.name.clone(),
             },
-            labels: super::to_wire_labels(&network.labels),
+            labels: super::to_wire_labels(&labels),
             port_mappings: port_mappings.collect(),
             ..NetworkInfo::default()
         }

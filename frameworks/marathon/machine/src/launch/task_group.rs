@@ -166,6 +166,7 @@ fn build_executor_container(
         r#type: Type::Mesos as i32,
         network_infos: container::build_network_infos(launch, mode, ContainerEngine::Mesos, ports),
         linux_info: pod.linux_info.as_ref().map(container::build_linux_info),
+        hostname: container::member_host_name(launch),
         ..ContainerInfo::default()
     }
 }

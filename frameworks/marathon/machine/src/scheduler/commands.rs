@@ -119,7 +119,16 @@ impl MarathonScheduler {
         options: DeployOptions<'_>,
     ) -> CommandReply {
         let version = self.next_version();
-        let next = match update::compute_update(&self.state, &self.settings, command, version) {
+        let gate = &self.storage_quota.feature_gate;
+        let gives_short_names = gate.check(&crate::features::SHORT_NAMES).is_ok();
+        let computed = update::compute_update(
+            &self.state,
+            &self.settings,
+            command,
+            version,
+            gives_short_names,
+        );
+        let next = match computed {
             Ok(next) => next,
             Err(RejectedUpdate {
                 rejection,

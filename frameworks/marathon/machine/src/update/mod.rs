@@ -69,7 +69,7 @@ pub struct RejectedUpdate {
 }
 
 /// Computes the desired state after a client's change. `version` is the current time and must be
-/// later than all earlier versions.
+/// later than all earlier versions. `gives_short_names` is the default of new services.
 ///
 /// # Errors
 /// Returns the reason if the change cannot be applied. Commands that do not change definitions are
@@ -80,9 +80,11 @@ pub fn compute_update(
     settings: &Settings,
     command: &MarathonCommand,
     version: Version,
+    gives_short_names: bool,
 ) -> Result<RootGroupUpdate, RejectedUpdate> {
     let mut txn = TreeTransaction::new(state, settings, version, command.force);
     txn.options = command.options;
+    txn.gives_short_names = gives_short_names;
     txn.access = command.origin.access.clone();
     let reject = |rejection, group| RejectedUpdate { rejection, group };
     if let RequestedChange::PatchGroup(path, body) = &command.change {

@@ -21,6 +21,8 @@ pub(super) struct TreeTransaction<'a> {
     /// Whether the request has `force=true`.
     pub force: bool,
     pub options: ChangeOptions,
+    /// Whether a service that gets a network of its own gets short names by default.
+    pub gives_short_names: bool,
     /// The client's access, which tells the teams.
     pub access: Access,
     pub tree: RootGroup,
@@ -48,6 +50,7 @@ impl<'a> TreeTransaction<'a> {
             version,
             force,
             options: ChangeOptions::default(),
+            gives_short_names: false,
             access: Access::default(),
             tree: RootGroup {
                 groups: state.groups.clone(),
@@ -273,7 +276,10 @@ impl<'a> TreeTransaction<'a> {
             before => {
                 let app = Arc::make_mut(app);
                 let before = before.map(|it| &**it);
-                app.version_info = next_version_info(before, app, self.version, is_restart);
+                app.version_info = VersionInfo {
+                    has_short_names: has_short_names(before, app, self.gives_short_names),
+                    ..next_version_info(before, app, self.version, is_restart)
+                };
                 app.version = self.version;
             }
         }
@@ -293,6 +299,16 @@ fn is_unchanged(before: &App, app: &App) -> bool {
     classify_change(before, app) == AppChangeKind::None
 }
 
+/// A service that has a network keeps its way of naming, so that no update hides a name from it.
+fn has_short_names(before: Option<&App>, app: &App, default: bool) -> bool {
+    let inherited = match before.filter(|before| before.can_have_short_names()) {
+        Some(before) => before.version_info.has_short_names,
+        // A rollback brings a deleted service back as it was.
+        None => default || app.version_info.has_short_names,
+    };
+    app.can_have_short_names() && app.short_names.unwrap_or(inherited)
+}
+
 fn next_version_info(
     before: Option<&App>,
     app: &App,
@@ -303,6 +319,7 @@ fn next_version_info(
         scaled_at: now,
         configured_at: now,
         renewed_at: now,
+        ..VersionInfo::default()
     };
     let Some(before) = before else {
         return new;

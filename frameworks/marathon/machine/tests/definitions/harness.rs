@@ -155,10 +155,11 @@ impl DefinitionHarness {
             queue: false,
             origin: RequestOrigin::default(),
         };
-        let next = match update::compute_update(&self.state, &self.settings, &command, version) {
-            Ok(next) => next,
-            Err(rejected) => return self::rejection_response(rejected.rejection),
-        };
+        let next =
+            match update::compute_update(&self.state, &self.settings, &command, version, true) {
+                Ok(next) => next,
+                Err(rejected) => return self::rejection_response(rejected.rejection),
+            };
         if command.dry_run {
             return TestResponse::new(200, Value::Null);
         }

@@ -323,3 +323,27 @@ fn patch_does_not_create_apps() {
     assert_eq!(send(&mut harness, "PATCH /v2/apps", apps.clone()), 404);
     assert_eq!(send(&mut harness, "PUT /v2/apps", apps), 200);
 }
+
+#[test]
+fn only_a_new_service_gets_short_names_without_asking() {
+    let mut harness = DefinitionHarness::new(&[]);
+    let mut put = |id: &str, fields: Value| {
+        let networks = json!([{"mode": "container", "name": "front"}]);
+        let mut body = json!({"cmd": "sleep 1", "networks": networks});
+        for (key, value) in fields.as_object().unwrap() {
+            body[key] = value.clone();
+        }
+        let request = format!("PUT /v2/apps{id}?partialUpdate=false");
+        assert!(send(&mut harness, &request, body) < 300);
+        app(&harness, id).version_info.has_short_names
+    };
+    assert!(put("/new", json!({})));
+    assert!(put("/new", json!({"mem": 64})));
+
+    assert!(!put("/old", json!({"shortNames": false})));
+    assert!(!put("/old", json!({})));
+    assert!(put("/old", json!({"shortNames": true})));
+
+    assert!(!put("/plain", json!({"networks": [{"mode": "host"}]})));
+    assert!(put("/plain", json!({})));
+}

@@ -37,6 +37,9 @@ pub static POD: Type = Object(&[
     field("stateful", Boolean).default("false").extension()
         .doc("Give each instance an [index and a name](../run/stateful.md) that survive its \
               replacement."),
+    field("shortNames", Boolean).if_omitted("unchanged; `true` for a new service").extension()
+        .doc("On a network of its own, give instances the [short names](../run/stateful.md#host-names) \
+              of their group."),
     field("files", List(&FILE)).extension().collapsed()
         .doc("[Configuration files](../run/files.md) for every container."),
     field("preDeploy", POD_PRE_DEPLOY).extension()

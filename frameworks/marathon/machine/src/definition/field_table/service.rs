@@ -100,6 +100,9 @@ pub static SERVICE: Type = Object(&[
     field("stateful", Boolean).default("false").extension()
         .doc("Give each instance an [index and a name](../run/stateful.md) that survive its \
               replacement. At most 1,000 instances. It cannot be changed later."),
+    field("shortNames", Boolean).if_omitted("unchanged; `true` for a new service").extension()
+        .doc("On a network of its own, give instances the [short names](../run/stateful.md#host-names) \
+              of their group."),
     field("files", List(&FILE)).if_omitted("empty").extension()
         .doc("[Configuration files](../run/files.md)."),
     field("preDeploy", PRE_DEPLOY).extension()

@@ -56,6 +56,7 @@ draft! {
     priority: i32,
     autoscale: Autoscale,
     stateful: bool,
+    short_names: bool,
     files: Vec<ConfigFile>,
     pre_deploy: PreDeploy,
     routes: Vec<Route>,
@@ -121,6 +122,7 @@ pub(super) fn parse_app_fields(
             autoscale::parse_autoscale(value, limits)
         }),
         stateful: fields.optional("stateful", boolean),
+        short_names: fields.optional("shortNames", boolean),
         files: fields.optional("files", |it| extensions::parse_files(it, limits)),
         pre_deploy: fields.optional("preDeploy", |it| {
             extensions::parse_pre_deploy(it, false, limits)
@@ -215,6 +217,7 @@ impl AppDraft {
             priority: self.priority.unwrap_or_default(),
             autoscale: self.autoscale,
             stateful: self.stateful.unwrap_or_default(),
+            short_names: self.short_names,
             files: self.files.unwrap_or_default(),
             pre_deploy: self.pre_deploy,
             routes: self.routes.unwrap_or_default(),

@@ -63,6 +63,7 @@ fn parse_pod(value: &OrderedJson, limits: &ParseLimits) -> ParseResult<PodDraft>
             priority: parse_priority(&mut fields),
             autoscale: fields.optional("autoscale", |it| parse_autoscale(it, limits)),
             stateful: fields.optional("stateful", boolean),
+            short_names: fields.optional("shortNames", boolean),
             files: fields.optional("files", |it| extensions::parse_files(it, limits)),
             pre_deploy: fields.optional("preDeploy", |it| {
                 extensions::parse_pre_deploy(it, true, limits)

@@ -73,6 +73,7 @@ impl App {
             version_info,
             // Written by `serialize_extensions`.
             stateful: _,
+            short_names: _,
             files: _,
             pre_deploy: _,
             routes: _,
@@ -149,6 +150,7 @@ impl App {
 /// Serializes the fields of Tepui that end both apps and pods.
 fn serialize_extensions<M: SerializeMap>(app: &App, map: &mut M) -> Result<(), M::Error> {
     serialize_if_some(map, "stateful", &app.stateful.then_some(true))?;
+    serialize_if_some(map, "shortNames", &app.short_names)?;
     serialize_list_if_non_empty(map, "files", &app.files)?;
     serialize_if_some(map, "preDeploy", &app.pre_deploy)?;
     serialize_list_if_non_empty(map, "routes", &app.routes)
@@ -187,6 +189,7 @@ fn serialize_pod<M: SerializeMap>(app: &App, pod: &Pod, map: &mut M) -> Result<(
         version,
         // Written by `serialize_extensions`.
         stateful: _,
+        short_names: _,
         files: _,
         pre_deploy: _,
         routes: _,

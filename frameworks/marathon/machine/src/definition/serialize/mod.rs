@@ -100,8 +100,9 @@ impl Serialize for VersionInfo {
         let VersionInfo {
             scaled_at,
             configured_at,
-            // Only stored records have it.
+            // Only stored records have these.
             renewed_at: _,
+            has_short_names: _,
         } = self;
         let mut map = serializer.serialize_map(Some(2))?;
         map.serialize_entry::<_, Version>("lastScalingAt", scaled_at)?;

@@ -1,4 +1,4 @@
-//! The storage format of an app: its API JSON plus one internal field. A pod's JSON is nested under
+//! The storage format of an app: its API JSON plus internal fields. A pod's JSON is nested under
 //! a key of its own.
 
 use crate::{
@@ -7,8 +7,9 @@ use crate::{
 };
 use serde::{Serialize, Serializer, ser::SerializeMap};
 
-/// Key of the internal field, which clients never see.
+/// Keys of the internal fields, which clients never see.
 const RENEWED_AT_KEY: &str = "renewedAt";
+const HAS_SHORT_NAMES_KEY: &str = "hasShortNames";
 
 /// Key of a pod's definition.
 const POD_KEY: &str = "pod";
@@ -29,6 +30,9 @@ impl Serialize for StoredApp<'_> {
             self.0.serialize_fields(&mut map)?;
         }
         map.serialize_entry(RENEWED_AT_KEY, &self.0.version_info.renewed_at)?;
+        if self.0.version_info.has_short_names {
+            map.serialize_entry(HAS_SHORT_NAMES_KEY, &true)?;
+        }
         map.end()
     }
 }
@@ -77,5 +81,6 @@ pub fn from_record(record: &[u8]) -> Result<App, String> {
     app.version = version.unwrap_or_default();
     app.version_info = info.unwrap_or_default();
     app.version_info.renewed_at = renewed_at.unwrap_or_default();
+    app.version_info.has_short_names = value.get(HAS_SHORT_NAMES_KEY).is_some();
     Ok(app)
 }
