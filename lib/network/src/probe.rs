@@ -169,9 +169,10 @@ impl History {
             self.last_heard = Some(now);
         }
         self.received = after.received;
-        self.failed_forwards = match after.forwarded > before.forwarded {
-            true => 0,
-            false => self.failed_forwards.saturating_add(1),
+        self.failed_forwards = if after.forwarded > before.forwarded {
+            0
+        } else {
+            self.failed_forwards.saturating_add(1)
         };
         let is_silent = self
             .last_heard

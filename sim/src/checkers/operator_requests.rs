@@ -176,6 +176,12 @@ impl OperatorRequestChecker {
                 machines: machine_ids,
             } => {
                 let down = matches!(tracked.request, OperatorRequest::StartMaintenance { .. });
+                if down {
+                    // It removes agents. One that was cut off returns with its ID, but as a new one.
+                    for (is_deactivated, is_known) in self.deactivated.values_mut() {
+                        *is_known &= !*is_deactivated;
+                    }
+                }
                 match &mut self.maintenance.0 {
                     Some(machines) if is_certain => {
                         for name in machine_ids.iter().filter_map(|it| it.hostname.clone()) {
