@@ -66,6 +66,11 @@ class Host:
     def power_off(self) -> None:
         run("docker", "kill", self.name)
 
+    def shut_down(self) -> None:
+        """Has systemd stop all units in order, and waits until the host is off."""
+        run("docker", "kill", "--signal", "SIGRTMIN+4", self.name)
+        run("docker", "wait", self.name)
+
     def power_on(self) -> None:
         """Docker assigns the lowest free address, so start several hosts in the order of their addresses."""
         run("docker", "start", self.name)

@@ -37,6 +37,18 @@ VAULT = {
     "networks": [{"mode": "container", "name": "default"}],
     "container": {"type": "MESOS", "volumes": [{"containerPath": "data", "mode": "RW", "persistent": {"size": 16}}]},
 }
+# It needs two seconds and its network to end in order.
+LEDGER = {
+    "id": "/shop/ledger",
+    "stateful": True,
+    "cmd": "trap 'sleep 2; echo ended $(ip -br link show eth0) >>data/log; exit' TERM; "
+    "echo started $(hostname) >>data/log; while :; do sleep 1 & wait; done",
+    "cpus": 0.1,
+    "mem": 32,
+    "taskKillGracePeriodSeconds": 30,
+    "networks": [{"mode": "container", "name": "default"}],
+    "container": {"type": "MESOS", "volumes": [{"containerPath": "data", "mode": "RW", "persistent": {"size": 16}}]},
+}
 FEATURES = "/etc/tepui-marathon/enable_features"
 STORED_PASSWORD = "cat /var/lib/tepui/agent/volumes/roles/*/*/password"
 
@@ -233,6 +245,35 @@ def uninstall(first, second):
     assert second.run(STORED_PASSWORD) == "sesame"
 
 
+def routine():
+    """A team moves its volume to another host, whose shutdown then gives the instance its grace period."""
+    with Network(f"routine-{os.getpid()}") as network:
+        first, second = network.boot("first", "second", docker=False)
+        each(lambda host: host.install(package_under_test()), [first, second])
+        cluster = Cluster()
+        cluster.start([first])
+        cluster.tepui("team create shop --cpus 1 --mem 1G")
+        token = cluster.tepui("token create shop/ci").splitlines()[-1]
+        as_team = f"TEPUI_SECRET={token} tepui"
+        first.run(f"{as_team} service apply -f - --wait", json.dumps(LEDGER))
+        cluster.join(second, "agent")
+
+        def wait_for_starts(count):
+            def read():
+                lines = first.run(f"{as_team} exec /shop/ledger -- cat data/log").splitlines()
+                return lines.count("started ledger-0") == count and lines
+
+            return wait_until(f"the instance has started {count} times", read)
+
+        wait_for_starts(1)
+        first.run(f"{as_team} volume move /shop/ledger --to {second.name}")
+        wait_for_starts(2)
+        second.shut_down()
+        second.power_on()
+        endings = wait_for_starts(3)[1::2]
+        assert len(endings) == 2 and all(re.match(r"ended eth0\S* UP ", line) for line in endings), endings
+
+
 if __name__ == "__main__":
-    run_stages([], [upgrade, fresh], sys.argv[1:])
+    run_stages([], [upgrade, fresh, routine], sys.argv[1:])
     print("test-host-lifecycle: all stages passed")
