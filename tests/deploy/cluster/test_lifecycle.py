@@ -253,6 +253,7 @@ def routine():
         cluster = Cluster()
         cluster.start([first])
         cluster.tepui("team create shop --cpus 1 --mem 1G")
+        cluster.tepui("team update shop --networks default")
         token = cluster.tepui("token create shop/ci").splitlines()[-1]
         as_team = f"TEPUI_SECRET={token} tepui"
         first.run(f"{as_team} service apply -f - --wait", json.dumps(LEDGER))
