@@ -115,6 +115,29 @@ fn a_move_needs_room_and_respects_constraints() {
 }
 
 #[test]
+fn an_unreachable_member_is_not_stopped_while_another_is_down() {
+    let world = &mut cluster(&[("a", 4), ("b", 4), ("c", 4)]);
+    let app = json!({"stateful": true, "instances": 2, "constraints": [["hostname", "UNIQUE"]]});
+    apply(world, &with(&db(1, 10), app), "");
+    let members = tasks(world, "shop_db");
+    let id = start(world, &members[0], None);
+    for member in &members {
+        let agent = agent_of(world, member);
+        world.cluster.agents.get_mut(&agent).unwrap().is_reachable = false;
+        world.cluster.report_task(member, None);
+    }
+    run_for(world, 1);
+    let status = stop(world, &id);
+    assert_eq!(status.phase, MovePhase::Reserved);
+    assert!(
+        status
+            .obstacle
+            .unwrap()
+            .starts_with("another instance is down")
+    );
+}
+
+#[test]
 fn an_instance_without_volumes_is_replaced_on_the_named_agent() {
     for is_stateful in [false, true] {
         for position in 0..2 {

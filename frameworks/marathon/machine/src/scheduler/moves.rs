@@ -242,7 +242,10 @@ impl MarathonScheduler {
                 Goal::Stopped | Goal::Decommissioned => other.condition.has_task(),
             };
             let is_other_down = others.any(|other| other.id != source.id && is_down(other));
-            let must_wait = is_other_down && source.is_up() && !force;
+            let may_serve = source.is_up()
+                || source.condition.is_unreachable()
+                || self.may_be_up_unnoticed(&source.id.app, source.id.uuid);
+            let must_wait = is_other_down && may_serve && !force;
             current.obstacle =
                 must_wait.then(|| "another instance is down; --force stops this one too".into());
             if !must_wait {
