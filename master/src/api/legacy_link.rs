@@ -74,7 +74,7 @@ pub(super) fn downgrade(message: &mut MasterMessage) {
     match &mut message.kind {
         Some(Kind::Fetch(fetch)) if fetch.is_post => fetch.path.insert_str(0, legacy::POST_PREFIX),
         Some(Kind::NetworkUpdate(update)) => {
-            // It would ignore the port, and call a network ready on which it reaches nobody.
+            // An older agent would ignore the port, and report a network that reaches no peer as ready.
             update.networks.retain(|_, network| network.port.is_none());
             let json = json!(Update::from_message(update)).to_string();
             message.kind = Some(carry(legacy::NETWORKS_PATH, "update", json));

@@ -163,7 +163,7 @@ impl Machine {
                 json!({
                     "id": id.as_str(),
                     "address": host,
-                    "subnet": host.and_then(|it| self.networks.table.subnet_of(network, it).ok()),
+                    "subnet": host.and_then(|host| self.networks.table.subnet_of(network, host).ok()),
                     "state": status.name(),
                     "problem": status.problem(),
                 })

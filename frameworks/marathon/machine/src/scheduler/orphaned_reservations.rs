@@ -170,7 +170,7 @@ impl MarathonScheduler {
         for owner in owners.filter(|it| it.framework_id == framework_id) {
             let id = reservations::owning_instance(&owner);
             let instance = id.as_ref().and_then(|it| self.instance(it));
-            if instance.is_some_and(|it| it.reservation.is_some()) {
+            if instance.is_some_and(|instance| instance.reservation.is_some()) {
                 continue;
             }
             let (agent, has_instance) = (&offer.remainder.agent_id.value, instance.is_some());
