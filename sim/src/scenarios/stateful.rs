@@ -2,7 +2,7 @@
 
 use super::{Scenario, check_at_least, cluster_spec, fault, plan};
 use crate::{
-    clock::SECOND,
+    clock::{MILLI, SECOND},
     generate::AgentRemoval,
     network::SimHost,
     plan::{ClusterSpec, Fault, PlanStep, SimPlan},
@@ -45,6 +45,33 @@ pub(super) const RESTORED_MEMBERS: Scenario = Scenario {
         plan(cluster, steps)
     },
     check: check_members_stopped,
+};
+
+/// The backup has an agent that is still stopping its tasks. Its host returns before the restore.
+pub(super) const RESTORED_ABSENCE: Scenario = Scenario {
+    name: "restored_absence",
+    invariant: "a restore does not bring back the wait for an agent whose host has returned",
+    plan: |seed| {
+        let cluster = cluster(
+            seed,
+            40,
+            &[ReleasedService::Members, ReleasedService::Database],
+        );
+        let (agent, duration) = (seed as usize % cluster.agents, 2 * SECOND);
+        let steps = vec![
+            fault(20 * SECOND, Fault::AgentLeaves { agent, duration }),
+            fault(20 * SECOND + 50 * MILLI, Fault::Backup),
+            fault(30 * SECOND, Fault::Restore { duration: SECOND }),
+        ];
+        plan(cluster, steps)
+    },
+    check: |world| {
+        let state = world.leader_state().ok_or("there is no leader")?.1;
+        match state.agents().find(|(_, record)| record.absence.is_some()) {
+            Some((id, _)) => Err(format!("agent {id} is still listed as absent")),
+            None => Ok(()),
+        }
+    },
 };
 
 /// Each agent in turn is cut off, while users delete the service and create it again.

@@ -197,16 +197,7 @@ impl Machine {
         if volumes.is_empty() {
             return Ok(configured.clone());
         }
-        let has_same_volume = |record: &AgentRecord| {
-            let held = record.resources().persistent_volumes();
-            held.iter()
-                .any(|volume| volumes.iter().any(|own| own == volume))
-        };
-        let holders = self
-            .state
-            .agents()
-            .filter(|(_, record)| has_same_volume(record));
-        let holders: Vec<AgentId> = holders.map(|(id, _)| id.clone()).collect();
+        let holders = self.holders_of(&volumes);
         // The disk is a copy of a live agent's.
         if holders
             .iter()
@@ -221,10 +212,40 @@ impl Machine {
             ))
         })?;
         for holder in holders {
-            self.remove_agent(&holder, AgentRemovalReason::Replaced);
-            self.log_removal(&holder, None);
+            self.forget_former_id(&holder);
         }
         Ok(total)
+    }
+
+    /// Ends the absences of a host that returned under a new ID after the restored backup was taken.
+    pub(crate) fn end_absences_of_host(&mut self, address: &AgentAddr, total: &Resources) {
+        self.confirm_tasks_stopped_at(address);
+        for holder in self.holders_of(&total.persistent_volumes()) {
+            let record = self.state.agent(&holder);
+            if record.is_some_and(|record| record.absence.is_some()) {
+                self.forget_former_id(&holder);
+            }
+        }
+    }
+
+    /// Returns the agents whose records have one of these volumes.
+    fn holders_of(&self, volumes: &Resources) -> Vec<AgentId> {
+        if volumes.is_empty() {
+            return Vec::new();
+        }
+        let has_same_volume = |record: &AgentRecord| {
+            let held = record.resources().persistent_volumes();
+            held.iter()
+                .any(|volume| volumes.iter().any(|own| own == volume))
+        };
+        let agents = self.state.agents();
+        let holders = agents.filter(|(_, record)| has_same_volume(record));
+        holders.map(|(id, _)| id.clone()).collect()
+    }
+
+    fn forget_former_id(&mut self, agent_id: &AgentId) {
+        self.remove_agent(agent_id, AgentRemovalReason::Replaced);
+        self.log_removal(agent_id, None);
     }
 }
 

@@ -214,6 +214,9 @@ impl Machine {
             self.check_address_not_in_use(&other, &registration)?;
             self.remove_agent(&other, AgentRemovalReason::Replaced);
         }
+        if known.is_none() {
+            self.end_absences_of_host(&registration.address, &total);
+        }
         self.close_previous_link(&agent_id);
 
         let was_unreachable = known
