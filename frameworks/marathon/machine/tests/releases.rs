@@ -461,6 +461,26 @@ fn canary_that_returns_does_not_add_to_its_replacement() {
 }
 
 #[test]
+fn surplus_canary_is_not_relaunched_while_old_instances_are_missing() {
+    let world = &mut cluster(&[("a", 2)]);
+    apply(world, &web("v1"), "");
+    world.cluster.add_agent("b", "cpus:1;mem:4096", "");
+    apply(world, &with_canary("v2", json!({"weight": 10})), "");
+    world.cluster.add_agent("c", "cpus:1;mem:4096", "");
+    set_reachable(world, "b", false);
+    set_reachable(world, "a", false);
+    set_reachable(world, "b", true);
+    assert_eq!(commands(world), "v1 v1 v2 v2");
+    end(world, "v2", TaskState::TaskFailed);
+    world.cluster.add_agent("d", "cpus:8;mem:4096", "");
+    run_for(world, 10);
+    let launched = world.cluster.tasks.keys();
+    let relaunched = launched.filter(|task_id| task_id.ends_with(".2"));
+    assert_eq!(relaunched.count(), 0);
+    assert_eq!(commands(world).matches("v2").count(), 1);
+}
+
+#[test]
 fn running_member_stays_if_a_backup_has_an_earlier_one_of_its_index() {
     let world = &mut cluster(&[("a", 8)]);
     let db = with(&web("v1"), json!({"stateful": true, "instances": 1}));

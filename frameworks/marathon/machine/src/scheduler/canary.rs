@@ -6,7 +6,7 @@ use super::{
     reconcile_instances::instance_id, records, reservations, rollout,
 };
 use crate::{
-    App, CommandRejection, CommandReply, Deployment, PathId, Version,
+    App, CommandRejection, CommandReply, Deployment, Instance, PathId, Version,
     definition::Canary,
     instance::Goal,
     release::{CanaryStatus, CanaryTraffic, Verdict},
@@ -87,15 +87,18 @@ impl MarathonScheduler {
         }
         self.start_instances(id, wanted.saturating_sub(counts.new));
         self.retire_replaced(id, stable.instances.saturating_add(wanted));
-        // A canary may return after it has been replaced. It stays while old instances are missing.
-        let has_surplus = counts.new > wanted && counts.old_up >= stable.instances;
-        let Some(app_state) = self.app_states.get(id).filter(|_| has_surplus) else {
+        let Some(app_state) = self.app_states.get(id).filter(|_| counts.new > wanted) else {
             return;
+        };
+        // A canary may return after it has been replaced. Its task stays while old instances are missing.
+        let is_dispensable = |instance: &Arc<Instance>| {
+            app_state.is_current(instance)
+                && (counts.old_up >= stable.instances || instance.is_waiting())
         };
         let all = app_state.instance_index.in_kill_order();
         let canaries = all
-            .map(|it| instance_id(id, it))
-            .filter(|it| self.instance(it).is_some_and(|it| app_state.is_current(it)));
+            .map(|uuid| instance_id(id, uuid))
+            .filter(|canary| self.instance(canary).is_some_and(is_dispensable));
         for surplus in Vec::from_iter(canaries.take((counts.new - wanted) as usize)) {
             self.retire_instance(&surplus);
         }
