@@ -66,6 +66,26 @@ fn restored_deployment_does_not_wait_for_a_check_that_a_newer_task_lacks() {
 }
 
 #[test]
+fn adopted_member_is_not_taken_for_down_before_its_checks_can_have_been_reported() {
+    let mut world = cluster();
+    let first = json!({"stateful": true, "instances": 2, "healthChecks": [{"protocol": "TCP"}]});
+    deploy(&mut world, "/web", first);
+    let backup = world.records.clone();
+    deploy(
+        &mut world,
+        "/web",
+        json!({"cmd": "next", "healthChecks": []}),
+    );
+    run_for(&mut world, 20);
+    assert_eq!(commands(&world), "next next");
+    restore(&mut world, backup);
+    run_for(&mut world, 5);
+    assert_eq!(commands(&world), "next next");
+    run_for(&mut world, 60);
+    assert!(!commands(&world).contains("next"));
+}
+
+#[test]
 fn tasks_relaunched_since_the_backup_stay() {
     let mut world = cluster();
     deploy(&mut world, "/web", web());

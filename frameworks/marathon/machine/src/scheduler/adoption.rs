@@ -68,8 +68,8 @@ impl MarathonScheduler {
         if is_second_daemon {
             self.retire_instance(&orphan.id);
         } else if !orphan.tasks.is_empty() {
-            // A second copy that does harm is not waited for.
-            if !current.must_not_overlap() {
+            // A second copy that does harm is not waited for. Of two members, one is stopped anyway.
+            if current.stateful || !current.must_not_overlap() {
                 self.start_catching_up(&orphan.id);
             }
             self.drop_waiting_replacement(current);
