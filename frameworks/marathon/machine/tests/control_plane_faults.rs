@@ -527,3 +527,22 @@ fn stopped_instance_gives_up_its_volume_only_if_its_agent_is_gone() {
         assert_eq!(instances_up(world).len(), expected);
     }
 }
+
+#[test]
+fn launch_times_out_although_the_clock_was_ahead_when_it_began() {
+    let mut world = cluster();
+    let true_time = world.now.wall;
+    world.now.wall = true_time.after(Duration::from_secs(86_400));
+    world.put_app("/web", json!({"cmd": "serve", "cpus": 0.1, "mem": 16}), "");
+    world.advance(Duration::from_secs(1));
+    world.send_offers();
+    world.now.wall = true_time;
+    world.fail_over();
+    let is_killed = |world: &SchedulerHarness| {
+        Vec::from_iter(world.cluster.tasks.values().map(|task| task.is_killed))
+    };
+    world.advance(Duration::from_secs(1));
+    assert_eq!(is_killed(&world), [false]);
+    world.advance(2 * world.settings.launch_timeouts.0);
+    assert_eq!(is_killed(&world), [true]);
+}

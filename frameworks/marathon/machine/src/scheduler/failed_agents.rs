@@ -78,7 +78,7 @@ impl MarathonScheduler {
         let instances = self.state.instances.values().flat_map(|it| it.values());
         let mut held = instances.filter(|it| {
             it.condition == Condition::Unreachable
-                && it.is_due_for_replacement(it.since, self.now.wall)
+                && it.is_due_for_replacement(self.in_past(it.since), self.now.wall)
                 && !self.failed_agents.allows_replacement(it)
         });
         if let Some(agent) = held.find_map(|it| Some(it.location.as_ref()?.agent_id.clone())) {
@@ -115,7 +115,7 @@ impl MarathonScheduler {
                 Some(location) => has_failed(it, &location.agent_id),
                 None => {
                     it.condition == Condition::Unreachable
-                        && it.is_due_for_replacement(it.since, now)
+                        && it.is_due_for_replacement(self.in_past(it.since), now)
                         && agents.allows_replacement(it)
                 }
             });

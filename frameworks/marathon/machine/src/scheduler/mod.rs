@@ -48,6 +48,7 @@ mod blocked_instances;
 mod canary;
 mod cancel;
 mod catching_up;
+mod clock;
 mod commands;
 mod connection_draining;
 mod departing_agents;
@@ -190,6 +191,8 @@ pub struct MarathonScheduler {
     is_blocked_by_quota: bool,
     /// The time of the current step.
     now: Now,
+    /// When this leader began, or its wall clock was last set back.
+    clock_steady_since: tepui_model::time::Instant,
     work_budget: u32,
     pending_changes: PendingChanges,
     /// The current step's events for the cluster's history.
@@ -224,7 +227,7 @@ impl Scheduler for MarathonScheduler {
         now: Now,
         input: SchedulerInput<MarathonCommand>,
     ) -> SchedulerOutput<CommandReply, TimestampedEvent> {
-        self.now = now;
+        self.advance_clock(now);
         self.activity.clear();
         self.work_budget = MAX_OPERATIONS_PER_STEP;
         if self.is_quota_available_again() {

@@ -156,6 +156,7 @@ pub(super) fn recover(
         storage_quota,
         is_blocked_by_quota: false,
         now,
+        clock_steady_since: now.monotonic,
         work_budget: 0,
         pending_changes: PendingChanges::default(),
         activity: Vec::new(),

@@ -47,7 +47,7 @@ impl MarathonScheduler {
                 UPDATE_BACKLOG_TIME
             };
             if instance.is_waiting()
-                && self.now.wall.since(instance.since) >= timeout
+                && self.now.wall.since(self.in_past(instance.since)) >= timeout
                 && self.subscribed_for(timeout) <= self.now.monotonic
             {
                 self.decommission_without_release(&instance);

@@ -81,7 +81,7 @@ impl MarathonScheduler {
         // The master's clock may be ahead; a future timestamp must not extend the timeouts.
         let since = since.min(now);
         let (condition, since) = if before.condition.is_unreachable() {
-            (before.condition, before.since)
+            (before.condition, self.in_past(before.since))
         } else {
             (Condition::Unreachable, since)
         };
@@ -121,13 +121,14 @@ impl MarathonScheduler {
         let Some((inactive_after, expunge_after)) = instance.unreachable_timeouts() else {
             return;
         };
+        let since = self.in_past(instance.since);
         let next = match instance.condition {
-            Condition::Unreachable => instance.since.after(inactive_after),
+            Condition::Unreachable => since.after(inactive_after),
             // Wait at least `expunge_interval`, even with the default `expungeAfterSeconds` of 0:
             // the agent may be back shortly.
             _ => {
                 let earliest = self.now.wall.after(self.settings.expunge_interval);
-                earliest.max(instance.since.after(expunge_after))
+                earliest.max(since.after(expunge_after))
             }
         };
         let timer = SchedulerTimer::Unreachable(instance.id.clone());
@@ -175,7 +176,7 @@ impl MarathonScheduler {
             Condition::Starting => launch_timeout,
             _ => return,
         };
-        let launched_at = instance.staged_at.unwrap_or(instance.since);
+        let launched_at = self.in_past(instance.staged_at.unwrap_or(instance.since));
         if self.now.wall.since(launched_at) < timeout {
             return self.set_launch_timer(id, incarnation, launched_at);
         }
@@ -217,9 +218,9 @@ impl MarathonScheduler {
         let Some((inactive_after, expunge_after)) = before.unreachable_timeouts() else {
             return;
         };
-        let now = self.now.wall;
+        let (now, since) = (self.now.wall, self.in_past(before.since));
         if before.condition == Condition::Unreachable {
-            if before.since.after(inactive_after) > now {
+            if since.after(inactive_after) > now {
                 return self.set_unreachable_timer(&before);
             }
             if !self.failed_agents.allows_replacement(&before) {
@@ -232,7 +233,7 @@ impl MarathonScheduler {
             self.emit_instance_changed(&after);
             return self.set_unreachable_timer(&after);
         }
-        if before.since.after(expunge_after) > now {
+        if since.after(expunge_after) > now {
             return self.set_unreachable_timer(&before);
         }
         // If the task comes back, it is adopted again.
