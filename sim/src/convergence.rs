@@ -346,7 +346,15 @@ impl World {
                 .collect();
             // Volumes from a previous agent ID on the host are not destroyed either.
             let renamed = self.core.checkers.tasks.has_agent_id_changed(agent.number);
-            if !(volumes == directories || renamed && volumes.is_subset(&directories)) {
+            // A restore may lose the command that made a directory, if no checkpoint has it yet.
+            let is_excused = |directory: &String| {
+                let checkers = &self.core.checkers;
+                renamed
+                    || checkers.availability.is_restored
+                        && checkers.volumes.is_unused(agent.number, directory)
+            };
+            if !volumes.is_subset(&directories) || !directories.difference(&volumes).all(is_excused)
+            {
                 return Some(format!(
                     "agent {} has volumes {directories:?}, but the log has {volumes:?}",
                     agent.number

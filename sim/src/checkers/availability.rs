@@ -506,6 +506,17 @@ impl AvailabilityChecker {
         forgotten.map(|((id, _), _)| id)
     }
 
+    /// Returns the instances that have run on an agent that an operator declared gone.
+    pub fn instances_of_gone_agents<'a>(
+        &'a self,
+        truth: GroundTruth<'a>,
+    ) -> impl Iterator<Item = &'a InstanceId> {
+        let launches = self.launches.iter();
+        let evicted =
+            launches.filter(move |(_, launch)| launch.is_evicted(truth, &self.gone_agents));
+        evicted.map(|((id, _), _)| id)
+    }
+
     /// Returns whether a launch has been up, so that its volume must be kept.
     pub(super) fn has_data(&self, truth: GroundTruth<'_>, id: &LaunchId) -> bool {
         self.launches.get(id).is_some_and(|it| {

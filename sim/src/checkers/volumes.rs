@@ -127,6 +127,13 @@ impl VolumeChecker {
             && directories.is_none_or(|directories| !directories.contains_key(volume))
     }
 
+    /// Returns whether no task has used a volume on an agent.
+    pub fn is_unused(&self, agent: usize, volume: &str) -> bool {
+        let directories = self.directories.get(&agent);
+        let writers = directories.and_then(|directories| directories.get(volume));
+        writers.is_none_or(Vec::is_empty)
+    }
+
     /// Returns the volumes on an agent's disk.
     pub fn volumes_on(&self, agent: usize) -> Vec<String> {
         let directories = self.directories.get(&agent);

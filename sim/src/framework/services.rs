@@ -9,6 +9,7 @@ mod users;
 
 use super::leader::{ConvergenceContext, SimulatedScheduler, TrackedTask};
 use crate::{
+    checkers::availability::GroundTruth,
     checkers::services::check_up_instances,
     core::SimContext,
     offer_strategies::parse_agent_index,
@@ -233,8 +234,8 @@ fn instances(view: &SchedulerView) -> impl Iterator<Item = &Instance> {
     all.map(|it| &**it)
 }
 
-/// Gives up an instance that waits for a volume which was on a wiped disk, or which was destroyed
-/// after a backup.
+/// Gives up an instance that waits for a volume which was on a wiped disk, which no task has used,
+/// or which was destroyed after a backup.
 fn wipe_instance_without_volume(
     core: &SimContext,
     view: &SchedulerView,
@@ -251,7 +252,9 @@ fn wipe_instance_without_volume(
         volumes.any(|volume| {
             let id = volume.persistence_id(&instance.id.app);
             checkers.availability.is_restored && checkers.volumes.may_be_destroyed(&id)
-                || host.is_some_and(|host| checkers.volumes.is_lost(host, &id))
+                || host.is_some_and(|host| {
+                    checkers.volumes.is_lost(host, &id) || checkers.volumes.is_unused(host, &id)
+                })
         })
     })?;
     let change = RequestedChange::Kill {
@@ -312,11 +315,18 @@ fn unconverged_apps(view: &SchedulerView, agents: usize) -> Option<String> {
     })
 }
 
-/// Checks that agents hold reservations only for existing instances, and for those that a restore
-/// has lost: the scheduler finds their volumes only when it needs offers.
+/// Checks that agents hold reservations only for existing instances, and for those that were lost in
+/// a restore or with a gone agent: the scheduler finds their volumes only when it needs offers.
 fn leaked_reservations(view: &SchedulerView, context: &ConvergenceContext<'_>) -> Option<String> {
-    let forgotten = context.core.checkers.availability.forgotten_instances();
-    let known = instances(view).map(|it| &it.id).chain(forgotten);
+    let checkers = &context.core.checkers;
+    let truth = GroundTruth {
+        now: context.core.now,
+        tasks: &checkers.tasks,
+        containers: &checkers.launches,
+    };
+    let forgotten = checkers.availability.forgotten_instances();
+    let lost = forgotten.chain(checkers.availability.instances_of_gone_agents(truth));
+    let known = instances(view).map(|instance| &instance.id).chain(lost);
     let known: BTreeSet<String> = known.map(|it| it.to_string()).collect();
     let agents = context
         .state
