@@ -3,6 +3,7 @@
 use crate::kept_room::run_for;
 use crate::support::{self, SchedulerHarness};
 use serde_json::{Value, json};
+use std::time::Duration;
 use tepui_framework_machine::Scheduler as _;
 use tepui_marathon_machine::{
     CommandReply, MarathonScheduler, PathId,
@@ -191,6 +192,25 @@ fn failed_pre_deploy_keeps_the_old_instances() {
     assert_eq!(state.failures["/web"].task_id, task);
     assert!(events(world).contains(&format!("failed in task {task}: it ended")));
     assert!(is_settled(world));
+}
+
+#[test]
+fn pre_deploy_that_its_agent_has_reported_is_not_repeated_when_it_goes_missing() {
+    let world = &mut cluster(&[("a", 8)]);
+    apply(world, &web("v1"), "");
+    submit(world, &migrating("v2"), "").unwrap();
+    world.advance(Duration::from_secs(1));
+    world.send_offers();
+    let mut tasks = world.cluster.tasks.keys();
+    let run = tasks.find(|id| id.contains("preDeploy")).unwrap().clone();
+    world
+        .cluster
+        .set_task_state(&run, TaskState::TaskStarting, "");
+    world.deliver_status_updates();
+    world.cluster.remove_task(&run);
+    world.fail_over();
+    run_for(world, 5);
+    assert_eq!(commands(world), "v1 v1");
 }
 
 #[test]

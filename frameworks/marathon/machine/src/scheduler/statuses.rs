@@ -283,7 +283,9 @@ impl MarathonScheduler {
         // A command that never reached its agent is launched again.
         let was_lost = before.started_at.is_none()
             && (after.condition == Condition::Dropped
-                || after.condition == Condition::Gone && is_missing(status));
+                || after.condition == Condition::Gone
+                    && before.condition != Condition::Starting
+                    && is_missing(status));
         if let Some(service) = after.id.app.pre_deploy_of()
             && before.goal == Goal::Running
             && !was_lost
