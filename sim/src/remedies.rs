@@ -63,7 +63,7 @@ impl World {
                 .leader_state()
                 .and_then(|(_, state)| state.agent(&id.into()));
             current.all(|it| !it.is_empty() && it != id)
-                && record.is_some_and(|record| record.absence.is_none())
+                && record.is_some_and(|record| record.absence.is_none() && !record.is_given_up())
         };
         if let Some((id, task)) = awaited.find(|(_, it)| is_replaced(&it.agent_id))
             && self.core.checkers.operator_requests.pending_count() == 0
