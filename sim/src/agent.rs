@@ -178,6 +178,7 @@ pub struct SimAgent {
     records: Vec<Bytes>,
     /// The copy of the reservations that lies beside the volumes.
     former_resources: Option<link::FormerResources>,
+    are_reservations_copied: bool,
     /// How long the agent stays down after its next exit, if that is a planned one.
     planned_downtime: Option<u64>,
     /// Number of records after the last compaction.
@@ -206,6 +207,7 @@ impl SimAgent {
             containers: SimContainers::default(),
             records: Vec::new(),
             former_resources: None,
+            are_reservations_copied: false,
             planned_downtime: None,
             compacted_len: 0,
             last_subscription_id: 0,

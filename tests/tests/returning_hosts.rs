@@ -94,6 +94,25 @@ fn a_host_gets_its_volume_back_after_maintenance_and_without_its_checkpoints() -
 }
 
 #[test]
+fn a_copy_of_the_reservations_that_could_not_be_written_is_written_later() -> Result<()> {
+    let (site, tepui, _) = start()?;
+    let copy = site.agent_dir().join("volumes/.reservations");
+    fs::remove_file(&copy)?;
+    // No file can replace a directory.
+    fs::create_dir(&copy)?;
+    let mut second = database();
+    second["id"] = "/shop/second".into();
+    apply(&tepui, &second)?;
+    wait_for_text(&tepui, "exec /shop/second -- cat data/mark", "shop_second")?;
+    fs::remove_dir(&copy)?;
+    tepui.run("run -- true")?;
+    wait_for("the copy", DEFAULT_TIMEOUT, || {
+        let names_it = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).contains("shop_second");
+        Ok(fs::read(&copy).is_ok_and(names_it).then_some(()))
+    })
+}
+
+#[test]
 fn a_wiped_volume_is_released_when_its_host_returns_and_can_be_restored() -> Result<()> {
     let (mut site, tepui, first) = start()?;
     shut_down_for_maintenance(&mut site, &tepui)?;

@@ -31,8 +31,8 @@ pub(crate) fn load(work_dir: &Path) -> Result<Option<FormerResources>> {
     Ok(Some(former))
 }
 
-/// Replaces the copy. An agent without volumes needs none.
-pub(crate) fn save(work_dir: &Path, current: &FormerResources) {
+/// Replaces the copy. An agent without volumes needs none. Returns whether it is up to date.
+pub(crate) fn save(work_dir: &Path, current: &FormerResources) -> bool {
     let (file, bytes) = (work_dir.join(FILE), current.encode_to_vec());
     let mut volumes = current.total.iter().filter_map(VolumeInfo::from_wire);
     let result = match volumes.next() {
@@ -41,7 +41,8 @@ pub(crate) fn save(work_dir: &Path, current: &FormerResources) {
         Some(_) if fs::read(&file).is_ok_and(|saved| saved == bytes) => Ok(()),
         Some(_) => tepui_safe_fs::replace_file(&file, &bytes),
     };
-    if let Err(error) = result {
+    if let Err(error) = &result {
         tracing::error!(%error, "cannot write {FILE} in the work directory");
     }
+    result.is_ok()
 }

@@ -124,6 +124,8 @@ pub(crate) fn channel() -> (MachineInbox, InboxReceiver) {
 struct MachineLoop {
     barrier: CheckpointBarrier,
     log: CheckpointLog,
+    /// False if the next write must also copy the reservations, as after a full disk.
+    are_reservations_copied: bool,
     clock: AgentClock,
     sinks: OutputSinks,
     /// The disk state that was last logged.
@@ -154,6 +156,7 @@ pub(crate) fn start(
     let mut machine_loop = MachineLoop {
         barrier,
         log,
+        are_reservations_copied: false,
         clock,
         sinks,
         disk_state: DiskState::Healthy,
@@ -264,10 +267,11 @@ impl MachineLoop {
                         Some(tepui_protocol::link::record::Kind::Totals(_))
                     )
                 };
-                if records.iter().any(is_total)
+                if (records.iter().any(is_total) || !self.are_reservations_copied)
                     && let Some(current) = self.barrier.machine().confirmed_resources()
                 {
-                    super::former_resources::save(self.log.work_dir(), &current);
+                    self.are_reservations_copied =
+                        super::former_resources::save(self.log.work_dir(), &current);
                 }
                 result.map(|()| self.sinks.counters.observe(&records))
             }

@@ -52,7 +52,7 @@ impl SimAgent {
                 let is_total = |record: &link::Record| {
                     matches!(record.kind, Some(link::record::Kind::Totals(_)))
                 };
-                if records.iter().any(is_total)
+                if (records.iter().any(is_total) || !self.are_reservations_copied)
                     && let Some(process) = &self.process
                     && let Some(current) = process.barrier.machine().confirmed_resources()
                 {

@@ -93,6 +93,7 @@ impl SimAgent {
 
     /// Replaces the copy of the reservations. An agent without volumes has none.
     pub(super) fn save_former_resources(&mut self, current: link::FormerResources) {
+        self.are_reservations_copied = !self.disk_full;
         let mut volumes = current.total.iter().map(persistence_id);
         if volumes.all(|volume| volume.is_empty()) {
             self.former_resources = None;
