@@ -179,6 +179,8 @@ pub struct SimAgent {
     /// The copy of the reservations that lies beside the volumes.
     former_resources: Option<link::FormerResources>,
     are_reservations_copied: bool,
+    /// Whether its checkpoints have ever been deleted.
+    pub has_lost_checkpoints: bool,
     /// How long the agent stays down after its next exit, if that is a planned one.
     planned_downtime: Option<u64>,
     /// Number of records after the last compaction.
@@ -208,6 +210,7 @@ impl SimAgent {
             records: Vec::new(),
             former_resources: None,
             are_reservations_copied: false,
+            has_lost_checkpoints: false,
             planned_downtime: None,
             compacted_len: 0,
             last_subscription_id: 0,

@@ -346,11 +346,11 @@ impl World {
                 .collect();
             // Volumes from a previous agent ID on the host are not destroyed either.
             let renamed = self.core.checkers.tasks.has_agent_id_changed(agent.number);
-            // A restore may lose the command that made a directory, if no checkpoint has it yet.
+            // On a full disk, the only record of a new directory may be one that is then lost.
             let is_excused = |directory: &String| {
                 let checkers = &self.core.checkers;
                 renamed
-                    || checkers.availability.is_restored
+                    || (checkers.availability.is_restored || agent.has_lost_checkpoints)
                         && checkers.volumes.is_unused(agent.number, directory)
             };
             if !volumes.is_subset(&directories) || !directories.difference(&volumes).all(is_excused)

@@ -29,6 +29,7 @@ impl SimAgent {
     pub fn lose_checkpoints(&mut self, core: &mut SimContext) {
         self.crash(core);
         self.records.clear();
+        self.has_lost_checkpoints = true;
         self.free_records = 0;
         self.reserve = DiskReserve::Released;
         core.checkers.commands.on_agent_wiped(self.number);
