@@ -105,3 +105,25 @@ fn a_framework_is_removed_from_the_first_batch_of_its_teardown() {
         }
     }
 }
+
+/// The leader's pings wait behind an entry that no disk stores.
+#[test]
+fn agents_are_not_unreachable_while_the_log_is_stalled() {
+    for seed in 1..=2 {
+        let cluster = ClusterSpec {
+            masters: 3,
+            frameworks: vec![FrameworkSpec::service(4); 2],
+            duration: 45 * SECOND,
+            ..ClusterSpec::healthy(seed)
+        };
+        let stall = |master| Fault::SlowDisk {
+            master,
+            target_leader: false,
+            factor: 1 << 20,
+            duration: 30 * SECOND,
+        };
+        let faults = (0..cluster.masters).map(|master| (10 * SECOND, stall(master)));
+        let faults = faults.collect();
+        assert_no_violation(cluster, faults);
+    }
+}

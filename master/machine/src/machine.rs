@@ -72,6 +72,8 @@ pub struct Machine {
     pub(crate) health_version: u64,
     /// Set while the tasks of a returning agent are reconciled, when it may seem to have none.
     pub(crate) is_readmitting: bool,
+    /// For how long no entry has been committed although one is waiting. Messages wait behind it.
+    pub(crate) log_stalled_for: core::time::Duration,
     pub(crate) pending_removals: PendingRemovals,
     pub(crate) offers: OfferTable,
     pub(crate) inverse_offers: InverseOfferTable,
@@ -186,6 +188,7 @@ impl Machine {
             silence: SilenceTable::new(),
             health_version: 0,
             is_readmitting: false,
+            log_stalled_for: core::time::Duration::ZERO,
             pending_removals: PendingRemovals::new(now),
             offers: OfferTable::default(),
             inverse_offers: InverseOfferTable::default(),

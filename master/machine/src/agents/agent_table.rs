@@ -349,6 +349,13 @@ impl AgentTable {
         Some((agent_id, unanswered))
     }
 
+    /// Takes back the count of the ping that has just become due.
+    pub(crate) fn forgive_last_ping(&mut self, agent_id: &AgentId) {
+        if let Some(agent) = self.entries.get_mut(agent_id) {
+            agent.unanswered_pings = agent.unanswered_pings.saturating_sub(1);
+        }
+    }
+
     /// Returns the disconnected agents whose re-registration timer is still running.
     pub(crate) fn disconnected(&self) -> impl Iterator<Item = &AgentId> {
         self.reregistration_timers.keys()

@@ -68,7 +68,10 @@ impl Machine {
     pub(crate) fn ping_agents(&mut self) {
         let interval = self.config.agent_ping_timeout;
         while let Some((agent_id, unanswered)) = self.agents.pop_due_ping(self.now, interval) {
-            if unanswered >= self.config.max_agent_ping_timeouts {
+            // Its last ping has not left this master.
+            if self.log_stalled_for >= interval && self.agents.is_connected(&agent_id) {
+                self.agents.forgive_last_ping(&agent_id);
+            } else if unanswered >= self.config.max_agent_ping_timeouts {
                 self.schedule_unreachable(&agent_id, AgentTimeout::Pings);
             } else {
                 self.send_to_agent(&agent_id, ToAgent::Ping(link::Ping { connected: true }));

@@ -256,6 +256,8 @@ pub struct LeaderTerm {
     sequence: u64,
     // Oldest first.
     in_flight: VecDeque<InFlightEntry>,
+    /// The first step since the last commit that found an entry in flight.
+    stalled_since: Option<Instant>,
     in_flight_bytes: usize,
     recovery_state: RecoveryState,
     // Hash of the state before the next entry, if that entry is to carry one.
@@ -300,6 +302,7 @@ impl LeaderTerm {
             outbox: Outbox::new(0),
             sequence: 0,
             in_flight: VecDeque::new(),
+            stalled_since: None,
             in_flight_bytes: 0,
             recovery_state: RecoveryState::default(),
             next_entry_hash: None,
@@ -383,6 +386,10 @@ impl LeaderTerm {
             "stepped a state machine that has panicked"
         );
         self.wall = wall;
+        if !self.in_flight.is_empty() {
+            self.stalled_since.get_or_insert(now);
+        }
+        self.machine.log_stalled_for = now.saturating_since(self.stalled_since.unwrap_or(now));
         self.recovery_state.observe_input(&input);
         let mut output = self.machine.step(now, wall, input);
         self.recovery_state.observe_output(&output);
@@ -518,6 +525,7 @@ impl LeaderTerm {
         let mut flush = FlushActions::default();
         while let Some(first) = self.in_flight.pop_front_if(|it| it.sequence <= sequence) {
             self.in_flight_bytes -= first.entry.len();
+            self.stalled_since = None;
             flush.view_updates.push(ViewUpdate::Entry {
                 entry: first.entry,
                 changes: first.changes,
