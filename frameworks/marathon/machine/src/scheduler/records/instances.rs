@@ -138,6 +138,10 @@ impl From<&Instance> for InstanceRecord {
         // A starting task passes through several conditions and acquires its addresses. Its next
         // status update reports both, so neither is stored.
         let (condition, since, addresses) = match it.condition {
+            // A successor must know that the command may have run, or it would repeat it.
+            Condition::Starting if it.id.app.pre_deploy_of().is_some() => {
+                (Condition::Starting, it.since, Vec::new())
+            }
             condition if is_starting(condition) => {
                 let since = it.staged_at.unwrap_or(it.since);
                 (Condition::Provisioned, since, Vec::new())
