@@ -99,7 +99,7 @@ impl Balancers {
 /// What schedulers wait for before they stop a task. The default means that there is no balancer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DrainState {
-    /// The framework ID and name of each service that a balancer routes to.
+    /// The framework ID and name of each service that has an address or a balancer.
     pub(crate) balanced: OrdSet<(Arc<str>, String)>,
     /// The framework ID and task ID of each draining task that its balancers have released.
     pub(crate) drained: Arc<[(Arc<str>, Arc<str>)]>,

@@ -5,6 +5,7 @@
 //! [`Table`]. Load balancers report what they have applied (see [`balancer`]), so that a scheduler
 //! can wait for them before it stops a task.
 
+mod address_book;
 pub mod balancer;
 pub mod consumers;
 mod drain;
@@ -21,6 +22,7 @@ pub mod traffic;
 mod types;
 mod update;
 
+pub use address_book::AddressBook;
 pub use drain::DrainState;
 pub use probe_targets::{ProbeTarget, probe_targets};
 pub use table::{Change, Table};

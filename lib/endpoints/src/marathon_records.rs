@@ -134,6 +134,7 @@ impl<'a> Records<'a> {
             return;
         };
         service.ports = app.ports().iter().map(ServicePort::from).collect();
+        service.networks = app.network_names();
         service.routes = app.routes();
         service.canary = self.canary(&service.name);
         service.needs_request_rate = exists && app.needs_request_rate();

@@ -16,8 +16,9 @@ use std::{
     sync::Arc,
 };
 use tepui_model::{agent::Host, id::AgentId, wire};
-use tepui_protocol::log;
+use tepui_protocol::log::{self, directory_record::Kind};
 use tepui_state::{AgentRecord, ClusterState, TaskRecord, is_being_removed, master_variables};
+use tepui_workload::service_address;
 use tepui_workload::services::{
     InstanceSummary,
     id::{PRE_DEPLOY_SUFFIX, TaskId, instance_index},
@@ -72,6 +73,10 @@ pub struct EndpointTracker {
     /// The IDs of the frameworks that have records, by owner and name.
     schedulers: BTreeMap<(Arc<str>, String), Arc<str>>,
     balancers: Balancers,
+    /// The names of the virtual networks.
+    networks: BTreeSet<String>,
+    /// The index of the newest version whose addresses the hosts have put into effect.
+    settled: u64,
     /// The service keys and IDs of the draining tasks.
     draining: BTreeSet<(Arc<str>, Arc<str>)>,
     drain_state: DrainState,
@@ -118,6 +123,8 @@ impl EndpointTracker {
             services: BTreeMap::new(),
             schedulers: BTreeMap::new(),
             balancers: Balancers::default(),
+            networks: BTreeSet::new(),
+            settled: 0,
             draining: BTreeSet::new(),
             drain_state: DrainState::default(),
             victims: BTreeSet::new(),
@@ -142,13 +149,44 @@ impl EndpointTracker {
             let service = self.standings.get(&row).map(|(it, _)| it.clone());
             let task = service.and_then(|it| self.table.tasks.get(&(it, row.1)));
             let task = task.filter(|it| it.state == EndpointState::Draining);
-            task.is_none_or(|it| self.balancers.have_released(&self.table, it))
+            task.is_none_or(|task| self.is_released(task))
         };
         let waiting = self.victims.iter().filter(|(framework, id)| {
             let task = self.state.task_by_str(framework, id);
             task.is_some_and(|it| !it.kill_intended)
         });
         waiting.filter(is_released).cloned().collect()
+    }
+
+    /// Returns whether neither a balancer nor its service's address leads to a draining task.
+    fn is_released(&self, task: &Task) -> bool {
+        let service = self.table.services.get(&task.service);
+        let has_address = service.is_some_and(|service| service.address.is_some());
+        self.balancers.have_released(&self.table, task)
+            && (!has_address || task.since <= self.settled)
+    }
+
+    /// Records [which version](crate::AddressBook::settled) the hosts have put into effect. The next
+    /// update releases its draining tasks.
+    pub fn set_settled(&mut self, version: Version) {
+        if version.epoch == self.table.version.epoch {
+            self.settled = version.index;
+        }
+    }
+
+    /// Follows the list of virtual networks, which decides on the services that have an address.
+    fn update_networks(&mut self, dirty: &mut Dirty) {
+        let records = self.state.directory().iter();
+        let records = records.filter(|record| matches!(record.kind, Some(Kind::Network(_))));
+        let networks: BTreeSet<String> = records.map(|record| record.name.clone()).collect();
+        if networks != self.networks {
+            self.networks = networks;
+            let services = self.table.services.values();
+            let services = services.filter(|service| !service.networks.is_empty());
+            dirty
+                .services
+                .extend(services.map(|service| service.key.clone()));
+        }
     }
 
     fn is_victim(&self, task: &TaskRecord) -> bool {
@@ -175,6 +213,9 @@ impl EndpointTracker {
             self.table.masters = Arc::new(masters.clone());
         }
         let mut dirty = Dirty::default();
+        if !state.directory().is_same(before.directory()) {
+            self.update_networks(&mut dirty);
+        }
         for change in state.changed_agents(&before) {
             let row = |it: Option<&Arc<AgentRecord>>| Some((agent_row(it?), is_killing_tasks(it?)));
             self.update_agent(
@@ -210,8 +251,7 @@ impl EndpointTracker {
             .filter_map(|it| self.table.tasks.get(it));
         let drained = draining.filter_map(|task| {
             let service = self.table.services.get(&task.service)?;
-            let is_drained =
-                !service.balancers.is_empty() && self.balancers.have_released(&self.table, task);
+            let is_drained = service.is_drained_first() && self.is_released(task);
             is_drained.then(|| (service.framework_id.clone(), task.id.clone()))
         });
         self.drain_state.drained = drained.collect();
@@ -615,12 +655,19 @@ impl EndpointTracker {
                 return drop(self.drain_state.balanced.remove(&name));
             }
         }
-        self.balancers.describe(Arc::make_mut(&mut service));
-        if service.balancers.is_empty() == self.drain_state.balanced.contains(&name) {
-            if service.balancers.is_empty() {
-                self.drain_state.balanced.remove(&name);
-            } else {
+        let described = Arc::make_mut(&mut service);
+        self.balancers.describe(described);
+        let is_virtual = described
+            .networks
+            .iter()
+            .any(|network| self.networks.contains(network));
+        described.address =
+            is_virtual.then(|| service_address::of(&described.framework, &described.name));
+        if service.is_drained_first() != self.drain_state.balanced.contains(&name) {
+            if service.is_drained_first() {
                 self.drain_state.balanced.insert(name);
+            } else {
+                self.drain_state.balanced.remove(&name);
             };
         }
         self.table.put_service(service);

@@ -5,7 +5,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 use std::{
     collections::BTreeMap,
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     sync::Arc,
 };
 
@@ -39,6 +39,12 @@ pub struct Service {
     pub labels: Labels,
     /// The app's current ports, or else the ports of that task.
     pub ports: Vec<ServicePort>,
+    /// The address that leads to the app's ready tasks, if it is on a virtual network.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub address: Option<Ipv4Addr>,
+    /// The names of the app's container networks. Known only to the master.
+    #[serde(skip)]
+    pub networks: Vec<String>,
     /// The app's `routes`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub routes: Vec<RouteSummary>,
@@ -77,6 +83,13 @@ pub struct Service {
     /// The user that the tasks run as, for the ACLs. Known only to the master.
     #[serde(skip)]
     pub user: Arc<str>,
+}
+
+impl Service {
+    /// Returns whether something must stop using a task of it before that is killed.
+    pub(crate) fn is_drained_first(&self) -> bool {
+        self.address.is_some() || !self.balancers.is_empty()
+    }
 }
 
 /// How the tasks of some earlier versions of an app are checked.

@@ -190,8 +190,9 @@ impl Rules {
         let outbound = outbound.map(|member| masquerade(member.subnet, member.network.subnet));
         let isolation = network_isolation(memberships, table);
         let forwarding = forwarding(&format!("{LINK_PREFIX}+"), host);
-        let counting = memberships.iter().flat_map(probe::counting_rules).collect();
-        let answering = memberships.iter().map(probe::answering_rule).collect();
+        let probed = || memberships.iter().filter(|member| member.is_probed());
+        let counting = probed().flat_map(probe::counting_rules).collect();
+        let answering = probed().map(probe::answering_rule).collect();
         let mut chains = vec![
             Chain::new("mangle", "TEPUI-ISOLATE", &["INPUT", "FORWARD"], isolation),
             Chain::new("filter", "TEPUI-FORWARD", &["FORWARD"], forwarding),

@@ -229,6 +229,11 @@ pub(crate) fn mac_octets(address: Ipv4Addr) -> [u8; 6] {
     [0x02, 0x74, a, b, c, d]
 }
 
+/// Returns the name of the bridge of the network with this ID.
+pub(crate) fn bridge_name(network: u32) -> String {
+    format!("{LINK_PREFIX}{network}-br")
+}
+
 fn mac_address(address: Ipv4Addr) -> String {
     mac_octets(address)
         .map(|octet| format!("{octet:02x}"))
@@ -292,7 +297,7 @@ impl Membership {
     }
 
     pub(crate) fn bridge(&self) -> String {
-        self.link_prefix() + "br"
+        bridge_name(self.network.id)
     }
 
     pub(crate) fn tunnel(&self) -> String {

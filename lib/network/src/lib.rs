@@ -7,15 +7,19 @@
 //! - A host keeps its slot, and so its subnets, while it has an agent that may return.
 //! - Commands contain only numbers, addresses and the names of the host's own links.
 
+pub mod addresses;
 pub mod bridge;
 pub mod dns;
 pub mod firewall;
+pub mod flows;
 pub mod host;
 mod messages;
+mod pool;
 pub mod probe;
 mod table;
 
 pub use messages::{read_findings, read_report, report_message, report_with_findings};
+pub use pool::Pool;
 pub use table::{Change, Lease, Network, NewNetwork, Table, Update, host_address};
 
 use std::collections::BTreeMap;

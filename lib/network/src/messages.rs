@@ -17,6 +17,7 @@ impl Network {
             host_prefix,
             mtu,
             port,
+            is_automatic,
         } = self;
         log::Network {
             id,
@@ -24,6 +25,7 @@ impl Network {
             host_prefix: host_prefix.into(),
             mtu: mtu.map(u32::from),
             port: port.map(u32::from),
+            is_automatic,
         }
     }
 
@@ -34,6 +36,7 @@ impl Network {
             host_prefix: record.host_prefix.try_into().ok()?,
             mtu: record.mtu.map(u16::try_from).transpose().ok()?,
             port: record.port.map(u16::try_from).transpose().ok()?,
+            is_automatic: record.is_automatic,
         })
     }
 }
@@ -248,7 +251,7 @@ mod tests {
     use serde_json::json;
 
     fn table(network: &str, hosts: serde_json::Value) -> Table {
-        let networks = json!({network: {"id": 2, "subnet": "10.9.0.0/16", "host_prefix": 24, "mtu": 1400, "port": 8472}});
+        let networks = json!({network: {"id": 2, "subnet": "10.9.0.0/16", "host_prefix": 24, "mtu": 1400, "port": 8472, "is_automatic": true}});
         let stored = json!({"last_id": 2, "networks": networks, "hosts": hosts, "nameservers": ["10.0.0.2", "fd00::1"]});
         serde_json::from_value(stored).unwrap()
     }

@@ -66,6 +66,13 @@ pub struct History {
     failed_forwards: u32,
 }
 
+impl Membership {
+    /// An automatic network shares its port with a probed one, and every packet would pass its rules.
+    pub fn is_probed(&self) -> bool {
+        !self.network.is_automatic
+    }
+}
+
 /// Returns the counting rules of a network.
 pub(crate) fn counting_rules(member: &Membership) -> [String; 2] {
     let (tunnel, bridge) = (member.tunnel(), member.bridge());

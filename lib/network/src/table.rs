@@ -1,6 +1,6 @@
 //! The networks and their hosts. A host has one slot, which selects its subnet in every network.
 
-use crate::{PORT, dns};
+use crate::{PORT, dns, pool::MAX_AUTOMATIC_NETWORKS};
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_NETWORKS: usize = 64;
 /// Every host has a route to every other.
-const MAX_HOSTS: u32 = 4096;
+pub(crate) const MAX_HOSTS: u32 = 4096;
 /// One firewall rule names them all, and those of orphans too.
 const MAX_PORTS: usize = 7;
 const MIN_PORT: u16 = 1024;
@@ -41,6 +41,9 @@ pub struct Network {
     /// The UDP port of its VXLAN packets, if it is not [`PORT`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
+    /// Whether the masters have created it for a task, and remove it after the last one.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub is_automatic: bool,
 }
 
 impl Network {
@@ -162,6 +165,7 @@ impl NewNetwork {
             host_prefix,
             mtu: self.mtu,
             port: self.port.filter(|port| *port != PORT),
+            is_automatic: false,
         })
     }
 }
@@ -220,8 +224,21 @@ impl Table {
     /// # Errors
     /// Names the field and the remedy.
     pub fn create(&mut self, new: &NewNetwork, servers: &[Ipv4Addr]) -> Result<(), String> {
+        self.insert(new, servers, false)
+    }
+
+    pub(crate) fn insert(
+        &mut self,
+        new: &NewNetwork,
+        servers: &[Ipv4Addr],
+        is_automatic: bool,
+    ) -> Result<(), String> {
         let existing = self.networks.get(&new.name);
-        let network = new.parse(existing.map_or(self.last_id + 1, |it| it.id))?;
+        let id = existing.map_or(self.last_id + 1, |existing| existing.id);
+        let network = Network {
+            is_automatic,
+            ..new.parse(id)?
+        };
         let (name, subnet) = (&new.name, network.subnet);
         match existing {
             Some(it) if *it == network => return Ok(()),
@@ -232,9 +249,18 @@ impl Table {
             }
             None => {}
         }
-        if self.networks.len() >= MAX_NETWORKS || network.id > MAX_ID {
+        let (limit, kind) = if is_automatic {
+            (MAX_AUTOMATIC_NETWORKS, "automatic networks")
+        } else {
+            (MAX_NETWORKS, "networks")
+        };
+        let same_kind = self
+            .networks
+            .values()
+            .filter(|other| other.is_automatic == is_automatic);
+        if same_kind.count() >= limit || network.id > MAX_ID {
             return Err(format!(
-                "a cluster has at most {MAX_NETWORKS} networks at a time, and {MAX_ID} in all"
+                "a cluster has at most {limit} {kind} at a time, and {MAX_ID} in all"
             ));
         }
         let ports = self.tunnel_ports();

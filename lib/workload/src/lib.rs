@@ -15,11 +15,13 @@ pub mod demand;
 pub mod encoded;
 pub mod image_digest;
 pub mod jobs;
+pub mod networks;
 pub mod offers;
 pub mod owner;
 pub mod request;
 pub mod room;
 pub mod scheduler;
+pub mod service_address;
 pub mod services;
 pub mod short_names;
 

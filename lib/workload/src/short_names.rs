@@ -6,6 +6,10 @@
 /// The label of a `NetworkInfo` with a zone to search, relative to the cluster's domain.
 pub const ZONE_LABEL: &str = "tepui.dns_zone";
 
+/// The label of a service with further names for its address in its zone, separated by commas.
+pub const ALIASES_LABEL: &str = "TEPUI_DNS_ALIASES";
+/// The most aliases of a service.
+pub const MAX_ALIASES: usize = 16;
 /// The last label of every zone.
 const SUFFIX: &str = "svc";
 const MAX_LABEL_LEN: usize = 63;
@@ -32,6 +36,23 @@ pub fn is_zone(text: &str) -> bool {
 pub fn is_in_zone(name: &str) -> bool {
     name.rsplit_once('.')
         .is_some_and(|(_, last)| last == SUFFIX)
+}
+
+/// Returns the name of a service within its zone: `db` for `/shop/db`.
+pub fn service(id: &str) -> String {
+    let name = id.rsplit('/').next().unwrap_or_default();
+    name.split('.').map(label).collect::<Vec<_>>().join(".")
+}
+
+/// Returns whether a text can be an alias. Unlike a service's name, it may have underscores.
+pub fn is_alias(text: &str) -> bool {
+    let is_allowed = |letter: char| {
+        letter.is_ascii_lowercase() || letter.is_ascii_digit() || "-_".contains(letter)
+    };
+    text.len() <= MAX_LABEL_LEN
+        && text
+            .split('.')
+            .all(|label| !label.is_empty() && label.chars().all(is_allowed))
 }
 
 /// Returns the host name of a stateful service's member: `etcd-0` for index 0 of `/shop/etcd`.

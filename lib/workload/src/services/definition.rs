@@ -51,6 +51,7 @@ pub struct DefinitionSummary {
     pub version: Option<String>,
     /// The health checks, as in the Marathon API.
     pub health_checks: Vec<Value>,
+    networks: Value,
     autoscale: Value,
     routes: Value,
     port_definitions: Option<Vec<PortSummary>>,
@@ -90,6 +91,9 @@ pub struct RouteSummary {
     pub path: Option<String>,
     /// The index of the service's port, or `None` if it has no such port.
     pub port_index: Option<usize>,
+    /// Whether it wants a certificate, and its HTTP requests redirected.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub https: bool,
 }
 
 /// The record of a pod. It does not parse as an app's.
@@ -115,6 +119,13 @@ impl DefinitionSummary {
         parse_version(self.version.as_ref()?)
     }
 
+    /// Returns the names of its container networks.
+    pub fn network_names(&self) -> Vec<String> {
+        let networks = self.networks.as_array().into_iter().flatten();
+        let names = networks.filter_map(|network| network["name"].as_str());
+        names.map(str::to_owned).collect()
+    }
+
     /// Returns the ports, in definition order.
     pub fn ports(&self) -> &[PortSummary] {
         let mappings = || self.container.as_ref()?.port_mappings.as_deref();
@@ -136,6 +147,7 @@ impl DefinitionSummary {
                 host: route["host"].as_str().unwrap_or_default().to_owned(),
                 path: route["path"].as_str().map(str::to_owned),
                 port_index: self.ports().iter().position(is_meant),
+                https: route["https"] == true,
             }
         };
         let routes = self.routes.as_array().into_iter().flatten();

@@ -24,3 +24,6 @@ pub use instance::InstanceSummary;
 
 /// The environment variable of a task that holds the version of its definition.
 pub const VERSION_VARIABLE: &str = "MARATHON_APP_VERSION";
+
+/// The path of a persistent volume that only keeps its instance on a host with its data. It never moves.
+pub const HOST_ANCHOR: &str = "stays-on-host";

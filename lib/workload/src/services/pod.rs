@@ -32,6 +32,7 @@ pub(crate) fn as_app(pod: &Value) -> Value {
         "instances": pod["scaling"]["instances"],
         "autoscale": pod["autoscale"],
         "routes": pod["routes"],
+        "networks": pod["networks"],
         "labels": labels,
         "user": pod["user"],
         "version": pod["version"],
