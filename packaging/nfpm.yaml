@@ -21,11 +21,11 @@ overrides:
   deb:
     depends: ["libc6 (>= @GLIBC@)", "systemd | systemd-sysusers | passwd"]
     # Debian starts the unit haproxy, whose default configuration listens on no port.
-    recommends: ["busybox | busybox-static", ca-certificates, containernetworking-plugins, haproxy, iproute2, iptables]
+    recommends: ["busybox | busybox-static", ca-certificates, conntrack, containernetworking-plugins, haproxy, iproute2, iptables, nftables]
     suggests: [curl, docker.io, keepalived]
   rpm:
     depends: ["libc.so.6(GLIBC_@GLIBC@)(64bit)", /bin/sh, /usr/sbin/useradd]
-    recommends: [busybox, ca-certificates, containernetworking-plugins, haproxy, iproute, iptables]
+    recommends: [busybox, ca-certificates, conntrack-tools, containernetworking-plugins, haproxy, iproute, iptables, nftables]
     suggests: [curl, keepalived]
 deb:
   compression: gzip

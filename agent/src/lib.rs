@@ -460,6 +460,12 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
         tokio::spawn(collector.clone().run(settings.disk_watch_interval)).abort_handle(),
         tokio::spawn(monitor.run()).abort_handle(),
         tokio::spawn(networks.clone().run(links.clone(), counters.clone())).abort_handle(),
+        tokio::spawn(
+            networks
+                .clone()
+                .run_addresses(links.clone(), counters.clone()),
+        )
+        .abort_handle(),
     ];
     let recovery_start = std::time::Instant::now();
     let shutdown_signal = ShutdownSignal::new();

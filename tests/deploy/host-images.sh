@@ -5,7 +5,7 @@
 set -eu
 installed="systemd systemd-sysv dbus mount python3 python3-apt openssh-server sudo iproute2 procps curl ca-certificates"
 # What the package recommends, RocksDB for packages of development builds, and what the tests install.
-available="haproxy keepalived iptables containernetworking-plugins busybox librocksdb7.8
+available="haproxy keepalived iptables nftables conntrack containernetworking-plugins busybox librocksdb7.8
     docker.io dnsmasq firewalld ufw default-jre-headless openssl python3-cryptography unzip jq bind9-host bind9-dnsutils fuse3"
 # Units that would act on the real machine's kernel, devices, disks or consoles, and periodic jobs.
 masked="console-getty.service getty.target getty@.service serial-getty@.service systemd-logind.service

@@ -12,7 +12,7 @@ need_test_hosts
 for stage; do
     case $stage in
     join) ;;
-    plugins) scripts/packages.sh containernetworking-plugins rclone ;;
+    plugins) scripts/packages.sh conntrack containernetworking-plugins nftables rclone ;;
     previous)
         PREVIOUS_DEB=$(scripts/build-release.sh --deb)
         CONSUL=$(tests/deploy/consul.sh)

@@ -63,7 +63,10 @@ impl Machine {
                 self.forward_framework_message(&(it.framework_id, it.executor_id), it.data);
             }
             // The I/O shell handles these.
-            From::Fetch(_) | From::DirectoryUpdate(_) | From::NetworkUpdate(_) => {}
+            From::Fetch(_)
+            | From::DirectoryUpdate(_)
+            | From::NetworkUpdate(_)
+            | From::AddressUpdate(_) => {}
             From::Shutdown(shutdown) => {
                 self.is_gone = shutdown.is_gone;
                 self.handle_removal(shutdown.message);

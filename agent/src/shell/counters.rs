@@ -24,6 +24,8 @@ pub(crate) struct AgentCounters {
     pub(crate) evictions: AtomicU64,
     /// Virtual networks that this host cannot join.
     pub(crate) networks_down: AtomicU64,
+    /// The addresses of services, counted once for each network.
+    pub(crate) service_addresses: AtomicU64,
     /// 1 if the relay of `--cluster_dns` cannot run.
     pub(crate) dns_relay_down: AtomicU64,
     /// Destroyed volumes whose data is kept, and the bytes that it takes.

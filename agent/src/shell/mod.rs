@@ -2,6 +2,7 @@
 //!
 //! The HTTP handlers in `api` depend on this module, never the reverse.
 
+mod address_copy;
 pub(crate) mod clock;
 pub(crate) mod condition_reports;
 pub(crate) mod conditions;

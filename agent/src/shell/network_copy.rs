@@ -2,7 +2,10 @@
 //! its networks after a reboot while no master is reachable. The table also names the DNS servers
 //! of the agent's relay.
 
-use super::{counters::AgentCounters, dns_relay::DnsRelay, master_links::MasterLinks};
+use super::{
+    address_copy::AddressCopy, counters::AgentCounters, dns_relay::DnsRelay,
+    master_links::MasterLinks,
+};
 use crate::first_start;
 use parking_lot::Mutex;
 use serde_json::json;
@@ -30,6 +33,8 @@ pub(crate) struct NetworkCopy {
     /// The newest leader that has sent an update. Updates from older ones are ignored.
     leader: Mutex<Fence>,
     changed: Notify,
+    /// The addresses of the services on the networks.
+    pub(super) addresses: AddressCopy,
 }
 
 impl NetworkCopy {
@@ -59,6 +64,7 @@ impl NetworkCopy {
             file,
             leader: Mutex::default(),
             changed: Notify::new(),
+            addresses: AddressCopy::default(),
         })
     }
 
@@ -77,6 +83,7 @@ impl NetworkCopy {
         leader.clone_from(fence);
         let table = self.networks.table().updated(Update::from_message(update));
         self.networks.set_table(table);
+        self.addresses.refresh();
         if let Some(relay) = &self.relay {
             relay.update();
         }
@@ -140,6 +147,15 @@ impl NetworkCopy {
                 () = sleep(interval) => {}
             }
         }
+    }
+
+    /// Keeps the services' addresses in effect, until it is aborted.
+    pub(crate) async fn run_addresses(
+        self: Arc<Self>,
+        links: Arc<MasterLinks>,
+        counters: Arc<AgentCounters>,
+    ) {
+        self.addresses.run(&self.networks, &links, &counters).await;
     }
 
     async fn save(&self, table: &Table) -> bool {

@@ -324,6 +324,12 @@ async fn receive_messages(
                     .update(&message.fence.unwrap_or_default(), &update);
                 continue;
             }
+            (Some(master_message::Kind::AddressUpdate(update)), Some(_)) => {
+                if !links.networks.addresses.update(update) {
+                    return LinkAttemptOutcome::Closed(None);
+                }
+                continue;
+            }
             (Some(master_message::Kind::Fetch(fetch)), Some(_)) => {
                 links.reverse_proxy.handle_fetch(links, master, fetch);
                 continue;

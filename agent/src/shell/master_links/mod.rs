@@ -426,6 +426,16 @@ impl MasterLinks {
         state.network_report = Some(report);
     }
 
+    /// Sends a report on the services' addresses to the current leader.
+    pub(crate) fn report_addresses(&self, report: tepui_protocol::link::AddressReport) {
+        for active in self.lock().active.values() {
+            let kind = Some(tepui_protocol::link::agent_message::Kind::AddressReport(
+                report.clone(),
+            ));
+            active.send_report(AgentMessage { kind });
+        }
+    }
+
     /// Closes a link, and reconnects to its master after `retry_delay`.
     pub(crate) fn close(&self, link: LinkId, retry_delay: Duration) {
         if let Some(active) = self.lock().active.get(&link) {

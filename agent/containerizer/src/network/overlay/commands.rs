@@ -1,4 +1,4 @@
-//! Runs `ip`, `bridge` and `iptables`, for one agent of the host at a time.
+//! Runs `ip`, `bridge`, `iptables`, `nft` and `conntrack`, for one agent of the host at a time.
 
 use crate::network::plugins::search_path;
 use std::{
@@ -96,9 +96,17 @@ pub(super) async fn run(program: &str, arguments: &[&str], input: &str) -> Resul
             ))
         }
         Ok(Err(error)) if error.kind() == io::ErrorKind::NotFound => Err(format!(
-            "`{program}` is missing; install iproute2 and iptables"
+            "`{program}` is missing; install {}",
+            packages_of(program)
         )),
         Ok(Err(error)) => Err(format!("cannot run `{program}`: {error}")),
         Err(_) => Err(format!("`{program}` timed out after {COMMAND_TIMEOUT:?}")),
+    }
+}
+
+fn packages_of(program: &str) -> &'static str {
+    match program {
+        "nft" | "conntrack" => "nftables and conntrack",
+        _ => "iproute2 and iptables",
     }
 }

@@ -51,6 +51,15 @@ impl Kernel {
         let joined = parts.iter().flat_map(|(_, _, membership)| membership);
         let joined: Vec<Membership> = joined.copied().collect();
         self.keep_only(&joined, table, &host).await?;
+        // One batch spares reading the host for each network. Its errors recur below, each with its own.
+        let links: String = joined
+            .iter()
+            .map(|member| member.link_commands(&host))
+            .collect();
+        if !links.is_empty() {
+            let _ = batch("ip", &links).await;
+            host = read_host().await?;
+        }
         let mut memberships = Memberships::new();
         for (part, name, mut membership) in parts {
             if let Ok(joining) = membership {
@@ -61,6 +70,7 @@ impl Kernel {
                 let plan = membership
                     .as_ref()
                     .ok()
+                    .filter(|joined| joined.is_probed())
                     .and_then(|joined| Plan::new(*joined, part, &host));
                 self.probe_plans
                     .extend(plan.map(|plan| (name.clone(), plan)));

@@ -1,11 +1,14 @@
 //! Keeps the host on the cluster's virtual networks, provides its built-in bridge and the route to its
 //! DNS relays, and gives tasks their CNI configurations.
 
+mod addresses;
 mod commands;
 mod firewall;
 mod forwarding;
 mod kernel;
 mod prober;
+
+pub use addresses::AddressTable;
 
 use super::{NetworkConfig, cni_config::Attachment, plugins};
 use crate::cluster_dns::{ClusterDns, MAX_NAMESERVERS};
@@ -137,6 +140,12 @@ impl VirtualNetworks {
         let mut outcomes = Vec::new();
         if table.has_networks() {
             outcomes.push(kernel.remove_unused_networks().await);
+            if commands::read_host()
+                .await
+                .is_ok_and(|host| !host.has_network_tasks())
+            {
+                outcomes.push(addresses::remove().await);
+            }
         }
         outcomes.push(kernel.remove_unused_bridge().await);
         outcomes.push(kernel.remove_unused_dns_route().await);

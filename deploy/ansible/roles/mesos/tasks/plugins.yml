@@ -5,8 +5,8 @@
     tasks_from: packages
   vars:
     packages:
-      Debian: [containernetworking-plugins, iproute2, iptables]
-      RedHat: [containernetworking-plugins, iproute, iptables]
+      Debian: [conntrack, containernetworking-plugins, iproute2, iptables, nftables]
+      RedHat: [conntrack-tools, containernetworking-plugins, iproute, iptables, nftables]
   when: mesos_standard_cni_plugins | bool
 
 - name: Create the directories of the plugins
