@@ -2,7 +2,7 @@
 
 use crate::config::Config;
 use std::{net::IpAddr, slice, sync::Arc};
-use tepui_endpoints::{EndpointState, Protocol, Table, Task, short_names};
+use tepui_endpoints::{EndpointState, Protocol, Service, Table, Task, short_names};
 
 const MAX_LABEL: usize = 63;
 const MAX_NAME: usize = 253;
@@ -68,6 +68,31 @@ pub(crate) fn framework_name(name: &str, config: &Config) -> String {
         .filter(|it| !it.is_empty())
         .collect::<Vec<_>>()
         .join(".")
+}
+
+/// Returns a service's names in the zone of its group, each with its address.
+pub(crate) fn address_records(service: &Service, config: &Config) -> Vec<(String, IpAddr)> {
+    let (Some(address), Some(zone)) = (
+        service.address,
+        short_names::zone(&service.framework, &service.name),
+    ) else {
+        return Vec::new();
+    };
+    let aliases = service
+        .labels
+        .get(short_names::ALIASES_LABEL)
+        .into_iter()
+        .flat_map(|aliases| aliases.split(','));
+    let aliases = aliases
+        .map(str::trim)
+        .filter(|alias| short_names::is_alias(alias))
+        .take(short_names::MAX_ALIASES);
+    let own = short_names::service(&service.name);
+    let names = aliases
+        .chain([own.as_str()])
+        .map(|name| format!("{name}.{zone}"));
+    let names = names.filter(|name| is_valid(&format!("{name}.{}", config.domain)));
+    names.map(|name| (name, address.into())).collect()
 }
 
 /// Returns the first five z-base-32 digits of the SHA-1 hash of a task's ID.

@@ -60,6 +60,8 @@ pub(crate) struct Changes {
     /// The flag tells whether the row is added or removed.
     instances: Vec<(Arc<Instance>, bool)>,
     agents: Vec<(Arc<Agent>, bool)>,
+    /// The names of services, with their addresses.
+    services: Vec<((String, IpAddr), bool)>,
     pub(crate) cluster_records: Option<Vec<(String, Data)>>,
 }
 
@@ -85,6 +87,21 @@ impl Changes {
                 changes.instances.extend(new.map(|it| (Arc::new(it), true)));
             }
         }
+        for change in after.changed_services(before) {
+            let [old, new] = [change.before, change.after].map(|service| {
+                service
+                    .map(|service| names::address_records(service, config))
+                    .unwrap_or_default()
+            });
+            if old != new {
+                changes
+                    .services
+                    .extend(old.into_iter().map(|record| (record, false)));
+                changes
+                    .services
+                    .extend(new.into_iter().map(|record| (record, true)));
+            }
+        }
         for change in after.changed_agents(before) {
             changes
                 .agents
@@ -97,7 +114,10 @@ impl Changes {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.instances.is_empty() && self.agents.is_empty() && self.cluster_records.is_none()
+        self.instances.is_empty()
+            && self.agents.is_empty()
+            && self.services.is_empty()
+            && self.cluster_records.is_none()
     }
 }
 
@@ -172,6 +192,9 @@ impl Zone {
                     self.instances.remove(&instance.hash);
                 }
             }
+        }
+        for ((name, address), is_added) in changes.services {
+            self.count(&name, Data::Address(address), is_added);
         }
         for (agent, is_added) in changes.agents {
             self.count("slave", Data::Address(agent.address), is_added);
