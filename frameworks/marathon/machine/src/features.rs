@@ -25,6 +25,20 @@ pub(crate) const FEATURES: &[Feature] = &[
         it.name.starts_with("instances/") && has_field(it, "/reservation/restoring")
     }),
     SHORT_NAMES,
+    Feature {
+        name: "https",
+        is_used_by: has_https_route,
+        ..SHORT_NAMES
+    },
+    Feature {
+        name: "preDeploy without cmd",
+        is_used_by: |record| {
+            record.name.starts_with("definitions/")
+                && has_field(record, "/preDeploy")
+                && !has_field(record, "/preDeploy/cmd")
+        },
+        ..SHORT_NAMES
+    },
 ];
 
 /// New services get them without asking, so they wait for `tepui master upgrade`: until then, an
@@ -52,4 +66,17 @@ const fn feature(name: &'static str, is_used_by: fn(&StoredRecord) -> bool) -> F
 fn defines(record: &StoredRecord, in_app: &str, in_pod: &str) -> bool {
     record.name.starts_with("definitions/")
         && (has_field(record, in_app) || has_field(record, in_pod))
+}
+
+fn has_https_route(record: &StoredRecord) -> bool {
+    if !defines(record, "/routes", "/pod/routes") {
+        return false;
+    }
+    let definition: serde_json::Value = serde_json::from_slice(&record.value).unwrap_or_default();
+    let lists = [&definition["routes"], &definition["pod"]["routes"]];
+    let mut routes = lists
+        .into_iter()
+        .filter_map(|routes| routes.as_array())
+        .flatten();
+    routes.any(|route| route["https"] == true)
 }

@@ -9,8 +9,9 @@ use serde::Serialize;
 /// A command that runs to completion once for each new version, before it gets instances.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PreDeploy {
-    /// The shell command.
-    pub cmd: String,
+    /// The shell command. `None`, which a pod cannot have, is the service's own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cmd: Option<String>,
     /// In a pod, the container that runs it. `None` is the first.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub container: Option<String>,
@@ -55,8 +56,9 @@ impl App {
         };
         Some(match &self.pod {
             Some(pod) => with_pod(run, pre_deploy.reduce(pod)?),
+            None if pre_deploy.cmd.is_none() => run,
             None => App {
-                cmd: Some(pre_deploy.cmd.clone()),
+                cmd: pre_deploy.cmd.clone(),
                 args: Vec::new(),
                 ..run
             },
@@ -76,7 +78,7 @@ impl PreDeploy {
         let mut reduced = pod.clone();
         (reduced.volumes).retain(|it| !it.kind.as_ref().is_some_and(is_held_by_instances));
         let mut container = PodContainer {
-            command: Some(CheckCommand::Shell(self.cmd.clone())),
+            command: Some(CheckCommand::Shell(self.cmd.clone()?)),
             endpoints: Vec::new(),
             health_check: None,
             ..self.container_in(pod)?.clone()

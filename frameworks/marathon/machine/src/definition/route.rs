@@ -13,6 +13,9 @@ pub struct Route {
     /// The port that gets the requests. `None` is the first.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub port: Option<RoutePort>,
+    /// Whether the host gets a certificate, and its HTTP requests are redirected.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub https: bool,
 }
 
 /// One of a service's ports.

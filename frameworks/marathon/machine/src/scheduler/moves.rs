@@ -27,6 +27,7 @@ use tepui_framework_machine::{
     offer_matching::{MismatchReason, VolumeContents},
 };
 use tepui_model::time::Instant;
+use tepui_workload::services::HOST_ANCHOR;
 
 /// How long a move outlives its client's last step.
 const LEASE: Duration = Duration::from_secs(20);
@@ -139,6 +140,14 @@ impl MarathonScheduler {
         }
         if app.daemon {
             return conflict("is a daemon, whose instances belong to their agents");
+        }
+        if app
+            .persistent_volumes()
+            .any(|(path, _)| path == HOST_ANCHOR)
+        {
+            return conflict(
+                "keeps data in a directory of its host, which a move would leave behind",
+            );
         }
         let has_data = source.reservation.is_some() && !source.is_restoring();
         if source.condition.is_unreachable() || !has_data && !source.condition.has_task() {

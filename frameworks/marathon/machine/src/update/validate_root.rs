@@ -15,6 +15,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
+use tepui_workload::service_address;
 
 /// Maximum number of other apps that the error for a dependency cycle names.
 const MAX_NAMED_CYCLE_APPS: usize = 10;
@@ -31,6 +32,7 @@ pub(super) fn validate(
     let errors = &mut collector;
     check_path_conflicts(&txn.tree, changes, errors);
     check_kind_changes(&txn.tree, changes, errors);
+    check_addresses(txn, changes, errors);
     if let Some(limit) = txn.settings.max_apps
         && txn.tree.apps.len() > limit.max(txn.state.apps.len())
     {
@@ -156,6 +158,30 @@ fn group_indexes(tree: &RootGroup) -> BTreeMap<PathId, usize> {
         stack.extend(subgroups.into_iter().rev().cloned());
     }
     indexes
+}
+
+/// Checks that a service that joins a container network gets an address of its own.
+fn check_addresses(
+    txn: &TreeTransaction,
+    changes: &RootGroupChanges,
+    errors: &mut ValidationErrors,
+) {
+    let is_networked = |app: &Arc<App>| app.networks.iter().any(|network| network.name.is_some());
+    let address = |id: &PathId| service_address::of(&txn.settings.framework_name, id.as_str());
+    let joining = changes.apps.iter().filter(|(_, change)| {
+        change.to.as_ref().is_some_and(is_networked)
+            && !change.from.as_ref().is_some_and(is_networked)
+    });
+    let joining: BTreeMap<_, &PathId> = joining.map(|(id, _)| (address(id), id)).collect();
+    if joining.is_empty() {
+        return;
+    }
+    for (other, _) in txn.tree.apps.iter().filter(|(_, app)| is_networked(app)) {
+        if let Some(id) = joining.get(&address(other)).filter(|id| **id != other) {
+            let error = format!("the address of '{id}' is another service's; choose another id");
+            errors.add("/id", error);
+        }
+    }
 }
 
 /// Checks the rules of `stateful` and `canary` that depend on the previous definition.

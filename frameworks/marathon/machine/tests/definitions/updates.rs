@@ -347,3 +347,18 @@ fn only_a_new_service_gets_short_names_without_asking() {
     assert!(!put("/plain", json!({"networks": [{"mode": "host"}]})));
     assert!(put("/plain", json!({})));
 }
+
+#[test]
+fn no_service_takes_the_address_of_another() {
+    let mut harness = DefinitionHarness::new(&[]);
+    let mut create = |id: &str| {
+        let networks = json!([{"mode": "container", "name": "front"}]);
+        let body = json!({"id": id, "cmd": "sleep 1", "networks": networks});
+        send(&mut harness, "POST /v2/apps", body)
+    };
+    // These two names have the same address.
+    assert_eq!(
+        ["/s25880", "/s53731", "/third"].map(&mut create),
+        [201, 422, 201]
+    );
+}

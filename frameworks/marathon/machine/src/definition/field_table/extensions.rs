@@ -18,7 +18,7 @@ pub(crate) const FILE: Type = Object(&[
 
 #[rustfmt::skip]
 pub(crate) const PRE_DEPLOY: Type = Object(&[
-    field("cmd", Command).required()
+    field("cmd", Command).if_omitted("the service's command")
         .doc("Shell command. It runs with the service's image, variables, secrets and files."),
 ]);
 
@@ -38,6 +38,8 @@ pub(crate) const ROUTE: Type = Object(&[
         .doc("Path prefix, such as `/api`."),
     field("port", Choice(IsWord, &Text, &Integer)).if_omitted("the first")
         .doc("A port's name, or its `containerPort`."),
+    field("https", Boolean).default("false")
+        .doc("Get a [certificate](../run/https.md) for the host, and redirect HTTP to HTTPS."),
 ]);
 
 #[rustfmt::skip]

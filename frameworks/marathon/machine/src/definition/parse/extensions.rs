@@ -42,7 +42,11 @@ pub(super) fn parse_pre_deploy(
     let table = if is_pod { &POD_PRE_DEPLOY } else { &PRE_DEPLOY };
     let mut fields = strict_object(value, table, limits)?;
     let pre_deploy = PreDeploy {
-        cmd: fields.required("cmd", non_empty_string),
+        cmd: if is_pod {
+            Some(fields.required("cmd", non_empty_string))
+        } else {
+            fields.optional("cmd", non_empty_string)
+        },
         container: is_pod
             .then(|| fields.optional("container", string))
             .flatten(),
@@ -66,6 +70,7 @@ pub(super) fn parse_routes(value: &OrderedJson, limits: &ParseLimits) -> ParseRe
             host: fields.required("host", &host),
             path: fields.optional("path", &path),
             port: fields.optional("port", parse_route_port),
+            https: fields.with_default("https", false, boolean),
         };
         fields.finish(route)
     })(value)
