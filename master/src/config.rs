@@ -270,6 +270,7 @@ fn build_machine_config(flags: &MasterFlags, auth_config: &AuthConfig) -> Machin
         roles: flags.roles.clone().map(|it| it.0),
         require_agent_domain: flags.require_agent_domain,
         state_quota: flags.state_quota.0.clone(),
+        network_pool: flags.network_pool.0,
         ..MachineConfig::default()
     };
     config.secret_store = tepui_master_machine::config::SecretStore {

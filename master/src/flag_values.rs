@@ -34,6 +34,19 @@ impl FlagValue for RaftAddress {
     }
 }
 
+/// The value of `--network_pool`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct NetworkPool(pub(crate) tepui_network::Pool);
+
+impl FlagValue for NetworkPool {
+    fn parse(text: &str) -> Result<NetworkPool, FlagValueError> {
+        let pool = text
+            .parse()
+            .map_err(|expected| format!("invalid range {text:?}: {expected}"))?;
+        Ok(NetworkPool(pool))
+    }
+}
+
 /// The value of `--join`: a master's Raft address, or `wait`.
 #[derive(Debug, Clone)]
 pub(crate) struct JoinTarget(pub(crate) String);

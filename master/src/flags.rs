@@ -2,7 +2,7 @@
 //! apply.
 
 use crate::flag_values::{
-    AllowedRoles, JoinTarget, MinAllocatableResources, Networks, PeerAddresses,
+    AllowedRoles, JoinTarget, MinAllocatableResources, NetworkPool, Networks, PeerAddresses,
     PreemptionPriorities, RaftAddress, RoleWeights, ServicePins, StateQuotas,
 };
 use crate::{
@@ -186,6 +186,8 @@ flags! {
         /// Principal of the tepui-marathon whose secrets tasks refer to by name, if frameworks
         /// authenticate. Other principals need the ACL use_secrets.
         pub secret_store_principal: String = "marathon",
+        /// IPv4 range from which the networks of Compose projects get their subnets.
+        pub network_pool: NetworkPool = "10.128.0.0/9",
         /// State service quota per principal, covering its variables and leases, with optional
         /// overrides: 64MB,chronos=1GB.
         pub state_quota: StateQuotas = "192MB",

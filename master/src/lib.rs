@@ -253,6 +253,8 @@ async fn start_with_settings(mut settings: MasterSettings) -> Result<MasterHandl
         agent_relay: Arc::default(),
         volume_copies: Arc::default(),
         agent_directories: Arc::default(),
+        service_addresses: Arc::default(),
+        certificates: api::certificates::Certificates::default(),
         agent_monitor: Default::default(),
         endpoints: Default::default(),
         history: Arc::default(),
@@ -318,6 +320,8 @@ async fn start_with_settings(mut settings: MasterSettings) -> Result<MasterHandl
     tokio::spawn(set_initial_weights(app.clone()));
     tokio::spawn(watch_acls(app.clone()));
     tokio::spawn(api::agent_directories::follow(app.clone()));
+    tokio::spawn(api::certificates::orders::run(app.clone()));
+    tokio::spawn(api::service_addresses::follow(app.clone()));
     tokio::spawn(api::sso::refresh_keys(app.clone()));
     tokio::spawn(api::hosts::finish_rotations(app.clone()));
     tokio::spawn(api::host_clocks::hand_over_while_outvoted(app.clone()));

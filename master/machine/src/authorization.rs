@@ -130,6 +130,13 @@ impl Machine {
         match request {
             // The directory authorizes each change itself.
             OperatorRequest::ChangeTeams(_) if directory.is_some() => Vec::new(),
+            // Their host names decide.
+            OperatorRequest::ChangeCertificates(change)
+                if directory.is_some()
+                    && !matches!(**change, tepui_https::Change::SetAccount(_)) =>
+            {
+                Vec::new()
+            }
             // No quota limits this way to reserve resources.
             OperatorRequest::AgentOperation { .. } if directory.is_some() => {
                 AuthzRequest::without_object(Action::ReserveResources)
@@ -152,6 +159,7 @@ impl Machine {
             OperatorRequest::RaiseClusterVersion { .. }
             | OperatorRequest::UpdatePreemption(_)
             | OperatorRequest::ChangeNetworks(_)
+            | OperatorRequest::ChangeCertificates(_)
             | OperatorRequest::ChangeTeams(_)
             | OperatorRequest::PlanTeams(_) => AuthzRequest::without_object(Action::ManageMasters),
             // The response omits what the principal may not view.

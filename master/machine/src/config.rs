@@ -68,6 +68,8 @@ pub struct MachineConfig {
     /// Maximum number of tasks in one explicit RECONCILE. Limits such as
     /// `--max_operator_event_stream_subscribers` are enforced by the I/O shell.
     pub max_reconcile_tasks: usize,
+    /// `--network_pool`.
+    pub network_pool: tepui_network::Pool,
     /// `--state_quota`: size limit for each principal's variables and leases in the state service.
     pub state_quota: StateQuota,
     /// Where secret references are looked up.
@@ -199,6 +201,7 @@ impl Default for MachineConfig {
             allocation_budget: 20_000,
             task_removals_per_step: 500,
             max_reconcile_tasks: 1_000_000,
+            network_pool: tepui_network::Pool::default(),
             // Enough for both built-in schedulers plus other clients when all are unauthenticated
             // and share one quota.
             state_quota: (192 << 20).into(),

@@ -378,6 +378,8 @@ pub enum OperatorRequest {
     GetDemand,
     /// `/tepui/v1/networks/update`.
     ChangeNetworks(tepui_network::Change),
+    /// `/tepui/v1/certificates/update` and `acme`, and the leader's own orders.
+    ChangeCertificates(Box<tepui_https::Change>),
     /// GET `/tepui/v1/networks`. The response's message is the JSON. Read-only.
     GetNetworks {
         /// Selects one network, with its agents.

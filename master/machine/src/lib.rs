@@ -36,6 +36,7 @@ pub use tepui_network as network;
 pub mod accounting;
 mod agents;
 mod authorization;
+pub mod certificates;
 pub mod config;
 pub mod counters;
 pub mod flow_control;

@@ -8,6 +8,7 @@ use tepui_protocol::log::operation::Kind;
 use tepui_state::AgentRecord;
 
 use crate::agents::unreachable::AgentRemovalReason;
+use crate::certificates::Requester;
 use crate::input::{OperatorInput, OperatorRequest};
 use crate::machine::Machine;
 use crate::output::{ResponseStatus, SendCondition};
@@ -140,6 +141,14 @@ impl Machine {
                 self.change_directory(input.principal.as_ref(), *change)?
             }
             OperatorRequest::ChangeNetworks(change) => self.change_networks(&change)?,
+            OperatorRequest::ChangeCertificates(change) => {
+                let requester = if input.is_internal {
+                    Requester::Leader
+                } else {
+                    Requester::Client(input.principal.as_ref())
+                };
+                self.change_certificates(requester, *change)?
+            }
             // Already handled by `handle_operator_call`.
             OperatorRequest::Explain { .. }
             | OperatorRequest::GetPreemption

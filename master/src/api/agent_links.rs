@@ -19,6 +19,7 @@ use crate::{
         context::AppContext,
         grpc::{EventStream, MAX_MESSAGE_BYTES, authenticate},
         legacy_link,
+        service_addresses::ServiceAddresses,
     },
     flow_control::input_queue::{ConnectionClass, InputSender},
     shell::{
@@ -228,6 +229,7 @@ struct AgentSession {
     usages: Arc<AgentReports>,
     metadata: AgentMetadata,
     directories: Arc<AgentDirectories>,
+    addresses: Arc<ServiceAddresses>,
     /// The hash of the agent's copy of the directory when the session began.
     directory_hash: AtomicU64,
     /// Set once the agent has registered.
@@ -248,6 +250,7 @@ impl AgentSession {
         let held_hash = self.directory_hash.load(Ordering::Relaxed);
         self.directories
             .add(app, self.connection, is_older, held_hash);
+        self.addresses.add(app, self.connection, id, is_older);
     }
 
     /// Stores a resource usage report for API clients. The state machine does not receive it.
@@ -271,6 +274,7 @@ impl Drop for AgentSession {
             self.relay.on_agent_disconnected(id, self.connection);
             self.usages.on_agent_disconnected(id, self.connection);
             self.directories.remove(self.connection);
+            self.addresses.remove(self.connection);
         }
         self.destinations.remove_stream(self.connection);
         self.producer.send_last(MasterInput::AgentDisconnected {
@@ -491,6 +495,14 @@ async fn read_agent_messages(
                 }
                 Some(agent_message::Kind::VolumeReport(report)) => {
                     session.record_volumes(std::mem::take(report));
+                    continue;
+                }
+                Some(agent_message::Kind::AddressReport(report)) => {
+                    if let Some(id) = session.agent_id.get() {
+                        session
+                            .addresses
+                            .record(session.connection, id, std::mem::take(report));
+                    }
                     continue;
                 }
                 Some(agent_message::Kind::HeldCopies(held)) => {
@@ -763,6 +775,7 @@ impl LinkWriter {
             usages: self.app.tables_cache.usages.clone(),
             metadata: self.metadata.clone(),
             directories: self.app.agent_directories.clone(),
+            addresses: self.app.service_addresses.clone(),
             directory_hash: self.initial_directory_hash.into(),
             agent_id: OnceLock::new(),
             activity: Arc::default(),

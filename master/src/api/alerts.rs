@@ -51,6 +51,8 @@ pub(super) fn collect_alerts(app: &AppContext, approver: &Approver) -> Vec<Alert
     if approver.is_allowed(Action::ViewFlags) {
         alerts.extend(access_alerts(app));
         alerts.extend(health_alerts(app));
+        alerts.extend(super::certificates::alerts(app));
+        alerts.extend(super::service_addresses::alert(app));
     }
     alerts.extend(partition_alert(app));
     alerts.extend(super::discovery_alerts::collect(app));

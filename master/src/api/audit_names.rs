@@ -17,6 +17,20 @@ fn join_machine_names(machines: &[MachineId]) -> String {
     join_names(names.map(|it| it.hostname.as_ref().or(it.ip.as_ref()).map_or("", |it| it)))
 }
 
+fn describe_certificate_change(change: &tepui_https::Change) -> String {
+    use tepui_https::Change::*;
+    match change {
+        Put(certificate) => format!("ADD_CERTIFICATE {}", join_names(certificate.hosts.iter())),
+        Remove(name) | Discard(name) => format!("REMOVE_CERTIFICATE {name}"),
+        SetAttempt(host, _) | Retry(host) => format!("ORDER_CERTIFICATE {host}"),
+        SetAccount(Some(account)) => format!(
+            "ENABLE_ACME {}",
+            join_names([&account.directory].into_iter())
+        ),
+        SetAccount(None) => "DISABLE_ACME".to_owned(),
+    }
+}
+
 /// Describes a write request from an operator.
 pub(crate) fn describe_operator_request(request: &OperatorRequest) -> String {
     match request {
@@ -57,6 +71,7 @@ pub(crate) fn describe_operator_request(request: &OperatorRequest) -> String {
         OperatorRequest::ChangeNetworks(Change::Remove { name }) => {
             format!("REMOVE_NETWORK {}", join_names([name].into_iter()))
         }
+        OperatorRequest::ChangeCertificates(change) => describe_certificate_change(change),
         OperatorRequest::ChangeTeams(it) => it.change.describe(),
         OperatorRequest::PlanTeams(_) => "PLAN_TEAMS".to_owned(),
         OperatorRequest::AgentOperation {

@@ -111,6 +111,8 @@ pub(crate) struct AppContext {
     pub(crate) volume_copies: Arc<super::volume_copies::VolumeCopies>,
     /// The agents' copies of the teams, users and tokens.
     pub(crate) agent_directories: Arc<super::agent_directories::AgentDirectories>,
+    /// The agents' copies of the services' addresses.
+    pub(crate) service_addresses: Arc<super::service_addresses::ServiceAddresses>,
     /// Finds silent agents and dead hosts.
     pub(crate) agent_monitor: crate::api::agent_monitor::AgentMonitor,
     /// The endpoint table.
@@ -120,6 +122,7 @@ pub(crate) struct AppContext {
     pub(crate) sessions: Arc<SchedulerSessions>,
     /// The session cookies of logged-in browsers.
     pub(crate) cookies: SessionCookies,
+    pub(crate) certificates: super::certificates::Certificates,
     pub(crate) sso: super::sso::SsoStatus,
     pub(crate) host_reports: super::host_reports::HostReports,
     pub(crate) backups: crate::scheduled_backups::BackupStatus,

@@ -1,8 +1,8 @@
 //! The I/O shell of the endpoint table: feeds the tracker with the view's changes and with the hosts
 //! that do not serve.
 //!
-//! The table is maintained only on the leader, and only while it has clients or balancers, so a
-//! cluster without service discovery pays nothing for it.
+//! The table is maintained only on the leader, and only while it has clients, balancers or virtual
+//! networks, so a cluster without service discovery pays nothing for it.
 
 use crate::{api::context::AppContext, flow_control::input_queue::ConnectionClass};
 use parking_lot::{Mutex, MutexGuard};
@@ -115,6 +115,7 @@ async fn maintain(app: Arc<AppContext>) -> Option<()> {
     // Float-to-integer casts saturate.
     let mut tracker = EndpointTracker::new((system::now() * 1e6) as u64);
     let mut not_serving = app.agent_monitor.subscribe_not_serving();
+    let mut settled = app.service_addresses.settled.subscribe();
     let source = app.dispatcher.new_connection_id();
     let producer = app.input_queue.connect(source, ConnectionClass::Client);
     let mut checks = tokio::time::interval(CHECK_INTERVAL);
@@ -129,6 +130,7 @@ async fn maintain(app: Arc<AppContext>) -> Option<()> {
             masters(&app, &view),
         );
         let (traffic, new_history) = (app.endpoints.traffic.clone(), new_history.take());
+        tracker.set_settled(*settled.borrow_and_update());
         let update = tokio::task::spawn_blocking(move || {
             tracker.update(state.state(), &down, &masters);
             let mut traffic = traffic.lock();
@@ -161,6 +163,7 @@ async fn maintain(app: Arc<AppContext>) -> Option<()> {
         tokio::select! {
             next = app.view.next_snapshot(view.clone()) => view = next?,
             changed = not_serving.changed() => changed.ok()?,
+            changed = settled.changed() => changed.ok()?,
             _ = checks.tick() => {
                 let is_idle = app.endpoints.last_used().is_none_or(|it| it.elapsed() > IDLE_TIMEOUT);
                 if is_idle && !tracker.has_balancers() {

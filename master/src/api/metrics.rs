@@ -175,6 +175,7 @@ pub(crate) async fn collect(app: &AppContext) -> BTreeMap<String, f64> {
     }
     app.framework_rate_limiter.export_metrics(&mut metrics);
     app.v0_counters.export_metrics(&mut metrics);
+    super::certificates::export_metrics(app, &mut metrics);
     super::teams::export_metrics(app, &mut metrics);
     super::host_reports::export_metrics(app, &mut metrics);
     super::alerts::export_health(app, &mut metrics);

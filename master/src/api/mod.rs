@@ -12,6 +12,7 @@ mod agent_proxy;
 mod alerts;
 mod audit_names;
 mod autoscaler;
+pub(crate) mod certificates;
 mod cluster_ca;
 pub(crate) mod context;
 mod dcos;
@@ -41,6 +42,7 @@ mod reconfigure;
 mod routes;
 mod scheduler_grpc;
 mod scheduler_http;
+pub(crate) mod service_addresses;
 mod sharing;
 pub(crate) mod sso;
 pub(crate) mod stale;
@@ -351,6 +353,26 @@ fn routes() -> RouteTable<AppContext> {
             "tepui/v1/masters/upgrade",
             MANAGE_MASTERS_ACCESS,
             members::handle_upgrade,
+        ),
+        Route::call(
+            "tepui/v1/certificates",
+            Restricted(ReadOnly, Nothing),
+            certificates::handle_list,
+        ),
+        Route::call(
+            "tepui/v1/certificates/acme",
+            MANAGE_MASTERS_ACCESS,
+            certificates::handle_acme,
+        ),
+        Route::call(
+            "tepui/v1/certificates/bundle",
+            Restricted(ReadOnly, Nothing),
+            certificates::handle_bundle,
+        ),
+        Route::call(
+            "tepui/v1/certificates/update",
+            Restricted(ReadWrite, Nothing),
+            certificates::handle_update,
         ),
         Route::call(
             "tepui/v1/networks",

@@ -206,7 +206,7 @@ actions! {
     BackupState: "backup_state", "state" AnyOrNone, Master, OperatorsOnly,
         "`/tepui/v1/backup`: the entire master state, including task secrets";
     ManageMasters: "manage_masters", "masters" AnyOrNone, Master, OperatorsOnly,
-        "`/tepui/v1/masters/add`, `remove`, `transfer` and `upgrade`; `/tepui/v1/networks/update`; `/tepui/v1/panic`; `/tepui/v1/preemption/update`";
+        "`/tepui/v1/masters/add`, `remove`, `transfer` and `upgrade`; `/tepui/v1/certificates/acme`; `/tepui/v1/networks/update`; `/tepui/v1/panic`; `/tepui/v1/preemption/update`";
     UseSecrets: "use_secrets", "secrets" Secrets, Master, StoreOwnerOnly,
         "LAUNCH and LAUNCH_GROUP, for each secret that a task or its executor refers to";
 }

@@ -68,7 +68,7 @@ impl Machine {
         };
         match kind {
             // The first six are handled above. The I/O shell reassembles `Piece` messages, and passes
-            // the last two to readers.
+            // the last three to readers.
             FromAgent::Register(_)
             | FromAgent::Attach(_)
             | FromAgent::Conditions(_)
@@ -76,6 +76,7 @@ impl Machine {
             | FromAgent::HeldCopies(_)
             | FromAgent::TasksStopped(_)
             | FromAgent::Piece(_)
+            | FromAgent::AddressReport(_)
             | FromAgent::Usage(_)
             | FromAgent::VolumeReport(_) => {}
             FromAgent::Pong(_) => self.agents.record_pong(&agent_id),

@@ -28,12 +28,9 @@ impl Machine {
         let mut table = self.table_with_current_hosts();
         let conflict = match change {
             Change::Create(new) => {
-                let members = self.config.authorizer.directory().hosts.members.values();
-                let mut servers = Vec::from_iter(members.filter_map(|it| host_address(it.address)));
-                servers.extend(host_of(&self.config.client_address()));
                 let is_new = !table.networks.contains_key(&new.name);
                 table
-                    .create(new, &servers)
+                    .create(new, &self.server_addresses())
                     .map_err(|it| OperatorRejection::new(BadRequest, it))?;
                 if table.networks[&new.name].port.is_some() && !self.has_directory_records() {
                     let message = format!(
@@ -76,8 +73,17 @@ impl Machine {
         Ok(())
     }
 
+    /// Returns the addresses of the cluster's hosts that may have no agent.
+    pub(super) fn server_addresses(&self) -> Vec<core::net::Ipv4Addr> {
+        let members = self.config.authorizer.directory().hosts.members.values();
+        let addresses = members.filter_map(|member| host_address(member.address));
+        addresses
+            .chain(host_of(&self.config.client_address()))
+            .collect()
+    }
+
     /// Returns how a new network would harm a running task.
-    fn creation_conflict(&self, name: &str) -> Option<String> {
+    pub(super) fn creation_conflict(&self, name: &str) -> Option<String> {
         let is_running = |task: &TaskRecord| task.state == TaskState::TaskRunning as i32;
         let reported = self
             .networks
@@ -113,28 +119,43 @@ impl Machine {
         filter: impl Fn(&TaskRecord) -> bool,
     ) -> Option<&TaskRecord> {
         // Spares most tasks the decoding.
-        let mentions =
-            |payload: &&[u8]| payload.windows(name.len()).any(|it| it == name.as_bytes());
-        let mut tasks = self
-            .state
-            .tasks()
-            .map(|it| &**it.2)
-            .filter(|it| holds_resources(it) && filter(it));
+        let mentions = |payload: &&[u8]| {
+            payload
+                .windows(name.len())
+                .any(|part| part == name.as_bytes())
+        };
+        let tasks = self.state.tasks().map(|(_, _, task)| &**task);
+        let mut tasks = tasks.filter(|task| holds_resources(task) && filter(task));
         tasks.find(|task| {
-            let own = Some(task.info_payload()).filter(mentions);
-            let own = own.and_then(|it| wire::TaskInfo::decode(it).ok()?.container);
-            let executor = (self.state).executor(
-                &task.framework_id,
-                &task.agent_id,
-                &task.executor_id().into(),
-            );
-            let executor = executor
-                .map(|it| &it.executor_info_payload[..])
-                .filter(mentions);
-            let executor = executor.and_then(|it| wire::ExecutorInfo::decode(it).ok()?.container);
-            let mut networks = own.iter().chain(&executor).flat_map(|it| &it.network_infos);
-            networks.any(|it| it.name() == name)
+            self.networks_of(task, mentions)
+                .iter()
+                .any(|own| own == name)
         })
+    }
+
+    /// Returns the networks of a task and of its executor, from the payloads that `is_relevant` accepts.
+    pub(super) fn networks_of(
+        &self,
+        task: &TaskRecord,
+        is_relevant: impl Fn(&&[u8]) -> bool,
+    ) -> Vec<String> {
+        let own = Some(task.info_payload()).filter(&is_relevant);
+        let own = own.and_then(|payload| wire::TaskInfo::decode(payload).ok()?.container);
+        let executor = self.state.executor(
+            &task.framework_id,
+            &task.agent_id,
+            &task.executor_id().into(),
+        );
+        let executor = executor
+            .map(|executor| &executor.executor_info_payload[..])
+            .filter(&is_relevant);
+        let executor =
+            executor.and_then(|payload| wire::ExecutorInfo::decode(payload).ok()?.container);
+        let networks = own
+            .into_iter()
+            .chain(executor)
+            .flat_map(|container| container.network_infos);
+        networks.filter_map(|network| network.name).collect()
     }
 }
 

@@ -1,7 +1,8 @@
 //! Virtual networks: keeps their table in step with the agents and sends it to them. The table
 //! also names the cluster's DNS servers, even without a network. `changes` creates and removes networks,
-//! and `status` says which agents are on them.
+//! `automatic` does so for tasks, and `status` says which agents are on them.
 
+mod automatic;
 mod changes;
 mod status;
 
@@ -27,6 +28,7 @@ pub(crate) struct NetworkState {
     full_update: Option<ToAgent>,
     /// Why the stored table cannot be read. No network then changes, here or on an agent.
     problem: Option<String>,
+    usage: automatic::NetworkUse,
     /// The hash of the table.
     hash: u64,
     /// The hash of the copy that the agent on a link has, until it registers.
@@ -126,6 +128,7 @@ impl Machine {
         if std::mem::take(&mut self.networks.is_stale) {
             self.publish_networks(self.current_table(), None);
         }
+        self.sweep_networks();
     }
 
     /// Hosts have slots only while there is a network.

@@ -15,7 +15,7 @@ use crate::input::ConnectionId;
 use crate::machine::Machine;
 use crate::operator_calls::OperatorRejection;
 
-const MAX_REPORT_BYTES: usize = 64 << 10;
+const MAX_REPORT_BYTES: usize = 1 << 20;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Status<'a> {
@@ -119,10 +119,14 @@ impl Machine {
 
     /// Returns the networks that a connected agent is not on, separated by commas.
     pub(crate) fn networks_down(&self, agent_id: &AgentId) -> Option<String> {
-        let names = self.networks.table.networks.keys().map(String::as_str);
-        let down = Vec::from_iter(
-            names.filter(|it| self.network_status(agent_id, it).problem().is_some()),
-        );
+        // The launch that creates an automatic network cannot wait for a report on it.
+        let is_down =
+            |(name, network): &(&String, &Network)| match self.network_status(agent_id, name) {
+                Status::Pending => !network.is_automatic,
+                status => status.problem().is_some(),
+            };
+        let down = self.networks.table.networks.iter().filter(is_down);
+        let down: Vec<&str> = down.map(|(name, _)| name.as_str()).collect();
         (!down.is_empty()).then(|| down.join(","))
     }
 
@@ -215,6 +219,7 @@ impl Machine {
             "team": name.split_once('.').map(|it| it.0).filter(|it| teams.contains_key(*it)),
             "subnet": network.subnet,
             "host_prefix": network.host_prefix,
+            "automatic": network.is_automatic,
             "mtu": network.mtu,
             "port": network.tunnel_port(),
             "hosts": self.networks.table.hosts.values().filter(|it| **it < network.max_hosts()).count(),

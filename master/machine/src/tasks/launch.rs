@@ -193,6 +193,12 @@ impl Machine {
             .validate_task(accept, task)
             .map_err(LaunchRejection::Invalid)?;
         let payloads = self.resolve_secrets(accept, task, executor.as_ref())?;
+        let of_executor = executor
+            .as_ref()
+            .and_then(|executor| executor.wire.container.as_ref());
+        let container = task.wire.container.as_ref().or(of_executor);
+        self.provide_networks(container, &accept.framework_id, &task.task_id)
+            .map_err(LaunchRejection::Invalid)?;
         Ok((executor, payloads))
     }
 
@@ -209,6 +215,11 @@ impl Machine {
         }
         self.validate_task_group(accept, executor, tasks)
             .map_err(LaunchRejection::Invalid)?;
+        if let Some(task) = tasks.first() {
+            let container = executor.wire.container.as_ref();
+            self.provide_networks(container, &accept.framework_id, &task.task_id)
+                .map_err(LaunchRejection::Invalid)?;
+        }
         let mut executor = Some(executor);
         tasks
             .iter()

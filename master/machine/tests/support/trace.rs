@@ -365,6 +365,7 @@ fn format_message(message: &MessageBody) -> String {
             Some(ToAgent::RegisterAgain(_)) => "RegisterAgain".to_owned(),
             Some(ToAgent::Fetch(it)) => format!("Fetch {}", it.path),
             Some(ToAgent::DirectoryUpdate(_)) => "DirectoryUpdate".to_owned(),
+            Some(ToAgent::AddressUpdate(_)) => unreachable!("only the I/O shell sends addresses"),
             Some(ToAgent::NetworkUpdate(update)) => {
                 format!("NetworkUpdate full={}", update.is_full)
             }

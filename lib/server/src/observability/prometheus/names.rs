@@ -726,6 +726,14 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         ),
     ),
     (
+        "tepui/service_addresses",
+        metric(
+            Gauge,
+            "tepui_agent_service_addresses",
+            "Addresses of services that the agent knows, counted once for each network.",
+        ),
+    ),
+    (
         "tepui/engine_down",
         metric(
             Gauge,
@@ -967,6 +975,14 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
             Gauge,
             "tepui_master_hosts",
             "Hosts that have joined, by the state of their certificates.",
+        ),
+    ),
+    (
+        "tepui/route_certificates/{state}",
+        metric(
+            Gauge,
+            "tepui_master_route_certificates",
+            "Certificates of the load balancers, and routes that lack one, by state.",
         ),
     ),
     (
