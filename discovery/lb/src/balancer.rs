@@ -135,6 +135,9 @@ impl Balancer {
                 // A service that is new here may have draining tasks.
                 is_ack_awaited = true;
             }
+            if !self.needs_plan && !self.needs_reload && self.plan.has_table {
+                self.loader.confirm_delivery();
+            }
             self.prober.add(self.servers.take_probes());
             self.acknowledge(is_ack_awaited).await;
         }

@@ -3,7 +3,7 @@
 use crate::{
     Options,
     handover::{self, MAX_DESCRIPTORS, RECEIVER, SENDER},
-    plan::{APP_MAP, HOST_MAP, PATH_MAP, Plan, WILDCARD_MAP},
+    plan::{APP_MAP, CHALLENGE_MAP, HOST_MAP, PATH_MAP, Plan, WILDCARD_MAP},
     sections::{ALPN, STREAM_TIMEOUT, Sections, host_acl, tls_options},
     servers::Servers,
     values::wildcard_suffix,
@@ -187,7 +187,13 @@ global
         let by_app = format!(
             "  http-request set-var(txn.backend) req.hdr(x-marathon-app-id),lower,map({APP_MAP})\n"
         );
-        let http = format!("  http-request set-var(txn.http_port) str(1)\n{http}");
+        // The answer to an ACME challenge is its token and the account's thumbprint.
+        let challenges = format!(
+            "  acl is_challenge path_beg /.well-known/acme-challenge/
+  http-request set-var(txn.thumbprint) req.hdr(host),field(1,:),lower,map({CHALLENGE_MAP}) if is_challenge {{ path_reg ^/[^/]+/[^/]+/[-_A-Za-z0-9]+$ }}
+  http-request return status 200 content-type text/plain lf-string %[path,field(4,/)].%[var(txn.thumbprint)] if {{ var(txn.thumbprint) -m found }}\n"
+        );
+        let http = format!("{challenges}  http-request set-var(txn.http_port) str(1)\n{http}");
         let proxy = if options.accept_proxy {
             " accept-proxy"
         } else {

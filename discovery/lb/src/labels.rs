@@ -5,7 +5,11 @@ use crate::{
     values::{self, Auth, Parsed, PathPrefix},
 };
 use serde_json::Value;
-use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    path::PathBuf,
+};
 use tepui_endpoints::{Protocol, Service};
 
 /// The labels `HAPROXY_{n}_NAME` that hold data.
@@ -77,6 +81,8 @@ pub(crate) struct Route {
     pub balance: String,
     pub is_sticky: bool,
     pub redirects_to_https: bool,
+    /// The hosts of the `routes` with `https`, which are redirected even without the above.
+    pub https_hosts: BTreeSet<String>,
     pub uses_hsts: bool,
     pub auth: Option<Auth>,
     pub allowed_networks: Vec<String>,
@@ -364,8 +370,17 @@ impl Port<'_> {
         let has_share = self.service.canary.is_some_and(|it| it.weight > 0);
         let balance = balance.filter(|it| !has_share || !matches!(&**it, "leastconn" | "first"));
         let templates = self.templates(notes)?;
+        let secure = self
+            .service
+            .routes
+            .iter()
+            .filter(|route| route.https && options.https_port != 0);
+        let secure = secure
+            .map(|route| &route.host)
+            .filter(|host| pairs.iter().any(|(own, _)| own == *host));
         Ok(Some(Route {
             index: self.index,
+            https_hosts: secure.cloned().collect(),
             is_http,
             uses_http2: uses_http2 && is_http,
             address: number.map(|it| SocketAddr::new(ip.unwrap_or(options.bind), it)),

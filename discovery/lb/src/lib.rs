@@ -9,6 +9,7 @@
 
 mod balancer;
 mod certificates;
+mod cluster_certificates;
 mod config;
 mod fitness;
 mod handover;
@@ -66,7 +67,7 @@ pub async fn run(
         values::is_word(&name, "._-:@"),
         "--name may contain only letters, digits and . _ - : @"
     );
-    let loader = loader::Loader::new(options.clone()).await?;
+    let mut loader = loader::Loader::new(options.clone()).await?;
     let keeper = KeeperOptions {
         name: format!("lb@{name}"),
         dir: Some(loader.haproxy.dir.path.clone()),
@@ -80,10 +81,15 @@ pub async fn run(
     if options.keepalived.vip.is_some() {
         writer.lease_ttl = tepui_endpoints::balancer::VIP_LEASE_TTL;
     }
+    let (fetcher, deliveries) = cluster_certificates::channel();
+    loader.deliveries = Some(deliveries);
+    let dir = loader.haproxy.dir.clone();
+    let fetching = tokio::spawn(fetcher.run(name.clone(), cluster.clone(), keeper.feed(), dir));
     let reporting = writer.run(name, cluster.state, keeper.feed(), &registrar);
     let balancing = balance(loader, keeper.feed(), registrar.peers(), reporter, shutdown);
     // The reporter is dropped, and so the lease revoked, only after HAProxy has stopped.
     let (result, ()) = tokio::join!(balancing, reporting);
+    fetching.abort();
     keeper.stop().await;
     result
 }

@@ -4,6 +4,7 @@
 use crate::{
     Options,
     certificates::{self, Certificates},
+    cluster_certificates::{self, Deliveries},
     config::{CONFIG_FILE, Config},
     plan::{Catalog, Facts, Owners, Plan},
     process::Haproxy,
@@ -27,6 +28,9 @@ pub(crate) struct Loader {
     pub facts: Facts,
     /// Whether the health check passes, provided that there is a table.
     pub is_healthy: bool,
+    pub deliveries: Option<Deliveries>,
+    /// The digest of the delivery that `facts` reflect.
+    inspected_digest: String,
     extra: String,
     certificates: Certificates,
     /// The certificates of the HTTPS port.
@@ -70,10 +74,13 @@ impl Loader {
             haproxy,
             facts: Facts::default(),
             is_healthy: false,
+            deliveries: None,
+            inspected_digest: String::new(),
             certificates: Certificates::default(),
         };
         loader.inspect_host(&Catalog::default(), None).await;
-        if loader.facts.default_certificates.is_empty() {
+        let mut defaults = loader.default_sources.iter();
+        if !defaults.any(|source| loader.facts.certificates[source].is_ok()) {
             let errors = loader.facts.certificates.values();
             let errors = Vec::from_iter(errors.filter_map(|it| it.clone().err()));
             bail!("cannot use --ssl_certs {}", errors.join("; "));
@@ -108,14 +115,37 @@ impl Loader {
         };
         let unavailable = new.filter_map(refusal).collect();
         let sources = catalog.routes().flat_map(|it| &it.certificates);
-        let sources = sources.chain(&self.default_sources).cloned().collect();
+        // Its files are in place before it is delivered.
+        let delivery = self
+            .deliveries
+            .as_ref()
+            .map(|deliveries| deliveries.latest.borrow().clone());
+        let delivery = delivery.unwrap_or_default();
+        // The flag's certificates come first, and so take precedence.
+        let mut defaults = self.default_sources.clone();
+        defaults.extend(cluster_certificates::source(&self.haproxy.dir));
+        let sources = sources.chain(&defaults).cloned().collect();
         let certificates = self.certificates.refresh(sources, &self.haproxy).await;
-        let defaults = self.default_sources.iter().flat_map(|it| &certificates[it]);
+        let defaults = defaults.iter().flat_map(|source| &certificates[source]);
         self.facts.default_certificates = defaults.flatten().cloned().collect();
-        let has_changed =
-            (&unavailable, &certificates) != (&self.facts.unavailable, &self.facts.certificates);
+        let has_changed = (&unavailable, &certificates, &delivery.challenges)
+            != (
+                &self.facts.unavailable,
+                &self.facts.certificates,
+                &self.facts.challenges,
+            );
+        (self.facts.challenges, self.inspected_digest) = (delivery.challenges, delivery.digest);
         (self.facts.unavailable, self.facts.certificates) = (unavailable, certificates);
         has_changed
+    }
+
+    /// Lets the masters know that HAProxy has the facts of the last inspection.
+    pub fn confirm_delivery(&self) {
+        if let Some(deliveries) = &self.deliveries {
+            deliveries
+                .loaded
+                .send_replace(self.inspected_digest.clone());
+        }
     }
 
     fn config<'a>(&'a self, plan: &'a Plan, servers: &'a Servers) -> Config<'a> {

@@ -26,6 +26,7 @@ const MAX_ERRORS: usize = 8;
 pub(crate) const MARATHON_LB_CERTIFICATE: &str = "/etc/ssl/cert.pem";
 
 /// Whole host names to backends.
+pub(crate) const CHALLENGE_MAP: &str = "acme.map";
 pub(crate) const HOST_MAP: &str = "domain2backend.map";
 /// Regular expressions for host name and path to backends. The first match counts.
 pub(crate) const PATH_MAP: &str = "path2backend.map";
@@ -47,6 +48,8 @@ pub(crate) struct Facts {
     pub certificates: BTreeMap<PathBuf, Result<Vec<String>, String>>,
     /// The certificates of the HTTPS port.
     pub default_certificates: Vec<String>,
+    /// The lines of [`CHALLENGE_MAP`].
+    pub challenges: Vec<String>,
     /// The sections that HAProxy has refused, with its reason, by backend name.
     pub refused: BTreeMap<Arc<str>, (Sections, String)>,
 }
@@ -83,6 +86,7 @@ pub(crate) struct Plan {
     pub paths: Vec<String>,
     pub wildcards: Vec<String>,
     pub apps: Vec<String>,
+    pub challenges: Vec<String>,
     pub routes: Routes,
     pub urls: Arc<Urls>,
     pub owners: Owners,
@@ -90,12 +94,13 @@ pub(crate) struct Plan {
 
 impl Plan {
     /// Returns the name and the lines of each map.
-    pub fn maps(&self) -> [(&'static str, &[String]); 4] {
+    pub fn maps(&self) -> [(&'static str, &[String]); 5] {
         [
             (HOST_MAP, &self.hosts),
             (PATH_MAP, &self.paths),
             (WILDCARD_MAP, &self.wildcards),
             (APP_MAP, &self.apps),
+            (CHALLENGE_MAP, &self.challenges),
         ]
     }
 
@@ -227,6 +232,7 @@ impl Catalog {
             plan: Plan {
                 has_table: true,
                 certificates: facts.default_certificates.clone(),
+                challenges: facts.challenges.clone(),
                 ..Plan::default()
             },
         };

@@ -230,17 +230,29 @@ pub(crate) fn host_acl(name: &str, host: &str) -> String {
 fn redirects(route: &Route, options: &Options) -> Vec<String> {
     let mut lines = Vec::new();
     let (http, https) = (options.http_port, options.https_port);
-    if route.redirects_to_https && http != 0 {
+    if (route.redirects_to_https || !route.https_hosts.is_empty()) && http != 0 {
+        let mut condition = "is_http_port";
+        if !route.redirects_to_https {
+            lines.extend(
+                route
+                    .https_hosts
+                    .iter()
+                    .map(|host| host_acl("is_https_host", host)),
+            );
+            condition = "is_http_port is_https_host";
+        }
         // With the PROXY protocol, `dst_port` is that of the balancer in front.
         lines.push("  acl is_http_port var(txn.http_port) -m str 1".to_owned());
         if https != 0 {
             // A client that names the HTTP port must be told the HTTPS port.
             lines.push(format!(
                 "  http-request redirect prefix https://%[req.hdr(host),field(1,:)]:{https} code 301 \
-                 if is_http_port {{ req.hdr(host) -m end :{http} }}"
+                 if {condition} {{ req.hdr(host) -m end :{http} }}"
             ));
         }
-        lines.push("  http-request redirect scheme https code 301 if is_http_port".to_owned());
+        lines.push(format!(
+            "  http-request redirect scheme https code 301 if {condition}"
+        ));
     }
     let hosts = route.all_hosts();
     if let Some(location) = route.root_redirect.as_ref().filter(|_| !hosts.is_empty()) {

@@ -23,7 +23,7 @@ pub(crate) fn host_urls(options: &Options, route: &Route, host: &str, path: &str
         return Vec::new();
     }
     let mut urls = Vec::new();
-    if options.http_port != 0 && !route.redirects_to_https {
+    if options.http_port != 0 && !route.redirects_to_https && !route.https_hosts.contains(host) {
         urls.push(format_url("http", host, options.http_port, path));
     }
     if options.https_port != 0 {

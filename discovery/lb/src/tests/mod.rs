@@ -49,6 +49,7 @@ fn routed(name: &str, service_port: u16, routes: &[&str]) -> Service {
     let route = |text: &&str| {
         let (host, path) = text.split_at(text.find('/').unwrap_or(text.len()));
         RouteSummary {
+            https: false,
             host: host.to_owned(),
             path: Some(path.to_owned()).filter(|it| !it.is_empty()),
             port_index: Some(0),
