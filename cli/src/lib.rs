@@ -158,6 +158,8 @@ enum Command {
     Usage(commands::usage::UsageOptions),
     /// Decide whose tasks may be killed for more important work
     Preemption(commands::preemption::PreemptionOptions),
+    /// Manage the certificates of the load balancers
+    Certificate(commands::certificate::CertificateOptions),
     /// Manage virtual networks that span hosts
     Network(commands::network::NetworkOptions),
     /// Manage host maintenance windows
@@ -339,6 +341,7 @@ async fn dispatch(context: &Context, command: Command) -> anyhow::Result<ExitCod
         Command::Logout => commands::teams::logout(context).await,
         Command::Quota(options) => commands::quota::run(context, options).await,
         Command::Usage(options) => commands::usage::run(context, options).await,
+        Command::Certificate(options) => commands::certificate::run(context, options).await,
         Command::Network(options) => commands::network::run(context, options).await,
         Command::Preemption(options) => commands::preemption::run(context, options).await,
         Command::Maintenance(options) => commands::maintenance::run(context, options).await,

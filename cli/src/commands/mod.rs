@@ -4,6 +4,7 @@
 pub(crate) mod agent;
 pub(crate) mod apply;
 pub(crate) mod autoscaler;
+pub(crate) mod certificate;
 pub(crate) mod completions;
 pub(crate) mod context;
 pub(crate) mod cp;

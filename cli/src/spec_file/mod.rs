@@ -30,9 +30,9 @@ pub(crate) fn resolve_zone(name: &str) -> Result<String> {
 fn read(path: &Path, convert: Convert) -> Result<Value> {
     let (name, bytes) = read_bytes("--file", path)?;
     let documents = tepui_spec_file::parse_documents(&bytes);
-    let mut documents = documents.map_err(|it| refuse(&name, &[it]))?;
+    let mut documents = documents.map_err(|it| refuse_definitions(&name, &[it]))?;
     let definitions = inline_sources(path, &mut documents).and_then(|()| convert(&documents));
-    let definitions = definitions.map_err(|it| refuse(&name, &it))?;
+    let definitions = definitions.map_err(|it| refuse_definitions(&name, &it))?;
     warn(&name, &definitions.warnings);
     Ok(definitions.value)
 }
@@ -82,10 +82,15 @@ pub(crate) fn warn(name: &str, warnings: &[Diagnostic]) {
 
 /// Returns the usage error for the errors in the file `name`.
 pub(crate) fn refuse(name: &str, errors: &[Diagnostic]) -> anyhow::Error {
+    FailureKind::Usage.error(report(name, errors))
+}
+
+/// Like [`refuse`], for the commands that do not read Compose files.
+fn refuse_definitions(name: &str, errors: &[Diagnostic]) -> anyhow::Error {
     let mut message = report(name, errors);
     if has_compose_name(Path::new(name)) {
-        message += "\nThis is named like a Compose file, which Tepui does not read. \
-                    docs/migrate/compose.md shows how to rewrite one.";
+        message += "\nThis is named like a Compose file, which only `tepui apply` reads; see \
+                    docs/run/compose.md.";
     }
     FailureKind::Usage.error(message)
 }

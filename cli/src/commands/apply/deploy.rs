@@ -2,6 +2,7 @@
 
 use super::{
     ApplyOptions,
+    compose::Deployed,
     files::{self, Files},
     outputs,
     owned::{self, Existing},
@@ -97,9 +98,7 @@ async fn submit(
 ) -> Result<()> {
     if let Some((client, plan)) = &services {
         for (source, value) in &files.secrets {
-            let stored = client
-                .put_bytes(&secret_path(source), value.as_bytes())
-                .await;
+            let stored = client.put_bytes(&secret_path(source), value).await;
             stored.with_context(|| format!("cannot store the secret {source}"))?;
         }
         result["services"] = plan.submit(context, client, options.force).await?;
@@ -138,7 +137,7 @@ async fn plan_services(
     options: &ApplyOptions,
     files: &Files,
 ) -> Result<Option<(MarathonClient, ServicePlan)>> {
-    let is_required = !files.services.is_empty();
+    let is_required = !files.services.is_empty() || files.project.is_some();
     if !is_required && files.templates.is_empty() {
         return Ok(None);
     }
@@ -147,6 +146,18 @@ async fn plan_services(
         return Ok(None);
     };
     let mut definitions = files.services.clone();
+    if let Some(project) = &files.project {
+        let deployed = Deployed::fetch(&client, &project.id).await?;
+        definitions.push(deployed.group_with(&project.id, &project.apps)?);
+        // They explain a plan or a first apply. Later they would only repeat.
+        for note in project
+            .notes
+            .iter()
+            .filter(|_| options.plan || deployed.apps.is_empty())
+        {
+            eprintln!("{}", output::sanitize(note));
+        }
+    }
     for it in &files.templates {
         let existing = unless_optional(Existing::services(&client, &it.name).await, is_required)?;
         if !it.apps.is_empty() || !existing.owned.is_empty() {

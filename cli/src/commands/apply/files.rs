@@ -1,7 +1,9 @@
-//! Reads the files of `tepui apply`, and translates the TOSCA templates among them.
+//! Reads the files of `tepui apply`, and translates the Compose project and the TOSCA templates among
+//! them.
 
-use super::ApplyOptions;
+use super::{ApplyOptions, compose};
 use crate::{
+    Context,
     commands::{job::create::parse_job_list, service::definition},
     exit_code::FailureKind,
     spec_file,
@@ -10,7 +12,7 @@ use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::Path,
+    path::{Path, PathBuf},
 };
 use tepui_operator_api::text;
 use tepui_tosca::{Inputs, Settings, Template};
@@ -22,7 +24,11 @@ pub(super) struct Files {
     pub(super) services: Vec<Value>,
     pub(super) jobs: Vec<Value>,
     /// Values by source.
-    pub(super) secrets: BTreeMap<String, String>,
+    pub(super) secrets: BTreeMap<String, Vec<u8>>,
+    /// The Compose files, after the path of each.
+    compose_files: Vec<(PathBuf, tepui_compose::File)>,
+    /// Their translation. It is not among `services`, since its group depends on what is deployed.
+    pub(super) project: Option<tepui_compose::Project>,
     pub(super) templates: Vec<TemplateFile>,
     pub(super) inputs: Inputs,
 }
@@ -51,7 +57,7 @@ impl TemplateFile {
 }
 
 impl Files {
-    pub(super) fn read(options: &ApplyOptions) -> Result<Files> {
+    pub(super) async fn read(context: &Context, options: &ApplyOptions) -> Result<Files> {
         let paths = options.file.iter().chain(&options.inputs);
         ensure!(
             paths.filter(|it| it.as_os_str() == "-").count() <= 1,
@@ -65,6 +71,14 @@ impl Files {
             files.add(path, options)?;
         }
         files.check_options(options)?;
+        let (paths, parsed): (Vec<_>, Vec<_>) =
+            std::mem::take(&mut files.compose_files).into_iter().unzip();
+        if let Some(first) = paths.first() {
+            let team = compose::team(context, options).await?;
+            let project = compose::translate(&parsed, first, team, options)?;
+            files.secrets.extend(project.secrets.clone());
+            files.project = Some(project);
+        }
         for it in &mut files.templates {
             let deployment = it.template.translate(it.settings(&files.inputs, options));
             let deployment = deployment.map_err(|errors| spec_file::refuse(&it.file, &errors))?;
@@ -74,7 +88,10 @@ impl Files {
                 .services
                 .extend((!it.apps.is_empty()).then(|| group(&it.name, &it.apps)));
             files.jobs.extend(deployment.jobs);
-            files.secrets.extend(deployment.secrets);
+            let secrets = deployment.secrets.into_iter();
+            files
+                .secrets
+                .extend(secrets.map(|(source, value)| (source, value.into_bytes())));
         }
         let ids = definition::app_ids(&files.services);
         ensure_unique("service", ids.iter().map(String::as_str))?;
@@ -101,6 +118,16 @@ impl Files {
             });
             return Ok(());
         }
+        if tepui_compose::File::is_compose(&documents, !self.compose_files.is_empty()) {
+            self.compose_files.push((
+                path.to_owned(),
+                tepui_compose::File {
+                    name: file,
+                    documents,
+                },
+            ));
+            return Ok(());
+        }
         let workloads = spec_file::inline_sources(path, &mut documents)
             .and_then(|()| tepui_spec_file::convert_workloads(&documents));
         let workloads = workloads.map_err(|errors| spec_file::refuse(&file, &errors))?;
@@ -117,10 +144,26 @@ impl Files {
 
     /// Refuses options that would have no effect.
     fn check_options(&self, options: &ApplyOptions) -> Result<()> {
+        let has_project = !self.compose_files.is_empty();
         ensure!(
-            options.name.is_none() || self.templates.len() == 1,
-            FailureKind::Usage.error("--name needs exactly one TOSCA template among the files")
+            options.name.is_none() || self.templates.len() + usize::from(has_project) == 1,
+            FailureKind::Usage.error(
+                "--name needs exactly one TOSCA template or Compose project among the files"
+            )
         );
+        let compose_options = [
+            ("--team", options.team.is_some()),
+            ("--profile", !options.profile.is_empty()),
+            ("--env-file", !options.env_file.is_empty()),
+            ("--host-paths-as-volumes", options.host_paths_as_volumes),
+            ("--print", options.print),
+        ];
+        if let Some((option, _)) = compose_options
+            .iter()
+            .find(|(_, is_given)| *is_given && !has_project)
+        {
+            return Err(FailureKind::Usage.error(format!("{option} needs a Compose file")));
+        }
         ensure_unique("deployment", self.templates.iter().map(|it| &*it.name))?;
         let declared = self
             .templates

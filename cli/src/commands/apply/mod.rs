@@ -1,8 +1,9 @@
-//! `tepui apply`: deploys TOSCA templates, services, pods and jobs from files.
+//! `tepui apply`: deploys Compose projects, TOSCA templates, services, pods and jobs from files.
 //!
 //! All files are read and translated, and both schedulers validate their definitions, before
 //! anything changes. The changes themselves are those of `tepui service apply` and `tepui job apply`.
 
+mod compose;
 mod deploy;
 mod files;
 mod outputs;
@@ -18,17 +19,34 @@ use std::{path::PathBuf, process::ExitCode, time::Duration};
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
+  tepui apply -f compose.yaml --wait
   tepui apply -f app.yaml --name shop --input image=nginx --wait
   tepui apply -f services.yaml -f jobs.yaml
   tepui apply --delete shop")]
 pub(crate) struct ApplyOptions {
-    /// TOSCA template, or JSON or YAML file with services, pods and jobs; - for standard input; may
+    /// Compose file, TOSCA template, or JSON or YAML file with services, pods and jobs; - for standard input; may
     /// be repeated
     #[arg(short, long, value_name = "FILE", required_unless_present = "delete")]
     file: Vec<PathBuf>,
-    /// Name of the template's deployment (default: the file's name without its extension)
+    /// Name of the Compose project (default: its directory's), or of the template's deployment
+    /// (default: the file's name without its extension)
     #[arg(long, value_parser = parse_name)]
     name: Option<String>,
+    /// Team of the Compose project (default: the only one in which you deploy)
+    #[arg(long, value_parser = parse_name)]
+    team: Option<String>,
+    /// Enable the services of this Compose profile; may be repeated
+    #[arg(long, value_name = "NAME")]
+    profile: Vec<String>,
+    /// Read the Compose project's variables from this file instead of .env; may be repeated
+    #[arg(long, value_name = "FILE")]
+    env_file: Vec<PathBuf>,
+    /// Give the Compose project persistent volumes in place of writable host directories
+    #[arg(long)]
+    host_paths_as_volumes: bool,
+    /// Print the Compose project as a file of services, without contacting a cluster
+    #[arg(long, conflicts_with_all = ["dry_run", "plan", "delete", "wait"])]
+    print: bool,
     /// Set an input of the template; NAME alone copies the value from the environment; may be
     /// repeated
     #[arg(short, long, value_name = "NAME=VALUE")]
@@ -55,7 +73,7 @@ pub(crate) struct ApplyOptions {
     /// volumes that they release
     #[arg(long, conflicts_with = "dry_run")]
     plan: bool,
-    /// Delete the services, jobs and secrets of this TOSCA deployment
+    /// Delete this Compose project except for its volumes, or this TOSCA deployment
     #[arg(long, value_name = "NAME", value_parser = parse_name,
         conflicts_with_all = ["file", "name", "input", "inputs", "dry_run", "plan"])]
     delete: Option<String>,
@@ -80,20 +98,31 @@ pub(crate) struct ApplyOptions {
 impl ApplyOptions {
     /// Returns whether the command needs no cluster.
     pub(crate) fn is_offline(&self) -> bool {
-        self.dry_run
+        self.dry_run || self.print
     }
 }
 
 /// Runs `tepui apply`.
 pub(crate) async fn run(context: &Context, options: ApplyOptions) -> Result<ExitCode> {
     if let Some(name) = &options.delete {
-        owned::delete(context, &options, name).await?;
+        if !compose::delete(context, &options, name).await? {
+            owned::delete(context, &options, name).await?;
+        }
         return Ok(ExitCode::SUCCESS);
     }
-    let files = Files::read(&options)?;
+    let files = Files::read(context, &options).await?;
     if options.is_offline() {
+        let project = files.project.as_ref();
+        let group = project.map(|project| compose::group(&project.id, &project.apps));
+        if let Some(group) = group.as_ref().filter(|_| options.print) {
+            output::print_line(format_args!("{group:#}"))?;
+            for source in files.secrets.keys() {
+                eprintln!("tepui: it needs `tepui secret set {source}`");
+            }
+            return Ok(ExitCode::SUCCESS);
+        }
         let result = json!({
-            "services": files.services,
+            "services": files.services.iter().chain(&group).collect::<Vec<_>>(),
             "jobs": files.jobs,
             "secrets": Vec::from_iter(files.secrets.keys()),
             "outputs": outputs::to_json(&outputs::preview(&files, &options)?),

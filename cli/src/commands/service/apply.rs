@@ -85,6 +85,12 @@ impl ServicePlan {
             plan,
         };
         plan.warn_of_unknown_dependencies(client).await;
+        for warning in definitions
+            .iter()
+            .flat_map(|definition| super::vip_labels::warnings(definition, ""))
+        {
+            eprintln!("tepui: warning: {}", crate::output::sanitize(&warning));
+        }
         Ok(Some(plan))
     }
 

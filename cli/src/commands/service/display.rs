@@ -278,6 +278,13 @@ pub(super) async fn show(context: &Context, client: &MarathonClient, app: Servic
         ("resources", resources),
         ("role", definition.role.clone()),
         ("labels", join(labels, " ")),
+        (
+            "address",
+            routing
+                .as_ref()
+                .and_then(|routing| routing.address.clone())
+                .unwrap_or_default(),
+        ),
         ("service ports", join(service_ports, " ")),
         ("balancers", balancers),
         ("last failure", last_failure(&app, &names)),

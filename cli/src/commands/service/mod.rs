@@ -22,6 +22,7 @@ mod rebalance;
 pub(crate) mod relocation;
 mod rollback;
 pub(crate) mod routing;
+mod vip_labels;
 pub(crate) mod wait;
 pub(crate) mod withheld;
 

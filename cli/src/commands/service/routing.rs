@@ -15,6 +15,9 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) struct Routing {
     #[serde(skip_serializing)]
     name: String,
+    /// The service's address on its virtual networks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) address: Option<String>,
     /// Only those whose table is current.
     pub(super) balancers: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -64,8 +67,11 @@ async fn fetch_table(
 }
 
 impl Routing {
-    /// Adds the fields `balancers` and `route_errors` to an app.
+    /// Adds the fields `address`, `balancers` and `route_errors` to an app.
     pub(super) fn add_to(&self, app: &mut Value) {
+        if let Some(address) = &self.address {
+            app["address"] = address.as_str().into();
+        }
         app["balancers"] = self.balancers.as_slice().into();
         app["route_errors"] = self.route_errors.as_slice().into();
     }
