@@ -17,7 +17,7 @@ const TABS: Tab[] = [
   { title: 'Overview', path: '', key: 'o', icon: 'overview' },
   { title: 'Services', path: 'services', key: 'v', icon: 'services' },
   { title: 'Jobs', path: 'jobs', key: 'j', icon: 'jobs' },
-  { title: 'Routes', path: 'routes', key: 'b', icon: 'routes' },
+  { title: 'Routes', path: 'routes', key: 'b', icon: 'routes', subtabs: [{ title: 'Certificates', path: 'certificates', key: 'l' }] },
   { title: 'Secrets', path: 'secrets', key: 'c', icon: 'secrets' },
   {
     title: 'Tasks',
@@ -84,6 +84,7 @@ const PAGES: Record<string, unknown> = {
   'agents/:id': page(() => import('./pages/agent')),
   hosts: page(() => import('./pages/hosts')),
   map: page(() => import('./pages/map')),
+  certificates: page(() => import('./pages/certificates')),
   networks: page(() => import('./pages/networks')),
   tasks: page(() => import('./pages/tasks')),
   'tasks/output': page(() => import('./pages/outputs')),

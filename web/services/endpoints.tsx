@@ -27,7 +27,7 @@ interface Task {
 
 /** The response of `/tepui/v1/endpoints` for one app. */
 export interface EndpointTable {
-  services: { ports: { service_port?: number }[]; balancers?: string[]; route_errors?: string[] }[];
+  services: { address?: string; ports: { service_port?: number }[]; balancers?: string[]; route_errors?: string[] }[];
   tasks: Task[];
 }
 

@@ -25,9 +25,9 @@ interface Route {
 }
 
 /** An entry of a definition's `routes`. */
-type DeclaredRoute = { host: string; path?: string; port?: string | number };
+type DeclaredRoute = { host: string; path?: string; port?: string | number; https?: boolean };
 
-const describe = ({ host, path = '', port }: DeclaredRoute): string => `${host}${path}${port === undefined ? '' : ` → port ${port}`}`;
+const describe = ({ host, path = '', port, https }: DeclaredRoute): string => `${https ? 'https://' : ''}${host}${path}${port === undefined ? '' : ` → port ${port}`}`;
 
 interface Address {
   url: string;
@@ -68,6 +68,7 @@ export function Urls({ app, table }: { app: Whole; table: EndpointTable | undefi
           ['Routes', declared.map(describe).join(', ')],
           ['Load balancer', route && (route.urls?.length ? list(route.urls.map((url) => ({ url }))) : unrouted)],
           ['DNS', route?.dns && <code>{route.dns}</code>],
+          ['Address', table?.services[0]?.address && <code>{table.services[0].address}</code>],
           ['Direct', table && (direct.length > 0 ? list(direct.slice(0, MAX_DIRECT), more) : <span class="muted">{ready.length > 0 ? 'The service has no ports.' : 'No instance is ready.'}</span>)],
         ]}
       />

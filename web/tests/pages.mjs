@@ -34,6 +34,7 @@ export async function allPages(cluster, service, job) {
     agents: 'agents',
     agent: `agents/${task.agent}`,
     map: 'map',
+    certificates: 'certificates',
     networks: 'networks',
     autoscaler: 'autoscaler',
     maintenance: 'maintenance',
