@@ -94,6 +94,8 @@ esac
 if [ "${1:-build}" = test ] || [ "${1:-build}" = discovery ] || [ "${1:-build}" = chaos ]; then
     program ip iproute2 iproute iproute2 iproute2
     program iptables iptables iptables iptables iptables
+    program nft nftables nftables nftables nftables
+    program conntrack conntrack conntrack-tools conntrack-tools conntrack-tools
     # For checks of servers with legacy TLS.
     program curl curl curl curl curl
     program openssl openssl openssl openssl openssl

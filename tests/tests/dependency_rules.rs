@@ -29,6 +29,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     ("tepui-format-test", &[]),
     ("tepui-fields", &[]),
+    ("tepui-https", &[]),
     ("tepui-network", &["tepui-model", "tepui-protocol"]),
     ("tepui-proto", &[]),
     ("tepui-protocol", &["tepui-proto"]),
@@ -78,6 +79,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         "tepui-master-machine",
         &[
             "tepui-protocol",
+            "tepui-https",
             "tepui-network",
             "tepui-endpoints",
             "tepui-workload",
@@ -121,6 +123,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         "tepui-master",
         &[
             "tepui-protocol",
+            "tepui-https",
             "tepui-network",
             "tepui-certificates",
             "tepui-endpoints",
@@ -285,6 +288,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "tepui-model",
         ],
     ),
+    (
+        "tepui-compose",
+        &["tepui-spec-file", "tepui-model", "tepui-workload"],
+    ),
     ("tepui-tosca", &["tepui-spec-file", "tepui-model"]),
     (
         "tepui-cli-connection",
@@ -307,6 +314,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "tepui-autoscaler",
             "tepui-framework-machine",
             "tepui-tls",
+            "tepui-compose",
+            "tepui-https",
             "tepui-tosca",
             "tepui-spec-file",
             "tepui-endpoints",
@@ -332,6 +341,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
 const DISCOVERY_CRATES: &[&str] = &[
     "tepui-discovery",
     "tepui-endpoints",
+    "tepui-https",
     "tepui-scheduler-api",
     "tepui-service",
     "tepui-tls",
@@ -357,6 +367,8 @@ const PURE_CRATES: &[(&str, &str)] = &[
     ("tepui-state", "lib/state"),
     ("tepui-replication-node", "master/replication/node"),
     ("tepui-endpoints", "lib/endpoints"),
+    ("tepui-https", "lib/https"),
+    ("tepui-compose", "cli/compose"),
     ("tepui-tosca", "cli/tosca"),
     ("tepui-master-machine", "master/machine"),
     ("tepui-agent-machine", "agent/machine"),

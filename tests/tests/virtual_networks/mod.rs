@@ -1,5 +1,6 @@
 //! Virtual networks between hosts that are network namespaces.
 
+mod addresses;
 mod bridge;
 mod closed_hosts;
 mod names;

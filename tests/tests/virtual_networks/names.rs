@@ -6,7 +6,7 @@ use tepui_test_support::namespaces::NetworkNamespace;
 
 const HOST_SETTINGS: &str = "search test\noptions ndots:1 rotate timeout:30\n";
 
-fn start_dns(
+pub(super) fn start_dns(
     cluster: &NamespaceCluster,
     host: NetworkNamespace,
     flags: &str,
