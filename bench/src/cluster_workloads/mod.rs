@@ -40,6 +40,7 @@ mod postgres;
 mod raw_http;
 mod readers;
 mod scale;
+mod service_address;
 mod services;
 mod snapshot;
 mod tasks;
@@ -76,6 +77,7 @@ pub(crate) static ALL: &[&Workload] = &[
     &docker_launch::WORKLOAD,
     &images::WORKLOAD,
     &network::WORKLOAD,
+    &service_address::WORKLOAD,
     &growth::WORKLOAD,
     &mesos::WORKLOAD,
 ];
