@@ -12,6 +12,7 @@ from rig import CHECKOUT
 from rig.commands import CommandError
 from rig.hosts import Network
 
+from manual import application
 from manual.pages import Page, PageError, parse
 from manual.session import ExampleError, Session
 from manual.setting import Setting
@@ -79,7 +80,14 @@ def run_variant(variant: str, pages: dict[str, Page], selected: dict[str, Page])
         workloads = Workloads(setting.cluster)
         with ThreadPoolExecutor(len(selected)) as pool:
             runs = {path: pool.submit(run_page, setting, workloads, path, page, logs) for path, page in selected.items()}
-        return [f"{path} ({variant})" for path, run in runs.items() if not run.result()]
+        failed = [path for path, run in runs.items() if not run.result()]
+        if application.PAGE in selected and application.PAGE not in failed:
+            try:
+                application.check(setting)
+            except (ExampleError, CommandError, TimeoutError) as error:
+                print(f"FAILED the project of {application.PAGE} under faults: {error}")
+                failed.append(application.PAGE)
+        return [f"{path} ({variant})" for path in failed]
 
 
 def main() -> None:

@@ -17,6 +17,7 @@ need_test_hosts
 need_program rclone
 REGISTRY_PROGRAM=$(scripts/registry.sh)/docker-registry
 REGISTRY_DATA=$(tests/manual/images.sh)
+PEBBLE_PROGRAM=$(scripts/pebble.sh)
 LOGS=$target/manual/logs
-export REGISTRY_PROGRAM REGISTRY_DATA LOGS
+export REGISTRY_PROGRAM REGISTRY_DATA PEBBLE_PROGRAM LOGS
 run_python -m manual "$@"

@@ -3,12 +3,15 @@
 import json
 import os
 import re
+import ssl
 from pathlib import Path
 
 from rig import CHECKOUT
 from rig.cluster import Cluster, join_commands
 from rig.commands import each, run
 from rig.hosts import Host, Network, package_under_test
+from rig.traffic import SecureSite
+from rig.waiting import wait_until
 
 from manual.pages import Command
 
@@ -20,7 +23,9 @@ CHECKOUT_COPY = "/root/checkout"
 # Programs that examples use, and that the package does not need.
 TOOLS = ("bind9-dnsutils", "fuse3", "jq")
 REGISTRY_NAMES = ("registry-1.docker.io", "index.docker.io")
-SITE_NAMES = ("files.example.com", "queue.example.com")
+SITE_NAMES = ("files.example.com", "queue.example.com", "acme-v02.api.letsencrypt.org")
+# The names that examples get certificates for. They lead to the second host.
+ROUTED_NAMES = ("blog.example.com", "secure.example.com", "www.example.com")
 # All hosts share this machine. A busy master must not be taken for a dead one, and sandboxes must outlast a disk that
 # is nearly full.
 SHARED_MACHINE_FLAGS = {"tepui-master": "TEPUI_ELECTION_TIMEOUT=5secs", "tepui-agent": "TEPUI_GC_DISK_HEADROOM=0"}
@@ -76,15 +81,34 @@ class Setting:
         server.run("systemd-run docker-registry serve /srv/registry.yml")
         server.run(f"ip address add {site_address}/32 dev eth0; systemd-run python3 /srv/site/serve.py {site_address}")
 
-        authority = server.run("cat /srv/ca.crt")
+        self.start_ca(server, site_address)
+
+        authorities = {name: server.run(f"cat /srv/{name}.crt") for name in ("ca", "pebble")}
         entries = f"{server.address} {' '.join(REGISTRY_NAMES)}\n{site_address} {' '.join(SITE_NAMES)}\n"
+        entries += f"{self.network['node2'].address} {' '.join(ROUTED_NAMES)}\n"
 
         def connect(host: Host) -> None:
             host.run("cat >>/etc/hosts", entries)
-            host.write("/usr/local/share/ca-certificates/internet.crt", authority + "\n")
+            for name, authority in authorities.items():
+                host.write(f"/usr/local/share/ca-certificates/{name}.crt", authority + "\n")
             host.run("update-ca-certificates")
 
         each(connect, hosts)
+
+    @staticmethod
+    def start_ca(server: Host, address: str) -> None:
+        """Starts Pebble, whose directory the site serves under Let's Encrypt's name, and saves its root."""
+        server.copy(os.environ["PEBBLE_PROGRAM"], "/usr/bin/")
+        listeners = {"listenAddress": f"{address}:14000", "managementListenAddress": f"{address}:15000"}
+        settings = {"certificate": "/srv/tls.crt", "privateKey": "/srv/tls.key", "httpPort": 80, "tlsPort": 443}
+        server.write("/srv/pebble.json", json.dumps({"pebble": listeners | settings | {"retryAfter": {"authz": 1, "order": 1}}}))
+        server.run("systemd-run --setenv PEBBLE_VA_NOSLEEP=1 pebble -config /srv/pebble.json")
+        fetch = f"curl -fsS --cacert /srv/ca.crt --connect-to ::{address}: -o /srv/pebble.crt https://{SITE_NAMES[0]}:15000/roots/0"
+        wait_until("Pebble answers", lambda: server.succeeds(fetch))
+
+    def client_settings(self, name: str) -> SecureSite:
+        """Returns how to reach a site whose certificate is from Pebble."""
+        return SecureSite(name, ssl.create_default_context(cadata=self.place("laptop").run("cat /srv/pebble.crt")))
 
     @staticmethod
     def copy_files(host: Host) -> None:

@@ -2,6 +2,12 @@
 # Takes over the data directory, drops root, and initializes an empty directory, for which it demands a password.
 set -eu
 [ "$1" = postgres ] || exec "$@"
+# The original also reads it only once, while it is root.
+if [ -n "${POSTGRES_PASSWORD_FILE:-}" ]; then
+    POSTGRES_PASSWORD=$(cat "$POSTGRES_PASSWORD_FILE")
+    export POSTGRES_PASSWORD
+    unset POSTGRES_PASSWORD_FILE
+fi
 if [ "$(id -u)" = 0 ]; then
     mkdir -p "$PGDATA"
     chown -R postgres "$PGDATA" /var/run/postgresql

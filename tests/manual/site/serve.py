@@ -1,6 +1,7 @@
 """The web sites that the manual's examples name: `serve.py ADDRESS` serves them with and without TLS."""
 
 import io
+import json
 import ssl
 import sys
 import tarfile
@@ -18,7 +19,13 @@ def release_archive() -> bytes:
     return buffer.getvalue()
 
 
-DOCUMENTS = {"/shop-1.4.tgz": release_archive(), "/stats": b'{"queue": {"length": 250}}'}
+def acme_directory() -> bytes:
+    """Leads to Pebble, which has its own directory at another path and port."""
+    paths = {"newNonce": "nonce-plz", "newAccount": "sign-me-up", "newOrder": "order-plz"}
+    return json.dumps({key: f"https://acme-v02.api.letsencrypt.org:14000/{path}" for key, path in paths.items()}).encode()
+
+
+DOCUMENTS = {"/shop-1.4.tgz": release_archive(), "/stats": b'{"queue": {"length": 250}}', "/directory": acme_directory()}
 
 
 class Handler(BaseHTTPRequestHandler):
