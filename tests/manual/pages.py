@@ -171,12 +171,12 @@ def add_block(page: Page, language: str, code: str, line: int, markers: list[Mar
 
 
 def unused_files(steps: list[Step]) -> Iterator[File]:
-    """Yields the files that no later command, and no later file, names."""
+    """Yields the files that no later command, and no other file, names."""
     for index, step in enumerate(steps):
         if isinstance(step, File):
             later = steps[index + 1 :]
             texts = [other.text for other in later if isinstance(other, Command)]
-            texts += [other.content for other in later if isinstance(other, File) and other.name != step.name]
+            texts += [other.content for other in steps if isinstance(other, File) and other.name != step.name]
             if not any(step.name in text for text in texts):
                 yield step
 
