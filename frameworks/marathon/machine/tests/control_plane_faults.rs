@@ -546,3 +546,23 @@ fn launch_times_out_although_the_clock_was_ahead_when_it_began() {
     world.advance(2 * world.settings.launch_timeouts.0);
     assert_eq!(is_killed(&world), [true]);
 }
+
+#[test]
+fn release_of_a_reservation_outlasts_a_clock_that_jumps_ahead() {
+    let world = &mut cluster();
+    let unreserved = world.cluster.agents["a"].free.clone();
+    deploy(world, "/dev/db", database());
+    run_for(world, 6);
+    let agent = agent_of_first_task(world);
+    set_reachable(world, &[&agent], false);
+    world.send_command(RequestedChange::DeleteApp(PathId::new("/dev/db")), "force");
+    run_for(world, 60);
+
+    // The agent's first offer lacks the reservation, which its task still uses.
+    world.now.wall = world.now.wall.after(Duration::from_secs(7200));
+    world.cluster.agents.get_mut(&agent).unwrap().is_reachable = true;
+    assert!(world.send_offers());
+    set_reachable(world, &[&agent], true);
+    run_for(world, 60);
+    assert!(world.cluster.agents[&agent].free.is_equivalent(&unreserved));
+}

@@ -9,7 +9,8 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
-use tepui_framework_machine::{RecordWrite, Timestamp};
+use tepui_framework_machine::RecordWrite;
+use tepui_model::time::Instant;
 
 /// How long offers are requested solely to release a reservation. Volumes that show up in a later
 /// offer are listed as orphans.
@@ -29,7 +30,7 @@ pub(super) struct OrphanedReservations(
 struct OrphanedReservation {
     record: OrphanedReservationRecord,
     /// When tracking began, or when a task using the reservation was last reported.
-    last_activity: Timestamp,
+    last_activity: Instant,
     /// Whether the reservation has been offered and its release requested. If a later offer lacks
     /// it, the release succeeded.
     was_offered: bool,
@@ -95,7 +96,7 @@ impl MarathonScheduler {
         let key = (record.agent.clone(), role.clone());
         let orphan = OrphanedReservation {
             record,
-            last_activity: self.now.wall,
+            last_activity: self.now.monotonic,
             was_offered: false,
         };
         self.orphaned_reservations
@@ -198,11 +199,11 @@ impl MarathonScheduler {
         let mut finished = Vec::new();
         for (id, entry) in orphans {
             if entry.record.copy_of.is_some() {
-                entry.last_activity = self.now.wall;
+                entry.last_activity = self.now.monotonic;
             }
             entry.was_offered |= offered.contains(id);
-            let has_timed_out =
-                self.now.wall.since(entry.last_activity) > MISSING_RESERVATION_TIMEOUT;
+            let has_timed_out = self.now.monotonic.saturating_since(entry.last_activity)
+                > MISSING_RESERVATION_TIMEOUT;
             if !offered.contains(id) && (entry.was_offered || has_timed_out) {
                 finished.push(id.clone());
             }
@@ -216,7 +217,7 @@ impl MarathonScheduler {
         let Some(orphan) = self.orphaned_reservations.get_mut(id, agent) else {
             return false;
         };
-        orphan.last_activity = self.now.wall;
+        orphan.last_activity = self.now.monotonic;
         let has_moved = orphan.record.copy_of.is_some();
         if has_moved {
             self.withdraw_release(id);
