@@ -1,12 +1,12 @@
 //! The entry point for the fuzz target.
 
-use crate::{File, Local, LocalFile, Settings, Workspace, translate};
+use crate::{File, Local, LocalFile, ReadError, Settings, Workspace, translate};
 
 /// Has the same file at every path.
 struct Everywhere<'a>(&'a [u8]);
 
 impl Workspace for Everywhere<'_> {
-    fn read(&self, _: &str) -> std::io::Result<Local> {
+    fn read(&self, _: &str) -> Result<Local, ReadError> {
         Ok(match self.0 {
             [] => Local::Absent,
             bytes => Local::File(LocalFile {

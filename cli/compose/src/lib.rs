@@ -33,7 +33,7 @@ pub use names::to_name;
 pub use project::translate;
 
 use serde_json::Value;
-use std::{collections::BTreeMap, fmt, io, sync::Arc};
+use std::{collections::BTreeMap, fmt, sync::Arc};
 use tepui_spec_file::node::Node;
 
 /// The label of a project's services. Its value is the project's group.
@@ -92,8 +92,11 @@ pub trait Workspace {
     ///
     /// # Errors
     /// It exists, and cannot be read.
-    fn read(&self, path: &str) -> io::Result<Local>;
+    fn read(&self, path: &str) -> core::result::Result<Local, ReadError>;
 }
+
+/// Why a [`Workspace`] cannot read a path.
+pub type ReadError = Box<dyn core::error::Error>;
 
 /// What the translation depends on, besides the files.
 #[derive(Clone, Debug, Default)]

@@ -5,8 +5,8 @@ use crate::{
     service::{Context, Service},
     tree::Item,
 };
+use core::net::IpAddr;
 use serde_json::{Value, json};
-use std::net::IpAddr;
 
 const MAX_PORTS: usize = 1000;
 /// The balancers' own ports for HTTP and HTTPS, and for their statistics and app IDs.

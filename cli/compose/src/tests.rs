@@ -10,7 +10,7 @@ use serde_json::json;
 struct Files<'a>(&'a [(&'a str, &'a str)]);
 
 impl Workspace for Files<'_> {
-    fn read(&self, path: &str) -> io::Result<Local> {
+    fn read(&self, path: &str) -> core::result::Result<Local, ReadError> {
         let path = path.trim_start_matches("./");
         let file = |text: &str| LocalFile {
             bytes: text.into(),

@@ -37,7 +37,7 @@ const MAX_ENTRIES: usize = 10_000;
 struct Directory(PathBuf);
 
 impl Workspace for Directory {
-    fn read(&self, path: &str) -> io::Result<Local> {
+    fn read(&self, path: &str) -> Result<Local, tepui_compose::ReadError> {
         let path = match (Path::new(path).strip_prefix("~"), std::env::home_dir()) {
             (Ok(below), Some(home)) => home.join(below),
             _ => self.0.join(path),
@@ -46,9 +46,9 @@ impl Workspace for Directory {
             Err(error) if error.kind() == io::ErrorKind::NotFound && !path.is_symlink() => {
                 Ok(Local::Absent)
             }
-            Err(error) => Err(error),
-            Ok(metadata) if metadata.is_dir() => read_directory(&path).map(Local::Directory),
-            Ok(_) => read_file(&path).map(Local::File),
+            Err(error) => Err(error.into()),
+            Ok(metadata) if metadata.is_dir() => Ok(Local::Directory(read_directory(&path)?)),
+            Ok(_) => Ok(Local::File(read_file(&path)?)),
         }
     }
 }
