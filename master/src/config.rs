@@ -120,6 +120,14 @@ fn peer_security(flags: &MasterFlags, reloader: &Reloader) -> Result<PeerSecurit
     }
 }
 
+/// Returns the addresses in this host's resolver settings, also those behind systemd's local resolver.
+fn host_name_servers() -> Vec<std::net::Ipv4Addr> {
+    let texts = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"]
+        .map(|path| text_file::read(path.as_ref()).unwrap_or_default());
+    let words = texts.iter().flat_map(|text| text.split_whitespace());
+    words.filter_map(|word| word.parse().ok()).collect()
+}
+
 /// Warns about a cluster key that an editor has marked as text. A key may be binary, and decoding it
 /// would change the key of a running cluster, so its bytes are used as they are.
 fn cluster_key_warning(flags: &MasterFlags) -> Option<String> {
@@ -271,6 +279,7 @@ fn build_machine_config(flags: &MasterFlags, auth_config: &AuthConfig) -> Machin
         require_agent_domain: flags.require_agent_domain,
         state_quota: flags.state_quota.0.clone(),
         network_pool: flags.network_pool.0,
+        name_servers: host_name_servers(),
         ..MachineConfig::default()
     };
     config.secret_store = tepui_master_machine::config::SecretStore {

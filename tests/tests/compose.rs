@@ -4,6 +4,8 @@ use crate::teams::site::{Client, Site};
 use anyhow::{Result, ensure};
 use serde_json::json;
 use std::fs;
+use tepui_test_support::namespaces::{run_command, run_isolated};
+use tepui_tests::{cluster::wait_for, http::DEFAULT_TIMEOUT};
 
 const PROJECT: &str = "
 services:
@@ -38,6 +40,15 @@ fn instances(tepui: &Client) -> Result<Vec<String>> {
 
 #[test]
 fn a_deployer_applies_a_project_twice_and_its_removal_keeps_the_service_with_data() -> Result<()> {
+    // The agent sets up the project's network, and tries to pull its images.
+    run_isolated(apply_and_remove)
+}
+
+fn apply_and_remove() -> Result<()> {
+    let resolver = tempfile::NamedTempFile::new()?;
+    fs::write(&resolver, "nameserver 10.255.255.1\n")?;
+    let resolver = resolver.path().display();
+    run_command(&format!("mount --bind {resolver} /etc/resolv.conf"))?;
     let site = Site::start()?;
     let (shop, _) = site.enable_teams()?;
     site.ops.run("team update shop --allow_root true")?;
@@ -60,6 +71,14 @@ fn a_deployer_applies_a_project_twice_and_its_removal_keeps_the_service_with_dat
     );
     shop.run(&apply)?;
     assert_eq!(instances(&shop)?, ["/shop/blog/db 1", "/shop/blog/web 1"]);
+    wait_for(
+        "a subnet away from the name server",
+        DEFAULT_TIMEOUT,
+        || {
+            let networks = site.ops.run("network list")?;
+            Ok(networks.contains("10.254.224.0/19").then_some(()))
+        },
+    )?;
     assert_eq!(shop.json(&apply)?["services"]["changes"], json!([]));
     let native = dir.path().join("native.json");
     fs::write(&native, shop.run(&format!("{apply} --team shop --print"))?)?;

@@ -70,6 +70,8 @@ pub struct MachineConfig {
     pub max_reconcile_tasks: usize,
     /// `--network_pool`.
     pub network_pool: tepui_network::Pool,
+    /// The resolvers of this host. An automatic network would hide them, if it had their addresses.
+    pub name_servers: Vec<core::net::Ipv4Addr>,
     /// `--state_quota`: size limit for each principal's variables and leases in the state service.
     pub state_quota: StateQuota,
     /// Where secret references are looked up.
@@ -202,6 +204,7 @@ impl Default for MachineConfig {
             task_removals_per_step: 500,
             max_reconcile_tasks: 1_000_000,
             network_pool: tepui_network::Pool::default(),
+            name_servers: Vec::new(),
             // Enough for both built-in schedulers plus other clients when all are unauthenticated
             // and share one quota.
             state_quota: (192 << 20).into(),

@@ -74,7 +74,9 @@ impl Machine {
             return Err(problem);
         }
         let mut table = self.table_with_current_hosts();
-        table.allocate(name, self.config.network_pool, &self.server_addresses())?;
+        let mut servers = self.server_addresses();
+        servers.extend(&self.config.name_servers);
+        table.allocate(name, self.config.network_pool, &servers)?;
         self.publish_networks(table, None);
         Ok(())
     }
