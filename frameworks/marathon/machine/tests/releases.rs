@@ -214,6 +214,20 @@ fn pre_deploy_that_its_agent_has_reported_is_not_repeated_when_it_goes_missing()
 }
 
 #[test]
+fn pre_deploy_finds_the_short_names_of_its_services_group() {
+    let fields = json!({"shortNames": true, "networks": [{"mode": "container", "name": "net"}],
+        "container": {"type": "MESOS", "docker": {"image": "app"}}, "healthChecks": []});
+    let world = &mut cluster(&[("a", 8)]);
+    apply(world, &with(&migrating("v1"), fields), "");
+    assert_eq!(commands(world), "migrate");
+    let run = &world.cluster.tasks.values().next().unwrap().info;
+    let network = &run.container.as_ref().unwrap().network_infos[0];
+    let labels = &network.labels.as_ref().unwrap().labels;
+    let zone = labels.iter().find(|label| label.key == "tepui.dns_zone");
+    assert_eq!(zone.unwrap().value(), "marathon.svc");
+}
+
+#[test]
 fn forced_scaling_does_not_skip_pre_deploy() {
     let world = &mut releasing(&migrating("v2"));
     apply(

@@ -150,7 +150,9 @@ pub(super) fn build_network_infos(
     {
         return Vec::new();
     }
-    let zone = short_names::zone(&launch.settings.framework_name, launch.app.id.as_str());
+    let service = launch.app.id.pre_deploy_of();
+    let service = service.as_ref().unwrap_or(&launch.app.id);
+    let zone = short_names::zone(&launch.settings.framework_name, service.as_str());
     let zone = zone.filter(|_| launch.app.version_info.has_short_names);
     let networks = launch.app.networks.iter().map(|network| {
         let name = network.name.as_deref();
