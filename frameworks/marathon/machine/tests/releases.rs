@@ -398,7 +398,7 @@ fn invalid_fields_are_named() {
         ),
         (
             json!({"preDeploy": {"command": "a"}}),
-            "/preDeploy/cmd: is missing",
+            "/preDeploy/command: unknown field",
         ),
         (
             json!({"stateful": true, "daemon": true}),
