@@ -38,8 +38,8 @@ def check(setting: Setting) -> None:
     victim = next(host for host in reversed(setting.cluster.masters) if {host.address, host.name} & candidates)
     survivor = next(host for host in setting.cluster.masters if host is not victim)
     with requesting(survivor.address, 443, page, site) as requests:
-        victim.power_off()
         lost_at = time.monotonic()
+        victim.power_off()
         time.sleep(WATCH_SECONDS)
     seconds = max(requests.last_failure_at - lost_at, 0)
     print(f"    errors ended {seconds:.1f} s after a host lost power")
