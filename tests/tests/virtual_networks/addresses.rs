@@ -73,10 +73,10 @@ fn an_address_leads_to_the_ready_instances_through_a_restart_and_without_the_ser
         apply(cluster, &service("/shop/client", "shop", CLIENT))?;
         apply(cluster, &service("/lab/other", "lab", ECHO))?;
         let network = cluster.json("network show shop")?;
-        assert_eq!(
-            json!([network["subnet"], network["automatic"]]),
-            json!(["10.255.224.0/19", true])
-        );
+        assert_eq!(network["automatic"], true);
+        // Its /16 depends on this machine's name servers.
+        let subnet = network["subnet"].as_str().context("no subnet")?;
+        ensure!(subnet.ends_with(".224.0/19"), "{subnet}");
 
         let shown = cluster.json("service show /shop/backend")?;
         let address = shown["address"].as_str().context("no address")?;
