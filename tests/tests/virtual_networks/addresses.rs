@@ -5,9 +5,10 @@ use serde_json::Value;
 use std::fs;
 use tepui_test_support::namespaces::NetworkNamespace;
 
-/// Answers with its own address over TCP and UDP, on ports that its service does not declare.
-const ECHO: &str = "import socket, socketserver, threading
-own = socket.gethostbyname(socket.gethostname()).encode()
+/// Answers over TCP and UDP, on ports that its service does not declare. The answer has a random part,
+/// because its address may be an earlier instance's, or a prefix of one.
+const ECHO: &str = "import os, socket, socketserver, threading
+own = f'{socket.gethostbyname(socket.gethostname())} {os.urandom(8).hex()}'.encode()
 class Stream(socketserver.StreamRequestHandler):
     def handle(self): self.wfile.write(own)
 class Datagram(socketserver.DatagramRequestHandler):
@@ -108,7 +109,7 @@ fn an_address_leads_to_the_ready_instances_through_a_restart_and_without_the_ser
             eventually(|| {
                 is_new(last(file)?)
                     .then_some(())
-                    .context("an old instance answers")
+                    .with_context(|| format!("an old instance answers over {file}"))
             })?;
         }
         assert_eq!(
