@@ -30,9 +30,9 @@ pub(crate) fn resolve_zone(name: &str) -> Result<String> {
 fn read(path: &Path, convert: Convert) -> Result<Value> {
     let (name, bytes) = read_bytes("--file", path)?;
     let documents = tepui_spec_file::parse_documents(&bytes);
-    let mut documents = documents.map_err(|it| refuse_definitions(&name, &[it]))?;
+    let mut documents = documents.map_err(|problem| refuse_definitions(&name, &[problem]))?;
     let definitions = inline_sources(path, &mut documents).and_then(|()| convert(&documents));
-    let definitions = definitions.map_err(|it| refuse_definitions(&name, &it))?;
+    let definitions = definitions.map_err(|problems| refuse_definitions(&name, &problems))?;
     warn(&name, &definitions.warnings);
     Ok(definitions.value)
 }

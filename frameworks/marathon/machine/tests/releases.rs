@@ -481,14 +481,20 @@ fn set_reachable(world: &mut SchedulerHarness, agent: &str, is_reachable: bool) 
     run_for(world, 60);
 }
 
+/// Returns a cluster with `v1` on agent `a`, a canary on the unreachable `b`, and room on `c`.
+fn with_unreachable_canary() -> SchedulerHarness {
+    let mut world = cluster(&[("a", 2)]);
+    apply(&mut world, &web("v1"), "");
+    world.cluster.add_agent("b", "cpus:1;mem:4096", "");
+    apply(&mut world, &with_canary("v2", json!({"weight": 10})), "");
+    world.cluster.add_agent("c", "cpus:1;mem:4096", "");
+    set_reachable(&mut world, "b", false);
+    world
+}
+
 #[test]
 fn canary_that_returns_does_not_add_to_its_replacement() {
-    let world = &mut cluster(&[("a", 2)]);
-    apply(world, &web("v1"), "");
-    world.cluster.add_agent("b", "cpus:1;mem:4096", "");
-    apply(world, &with_canary("v2", json!({"weight": 10})), "");
-    world.cluster.add_agent("c", "cpus:1;mem:4096", "");
-    set_reachable(world, "b", false);
+    let world = &mut with_unreachable_canary();
     assert_eq!(commands(world), "v1 v1 v2 v2");
     set_reachable(world, "b", true);
     assert_eq!(commands(world), "v1 v1 v2");
@@ -496,12 +502,7 @@ fn canary_that_returns_does_not_add_to_its_replacement() {
 
 #[test]
 fn surplus_canary_is_not_relaunched_while_old_instances_are_missing() {
-    let world = &mut cluster(&[("a", 2)]);
-    apply(world, &web("v1"), "");
-    world.cluster.add_agent("b", "cpus:1;mem:4096", "");
-    apply(world, &with_canary("v2", json!({"weight": 10})), "");
-    world.cluster.add_agent("c", "cpus:1;mem:4096", "");
-    set_reachable(world, "b", false);
+    let world = &mut with_unreachable_canary();
     set_reachable(world, "a", false);
     set_reachable(world, "b", true);
     assert_eq!(commands(world), "v1 v1 v2 v2");

@@ -36,7 +36,7 @@ impl AddressTable {
         }
         let before = self.installed.take().filter(|before| !before.is_empty());
         if rules.is_empty() {
-            // The table of a host whose cluster has had no address may be another cluster's.
+            // Only a table that this agent wrote is removed: another cluster may share the host.
             if before.is_some() {
                 remove().await?;
             }
@@ -44,16 +44,16 @@ impl AddressTable {
             return Ok(false);
         }
         let _lock = lock().await?;
-        let is_changed = match &before {
+        let has_applied_difference = match &before {
             Some(before) => nft(&rules.script(Some(before))).await.is_ok(),
             None => false,
         };
-        if !is_changed {
+        if !has_applied_difference {
             nft(&rules.script(None)).await?;
         }
-        let is_outdating = before.is_none_or(|before| rules.outdates_flows(&before));
+        let may_have_stale_flows = before.is_none_or(|before| rules.outdates_flows(&before));
         self.installed = Some(rules);
-        Ok(is_outdating)
+        Ok(may_have_stale_flows)
     }
 
     /// Makes the kernel forget the flows that lead to no ready instance. Returns whether a draining
