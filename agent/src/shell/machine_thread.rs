@@ -124,7 +124,7 @@ pub(crate) fn channel() -> (MachineInbox, InboxReceiver) {
 struct MachineLoop {
     barrier: CheckpointBarrier,
     log: CheckpointLog,
-    /// False if the next write must also copy the reservations, as after a full disk.
+    /// False while the copy of the reservations is outdated, as after a full disk.
     are_reservations_copied: bool,
     clock: AgentClock,
     sinks: OutputSinks,
@@ -267,12 +267,8 @@ impl MachineLoop {
                         Some(tepui_protocol::link::record::Kind::Totals(_))
                     )
                 };
-                if (records.iter().any(is_total) || !self.are_reservations_copied)
-                    && let Some(current) = self.barrier.machine().confirmed_resources()
-                {
-                    self.are_reservations_copied =
-                        super::former_resources::save(self.log.work_dir(), &current);
-                }
+                self.are_reservations_copied &= !records.iter().any(is_total);
+                self.copy_reservations();
                 result.map(|()| self.sinks.counters.observe(&records))
             }
             DiskRequest::ReleaseReserve => {
@@ -282,6 +278,10 @@ impl MachineLoop {
             DiskRequest::AllocateReserve => {
                 let result = self.log.allocate_reserve();
                 self.log_reserve_state(result.is_ok());
+                // An idle agent writes nothing else once its disk has room again.
+                if result.is_ok() {
+                    self.copy_reservations();
+                }
                 result
             }
             DiskRequest::Compact(records) => self.log.compact(&records).inspect_err(|error| {
@@ -297,6 +297,16 @@ impl MachineLoop {
                 needs_compaction: self.log.needs_compaction(),
             },
             Err(_) => checkpoint_barrier::BarrierInput::DiskFailed,
+        }
+    }
+
+    /// Writes the copy of the reservations beside the volumes, unless it is up to date.
+    fn copy_reservations(&mut self) {
+        if !self.are_reservations_copied
+            && let Some(current) = self.barrier.machine().confirmed_resources()
+        {
+            self.are_reservations_copied =
+                super::former_resources::save(self.log.work_dir(), &current);
         }
     }
 

@@ -52,12 +52,8 @@ impl SimAgent {
                 let is_total = |record: &link::Record| {
                     matches!(record.kind, Some(link::record::Kind::Totals(_)))
                 };
-                if (records.iter().any(is_total) || !self.are_reservations_copied)
-                    && let Some(process) = &self.process
-                    && let Some(current) = process.barrier.machine().confirmed_resources()
-                {
-                    self.save_former_resources(current);
-                }
+                self.are_reservations_copied &= !records.iter().any(is_total);
+                self.copy_reservations();
                 if self.disk_full {
                     let Some(remaining) = self.free_records.checked_sub(records.len()) else {
                         return checkpoint_barrier::BarrierInput::DiskFailed;
@@ -89,6 +85,7 @@ impl SimAgent {
             DiskRequest::AllocateReserve => {
                 self.reserve = DiskReserve::JustAllocated;
                 self.free_records = 0;
+                self.copy_reservations();
             }
             DiskRequest::Compact(_) if self.disk_full => {
                 return checkpoint_barrier::BarrierInput::DiskFailed;
@@ -102,6 +99,15 @@ impl SimAgent {
                     .limits
                     .compaction_records
                     .max(2 * self.compacted_len),
+        }
+    }
+
+    fn copy_reservations(&mut self) {
+        if !self.are_reservations_copied
+            && let Some(process) = &self.process
+            && let Some(current) = process.barrier.machine().confirmed_resources()
+        {
+            self.save_former_resources(current);
         }
     }
 
