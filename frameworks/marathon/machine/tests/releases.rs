@@ -261,6 +261,24 @@ fn first_version_of_a_pod_runs_pre_deploy_in_one_container() {
 }
 
 #[test]
+fn pre_deploy_of_a_pod_that_is_starting_survives_a_failover() {
+    let container = json!({"name": "one", "resources": {}, "exec": {"command": {"shell": "one"}}});
+    let pod = json!({"id": "/p", "containers": [container], "preDeploy": {"cmd": "migrate"}});
+    let world = &mut cluster(&[("a", 8)]);
+    submit(world, &pod, "").unwrap();
+    world.advance(Duration::from_secs(1));
+    world.send_offers();
+    let run = world.cluster.tasks.keys().next().unwrap().clone();
+    world
+        .cluster
+        .set_task_state(&run, TaskState::TaskStarting, "");
+    world.deliver_status_updates();
+    world.fail_over();
+    end(world, "migrate", TaskState::TaskFinished);
+    assert_eq!(commands(world), "one");
+}
+
+#[test]
 fn canaries_wait_for_a_promotion_while_both_sides_are_maintained() {
     let world = &mut releasing(&with_canary("v2", json!({"weight": 10})));
     assert_eq!(commands(world), "v1 v1 v2");

@@ -64,9 +64,13 @@ struct ContainerRecord {
 }
 
 impl ContainerRecord {
-    fn new(task: &ContainerTask, staged_at: Option<Timestamp>) -> ContainerRecord {
-        let (condition, since) = if is_starting(task.condition) {
-            (Condition::Provisioned, staged_at.unwrap_or(task.since))
+    fn new(task: &ContainerTask, instance: &Instance) -> ContainerRecord {
+        let is_transient = is_starting(task.condition) && !is_started_pre_deploy(instance);
+        let (condition, since) = if is_transient {
+            (
+                Condition::Provisioned,
+                instance.staged_at.unwrap_or(task.since),
+            )
         } else {
             (task.condition, task.since)
         };
@@ -129,6 +133,11 @@ fn is_starting(condition: Condition) -> bool {
     matches!(condition, Provisioned | Staging | Starting)
 }
 
+/// A successor must know that such a command may have run, or it would repeat it.
+fn is_started_pre_deploy(instance: &Instance) -> bool {
+    instance.condition == Condition::Starting && instance.id.app.pre_deploy_of().is_some()
+}
+
 fn is_false(value: &bool) -> bool {
     !*value
 }
@@ -138,10 +147,7 @@ impl From<&Instance> for InstanceRecord {
         // A starting task passes through several conditions and acquires its addresses. Its next
         // status update reports both, so neither is stored.
         let (condition, since, addresses) = match it.condition {
-            // A successor must know that the command may have run, or it would repeat it.
-            Condition::Starting if it.id.app.pre_deploy_of().is_some() => {
-                (Condition::Starting, it.since, Vec::new())
-            }
+            condition if is_started_pre_deploy(it) => (condition, it.since, Vec::new()),
             condition if is_starting(condition) => {
                 let since = it.staged_at.unwrap_or(it.since);
                 (Condition::Provisioned, since, Vec::new())
@@ -180,7 +186,7 @@ impl From<&Instance> for InstanceRecord {
             reservation,
             is_ending: it.is_restarting,
             containers: (it.containers.iter())
-                .map(|task| ContainerRecord::new(task, it.staged_at))
+                .map(|task| ContainerRecord::new(task, it))
                 .collect(),
         }
     }
