@@ -31,8 +31,8 @@ pub(crate) fn load(work_dir: &Path) -> Result<Option<FormerResources>> {
     Ok(Some(former))
 }
 
-/// Replaces the copy. An agent without volumes needs none. Returns whether it is up to date.
-pub(crate) fn save(work_dir: &Path, current: &FormerResources) -> bool {
+/// Replaces the copy. An agent without volumes needs none. A failure is also logged.
+pub(crate) fn save(work_dir: &Path, current: &FormerResources) -> io::Result<()> {
     let (file, bytes) = (work_dir.join(FILE), current.encode_to_vec());
     let mut volumes = current.total.iter().filter_map(VolumeInfo::from_wire);
     let result = match volumes.next() {
@@ -44,5 +44,5 @@ pub(crate) fn save(work_dir: &Path, current: &FormerResources) -> bool {
     if let Err(error) = &result {
         tracing::error!(%error, "cannot write {FILE} in the work directory");
     }
-    result.is_ok()
+    result
 }

@@ -25,6 +25,7 @@ use tepui_agent_machine::{
     input::AgentInput,
     output::{AgentView, Outgoing, ProcessCommand},
 };
+use tepui_protocol::link::{Record, record::Kind};
 use tokio::sync::{oneshot, watch};
 
 /// Capacity of the input queue: as many messages as a master can have in flight on one link, plus
@@ -259,17 +260,7 @@ impl MachineLoop {
                 for command in &volumes {
                     self.sinks.volumes.execute(command);
                 }
-                let result = self.log.append(&records);
-                self.log_write_state(&result);
-                let is_total = |record: &tepui_protocol::link::Record| {
-                    matches!(
-                        record.kind,
-                        Some(tepui_protocol::link::record::Kind::Totals(_))
-                    )
-                };
-                self.are_reservations_copied &= !records.iter().any(is_total);
-                self.copy_reservations();
-                result.map(|()| self.sinks.counters.observe(&records))
+                self.write_records(&records)
             }
             DiskRequest::ReleaseReserve => {
                 self.log_reserve_state(false);
@@ -280,7 +271,8 @@ impl MachineLoop {
                 self.log_reserve_state(result.is_ok());
                 // An idle agent writes nothing else once its disk has room again.
                 if result.is_ok() {
-                    self.copy_reservations();
+                    // A failure is logged, and the next write tries again.
+                    let _ = self.copy_reservations();
                 }
                 result
             }
@@ -300,14 +292,33 @@ impl MachineLoop {
         }
     }
 
+    /// Appends records to the log, after the copy of any reservations that they change.
+    fn write_records(&mut self, records: &[Record]) -> io::Result<()> {
+        let is_total = |record: &Record| matches!(record.kind, Some(Kind::Totals(_)));
+        let changes_totals = records.iter().any(is_total);
+        self.are_reservations_copied &= !changes_totals;
+        // The failure has the reserve released, so that no task uses a volume that the copy lacks.
+        if let Err(error) = self.copy_reservations()
+            && error.kind() == io::ErrorKind::StorageFull
+            && changes_totals
+            && self.disk_state == DiskState::Healthy
+        {
+            return Err(error);
+        }
+        let result = self.log.append(records);
+        self.log_write_state(&result);
+        result.map(|()| self.sinks.counters.observe(records))
+    }
+
     /// Writes the copy of the reservations beside the volumes, unless it is up to date.
-    fn copy_reservations(&mut self) {
+    fn copy_reservations(&mut self) -> io::Result<()> {
         if !self.are_reservations_copied
             && let Some(current) = self.barrier.machine().confirmed_resources()
         {
-            self.are_reservations_copied =
-                super::former_resources::save(self.log.work_dir(), &current);
+            super::former_resources::save(self.log.work_dir(), &current)?;
+            self.are_reservations_copied = true;
         }
+        Ok(())
     }
 
     /// Logs when a full disk starts and stops causing tasks to be rejected.

@@ -94,11 +94,12 @@ impl SimAgent {
 
     /// Replaces the copy of the reservations. An agent without volumes has none.
     pub(super) fn save_former_resources(&mut self, current: link::FormerResources) {
-        self.are_reservations_copied = !self.disk_full;
+        // On a full disk, it is written to the space that the reserve has freed.
+        self.are_reservations_copied = !self.disk_full || self.free_records > 0;
         let mut volumes = current.total.iter().map(persistence_id);
         if volumes.all(|volume| volume.is_empty()) {
             self.former_resources = None;
-        } else if !self.disk_full {
+        } else if self.are_reservations_copied {
             self.former_resources = Some(current);
         }
     }
