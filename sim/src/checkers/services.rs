@@ -43,10 +43,17 @@ pub fn check_up_instances(
     view: &SchedulerView,
     launches: &LaunchOnceChecker,
     tasks: &TaskTracker,
+    is_restored: bool,
 ) -> Result<(), String> {
     let instances = view.state.instances.values().flat_map(|it| it.values());
     // The definition of a leftover may only stand in for one that a restore has lost.
     for instance in instances.filter(|it| it.is_up() && !it.is_leftover()) {
+        // A restore can forget that a container failed. Until the pod's end has been reported, that
+        // container looks like one that has finished.
+        let has_ended = |task: String| launches.get(&task).is_some_and(|run| run.ended.is_some());
+        if is_restored && instance.live_task_ids().all(has_ended) {
+            continue;
+        }
         for container in instance.app.pod.iter().flat_map(|it| &it.containers) {
             let task = instance
                 .id

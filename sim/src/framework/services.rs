@@ -141,7 +141,9 @@ impl SimulatedScheduler for MarathonScheduler {
     }
 
     fn observe_view(core: &mut SimContext, _: usize, view: &SchedulerView) {
-        let verdict = check_up_instances(view, &core.checkers.launches, &core.checkers.tasks);
+        let checkers = &core.checkers;
+        let is_restored = checkers.availability.is_restored;
+        let verdict = check_up_instances(view, &checkers.launches, &checkers.tasks, is_restored);
         core.report_if_err(Self::CHECKER, verdict);
     }
 
