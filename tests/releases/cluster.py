@@ -251,6 +251,8 @@ class Cluster:
             f"--credential={self.set_agent_principal('agent')}",
             f"--resources=cpus:8;mem:4096;disk:2048;ports:{ports};cpus(static):1",
             f"--attributes={attributes or f'rack:r{index}'}",
+            # Tests count sandboxes, which a disk that is 90 % full would otherwise lose at once.
+            "--gc_disk_headroom=0",
         ]
         return self.add_node(f"agent{index}", "tepui-agent", [*common, *flags])
 
