@@ -432,7 +432,8 @@ impl AvailabilityChecker {
             // Its failure may not have been reported yet.
             let has_run = it.tasks.iter().any(|it| truth.containers.get(it).is_some());
             let is_believed = it.is_up && has_run && !is_withdrawn;
-            let is_kept = !it.is_stopping && !it.was_stopped && !it.is_kill_requested(truth);
+            // A stop that was never stored ends with its leader, and the launch goes on serving.
+            let is_kept = !it.is_stopping && !it.is_kill_requested(truth);
             let is_ready = it.endpoint == Some(EndpointState::Ready) && it.is_serving(truth);
             is_believed || is_kept && is_ready
         });
