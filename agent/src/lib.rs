@@ -364,7 +364,8 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
     let machine = match machine.confirmed_resources() {
         // An earlier release kept no copy.
         Some(current) => {
-            shell::former_resources::save(&settings.work_dir, &current);
+            // A failure is logged, and the first write of checkpoints tries again.
+            let _ = shell::former_resources::save(&settings.work_dir, &current);
             machine
         }
         None => machine.with_former_resources(shell::former_resources::load(&settings.work_dir)?),
