@@ -5,7 +5,7 @@ import { without, type Definition } from '../kit/definition';
 /** What answers say beside a definition, and nobody can set. */
 const TOLD = [
   ...['version', 'versionInfo', 'deployments', 'tasks', 'tasksStaged', 'tasksRunning', 'tasksHealthy', 'tasksUnhealthy'],
-  ...['lastTaskFailure', 'readinessCheckResults', 'taskStats', 'tasksStats', 'release'],
+  ...['lastTaskFailure', 'readinessCheckResults', 'taskStats', 'tasksStats', 'release', 'images', 'imageWarning'],
 ];
 
 /** The answer of `versions`: a list for a pod, an object for an app. */

@@ -165,6 +165,8 @@ pub(super) fn without_status_fields(app: &Value) -> Value {
     let mut app = app.get("pod").unwrap_or(app).clone();
     for field in [
         "deployments",
+        "imageWarning",
+        "images",
         "lastTaskFailure",
         "readinessCheckResults",
         "release",

@@ -161,6 +161,8 @@ pub static SERVICE: Type = Object(&[
     field("storeUrls", Unsupported).section("deprecated")
         .doc("Has no effect."),
     field("deployments", Status),
+    field("images", Status),
+    field("imageWarning", Status),
     field("lastTaskFailure", Status),
     field("readinessCheckResults", Status),
     field("release", Status),
