@@ -297,7 +297,8 @@ impl MachineLoop {
         let is_total = |record: &Record| matches!(record.kind, Some(Kind::Totals(_)));
         let changes_totals = records.iter().any(is_total);
         self.are_reservations_copied &= !changes_totals;
-        // The failure has the reserve released, so that no task uses a volume that the copy lacks.
+        // On a full disk, fail once: the barrier then frees the reserved space and repeats this write,
+        // so the copy lists a new volume before any task uses it.
         if let Err(error) = self.copy_reservations()
             && error.kind() == io::ErrorKind::StorageFull
             && changes_totals

@@ -133,7 +133,8 @@ fn is_starting(condition: Condition) -> bool {
     matches!(condition, Provisioned | Staging | Starting)
 }
 
-/// A successor must know that such a command may have run, or it would repeat it.
+/// Returns whether a `preDeploy` command may have begun. That is stored, or the next leader would
+/// run it again.
 fn is_started_pre_deploy(instance: &Instance) -> bool {
     instance.condition == Condition::Starting && instance.id.app.pre_deploy_of().is_some()
 }
