@@ -1,23 +1,25 @@
 """The masters' data of a cluster that `tepui init` started: teams, hosts, a network, and a team's workloads.
 
 `record` installs a release's deb on two test hosts, and packs the encrypted store, an encrypted backup and their key.
-`read` opens both with one master on loopback. The keys and passwords in a fixture belong to no other cluster.
+`read` opens both with one master on loopback, on the day of the recording. The keys and passwords in a fixture belong to no other cluster.
 """
 
 import base64
 import json
 import os
 import shutil
+import subprocess
 import tarfile
 import time
 from pathlib import Path
 from typing import Any
 
-from cluster import SECRET, Cluster, Server, StatusError, require
+from cluster import SECRET, Cluster, Server, require
 from snapshot import Snapshot, without
 
 ARCHIVE = "initialized.tar.gz"
 PASSWORD = "password-of-dana"
+TOKEN_DAYS = 3650
 DEFINITIONS = """
 id: /shop/db
 stateful: true
@@ -74,8 +76,8 @@ def record(fixture: Path, package: Path) -> None:
         cluster.tepui("apply -f - --wait", DEFINITIONS)
         cluster.tepui("job run shop.render --wait")
         secrets = {
-            "token": cluster.tepui("token create shop/ci --expires 3650d"),
-            "token_expires": time.time() + 3650 * 86400,
+            "token": cluster.tepui(f"token create shop/ci --expires {TOKEN_DAYS}d"),
+            "token_expires": time.time() + TOKEN_DAYS * 86400,
             "host_secret": json.loads(agent.run("cat /etc/tepui/host/host.json"))["secret"],
             "host_key": agent.run("cat /etc/tepui/host/agent.key"),
         }
@@ -97,11 +99,8 @@ def status_for(cluster: Cluster, server: Server, path: str, credentials: str) ->
 def require_access(cluster: Cluster, master: Server, secrets: Any) -> None:
     """Signs in with the stored password and token."""
     bearer = {"Authorization": f"Bearer {secrets['token']}"}
-    try:
-        grants = json.loads(cluster.request(master, "GET", "/tepui/v1/whoami", headers=bearer))["grants"]
-        require("shop" in json.dumps(grants), f"the token has lost its team: {grants}")
-    except StatusError as error:
-        require(time.time() > secrets["token_expires"], f"the stored token is refused: {error}")
+    grants = json.loads(cluster.request(master, "GET", "/tepui/v1/whoami", headers=bearer))["grants"]
+    require("shop" in json.dumps(grants), f"the token has lost its team: {grants}")
     statuses = [
         status_for(cluster, master, "/tasks", f"dana:{PASSWORD}"),
         status_for(cluster, master, "/tepui/v1/backup", f"dana:{PASSWORD}"),
@@ -142,6 +141,18 @@ def read_state(cluster: Cluster, binaries: Path, schedulers: dict[str, Server], 
     return snapshot
 
 
+def clock_set_to(moment: float) -> dict[str, str]:
+    """Returns the variables that make a process believe that it is now `moment`."""
+    library = subprocess.check_output(["faketime", "-m", "-f", "+0", "printenv", "LD_PRELOAD"], text=True).strip()
+    return {
+        "LD_PRELOAD": library,
+        "FAKETIME": f"{round(moment - time.time()):+}",
+        "FAKETIME_DONT_FAKE_MONOTONIC": "1",
+        "FAKETIME_FORCE_MONOTONIC_FIX": "0",
+        "NO_FAKE_STAT": "1",
+    }
+
+
 def read(binaries: Path, fixture: Path) -> Snapshot:
     with Cluster() as cluster:
         with tarfile.open(fixture / ARCHIVE) as archive:
@@ -161,6 +172,10 @@ def read(binaries: Path, fixture: Path) -> Snapshot:
             "marathon": cluster.add_scheduler("marathon", "--enable_features=secrets", principal="marathon"),
             "chronos": cluster.add_scheduler("chronos", principal="chronos"),
         }
+        # Join tokens expire after a day, and certificates after some months.
+        recorded_at = secrets["token_expires"] - TOKEN_DAYS * 86400
+        for server in cluster.servers:
+            server.variables |= clock_set_to(recorded_at + 600)
         snapshot = {"store": read_state(cluster, binaries, schedulers, secrets)}
 
         work_dir = cluster.directory / master.name

@@ -17,7 +17,7 @@ fn releases_directory() -> PathBuf {
 
 /// Runs a script on the binaries of the working tree.
 fn run_script(script: &str, arguments: &[&str]) -> Result<()> {
-    for program in ["python3", "openssl"] {
+    for program in ["python3", "openssl", "faketime"] {
         if Command::new(program).arg("--version").output().is_err() {
             install_packages(&[program])?;
         }
