@@ -198,6 +198,11 @@ impl Field {
         !matches!(self.value_type, Type::Status | Type::Unsupported)
     }
 
+    /// Returns whether only responses have the field.
+    pub fn is_status(&self) -> bool {
+        matches!(self.value_type, Type::Status)
+    }
+
     fn is_required(&self) -> bool {
         self.default == DefaultValue::Required
     }

@@ -38,7 +38,7 @@ fn add_rows(sections: &mut Sections, value_type: &Type, path: &str, table: Table
         }
         Type::Object(fields) => {
             let mut fields = fields.to_vec();
-            fields.retain(|field| !matches!(field.value_type, Type::Status));
+            fields.retain(|field| !field.is_status());
             fields.sort_by_key(|field| (!field.is_required(), field.name));
             for field in &fields {
                 add_field(sections, field, &format!("{path}.{}", field.name), table);

@@ -26,6 +26,8 @@ use tepui_service::startup;
 
 /// Response bodies, for clients.
 pub use tepui_marathon_machine::api::types as responses;
+/// The fields of definitions, for clients.
+pub use tepui_marathon_machine::definition::field_table;
 /// Placement constraints, for clients that predict where a service can run.
 pub use tepui_workload::constraint;
 

@@ -3,6 +3,7 @@
 use crate::exit_code::FailureKind;
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
+use tepui_marathon::field_table::SERVICE;
 use tepui_operator_api::text;
 
 /// Returns the elements of an array field, or nothing if the field is missing.
@@ -163,23 +164,11 @@ pub(super) fn marathon_request(definitions: &[Value], update: bool) -> Result<De
 /// Returns a service's definition without its runtime status and version fields.
 pub(super) fn without_status_fields(app: &Value) -> Value {
     let mut app = app.get("pod").unwrap_or(app).clone();
-    for field in [
-        "deployments",
-        "imageWarning",
-        "images",
-        "lastTaskFailure",
-        "readinessCheckResults",
-        "release",
-        "tasks",
-        "tasksHealthy",
-        "tasksRunning",
-        "tasksStaged",
-        "tasksUnhealthy",
-        "version",
-        "versionInfo",
-    ] {
-        if let Some(fields) = app.as_object_mut() {
-            fields.remove(field);
+    if let Some(fields) = app.as_object_mut() {
+        let reported = SERVICE.fields().iter().filter(|field| field.is_status());
+        let reported = reported.map(|field| field.name);
+        for name in reported.chain(["version", "versionInfo"]) {
+            fields.remove(name);
         }
     }
     app
@@ -221,6 +210,14 @@ mod tests {
             let actual = actual.as_ref().map(|it| (it.method, it.path.as_str()));
             assert_eq!(actual, expected, "{file}");
         }
+    }
+
+    #[test]
+    fn only_the_definition_is_left_of_a_response() {
+        let response = json!({"id": "/web", "mem": 32, "version": "1", "tasksRunning": 2,
+            "images": [{"image": "nginx"}]});
+        let definition = without_status_fields(&response);
+        assert_eq!(definition, json!({"id": "/web", "mem": 32}));
     }
 
     #[test]
