@@ -58,6 +58,13 @@ impl TaskSpec {
                 "--volume: named volumes require a Docker image on the Docker engine; use /HOST_DIR:PATH for a process"
             )
         );
+        if !is_process && !options.user.is_empty() {
+            eprintln!(
+                "tepui: warning: --user: a Docker container runs as its image's user, and {0} only \
+                 owns the sandbox; add --containerizer mesos to run as {0}",
+                options.user
+            );
+        }
         let mut ports = options.ports.clone();
         if is_process {
             // A process listens directly on the host port.
