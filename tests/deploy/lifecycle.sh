@@ -7,6 +7,7 @@ cd "$(dirname "$0")/../.."
 
 need_deb
 need_test_hosts
+command -v faketime >/dev/null || scripts/packages.sh faketime
 # The last release whose masters pass no restart on to the hosts.
 OLD_DEB=${OLD_DEB:-$(scripts/build-release.sh --deb bf230227)}
 export OLD_DEB

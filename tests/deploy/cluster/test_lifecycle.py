@@ -49,6 +49,10 @@ LEDGER = {
     "networks": [{"mode": "container", "name": "default"}],
     "container": {"type": "MESOS", "volumes": [{"containerPath": "data", "mode": "RW", "persistent": {"size": 16}}]},
 }
+FAKE_CLOCK = (
+    "LD_PRELOAD=/usr/lib/libfaketime.so FAKETIME_TIMESTAMP_FILE=/etc/clock-offset FAKETIME_NO_CACHE=1 "
+    "FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME_FORCE_MONOTONIC_FIX=0 NO_FAKE_STAT=1"
+)
 FEATURES = "/etc/tepui-marathon/enable_features"
 STORED_PASSWORD = "cat /var/lib/tepui/agent/volumes/roles/*/*/password"
 
@@ -246,7 +250,10 @@ def uninstall(first, second):
 
 
 def routine():
-    """A team moves its volume to another host, whose shutdown then gives the instance its grace period."""
+    """A team moves its volume to another host, whose shutdown gives the instance its grace period.
+
+    The instance waits while that host is removed, and has its data when the host joins again.
+    """
     with Network(f"routine-{os.getpid()}") as network:
         first, second = network.boot("first", "second", docker=False)
         each(lambda host: host.install(package_under_test()), [first, second])
@@ -274,7 +281,32 @@ def routine():
         endings = wait_for_starts(3)[1::2]
         assert len(endings) == 2 and all(re.match(r"ended eth0\S* UP ", line) for line in endings), endings
 
+        removal = first.run(f"tepui host remove {second.name} --deadline 5s 2>&1")
+        assert "strands volume" in removal and "/shop/ledger" in removal, removal
+        explain = f"{as_team} service explain /shop/ledger"
+        wait_until("the instance waits", lambda: f"its volume is on {second.name}" in first.attempt(explain).stdout)
+        cluster.join(second, "agent")
+        wait_for_starts(4)
+
+
+def wrong_clock():
+    """The clock is eight hours ahead during `tepui init`, as one that keeps local time is, and is then corrected."""
+    with Network(f"clock-{os.getpid()}") as network:
+        [host] = network.boot("first", docker=False)
+        host.install(package_under_test())
+        host.copy(next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1")), "/usr/lib/libfaketime.so")
+        host.write("/etc/clock-offset", "+8h")
+        host.run(f"systemctl set-environment {FAKE_CLOCK}; {FAKE_CLOCK} tepui init")
+        host.write("/etc/clock-offset", "+0")
+
+        health = f"curl -sf --cacert /etc/tepui/ca.pem https://{host.address}:5050/health"
+        wait_until("curl trusts the master", lambda: host.succeeds(health))
+        cluster = Cluster([host])
+        deploy(cluster, {"id": "/idle", "cmd": "exec sleep 7002", "cpus": 0.1, "mem": 32})
+        cluster.tepui("host rotate-ca --yes --timeout=60s")
+        assert host.succeeds(health)
+
 
 if __name__ == "__main__":
-    run_stages([], [upgrade, fresh, routine], sys.argv[1:])
+    run_stages([], [upgrade, fresh, routine, wrong_clock], sys.argv[1:])
     print("test-host-lifecycle: all stages passed")
