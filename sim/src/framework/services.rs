@@ -243,17 +243,23 @@ fn wipe_instance_without_volume(
     view: &SchedulerView,
 ) -> Option<MarathonCommand> {
     let checkers = &core.checkers;
-    let mut waiting = instances(view).filter(|instance| instance.is_waiting());
+    // The task of a host that returned under a new ID, without volumes, stays unreachable.
+    let is_stranded = |instance: &Instance| core.healed && instance.condition.is_unreachable();
+    let mut waiting =
+        instances(view).filter(|instance| instance.is_waiting() || is_stranded(instance));
     let instance = waiting.find(|instance| {
         let queued = view.queue.get(&instance.id.app);
         let missing = queued.and_then(|queued| queued.missing_volume.as_ref());
-        let is_noticed = core.healed && missing.is_some_and(|volume| volume.is_host_removed);
+        let is_removed = core.healed && missing.is_some_and(|volume| volume.is_host_removed);
+        let is_noticed = is_removed || is_stranded(instance);
         let location = instance.location.as_ref().filter(|_| is_noticed);
         let host = location.map(|location| parse_agent_index(&location.agent.hostname));
         let mut volumes = instance.reservation.iter().flat_map(|own| &own.volumes);
         volumes.any(|volume| {
             let id = volume.persistence_id(&instance.id.app);
-            checkers.availability.is_restored && checkers.volumes.may_be_destroyed(&id)
+            let is_destroyed =
+                checkers.availability.is_restored && checkers.volumes.may_be_destroyed(&id);
+            is_destroyed && instance.is_waiting()
                 || host.is_some_and(|host| {
                     checkers.volumes.is_lost(host, &id) || checkers.volumes.is_unused(host, &id)
                 })
