@@ -284,7 +284,9 @@ def routine():
         removal = first.run(f"tepui host remove {second.name} --deadline 5s 2>&1")
         assert "strands volume" in removal and "/shop/ledger" in removal, removal
         explain = f"{as_team} service explain /shop/ledger"
-        wait_until("the instance waits", lambda: f"its volume is on {second.name}" in first.attempt(explain).stdout)
+        reason = f"the volume of index 0 is on {second.name}"
+        wait_until("the instance waits for its volume", lambda: reason in first.attempt(explain).stdout)
+        second.run("tepui host reset")
         cluster.join(second, "agent")
         wait_for_starts(4)
 
