@@ -1,4 +1,4 @@
-"""The loss of the masters' state. The procedures are those of docs/operate/high-availability.md."""
+"""The loss of the masters' state. The procedures are those of docs/operate/backups.md."""
 
 import shutil
 import signal
