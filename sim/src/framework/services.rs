@@ -336,10 +336,11 @@ fn leaked_reservations(view: &SchedulerView, context: &ConvergenceContext<'_>) -
     let lost = forgotten.chain(checkers.availability.instances_of_gone_agents(truth));
     let known = instances(view).map(|instance| &instance.id).chain(lost);
     let known: BTreeSet<String> = known.map(|it| it.to_string()).collect();
+    // The former ID of a host that lost its checkpoints stays unreachable, and makes no offers.
     let agents = context
         .state
         .agents()
-        .filter(|(_, it)| it.state() != AgentState::Gone);
+        .filter(|(_, agent)| agent.state() == AgentState::Admitted);
     let all: Vec<_> = agents.flat_map(|(_, it)| it.total()).collect();
     let mut reserved = all.iter().filter_map(reservation_owner);
     let leaked = reserved.find(|it| !known.contains(*it))?;
