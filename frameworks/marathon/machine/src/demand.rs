@@ -28,8 +28,11 @@ pub fn report(view: &SchedulerView, now: Timestamp) -> DemandReport {
             configurations.push((&queued.app, demand));
         }
         for instance in instances.values() {
-            let holds_resources =
-                instance.reachable_location().is_some() || instance.reservation.is_some();
+            // If such a reservation exists after all, the autoscaler sees it on its agent.
+            let may_be_lost =
+                !instance.condition.has_task() && instance.is_reservation_unconfirmed();
+            let holds_resources = instance.reachable_location().is_some()
+                || instance.reservation.is_some() && !may_be_lost;
             let Some(location) = instance.location.as_ref().filter(|_| holds_resources) else {
                 continue;
             };

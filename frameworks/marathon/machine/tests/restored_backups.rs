@@ -11,7 +11,7 @@ use crate::volumes::has_idle_reservation;
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, time::Duration};
 use tepui_framework_machine::{Scheduler, StoredRecord};
-use tepui_marathon_machine::{InstanceId, PathId, command::RequestedChange};
+use tepui_marathon_machine::{InstanceId, PathId, command::RequestedChange, demand};
 use tepui_model::wire::TaskState;
 
 fn restore(world: &mut SchedulerHarness, backup: BTreeMap<String, StoredRecord>) {
@@ -234,6 +234,23 @@ fn instance_whose_volume_was_never_created_is_replaced() {
             run_for(world, 10);
         }
         assert_eq!((instances_up(world).len(), volume_count(world)), (1, 1));
+    }
+}
+
+#[test]
+fn volume_that_was_never_created_keeps_no_node_from_the_autoscaler() {
+    for (crash, expected) in [(Some(CrashPoint::BeforeSending), 0), (None, 1)] {
+        let world = &mut cluster();
+        world.put_app("/dev/db", with(&database(), json!({"cmd": "serve"})), "");
+        world.advance(Duration::from_secs(6));
+        world.crash = crash;
+        assert!(world.send_offers());
+        run_for(world, 1);
+        world.put_app("/dev/db", json!({"instances": 0}), "force");
+        run_for(world, 5);
+        let report = demand::report(&world.scheduler.view(), world.now.wall);
+        let placed = report.workloads.iter().flat_map(|demand| &demand.placed);
+        assert_eq!(placed.count(), expected);
     }
 }
 

@@ -10,7 +10,7 @@ use crate::{
 
 impl Instance {
     /// Returns whether the launch that makes the instance's reservation may have been lost.
-    pub(super) fn is_reservation_unconfirmed(&self) -> bool {
+    pub(crate) fn is_reservation_unconfirmed(&self) -> bool {
         use Condition::*;
         let has_started =
             self.started_at.is_some() || self.containers.iter().any(|it| it.started_at.is_some());
