@@ -7,8 +7,8 @@ use bollard::{
     Docker,
     models::{ContainerCreateBody, HostConfig},
     query_parameters::{
-        CreateContainerOptionsBuilder, RemoveContainerOptionsBuilder, StartContainerOptions,
-        WaitContainerOptions,
+        CreateContainerOptionsBuilder, InspectImageOptions, RemoveContainerOptionsBuilder,
+        StartContainerOptions, WaitContainerOptions,
     },
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -107,7 +107,9 @@ fn repeat_in_parallel(
 async fn run_containers(image: &str, count: u64, concurrency: u64) -> Result<Duration> {
     let docker =
         Docker::connect_with_unix("/var/run/docker.sock", 120, bollard::API_DEFAULT_VERSION)?;
-    let inspected = docker.inspect_image(image).await;
+    let inspected = docker
+        .inspect_image(image, None::<InspectImageOptions>)
+        .await;
     inspected.with_context(|| {
         format!("cannot inspect the image {image}; check that Docker is running and has the image")
     })?;

@@ -5,7 +5,8 @@ use bollard::{
     Docker,
     models::{ContainerCreateBody, HostConfig},
     query_parameters::{
-        CreateContainerOptionsBuilder, RemoveContainerOptionsBuilder, StartContainerOptions,
+        CreateContainerOptionsBuilder, InspectImageOptions, RemoveContainerOptionsBuilder,
+        StartContainerOptions,
     },
 };
 
@@ -22,9 +23,12 @@ pub(crate) async fn connect(socket: &str, image: &str) -> Result<Docker> {
     let docker = connected
         .await
         .context("cannot connect to the Docker engine; start one with scripts/docker.sh")?;
-    docker.inspect_image(image).await.with_context(|| {
-        format!("the Docker engine has no image {image}; build it with scripts/test-image.sh")
-    })?;
+    docker
+        .inspect_image(image, None::<InspectImageOptions>)
+        .await
+        .with_context(|| {
+            format!("the Docker engine has no image {image}; build it with scripts/test-image.sh")
+        })?;
     Ok(docker)
 }
 
@@ -55,7 +59,8 @@ pub(crate) async fn create_and_start(docker: &Docker, image: &str, name: &str) -
     let options = CreateContainerOptionsBuilder::default().name(name).build();
     docker.create_container(Some(options), body).await?;
     let started = docker.start_container(name, None::<StartContainerOptions>);
-    Ok(started.await?)
+    started.await?;
+    Ok(())
 }
 
 /// Kills and removes a container.

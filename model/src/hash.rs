@@ -13,13 +13,10 @@ const MIX_MULTIPLIER: u64 = 0xd6e8_feb8_6659_fd93;
 pub fn bytes(seed: u64, bytes: &[u8]) -> u64 {
     // Hash the length first, so that trailing zeros affect the result.
     let mut hash = mix(seed ^ (bytes.len() as u64).wrapping_mul(GOLDEN_RATIO));
-    let mut words = bytes.chunks_exact(8);
-    for word in &mut words {
-        let mut buffer = [0; 8];
-        buffer.copy_from_slice(word);
-        hash = absorb(hash, u64::from_le_bytes(buffer));
+    let (words, remainder) = bytes.as_chunks::<8>();
+    for word in words {
+        hash = absorb(hash, u64::from_le_bytes(*word));
     }
-    let remainder = words.remainder();
     if !remainder.is_empty() {
         let mut buffer = [0; 8];
         buffer[..remainder.len()].copy_from_slice(remainder);

@@ -84,13 +84,13 @@ impl Trace {
 /// Hashes bytes eight at a time. Not cryptographic, but sufficient to distinguish runs.
 pub fn bytes_hash(bytes: &[u8]) -> u64 {
     let mut hash = 0x9ae1_6a3b_2f90_404f ^ bytes.len() as u64;
-    let mut chunks = bytes.chunks_exact(8);
-    for chunk in &mut chunks {
-        let word = u64::from_le_bytes(chunk.try_into().unwrap_or_default());
+    let (chunks, remainder) = bytes.as_chunks::<8>();
+    for chunk in chunks {
+        let word = u64::from_le_bytes(*chunk);
         hash = (hash ^ word).wrapping_mul(0xff51_afd7_ed55_8ccd);
         hash ^= hash >> 32;
     }
-    for byte in chunks.remainder() {
+    for byte in remainder {
         hash = (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
     }
     hash ^ (hash >> 29)

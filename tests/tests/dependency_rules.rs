@@ -36,7 +36,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("tepui-model", &["tepui-proto"]),
     ("tepui-auth", &["tepui-protocol", "tepui-model"]),
     ("tepui-image-runtimes", &["tepui-model"]),
-    ("tepui-certificates", &["tepui-auth"]),
+    ("tepui-certificates", &["tepui-auth", "tepui-tls"]),
     ("tepui-allocator", &["tepui-model"]),
     ("tepui-state", &["tepui-protocol", "tepui-model"]),
     ("tepui-workload", &["tepui-image-runtimes", "tepui-model"]),

@@ -23,7 +23,7 @@ type StubProgram<'a> = (&'a str, &'a str);
 type SetupCase<'a> = (&'a str, &'a [&'a [StubProgram<'a>]], &'a [&'a str]);
 const RUST: &[StubProgram] = &[
     ("cargo", ""),
-    ("rustc", "echo 'rustc 1.95.0 (0 2026-01-01)'"),
+    ("rustc", "echo 'rustc 1.100.0 (0 2026-01-01)'"),
 ];
 const ROOT_USER: StubProgram = ("id", "echo 0");
 const NON_ROOT_USER: StubProgram = ("id", "echo 1000");

@@ -453,7 +453,11 @@ impl SparseReader<()> {
         let mut segments: SparseMap = if map_in_content {
             SparseReader::read_map(entry)?
         } else {
-            numbers.chunks_exact(2).map(|it| (it[0], it[1])).collect()
+            let (pairs, _) = numbers.as_chunks();
+            pairs
+                .iter()
+                .map(|&[offset, length]| (offset, length))
+                .collect()
         };
         segments.push((size, 0));
         Ok(Some((name, segments)))

@@ -59,7 +59,7 @@ pub fn layer(dir: &Path, data: &[u8]) {
 /// Repairs the checksums of tar headers, without which hardly any mutation would be unpacked.
 fn with_checksums(data: &[u8]) -> Vec<u8> {
     let mut data = data.to_vec();
-    for block in data.chunks_exact_mut(512) {
+    for block in data.as_chunks_mut::<512>().0 {
         let mut header = tar::Header::from_byte_slice(block).clone();
         if header.as_ustar().is_some() || header.as_gnu().is_some() {
             header.set_cksum();

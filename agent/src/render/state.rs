@@ -271,10 +271,11 @@ fn parse_uuid(text: &str) -> bytes::Bytes {
         .filter(|it| *it != '-')
         .map(|it| it.to_digit(16))
         .collect();
-    let bytes = digits.unwrap_or_default();
-    bytes
-        .chunks_exact(2)
-        .map(|it| (it[0] * 16 + it[1]) as u8)
+    let digits = digits.unwrap_or_default();
+    let (pairs, _) = digits.as_chunks();
+    pairs
+        .iter()
+        .map(|[high, low]| (high * 16 + low) as u8)
         .collect()
 }
 

@@ -10,7 +10,7 @@ use hickory_proto::{
     op::ResponseCode,
     rr::{DNSClass, RecordType},
 };
-use rand::Rng;
+use rand::{Rng, RngExt};
 use std::{collections::BTreeSet, sync::Arc};
 
 /// The longest TTLs of a name with an index, and of its absence. Peers look such a name up while the

@@ -56,7 +56,7 @@ pub(crate) async fn resolve(
         }
         tried = names;
         if let Ok(Err(_)) = timeout(REFRESH_INTERVAL, wanted.changed()).await {
-            return std::future::pending().await;
+            std::future::pending::<()>().await;
         }
     }
 }

@@ -321,7 +321,7 @@ impl Zone {
 mod tests {
     use super::*;
     use crate::fuzzing::sample_table;
-    use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IteratorRandom};
+    use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IteratorRandom};
     use tepui_endpoints::{EndpointState, Service, Task};
 
     #[test]

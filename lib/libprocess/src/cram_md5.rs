@@ -1,7 +1,7 @@
 //! The server side of SASL CRAM-MD5 (RFC 2195), with which schedulers authenticate.
 
 use crate::{InvalidMessage, Message};
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use md5::Md5;
 use subtle::ConstantTimeEq as _;
 use tepui_service::proto::mesos::internal as v0;
@@ -57,7 +57,7 @@ impl Challenge {
 pub fn digest(secret: &str, challenge: &[u8]) -> String {
     let mut mac = Hmac::<Md5>::new_from_slice(secret.as_bytes()).expect("any key length is valid");
     mac.update(challenge);
-    format!("{:x}", mac.finalize().into_bytes())
+    hex::encode(mac.finalize().into_bytes())
 }
 
 /// A client's answer to a challenge.

@@ -235,8 +235,8 @@ fn strategy_proofness() {
         let honest = Pool::new(total, &users).fill();
         let mut random = SplitMix64::new(seed ^ 0xabcd);
         let mut liars = users.clone();
-        for at in 0..3 {
-            liars[0].task[at] += random.below(4);
+        for amount in &mut liars[0].task {
+            *amount += random.below(4);
         }
         let lying = Pool::new(total, &liars).fill();
         // The number of real tasks that fit in the allocation obtained by lying.

@@ -47,8 +47,6 @@ fn decode_hex(text: &str) -> Vec<u8> {
         .chars()
         .filter_map(|it| u8::try_from(it.to_digit(16)?).ok())
         .collect();
-    digits
-        .chunks_exact(2)
-        .map(|pair| pair[0] << 4 | pair[1])
-        .collect()
+    let (pairs, _) = digits.as_chunks();
+    pairs.iter().map(|[high, low]| high << 4 | low).collect()
 }

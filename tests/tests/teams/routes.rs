@@ -135,7 +135,7 @@ impl Callers {
         );
         let is_among = |routes: &[&str]| routes.iter().any(|it| route.starts_with(it));
         if is_among(&CLUSTER_ONLY) {
-            let scheduler = Some(&self.scheduler).filter(|_| !is_among(&FOR_SCHEDULERS));
+            let scheduler = (!is_among(&FOR_SCHEDULERS)).then_some(&self.scheduler);
             for caller in [&self.neighbor, &self.deployer]
                 .into_iter()
                 .chain(scheduler)

@@ -8,7 +8,7 @@ use sd_notify::NotifyState;
 /// A server is ready once it has accepted its configuration and bound its ports. It must not wait
 /// for other hosts first: they may be started later.
 pub fn notify_ready() {
-    if let Err(error) = sd_notify::notify(false, &[NotifyState::Ready]) {
+    if let Err(error) = sd_notify::notify(&[NotifyState::Ready]) {
         tracing::warn!(%error, "cannot notify systemd through NOTIFY_SOCKET");
     }
 }

@@ -93,14 +93,19 @@ fn key_pair_error(error: rustls::Error) -> Error {
     }
 }
 
-fn provider() -> Arc<CryptoProvider> {
+/// Returns the cryptography of all of Tepui's TLS connections.
+#[allow(
+    deprecated,
+    reason = "`ring` has no post-quantum key exchange, but the rest of Tepui uses it too"
+)]
+pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
 /// Installs `ring` as the process-wide crypto provider for HTTP clients. Idempotent: the first
 /// provider that a process installs stays in effect.
 pub fn install_crypto() {
-    let _ = ring::default_provider().install_default();
+    let _ = Arc::unwrap_or_clone(provider()).install_default();
 }
 
 /// Returns whether a connection failed because the server responded with something other than TLS.

@@ -387,9 +387,9 @@ impl EngineClient {
     pub async fn start(&self, name: &str, is_killed: impl Fn() -> bool) -> Result<(), EngineError> {
         let docker = self.docker().await?;
         let start = docker.start_container(name, None::<StartContainerOptions>);
-        Ok(self
-            .with_extended_timeout("start", is_killed, start)
-            .await??)
+        self.with_extended_timeout("start", is_killed, start)
+            .await??;
+        Ok(())
     }
 
     /// Returns the minor number of the negotiated API version.

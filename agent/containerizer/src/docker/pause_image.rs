@@ -1,7 +1,7 @@
 //! The image of pause containers: the shim and its libraries, imported without a registry.
 
 use super::engine::EngineClient;
-use bollard::query_parameters::CreateImageOptions;
+use bollard::query_parameters::{CreateImageOptions, InspectImageOptions};
 use futures_util::TryStreamExt;
 use std::{
     collections::BTreeSet,
@@ -40,7 +40,9 @@ impl PauseImage {
         let name = format!("{REPOSITORY}:{tag}");
         let _permit = self.import.acquire().await;
         let inspected = client.call("inspect image", async |docker| {
-            docker.inspect_image(&name).await
+            docker
+                .inspect_image(&name, None::<InspectImageOptions>)
+                .await
         });
         match inspected.await {
             Ok(_) => return Ok(name),

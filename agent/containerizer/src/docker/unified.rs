@@ -11,6 +11,7 @@ use crate::{
     spec::{ContainerSpec, ContainerizerKind},
     users::User,
 };
+use bollard::query_parameters::InspectImageOptions;
 use std::borrow::Cow;
 use tepui_model::wire::{
     self, Parameter,
@@ -76,7 +77,9 @@ pub(super) async fn set_default_working_dir(
 ) -> Result<(), StartError> {
     let name = request.body.image.clone().unwrap_or_default();
     let image = client.call("inspect image", async |docker| {
-        docker.inspect_image(&name).await
+        docker
+            .inspect_image(&name, None::<InspectImageOptions>)
+            .await
     });
     let image = image.await.map_err(|error| {
         if error.is_not_found() {

@@ -133,7 +133,9 @@ impl ScriptedRegistry {
         let certificate = params.self_signed(&key).unwrap();
         tepui_tls::install_crypto();
         let key = key.serialize_der().try_into().unwrap();
-        let tls = rustls::ServerConfig::builder()
+        let tls = rustls::ServerConfig::builder_with_provider(tepui_tls::provider())
+            .with_safe_default_protocol_versions()
+            .unwrap()
             .with_no_client_auth()
             .with_single_cert(vec![certificate.der().clone()], key);
         let registry = ScriptedRegistry::listen(Some(Arc::new(tls.unwrap())));

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::shell::{condition_reports::build_report, conditions::HostConditions};
 use futures_util::{StreamExt as _, TryStreamExt as _};
-use rand::Rng;
+use rand::RngExt;
 use std::{
     sync::{
         Arc,

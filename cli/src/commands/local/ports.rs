@@ -115,7 +115,8 @@ impl PortAssignment {
         // default agent port, 5051.
         let raft = 1 + agents.min(1);
         let (near, extra_master_ports) = free.split_at(2 + agents);
-        let others = extra_master_ports.chunks_exact(2).map(|it| (it[0], it[1]));
+        let (pairs, _) = extra_master_ports.as_chunks::<2>();
+        let others = pairs.iter().copied().map(<(u16, u16)>::from);
         Ok(PortAssignment {
             masters: std::iter::once((near[0], near[raft]))
                 .chain(others)

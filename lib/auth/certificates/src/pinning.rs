@@ -7,7 +7,7 @@ use rustls::{
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_cert_signed_by_trust_anchor, verify_server_name,
     },
-    crypto::{self, WebPkiSupportedAlgorithms, ring},
+    crypto::{self, WebPkiSupportedAlgorithms},
     pki_types::{CertificateDer, ServerName, UnixTime},
     server::ParsedCertificate,
 };
@@ -27,7 +27,7 @@ pub fn pin(authority: &Authority) -> Result<String> {
 /// # Errors
 /// The TLS library refuses its own defaults.
 pub fn pinned_client(pin: &str) -> Result<ClientConfig> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = tepui_tls::provider();
     let verifier = PinnedCa {
         pin: pin.to_owned(),
         algorithms: provider.signature_verification_algorithms,

@@ -3,7 +3,6 @@
 use super::*;
 use rustls::{
     ClientConfig, ClientConnection, Connection, RootCertStore, ServerConfig, ServerConnection,
-    crypto::ring,
     pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject as _},
 };
 use std::sync::Arc;
@@ -39,7 +38,7 @@ fn trusting(ca: &Ca) -> ClientConfig {
     let mut roots = RootCertStore::empty();
     let root = CertificateDer::from_pem_slice(ca.root.as_bytes());
     roots.add(root.unwrap()).unwrap();
-    let builder = ClientConfig::builder_with_provider(ring::default_provider().into());
+    let builder = ClientConfig::builder_with_provider(tepui_tls::provider());
     let builder = builder.with_safe_default_protocol_versions().unwrap();
     builder.with_root_certificates(roots).with_no_client_auth()
 }
@@ -51,7 +50,7 @@ fn pinning(authority: &Authority) -> ClientConfig {
 fn connects(client: ClientConfig, name: &'static str, [chain, key]: &[String; 2]) -> bool {
     let chain = CertificateDer::pem_slice_iter(chain.as_bytes()).map(Result::unwrap);
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
-    let server = ServerConfig::builder_with_provider(ring::default_provider().into());
+    let server = ServerConfig::builder_with_provider(tepui_tls::provider());
     let server = server.with_safe_default_protocol_versions().unwrap();
     let server = server.with_no_client_auth();
     let server = server.with_single_cert(chain.collect(), key).unwrap();

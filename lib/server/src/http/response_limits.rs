@@ -72,9 +72,7 @@ impl ResponseUsage {
                 .compare_exchange(0, bytes, Relaxed, Relaxed);
             swapped.is_ok()
         } else {
-            self.quota_bytes
-                .fetch_update(Relaxed, Relaxed, fits)
-                .is_ok()
+            self.quota_bytes.try_update(Relaxed, Relaxed, fits).is_ok()
         }
     }
 

@@ -167,7 +167,7 @@ impl AllocationSchedule {
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        let load_deadline = Some(self.load_at).filter(|_| !self.agents_to_load.is_empty());
+        let load_deadline = (!self.agents_to_load.is_empty()).then_some(self.load_at);
         [
             Some(self.next_periodic_run),
             self.triggered_run,

@@ -386,7 +386,7 @@ mod tests {
         agent_reports::AgentReports,
         listing::page::{ListKind, PageQuery},
     };
-    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
     use tepui_master_machine::{input::ConnectionId, model::wire, output::ViewChange};
 
     fn scalar(name: &str, value: f64, role: Option<&str>) -> wire::Resource {

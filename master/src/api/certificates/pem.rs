@@ -77,11 +77,7 @@ pub(super) fn read(text: &str) -> Result<Certificate, PemError> {
         .map(|der| encode("CERTIFICATE", der))
         .chain([encode(key_label, key.secret_der())]);
     let pem = Private(pem.collect());
-    match CertifiedKey::from_der(
-        chain.clone(),
-        key,
-        &rustls::crypto::ring::default_provider(),
-    ) {
+    match CertifiedKey::from_der(chain.clone(), key, &tepui_tls::provider()) {
         Ok(_) => {}
         Err(rustls::Error::InconsistentKeys(_)) => return Err(PemError::OtherKey),
         Err(rustls::Error::InvalidCertificate(_)) => return Err(PemError::NoCertificate),

@@ -424,7 +424,7 @@ impl MarathonScheduler {
     pub(super) fn held_for_move(&self, id: &PathId) -> Option<(&TaskLocation, &InstanceId)> {
         let current = self.moves.get(id)?;
         let is_held = matches!(current.phase, MovePhase::Stopping | MovePhase::Stopped);
-        Some((current.target.as_deref()?, &current.source.id)).filter(|_| is_held)
+        is_held.then_some((current.target.as_deref()?, &current.source.id))
     }
 
     /// Returns the agent on which an instance of this service without volumes is to be replaced.
