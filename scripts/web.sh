@@ -10,10 +10,9 @@ stop() {
     exit 1
 }
 
-command -v npm >/dev/null 2>&1 || stop "npm is missing; building the web UI requires Node 20.19 or newer (Debian packages: nodejs npm)"
-node -e 'const [major, minor] = process.versions.node.split(".").map(Number);
-    process.exit(major > 20 || (major === 20 && minor >= 19) ? 0 : 1)' ||
-    stop "Node $(node --version) is too old; 20.19 or newer is needed"
+command -v npm >/dev/null 2>&1 || stop "npm is missing; building the web UI requires Node 26 or newer"
+node -e 'process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)' ||
+    stop "Node $(node --version) is too old; 26 or newer is needed"
 
 # Only when the lock is not that of what is installed.
 cmp -s package-lock.json node_modules/.lock || {

@@ -1,1 +1,0 @@
-import{z as e}from"./index-CTwRwK_u.js";import{Events as t}from"./events-T2QKuoR-.js";import{t as n}from"./preact-DvbPBA2G.js";function r(){return n(`div`,{class:`page full`,children:[n(e,{title:`Events`}),n(t,{})]})}export{r as default};

@@ -1,0 +1,1 @@
+import{t}from"./preact-CnNZJIE-.js";function e({url:e}){return/^https?:\/\//i.test(e)?t(`a`,{href:e,target:`_blank`,rel:`noreferrer`,children:e}):t(`span`,{children:e})}export{e as t};

@@ -1,1 +1,0 @@
-import{t as e}from"./preact-DvbPBA2G.js";function t({url:t}){return/^https?:\/\//i.test(t)?e(`a`,{href:t,target:`_blank`,rel:`noreferrer`,children:t}):e(`span`,{children:t})}export{t};
