@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"log"
 
-	"google.golang.org/protobuf/proto"
-
 	mesos "tepui/api/mesos/v1"
 	"tepui/api/mesos/v1/scheduler"
 )
@@ -23,10 +21,10 @@ type framework struct {
 
 func newFramework(count int, command string) *framework {
 	info := &mesos.FrameworkInfo{
-		User: proto.String(""),
-		Name: proto.String("run-copies"),
+		User: new(""),
+		Name: new("run-copies"),
 		// With the default of 0, the first disconnection would kill every task.
-		FailoverTimeout: proto.Float64(7 * 24 * 3600),
+		FailoverTimeout: new(7.0 * 24 * 3600),
 	}
 	return &framework{info: info, command: command, count: count, active: map[string]*mesos.AgentID{}}
 }
@@ -70,7 +68,7 @@ func (f *framework) handle(event *scheduler.Event) (calls []*scheduler.Call) {
 func (f *framework) reconcile() *scheduler.Call {
 	body := &scheduler.Call_Reconcile{}
 	for id, agent := range f.active {
-		task := &scheduler.Call_Reconcile_Task{TaskId: &mesos.TaskID{Value: proto.String(id)}, AgentId: agent}
+		task := &scheduler.Call_Reconcile_Task{TaskId: &mesos.TaskID{Value: new(id)}, AgentId: agent}
 		body.Tasks = append(body.Tasks, task)
 	}
 	return &scheduler.Call{Type: scheduler.Call_RECONCILE.Enum(), Reconcile: body}
@@ -90,11 +88,11 @@ func (f *framework) accept(offer *mesos.Offer) *scheduler.Call {
 		id := fmt.Sprintf("copy-%d", f.launched)
 		f.active[id] = offer.AgentId
 		tasks = append(tasks, &mesos.TaskInfo{
-			Name:      proto.String("copy"),
-			TaskId:    &mesos.TaskID{Value: proto.String(id)},
+			Name:      new("copy"),
+			TaskId:    &mesos.TaskID{Value: new(id)},
 			AgentId:   offer.AgentId,
 			Resources: []*mesos.Resource{scalar("cpus", taskCPUs), scalar("mem", taskMemory)},
-			Command:   &mesos.CommandInfo{Value: proto.String(f.command)},
+			Command:   &mesos.CommandInfo{Value: new(f.command)},
 		})
 	}
 	body := &scheduler.Call_Accept{OfferIds: []*mesos.OfferID{offer.Id}}

@@ -9,7 +9,7 @@ import (
 	"fmt"
 	"io"
 	"log"
-	"math/rand"
+	"math/rand/v2"
 	"os"
 	"strconv"
 	"strings"
@@ -64,7 +64,7 @@ func run(masters []string, f *framework) error {
 		log.Printf("no subscription at %s: %v", address, err)
 		leader = first(trailer, "tepui-leader")
 		// Jitter spreads out the frameworks that lost the same leader.
-		time.Sleep(time.Duration(100+rand.Intn(400)) * time.Millisecond)
+		time.Sleep(100*time.Millisecond + rand.N(400*time.Millisecond))
 	}
 }
 

@@ -1,6 +1,6 @@
 module tepui/tests/clients
 
-go 1.19
+go 1.27
 
 require github.com/mesos/mesos-go v0.0.11
 
