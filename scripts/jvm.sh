@@ -9,7 +9,8 @@ target=$(cd "$target" && pwd)
 
 # Older Mavens cannot read the plugins, and a JRE has no compiler.
 if ! command -v mvn >/dev/null 2>&1 || ! command -v javac >/dev/null 2>&1; then
-    scripts/packages.sh default-jdk-headless maven
+    echo "jvm: mvn or javac is missing; install JDK 25 and Maven 3.10, or newer" >&2
+    exit 1
 fi
 maven() {
     mvn --batch-mode --quiet --file clients/java "$@"
@@ -25,7 +26,11 @@ case ${1:-} in
 --test)
     [ -n "${TEPUI_BIN:-}" ] || scripts/build-dev.sh
     spark=$(scripts/pyspark.sh)
-    export TEPUI_BIN="${TEPUI_BIN:-$target/debug}" TEPUI_SPARK="$spark"
+    if [ -z "${TEPUI_SPARK_JAVA_HOME:-}" ]; then
+        TEPUI_SPARK_JAVA_HOME=/usr/lib/jvm/java-17-openjdk-$(dpkg --print-architecture)
+        [ -x "$TEPUI_SPARK_JAVA_HOME/bin/java" ] || scripts/packages.sh openjdk-17-jre-headless
+    fi
+    export TEPUI_BIN="${TEPUI_BIN:-$target/debug}" TEPUI_SPARK="$spark" TEPUI_SPARK_JAVA_HOME
     maven package
     TEPUI_SPARK="" maven package -Dmesos=0.28.2
     ;;

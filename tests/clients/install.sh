@@ -38,7 +38,7 @@ install_libmesos() {
 
 install_singularity() {
     conda openjdk=8.0.472
-    mvn --quiet --batch-mode org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy \
+    mvn --quiet --batch-mode org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy \
         -Dartifact=com.hubspot:SingularityService:1.5.0:jar:shaded -Dmdep.stripVersion -DoutputDirectory="$prefix"
 }
 

@@ -26,6 +26,7 @@
       <plugin>
         <artifactId>maven-compiler-plugin</artifactId>
         <configuration>
+          <!-- The jar is loaded into the JVMs of old frameworks, such as Flink 1.13 and Marathon. -->
           <release>8</release>
           <compilerArgs>
             <!-- JDK 8 is old, and so is half of Mesos' interface. -->

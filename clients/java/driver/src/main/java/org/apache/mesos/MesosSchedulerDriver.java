@@ -60,6 +60,7 @@ public class MesosSchedulerDriver implements SchedulerDriver {
         this(implicitAcknowledgements, scheduler, framework, suppressedRoles, master, given("credential", credential));
     }
 
+    @SuppressWarnings("this-escape") // SchedulerRun only stores the driver, for callbacks after start().
     private MesosSchedulerDriver(boolean implicitAcknowledgements, Scheduler scheduler, FrameworkInfo framework,
                                  Collection<String> suppressedRoles, String master, Credential credential) {
         this.implicitAcknowledgements = implicitAcknowledgements;

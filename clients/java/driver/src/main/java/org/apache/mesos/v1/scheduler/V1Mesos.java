@@ -19,6 +19,7 @@ public class V1Mesos implements Mesos {
     }
 
     /** The credential may be null. */
+    @SuppressWarnings("this-escape") // The interface has no start(), so the constructor subscribes.
     public V1Mesos(Scheduler scheduler, String master, Credential credential) {
         if (scheduler == null || master == null) {
             throw new NullPointerException((scheduler == null ? "scheduler" : "master") + " must not be null");
