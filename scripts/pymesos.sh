@@ -8,8 +8,9 @@ exec 9<"$0"
 flock 9 # tests come at the same time
 if ! "$python" -c 'import pymesos, kazoo, chronos, task_processing.plugins.mesos' >/dev/null 2>&1; then
     rm -rf "$folder"
-    python3 -m venv "$folder" >&2 || {
-        "$(dirname "$0")/packages.sh" python3-venv && python3 -m venv "$folder" >&2
+    # The system's Python: http-parser, which pymesos needs, does not install on 3.12 or later.
+    /usr/bin/python3 -m venv "$folder" >&2 || {
+        "$(dirname "$0")/packages.sh" python3-venv && /usr/bin/python3 -m venv "$folder" >&2
     }
     "$folder/bin/pip" install --quiet --disable-pip-version-check --no-deps pymesos kazoo six addict setuptools wheel \
         chronos-python httplib2 pyparsing >&2

@@ -10,9 +10,10 @@ requirements=tests/dcos/requirements.txt
 if ! cmp -s "$requirements" "$venv/requirements.txt"; then
     echo "==> installing the DC/OS CLI into $venv"
     rm -rf "$venv"
-    python3 -m venv "$venv" || {
+    # The system's Python: the CLI imports pkg_resources, whose pinned version fails on 3.12 or later.
+    /usr/bin/python3 -m venv "$venv" || {
         scripts/packages.sh python3-venv
-        python3 -m venv "$venv"
+        /usr/bin/python3 -m venv "$venv"
     }
     "$venv/bin/pip" install --quiet --disable-pip-version-check --no-deps -r "$requirements"
     cp "$requirements" "$venv/requirements.txt"
