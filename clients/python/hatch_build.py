@@ -46,7 +46,7 @@ def generate() -> None:
 class MetadataHook(MetadataHookInterface):
     def update(self, metadata: dict[str, Any]) -> None:
         version = re.findall(r"Protobuf Python Version: ([\d.]+)", compile_protos()["mesos_pb2.py"])[0]
-        metadata["dependencies"] = ["grpcio>=1.62", f"protobuf>={version}"]
+        metadata["dependencies"] = ["grpcio>=1.86.1", f"protobuf>={version}"]
 
 
 class BuildHook(BuildHookInterface):  # type: ignore[type-arg]  # Its parameters differ between versions.

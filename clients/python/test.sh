@@ -15,7 +15,10 @@ tests=clients/python/tests
 if [ "${1:-}" = --slow ]; then
     shift
     tests=clients/python/tests/slow
-    command -v go >/dev/null 2>&1 || scripts/packages.sh golang-go
+    command -v go >/dev/null 2>&1 || {
+        echo "clients/python/test.sh: go is missing; install Go 1.27 or newer" >&2
+        exit 1
+    }
     command -v protoc >/dev/null 2>&1 || scripts/packages.sh protobuf-compiler
 fi
 command -v openssl >/dev/null 2>&1 || scripts/packages.sh openssl

@@ -24,13 +24,13 @@ install_spark() {
 
 install_hadoop() {
     cp pom.xml "$work"
-    mvn --quiet --batch-mode --file "$work/pom.xml" org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies \
+    mvn --quiet --batch-mode --file "$work/pom.xml" org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies \
         -DoutputDirectory="$prefix/jars"
     (cd "$prefix" && jar -xf jars/*-tests.jar webapps && rm jars/*-tests.jar)
 }
 
 install_dask() {
-    pip "$prefix" install distributed==2026.11.0
+    pip "$prefix" install distributed==2027.1.0
 }
 
 recipe=$(cat install.sh pom.xml | sha256sum)

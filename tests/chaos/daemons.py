@@ -20,7 +20,7 @@ class Daemon:
     host: str
     argv: list[str | Path]
     environment: dict[str, str]
-    process: "subprocess.Popen[bytes] | None" = None
+    process: subprocess.Popen[bytes] | None = None
     enabled: bool = True
     ended_at: float | None = None
     starts: int = 0
@@ -87,7 +87,7 @@ class Daemons:
             self._signal(names, signal.SIGCONT)
         return now()
 
-    def _signal(self, names: Collection[str], number: signal.Signals) -> "list[subprocess.Popen[bytes]]":
+    def _signal(self, names: Collection[str], number: signal.Signals) -> list[subprocess.Popen[bytes]]:
         self.report.note(f"{number.name} {' '.join(names)}")
         processes = [process for name in names if (process := self._daemons[name].process)]
         for process in processes:

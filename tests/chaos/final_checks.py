@@ -72,7 +72,7 @@ def is_merged(run: Any) -> bool:
 
 
 def due_time(run: Any) -> int:
-    return round(datetime.fromisoformat(run["cause"]["schedule"]["last"].replace("Z", "+00:00")).timestamp())
+    return round(datetime.fromisoformat(run["cause"]["schedule"]["last"]).timestamp())
 
 
 def incomplete_chains(workload: Workload, until: int) -> list[int]:

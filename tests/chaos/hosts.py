@@ -163,7 +163,7 @@ class Hosts:
     def _slow_sync_library(self) -> Path:
         library = self.dir / "slow_sync.so"
         if not library.exists():
-            run("cc", "-shared", "-fPIC", "-o", library, Path(__file__).with_name("slow_sync.c"), "-ldl")
+            run("cc", "-std=c23", "-shared", "-fPIC", "-o", library, Path(__file__).with_name("slow_sync.c"), "-ldl")
         return library
 
     # Clocks

@@ -6,13 +6,13 @@ import shutil
 import signal
 import subprocess
 import sys
+import tomllib
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 import harness
-import tomllib
 import yaml
 from harness import BIN, EXAMPLES, TOOLS, WORK, run
 

@@ -20,7 +20,7 @@ take() {
         for path; do
             # shellcheck disable=SC2086 # A pattern.
             for file in .$path; do
-                cp -rL --parents "$file" "$stage"
+                cp -RL --parents "$file" "$stage"
                 if [ -f "$file" ] && objdump -p "$file" 2>/dev/null | grep -q INTERP; then
                     chroot . /bin/busybox env LD_TRACE_LOADED_OBJECTS=1 "$file" | grep -o '/[^ ]*' | sed 's/^/./' |
                         xargs cp -L --parents -t "$stage"
@@ -34,7 +34,7 @@ build() {
     echo "==> building stand-ins for $images"
     need_program mmdebstrap
     debian_root "$work/debian" --variant=extract --include="$packages"
-    cp -r tests/manual/images "$work/context"
+    cp -R tests/manual/images "$work/context"
     take busybox /bin/busybox
     take debian /bin/bash /usr/bin/getent /usr/sbin/gosu
     take nginx /usr/sbin/nginx /etc/nginx/mime.types

@@ -17,7 +17,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, Self, TypeVar
 
 HOST = "127.0.0.1"
 TIMEOUT = 90.0
@@ -130,7 +130,7 @@ class Cluster:
         if tls:
             self.create_certificates()
 
-    def __enter__(self) -> "Cluster":  # noqa: PYI034 (typing.Self needs Python 3.11)
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, error_type: object, *_: object) -> None:

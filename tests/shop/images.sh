@@ -14,6 +14,6 @@ import etcd-3.4.15 /usr/local/bin quay.io/coreos/etcd:v3.5.17
 import etcd-3.4.16 /usr/local/bin quay.io/coreos/etcd:v3.5.21
 import servers /usr/local/bin:/opt/conda/sbin:/opt/conda/bin:/bin shop-servers
 ../../scripts/test-image.sh shop-busybox
-for image in postgres:17 redis:7.4 nginx:1.30 python:3.13-slim; do
+for image in postgres:17 redis:7.4 nginx:1.30 python:3.15-slim; do
     docker build --quiet --target "${image%:*}" --tag "$image" images >/dev/null
 done

@@ -28,7 +28,7 @@ for name in c m dl rt pthread resolv util; do
     cp -L --parents "${libc%/*}/lib$name".so.? "$root"
 done
 micromamba create -y -q -p "$root/opt/conda" --relocate-prefix /opt/conda -c conda-forge \
-    postgresql=17 redis-server=7.4 nginx=1.30 python=3.13 pip
+    postgresql=17 redis-server=7.4 nginx=1.30 python=3.15 pip
 PIP_ROOT_USER_ACTION=ignore "$root/opt/conda/bin/python" -m pip --quiet --disable-pip-version-check install -r "$requirements"
 rm -rf "$root/opt/conda/include" "$root"/opt/conda/lib/*.a
 

@@ -75,7 +75,7 @@ class Tutorial:
             )
         return result.stdout
 
-    def _execute(self, command: Command) -> "subprocess.CompletedProcess[str]":
+    def _execute(self, command: Command) -> subprocess.CompletedProcess[str]:
         # `timeout` also ends the shell's children, and the output so far is kept.
         argv = ["timeout", str(TIMEOUT), "sh", "-c", command.line]
         return subprocess.run(

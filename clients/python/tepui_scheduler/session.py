@@ -11,6 +11,7 @@ import threading
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from types import TracebackType
+from typing import Self
 
 from .errors import SessionClosed, SessionError
 from .events import Event, Rejected, Update
@@ -67,7 +68,7 @@ class Session:
         for thread in self._threads:
             thread.start()
 
-    def __enter__(self) -> "Session":  # noqa: PYI034  # `Self` needs Python 3.11.
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(

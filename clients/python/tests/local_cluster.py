@@ -15,9 +15,8 @@ import unittest
 import urllib.request
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
-T = TypeVar("T")
 ROOT = Path(__file__).resolve().parents[3]
 BIN = Path(os.environ["TEPUI_BIN"])
 EXAMPLE = ROOT / "clients/python/examples/run_copies.py"
@@ -45,7 +44,7 @@ def _free_ports() -> Iterator[int]:
 PORTS = _free_ports()
 
 
-def wait_for(description: str, probe: Callable[[], T | None], timeout: float = TIMEOUT) -> T:
+def wait_for[T](description: str, probe: Callable[[], T | None], timeout: float = TIMEOUT) -> T:
     """Returns the first true result of `probe`. Connection and HTTP errors count as false."""
     deadline, last_error = time.monotonic() + timeout, None
     while time.monotonic() < deadline:

@@ -46,7 +46,7 @@ class Connection:
     def expect(self, kind: str) -> Any:
         return next(it for it in self.events if it.type == _messages.Event.Type.Value(kind))
 
-    def subscribed(self) -> "Connection":
+    def subscribed(self) -> Connection:
         self.id = self.expect("SUBSCRIBED").subscribed.framework_id
         return self
 

@@ -1,4 +1,4 @@
-FROM python:3.13-slim
+FROM python:3.15-slim
 COPY requirements.txt /app/
 RUN pip install --no-cache-dir --disable-pip-version-check -r /app/requirements.txt
 COPY app.py releases.toml /app/

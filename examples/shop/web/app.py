@@ -4,6 +4,7 @@ import json
 import os
 import signal
 import sys
+import tomllib
 from collections.abc import Callable
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -11,7 +12,6 @@ from urllib.parse import parse_qs
 
 import psycopg
 import redis
-import tomllib
 
 RELEASE = os.environ["RELEASE"]
 SQL = tomllib.loads(Path(__file__).with_name("releases.toml").read_text())[RELEASE]

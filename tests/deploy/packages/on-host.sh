@@ -44,7 +44,7 @@ done
 runs_task glibc/tepui
 
 echo "==> an installation that runs as root, with private files and a work directory shared by master and agent"
-cp -r old/. /usr/local
+cp -R old/. /usr/local
 ldconfig
 private /root/secrets/accounts "$(printf 'admin one\nagent two')"
 private /root/secrets/agent 'agent two'

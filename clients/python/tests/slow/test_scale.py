@@ -99,9 +99,8 @@ class ScaleTest(ClusterTest):
         pip(self.dir / "venv", "build")
         build = [python, "-m", "build", "--sdist", "--outdir", self.dir / "dist", ROOT / "clients/python"]
         subprocess.run(build, check=True, stdout=subprocess.DEVNULL)
-        # With the oldest dependencies that the package allows on this Python, and beside the package that owns `mesos`.
-        oldest = ["grpcio==1.62.*", "protobuf==4.25.1"] if sys.version_info < (3, 13) else []
-        pip(self.dir / "venv", *(self.dir / "dist").iterdir(), *oldest)
+        # With the oldest gRPC that the package allows, and beside the package that owns `mesos`.
+        pip(self.dir / "venv", *(self.dir / "dist").iterdir(), "grpcio==1.86.1")
         pip(self.dir / "venv", "--no-deps", "mesos.interface")
         subprocess.run([python, "-c", "import mesos.interface, tepui_scheduler"], cwd=self.dir, check=True)
         self.start_cluster()
