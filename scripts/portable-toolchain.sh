@@ -22,6 +22,7 @@ install_compiler() {
         stop "micromamba is missing; install it (https://mamba.readthedocs.io), or use make install"
     echo "==> installing a compiler for glibc 2.17 in $prefix"
     rm -rf "$prefix"
+    # RocksDB 7.9.2 is C++17, and predates the stricter headers of GCC 13.
     micromamba create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge \
         "sysroot_$platform=2.17" "gxx_$platform=12"
     # The compiler would add its own directory to the library search path of every program.

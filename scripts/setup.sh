@@ -57,6 +57,10 @@ links -lrocksdb || need RocksDB librocksdb-dev rocksdb-devel rocksdb rocksdb-dev
 program() {
     command -v "$1" >/dev/null 2>&1 || need "$@"
 }
+# toolchain PROGRAM WHAT: for those of which the distributions' packages are too old.
+toolchain() {
+    command -v "$1" >/dev/null 2>&1 || stop "$1 is missing; install $2 or newer"
+}
 case ${1:-build} in
 # The image of the first containers is made of it.
 run | test | discovery | chaos) program busybox busybox-static busybox busybox busybox-static ;;
@@ -67,8 +71,8 @@ fuzz) program c++ g++ gcc-c++ gcc build-base ;;
 web) program chromium chromium chromium chromium chromium ;;
 dist)
     # For the jars of frameworks that were written for libmesos.
-    program javac default-jdk-headless java-devel jdk-openjdk openjdk17
-    program mvn maven maven maven maven
+    toolchain javac "JDK 25"
+    toolchain mvn "Maven 3.10"
     ;;
 analytics)
     /usr/bin/python3 -c 'import ensurepip' 2>/dev/null || need "Python's venv" python3-venv python3 python python3
@@ -85,7 +89,7 @@ clients)
     program ip iproute2 iproute iproute2 iproute2
     program unshare util-linux util-linux util-linux util-linux
     program mvn maven maven maven maven
-    program go golang-go golang go go
+    toolchain go "Go 1.27"
     # Apache's driver loads CRAM-MD5 from a plugin of Cyrus SASL.
     links -l:sasl2/libcrammd5.so ||
         need "SASL's CRAM-MD5 plugin" libsasl2-modules cyrus-sasl-md5 libsasl cyrus-sasl-crammd5
