@@ -27,7 +27,7 @@ pub struct MockProvider {
 impl MockProvider {
     pub fn start() -> Result<MockProvider> {
         let dir = tempfile::tempdir()?;
-        let key_pair = rcgen::KeyPair::generate()?;
+        let key_pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let mut params = CertificateParams::new(["127.0.0.1".to_owned()])?;
         // As `openssl req -x509` does.
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

@@ -20,10 +20,11 @@ const PRODUCT: [&str; 6] = [
 pub fn binary_dir() -> PathBuf {
     let mut dir = std::env::current_exe().expect("the path of this program is unknown");
     dir.pop();
-    if dir.ends_with("deps") {
-        dir.pop();
+    // Cargo puts a test in `PROFILE/build/PACKAGE/HASH/out`.
+    match dir.ancestors().nth(4) {
+        Some(profile) if dir.ends_with("out") => profile.to_owned(),
+        _ => dir,
     }
-    dir
 }
 
 /// Returns the directory of the programs that ship.

@@ -40,7 +40,7 @@ const MAX_CHAIN_LENGTH: usize = 4;
 /// # Errors
 /// The system has no source of randomness.
 pub fn new_key() -> Result<String> {
-    Ok(KeyPair::generate()?.serialize_pem())
+    Ok(KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?.serialize_pem())
 }
 
 /// Returns the public part of a key from [`new_key`], as [`issue`] takes it.
@@ -93,7 +93,7 @@ fn issuer(ca: &Ca) -> Result<Issuer<'static, KeyPair>> {
 
 fn new_ca(title: &str, previous: Option<&Ca>, now: u64) -> Result<Ca> {
     let name = format!("{title} {:08x}", rand::random::<u32>());
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
     let root = ca_params(&name, now)?.self_signed(&key)?.pem();
     let chain = match previous {
         None => vec![root.clone()],

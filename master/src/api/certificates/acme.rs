@@ -166,7 +166,7 @@ impl Session {
     /// Places an order. Nothing is issued until it is finished.
     pub(super) async fn place(&self, host: &str) -> Result<Order, Failure> {
         let key = Private(
-            rcgen::KeyPair::generate()
+            rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
                 .map_err(internal)?
                 .serialize_pem(),
         );
