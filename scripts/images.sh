@@ -39,7 +39,12 @@ system=$work/cli/system
 # add_libraries ROOT PROGRAM: copies the shared libraries of a program that the base image lacks.
 add_libraries() {
     for library in $(ldd "$2" 2>/dev/null | grep -o '[[:space:]]/[^ ]*'); do
-        [ -e "$system$library" ] || install -D "$library" "$1$library"
+        # The image's linker does not search a directory that only this host's configuration names.
+        case $library in
+        /lib* | /usr/lib*) path=$library ;;
+        *) path=/usr/lib/${library##*/} ;;
+        esac
+        [ -e "$system$path" ] || install -D "$library" "$1$path"
     done
 }
 

@@ -564,7 +564,7 @@ fn probe_reports_no_namespaces_in_chroot_or_without_cap_sys_admin() {
     let files = libraries
         .split_whitespace()
         .filter(|it| it.starts_with('/'));
-    for file in files.chain(shim.to_str()) {
+    for file in files.chain(["/etc/ld.so.cache"]).chain(shim.to_str()) {
         let to = root.path().join(file.trim_start_matches('/'));
         std::fs::create_dir_all(to.parent().expect("parent directory")).expect("create");
         std::fs::copy(file, to).expect("copy");

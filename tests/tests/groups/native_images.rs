@@ -104,7 +104,7 @@ fn images_of_a_group_share_its_network_and_volume_and_are_collected() -> Result<
 /// The image gets the libraries of the shim `$0`, which launches MPI tasks.
 const SAVE_IMAGE_WITH_USER: &str = r#"
 id=$(docker create tepui-test:1) tag=with-user:$$
-ldd "$0" | grep -o '/[^ ]*' | tar -chT - | docker cp - $id:/
+ldd "$0" | grep -o '/[^ ]*' | tar -ch /etc/ld.so.cache -T - | docker cp - $id:/
 docker commit -c 'USER daemon' -c 'ENTRYPOINT ["env", "VIA=entry-point"]' $id $tag >/dev/null
 docker save -o with-user.tar $tag && docker rm $id >/dev/null && docker rmi $tag >/dev/null
 echo sent >note && printf $tag"#;

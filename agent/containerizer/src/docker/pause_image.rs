@@ -91,7 +91,9 @@ fn archive(shim: &Path) -> io::Result<Vec<u8>> {
     let mut list = Command::new(shim);
     let list = list.arg("--version").env("LD_TRACE_LOADED_OBJECTS", "1");
     let list = String::from_utf8_lossy(&list.output()?.stdout).into_owned();
-    let libraries = list.split_whitespace().filter_map(|path| {
+    // The linker finds a library outside its usual directories only through its cache.
+    let cache = Some("/etc/ld.so.cache").filter(|path| Path::new(path).exists());
+    let libraries = list.split_whitespace().chain(cache).filter_map(|path| {
         let name = path.strip_prefix('/')?;
         Some((Path::new(path), name))
     });
