@@ -139,6 +139,11 @@ pub(crate) fn disk_space(dir: &Path) -> Option<DiskSpace> {
     })
 }
 
+/// Returns the device and the space of the file system that holds `dir`.
+pub(crate) fn file_system(dir: &Path) -> Option<(u64, DiskSpace)> {
+    Some((rustix::fs::stat(dir).ok()?.st_dev, disk_space(dir)?))
+}
+
 /// Counts GPUs. The NVIDIA driver has one directory for each.
 fn count_gpus(dir: &Path) -> usize {
     std::fs::read_dir(dir).map_or(0, |it| it.flatten().count())

@@ -423,4 +423,4 @@ tests:
           - exp_labels: { severity: 'warning', instance: 'a' }
             exp_annotations:
               summary: 'Master a has less than 512 MiB of free disk space'
-              description: 'A master stops when its disk is full.'
+              description: 'A master stops when its disk is full and its reserve is used up.'

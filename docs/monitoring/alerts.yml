@@ -62,7 +62,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Master {{ $labels.instance }} has less than 512 MiB of free disk space
-          description: A master stops when its disk is full.
+          description: A master stops when its disk is full and its reserve is used up.
       - alert: TepuiMasterNotEncrypted
         expr: tepui_master_state_encrypted == 0 and on (job) tepui_master_state_encrypted == 1
         for: 1h

@@ -78,6 +78,7 @@ use tepui_master_machine::input::{MasterInput, OperatorRequest};
 use tepui_protocol::peer::Member;
 use tepui_replication::{RaftStore, Replica, SalvagedStore, StoreIdentity, StoreOpenError};
 use tepui_service::{
+    auth::shares::{Pool, Slots},
     http::{
         files::AttachedFiles,
         listener::{Listener, ShutdownSignal},
@@ -254,6 +255,8 @@ async fn start_with_settings(mut settings: MasterSettings) -> Result<MasterHandl
         volume_copies: Arc::default(),
         agent_directories: Arc::default(),
         service_addresses: Arc::default(),
+        team_disks: Default::default(),
+        event_streams: Slots::new(Pool::EventStreams, subscribers as u64),
         certificates: api::certificates::Certificates::default(),
         agent_monitor: Default::default(),
         endpoints: Default::default(),

@@ -717,6 +717,31 @@ fn full_disk_stops_only_its_own_master() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn master_writes_and_starts_again_on_a_full_disk() -> Result<()> {
+    let mut masters = MultiMasterCluster::configure(1, &[])?;
+    let work_dir = masters.masters[0].work_dir.clone();
+    let disk = SmallDisk::mount(&work_dir)?;
+    disk.run("mount", &["-o", "remount,size=2G"])?;
+    masters.start_master(0)?;
+    masters.wait_for_leader()?;
+    wait_for("the reserve", http::DEFAULT_TIMEOUT, || {
+        Ok(work_dir.join("master-reserve/31").exists().then_some(()))
+    })?;
+    disk.run("mount", &["-o", "remount,size=200M"])?;
+    let fill = |name: &str| std::fs::write(work_dir.join(name), vec![0; 200 << 20]).is_err();
+    ensure!(fill("first"));
+    masters.set_weight("before")?;
+    masters.kill(0)?;
+    ensure!(fill("second"));
+    masters.start_master(0)?;
+    masters.wait_for_leader()?;
+    ensure!(fill("third"));
+    masters.set_weight("after")?;
+    ensure!(masters.weighted_roles()?.len() == 2);
+    masters.kill(0)
+}
+
 /// Transfers leadership repeatedly during writes. No acknowledged write may be lost.
 #[test]
 fn leadership_transfer_under_load_loses_no_writes() -> Result<()> {

@@ -27,6 +27,14 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
         "agent/containerizer/src/images/accounts.rs",
         "unpacked layers, which do not change, without following links",
     ),
+    (
+        "agent/containerizer/src/images/layer_copy.rs",
+        "unpacked layers, which do not change, and the store's staging directory",
+    ),
+    (
+        "agent/containerizer/src/images/owners.rs",
+        "the top of a volume or sandbox; everything below it by descriptor",
+    ),
     ("agent/containerizer/src/images/host.rs", "the image store"),
     (
         "agent/containerizer/src/http_client.rs",

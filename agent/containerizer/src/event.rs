@@ -39,9 +39,12 @@ pub enum Limitation {
         limit_bytes: u64,
         /// Sandbox usage when the violation was detected, in bytes.
         used_bytes: u64,
-        /// Whether the container was evicted under disk pressure, and not by a quota.
+        /// Whether the container was evicted, and not killed by a quota.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         evicted: bool,
+        /// Why it was evicted. Earlier releases stored none.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        explanation: Option<String>,
     },
     /// `max_completion_time` elapsed (`REASON_MAX_COMPLETION_TIME_REACHED`).
     CompletionTime,
@@ -108,19 +111,18 @@ impl Termination {
                 messages::format_bytes(*limit_bytes)
             ),
             Some(Limitation::Disk {
-                limit_bytes,
-                used_bytes,
                 evicted: true,
-            }) => format!(
-                "Evicted under disk pressure: the agent's disk is nearly full, and the sandbox \
-                 ({}) exceeds the disk request ({})",
-                messages::format_bytes(*used_bytes),
-                messages::format_bytes(*limit_bytes)
-            ),
+                explanation,
+                ..
+            }) => (explanation
+                .as_deref()
+                .unwrap_or("Evicted under disk pressure"))
+            .to_owned(),
             Some(Limitation::Disk {
                 limit_bytes,
                 used_bytes,
                 evicted: false,
+                ..
             }) => format!(
                 "Disk usage ({}) exceeds quota ({})",
                 messages::format_bytes(*used_bytes),

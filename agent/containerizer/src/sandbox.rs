@@ -15,6 +15,11 @@ use std::{
 };
 use tepui_safe_fs::{SafeDir, create_shared_dir};
 
+/// The directories from `slaves` to an executor's.
+const LEVELS_ABOVE_RUNS: usize = 6;
+/// Lets others reach only the entries whose names they know.
+const UNLISTABLE_MODE: u32 = 0o711;
+
 /// Returns the path of a container's sandbox. The IDs must be valid Mesos IDs (no `/`, and neither
 /// `.` nor `..`), which the master's validation ensures.
 pub fn path(
@@ -91,6 +96,12 @@ pub(crate) fn create_dir(sandbox: &Path, user: Option<&User>) -> io::Result<()> 
     if let Some(parent) = sandbox.parent() {
         create_shared_dir(parent)?;
     }
+    // From the executor's directory up to `slaves`, whose mode they follow.
+    let above = sandbox.ancestors().skip(2).take(LEVELS_ABOVE_RUNS);
+    if (above.clone().last()).is_some_and(|top| top.ends_with("slaves") && is_unlistable(top)) {
+        let mut listable = above.filter(|dir| !is_unlistable(dir));
+        listable.try_for_each(make_unlistable)?;
+    }
     match fs::create_dir(sandbox) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && sandbox.is_dir() => {}
         other => other?,
@@ -117,6 +128,31 @@ pub(crate) fn create_dir(sandbox: &Path, user: Option<&User>) -> io::Result<()> 
         fs::rename(&temporary, runs.join("latest"))?;
     }
     Ok(())
+}
+
+/// Keeps other users from listing the frameworks and executors in a work directory, also later ones.
+/// Their names are those of services and jobs. Blocks on disk I/O.
+///
+/// # Errors
+/// A file system operation fails.
+pub fn hide_names(work_dir: &Path) -> io::Result<()> {
+    let mut level = vec![work_dir.join("slaves")];
+    create_shared_dir(&level[0])?;
+    for _ in 0..LEVELS_ABOVE_RUNS {
+        level.iter().try_for_each(|dir| make_unlistable(dir))?;
+        let entries = level.iter().flat_map(fs::read_dir).flatten().flatten();
+        let dirs = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+        level = dirs.map(|entry| entry.path()).collect();
+    }
+    Ok(())
+}
+
+fn is_unlistable(dir: &Path) -> bool {
+    fs::metadata(dir).is_ok_and(|found| found.permissions().mode() & 0o777 == UNLISTABLE_MODE)
+}
+
+fn make_unlistable(dir: &Path) -> io::Result<()> {
+    fs::set_permissions(dir, fs::Permissions::from_mode(UNLISTABLE_MODE))
 }
 
 /// Appends a line to the sandbox's `stderr`, where users look when a task fails to start. Creates
@@ -240,6 +276,22 @@ mod tests {
                 .join("slaves/S0/frameworks/F0/executors/t/runs/latest");
             assert_eq!(fs::read_link(latest)?, sandbox);
         }
+        Ok(())
+    }
+
+    #[test]
+    fn names_are_hidden_above_old_and_new_sandboxes() -> io::Result<()> {
+        let work = tempfile::tempdir()?;
+        let [old, new] = ["F0", "F1"].map(|framework| path(work.path(), "S0", framework, "t", "c"));
+        let hidden = |sandbox: &Path| {
+            let inside = sandbox.ancestors().take_while(|dir| *dir != work.path());
+            inside.filter(|dir| is_unlistable(dir)).count()
+        };
+        create(&old, None)?;
+        assert_eq!(hidden(&old), 0);
+        hide_names(work.path())?;
+        create(&new, None)?;
+        assert_eq!([hidden(&old), hidden(&new)], [LEVELS_ABOVE_RUNS; 2]);
         Ok(())
     }
 

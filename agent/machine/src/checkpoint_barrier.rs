@@ -24,6 +24,10 @@ const GROUP_COMMIT_DELAY: Duration = Duration::from_millis(20);
 /// Delay before a failed disk request is retried.
 const DISK_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How long the log may keep the secrets of a task that is gone. Tasks that end meanwhile share the
+/// compaction that removes them.
+const STALE_SECRETS_DELAY: Duration = Duration::from_secs(20);
+
 /// An input to the [`CheckpointBarrier`].
 #[derive(Clone, Debug)]
 pub enum BarrierInput {
@@ -97,6 +101,8 @@ pub struct CheckpointBarrier {
     write_failed_at: Option<Instant>,
     reserve: DiskReserve,
     needs_compaction: bool,
+    /// When the log is compacted to remove stale secrets.
+    purge_at: Option<Instant>,
 }
 
 /// State of the disk space reserved for essential records on a full disk.
@@ -135,6 +141,7 @@ impl CheckpointBarrier {
             write_failed_at: None,
             reserve: DiskReserve::Missing(None),
             needs_compaction: false,
+            purge_at: None,
         };
         (barrier, compacted)
     }
@@ -161,9 +168,11 @@ impl CheckpointBarrier {
         let retry_at = last_attempt
             .filter(|_| self.in_flight.is_none())
             .map(|it| it + DISK_RETRY_INTERVAL);
+        let can_purge = self.in_flight.is_none() && self.write_failed_at.is_none();
         machine
             .into_iter()
             .chain(retry_at)
+            .chain(self.purge_at.filter(|_| can_purge))
             .chain(self.flush_deadline)
             .min()
     }
@@ -254,7 +263,8 @@ impl CheckpointBarrier {
                 self.reserve = DiskReserve::Allocated;
                 self.set_writable(now, wall, true);
             }
-            Some(PendingDiskRequest::Compact) | None => {}
+            Some(PendingDiskRequest::Compact) => self.purge_at = None,
+            None => {}
         }
         Outgoing::default()
     }
@@ -275,8 +285,11 @@ impl CheckpointBarrier {
                 self.reserve = DiskReserve::Missing(Some(now));
                 self.set_writable(now, wall, false);
             }
-            // Compaction is requested again once the log has grown further.
-            Some(PendingDiskRequest::Compact) | None => {}
+            // Without stale secrets, it is requested again once the log has grown further.
+            Some(PendingDiskRequest::Compact) => {
+                self.purge_at = self.purge_at.map(|_| now + STALE_SECRETS_DELAY);
+            }
+            None => {}
         }
     }
 
@@ -306,6 +319,10 @@ impl CheckpointBarrier {
         if self.in_flight.is_some() {
             return None;
         }
+        if std::mem::take(&mut self.machine.state.has_stale_secrets) {
+            self.purge_at.get_or_insert(now + STALE_SECRETS_DELAY);
+        }
+        let is_purge_due = self.purge_at.is_some_and(|at| at <= now);
         let (in_flight, disk_request) =
             if self.write_failed_at.is_some() && self.reserve == DiskReserve::Allocated {
                 (
@@ -328,7 +345,7 @@ impl CheckpointBarrier {
                         DiskRequest::AllocateReserve,
                     ),
                     // Nothing is held, so the state machine's snapshot matches the log.
-                    _ if std::mem::take(&mut self.needs_compaction) => (
+                    _ if std::mem::take(&mut self.needs_compaction) || is_purge_due => (
                         PendingDiskRequest::Compact,
                         DiskRequest::Compact(self.machine.snapshot()),
                     ),

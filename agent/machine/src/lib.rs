@@ -27,6 +27,7 @@ mod containers;
 mod counters;
 mod custom_executors;
 mod departure;
+pub mod disk_ledger;
 pub mod disk_pressure;
 mod executors;
 pub mod gc;

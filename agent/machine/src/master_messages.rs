@@ -66,7 +66,8 @@ impl Machine {
             From::Fetch(_)
             | From::DirectoryUpdate(_)
             | From::NetworkUpdate(_)
-            | From::AddressUpdate(_) => {}
+            | From::AddressUpdate(_)
+            | From::TeamDiskLimits(_) => {}
             From::Shutdown(shutdown) => {
                 self.is_gone = shutdown.is_gone;
                 self.handle_removal(shutdown.message);

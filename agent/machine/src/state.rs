@@ -11,7 +11,7 @@ use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::OnceLock,
 };
-use tepui_model::wire;
+use tepui_model::{secrets::redact_executor, wire};
 use tepui_protocol::{
     link::{self, record::Kind},
     log,
@@ -78,6 +78,8 @@ pub struct AgentState {
     pub(crate) draining: Option<link::Draining>,
     /// The `host:port` of every master.
     pub(crate) masters: Vec<String>,
+    /// Whether the log has the secrets of a task or an executor that is gone. The barrier resets it.
+    pub(crate) has_stale_secrets: bool,
 }
 
 /// Maximum number of completed tasks kept across all frameworks (Mesos keeps 200 per executor).
@@ -94,6 +96,14 @@ const MAX_INFO_BYTES_PER_FRAMEWORK: usize = 256 << 20;
 fn completed_task_bytes(task: &TrackedTask) -> usize {
     let statuses = task.statuses.iter().map(prost::Message::encoded_len);
     task.launched.task_info_payload.len() + statuses.sum::<usize>()
+}
+
+fn executor_has_secrets(executor: &link::KnownExecutor) -> bool {
+    let info: wire::ExecutorInfo =
+        prost::Message::decode(executor.info_payload.clone()).unwrap_or_default();
+    let mut redacted = info.clone();
+    redact_executor(&mut redacted);
+    redacted != info
 }
 
 impl AgentState {
@@ -135,6 +145,7 @@ impl AgentState {
                 let key = (it.framework_id.clone(), it.executor_id.clone());
                 self.default_executors.remove(&key);
                 if let Some(executor) = self.executors.remove(&key) {
+                    self.has_stale_secrets |= executor_has_secrets(&executor);
                     self.containers.remove_subtree(&executor.container_id);
                     self.subtract_info_bytes(&executor.framework_id, executor.info_payload.len());
                 }
@@ -239,6 +250,7 @@ impl AgentState {
                     self.remove_task_container(&task.launched);
                     let bytes = task.launched.task_info_payload.len();
                     self.subtract_info_bytes(&it.framework_id, bytes);
+                    self.has_stale_secrets |= task.summary().has_secrets;
                     self.add_completed_task(task);
                 }
             }

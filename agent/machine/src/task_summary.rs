@@ -2,7 +2,10 @@
 //! `TaskInfo` can be large and each check can produce ten new results per second.
 
 use prost::Message;
-use tepui_model::wire::{self, check_info::Type};
+use tepui_model::{
+    secrets::redact_task,
+    wire::{self, check_info::Type},
+};
 
 /// Maximum encoded size of the `NetworkInfo` in a status. Together with the container's addresses
 /// and ID, this stays below the size that masters store.
@@ -22,6 +25,8 @@ pub(crate) struct TaskSummary {
     pub has_image: bool,
     /// Whether the task has a `DiscoveryInfo`, as every task of a service does.
     pub is_discoverable: bool,
+    /// Whether the `TaskInfo` holds the value of a secret.
+    pub has_secrets: bool,
     pub check_type: Option<Type>,
     /// The name of each probe, and whether it affects the task's health.
     pub probes: Vec<(String, bool)>,
@@ -33,6 +38,9 @@ impl TaskSummary {
     /// Builds the summary from an encoded `TaskInfo`.
     pub fn decode(payload: &bytes::Bytes) -> TaskSummary {
         let info = wire::TaskInfo::decode(payload.clone()).unwrap_or_default();
+        let mut redacted = info.clone();
+        redact_task(&mut redacted);
+        let has_secrets = redacted != info;
         let has_container = info.container.is_some();
         let container_type = info.container.as_ref().map(|it| it.r#type());
         let mesos = info.container.as_ref().and_then(|it| it.mesos.as_ref());
@@ -42,6 +50,7 @@ impl TaskSummary {
             has_health_check: info.health_check.is_some(),
             has_container,
             has_image,
+            has_secrets,
             is_discoverable: info.discovery.is_some(),
             is_docker: container_type == Some(wire::container_info::Type::Docker),
             user: info.command.and_then(|it| it.user),

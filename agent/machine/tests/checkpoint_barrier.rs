@@ -32,6 +32,10 @@ struct TestAgent {
 impl TestAgent {
     /// Creates a registered agent with no pending output.
     fn new(max_held_records: usize) -> TestAgent {
+        TestAgent::recover(Vec::new(), max_held_records)
+    }
+
+    fn recover(records: Vec<link::Record>, max_held_records: usize) -> TestAgent {
         let options = AgentOptions {
             info: wire::AgentInfo::default(),
             address: "127.0.0.1:5051".into(),
@@ -44,7 +48,7 @@ impl TestAgent {
             reconfiguration_policy: None,
         };
         let (machine, recovery_output) =
-            Machine::recover(Vec::new(), options, Instant(0), WallTime(0.0), 1).expect("new");
+            Machine::recover(records, options, Instant(0), WallTime(0.0), 1).expect("new");
         let (barrier, compacted) =
             CheckpointBarrier::new(machine, recovery_output, max_held_records);
         assert!(!compacted.is_empty());
@@ -246,4 +250,53 @@ fn log_is_compacted_only_when_nothing_is_held() {
     };
     assert_eq!(records, agent.barrier.machine().snapshot());
     assert!(agent.step(DONE).disk_request.is_none());
+}
+
+#[test]
+fn the_secrets_of_a_forgotten_task_are_purged_also_after_a_restart() {
+    let secret = wire::Secret {
+        value: Some(wire::secret::Value {
+            data: b"hunter2".to_vec().into(),
+        }),
+        ..Default::default()
+    };
+    let variables = vec![wire::environment::Variable {
+        secret: Some(secret),
+        ..Default::default()
+    }];
+    let command = wire::CommandInfo {
+        environment: Some(wire::Environment { variables }),
+        ..Default::default()
+    };
+    for (command, is_purged) in [(None, false), (Some(command), true)] {
+        let info = wire::TaskInfo {
+            command,
+            ..Default::default()
+        };
+        let launched = link::LaunchedTask {
+            task_info_payload: info.encode_to_vec().into(),
+            ..Default::default()
+        };
+        let kinds = [
+            link::record::Kind::Task(launched),
+            link::record::Kind::ForgetTask(Default::default()),
+        ];
+        let records = kinds.map(|kind| link::Record { kind: Some(kind) });
+        let mut agent = TestAgent::recover(records.to_vec(), 1000);
+        agent.now = agent.now + Duration::from_secs(20);
+        let mut compacts = |input| {
+            matches!(
+                agent.step(input).disk_request,
+                Some(DiskRequest::Compact(_))
+            )
+        };
+        assert_eq!(compacts(BarrierInput::Flush), is_purged);
+        if is_purged {
+            assert!(!compacts(BarrierInput::DiskFailed));
+            agent.now = agent.now + Duration::from_secs(20);
+            let retry = agent.step(BarrierInput::Flush).disk_request;
+            assert!(matches!(retry, Some(DiskRequest::Compact(_))));
+            assert!(agent.step(DONE).disk_request.is_none());
+        }
+    }
 }

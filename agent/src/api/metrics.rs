@@ -63,6 +63,10 @@ pub(crate) fn collect(app: &ApiContext, view: &AgentView) -> BTreeMap<String, f6
     put("tepui/dns_relay_down", read(&counters.dns_relay_down));
     put("tepui/networks_down", read(&counters.networks_down));
     put("tepui/service_addresses", read(&counters.service_addresses));
+    put(
+        "tepui/disk_reserve_bytes",
+        read(&counters.disk_reserve_bytes),
+    );
     put("tepui/tasks_evicted", read(&counters.evictions));
     put("tepui/released_volumes", read(&counters.released_volumes));
     put(

@@ -371,7 +371,10 @@ impl ContainerManager {
         if let Some(sandbox) = sandbox {
             self.collector.release(&sandbox);
         }
-        if delay_removal && !self.docker_remove_delay.is_zero() {
+        if delay_removal
+            && !self.docker_remove_delay.is_zero()
+            && !self.containerizer.was_evicted(id)
+        {
             // If the agent restarts meanwhile, the container is an orphan and is removed
             // immediately.
             tokio::time::sleep(self.docker_remove_delay).await;

@@ -20,8 +20,9 @@ pub(crate) struct AgentCounters {
     /// Tasks by terminal state.
     pub(crate) terminal_tasks: Mutex<BTreeMap<i32, u64>>,
     pub(crate) launch_errors: AtomicU64,
-    /// Containers killed under disk pressure.
+    /// Containers killed under disk pressure, or for their team's limit of disk.
     pub(crate) evictions: AtomicU64,
+    pub(crate) disk_reserve_bytes: AtomicU64,
     /// Virtual networks that this host cannot join.
     pub(crate) networks_down: AtomicU64,
     /// The addresses of services, counted once for each network.

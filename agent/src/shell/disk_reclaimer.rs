@@ -1,33 +1,34 @@
 //! Frees disk space. Under disk pressure it deletes old sandboxes, the fetcher cache, unused images
-//! and released volumes, in this order, and as a last resort evicts a task. With `--image_gc_config`
-//! it also removes images earlier. It purges released volumes when their retention ends.
+//! and released volumes, in this order, and as a last resort has a task evicted. With
+//! `--image_gc_config` it also removes images earlier. It purges released volumes when their
+//! retention ends.
 
 use crate::{
     image_gc_config::ImageGcConfig,
-    nested,
     resources::{disk_space, disk_usage},
     shell::{
         conditions::{DISK_INTERVAL, HostConditions},
-        counters::AgentCounters,
+        disk_watcher::ScanRequest,
         gc::SandboxCollector,
         volumes::VolumeManager,
     },
 };
 use std::{
     path::{Path, PathBuf},
-    sync::{Arc, atomic::Ordering},
+    sync::Arc,
     time::Duration,
 };
-use tepui_agent_machine::disk_pressure::{SandboxUsage, choose_eviction};
 use tepui_containerizer::Containerizer;
 use tokio::{
-    sync::watch,
+    sync::{mpsc, oneshot, watch},
     task::spawn_blocking,
     time::{Instant, sleep, timeout},
 };
 
 /// How long an eviction waits for the removal of images. The engine may hang on a full disk.
 const IMAGE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the reclaimer waits for a scan of the containers and volumes.
+const SCAN_TIMEOUT: Duration = Duration::from_secs(3);
 /// A scan of the images and sandboxes is followed by a pause this many times as long, because pressure that
 /// no task has caused can last for days.
 const SCAN_PAUSE_FACTOR: u32 = 4;
@@ -40,7 +41,7 @@ pub(crate) struct DiskReclaimer {
     pub(crate) conditions: watch::Receiver<HostConditions>,
     pub(crate) containerizer: Containerizer,
     pub(crate) collector: Arc<SandboxCollector>,
-    pub(crate) counters: Arc<AgentCounters>,
+    pub(crate) scan_requests: mpsc::Sender<ScanRequest>,
     pub(crate) volumes: Arc<VolumeManager>,
     pub(crate) work_dir: PathBuf,
     pub(crate) image_gc: Option<ImageGcConfig>,
@@ -62,7 +63,13 @@ impl DiskReclaimer {
         let mut next_scan = Instant::now();
         // The condition does not say which file system is under pressure.
         let mut full_dirs = Vec::new();
+        let mut has_just_begun = true;
         while conditions.wait_for(|it| it.disk_pressure).await.is_ok() {
+            // A team that is above its limit goes before the others' old sandboxes and images.
+            if has_just_begun && self.request_scan(Vec::new()).await {
+                sleep(DISK_INTERVAL).await;
+                continue;
+            }
             // The panic hook has already reported any panic; do not propagate it.
             let this = self.clone();
             let free_files = move || {
@@ -79,33 +86,42 @@ impl DiskReclaimer {
             if start >= next_scan {
                 let _ = timeout(IMAGE_TIMEOUT, self.remove_images_until(has_room)).await;
                 let dirs = full_dirs.clone();
-                let last_resorts = move || {
+                let purge = move || {
                     for dir in &dirs {
                         this.volumes.released.make_room(dir);
                     }
-                    if dirs.contains(&this.work_dir) {
-                        this.evict();
-                    }
                 };
-                let _ = spawn_blocking(last_resorts).await;
+                let _ = spawn_blocking(purge).await;
+                self.request_scan(full_dirs.clone()).await;
                 next_scan =
                     Instant::now() + (start.elapsed() * SCAN_PAUSE_FACTOR).min(MAX_SCAN_PAUSE);
             }
             sleep(DISK_INTERVAL).await;
-            if !conditions.borrow().disk_pressure {
+            has_just_begun = !conditions.borrow().disk_pressure;
+            if has_just_begun {
                 full_dirs.clear();
             }
         }
     }
 
-    /// Returns the directories whose file systems set the disk pressure condition.
+    /// Has the watcher scan the disk and evict. Returns whether an evicted container is about to
+    /// free space.
+    async fn request_scan(&self, exhausted_dirs: Vec<PathBuf>) -> bool {
+        let (done, answer) = oneshot::channel();
+        let request = ScanRequest {
+            exhausted_dirs,
+            done,
+        };
+        // A long scan must not keep the reclaimer from deleting what it can.
+        let exchange = async {
+            self.scan_requests.send(request).await.ok()?;
+            answer.await.ok()
+        };
+        timeout(SCAN_TIMEOUT, exchange).await == Ok(Some(true))
+    }
+
     fn monitored_dirs(&self) -> Vec<PathBuf> {
-        let docker_root = self.containerizer.engine_data_root();
-        docker_root
-            .into_iter()
-            .chain(self.containerizer.image_store_dir())
-            .chain([self.work_dir.clone()])
-            .collect()
+        monitored_dirs(&self.containerizer, &self.work_dir)
     }
 
     /// Purges released volumes when they expire, or when a PATH disk is nearly full. Such a disk
@@ -170,31 +186,19 @@ impl DiskReclaimer {
             tracing::debug!(%error, "cannot remove unused images");
         }
     }
+}
 
-    /// Evicts a task if [`choose_eviction`] names one. Blocks on disk I/O.
-    fn evict(&self) {
-        if !disk_space(&self.work_dir).is_some_and(|it| it.is_nearly_full()) {
-            return;
-        }
-        let mut sandboxes = self.containerizer.measure_sandboxes();
-        // The sandbox of a container that was launched through the API outlives it.
-        sandboxes.retain(|it| !nested::is_launched(&it.container_id));
-        let usage = sandboxes.iter().map(|it| SandboxUsage {
-            request_bytes: it.request_bytes,
-            used_bytes: it.used_bytes,
-            is_stopping: it.is_stopping,
-        });
-        // Containers may have been removed during the scan.
-        self.free_files();
-        let space = disk_space(&self.work_dir).unwrap_or_default();
-        if let Some(index) = choose_eviction(space, &usage.collect::<Vec<_>>()) {
-            self.counters.evictions.fetch_add(1, Ordering::Relaxed);
-            self.containerizer.evict(&sandboxes[index]);
-        }
-    }
+/// Returns the directories whose file systems set the disk pressure condition.
+pub(super) fn monitored_dirs(containerizer: &Containerizer, work_dir: &Path) -> Vec<PathBuf> {
+    let dirs = [
+        containerizer.engine_data_root(),
+        containerizer.image_store_dir(),
+        Some(work_dir.to_owned()),
+    ];
+    dirs.into_iter().flatten().collect()
 }
 
 /// Returns whether the file system of `dir` is clear of pressure, or cannot be measured.
-fn has_room(dir: &Path) -> bool {
+pub(super) fn has_room(dir: &Path) -> bool {
     disk_space(dir).is_none_or(|it| it.has_room())
 }

@@ -237,6 +237,18 @@ impl SandboxCollector {
         }
     }
 
+    /// Deletes a sandbox ahead of its time. Returns `false` while its container is live. Blocks on
+    /// disk I/O.
+    pub(crate) fn delete_if_ended(&self, run: &Path) -> bool {
+        let mut state = self.lock();
+        let is_live = state.live.contains_key(&container_of(run));
+        if state.ended.cancel(&schedule_key(run)) {
+            drop(state);
+            self.delete(&mut sandbox::SandboxRemover::new(), run);
+        }
+        !is_live
+    }
+
     fn delete(&self, remover: &mut sandbox::SandboxRemover, run: &Path) {
         self.detach(run);
         let key = schedule_key(run);

@@ -1,29 +1,19 @@
-//! Measures the persistent volumes, and reports them and their events to the leading master.
+//! Reports the persistent volumes and their events to the leading master.
 
 use crate::shell::{
-    container_spec::volume_path, counters::AgentCounters, machine_thread::MachineInbox,
-    master_links::MasterLinks, volumes::VolumeManager,
+    counters::AgentCounters, machine_thread::MachineInbox, master_links::MasterLinks,
+    volumes::VolumeManager,
 };
 use std::{
-    path::{Path, PathBuf},
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
-use tepui_agent_machine::model::{Resource, wire};
-use tepui_containerizer::sandbox;
 use tepui_protocol::link::{AgentMessage, agent_message::Kind};
 use tepui_protocol::volumes::{MeasuredVolume, VolumeEvent, VolumeReport};
-use tokio::{
-    sync::watch,
-    task::spawn_blocking,
-    time::{Instant, sleep},
-};
+use tokio::{sync::watch, task::spawn_blocking, time::sleep};
 
 /// Interval between looks for newly released volumes to measure, and between attempts to send.
 const TICK: Duration = Duration::from_secs(1);
-/// A scan of the volumes is followed by a pause at least this many times as long, because it
-/// competes with their tasks for the disk.
-const SCAN_PAUSE_FACTOR: u32 = 100;
 /// Maximum number of released volumes in a report. The newest are reported.
 const MAX_RELEASED: usize = 2000;
 /// Maximum number of events sent at once, so that they never fill the link's queue.
@@ -31,40 +21,28 @@ const MAX_EVENT_BURST: usize = 16;
 
 /// Keeps the leading master informed of this agent's volumes.
 pub(crate) struct VolumeReporter {
-    /// The shortest interval between scans of the existing volumes.
+    /// `--usage_interval`.
     pub(crate) interval: Duration,
     pub(crate) inbox: MachineInbox,
     pub(crate) links: Arc<MasterLinks>,
     pub(crate) volumes: Arc<VolumeManager>,
     pub(crate) counters: Arc<AgentCounters>,
-    pub(crate) work_dir: PathBuf,
 }
 
 impl VolumeReporter {
-    /// Runs until the agent exits. A long scan does not delay a report.
-    pub(crate) async fn run(self) {
-        let (sender, measured) = watch::channel(Vec::new());
-        tokio::join!(self.measure(sender), self.report(measured));
+    /// Runs until the agent exits. `measured` has the sizes of the existing volumes. A long scan
+    /// does not delay a report.
+    pub(crate) async fn run(self, measured: watch::Receiver<Vec<MeasuredVolume>>) {
+        tokio::join!(self.measure_released(), self.report(measured));
     }
 
-    async fn measure(&self, measured: watch::Sender<Vec<MeasuredVolume>>) -> Option<()> {
-        let mut next_scan = Instant::now();
+    async fn measure_released(&self) -> Option<()> {
         loop {
             sleep(TICK.min(self.interval)).await;
             let volumes = self.volumes.clone();
-            let measure_released = move || volumes.released.measure();
-            spawn_blocking(measure_released).await.ok()?;
-            if Instant::now() >= next_scan {
-                let (total, work_dir) = (self.inbox.view().await?.total, self.work_dir.clone());
-                let scan = move || {
-                    let start = Instant::now();
-                    let sizes = total.iter().filter_map(|it| measure_volume(it, &work_dir));
-                    (sizes.collect(), start.elapsed())
-                };
-                let (sizes, duration) = spawn_blocking(scan).await.ok()?;
-                measured.send_replace(sizes);
-                next_scan = Instant::now() + self.interval.max(duration * SCAN_PAUSE_FACTOR);
-            }
+            spawn_blocking(move || volumes.released.measure())
+                .await
+                .ok()?;
         }
     }
 
@@ -115,14 +93,4 @@ impl VolumeReporter {
         released.truncate(MAX_RELEASED);
         Some(VolumeReport { measured, released })
     }
-}
-
-/// Measures a resource, if it is a persistent volume. Blocks during the scan.
-fn measure_volume(resource: &wire::Resource, work_dir: &Path) -> Option<MeasuredVolume> {
-    let volume = Resource::from_wire(resource).ok()?;
-    Some(MeasuredVolume {
-        id: volume.persistence_id()?.to_string(),
-        role: volume.reservation_role()?.to_string(),
-        used_bytes: sandbox::disk_usage(&volume_path(&volume, work_dir)?, u64::MAX),
-    })
 }

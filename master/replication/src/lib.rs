@@ -28,8 +28,10 @@
 //!   applied index that is durable.
 //! - After a failed write or fsync, nothing more is acknowledged and the process terminates
 //!   ([`ReplicaOptions::on_fatal`]).
+//! - On a full disk, writes succeed as long as the [`StoreReserve`] lasts.
 //! - Only `rocks.rs` uses RocksDB, and only it sees encrypted values.
 
+mod disk_space;
 mod encryption;
 mod fatal;
 mod listener;
@@ -44,6 +46,7 @@ mod store_error;
 mod thread_priority;
 mod writer_threads;
 
+pub use disk_space::StoreReserve;
 pub use encryption::{EncryptionKey, KeyId, Keyring, MissingKey};
 pub use fatal::FatalReplicaError;
 pub use listener::{BoxError, DirtyRecords, RecordChange, ReplicaListener};

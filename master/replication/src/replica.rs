@@ -466,12 +466,13 @@ impl Replica {
         let log_reporter = fatal_reporter.clone();
         let log_shared = Arc::clone(&replica.handle.shared);
         let state_reporter = fatal_reporter.clone();
-        let disk_space = writer_threads::DiskSpaceMonitor::new(dir.clone());
+        let (log_reserve, state_reserve) = (options.reserve.clone(), options.reserve.clone());
         spawn(
             "raft-log",
             Box::new(move || {
                 writer_threads::run_log_writer(
                     &log,
+                    log_reserve.as_ref(),
                     &log_rx,
                     &log_progress,
                     &log_shared.log_write_counters,
@@ -484,7 +485,7 @@ impl Replica {
             Box::new(move || {
                 writer_threads::run_state_db_writer(
                     state_db,
-                    disk_space,
+                    state_reserve.as_ref(),
                     &state_rx,
                     &state_progress,
                     &state_reporter,

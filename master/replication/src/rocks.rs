@@ -18,6 +18,7 @@ use rocksdb::{
 use tepui_replication_node::{LogBatch, LogReadError, LogReader};
 
 use crate::{
+    disk_space::StoreReserve,
     encryption::{EncryptionKey, KeyId, Keyring, MissingKey},
     listener::RecordChange,
 };
@@ -28,6 +29,10 @@ const ENCRYPTION_ID_KEY: &[u8] = &[0x02];
 const NEEDS_PURGE_KEY: &[u8] = &[0x03];
 const ITEM_TAG: u8 = 0x10;
 const ITEMS_UPPER_BOUND: [u8; 1] = [ITEM_TAG + 1];
+/// RocksDB flushes a memtable when it reaches about this size.
+const MEMTABLE_BYTES: usize = 16 << 20;
+/// On a full disk, a memtable is flushed at this size, before RocksDB does so with no room.
+const EARLY_FLUSH_BYTES: u64 = 12 << 20;
 
 /// An error reported by RocksDB.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -58,7 +63,7 @@ fn open(path: &Path, create: bool) -> Result<Arc<DB>, DbOpenError> {
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     // Limits the WAL that is replayed at startup.
     options.set_max_total_wal_size(64 << 20);
-    options.set_write_buffer_size(16 << 20);
+    options.set_write_buffer_size(MEMTABLE_BYTES);
     options.set_max_background_jobs(2);
     // The newest table format that RocksDB 6.27 reads, so that a downgrade can still open the
     // store.
@@ -133,6 +138,26 @@ impl Instance {
             Some(encryption) => batch.put(key, encryption.encrypt(key, value)),
             None => batch.put(key, value),
         }
+    }
+
+    /// Writes a batch. On a full disk, it first takes the space from `reserve`.
+    fn write(
+        &self,
+        batch: WriteBatch,
+        sync: bool,
+        reserve: Option<&StoreReserve>,
+    ) -> Result<(), RocksDbError> {
+        if let Some(reserve) = reserve.filter(|reserve| reserve.is_disk_full()) {
+            let memtable = self
+                .db
+                .property_int_value("rocksdb.cur-size-active-mem-table")?;
+            if memtable >= Some(EARLY_FLUSH_BYTES) {
+                reserve.make_room();
+                self.db.flush()?;
+            }
+            reserve.extend_wal(self.db.path(), batch.size_in_bytes() as u64);
+        }
+        Ok(self.db.write_opt(batch, &write_options(sync))?)
     }
 
     fn put_synced(&self, key: &[u8], value: &[u8]) -> Result<(), RocksDbError> {
@@ -290,6 +315,7 @@ impl LogDb {
     pub(crate) fn write<'a>(
         &self,
         batches: impl IntoIterator<Item = &'a LogBatch>,
+        reserve: Option<&StoreReserve>,
     ) -> Result<(), RocksDbError> {
         let mut write = WriteBatch::default();
         let mut sync = false;
@@ -308,7 +334,7 @@ impl LogDb {
                 self.0.put(&mut write, META_KEY, state);
             }
         }
-        Ok(self.0.db.write_opt(write, &write_options(sync))?)
+        self.0.write(write, sync, reserve)
     }
 }
 
@@ -464,7 +490,12 @@ impl StateDb {
     }
 
     /// Writes records and their metadata atomically and syncs them.
-    pub(crate) fn write(&self, records: &[RecordChange], meta: &[u8]) -> Result<(), RocksDbError> {
+    pub(crate) fn write(
+        &self,
+        records: &[RecordChange],
+        meta: &[u8],
+        reserve: Option<&StoreReserve>,
+    ) -> Result<(), RocksDbError> {
         let mut write = WriteBatch::default();
         let mut key = Vec::new();
         for (record_key, value) in records {
@@ -477,7 +508,7 @@ impl StateDb {
             }
         }
         self.0.put(&mut write, META_KEY, meta);
-        Ok(self.0.db.write_opt(write, &write_options(true))?)
+        self.0.write(write, true, reserve)
     }
 }
 

@@ -246,7 +246,8 @@ impl RaftStore {
             must_sync: true,
             ..LogBatch::default()
         };
-        log.write([&batch]).map_err(|it| io_error(it.to_string()))?;
+        log.write([&batch], None)
+            .map_err(|it| io_error(it.to_string()))?;
         drop(log);
         sync_dir_and_parent(&staging_dir).map_err(|it| io_error(it.to_string()))?;
         // An empty directory may exist at the target. It is not a store, so remove it.
@@ -352,7 +353,7 @@ impl RaftStore {
             must_sync: true,
             ..LogBatch::default()
         };
-        self.log.write([&batch]).map_err(error)?;
+        self.log.write([&batch], None).map_err(error)?;
         self.identity = identity;
         Ok(())
     }

@@ -2,11 +2,10 @@
 //! database thread flushes records without ever blocking the log.
 
 use std::{
-    path::PathBuf,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
-        mpsc::{Receiver, SyncSender},
+        mpsc::{Receiver, RecvTimeoutError, SyncSender},
     },
     time::{Duration, Instant},
 };
@@ -15,6 +14,7 @@ use tepui_replication_node::LogWrite;
 use tokio::sync::mpsc::Sender;
 
 use crate::{
+    disk_space::{DiskSpaceMonitor, StoreReserve},
     fatal::FatalReplicaError,
     listener::DirtyRecords,
     raft_thread::RaftCommand,
@@ -134,6 +134,7 @@ const MAX_GROUP_COMMIT_BATCHES: usize = 256;
 /// Writes log batches with group commit until the Raft thread exits.
 pub(crate) fn run_log_writer(
     db: &LogDb,
+    reserve: Option<&StoreReserve>,
     work: &Receiver<LogWrite>,
     progress: &WriterProgress,
     counters: &LogWriteCounters,
@@ -148,7 +149,7 @@ pub(crate) fn run_log_writer(
             group.push(next);
         }
         let start = Instant::now();
-        if let Err(error) = db.write(group.iter().map(|it| &it.batch)) {
+        if let Err(error) = db.write(group.iter().map(|it| &it.batch), reserve) {
             return fatal_reporter.report(&FatalReplicaError::Disk(error));
         }
         let latency = start.elapsed();
@@ -164,60 +165,34 @@ pub(crate) fn run_log_writer(
     }
 }
 
-/// Warns before the disk fills up. RocksDB may abort on an assertion when it writes again to a file
-/// after a failed write, and leaves no message that an operator could use.
-#[derive(Debug)]
-pub(crate) struct DiskSpaceMonitor {
-    dir: PathBuf,
-    warned: bool,
-}
-
-// Twice the size of a write-ahead log and its flush.
-const LOW_DISK_SPACE_BYTES: u64 = 128 << 20;
-
-impl DiskSpaceMonitor {
-    pub(crate) fn new(dir: PathBuf) -> DiskSpaceMonitor {
-        DiskSpaceMonitor { dir, warned: false }
-    }
-
-    fn check(&mut self) {
-        // If the file system reports no statistics, assume that it has space.
-        let Ok(stats) = rustix::fs::statvfs(&self.dir) else {
-            return;
-        };
-        let free_bytes = stats.f_bavail.saturating_mul(stats.f_frsize);
-        let is_low = free_bytes < LOW_DISK_SPACE_BYTES;
-        if is_low && !self.warned {
-            tracing::warn!(
-                mebibytes_left = free_bytes >> 20,
-                dir = %self.dir.display(),
-                "the disk is nearly full: the master will exit if a write fails; free up disk \
-                 space"
-            );
-        }
-        self.warned = is_low;
-    }
-}
+/// The longest time between checks of the free space and the reserve.
+const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs state database tasks until the Raft thread exits.
 pub(crate) fn run_state_db_writer(
     mut db: StateDb,
-    mut disk_space: DiskSpaceMonitor,
+    reserve: Option<&StoreReserve>,
     tasks: &Receiver<StateDbTask>,
     progress: &WriterProgress,
     fatal_reporter: &FatalErrorReporter,
 ) {
     // Databases replaced by a snapshot, which a snapshot sender may still be reading.
     let mut replaced: Vec<StateDb> = Vec::new();
-    while let Ok(task) = tasks.recv() {
+    let mut disk_space = reserve.cloned().map(DiskSpaceMonitor::new);
+    loop {
+        disk_space.iter_mut().for_each(DiskSpaceMonitor::check);
+        let task = match tasks.recv_timeout(DISK_CHECK_INTERVAL) {
+            Ok(task) => task,
+            Err(RecvTimeoutError::Timeout) => continue,
+            Err(RecvTimeoutError::Disconnected) => return,
+        };
         replaced = replaced
             .into_iter()
             .filter_map(StateDb::remove_if_unused)
             .collect();
         match task {
             StateDbTask::Flush { records, meta } => {
-                disk_space.check();
-                if let Err(error) = db.write(&records(), &meta.encode()) {
+                if let Err(error) = db.write(&records(), &meta.encode(), reserve) {
                     return fatal_reporter.report(&FatalReplicaError::Disk(error));
                 }
                 progress.set(meta.applied());

@@ -20,6 +20,7 @@ use crate::{
         grpc::{EventStream, MAX_MESSAGE_BYTES, authenticate},
         legacy_link,
         service_addresses::ServiceAddresses,
+        team_disks,
     },
     flow_control::input_queue::{ConnectionClass, InputSender},
     shell::{
@@ -222,6 +223,7 @@ const OPEN_METADATA: &str = "tepui-open";
 /// to the state machine.
 #[derive(Debug)]
 struct AgentSession {
+    app: Arc<AppContext>,
     connection: ConnectionId,
     producer: InputSender<ReplicaEvent>,
     destinations: Arc<Dispatcher>,
@@ -275,6 +277,9 @@ impl Drop for AgentSession {
             self.usages.on_agent_disconnected(id, self.connection);
             self.directories.remove(self.connection);
             self.addresses.remove(self.connection);
+            self.app
+                .team_disks
+                .replace(self.connection, Default::default());
         }
         self.destinations.remove_stream(self.connection);
         self.producer.send_last(MasterInput::AgentDisconnected {
@@ -495,6 +500,16 @@ async fn read_agent_messages(
                 }
                 Some(agent_message::Kind::VolumeReport(report)) => {
                     session.record_volumes(std::mem::take(report));
+                    continue;
+                }
+                Some(agent_message::Kind::TeamDiskReport(report)) => {
+                    if session.agent_id.get().is_some() {
+                        team_disks::answer(
+                            &session.app,
+                            session.connection,
+                            std::mem::take(report),
+                        );
+                    }
                     continue;
                 }
                 Some(agent_message::Kind::AddressReport(report)) => {
@@ -765,6 +780,7 @@ impl LinkWriter {
     ) -> Option<Box<MasterMessage>> {
         let (connection, messages) = self.app.dispatcher.open_stream();
         let session = AgentSession {
+            app: self.app.clone(),
             connection,
             producer: self
                 .app

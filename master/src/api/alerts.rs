@@ -91,6 +91,8 @@ pub(super) fn export_health(app: &AppContext, metrics: &mut Metrics) {
     health::export_metrics(&app.settings.certificate_files(), metrics);
     let free = health::free_bytes(&app.settings.work_dir);
     metrics.extend(free.map(|it| (health::DISK_FREE.to_owned(), it)));
+    let reserved = crate::shell::replica::store_reserve(&app.settings.work_dir).bytes();
+    metrics.insert("tepui/disk/reserve_bytes".to_owned(), reserved as f64);
     let member = app.peers.local_member.get();
     let is_slow = member.is_some_and(|member| member.handle.is_disk_slow());
     metrics.insert(health::DISK_SLOW.to_owned(), is_slow.into());

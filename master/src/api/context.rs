@@ -113,6 +113,10 @@ pub(crate) struct AppContext {
     pub(crate) agent_directories: Arc<super::agent_directories::AgentDirectories>,
     /// The agents' copies of the services' addresses.
     pub(crate) service_addresses: Arc<super::service_addresses::ServiceAddresses>,
+    /// What the teams have written on the agents.
+    pub(crate) team_disks: super::team_disks::TeamDisks,
+    /// Divides the operator event streams among the teams.
+    pub(crate) event_streams: tepui_service::auth::shares::Slots,
     /// Finds silent agents and dead hosts.
     pub(crate) agent_monitor: crate::api::agent_monitor::AgentMonitor,
     /// The endpoint table.

@@ -29,7 +29,7 @@ use tepui_protocol::peer::Member;
 use tepui_replication::{
     BoxError, CommittedEntry, DirtyRecords, NodeId, OutgoingMessage, PreparedState, RaftHandle,
     RaftMembership, RaftStore, Replica, ReplicaListener, ReplicaOptions, SnapshotOrigin,
-    StoreIdentity,
+    StoreIdentity, StoreReserve,
 };
 use tepui_state::{ClusterState, EncodedEntry};
 
@@ -96,6 +96,13 @@ impl ReplicaHandle {
     pub(crate) fn committed_state(&self) -> Box<ClusterState> {
         self.committed.clone_state()
     }
+
+    /// Returns the committed limit of a role's disk, in megabytes.
+    pub(crate) fn disk_limit(&self, role: &str) -> Option<f64> {
+        let committed = self.committed.lock();
+        Some(committed.state.quota(role)?.limits.get("disk")?.value)
+    }
+
     /// Proposes a log entry. The outcome arrives as a [`ReplicaEvent`].
     pub(crate) fn propose(&self, term: u64, sequence: u64, entry: Bytes) {
         match self.handle.propose(term, entry) {
@@ -361,6 +368,11 @@ fn warn_about_unknown_peers(
     }
 }
 
+/// Returns the disk space that the master keeps for its store.
+pub(crate) fn store_reserve(work_dir: &Path) -> StoreReserve {
+    StoreReserve::new(work_dir.join("master-reserve"))
+}
+
 /// Fails if the disk is nearly full, because RocksDB would then abort the process without an error
 /// message.
 pub(crate) fn check_free_disk_space(work_dir: &Path) -> Result<()> {
@@ -401,6 +413,10 @@ pub(crate) fn start(
     options.log_retention_bytes = settings.flags.raft_log_keep;
     options.heartbeat_ticks = options.election_ticks / 5;
     options.on_fatal = Arc::new(divergence::on_fatal(peers.clone(), options.on_fatal));
+    options
+        .reserve
+        .insert(store_reserve(&settings.work_dir))
+        .make_room();
     check_free_disk_space(&settings.work_dir)?;
     let store = RaftStore::open(&options)?;
     let state = snapshot_transfer::load_state(store.records())

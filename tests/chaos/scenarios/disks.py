@@ -32,7 +32,7 @@ def balancer_disk_full(c: Cluster) -> None:
     c.report.recovers(40, "HAProxy serves", lambda: c.traffic.serves(["lb1"], since))
 
 
-@scenario("Another master leads. Writes fail while all disks are full.", Setup(small_disks=MASTERS))
+@scenario("Masters keep writing, from their reserved space.", Setup(small_disks=MASTERS))
 def master_disk_full(c: Cluster) -> None:
     """The leader's disk is full, and then those of all masters."""
     leader = c.client.leader()

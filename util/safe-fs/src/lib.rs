@@ -18,7 +18,7 @@
 //! - No call blocks on a FIFO or opens a device.
 //!
 //! [`ensure_private_dir`] keeps Tepui's own files out of the reach of tasks, and [`replace_file`]
-//! writes them durably.
+//! writes them durably. A [`DiskReserve`] keeps space for them.
 
 mod create;
 mod credentials;
@@ -30,6 +30,7 @@ mod permissions;
 mod pin;
 mod remove;
 mod replace;
+mod reserve;
 mod usage;
 mod walk;
 
@@ -40,6 +41,8 @@ pub use permissions::{create_shared_dir, ensure_private_dir, set_private_umask};
 pub use pin::PinnedPath;
 pub use remove::remove_all;
 pub use replace::replace_file;
+pub use reserve::DiskReserve;
+pub use usage::TreeUsage;
 
 use rustix::{
     fs::{self, CWD, Mode, OFlags, Stat},

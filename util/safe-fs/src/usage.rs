@@ -27,20 +27,40 @@ const MAX_OPEN_DIRS: usize = 64;
 const MAX_RESERVED_BYTES: u64 = 256 << 20;
 const RESERVED_DIVISOR: u64 = 20;
 
+/// What a directory tree takes of its file system.
+#[derive(Clone, Copy, Debug)]
+pub struct TreeUsage {
+    /// Identifies the file system of its top.
+    pub device: u64,
+    /// Bytes in allocated blocks; `u64::MAX` if the tree is unreasonably deep.
+    pub bytes: u64,
+    /// Files and directories.
+    pub inodes: u64,
+}
+
 impl SafeDir {
-    /// Returns the bytes allocated on disk for the whole tree. Does not follow symlinks, and counts
-    /// hard-linked files once. Blocks during the scan, which stops early once the total exceeds
-    /// `limit`. Returns `u64::MAX` if the tree is unreasonably deep.
+    /// Returns the bytes that [`SafeDir::measure`] finds.
     pub fn disk_usage(&self, limit: u64) -> u64 {
-        let Ok(base) = self.fd.try_clone() else {
-            return 0;
+        self.measure(limit).bytes
+    }
+
+    /// Measures the whole tree. Does not follow symlinks, and counts hard-linked files once. Blocks
+    /// during the scan, which stops early once the bytes exceed `limit`.
+    pub fn measure(&self, limit: u64) -> TreeUsage {
+        let mut total = TreeUsage {
+            device: fs::fstat(&self.fd).map_or(0, |stat| stat.st_dev),
+            bytes: 0,
+            inodes: 0,
         };
-        let (mut seen, mut total) = (HashSet::new(), 0);
+        let Ok(base) = self.fd.try_clone() else {
+            return total;
+        };
+        let mut seen = HashSet::new();
         // A directory may have millions of subdirectories, so they share their parent's path.
         let start: Rc<Path> = Path::new("").into();
         let mut pending = vec![(Rc::new(base), 0, start, OsString::new())];
         while let Some((mut start_dir, mut open_dirs, parent, name)) = pending.pop() {
-            if total > limit {
+            if total.bytes > limit {
                 break;
             }
             let mut path: Rc<Path> = parent.join(name).into();
@@ -56,7 +76,8 @@ impl SafeDir {
                 (start_dir, path) = (dir.clone(), Rc::from(Path::new("")));
                 open_dirs += 1;
                 if open_dirs > MAX_OPEN_DIRS {
-                    return u64::MAX;
+                    total.bytes = u64::MAX;
+                    return total;
                 }
             }
             for entry in entries.flatten() {
@@ -71,7 +92,8 @@ impl SafeDir {
                 if stat.st_nlink > 1 && !is_dir && !seen.insert((stat.st_dev, stat.st_ino)) {
                     continue;
                 }
-                total += u64::try_from(stat.st_blocks).unwrap_or(0) * 512;
+                total.inodes += 1;
+                total.bytes += u64::try_from(stat.st_blocks).unwrap_or(0) * 512;
                 if is_dir {
                     let name = OsStr::from_bytes(name.to_bytes());
                     pending.push((start_dir.clone(), open_dirs, path.clone(), name.to_owned()));

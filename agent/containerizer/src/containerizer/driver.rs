@@ -731,6 +731,7 @@ async fn enforce_disk_quota(handle: &ContainerHandle, period: Option<Duration>) 
                 limit_bytes,
                 used_bytes,
                 evicted: false,
+                explanation: None,
             };
             handle.kill(Duration::ZERO, Some(limitation));
         }

@@ -3,6 +3,7 @@
 
 use crate::{
     config::ContainerizerConfig,
+    docker::EngineDirs,
     error::ContainerizerError,
     event::{Exit, Limitation, StartedContainer},
     process::oom::OomAccount,
@@ -35,6 +36,8 @@ pub(crate) struct ContainerHandle {
     pub(super) is_unknown_to_engine: AtomicBool,
     /// Disk usage of the sandbox in bytes, as of the last measurement.
     pub(super) disk_used: AtomicU64,
+    /// Where the Docker engine keeps the container's files, once it has said so.
+    pub(super) engine_dirs: OnceLock<EngineDirs>,
     pub container_dir: ContainerDir,
     pub(super) kill: watch::Sender<Option<KillRequest>>,
     pub(super) phase: Mutex<ContainerPhase>,
@@ -78,6 +81,7 @@ impl ContainerHandle {
             was_resized: AtomicBool::new(false),
             is_unknown_to_engine: AtomicBool::new(false),
             disk_used: AtomicU64::new(0),
+            engine_dirs: OnceLock::new(),
             spec,
             kill: watch::channel(None).0,
             phase: Mutex::new(ContainerPhase::Launching),

@@ -20,7 +20,7 @@ mod shutdown;
 mod usage;
 
 pub use description::ContainerDescription;
-pub use disk_space::MeasuredSandbox;
+pub use disk_space::ContainerFiles;
 pub(crate) use handle::ContainerHandle;
 
 use crate::{
@@ -209,7 +209,12 @@ impl Containerizer {
                 }
             }
         }
-        let provisioner = config.images.as_ref().map(Provisioner::open).transpose();
+        let shim = config
+            .process
+            .as_ref()
+            .map(|process| process.shim.as_path());
+        let open_store = |images| Provisioner::open(images, shim);
+        let provisioner = config.images.as_ref().map(open_store).transpose();
         let provisioner = provisioner.map_err(ContainerizerError::NoProvisioner)?;
         if provisioner.is_some() && !process.as_ref().is_some_and(|it| it.has_namespaces()) {
             let reason = unavailable.remove("process");

@@ -8,6 +8,7 @@ use crate::{
 };
 use bollard::models::ContainerInspectResponse;
 use serde_json::Value;
+use std::path::{Path, PathBuf};
 use tepui_model::wire;
 
 /// The exit code that the engine reports after SIGKILL.
@@ -28,7 +29,61 @@ pub(super) enum InspectedState {
     Missing,
 }
 
+/// The directories in which the engine keeps what a container writes.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct EngineDirs {
+    /// The writable layer, the logs and the anonymous volumes, which are removed with it.
+    pub own: Vec<PathBuf>,
+    /// Its writable named volumes on the engine's disk.
+    pub volumes: Vec<PathBuf>,
+}
+
+impl EngineDirs {
+    fn from_inspect(inspect: &Value) -> EngineDirs {
+        let path = |value: &Value| {
+            value
+                .as_str()
+                .filter(|text| !text.is_empty())
+                .map(PathBuf::from)
+        };
+        let layer = path(&inspect["GraphDriver"]["Data"]["UpperDir"]);
+        let layer = layer.or_else(|| upper_dir_of(inspect["State"]["Pid"].as_i64()?));
+        let logs = path(&inspect["LogPath"]).and_then(|file| file.parent().map(Path::to_owned));
+        let mut dirs = EngineDirs {
+            own: layer.into_iter().chain(logs).collect(),
+            volumes: Vec::new(),
+        };
+        let mounts = inspect["Mounts"].as_array().into_iter().flatten();
+        for mount in mounts.filter(|mount| mount["Driver"] == "local" && mount["RW"] == true) {
+            let name = mount["Name"].as_str().unwrap_or_default();
+            // The engine gives an anonymous volume a random ID as its name.
+            if name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+                dirs.own.extend(path(&mount["Source"]));
+            } else {
+                dirs.volumes.extend(path(&mount["Source"]));
+            }
+        }
+        dirs
+    }
+}
+
+/// Returns the writable layer of a process's root. An engine that keeps its images in containerd
+/// does not name it.
+fn upper_dir_of(pid: i64) -> Option<PathBuf> {
+    let process = procfs::process::Process::new(pid.try_into().ok()?).ok()?;
+    let mut mounts = process.mountinfo().ok()?.into_iter();
+    let mut root = mounts.find(|mount| mount.mount_point == Path::new("/"))?;
+    let dir = PathBuf::from(root.super_options.remove("upperdir")??);
+    dir.is_absolute().then_some(dir)
+}
+
 impl DockerBackend {
+    /// Returns where a running container's files are, unless the engine does not answer.
+    pub async fn find_dirs(&self, spec: &ContainerSpec) -> Option<EngineDirs> {
+        let json = self.client.inspect_json(&spec.docker_name()).await.ok()?;
+        Some(EngineDirs::from_inspect(&engine::parse_json(&json).ok()?))
+    }
+
     pub(super) async fn inspect_state(&self, name: &str) -> Result<InspectedState, EngineError> {
         let json = match self.client.inspect_json(name).await {
             Ok(json) => json,
@@ -150,6 +205,27 @@ fn redact(json: &str, secret_names: &[&str]) -> Option<String> {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn only_named_volumes_outlive_a_container() {
+        let mount = |name: &str, driver, source| json!({"Name": name, "Driver": driver, "Source": source, "RW": true});
+        let inspect = json!({
+            "GraphDriver": {"Data": {"UpperDir": "/diff"}},
+            "LogPath": "/containers/a/a-json.log",
+            "Mounts": [
+                mount(&"0f".repeat(32), "local", "/anonymous"),
+                mount("lab.data", "local", "/named"),
+                mount("lab.remote", "rexray", "/remote"),
+                {"Type": "bind", "Source": "/sandbox", "RW": true},
+            ],
+        });
+        let dirs = EngineDirs::from_inspect(&inspect);
+        assert_eq!(
+            dirs.own,
+            ["/diff", "/containers/a", "/anonymous"].map(PathBuf::from)
+        );
+        assert_eq!(dirs.volumes, [PathBuf::from("/named")]);
+    }
 
     #[test]
     fn only_secret_values_are_removed() {

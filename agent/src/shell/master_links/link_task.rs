@@ -330,6 +330,10 @@ async fn receive_messages(
                 }
                 continue;
             }
+            (Some(master_message::Kind::TeamDiskLimits(limits)), Some(_)) => {
+                links.team_disk_limits.send_replace(limits);
+                continue;
+            }
             (Some(master_message::Kind::Fetch(fetch)), Some(_)) => {
                 links.reverse_proxy.handle_fetch(links, master, fetch);
                 continue;

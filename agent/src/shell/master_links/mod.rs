@@ -25,7 +25,7 @@ use std::{
 };
 use tepui_agent_machine::input::LinkId;
 use tepui_protocol::link::agent_link_client::AgentLinkClient;
-use tepui_protocol::link::{AgentMessage, MasterMessage, agent_message};
+use tepui_protocol::link::{AgentMessage, MasterMessage, TeamDiskLimits, agent_message};
 use tepui_protocol::{LINK_VERSION, LINK_VERSION_METADATA};
 use tepui_service::{
     http::body::MAX_BODY,
@@ -154,7 +154,9 @@ pub(crate) struct MasterLinks {
     counters: Arc<AgentCounters>,
     /// Serves the HTTP requests that masters forward.
     pub(crate) reverse_proxy: ReverseProxy,
-    directory: Arc<DirectoryCopy>,
+    /// A leader's latest answer to a report of the teams' disk usage.
+    pub(crate) team_disk_limits: watch::Sender<TeamDiskLimits>,
+    pub(crate) directory: Arc<DirectoryCopy>,
     networks: Arc<NetworkCopy>,
 }
 
@@ -179,6 +181,7 @@ impl MasterLinks {
             registered_master: watch::Sender::new(None),
             rejection_log: LogThrottle::default(),
             counters,
+            team_disk_limits: watch::Sender::default(),
             reverse_proxy: ReverseProxy::default(),
             directory,
             networks,

@@ -135,7 +135,7 @@ pub fn findings(subject: &str, metrics: &Metrics) -> Vec<Alert> {
         .is_some_and(|it| *it < MIN_FREE_BYTES)
     {
         let problem = format!("{subject} has less than 512 MiB of free disk space");
-        let remedy = "free some, because it stops when its disk is full";
+        let remedy = "free some, because it stops when its disk is full and its reserve is used up";
         found.push(Alert::warning(AlertKind::Disks, problem, remedy));
     }
     if value(DISK_SLOW) > 0.0 {

@@ -78,6 +78,7 @@ impl Machine {
             | FromAgent::Piece(_)
             | FromAgent::AddressReport(_)
             | FromAgent::Usage(_)
+            | FromAgent::TeamDiskReport(_)
             | FromAgent::VolumeReport(_) => {}
             FromAgent::Pong(_) => self.agents.record_pong(&agent_id),
             FromAgent::TaskUpdate(update) => self.handle_status_update(&agent_id, update),

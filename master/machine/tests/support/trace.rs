@@ -366,6 +366,7 @@ fn format_message(message: &MessageBody) -> String {
             Some(ToAgent::Fetch(it)) => format!("Fetch {}", it.path),
             Some(ToAgent::DirectoryUpdate(_)) => "DirectoryUpdate".to_owned(),
             Some(ToAgent::AddressUpdate(_)) => unreachable!("only the I/O shell sends addresses"),
+            Some(ToAgent::TeamDiskLimits(_)) => unreachable!("only the I/O shell sends limits"),
             Some(ToAgent::NetworkUpdate(update)) => {
                 format!("NetworkUpdate full={}", update.is_full)
             }

@@ -2,6 +2,7 @@
 
 mod corruption;
 mod encryption;
+mod full_disk;
 mod harness;
 mod kill;
 mod lifecycle;
