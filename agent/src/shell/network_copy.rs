@@ -2,6 +2,8 @@
 //! its networks after a reboot while no master is reachable. The table also names the DNS servers
 //! of the agent's relay.
 
+mod team_firewall;
+
 use super::{
     address_copy::AddressCopy, counters::AgentCounters, dns_relay::DnsRelay,
     master_links::MasterLinks,
@@ -33,6 +35,8 @@ pub(crate) struct NetworkCopy {
     /// The newest leader that has sent an update. Updates from older ones are ignored.
     leader: Mutex<Fence>,
     changed: Notify,
+    /// The same for the teams' firewall, which must not wait for probes.
+    firewall_changed: Notify,
     /// The addresses of the services on the networks.
     pub(super) addresses: AddressCopy,
 }
@@ -64,6 +68,7 @@ impl NetworkCopy {
             file,
             leader: Mutex::default(),
             changed: Notify::new(),
+            firewall_changed: Notify::new(),
             addresses: AddressCopy::default(),
         })
     }
@@ -87,6 +92,7 @@ impl NetworkCopy {
         if let Some(relay) = &self.relay {
             relay.update();
         }
+        self.firewall_changed.notify_one();
         self.changed.notify_one();
     }
 

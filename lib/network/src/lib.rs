@@ -1,6 +1,6 @@
 //! Virtual networks, without I/O: the [`Table`] that the leading master keeps and sends to agents,
 //! and the commands that put a [`host`] and its [`firewall`] on them. A [`probe`] checks the result. Also the
-//! host's own [`bridge`], and the addresses at which tasks find [`dns`].
+//! host's own [`bridge`], the addresses at which tasks find [`dns`], and the rules for the tasks of [`teams`].
 //!
 //! # Invariants
 //! - No two networks overlap, and no two hosts have the same slot.
@@ -17,6 +17,7 @@ mod messages;
 mod pool;
 pub mod probe;
 mod table;
+pub mod teams;
 
 pub use messages::{read_findings, read_report, report_message, report_with_findings};
 pub use pool::Pool;

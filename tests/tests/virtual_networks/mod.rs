@@ -8,6 +8,7 @@ mod probes;
 mod repairs;
 mod restores;
 mod shutdown;
+mod teams;
 
 use crate::teams::site::Site;
 use anyhow::{Context as _, Result, ensure};

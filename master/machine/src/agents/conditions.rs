@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use tepui_model::attribute::{Attribute, AttributeValue, Attributes};
 use tepui_model::id::{AgentId, Principal};
+use tepui_model::role::Role;
 use tepui_protocol::link;
 use tepui_workload::offers::{ENGINE_DOWN_ATTRIBUTE, NETWORKS_DOWN_ATTRIBUTE};
 use tepui_workload::runtimes::{AgentRuntimes, RUNTIMES_ATTRIBUTE};
@@ -230,13 +231,19 @@ impl Machine {
     }
 
     /// Returns the attributes for an agent's offers. A change of them also ends the agent's offer
-    /// filters, so frameworks see it at once when its container engine is back.
-    pub(crate) fn offer_attributes(&self, agent_id: &AgentId, own: &Attributes) -> Attributes {
+    /// filters, so frameworks see it at once when its container engine is back. Those for
+    /// a `role` name no network that its team may not join.
+    pub(crate) fn offer_attributes(
+        &self,
+        role: Option<&Role>,
+        agent_id: &AgentId,
+        own: &Attributes,
+    ) -> Attributes {
         let is_engine_down = self
             .conditions
             .get(agent_id)
             .has(AgentCondition::EngineDown);
-        let networks = self.networks_down(agent_id);
+        let networks = self.networks_down_for(role, agent_id);
         let runtimes = self.conditions.runtimes(agent_id).name();
         if !is_engine_down && networks.is_none() && runtimes.is_none() {
             return own.clone();

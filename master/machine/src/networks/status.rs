@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use tepui_auth::teams::{Level, Need};
 use tepui_model::id::{AgentId, Principal};
+use tepui_model::role::Role;
 use tepui_network::{Network, probe::Finding};
 use tepui_protocol::link::NetworkReport;
 use tepui_protocol::log::AgentState;
@@ -119,6 +120,21 @@ impl Machine {
 
     /// Returns the networks that a connected agent is not on, separated by commas.
     pub(crate) fn networks_down(&self, agent_id: &AgentId) -> Option<String> {
+        self.networks_down_for(None, agent_id)
+    }
+
+    /// Like [`Machine::networks_down`], but for a team's role only those that the team may join.
+    pub(crate) fn networks_down_for(
+        &self,
+        role: Option<&Role>,
+        agent_id: &AgentId,
+    ) -> Option<String> {
+        let team = self.config.authorizer.teams().and_then(|directory| {
+            let name = directory.team_of_role(role?.as_str())?;
+            Some((name, directory.teams.get(name)?))
+        });
+        let is_visible =
+            |network: &&str| team.is_none_or(|(name, team)| team.allows_network(name, network));
         // The launch that creates an automatic network cannot wait for a report on it.
         let is_down =
             |(name, network): &(&String, &Network)| match self.network_status(agent_id, name) {
@@ -126,7 +142,10 @@ impl Machine {
                 status => status.problem().is_some(),
             };
         let down = self.networks.table.networks.iter().filter(is_down);
-        let down: Vec<&str> = down.map(|(name, _)| name.as_str()).collect();
+        let down: Vec<&str> = down
+            .map(|(name, _)| name.as_str())
+            .filter(is_visible)
+            .collect();
         (!down.is_empty()).then(|| down.join(","))
     }
 

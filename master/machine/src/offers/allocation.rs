@@ -222,7 +222,7 @@ impl Machine {
         };
         let spec = AgentSpec {
             hostname: agent.host.hostname.clone(),
-            attributes: self.offer_attributes(agent_id, &agent.host.attributes),
+            attributes: self.offer_attributes(None, agent_id, &agent.host.attributes),
             domain: agent.host.domain.clone(),
             capabilities: agent.capabilities.mesos,
             total: agent.offerable_resources(),
@@ -568,7 +568,12 @@ impl Machine {
         let is_hidden = |it: &tepui_model::Resource| {
             is_hidden_from_frameworks(it) || hides_gpus && &*it.name == "gpus"
         };
-        let attributes = self.offer_attributes(agent_id, &agent.host.attributes);
+        let shown = if resources.iter().any(is_hidden) {
+            Arc::new(resources.filter(|resource| !is_hidden(resource)))
+        } else {
+            resources.clone()
+        };
+        let attributes = self.offer_attributes(Some(role), agent_id, &agent.host.attributes);
         let offer = Arc::new(Offer {
             id: self.ids.offer_id(number),
             framework_id: framework_id.clone(),
@@ -576,11 +581,7 @@ impl Machine {
             hostname: agent.host.hostname.clone(),
             ip: agent.address.ip.clone(),
             port: agent.address.port,
-            resources: if resources.iter().any(is_hidden) {
-                Arc::new(resources.filter(|it| !is_hidden(it)))
-            } else {
-                resources.clone()
-            },
+            resources: self.within_shares(role, agent_id, shown),
             attributes: self.with_host_name(agent_id, attributes),
             executor_ids,
             role: role.clone(),

@@ -7,6 +7,7 @@ mod firewall;
 mod forwarding;
 mod kernel;
 mod prober;
+mod team_firewall;
 
 pub use addresses::AddressTable;
 
@@ -21,11 +22,13 @@ use std::{
     net::{IpAddr, Ipv4Addr},
     sync::Arc,
 };
+use team_firewall::TeamFirewall;
 use tepui_network::{
     Lease, Report, Table,
     bridge::{self, Bridge},
     host::Membership,
     host_address,
+    teams::{self, ConfinedTeam},
 };
 use tokio::sync::{Mutex, watch};
 
@@ -40,6 +43,8 @@ pub struct VirtualNetworks {
     table: watch::Sender<Arc<Table>>,
     applied: Mutex<Applied>,
     prober: Mutex<Prober>,
+    /// `None` once the host has left.
+    team_firewall: Mutex<Option<TeamFirewall>>,
 }
 
 #[derive(Default)]
@@ -66,6 +71,7 @@ impl VirtualNetworks {
             table: watch::Sender::default(),
             applied: Mutex::default(),
             prober: Mutex::new(Prober::new()),
+            team_firewall: Mutex::new(Some(TeamFirewall::default())),
         }
     }
 
@@ -96,6 +102,26 @@ impl VirtualNetworks {
         let all = applied.memberships.iter();
         all.map(|(name, it)| (name.clone(), it.as_ref().err().map(shorten)))
             .collect()
+    }
+
+    /// Confines these teams' tasks on the host's network, and no others. While that fails, the host
+    /// reports the reason for each network.
+    pub async fn confine_teams(&self, teams: &[ConfinedTeam]) {
+        let table = self.table();
+        // The rules on a host whose cluster has never had a network are another cluster's.
+        if table.last_id > 0
+            && crate::users::is_root()
+            && let Some(firewall) = &mut *self.team_firewall.lock().await
+        {
+            firewall.write(teams::script(teams, &table)).await;
+        }
+    }
+
+    /// Makes the next [`VirtualNetworks::confine_teams`] restore the rules, if they are gone.
+    pub async fn check_team_firewall(&self) {
+        if let Some(firewall) = &mut *self.team_firewall.lock().await {
+            firewall.check().await;
+        }
     }
 
     /// Checks that the packets of the networks that were last reconciled get through. Launches do
@@ -137,6 +163,7 @@ impl VirtualNetworks {
         if !crate::users::is_root() {
             return;
         }
+        let team_firewall = self.team_firewall.lock().await.take();
         let mut outcomes = Vec::new();
         if table.has_networks() {
             outcomes.push(kernel.remove_unused_networks().await);
@@ -145,6 +172,10 @@ impl VirtualNetworks {
                 .is_ok_and(|host| !host.has_network_tasks())
             {
                 outcomes.push(addresses::remove().await);
+                if let Some(mut firewall) = team_firewall {
+                    firewall.write(None).await;
+                    outcomes.extend(firewall.problem().map(Err));
+                }
             }
         }
         outcomes.push(kernel.remove_unused_bridge().await);
@@ -244,7 +275,9 @@ impl VirtualNetworks {
             let names = table.networks.keys();
             names.map(|it| (it.clone(), Err(error.clone()))).collect()
         });
-        if let Some(problem) = self.problem_for_tasks(&table) {
+        let team_firewall = self.team_firewall.lock().await;
+        let unconfined = team_firewall.as_ref().and_then(TeamFirewall::problem);
+        if let Some(problem) = self.problem_for_tasks(&table).or(unconfined) {
             for membership in applied.memberships.values_mut().filter(|it| it.is_ok()) {
                 *membership = Err(problem.clone());
             }
