@@ -2,7 +2,7 @@
 
 use crate::config::Config;
 use std::{net::IpAddr, slice, sync::Arc};
-use tepui_endpoints::{EndpointState, Protocol, Service, Table, Task, short_names};
+use tepui_endpoints::{EndpointState, Protocol, Service, Table, Task, short_names, zones};
 
 const MAX_LABEL: usize = 63;
 const MAX_NAME: usize = 253;
@@ -40,34 +40,12 @@ pub(crate) fn has_index(name: &str) -> bool {
 
 /// Turns any text into one label, which may be empty.
 fn label(text: &str, config: &Config) -> String {
-    let clean = |it: char| match it {
-        '-' | '.' | '_' => Some('-'),
-        _ => it.is_ascii_alphanumeric().then(|| it.to_ascii_lowercase()),
-    };
-    let text: String = text.chars().filter_map(clean).collect();
-    let (text, limit) = if config.enforce_rfc952 {
-        (
-            text.trim_start_matches(|it: char| !it.is_ascii_alphabetic()),
-            24,
-        )
-    } else {
-        (text.trim_start_matches('-'), MAX_LABEL)
-    };
-    // Dashes before the cut give way to the characters that follow them.
-    let (head, tail) = text.split_at(text.len().min(limit));
-    let head = head.trim_end_matches('-').chars();
-    head.chain(tail.trim_start_matches('-').chars())
-        .take(limit)
-        .collect()
+    zones::label(text, config.enforce_rfc952)
 }
 
 /// Returns the labels of a framework, whose dots are kept.
 pub(crate) fn framework_name(name: &str, config: &Config) -> String {
-    let labels = name.split('.').map(|it| label(it, config));
-    labels
-        .filter(|it| !it.is_empty())
-        .collect::<Vec<_>>()
-        .join(".")
+    zones::of_framework(name, config.enforce_rfc952)
 }
 
 /// Returns a service's names in the zone of its group, each with its address.

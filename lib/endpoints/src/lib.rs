@@ -27,7 +27,7 @@ pub use drain::DrainState;
 pub use probe_targets::{ProbeTarget, probe_targets};
 pub use table::{Change, Table};
 pub use tepui_workload::services::{CanaryRecord, RouteSummary, format_version};
-pub use tepui_workload::short_names;
+pub use tepui_workload::{short_names, zones};
 pub use tracker::EndpointTracker;
 pub use types::{
     Address, Agent, EarlierChecks, Endpoint, EndpointState, Framework, Labels, Masters,

@@ -24,6 +24,7 @@ pub mod scheduler;
 pub mod service_address;
 pub mod services;
 pub mod short_names;
+pub mod zones;
 
 /// Which agents can run which images.
 pub use tepui_image_runtimes as runtimes;

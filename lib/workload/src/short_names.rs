@@ -11,7 +11,7 @@ pub const ALIASES_LABEL: &str = "TEPUI_DNS_ALIASES";
 /// The most aliases of a service.
 pub const MAX_ALIASES: usize = 16;
 /// The last label of every zone.
-const SUFFIX: &str = "svc";
+pub(crate) const SUFFIX: &str = "svc";
 const MAX_LABEL_LEN: usize = 63;
 /// Leaves room for a short name and the cluster's domain.
 const MAX_ZONE_LEN: usize = 180;

@@ -14,6 +14,7 @@ use tepui_model::task::TaskInfo;
 use tepui_model::wire::CommandInfo;
 use tepui_workload::scheduler::{GATEWAY_LABEL, claims_gateway};
 
+use super::names::check_task_names;
 use crate::machine::Machine;
 use crate::offers::accept::AcceptContext;
 
@@ -76,7 +77,8 @@ fn task_as(task: &TaskInfo, user: &str) -> Arc<TaskInfo> {
 
 impl Machine {
     /// Returns a framework's info with the user of its team. Drivers default that field to the user
-    /// that runs the scheduler, so it is replaced, not refused. `known` is the framework's stored info.
+    /// that runs the scheduler, so it is replaced, not refused. So is a name whose zone in DNS is
+    /// another's. `known` is the framework's stored info.
     ///
     /// # Errors
     /// A team's framework has the roles of two teams, or could pass for a shared scheduler.
@@ -85,7 +87,7 @@ impl Machine {
         info: FrameworkInfo,
         known: Option<&FrameworkInfo>,
     ) -> Result<FrameworkInfo, String> {
-        let info = match known.filter(|it| teams::team_of_unix_user(&it.user).is_some()) {
+        let mut info = match known.filter(|it| teams::team_of_unix_user(&it.user).is_some()) {
             Some(known) => framework_as(info, &known.user),
             None => info,
         };
@@ -96,7 +98,8 @@ impl Machine {
         if grants.components.contains(&Component::Scheduler) {
             return Ok(info);
         }
-        let roles = info.roles.iter();
+        let all_roles = info.roles.clone();
+        let roles = all_roles.iter();
         let owners = BTreeSet::from_iter(roles.map(|it| directory.team_of_role(it.as_str())));
         if !grants.permit(Need::Cluster(Level::Operator), &[]) {
             // A framework stays in its team, whose tasks it controls.
@@ -117,6 +120,9 @@ impl Machine {
                     "framework_info: a shared scheduler's name, also as a part between dots, or the label {GATEWAY_LABEL}, needs \
                      the grant `tepui auth grant PRINCIPAL scheduler`; choose another name"
                 ));
+            }
+            if let Some(team) = owners.iter().flatten().next() {
+                info = self.with_own_zone(directory, team, info, known)?;
             }
         }
         let user = match Vec::from_iter(owners)[..] {
@@ -189,6 +195,7 @@ impl Machine {
         };
         let decision = rules.authorize(principal, Action::RegisterFrameworks, Some(role.as_str()));
         decision.map_err(|it| it.to_string())?;
+        check_task_names(directory, framework, role, task, executor)?;
         match directory.team_of_role(role.as_str()) {
             Some(name) => {
                 directory.teams[name].check_task(name, &task.wire, executor.map(|it| &*it.wire))
