@@ -158,6 +158,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-framework-machine",
         &[
+            "tepui-auth",
             "tepui-workload",
             "tepui-config-file",
             "tepui-image-runtimes",
@@ -274,6 +275,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "tepui-endpoints",
             "tepui-operator-api",
             "tepui-scheduler-api",
+            "tepui-tls",
         ],
     ),
     ("tepui-dns", DISCOVERY_CRATES),

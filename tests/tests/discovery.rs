@@ -3,6 +3,7 @@
 mod last_good_table;
 mod pods;
 mod preemption;
+mod private_status;
 
 use anyhow::{Context as _, Result, ensure};
 use base64::{Engine as _, prelude::BASE64_STANDARD};

@@ -3,7 +3,7 @@
 //!
 //! A [`TableWatch`] follows whatever the masters send. A [`TableKeeper`] is for programs that serve
 //! the table: `guard` and `restore` decide, without I/O, which table that is, and `saved` lets it
-//! outlast the process.
+//! outlast the process. [`Viewers`] checks who may list its services.
 
 mod events;
 mod guard;
@@ -15,6 +15,7 @@ mod state_dir;
 mod status;
 #[cfg(test)]
 mod tests;
+mod viewers;
 mod watch;
 
 pub use events::EventStream;
@@ -23,6 +24,7 @@ pub use keeper::{KeeperOptions, TableKeeper};
 pub use probe::any_answers;
 pub use state_dir::StateDir;
 pub use status::{Feed, Status};
+pub use viewers::{Denial, Viewers};
 pub use watch::{TableWatch, Tables, WatchOptions, fetch_table};
 
 use std::sync::{Arc, OnceLock};

@@ -13,6 +13,7 @@ use axum::{
     body::Body,
     extract::{Path, State},
     http::{StatusCode, header::CONTENT_TYPE},
+    middleware::from_fn_with_state,
     response::{IntoResponse, Response},
     routing::get,
 };
@@ -29,7 +30,7 @@ use std::{
     iter::once,
     sync::Arc,
 };
-use tepui_discovery::{Feed, Tables};
+use tepui_discovery::{Feed, Tables, Viewers};
 use tepui_endpoints::{EndpointState, Table, Task};
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -54,11 +55,16 @@ struct Api {
     transfer: Arc<Semaphore>,
 }
 
-/// Serves the API on a port.
-pub(crate) async fn serve(listener: TcpListener, shared: Arc<Shared>, feed: Feed) -> Infallible {
+/// Serves the API on a port. With `viewers`, only they may list all names.
+pub(crate) async fn serve(
+    listener: TcpListener,
+    shared: Arc<Shared>,
+    feed: Feed,
+    viewers: Option<Viewers>,
+) -> Infallible {
     let counted = shared.clone();
     let status_routes = feed.routes_with_metrics(move || counted.clients.metrics().to_string());
-    let routes = routes(shared.clone(), feed.tables).merge(status_routes);
+    let routes = routes(shared.clone(), feed.tables, viewers).merge(status_routes);
     let refusal = Router::new().fallback(REFUSAL);
     let serve = move |stream, admission| match admission {
         Admission::Allowed => serve_connection(stream, routes.clone()),
@@ -67,7 +73,7 @@ pub(crate) async fn serve(listener: TcpListener, shared: Arc<Shared>, feed: Feed
     tcp::accept(listener, &shared.clients, Protocol::Http, serve).await
 }
 
-fn routes(shared: Arc<Shared>, tables: Tables) -> Router {
+fn routes(shared: Arc<Shared>, tables: Tables, viewers: Option<Viewers>) -> Router {
     let version = json!({"Service": "Tepui DNS", "Version": env!("CARGO_PKG_VERSION"), "URL": ""});
     let mut routes = Router::new()
         .route("/health", get(health))
@@ -81,9 +87,13 @@ fn routes(shared: Arc<Shared>, tables: Tables) -> Router {
         )
         .route("/v1/services/{service}", get(services));
     if shared.config.enumeration_on {
-        routes = routes
+        let lists = Router::new()
             .route("/v1/enumerate", get(enumerate))
             .route("/v1/axfr", get(axfr));
+        routes = routes.merge(match viewers {
+            Some(viewers) => lists.route_layer(from_fn_with_state(viewers, Viewers::admit)),
+            None => lists,
+        });
     }
     routes.with_state(Api {
         shared,

@@ -30,7 +30,7 @@ pub use relay::Relay;
 pub use server::Server;
 
 use std::{net::IpAddr, path::PathBuf};
-use tepui_discovery::{Cluster, KeeperOptions, StateDir, TableKeeper, WatchOptions};
+use tepui_discovery::{Cluster, KeeperOptions, StateDir, TableKeeper, Viewers, WatchOptions};
 
 /// The flags of `tepui dns`. A flag overrides the configuration file.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -56,6 +56,10 @@ pub struct Options {
     /// ranges, the subnets of the cluster's hosts and its networks (default: everyone)
     #[arg(long = "allow_clients", value_name = "LIST")]
     pub allow_clients: Option<AllowedClients>,
+    /// List all names (/v1/enumerate, /v1/axfr) only to viewers of the cluster
+    #[arg(long = "private_status", value_name = "BOOL", action = clap::ArgAction::Set)]
+    #[arg(num_args = 0..=1, default_value_t = false, default_missing_value = "true")]
+    pub private_status: bool,
     /// Domain of the cluster's names (default: mesos)
     #[arg(long, value_name = "NAME")]
     pub domain: Option<String>,
@@ -76,7 +80,7 @@ pub async fn run(
     cluster: Cluster,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> anyhow::Result<()> {
-    let server = Server::bind(&options)?;
+    let mut server = Server::bind(&options)?;
     let instance = server.instance();
     let dir = StateDir::open(options.work_dir.as_deref(), "dns", &instance, &cluster)?;
     let keeper = KeeperOptions {
@@ -85,7 +89,10 @@ pub async fn run(
         serves_saved: true,
         watch: WatchOptions::default(),
     };
-    let keeper = TableKeeper::start(cluster, keeper);
+    let keeper = TableKeeper::start(cluster.clone(), keeper);
+    if options.private_status {
+        server.viewers = Some(Viewers::new(&cluster, keeper.feed().tables)?);
+    }
     let result = server.run(keeper.feed(), shutdown).await;
     keeper.stop().await;
     result

@@ -23,7 +23,7 @@ use std::{
     sync::Arc,
     time::{Duration, SystemTime},
 };
-use tepui_discovery::{Feed, Tables};
+use tepui_discovery::{Feed, Tables, Viewers};
 use tepui_endpoints::Table;
 use tokio::{
     sync::watch,
@@ -94,6 +94,8 @@ pub struct Server {
     config: Config,
     dns: Option<(UdpSocket, TcpListener)>,
     http: Option<TcpListener>,
+    /// Who may list all names, unless everyone may.
+    pub(crate) viewers: Option<Viewers>,
 }
 
 impl Server {
@@ -109,6 +111,7 @@ impl Server {
             config,
             dns: None,
             http: None,
+            viewers: None,
         };
         let config = &mut server.config;
         if config.dns_on {
@@ -178,6 +181,7 @@ impl Server {
                 into_async(listener)?,
                 shared.clone(),
                 feed.clone(),
+                self.viewers,
             ));
         }
         let (wanted, hosts) = (watch::Sender::default(), watch::Sender::default());

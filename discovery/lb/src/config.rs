@@ -12,7 +12,12 @@ use std::{cmp::Reverse, collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 pub(crate) const CONFIG_FILE: &str = "haproxy.cfg";
 pub(crate) const RUNTIME_SOCKET: &str = "haproxy.sock";
+/// Serves all status paths to the balancer's own user and to root.
 pub(crate) const STATUS_SOCKET: &str = "status.sock";
+/// With `--private_status`, the statistics port leads here instead.
+pub(crate) const GUARDED_SOCKET: &str = "guarded.sock";
+/// With `--private_status`, HAProxy serves its own statistics only here.
+pub(crate) const STATISTICS_SOCKET: &str = "statistics.sock";
 pub(crate) const HEALTH_PATH: &str = "/_haproxy_health_check";
 /// Fails while the balancer should give the virtual IP up to a current one.
 pub(crate) const PRIORITY_PATH: &str = "/tepui/priority";
@@ -148,19 +153,35 @@ global
     fn stats(&self) -> String {
         let address = SocketAddr::new(self.options.bind, self.options.stats_port);
         let fails = if self.plan.has_table { "FALSE" } else { "TRUE" };
-        format!(
+        let port = format!(
             "listen stats
   bind {address}
   mode http
-  stats enable
   monitor-uri {HEALTH_PATH}
   monitor fail if {fails}
   monitor fail unless {{ var({HEALTH_VARIABLE}) -m bool }}
-  http-request use-service prometheus-exporter if {{ path /metrics }}
+"
+        );
+        let statistics = "  stats enable
+  http-request use-service prometheus-exporter if { path /metrics }";
+        if self.options.private_status {
+            format!(
+                "{port}  server tepui unix@{GUARDED_SOCKET}
+
+listen tepui_statistics
+  bind unix@{STATISTICS_SOCKET} mode 600
+  mode http
+{statistics}
+"
+            )
+        } else {
+            format!(
+                "{port}{statistics}
   http-request deny if {{ path_beg /_mlb_signal }} !{{ src_is_local }}
   server tepui unix@{STATUS_SOCKET}
 "
-        )
+            )
+        }
     }
 
     /// Returns the name, the `bind` arguments and the routing rules of the shared frontends. They

@@ -19,6 +19,7 @@ mod loader;
 mod options;
 mod plan;
 mod pool;
+mod private_status;
 mod probes;
 mod process;
 mod rates;
@@ -40,11 +41,17 @@ mod work_dir;
 
 pub use keepalived::KeepalivedOptions;
 pub use options::{ConsulMode, Options};
+pub use private_status::socket_client;
 pub use process::find_haproxy;
 
 use anyhow::{Result, ensure};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use tepui_discovery::{Cluster, Feed, KeeperOptions, TableKeeper, WatchOptions, host_name};
+use std::{
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    path::PathBuf,
+};
+use tepui_discovery::{
+    Cluster, Feed, KeeperOptions, TableKeeper, Viewers, WatchOptions, host_name,
+};
 use tokio::{
     sync::{oneshot, watch},
     task::JoinSet,
@@ -75,6 +82,10 @@ pub async fn run(
         watch: WatchOptions::default(),
     };
     let keeper = TableKeeper::start(cluster.clone(), keeper);
+    let viewers = options
+        .private_status
+        .then(|| Viewers::new(&cluster, keeper.feed().tables))
+        .transpose()?;
     let registrar = registration::Registrar::new(&name, &options, keeper.feed());
     let (reporter, mut writer) = report::channel();
     writer.address = Some(client_address(&options));
@@ -86,7 +97,14 @@ pub async fn run(
     let dir = loader.haproxy.dir.clone();
     let fetching = tokio::spawn(fetcher.run(name.clone(), cluster.clone(), keeper.feed(), dir));
     let reporting = writer.run(name, cluster.state, keeper.feed(), &registrar);
-    let balancing = balance(loader, keeper.feed(), registrar.peers(), reporter, shutdown);
+    let balancing = balance(
+        loader,
+        keeper.feed(),
+        registrar.peers(),
+        viewers,
+        reporter,
+        shutdown,
+    );
     // The reporter is dropped, and so the lease revoked, only after HAProxy has stopped.
     let (result, ()) = tokio::join!(balancing, reporting);
     fetching.abort();
@@ -123,27 +141,37 @@ pub fn stats_url(options: &Options) -> String {
     format!("http://{}", SocketAddr::new(ip, options.stats_port))
 }
 
+/// Returns the socket that serves the status paths without credentials, and reloads HAProxy.
+pub fn status_socket(options: &Options) -> PathBuf {
+    options.work_dir.join(config::STATUS_SOCKET)
+}
+
 async fn balance(
     loader: loader::Loader,
     feed: Feed,
     peers: fitness::Peers,
+    viewers: Option<Viewers>,
     reporter: report::Reporter,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> Result<()> {
     let (options, dir) = (loader.options.clone(), loader.haproxy.dir.clone());
     let (vip, stats_url) = (options.keepalived.clone(), stats_url(&options));
     let bad_files = loader.bad_certificate_files();
-    let shared_routes = status::with_metrics(feed.routes(), bad_files, reporter.subscribe());
+    let report = reporter.subscribe();
+    let shared_routes =
+        |viewers| status::with_metrics(feed.routes(), bad_files.clone(), report.clone(), viewers);
     let balancer = balancer::Balancer::start(loader, reporter).await?;
     let (verdict, verdicts) = watch::channel(fitness::Verdict::default());
     let mut helpers = JoinSet::new();
     let wants_reload = balancer.wants_reload.clone();
-    helpers.spawn(status::listen(
-        dir.clone(),
-        wants_reload,
-        verdicts.clone(),
-        shared_routes,
-    )?);
+    let own_routes = status::routes(dir.clone(), wants_reload, verdicts.clone());
+    let routes = own_routes.clone().merge(shared_routes(None));
+    helpers.spawn(status::listen(&dir, config::STATUS_SOCKET, routes)?);
+    if let Some(viewers) = viewers {
+        let routes = own_routes.merge(shared_routes(Some(viewers.clone())));
+        let routes = private_status::routes(&dir, routes, viewers)?;
+        helpers.spawn(status::listen(&dir, config::GUARDED_SOCKET, routes)?);
+    }
     helpers.spawn(fitness::watch_fitness(
         options,
         dir.clone(),

@@ -34,6 +34,10 @@ pub struct Options {
     #[arg(long = "stats_port", value_name = "PORT", default_value_t = 9090,
           value_parser = clap::value_parser!(u16).range(1..))]
     pub stats_port: u16,
+    /// On that port, name services only to viewers of the cluster, and refuse to reload HAProxy
+    #[arg(long = "private_status", value_name = "BOOL", action = clap::ArgAction::Set)]
+    #[arg(num_args = 0..=1, default_value_t = false, default_missing_value = "true")]
+    pub private_status: bool,
     /// PEM files with a certificate and its key, or directories of them [default: self-signed]
     #[arg(
         long = "ssl_certs",

@@ -1,7 +1,8 @@
-//! Serves the status paths on a Unix socket, to which HAProxy's statistics port forwards.
+//! Serves the status paths on a Unix socket, to which HAProxy's statistics port forwards. With
+//! `--private_status`, that port gets a second socket, which `private_status` guards.
 
 use crate::{
-    config::{self, CONFIG_FILE, PRIORITY_PATH, STATUS_SOCKET},
+    config::{self, CONFIG_FILE, PRIORITY_PATH},
     fitness::Verdict,
     plan::{APP_MAP, HOST_MAP, PATH_MAP, WILDCARD_MAP},
     report::Report,
@@ -13,14 +14,19 @@ use axum::{
     Router,
     body::to_bytes,
     extract::State,
-    http::{StatusCode, Uri, header::CONTENT_LENGTH},
+    http::{HeaderMap, StatusCode, Uri, header::CONTENT_LENGTH},
     middleware::map_response,
     response::Response,
 };
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, AtomicUsize, Ordering},
+use std::{
+    fs::{self, Permissions},
+    os::unix::fs::PermissionsExt as _,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicUsize, Ordering},
+    },
 };
+use tepui_discovery::Viewers;
 use tepui_endpoints::{balancer::VersionTraffic, format_version};
 use tokio::{net::UnixListener, sync::watch};
 
@@ -31,26 +37,31 @@ struct Status {
     verdicts: watch::Receiver<Verdict>,
 }
 
-/// Opens the socket, and returns the server, which also has the `shared` routes. The signal paths
-/// set `wants_reload`.
-pub(crate) fn listen(
+/// Returns the balancer's own paths. Those for signals set `wants_reload`.
+pub(crate) fn routes(
     dir: Arc<WorkDir>,
     wants_reload: Arc<AtomicBool>,
     verdicts: watch::Receiver<Verdict>,
-    shared: Router,
-) -> Result<impl Future<Output = ()> + Send + 'static> {
-    let path = dir.socket(STATUS_SOCKET);
-    _ = std::fs::remove_file(&path);
-    let listener = UnixListener::bind(path).context("cannot make a socket in --work_dir")?;
-    let router = Router::new()
-        .fallback(respond)
-        .with_state(Status {
-            dir,
-            wants_reload,
-            verdicts,
-        })
-        .merge(shared);
-    Ok(async move { _ = axum::serve(listener, router).await })
+) -> Router {
+    Router::new().fallback(respond).with_state(Status {
+        dir,
+        wants_reload,
+        verdicts,
+    })
+}
+
+/// Opens a socket that only this user can connect to, and returns its server.
+pub(crate) fn listen(
+    dir: &WorkDir,
+    name: &str,
+    routes: Router,
+) -> Result<impl Future<Output = ()> + Send + use<>> {
+    let path = dir.socket(name);
+    _ = fs::remove_file(&path);
+    let listener = UnixListener::bind(&path).context("cannot make a socket in --work_dir")?;
+    fs::set_permissions(&path, Permissions::from_mode(0o600))
+        .context("cannot protect a socket in --work_dir")?;
+    Ok(async move { _ = axum::serve(listener, routes).await })
 }
 
 /// Renders the counters of the traffic report for Prometheus.
@@ -77,32 +88,41 @@ fn traffic_metrics(traffic: &[VersionTraffic]) -> String {
     requests + &errors + &counter("tepui_lb_response_seconds_total", help, seconds)
 }
 
-/// Adds the balancer's own metrics to those that all discovery programs have.
+/// Adds the balancer's own metrics to those that all discovery programs have. With `viewers`, only they
+/// get those that name services. The rest needs no master, since it tells when there is none.
 pub(crate) fn with_metrics(
     shared: Router,
     bad_certificate_files: Arc<AtomicUsize>,
     report: watch::Receiver<Report>,
+    viewers: Option<Viewers>,
 ) -> Router {
     const NAME: &str = "tepui_lb_bad_certificate_files";
-    shared.route_layer(map_response(move |uri: Uri, response: Response| {
-        let count = bad_certificate_files.load(Ordering::Relaxed);
-        let traffic = report.borrow().traffic.clone();
-        async move {
-            if uri.path() != "/tepui/metrics" {
-                return response;
-            }
-            let (mut head, body) = response.into_parts();
-            head.headers.remove(CONTENT_LENGTH);
-            let others = to_bytes(body, usize::MAX).await.unwrap_or_default();
-            let text = format!(
-                "{}# HELP {NAME} Certificate files that are unusable or have expired.\n\
+    shared.route_layer(map_response(
+        move |uri: Uri, headers: HeaderMap, response: Response| {
+            let count = bad_certificate_files.load(Ordering::Relaxed);
+            let (mut traffic, viewers) = (report.borrow().traffic.clone(), viewers.clone());
+            async move {
+                if uri.path() != "/tepui/metrics" {
+                    return response;
+                }
+                if let Some(viewers) = viewers
+                    && viewers.check(&headers).await.is_err()
+                {
+                    traffic = Default::default();
+                }
+                let (mut head, body) = response.into_parts();
+                head.headers.remove(CONTENT_LENGTH);
+                let others = to_bytes(body, usize::MAX).await.unwrap_or_default();
+                let text = format!(
+                    "{}# HELP {NAME} Certificate files that are unusable or have expired.\n\
                  # TYPE {NAME} gauge\n{NAME} {count}\n{}",
-                String::from_utf8_lossy(&others),
-                traffic_metrics(&traffic),
-            );
-            Response::from_parts(head, text.into())
-        }
-    }))
+                    String::from_utf8_lossy(&others),
+                    traffic_metrics(&traffic),
+                );
+                Response::from_parts(head, text.into())
+            }
+        },
+    ))
 }
 
 async fn respond(State(status): State<Status>, uri: Uri) -> (StatusCode, String) {

@@ -7,7 +7,7 @@ use super::prepare::output;
 use crate::{Cli, Command};
 use anyhow::{Context as _, Result, bail};
 use clap::Parser as _;
-use std::{net::IpAddr, time::Duration};
+use std::{net::IpAddr, path::Path, time::Duration};
 use tokio::time::{sleep, timeout};
 
 const CHAIN: &str = "TEPUI-HANDOVER";
@@ -34,6 +34,7 @@ pub(crate) enum HandoverCommand {
 
 /// A `tepui lb` on this host, with the flags that it has started with.
 pub(crate) struct RunningBalancer {
+    pid: u32,
     options: tepui_lb::Options,
     client: reqwest::Client,
 }
@@ -47,29 +48,34 @@ impl RunningBalancer {
         tepui_tls::install_crypto();
         let client = reqwest::Client::builder().timeout(REQUEST_TIMEOUT);
         Ok(RunningBalancer {
+            pid,
             options: options.own,
             client: client.no_proxy().tls_certs_only([]).build()?,
         })
     }
 
-    async fn get(&self, path: &str) -> Result<String> {
-        let url = tepui_lb::stats_url(&self.options) + path;
-        let response = self.client.get(url).send().await?;
-        Ok(response.error_for_status()?.text().await?)
-    }
-
     pub(crate) async fn is_healthy(&self) -> bool {
-        self.get("/_haproxy_health_check").await.is_ok()
+        let url = tepui_lb::stats_url(&self.options) + "/_haproxy_health_check";
+        let response = self.client.get(url).send().await;
+        response.is_ok_and(|response| response.status().is_success())
     }
 
     /// Reloads HAProxy. Its old worker then ends each keep-alive connection with the next response.
     async fn reload(&self) -> Result<()> {
+        // The port refuses this with `--private_status`. The work directory may be relative.
+        let current_dir = Path::new("/proc").join(self.pid.to_string()).join("cwd");
+        let socket = current_dir.join(tepui_lb::status_socket(&self.options));
+        let client = tepui_lb::socket_client(socket)?;
+        let get = async |path: &str| {
+            let response = client.get(format!("http://lb{path}")).send().await?;
+            response.error_for_status()?.text().await
+        };
         let current_worker = async || {
-            let workers = self.get("/_haproxy_getpids").await.ok()?;
+            let workers = get("/_haproxy_getpids").await.ok()?;
             workers.split_whitespace().next().map(str::to_owned)
         };
         let old = current_worker().await;
-        self.get("/_mlb_signal/hup").await?;
+        get("/_mlb_signal/hup").await?;
         while current_worker()
             .await
             .is_none_or(|worker| Some(worker) == old)

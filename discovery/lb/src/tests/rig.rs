@@ -129,6 +129,7 @@ impl Rig {
             crate::loader::Loader::new(options.clone()).await.unwrap(),
             receiver.into(),
             watch::channel(None).1,
+            None,
             reporter,
             shutdown,
         ));

@@ -14,7 +14,9 @@ fi
 # A client repeats an unanswered SYN, and then reaches the next holder.
 rule -I
 # After a reload, HAProxy ends each keep-alive connection with its next response.
-curl --silent --noproxy '*' --max-time 1 --output /dev/null "${3%/*}/_mlb_signal/hup" || :
+reload() { curl --silent --noproxy '*' --max-time 1 --output /dev/null "$@"; }
+# The port refuses it with --private_status.
+reload --unix-socket /var/lib/tepui/lb/status.sock http://lb/_mlb_signal/hup || reload "${3%/*}/_mlb_signal/hup" || :
 # New clients wait meanwhile, so long-lived connections get only 2 s.
 for _ in $(seq 20); do
     ss -nt state connected exclude time-wait exclude fin-wait-2 src "$address" | grep -qF "$address" || break
