@@ -104,7 +104,7 @@ SUITES ?= test-packages test-images test-manual test-init test-host-lifecycle te
 release-check: ## Run all slow suites (or SUITES) against one make dist; run it again to resume; requires root
 	@PROFILE=$(PROFILE) scripts/release-check.sh $(SUITES)
 
-test-slow: ## Run the Rust tests that make test skips: random crashes, image builds, ZooKeeper, Prometheus, ACME and chronos-python
+test-slow: ## Run the Rust tests that make test skips: random crashes, image builds, ZooKeeper, Prometheus, ACME, Keycloak and chronos-python
 	@scripts/setup.sh test
 	@scripts/docker.sh
 	@scripts/test.sh --slow

@@ -10,7 +10,7 @@ echo "==> testing"
 # Many tests wait for other processes, so a core has two slots (.config/nextest.toml).
 export NEXTEST_TEST_THREADS="${NEXTEST_TEST_THREADS:-$(($(nproc) * 2))}"
 # These inject random faults for minutes, build images, or install and run third-party programs.
-slow='package(tepui-tests) & test(/^(groups::crashes::|torture::|images::|prometheus::|zookeeper::|route_certificates::acme_|chronos_clients::chronos_python_)/)'
+slow='package(tepui-tests) & test(/^(groups::crashes::|torture::|images::|prometheus::|zookeeper::|teams::keycloak::|route_certificates::acme_|chronos_clients::chronos_python_)/)'
 case ${1:-} in
 "")
     "$nextest" nextest run --workspace -E "not ($slow)"

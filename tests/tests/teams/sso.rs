@@ -5,6 +5,7 @@ use super::{
     site::{Client, Site, expect, private_file},
 };
 use anyhow::{Context, Result, ensure};
+use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD as BASE64};
 use serde_json::{Value, json};
 use tepui_tests::{http::Response, masters::MultiMasterCluster};
 
@@ -67,6 +68,79 @@ fn only_listed_clients_and_verified_addresses_count_on_any_port() -> Result<()> 
     expect(signed_in, 200, "sso:7|ann@example.org")?;
     let refused = sign_in(&site.anonymous(), &provider, ann(false))?;
     expect(refused, 403, "not verified")
+}
+
+#[test]
+fn only_the_claims_that_are_used_can_fail_a_sign_in() -> Result<()> {
+    let (site, provider) = (Site::start()?, MockProvider::start()?);
+    let (ops, anonymous) = (&site.ops, site.anonymous());
+    ops.run("auth enable")?;
+    ops.run("auth grant group:ops viewer --cluster")?;
+    ops.run(&provider.command(""))?;
+    let unusual = json!({
+        "amr": "pwd", "address": [], "email": ["a@example.org"], "updated_at": "today", "iat": null,
+        "aud": ["other", "tepui"],
+    });
+    expect(
+        sign_in(&anonymous, &provider, unusual.clone())?,
+        200,
+        "sso:7|ops",
+    )?;
+    expect(bearer(ops, &provider, unusual)?.get(TEAMS)?, 200, "")?;
+    for (claims, reason) in [
+        (json!({"iss": "https://other"}), "another issuer"),
+        (json!({"aud": ["other"]}), "another audience"),
+        (json!({"exp": 1}), "expired"),
+        (json!({"exp": null}), "no signed JWT"),
+        (json!({"sub": null}), "no signed JWT"),
+    ] {
+        expect(bearer(ops, &provider, claims)?.get(TEAMS)?, 401, reason)?;
+    }
+
+    let (token, other) = (
+        provider.token(json!({}))?,
+        provider.token(json!({"sub": "8"}))?,
+    );
+    let (parts, other) = (
+        Vec::from_iter(token.split('.')),
+        Vec::from_iter(other.split('.')),
+    );
+    let header = |json: Value| BASE64.encode(json.to_string());
+    for (header, signature, reason) in [
+        (parts[0].to_owned(), other[2], "signature is invalid"),
+        (header(json!({"alg": "none"})), "", "signature is invalid"),
+        (
+            header(json!({"alg": "HS256", "kid": "1"})),
+            parts[2],
+            "signature is invalid",
+        ),
+        (
+            header(json!({"alg": "ES256", "kid": "2"})),
+            parts[2],
+            "key is unknown",
+        ),
+        (
+            header(json!({"alg": "ES256", "typ": "logout+jwt"})),
+            parts[2],
+            "no signed JWT",
+        ),
+    ] {
+        let altered = format!("{header}.{}.{signature}", parts[1]);
+        expect(
+            Client::new(ops.address, "", &altered).get(TEAMS)?,
+            401,
+            reason,
+        )?;
+    }
+    let of_another_sign_in = json!({
+        "redirect_uri": "http://127.0.0.1:5059/callback", "verifier": "v", "code": token,
+    });
+    let refused = anonymous.send("POST", "/tepui/v1/sso/finish", &of_another_sign_in)?;
+    expect(refused, 403, "another sign-in")?;
+
+    ops.run(&provider.command("--groups_claim roles"))?;
+    let overage = json!({"_claim_names": {"roles": "src1"}});
+    expect(sign_in(&anonymous, &provider, overage)?, 403, "too many")
 }
 
 #[test]

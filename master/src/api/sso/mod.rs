@@ -14,7 +14,7 @@ use openidconnect::RedirectUrl;
 use parking_lot::Mutex;
 use provider::SignInError;
 use serde::{Deserialize, de::DeserializeOwned};
-use serde_json::json;
+use serde_json::{Map, Value, json};
 use std::{
     sync::{
         Arc,
@@ -154,7 +154,7 @@ pub(super) async fn handle_finish(
         format_args!("SIGN_IN as subject {subject}"),
         Ok(()),
     );
-    let respond = |json: &serde_json::Value| {
+    let respond = |json: &Value| {
         web_ui::no_store(ResponseOptions::from_request(&parts).json(json.to_string()))
     };
     if web_ui::is_ui_request(&parts.headers) {
@@ -186,6 +186,11 @@ async fn sign_in(
                 "none of the groups of '{principal}' has a level: {groups:?}; an operator can give \
                  one with `tepui auth grant group:NAME`"
             ),
+            // As Entra ID does for more than 200 groups.
+            None if is_referred_to(&claims, &provider.groups_claim) => format!(
+                "the provider only refers to the groups of '{principal}', as it does if there are \
+                 too many; an operator can have it send only those that are assigned to this client"
+            ),
             None => format!(
                 "the provider sent no claim '{}' for '{principal}'; an operator can ask for it with \
                  --scopes or --groups_claim of `tepui sso set`",
@@ -195,6 +200,12 @@ async fn sign_in(
     }
     let subject = claims.get("sub").map(ToString::to_string);
     Ok((principal, subject.unwrap_or_default()))
+}
+
+/// Returns whether a token has the address of a claim in the place of its value.
+fn is_referred_to(claims: &Map<String, Value>, claim: &str) -> bool {
+    let names = claims.get("_claim_names");
+    names.is_some_and(|names| names.get(claim).is_some())
 }
 
 /// While this master leads, stores the provider's keys whenever they change. Runs until shutdown.

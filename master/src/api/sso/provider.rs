@@ -1,13 +1,15 @@
 //! The masters' requests to the OpenID Connect provider.
 
 use anyhow::{Context as _, Result, anyhow, ensure};
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use http::header;
 use openidconnect::{
-    AuthorizationCode, ClientId, ClientSecret, CsrfToken, EndpointMaybeSet, EndpointNotSet,
-    EndpointSet, HttpRequest, HttpResponse, IssuerUrl, Nonce, OAuth2TokenResponse as _,
-    PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, RequestTokenError, Scope, TokenResponse as _,
+    ClientId, CsrfToken, HttpRequest, HttpResponse, IssuerUrl, Nonce, PkceCodeChallenge,
+    RedirectUrl, Scope,
     core::{CoreAuthenticationFlow, CoreClient, CoreProviderMetadata},
-    url::{Host, Url},
+    url::{Host, Url, form_urlencoded},
 };
+use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use std::{io, time::Duration};
 use tepui_service::{
@@ -19,14 +21,20 @@ use tepui_tls::Trust;
 const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
-type Client = CoreClient<
-    EndpointSet,
-    EndpointNotSet,
-    EndpointNotSet,
-    EndpointNotSet,
-    EndpointMaybeSet,
-    EndpointMaybeSet,
->;
+/// What a sign-in uses of the token endpoint's response. The library's own type would parse every
+/// standard claim of the ID token, and fail on one of an unusual type.
+#[derive(Deserialize)]
+struct Tokens {
+    id_token: Option<String>,
+    access_token: String,
+}
+
+/// The token endpoint's response to a code that it refuses.
+#[derive(Deserialize)]
+struct Refusal {
+    error: String,
+    error_description: Option<String>,
+}
 
 /// Why a sign-in failed.
 pub(super) enum SignInError {
@@ -70,18 +78,16 @@ impl Connection {
         })
     }
 
-    fn client(&self, redirect: RedirectUrl) -> Client {
-        let id = ClientId::new(self.provider.client_id.clone());
-        let secret = self.provider.client_secret.clone().map(ClientSecret::new);
-        CoreClient::from_provider_metadata(self.metadata.clone(), id, secret)
-            .set_redirect_uri(redirect)
-    }
-
     /// Returns the address of the provider's sign-in page, and what the client must keep until the
     /// provider redirects to it.
     pub(super) fn start(&self, redirect: RedirectUrl) -> Result<Value> {
         let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
-        let (client, nonce) = (self.client(redirect), nonce_of(verifier.secret()));
+        let id = ClientId::new(self.provider.client_id.clone());
+        let client = CoreClient::from_provider_metadata(self.metadata.clone(), id, None);
+        let (client, nonce) = (
+            client.set_redirect_uri(redirect),
+            nonce_of(verifier.secret()),
+        );
         let flow = CoreAuthenticationFlow::AuthorizationCode;
         let scopes = self.provider.scopes.iter().filter(|it| *it != "openid");
         let (url, state, _) = client
@@ -100,21 +106,9 @@ impl Connection {
         code: String,
         verifier: String,
     ) -> Result<Map<String, Value>, SignInError> {
-        let (client, nonce) = (self.client(redirect), nonce_of(&verifier));
-        let request = client.exchange_code(AuthorizationCode::new(code));
-        let request = request.context("the provider has no token endpoint")?;
-        let http = |request| send(self.http.clone(), request);
-        let response = request
-            .set_pkce_verifier(PkceCodeVerifier::new(verifier))
-            .request_async(&http);
-        let tokens = response.await.map_err(|error| match error {
-            RequestTokenError::ServerResponse(it) => {
-                SignInError::Refused(format!("the provider refused the sign-in: {it}"))
-            }
-            error => anyhow!(error).context("cannot redeem the code").into(),
-        })?;
-        let id_token = tokens.id_token().context("the provider sent no ID token")?;
-        let (provider, id_token) = (&self.provider, id_token.to_string());
+        let tokens = self.redeem(&redirect, &code, &verifier).await?;
+        let id_token = tokens.id_token.context("the provider sent no ID token")?;
+        let (provider, nonce) = (&self.provider, nonce_of(&verifier));
         let claims = verify_token(provider, &id_token, &provider.client_id, Some(&nonce));
         let claims = claims.map_err(|it| SignInError::Refused(it.to_owned()))?;
         // Providers may leave everything but `sub` out of the ID token.
@@ -124,7 +118,7 @@ impl Connection {
         let Some(url) = self.metadata.userinfo_endpoint().filter(|_| !is_complete) else {
             return Ok(claims);
         };
-        let info = self.user_info(url, tokens.access_token().secret()).await;
+        let info = self.user_info(url, &tokens.access_token).await;
         let mut info = info.context("cannot read the provider's user information")?;
         if info.get("sub") != claims.get("sub") {
             return Err(anyhow!("the provider's user information is another person's").into());
@@ -133,13 +127,64 @@ impl Connection {
         Ok(info)
     }
 
+    async fn redeem(
+        &self,
+        redirect: &RedirectUrl,
+        code: &str,
+        verifier: &str,
+    ) -> Result<Tokens, SignInError> {
+        let request = self.token_request(redirect, code, verifier)?;
+        let response = send(self.http.clone(), request).await;
+        let response = response.context("cannot redeem the code")?;
+        if let Ok(Refusal {
+            error,
+            error_description,
+        }) = serde_json::from_slice(response.body())
+        {
+            let details = error_description.map(|text| format!(": {text}"));
+            return Err(SignInError::Refused(format!(
+                "the provider refused the sign-in: {error}{}",
+                details.unwrap_or_default()
+            )));
+        }
+        let tokens = serde_json::from_slice(response.body());
+        let status = response.status();
+        Ok(tokens.with_context(|| format!("cannot redeem the code ({status})"))?)
+    }
+
+    fn token_request(
+        &self,
+        redirect: &RedirectUrl,
+        code: &str,
+        verifier: &str,
+    ) -> Result<HttpRequest> {
+        let url = self.metadata.token_endpoint();
+        let url = url.context("the provider has no token endpoint")?;
+        let mut request = http::Request::post(url.as_str())
+            .header(header::ACCEPT, "application/json")
+            .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+        let mut form = form_urlencoded::Serializer::new(String::new());
+        form.append_pair("grant_type", "authorization_code")
+            .append_pair("code", code)
+            .append_pair("code_verifier", verifier)
+            .append_pair("redirect_uri", redirect.as_str());
+        let id = &self.provider.client_id;
+        if let Some(secret) = &self.provider.client_secret {
+            // RFC 6749, section 2.3.1, has both encoded as in a form.
+            let encode =
+                |text: &str| String::from_iter(form_urlencoded::byte_serialize(text.as_bytes()));
+            let pair = BASE64_STANDARD.encode(format!("{}:{}", encode(id), encode(secret)));
+            request = request.header(header::AUTHORIZATION, format!("Basic {pair}"));
+        } else {
+            form.append_pair("client_id", id);
+        }
+        Ok(request.body(form.finish().into_bytes())?)
+    }
+
     async fn user_info(&self, url: &str, access_token: &str) -> Result<Map<String, Value>> {
         let request = http::Request::get(url)
-            .header(
-                http::header::AUTHORIZATION,
-                format!("Bearer {access_token}"),
-            )
-            .header(http::header::ACCEPT, "application/json");
+            .header(header::AUTHORIZATION, format!("Bearer {access_token}"))
+            .header(header::ACCEPT, "application/json");
         let response = send(self.http.clone(), request.body(Vec::new())?).await?;
         ensure!(response.status().is_success(), "{}", response.status());
         Ok(serde_json::from_slice(response.body())?)
