@@ -273,6 +273,33 @@ fn tls_failures_report_their_cause() -> Result<()> {
 }
 
 #[test]
+fn a_certificate_cannot_claim_a_group_of_single_sign_on() -> Result<()> {
+    let ca = CertificateAuthority::new("own")?;
+    let files = TlsFiles::new(&ca, "master", 2100)?;
+    let mut flags = files.flags("");
+    flags.extend(["--tls_client_certs=required", "--operators=ops"].map(String::from));
+    let mut masters = MultiMasterCluster::configure(1, &as_strs(&flags))?;
+    masters.start_master(0)?;
+    masters.wait_for_log(0, "listens on https://")?;
+    let address = masters.addresses();
+    let operator = TlsFiles::new(&ca, "ops", 2100)?;
+    for command in [
+        "agents",
+        "auth enable",
+        "auth grant group:devs viewer --cluster",
+    ] {
+        let words = Vec::from_iter(command.split(' '));
+        run_expecting_success(&address, &operator.flags(""), &words)?;
+    }
+    for name in ["sso:fay|devs", "group:devs"] {
+        let holder = TlsFiles::new(&ca, name, 2100)?;
+        let error = run_expecting_failure(&address, &holder.flags(""), &["agents"])?;
+        ensure!(error.contains("requires authentication"), "{error}");
+    }
+    Ok(())
+}
+
+#[test]
 fn client_certificate_authenticates_principal() -> Result<()> {
     let ca = CertificateAuthority::new("own")?;
     let files = TlsFiles::new(&ca, "master", 2100)?;

@@ -12,7 +12,10 @@
 use crate::{
     http::{connection_limits::ConnectionSlot, grpc_limits, respond, response_limits},
     links,
-    security::{accounts, csrf, login_throttle::LoginThrottle},
+    security::{
+        accounts, csrf, failed_logins,
+        login_throttle::{LoginThrottle, is_unauthenticated},
+    },
 };
 use axum::{Router, body::Body, extract::ConnectInfo, response::Response};
 use bytes::Bytes;
@@ -28,6 +31,7 @@ use std::{
     task::{Context, Poll, ready},
     time::{Duration, Instant},
 };
+use tepui_auth::teams::{GROUP_PREFIX, PERSON_PREFIX};
 use tower::ServiceExt;
 
 /// Time and size limits for draining an unread body. A client that is still sending when its
@@ -66,6 +70,18 @@ pub(crate) struct ConnectionContext {
     pub(crate) upgrade: Mutex<Option<links::AcceptedUpgrade>>,
 }
 
+impl ConnectionContext {
+    /// Returns the principal of the client's certificate. Only the provider of single sign-on can say
+    /// who is in its groups, so a name of theirs counts as none.
+    fn certified_principal(&self) -> Option<&HeaderValue> {
+        self.principal.as_ref().filter(|name| {
+            let is_reserved = |prefix: &str| name.as_bytes().starts_with(prefix.as_bytes());
+            !(is_reserved(PERSON_PREFIX) || is_reserved(GROUP_PREFIX))
+                || self.slot.authority().teams().is_none()
+        })
+    }
+}
+
 /// Handles one request, passing it to the router unless it is rejected first.
 ///
 /// # Errors
@@ -83,7 +99,7 @@ pub(crate) async fn handle_request(
         .insert(ConnectInfo(connection.peer));
     // Clients must not be able to set this header.
     request.headers_mut().remove(accounts::VERIFIED_PRINCIPAL);
-    if let Some(principal) = &connection.principal {
+    if let Some(principal) = connection.certified_principal() {
         // For each request, because the host may be removed while its connection is open.
         let (authority, name) = (connection.slot.authority(), principal.to_str());
         let shared = (authority.directory().hosts).shared_principal(name.unwrap_or_default());
@@ -167,16 +183,23 @@ async fn route_throttled(
         let throttle = connection.login_throttle.clone();
         request.extensions_mut().insert(throttle);
     }
-    let Some(attempt) = connection
-        .login_throttle
-        .attempt(connection.peer, request.headers())
-    else {
+    let (throttle, peer) = (&connection.login_throttle, connection.peer);
+    let Some(authorization) = request.headers().get(header::AUTHORIZATION).cloned() else {
         return router.oneshot(request).await;
     };
-    if let Some(rejection) = connection
-        .login_throttle
-        .reject_if_throttled(attempt, Instant::now())
-    {
+    let log_failure = || {
+        let name = failed_logins::claimed_in(&connection.slot.authority(), &authorization);
+        throttle.log.record(peer, name);
+    };
+    let Some(attempt) = throttle.attempt(peer, request.headers()) else {
+        let response = router.oneshot(request).await?;
+        if is_unauthenticated(&response) {
+            log_failure();
+        }
+        return Ok(response);
+    };
+    if let Some(rejection) = throttle.reject_if_throttled(attempt, Instant::now()) {
+        log_failure();
         return Ok(rejection);
     }
     accounts::check_stored_password(connection.slot.authority(), request.headers()).await;
@@ -184,13 +207,12 @@ async fn route_throttled(
     let is_wrong = connection.slot.has_invalid_credentials(request.headers());
     let response = router.oneshot(request).await?;
     if is_wrong {
-        connection
-            .login_throttle
-            .record_failure(attempt, Instant::now());
+        throttle.record_failure(attempt, Instant::now());
     } else {
-        connection
-            .login_throttle
-            .record_response(attempt, &response, Instant::now());
+        throttle.record_response(attempt, &response, Instant::now());
+    }
+    if is_wrong || is_unauthenticated(&response) {
+        log_failure();
     }
     Ok(response)
 }

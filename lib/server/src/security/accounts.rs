@@ -199,6 +199,7 @@ pub fn verify_throttled(
     let is_correct = verify();
     if !is_correct {
         throttle.record_failure(attempt, now);
+        throttle.log.record(peer, Some(principal.to_owned()));
     }
     Some(is_correct)
 }

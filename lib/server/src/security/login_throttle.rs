@@ -6,7 +6,10 @@
 //! not checked, because the response would reveal a correct guess. Cookies and client certificates
 //! are not throttled.
 
-use crate::{http::respond, security::access::network_prefix};
+use crate::{
+    http::respond,
+    security::{access::network_prefix, failed_logins::FailedLogins},
+};
 use axum::response::Response;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use parking_lot::Mutex;
@@ -42,6 +45,8 @@ pub(crate) struct LoginAttempt {
 pub(crate) struct LoginThrottle {
     hasher: RandomState,
     failures: Mutex<HashMap<u64, LoginFailures>>,
+    /// Logs the failures, also those of bearer tokens, which are not throttled.
+    pub(crate) log: FailedLogins,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -58,6 +63,13 @@ impl LoginFailures {
         let elapsed = now.saturating_duration_since(self.updated_at).as_secs_f64();
         (self.count - elapsed * DECAY_PER_SECOND).max(0.0)
     }
+}
+
+/// Returns whether a response is 401 or gRPC UNAUTHENTICATED.
+pub(crate) fn is_unauthenticated(response: &Response) -> bool {
+    let grpc_status = response.headers().get("grpc-status");
+    response.status() == StatusCode::UNAUTHORIZED
+        || grpc_status.is_some_and(|status| status.as_bytes() == GRPC_UNAUTHENTICATED)
 }
 
 impl LoginThrottle {
@@ -105,10 +117,7 @@ impl LoginThrottle {
 
     /// Records a failure if the response is 401 or gRPC UNAUTHENTICATED.
     pub(crate) fn record_response(&self, attempt: LoginAttempt, response: &Response, now: Instant) {
-        let grpc_status = response.headers().get("grpc-status");
-        let is_wrong = response.status() == StatusCode::UNAUTHORIZED
-            || grpc_status.is_some_and(|it| it.as_bytes() == GRPC_UNAUTHENTICATED);
-        if is_wrong {
+        if is_unauthenticated(response) {
             self.record_failure(attempt, now);
         }
     }

@@ -6,6 +6,7 @@ pub mod acl_file;
 pub mod audit;
 pub mod certificates;
 pub mod csrf;
+pub(crate) mod failed_logins;
 pub(crate) mod login_throttle;
 pub mod sso;
 pub mod teams;

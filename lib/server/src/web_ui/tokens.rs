@@ -13,6 +13,7 @@ use crate::{
     observability::system,
     security::{
         accounts::{check_expiry, check_password, session_token, set_verified_principal},
+        failed_logins::claimed_name,
         login_throttle::LoginThrottle,
     },
 };
@@ -75,6 +76,9 @@ pub async fn handle_token_login<A: WebUiService>(
     let principal = authority.verify(uid, password);
     let Some(principal) = principal.and_then(|it| check_expiry(&authority, it).ok()) else {
         throttle.record_failure(attempt, Instant::now());
+        throttle
+            .log
+            .record(peer, claimed_name(&authority, uid, password));
         let reason = "unknown principal or wrong secret\n";
         return Err(ApiError::new(StatusCode::UNAUTHORIZED, reason).into());
     };
