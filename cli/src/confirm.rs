@@ -12,6 +12,8 @@ pub(crate) enum Impact {
     /// Cannot be undone. Needs confirmation on a terminal; in scripts, only if the context was
     /// saved with `--confirm`.
     Irreversible,
+    /// Has an effect that the command does not name. Needs confirmation, also in scripts.
+    Unintended,
 }
 
 /// Prompts for confirmation if `impact` or the context requires it and `--yes` was not passed.
@@ -20,11 +22,21 @@ pub(crate) enum Impact {
 /// The user declined, or confirmation is required but there is no terminal.
 pub(crate) fn prompt(context: &Context, impact: Impact, question: &str) -> Result<()> {
     let is_interactive = io::stdin().is_terminal() && io::stderr().is_terminal();
-    if context.yes || !(context.confirm || (impact == Impact::Irreversible && is_interactive)) {
+    let is_needed = match impact {
+        Impact::Normal => context.confirm,
+        Impact::Irreversible => context.confirm || is_interactive,
+        Impact::Unintended => true,
+    };
+    if context.yes || !is_needed {
         return Ok(());
     }
     if !is_interactive {
-        let message = format!("{question} The context requires confirmation: pass --yes");
+        let asker = if context.confirm {
+            "The context"
+        } else {
+            "This"
+        };
+        let message = format!("{question} {asker} requires confirmation: pass --yes");
         return Err(FailureKind::Usage.error(message));
     }
     eprint!("{question} [y/N] ");

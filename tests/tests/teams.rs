@@ -1,12 +1,19 @@
 //! Two teams on one cluster with real processes: what each can do, see and break.
 
 mod components;
+mod disks;
 mod grpc;
 mod images;
+mod keycloak;
+mod leaving;
+mod names;
 mod provider;
 mod routes;
+mod scheduler_shares;
+mod shares;
 pub(crate) mod site;
 mod sso;
+mod user_namespaces;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};

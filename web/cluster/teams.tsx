@@ -12,6 +12,7 @@ export interface Team {
   name: string;
   user: string;
   hosts: string[];
+  directories?: string[];
   root: boolean;
 }
 
@@ -36,8 +37,15 @@ export interface Directory {
   provider?: { issuer: string; client_id: string; audience: string; groups_claim: string } | null;
 }
 
+interface Remarks {
+  left?: { kind: string; name: string; command: string }[];
+  warnings?: string[];
+}
+
 /** A token or a password that has just been made, and cannot be shown again. */
 export const newSecret = signal<{ title: string; text: string } | undefined>(undefined);
+/** What the masters have said about the last change: what it leaves behind, and what looks like a mistake. */
+export const remarks = signal<Remarks | undefined>(undefined);
 /** Counts this page's changes, so that it reads the directory again. */
 export const changes = signal(0);
 
@@ -50,7 +58,9 @@ async function change(kind: string, fields: object, then?: () => Promise<void>):
   const response = await order(call('tepui/v1/teams/update'), { [kind]: fields });
   await then?.();
   changes.value += 1;
-  return (await response.json()) as { token?: string };
+  const result = (await response.json()) as Remarks & { token?: string };
+  if (result.left?.length || result.warnings?.length) remarks.value = result;
+  return result;
 }
 
 const list = (text: string): string[] => text.split(/[\s,]+/).filter(Boolean);

@@ -11,6 +11,7 @@ impl Kind {
             Kind::Access(_) => DirectoryTable::Access,
             Kind::Provider(_) => DirectoryTable::Provider,
             Kind::Team(_) => DirectoryTable::Team,
+            Kind::RemovedTeam(_) => DirectoryTable::RemovedTeam,
             Kind::User(_) => DirectoryTable::User,
             Kind::Token(_) => DirectoryTable::Token,
             Kind::HostSettings(_) => DirectoryTable::HostSettings,

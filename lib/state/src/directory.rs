@@ -24,6 +24,12 @@ impl DirectoryRecords {
         self.slots.values().map(|slot| &*slot.record)
     }
 
+    /// Returns the record of this name in a table.
+    pub fn get(&self, table: DirectoryTable, name: &str) -> Option<&DirectoryRecord> {
+        let slot = self.slots.get(&key_of(table, name))?;
+        Some(&slot.record)
+    }
+
     /// Returns their total encoded size.
     pub fn bytes(&self) -> usize {
         self.bytes

@@ -43,6 +43,7 @@ mod routes;
 mod scheduler_grpc;
 mod scheduler_http;
 pub(crate) mod service_addresses;
+pub(crate) mod shares;
 mod sharing;
 pub(crate) mod sso;
 pub(crate) mod stale;
@@ -50,6 +51,9 @@ mod state_http;
 mod state_service;
 mod state_snapshot;
 mod state_watchers;
+mod team_changes;
+pub(crate) mod team_disks;
+mod team_property;
 pub(crate) mod teams;
 mod traffic;
 pub(crate) mod usage;
@@ -436,6 +440,11 @@ fn routes() -> RouteTable<AppContext> {
             Restricted(ReadOnly, Nothing),
             usage::handle_series,
         ),
+        Route::read(
+            "tepui/v1/shares",
+            Restricted(ReadOnly, PerObject(&[ViewRoles])),
+            shares::handle_get,
+        ),
         // The handlers and the directory decide who may see and change what.
         Route::call(
             "tepui/v1/teams",
@@ -451,6 +460,11 @@ fn routes() -> RouteTable<AppContext> {
             "tepui/v1/teams/plan",
             MANAGE_MASTERS_ACCESS,
             teams::handle_plan,
+        ),
+        Route::call(
+            "tepui/v1/teams/property",
+            MANAGE_MASTERS_ACCESS,
+            team_property::handle,
         ),
         Route::call(
             "tepui/v1/teams/update",

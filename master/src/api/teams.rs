@@ -2,7 +2,7 @@
 //! copies for schedulers and agents.
 
 use crate::{
-    api::{context::AppContext, gateway, post_handlers, sso, state_watchers},
+    api::{context::AppContext, gateway, post_handlers, sso, state_watchers, team_changes},
     shell::peers::membership,
 };
 use axum::response::Response;
@@ -72,6 +72,7 @@ fn render(directory: &Directory, reader: &str, grants: &Grants) -> Value {
         row["name"] = json!(name);
         row["user"] = json!(unix_user(name));
         row["uid"] = json!(unix_id(name));
+        row["first_id"] = json!(directory.id_range(name).map(|range| *range.start()));
         row
     });
     let operators = directory.operators.iter();
@@ -202,10 +203,14 @@ pub(super) async fn handle_update(
         let connection = connection.map_err(|it| ApiError::bad_request(format!("{it:#}")))?;
         **provider = connection.provider;
     }
+    let mut json = team_changes::examine(&app, &client, &mut change).await?;
     let sealed = seal(change).await;
     let (token, change) = sealed.map_err(|it| ApiError::bad_request(it.to_string()))?;
-    submit(&app, &client, change).await?;
-    let json = token.map_or_else(|| json!({}), |it| json!({ "token": it }));
+    submit(&app, &client, change.clone()).await?;
+    team_changes::add_warnings(&app, &change, &mut json);
+    if let Some(token) = token {
+        json["token"] = token.into();
+    }
     Ok(ResponseOptions::from_request(&parts).json(json.to_string()))
 }
 

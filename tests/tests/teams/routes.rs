@@ -34,7 +34,7 @@ const PUBLIC: [&str; 15] = [
 ];
 
 /// The routes, by their start, that no level in a team opens.
-const CLUSTER_ONLY: [&str; 18] = [
+const CLUSTER_ONLY: [&str; 19] = [
     "config",
     "containerizer/debug",
     "containers",
@@ -53,6 +53,7 @@ const CLUSTER_ONLY: [&str; 18] = [
     "tepui/v1/state",
     "tepui/v1/teams/copy",
     "tepui/v1/teams/plan",
+    "tepui/v1/teams/property",
 ];
 
 /// Those of them that a scheduler's account needs.

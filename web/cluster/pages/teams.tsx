@@ -11,7 +11,8 @@ import { Head, Tabs } from '../../kit/parts';
 import { Bar, Command, DateTime, Facts } from '../../kit/small';
 import { Short } from '../../kit/table';
 import { who, type Grants, type Level } from '../../kit/who';
-import { changes, CLUSTER, createTeam, createToken, editHosts, grant, newSecret, remove, revokeLevel, revokeToken, setPassword, type Directory } from '../teams';
+import { Shares } from '../shares';
+import { changes, CLUSTER, createTeam, createToken, editHosts, grant, newSecret, remarks, remove, revokeLevel, revokeToken, setPassword, type Directory } from '../teams';
 
 type Amounts = Record<string, number | undefined>;
 
@@ -59,6 +60,7 @@ function Teams({ directory }: { directory: Directory }) {
         usage('cpus', 'CPUs', count),
         usage('mem', 'Memory', megabytes),
         { name: 'user', title: 'Runs as', line: 2, width: 200, show: (it) => `${it.user}${it.root ? ', or root' : ''}` },
+        ...(rows.some((team) => team.directories) ? [{ name: 'directories', title: 'Directories', line: 2 as const, width: 200, show: (team: (typeof rows)[number]) => team.directories?.join(', ') }] : []),
         { name: 'hosts', title: 'Host names', line: 2, isWide: true, show: (it) => it.hosts.join(', ') },
         {
           name: 'act',
@@ -204,6 +206,28 @@ function Tokens({ directory }: { directory: Directory }) {
   );
 }
 
+function Remarks() {
+  const close = () => (remarks.value = undefined);
+  if (!remarks.value) return null;
+  const { left = [], warnings = [] } = remarks.value;
+  return (
+    <Modal title={left.length > 0 ? 'Left behind' : 'Warning'} onClose={close}>
+      {warnings.map((warning) => (
+        <p key={warning}>Note that {warning}.</p>
+      ))}
+      {left.length > 0 && <p>These commands delete what remains.</p>}
+      {left.map((object) => (
+        <Command key={object.command} text={object.command} />
+      ))}
+      <div class="buttons">
+        <button type="button" onClick={close}>
+          Close
+        </button>
+      </div>
+    </Modal>
+  );
+}
+
 function NewSecret() {
   const secret = newSecret.value;
   const close = () => (newSecret.value = undefined);
@@ -243,12 +267,14 @@ export default function Page() {
           page={['teams']}
           all={[
             ['teams', 'Quotas', () => <Teams directory={directory} />],
+            ['shares', 'Shares', () => <Shares />],
             ['members', 'Members', () => <Members directory={directory} />],
             ['tokens', 'Tokens', () => <Tokens directory={directory} />],
           ]}
         />
       )}
       <NewSecret />
+      <Remarks />
     </div>
   );
 }

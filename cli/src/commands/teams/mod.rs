@@ -1,7 +1,9 @@
 //! `tepui team`, `user`, `token`, `auth`, `sso` and `login`: the clients of the masters' directory of teams.
 
 mod auth;
+mod leaving;
 mod login;
+mod shares;
 mod sso;
 mod team;
 mod token;
@@ -15,7 +17,7 @@ pub(crate) use token::{TokenOptions, run as run_token};
 pub(crate) use user::{UserOptions, run as run_user};
 
 use crate::commands::rows;
-use crate::{Context, exit_code::FailureKind};
+use crate::{Context, exit_code::FailureKind, output};
 use anyhow::Result;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -63,11 +65,15 @@ async fn fetch_directory(api: &Api) -> Result<Value> {
     Ok(api.master("/tepui/v1/teams", &[]).await?)
 }
 
-/// Makes one change, and returns the response.
+/// Makes one change, prints its warnings, and returns the response.
 async fn change(api: &Api, kind: &str, fields: Value) -> Result<Value> {
     let body = json!({ kind: fields });
     let response = api.post("/tepui/v1/teams/update", &body).await?;
-    Ok(serde_json::from_str(&response)?)
+    let response = serde_json::from_str(&response)?;
+    for warning in rows(&response, "warnings").iter().filter_map(Value::as_str) {
+        eprintln!("tepui: warning: {}", output::sanitize(warning));
+    }
+    Ok(response)
 }
 
 /// Reads the `grants` of a row. What a later release has added counts as nothing.

@@ -1,6 +1,6 @@
 //! `tepui team`: a team's own settings, together with the quota, weight and priority of its role.
 
-use super::{change, fetch_directory, grants_of, rows};
+use super::{change, fetch_directory, grants_of, leaving, rows, shares};
 use crate::{
     Context,
     commands::quota::{self, ResourceAmount},
@@ -13,6 +13,7 @@ use clap::Subcommand;
 use serde_json::{Value, json};
 use std::process::ExitCode;
 use tepui_operator_api::{Api, text};
+use tepui_service::auth::teams::IDS_PER_TEAM;
 
 /// Options of `tepui team`.
 #[derive(Debug, clap::Args)]
@@ -26,7 +27,8 @@ enum TeamCommand {
     /// List your teams with their usage and limits
     #[command(visible_alias = "ls")]
     List,
-    /// Show a team's limits, what it may use, and its members
+    /// Show a team's limits, its use of each shared pool, what it may use, and its members; or what a
+    /// removed team has left
     Show {
         /// Team name
         name: String,
@@ -35,7 +37,7 @@ enum TeamCommand {
     Create(TeamSettings),
     /// Change a team; a list replaces the earlier one, and "" empties it
     Update(TeamSettings),
-    /// Remove a team that has no tasks, with its grants and tokens; its definitions and quota stay
+    /// Remove a team that has no tasks, with its grants and tokens, and list what it leaves behind
     #[command(visible_aliases = ["rm", "delete"])]
     Remove {
         /// Team name
@@ -77,6 +79,9 @@ struct TeamSettings {
     /// External volumes that it may mount, besides TEAM.*
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     volumes: Option<Vec<String>>,
+    /// Host directories that its images may mount, such as its data on NFS
+    #[arg(long, value_name = "DIR,...", value_delimiter = ',')]
+    directories: Option<Vec<String>>,
     /// Whether it may use root, privileged containers, host paths and all of the balancer's labels
     #[arg(long = "allow_root", alias = "allow-root", value_name = "true|false")]
     allow_root: Option<bool>,
@@ -122,19 +127,14 @@ pub(crate) async fn run(context: &Context, options: TeamOptions) -> Result<ExitC
             let empty_message = "no teams found; create one with `tepui team create NAME`";
             output::print_table_or(context, &teams, &COLUMNS, empty_message)?;
         }
-        TeamCommand::Show { name } => show(context, &api, &name).await?,
+        TeamCommand::Show { name } => {
+            if !leaving::show_removed_team(context, &api, &name).await? {
+                show_with_shares(context, &api, &name).await?;
+            }
+        }
         TeamCommand::Create(settings) => set(context, &api, "create_team", settings).await?,
         TeamCommand::Update(settings) => set(context, &api, "update_team", settings).await?,
-        TeamCommand::Remove { name } => {
-            let question = format!("Remove team {name}, with its grants and tokens?");
-            confirm::prompt(context, Impact::Irreversible, &question)?;
-            change(&api, "remove_team", json!({ "name": name })).await?;
-            output::print_result(
-                context,
-                &json!({ "name": name }),
-                &format!("removed team {name}"),
-            )?;
-        }
+        TeamCommand::Remove { name } => leaving::remove_team(context, &api, &name).await?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -168,18 +168,39 @@ async fn fetch_teams(api: &Api) -> Result<Vec<Value>> {
     Ok(teams.collect())
 }
 
-async fn show(context: &Context, api: &Api, name: &str) -> Result<()> {
-    let teams = fetch_teams(api).await?;
-    let team = teams.iter().find(|it| it["name"] == name);
-    let team =
-        team.ok_or_else(|| FailureKind::NotFound.error(format!("you have no team {name:?}")))?;
+async fn fetch_team(api: &Api, name: &str) -> Result<Value> {
+    let mut teams = fetch_teams(api).await?.into_iter();
+    let team = teams.find(|team| team["name"] == name);
+    team.ok_or_else(|| FailureKind::NotFound.error(format!("you have no team {name:?}")))
+}
+
+async fn show_with_shares(context: &Context, api: &Api, name: &str) -> Result<()> {
+    let mut team = fetch_team(api, name).await?;
+    let shares = shares::fetch(api, name).await;
+    team["shares"] = json!(shares);
+    show(context, &team)?;
+    if !context.json {
+        shares::print(&shares)?;
+    }
+    Ok(())
+}
+
+/// Formats the IDs that the users of a team's images have on the hosts, apart from root.
+fn image_ids(team: &Value) -> String {
+    let first = team["first_id"].as_u64();
+    let range =
+        first.map(|first| format!("{} to {}", first + 1, first + u64::from(IDS_PER_TEAM) - 1));
+    range.unwrap_or_default()
+}
+
+fn show(context: &Context, team: &Value) -> Result<()> {
     if context.json {
         return Ok(output::print_line(format_args!("{team:#}"))?);
     }
     let members = rows(team, "members").iter();
     let members = members.map(|it| format!("{} ({})", text(it, "name"), text(it, "level")));
     Ok(output::print_fields(&[
-        ("team", name.to_owned()),
+        ("team", text(team, "name").to_owned()),
         ("cpus", usage(team, "cpus")),
         ("memory", format!("{} MB", usage(team, "mem"))),
         ("disk", format!("{} MB", usage(team, "disk"))),
@@ -189,10 +210,12 @@ async fn show(context: &Context, api: &Api, name: &str) -> Result<()> {
             "runs as",
             format!("{} (ID {})", text(team, "user"), team["uid"]),
         ),
+        ("image IDs", image_ids(team)),
         ("hosts", names(team, "hosts")),
         ("other users", names(team, "users")),
         ("other networks", names(team, "networks")),
         ("other volumes", names(team, "volumes")),
+        ("directories", names(team, "directories")),
         (
             "root",
             if team["root"] == true { "allowed" } else { "" }.to_owned(),
@@ -214,7 +237,7 @@ async fn set(context: &Context, api: &Api, kind: &str, settings: TeamSettings) -
                 .map(|it| Vec::from_iter(it.iter().filter(|it| !it.is_empty())))
         )
     };
-    let fields = json!({
+    let mut fields = json!({
         "name": name,
         "hosts": list(&settings.hosts),
         "users": list(&settings.users),
@@ -223,11 +246,18 @@ async fn set(context: &Context, api: &Api, kind: &str, settings: TeamSettings) -
         "root": settings.allow_root,
         "force": settings.force,
     });
+    // Masters of an earlier release refuse these fields.
+    if settings.directories.is_some() {
+        fields["directories"] = list(&settings.directories);
+    }
+    if kind == "create_team" && leaving::confirm_inheritance(context, api, name).await? {
+        fields["inherit"] = true.into();
+    }
     change(api, kind, fields).await?;
     set_role(api, &settings)
         .await
         .with_context(|| format!("team {name} is stored, but not the settings of its role"))?;
-    show(context, api, name).await
+    show(context, &fetch_team(api, name).await?)
 }
 
 async fn set_role(api: &Api, settings: &TeamSettings) -> Result<()> {

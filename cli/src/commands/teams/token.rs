@@ -1,6 +1,8 @@
 //! `tepui token`: secrets with a scope and an expiry, for CI and other programs.
 
-use super::{Grant, GrantName, change, fetch_directory, grants_of, rows, whoami};
+use super::{
+    Grant, GrantName, change, fetch_directory, grants_of, leaving::CreatedTokens, rows, whoami,
+};
 use crate::{
     Context,
     confirm::{self, Impact},
@@ -30,11 +32,13 @@ enum TokenCommand {
     List,
     /// Create a token and print it, once; use it as TEPUI_SECRET, a bearer token or a password
     Create(CreateOptions),
-    /// Revoke a token, which also ends its streams and shells
+    /// Revoke a token, which also ends its streams and shells, and list the tokens that it has created
     #[command(visible_aliases = ["rm", "remove", "delete"])]
     Revoke {
         /// OWNER/NAME
         name: String,
+        #[command(flatten)]
+        created: CreatedTokens,
     },
 }
 
@@ -76,19 +80,17 @@ pub(crate) async fn run(context: &Context, options: TokenOptions) -> Result<Exit
             output::print_table_or(context, rows(&directory, "tokens"), &COLUMNS, empty_message)?;
         }
         TokenCommand::Create(options) => create(context, &api, options).await?,
-        TokenCommand::Revoke { name } => {
+        TokenCommand::Revoke { name, created } => {
             let name = full_name(&api, name).await?;
             confirm::prompt(
                 context,
                 Impact::Irreversible,
                 &format!("Revoke token {name}?"),
             )?;
-            change(&api, "revoke_token", json!({ "name": name })).await?;
-            output::print_result(
-                context,
-                &json!({ "name": name }),
-                &format!("revoked token {name}"),
-            )?;
+            let done = format!("revoked token {name}");
+            created
+                .end(context, &api, "revoke_token", &name, &done)
+                .await?;
         }
     }
     Ok(ExitCode::SUCCESS)

@@ -1,6 +1,6 @@
 //! `tepui user`: the users whose passwords the masters store.
 
-use super::{change, fetch_directory, grants_of, rows};
+use super::{change, fetch_directory, grants_of, leaving::CreatedTokens, rows};
 use crate::{
     Context,
     confirm::{self, Impact},
@@ -35,11 +35,13 @@ enum UserCommand {
     Create(PasswordOptions),
     /// Replace a user's password with a random one, which ends the user's sessions
     Password(PasswordOptions),
-    /// Remove a user with its grants and tokens
+    /// Remove a user with its grants and own tokens, and list the others that it has created
     #[command(visible_aliases = ["rm", "delete"])]
     Remove {
         /// User name
         name: String,
+        #[command(flatten)]
+        created: CreatedTokens,
     },
 }
 
@@ -76,15 +78,13 @@ pub(crate) async fn run(context: &Context, options: UserOptions) -> Result<ExitC
         }
         UserCommand::Create(options) => set_password(context, &api, options, true).await?,
         UserCommand::Password(options) => set_password(context, &api, options, false).await?,
-        UserCommand::Remove { name } => {
+        UserCommand::Remove { name, created } => {
             let question = format!("Remove user {name}, with its grants and tokens?");
             confirm::prompt(context, Impact::Irreversible, &question)?;
-            change(&api, "remove_user", json!({ "name": name })).await?;
-            output::print_result(
-                context,
-                &json!({ "name": name }),
-                &format!("removed user {name}"),
-            )?;
+            let done = format!("removed user {name}");
+            created
+                .end(context, &api, "remove_user", &name, &done)
+                .await?;
         }
     }
     Ok(ExitCode::SUCCESS)

@@ -4,7 +4,7 @@
 use super::{Acls, Action, DefaultPolicy, EnforcedBy, ObjectKind};
 use crate::{
     Principal, Realm,
-    teams::{self, Component, Denial, Directory, Level, Need, need_for},
+    teams::{self, Component, Denial, Directory, Level, Need, is_open_to_teams, need_for},
 };
 use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 
@@ -180,7 +180,7 @@ impl Authorizer {
         }
         let key = action.row().key;
         let what = match (object, need) {
-            (Some(it), Need::Cluster(_)) if action.row().objects != ObjectKind::Paths => {
+            (Some(it), Need::Cluster(_)) if is_open_to_teams(action) => {
                 format!("'{key}' for '{it}', which belongs to no team,")
             }
             (Some(it), _) => format!("'{key}' for '{it}'"),

@@ -3,8 +3,9 @@
 use super::{
     Component, Denial, Directory, Grants,
     Level::{self, Operator},
-    Need, Provider, Token,
+    Need, Provider, Team, Token,
     directory::{edit_where, remove_where},
+    events::format_lifetime,
     secrets,
     sso::{GROUP_PREFIX, GROUP_SEPARATOR, PERSON_PREFIX},
     unix_id,
@@ -46,10 +47,13 @@ pub enum Change {
     CreateTeam(TeamChange),
     /// Changes what a team may use.
     UpdateTeam(TeamChange),
-    /// Removes a team with its grants and tokens.
+    /// Removes a team with its grants and tokens. Repeated once it owns nothing, it frees the name.
     RemoveTeam {
         /// The team.
         name: String,
+        /// Set by the I/O shell.
+        #[serde(skip)]
+        owns_nothing: bool,
     },
     /// Sets a user's password, and creates the user if necessary.
     SetPassword {
@@ -62,6 +66,9 @@ pub enum Change {
     RemoveUser {
         /// The user.
         name: String,
+        /// Also removes the [tokens that stem from it](Directory::created_tokens).
+        #[serde(default)]
+        revoke_created: bool,
     },
     /// Sets a principal's level in a team, or else for the cluster.
     SetLevel {
@@ -97,6 +104,9 @@ pub enum Change {
     RevokeToken {
         /// The token's name.
         name: String,
+        /// Also removes the [tokens that stem from it](Directory::created_tokens).
+        #[serde(default)]
+        revoke_created: bool,
     },
     /// Sets the provider of single sign-on, and ends all of its sessions. The I/O shell adds its keys.
     SetProvider(Box<Provider>),
@@ -115,19 +125,59 @@ pub enum Change {
     Hosts(Box<HostChange>),
 }
 
-/// The settings of a [`Team`](super::Team). Those that are `None` keep their values.
+/// The settings of a [`Team`]. Those that are `None` keep their values.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TeamChange {
     /// The team.
     pub name: String,
-    hosts: Option<BTreeSet<String>>,
+    /// See [`Team::hosts`].
+    pub hosts: Option<BTreeSet<String>>,
     users: Option<BTreeSet<String>>,
     networks: Option<BTreeSet<String>>,
     volumes: Option<BTreeSet<String>>,
+    directories: Option<BTreeSet<String>>,
     root: Option<bool>,
     /// Goes ahead although running workloads are affected.
     pub force: bool,
+    /// Lets a new team have what a removed team of its name has left.
+    pub inherit: bool,
+}
+
+impl TeamChange {
+    /// Lists the given settings. The lists come last, since an audit line may be cut short.
+    fn describe(&self, verb: &str) -> String {
+        let TeamChange {
+            name,
+            hosts,
+            users,
+            networks,
+            volumes,
+            directories,
+            root,
+            force: _,
+            inherit,
+        } = self;
+        let mut settings = Vec::from_iter(root.map(|root| format!("root={root}")));
+        settings.extend(inherit.then(|| "inherit=true".to_owned()));
+        for (field, names) in [
+            ("directories", directories),
+            ("users", users),
+            ("networks", networks),
+            ("volumes", volumes),
+            ("hosts", hosts),
+        ] {
+            if let Some(names) = names {
+                let names = Vec::from_iter(names.iter().map(String::as_str));
+                settings.push(format!("{field}={}", names.join(",")));
+            }
+        }
+        if settings.is_empty() {
+            format!("{verb} team '{name}'")
+        } else {
+            format!("{verb} team '{name}' ({})", settings.join(" "))
+        }
+    }
 }
 
 /// Why a change is refused.
@@ -189,14 +239,29 @@ impl Change {
 
     /// Describes the change for the audit log and for denials, without any secret.
     pub fn describe(&self) -> String {
+        let created = |is_revoked: &bool| {
+            if *is_revoked {
+                " and the tokens that it has created"
+            } else {
+                ""
+            }
+        };
         match self {
-            Change::Enable { .. } => "turning teams on".to_owned(),
+            Change::Enable { grants, .. } => {
+                let grants = grants
+                    .iter()
+                    .map(|(name, held)| format!("; '{name}' gets {held}"));
+                format!("turning teams on{}", String::from_iter(grants))
+            }
             Change::Disable {} => "turning teams off".to_owned(),
-            Change::CreateTeam(it) => format!("creating team '{}'", it.name),
-            Change::UpdateTeam(it) => format!("changing team '{}'", it.name),
-            Change::RemoveTeam { name } => format!("removing team '{name}'"),
+            Change::CreateTeam(team) => team.describe("creating"),
+            Change::UpdateTeam(team) => team.describe("changing"),
+            Change::RemoveTeam { name, .. } => format!("removing team '{name}'"),
             Change::SetPassword { name, .. } => format!("setting the password of '{name}'"),
-            Change::RemoveUser { name } => format!("removing user '{name}'"),
+            Change::RemoveUser {
+                name,
+                revoke_created,
+            } => format!("removing user '{name}'{}", created(revoke_created)),
             Change::SetLevel { name, team, level } => {
                 let level = level.map_or_else(|| "none".to_owned(), |it| it.to_string());
                 let place = team.as_deref().unwrap_or("the cluster");
@@ -213,9 +278,27 @@ impl Change {
                     format!("revoking {component} from '{name}'")
                 }
             }
-            Change::CreateToken { name, scope, .. } => format!("creating token '{name}' ({scope})"),
-            Change::RevokeToken { name } => format!("revoking token '{name}'"),
-            Change::SetProvider(it) => format!("setting the sign-in provider to {it:?}"),
+            Change::CreateToken {
+                name,
+                scope,
+                seconds,
+                ..
+            } => format!(
+                "creating token '{name}' ({scope}) for {}",
+                format_lifetime(*seconds)
+            ),
+            Change::RevokeToken {
+                name,
+                revoke_created,
+            } => format!("revoking token '{name}'{}", created(revoke_created)),
+            Change::SetProvider(provider) => format!(
+                "setting the sign-in provider to {provider:?} (client_id={} audience={} \
+                 groups_claim={} clients={})",
+                provider.client_id,
+                provider.audience(),
+                provider.groups_claim,
+                provider.clients.as_deref().unwrap_or_default().join(",")
+            ),
             Change::RemoveProvider {} => "turning single sign-on off".to_owned(),
             Change::SetProviderKeys { .. } => "storing the sign-in provider's keys".to_owned(),
             Change::Hosts(it) => it.describe(),
@@ -258,9 +341,27 @@ impl Directory {
                 Need::Cluster(Operator)
             }
             Change::SetLevel { team, .. } => Need::on(team.as_deref(), Operator),
+            Change::RevokeToken {
+                name,
+                revoke_created: true,
+            } => {
+                // Whoever has created a token may no longer manage it.
+                let created = self.created_tokens(change, 0);
+                for name in [name].into_iter().chain(&created.names) {
+                    let alone = Change::RevokeToken {
+                        name: name.clone(),
+                        revoke_created: false,
+                    };
+                    self.authorize(caller, &alone)?;
+                }
+                if created.join_tokens.is_empty() {
+                    return Ok(());
+                }
+                Need::Cluster(Operator)
+            }
             // As `tepui logout` does.
-            Change::RevokeToken { name } if caller == Some(name) => return Ok(()),
-            Change::CreateToken { name, .. } | Change::RevokeToken { name } => {
+            Change::RevokeToken { name, .. } if caller == Some(name) => return Ok(()),
+            Change::CreateToken { name, .. } | Change::RevokeToken { name, .. } => {
                 match name.rsplit_once('/').map_or("", |it| it.0) {
                     owner if self.teams.contains_key(owner) => Need::Team(owner, Operator),
                     owner if is_self(owner) => Need::Anywhere(Level::Viewer),
@@ -302,6 +403,17 @@ impl Directory {
         }
         if let Change::CreateToken { name, .. } = &change {
             next.make_room_for_token(name, now);
+        }
+        if let Change::RemoveUser {
+            revoke_created: true,
+            ..
+        }
+        | Change::RevokeToken {
+            revoke_created: true,
+            ..
+        } = &change
+        {
+            next.revoke_created(&self.created_tokens(&change, now));
         }
         next.change(caller, change, now)?;
         // An account with tokens stays, so that no team takes its name and with it their scopes.
@@ -351,15 +463,23 @@ impl Directory {
             }
             Change::CreateTeam(change) => {
                 self.check_new_team(&change.name)?;
+                self.removed_teams.remove(&change.name);
                 self.set_team(change)?;
             }
             Change::UpdateTeam(change) => {
                 self.check_team(&change.name)?;
                 self.set_team(change)?;
             }
-            Change::RemoveTeam { name } => {
+            Change::RemoveTeam { name, owns_nothing } if self.removed_teams.contains(&name) => {
+                if owns_nothing {
+                    self.removed_teams.remove(&name);
+                }
+            }
+            Change::RemoveTeam { name, .. } => {
                 self.check_team(&name)?;
                 self.teams.remove(&name);
+                // Even if it owns nothing now: a scheduler may still accept its definitions.
+                self.removed_teams.insert(name.clone());
                 self.remove_tokens_of(&name);
                 let names_team = |grants: &Grants| grants.teams.contains_key(&name);
                 edit_where(
@@ -378,7 +498,7 @@ impl Directory {
                 );
             }
             Change::SetPassword { name, password } => self.account(name)?.password = Some(password),
-            Change::RemoveUser { name } => {
+            Change::RemoveUser { name, .. } => {
                 check(self.users.remove(&name).is_some(), || {
                     format!("name: there is no user '{name}'; see `tepui user list`")
                 })?;
@@ -434,7 +554,7 @@ impl Directory {
                 };
                 self.tokens.insert(name, token);
             }
-            Change::RevokeToken { name } => check(self.tokens.remove(&name).is_some(), || {
+            Change::RevokeToken { name, .. } => check(self.tokens.remove(&name).is_some(), || {
                 format!("name: there is no token '{name}'; see `tepui token list`")
             })?,
             Change::SetProvider(it) => self.set_provider(*it).map_err(ChangeError::Invalid)?,
@@ -533,12 +653,16 @@ impl Directory {
             let mut names = names.iter().flatten();
             names.try_for_each(|it| check_word(field, it, ".-_/:#=+@"))?;
         }
+        for directory in change.directories.iter().flatten() {
+            Team::check_directory(directory).map_err(ChangeError::Invalid)?;
+        }
         let team = self.teams.entry(change.name).or_default();
         for (held, given) in [
             (&mut team.hosts, hosts),
             (&mut team.users, change.users),
             (&mut team.networks, change.networks),
             (&mut team.volumes, change.volumes),
+            (&mut team.directories, change.directories),
         ] {
             if let Some(given) = given {
                 *held = given;
@@ -593,6 +717,6 @@ impl Directory {
     }
 }
 
-fn is_token_of(name: &str, owner: &str) -> bool {
+pub(super) fn is_token_of(name: &str, owner: &str) -> bool {
     name.rsplit_once('/').is_some_and(|(own, _)| own == owner)
 }

@@ -2,7 +2,7 @@
 
 use super::{Grants, Level, Provider, Team, secrets};
 use crate::hosts::Hosts;
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 use std::{borrow::Cow, collections::BTreeSet, fmt, sync::Arc};
 
@@ -17,6 +17,10 @@ pub struct Directory {
     pub enforced: bool,
     /// The teams by name.
     pub teams: OrdMap<String, Team>,
+    /// The names of removed teams, whose objects may still exist. Masters store any only from cluster
+    /// version 5, and agents get none.
+    #[serde(skip_serializing_if = "OrdSet::is_empty")]
+    pub removed_teams: OrdSet<String>,
     /// The principals that have a password here or grants, and the provider's groups that have grants.
     pub users: OrdMap<String, Account>,
     /// The tokens by name, which is `OWNER/NAME`. The owner is a team or a user.
@@ -133,6 +137,7 @@ impl Directory {
             (provider.client_secret, provider.ca) = (None, None);
         }
         if recipient == Recipient::Agent {
+            copy.removed_teams.clear();
             let has_password = |account: &Account| account.password.is_some();
             edit_where(&mut copy.users, has_password, |account| {
                 account.password = None

@@ -11,8 +11,14 @@ mod access;
 mod agent_copy;
 mod change;
 mod confinement;
+mod created_tokens;
 mod directory;
+mod events;
 mod grants;
+mod host_names;
+mod id_ranges;
+#[cfg(test)]
+mod leaving_tests;
 mod records;
 #[cfg(test)]
 mod records_tests;
@@ -28,10 +34,13 @@ pub use access::Access;
 pub use agent_copy::AgentCopy;
 pub use change::{Change, ChangeError, TeamChange};
 pub use confinement::Team;
+pub use created_tokens::CreatedTokens;
 pub use directory::{Account, Directory, Recipient, Token};
+pub use events::AccessEvent;
 pub use grants::{Component, Denial, Grants, Level, Need};
+pub use id_ranges::{ALL_ID_RANGES, IDS_PER_TEAM};
 pub(crate) use records::OnDifference;
-pub(crate) use rules::need_for;
+pub(crate) use rules::{is_open_to_teams, need_for};
 pub use sso::{GROUP_PREFIX, PERSON_PREFIX, Provider, SESSION_SECONDS};
 
 /// Starts the name of each team's Unix user.

@@ -31,6 +31,19 @@ impl Directory {
             report("", provider(before), provider(self));
         }
         compare_maps(&before.teams, &self.teams, team_record, report);
+        if before.removed_teams != self.removed_teams {
+            for name in before
+                .removed_teams
+                .clone()
+                .symmetric_difference(self.removed_teams.clone())
+            {
+                let record = |directory: &Directory| {
+                    let is_removed = directory.removed_teams.contains(&name);
+                    is_removed.then_some(Kind::RemovedTeam(log::RemovedTeam {}))
+                };
+                report(&name, record(before), record(self));
+            }
+        }
         compare_maps(&before.users, &self.users, user_record, report);
         compare_maps(&before.tokens, &self.tokens, token_record, report);
         if !Arc::ptr_eq(&before.hosts, &self.hosts) {
@@ -64,6 +77,7 @@ impl Directory {
             DirectoryTable::Access => self.set_access(log::Access::default()),
             DirectoryTable::Provider => self.provider = None,
             DirectoryTable::Team => drop(self.teams.remove(name)),
+            DirectoryTable::RemovedTeam => drop(self.removed_teams.remove(name)),
             DirectoryTable::User => drop(self.users.remove(name)),
             DirectoryTable::Token => drop(self.tokens.remove(name)),
             DirectoryTable::HostSettings | DirectoryTable::Host | DirectoryTable::JoinToken => {
@@ -81,6 +95,7 @@ impl Directory {
             Kind::Access(access) => self.set_access(access),
             Kind::Provider(provider) => self.provider = Some(read_provider(*provider)),
             Kind::Team(team) => drop(self.teams.insert(name, read_team(team))),
+            Kind::RemovedTeam(_) => drop(self.removed_teams.insert(name)),
             Kind::User(user) => drop(self.users.insert(name, read_user(user))),
             Kind::Token(token) => drop(self.tokens.insert(name, read_token(token))),
             Kind::HostSettings(_) | Kind::Host(_) | Kind::JoinToken(_) => {
@@ -189,6 +204,8 @@ fn team_record(team: &Team) -> Kind {
         networks,
         volumes,
         root,
+        directories,
+        first_id,
     } = team.clone();
     Kind::Team(log::Team {
         hosts: hosts.into_iter().collect(),
@@ -196,6 +213,8 @@ fn team_record(team: &Team) -> Kind {
         networks: networks.into_iter().collect(),
         volumes: volumes.into_iter().collect(),
         root,
+        directories: directories.into_iter().collect(),
+        first_id,
     })
 }
 
@@ -206,6 +225,8 @@ fn read_team(record: log::Team) -> Team {
         networks: record.networks.into_iter().collect(),
         volumes: record.volumes.into_iter().collect(),
         root: record.root,
+        directories: record.directories.into_iter().collect(),
+        first_id: record.first_id,
     }
 }
 

@@ -11,7 +11,9 @@ fn full_directory() -> Directory {
     let ca = |name: &str| json!({"name": name, "key": "k", "root": "r", "chain": ["c"], "previous_root": "p"});
     let stored = json!({
         "version": 7, "enforced": true, "session_key": "sessions",
-        "teams": {"shop": {"hosts": ["h"], "users": ["u"], "networks": ["n"], "volumes": ["v"], "root": true}},
+        "teams": {"shop": {"hosts": ["h"], "users": ["u"], "networks": ["n"], "volumes": ["v"], "root": true,
+            "directories": ["/data"], "first_id": 65536}},
+        "removed_teams": ["former"],
         "users": {"ana": {"password": "hash", "grants": grants}, "root": {"grants": {"cluster": "operator"}}},
         "tokens": {"ana/ci": {"hash": "h", "scope": grants, "expires": 9000, "created": 1, "created_by": "ana"}},
         "provider": {"issuer": "https://id", "client_id": "tepui", "client_secret": "s", "audience": "a",

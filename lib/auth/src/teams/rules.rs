@@ -15,7 +15,6 @@ pub(crate) fn need_for<'a>(
     action: Action,
     object: Option<&'a str>,
 ) -> (Need<'a>, &'static [Component]) {
-    use Action::*;
     let team = object.and_then(|it| match action.row().objects {
         ObjectKind::Roles => directory.team_of_role(it),
         ObjectKind::Secrets => directory.team_of_path(it),
@@ -24,6 +23,24 @@ pub(crate) fn need_for<'a>(
         }
         ObjectKind::Paths | ObjectKind::AnyOrNone => None,
     });
+    need_in(team, action, object)
+}
+
+/// Returns whether a level in a team permits `action` on that team's objects.
+pub(crate) fn is_open_to_teams(action: Action) -> bool {
+    let has_owners = !matches!(
+        action.row().objects,
+        ObjectKind::Paths | ObjectKind::AnyOrNone
+    );
+    has_owners && matches!(need_in(Some(""), action, None).0, Need::Team(..))
+}
+
+fn need_in<'a>(
+    team: Option<&'a str>,
+    action: Action,
+    object: Option<&str>,
+) -> (Need<'a>, &'static [Component]) {
+    use Action::*;
     let (view, deploy) = (Need::on(team, Viewer), Need::on(team, Deployer));
     let (member, operate) = (Need::Anywhere(Viewer), Need::Cluster(Operator));
     let clients = &Component::CLIENTS;

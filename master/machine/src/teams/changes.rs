@@ -7,7 +7,7 @@ use tepui_auth::acls::Authorizer;
 use tepui_auth::hosts::Role;
 use tepui_auth::teams::{Change, Directory};
 use tepui_model::id::Principal;
-use tepui_state::{CLUSTER_SETTINGS_VERSION, MASTER_VARIABLES_VERSION};
+use tepui_state::{CLUSTER_SETTINGS_VERSION, DIRECTORY_RECORDS_VERSION, MASTER_VARIABLES_VERSION};
 
 use crate::machine::Machine;
 use crate::operator_calls::OperatorRejection;
@@ -83,8 +83,25 @@ impl Machine {
             }
         }
         let now = self.wall.as_secs() as u64;
-        let next = directory.apply(caller.unwrap_or_default(), change.clone(), now, &random);
-        let next = next.map_err(|it| OperatorRejection::new(BadRequest, it.to_string()))?;
+        let mut base = Directory::clone(&directory);
+        if self.has_directory_records() {
+            // A new team must not move the IDs of the older ones.
+            base.store_first_ids();
+        }
+        let next = base.apply(caller.unwrap_or_default(), change.clone(), now, &random);
+        let mut next = next.map_err(|it| OperatorRejection::new(BadRequest, it.to_string()))?;
+        if self.has_directory_records() {
+            next.store_first_ids();
+        } else if next.teams.values().any(|team| !team.directories.is_empty()) {
+            let message = format!(
+                "directories: they need cluster version {DIRECTORY_RECORDS_VERSION}, and the \
+                 cluster is at version {version}: upgrade all masters, then run `tepui master upgrade`"
+            );
+            return Err(OperatorRejection::new(BadRequest, message));
+        } else {
+            // An older master would drop them.
+            next.removed_teams.clear();
+        }
         if version < CLUSTER_SETTINGS_VERSION && !next.hosts.settings.is_empty() {
             let message = format!(
                 "the hosts' settings need cluster version {CLUSTER_SETTINGS_VERSION}, and the \
@@ -97,7 +114,7 @@ impl Machine {
             Change::CreateTeam(it) | Change::UpdateTeam(it) if !it.force => {
                 self.new_effects(&next, Some(&it.name))
             }
-            Change::RemoveTeam { name }
+            Change::RemoveTeam { name, .. }
                 if self.tasks_of_teams(&directory, Some(name)).count() > 0 =>
             {
                 let message = format!("team '{name}' still has tasks: stop them first");

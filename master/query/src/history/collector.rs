@@ -76,6 +76,8 @@ pub(super) enum RawEventKind {
     Reported(bytes::Bytes),
     /// A client wrote the autoscaler's events to this variable.
     AutoscalerReported(Box<log::Variable>),
+    /// The directory's records that a change replaces or removes, and that change.
+    AccessChanged(Box<(log::ChangeDirectory, log::ChangeDirectory)>),
     WeightChanged(log::Weight),
     QuotaChanged(Box<tepui_master_machine::model::wire::quota::QuotaConfig>),
     /// The maintenance state before and after the change.
@@ -406,6 +408,7 @@ impl EntryEvents {
                     self.push_volume_event(state, operation_index, &report.agent_id, event.into());
                 }
             }
+            Kind::ChangeDirectory(change) => self.observe_directory(state, operation_index, change),
             Kind::FormCluster(_) => {
                 self.push(operation_index, RawEventKind::ClusterFormed);
             }
@@ -432,11 +435,39 @@ impl EntryEvents {
             | Kind::UpdateOperation(_)
             | Kind::RemoveOperation(_)
             | Kind::RemoveVariable(_)
-            | Kind::ChangeDirectory(_)
             | Kind::PutLease(_)
             | Kind::RemoveLease(_)
             | Kind::Synthetic(_) => {}
         }
+    }
+
+    fn observe_directory(
+        &mut self,
+        state: &ClusterState,
+        operation_index: usize,
+        change: &log::ChangeDirectory,
+    ) {
+        // Moving the directory from its variable into records changes nobody's access.
+        if state
+            .variable(master_variables::OWNER, master_variables::TEAMS)
+            .is_some()
+        {
+            return;
+        }
+        let put = change
+            .put
+            .iter()
+            .map(|record| (record.table(), &record.name));
+        let removed = change.removed.iter().map(|key| (key.table(), &key.name));
+        let replaced = put
+            .chain(removed)
+            .filter_map(|(table, name)| state.directory().get(table, name));
+        let before = log::ChangeDirectory {
+            put: replaced.cloned().collect(),
+            removed: Vec::new(),
+        };
+        let event_kind = RawEventKind::AccessChanged(Box::new((before, change.clone())));
+        self.push(operation_index, event_kind);
     }
 
     fn observe_task_update(

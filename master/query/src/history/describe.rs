@@ -19,7 +19,7 @@ use tepui_master_machine::model::{
 };
 use tepui_protocol::log;
 use tepui_protocol::volumes::{VolumeChange, VolumeEvent};
-use tepui_service::auth::hosts::Hosts;
+use tepui_service::auth::{hosts::Hosts, teams::Directory};
 
 /// Size limit of an event's message.
 const MAX_TEXT_BYTES: usize = 2 << 10;
@@ -30,7 +30,7 @@ fn truncate_name<T: for<'a> From<&'a str>>(text: &str) -> T {
 }
 
 /// Builds the history events, including all the fields that queries can filter on. There is exactly
-/// one, except in the report of a scheduler or the autoscaler.
+/// one, except for a change of access and in the report of a scheduler or the autoscaler.
 pub(super) fn to_history_events(raw_event: RawEvent, hosts: &Hosts) -> Vec<HistoryEvent> {
     let RawEvent {
         position,
@@ -73,6 +73,10 @@ pub(super) fn to_history_events(raw_event: RawEvent, hosts: &Hosts) -> Vec<Histo
         RawEventKind::AutoscalerReported(it) => {
             return reported::parse_autoscaler_events(it, &event);
         }
+        RawEventKind::AccessChanged(change) => {
+            event.principal = principal.unwrap_or_default().into();
+            return describe_access(&change.0, &change.1, &event);
+        }
         _ => describe_kind(&raw_kind, &mut event),
     };
     event.event = kind.into();
@@ -82,6 +86,28 @@ pub(super) fn to_history_events(raw_event: RawEvent, hosts: &Hosts) -> Vec<Histo
         event.principal = principal.into();
     }
     vec![event]
+}
+
+/// Returns an event for each thing that `change` makes different from the `replaced` records.
+fn describe_access(
+    replaced: &log::ChangeDirectory,
+    change: &log::ChangeDirectory,
+    template: &HistoryEvent,
+) -> Vec<HistoryEvent> {
+    let mut before = Directory::default();
+    before.apply_change(replaced);
+    let mut after = before.clone();
+    after.apply_change(change);
+    let events = after
+        .events_since(&before)
+        .into_iter()
+        .map(|access| HistoryEvent {
+            event: access.kind.into(),
+            role: access.team.unwrap_or_default().into(),
+            text: truncate_str(&access.text, MAX_TEXT_BYTES).as_ref().into(),
+            ..template.clone()
+        });
+    events.collect()
 }
 
 /// Returns a suffix such as `, affecting 3 tasks`, or an empty string for zero tasks.
@@ -101,8 +127,10 @@ fn describe_kind(
     use EventLevel::{Error, Info, Warning};
     let (host, framework) = (event.agent_name(), &*event.framework_name);
     match kind {
-        RawEventKind::Reported(_) | RawEventKind::AutoscalerReported(_) => {
-            unreachable!("a report describes its own events")
+        RawEventKind::Reported(_)
+        | RawEventKind::AutoscalerReported(_)
+        | RawEventKind::AccessChanged(_) => {
+            unreachable!("these have several events")
         }
         RawEventKind::ClusterFormed => (
             "cluster_formed",

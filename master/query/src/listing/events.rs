@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{history::HistoryEvent, view::authorization::Approver};
 use std::sync::Arc;
-use tepui_master_machine::auth::acls::Action;
+use tepui_master_machine::auth::{acls::Action, teams::AccessEvent};
 
 impl ListRow for Arc<HistoryEvent> {
     const FIELDS: &'static [ListField<Arc<HistoryEvent>>] = &[
@@ -78,6 +78,7 @@ impl ListRow for Arc<HistoryEvent> {
             "quota_changed" => {
                 approver.can_view_role(&self.role) && approver.can_view_quota(&self.role)
             }
+            kind if AccessEvent::KINDS.contains(&kind) => approver.can_view_access(&self.role),
             "maintenance_changed" => approver.is_allowed(Action::GetMaintenanceSchedules),
             _ => self.role.is_empty() || approver.can_view_role(&self.role),
         }

@@ -10,6 +10,7 @@ use std::{cell::RefCell, collections::BTreeMap, sync::Arc};
 use tepui_master_machine::{
     auth::{
         acls::{Action, Authorizer},
+        teams::{Level, Need},
         users::effective_user,
     },
     model::{Principal, id::FrameworkId, wire},
@@ -146,6 +147,26 @@ impl Approver {
     /// scheduler is in the roles of all teams.
     pub fn can_view_framework_in(&self, role: &str) -> bool {
         !self.has_teams() || self.can_view_role(role)
+    }
+
+    /// Returns whether the client may view the changes of access in a team, or outside all teams if
+    /// `team` is empty. The cluster's viewers can read them in the audit log too.
+    pub(crate) fn can_view_access(&self, team: &str) -> bool {
+        self.read_access.as_ref().is_none_or(|access| {
+            let Some(directory) = access.authorizer.teams() else {
+                return self.is_allowed(Action::ManageMasters);
+            };
+            let grants = directory.grants(access.principal.as_ref().map(Principal::as_str));
+            grants.permit(Need::Cluster(Level::Viewer), &[])
+                || grants.permit(Need::Team(team, Level::Operator), &[])
+        })
+    }
+
+    /// Returns whether teams are on, and one of them lacks `--allow_root`.
+    pub(crate) fn has_team_without_root(&self) -> bool {
+        let access = self.read_access.as_ref();
+        let directory = access.and_then(|access| access.authorizer.teams());
+        directory.is_some_and(|directory| directory.teams.values().any(|team| !team.root))
     }
 
     /// Returns whether teams are on.
