@@ -82,6 +82,8 @@ async fn measure(shim: &std::path::Path, namespaces: bool, cgroups: bool) {
         open_stdin: false,
         volume_gids: Vec::new(),
         docker_options: None,
+        first_id: None,
+        host_dirs: Vec::new(),
     };
 
     let (mut started, mut exited) = (Vec::new(), Vec::new());

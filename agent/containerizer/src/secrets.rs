@@ -20,7 +20,7 @@ use std::{
     io::{self, Write},
     os::{
         fd::AsRawFd,
-        unix::fs::{OpenOptionsExt, PermissionsExt, fchown},
+        unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown},
     },
     path::{Path, PathBuf},
 };
@@ -95,6 +95,14 @@ impl SecretFiles {
         let dir =
             dir.map_err(|it| LaunchError::runtime(format!("failed to store secrets: {it}")))?;
         let mut rewritten = ContainerSpec::clone(&spec);
+        // The sandbox's owner is root in a user namespace, where the host's root would be `nobody`.
+        let sandbox = spec
+            .has_user_namespace()
+            .then(|| fs::metadata(&spec.sandbox));
+        let root = sandbox
+            .and_then(Result::ok)
+            .map(|dir| (dir.uid(), dir.gid()));
+        let owner = user.map(|user| (user.uid, user.gid)).or(root);
         for (index, (volume, secret)) in secrets.enumerate() {
             let config_path = file_path(&volume.container_path);
             let path = config_path.unwrap_or(&volume.container_path);
@@ -113,7 +121,7 @@ impl SecretFiles {
                 None => 0o666,
             };
             let mode = if read_only { mode & 0o444 } else { mode };
-            write_secret(&file, &value.data, mode, user)
+            write_secret(&file, &value.data, mode, owner)
                 .map_err(|it| LaunchError::runtime(format!("failed to store secrets: {it}")))?;
             rewritten.volumes.push((file, path.to_owned(), read_only));
         }
@@ -219,7 +227,7 @@ fn fd_path(dir: &File) -> PathBuf {
     format!("/proc/self/fd/{}", dir.as_raw_fd()).into()
 }
 
-fn write_secret(path: &Path, data: &[u8], mode: u32, user: Option<&User>) -> io::Result<()> {
+fn write_secret(path: &Path, data: &[u8], mode: u32, owner: Option<(u32, u32)>) -> io::Result<()> {
     let mut options = OpenOptions::new();
     let mut file = options
         .write(true)
@@ -228,8 +236,8 @@ fn write_secret(path: &Path, data: &[u8], mode: u32, user: Option<&User>) -> io:
         .mode(0o600)
         .open(path)?;
     file.write_all(data)?;
-    if let Some(user) = user {
-        fchown(&file, Some(user.uid), Some(user.gid))?;
+    if let Some((uid, gid)) = owner {
+        fchown(&file, Some(uid), Some(gid))?;
     }
     file.set_permissions(Permissions::from_mode(mode))
 }

@@ -135,6 +135,13 @@ pub struct ContainerSpec {
     /// Set for a process task that stands for a container of type `DOCKER`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub docker_options: Option<Box<DockerOptions>>,
+    /// The start of its team's range of IDs, if its native image runs in a user namespace. Root there
+    /// is `user` on the host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_id: Option<u32>,
+    /// The host's directories that the task's team was given. The task can create symlinks in them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub host_dirs: Vec<PathBuf>,
 }
 
 impl ContainerSpec {
@@ -147,9 +154,15 @@ impl ContainerSpec {
     /// one, and the task's user on the host only owns the sandbox.
     pub fn has_docker_user(&self) -> bool {
         match &self.docker_options {
+            _ if self.has_user_namespace() => true,
             Some(options) => !options.is_confined,
             None => self.kind == ContainerizerKind::Docker && !crate::docker::is_unified(self),
         }
+    }
+
+    /// Returns whether the container is a native image in a user namespace.
+    pub fn has_user_namespace(&self) -> bool {
+        self.first_id.is_some() && crate::images::image_of(self).is_some()
     }
 
     /// Returns whether the container has an image, whatever runs it.

@@ -9,6 +9,7 @@ mod pulls;
 mod registries;
 mod running;
 mod scripted;
+mod user_namespace;
 
 use crate::common::{TestEnv, read, test_image};
 use std::{fs, path::Path, process::Command};

@@ -19,6 +19,9 @@ use tepui_service::{
 
 const FILE: &str = "meta/teams.json";
 
+/// Must be raised when the records gain a field, so that an upgraded agent asks for them again.
+const FIELDS_VERSION: u32 = 1;
+
 /// The content of [`FILE`].
 #[derive(Serialize, Deserialize)]
 struct SavedCopy {
@@ -26,6 +29,9 @@ struct SavedCopy {
     directory: Directory,
     /// Releases up to 0.2.0 ignore it, and save none.
     hash: Option<u64>,
+    /// An agent drops the fields that it does not know, and still saves the hash of the whole.
+    #[serde(default)]
+    fields_version: u32,
 }
 
 /// Installs and saves the copies that the leading master sends.
@@ -52,18 +58,22 @@ impl DirectoryCopy {
     pub(crate) fn load(settings: &AgentSettings) -> Result<Arc<DirectoryCopy>> {
         let (file, mut state) = (settings.work_dir.join(FILE), State::default());
         if let Some(saved) = first_start::load(&file)? {
-            let SavedCopy { directory, hash } =
-                serde_json::from_value(saved).with_context(|| {
-                    format!(
-                        "{} is invalid: remove it, and the masters send it again",
-                        file.display()
-                    )
-                })?;
+            let SavedCopy {
+                directory,
+                hash,
+                fields_version,
+            } = serde_json::from_value(saved).with_context(|| {
+                format!(
+                    "{} is invalid: remove it, and the masters send it again",
+                    file.display()
+                )
+            })?;
             teams::install(
                 directory.clone(),
                 &settings.authenticator,
                 &settings.authorizer,
             );
+            let hash = hash.filter(|_| fields_version == FIELDS_VERSION);
             let hash = hash.unwrap_or(AgentCopy::UNKNOWN_HASH);
             state.copy = AgentCopy { directory, hash };
         }
@@ -73,6 +83,11 @@ impl DirectoryCopy {
             state: Mutex::new(state),
             file: Mutex::new(file),
         }))
+    }
+
+    /// Returns the rules that have the newest copy.
+    pub(crate) fn rules(&self) -> Arc<Authorizer> {
+        self.rules.current()
     }
 
     /// Returns the version of the copy, or 0 without one.
@@ -110,7 +125,8 @@ impl DirectoryCopy {
         };
         let saved = serde_json::json!(SavedCopy {
             directory,
-            hash: Some(hash)
+            hash: Some(hash),
+            fields_version: FIELDS_VERSION
         });
         if let Err(error) = first_start::save(&file, &saved) {
             tracing::error!(

@@ -2,6 +2,7 @@
 """Runs inside the guest of run.sh: tests process and Docker tasks under systemd with cgroup v2."""
 
 import json
+import os
 import subprocess
 import sys
 import time
@@ -30,6 +31,8 @@ def sh(command: str) -> str:
 def http(port: int, path: str, body: Any = None, method: str | None = None) -> Any:
     data = None if body is None else json.dumps(body).encode()
     headers = {"Content-Type": "application/json", "Accept": "application/json"}
+    if token := os.environ.get("TEPUI_SECRET"):
+        headers["Authorization"] = f"Bearer {token}"
     request = urllib.request.Request(f"http://127.0.0.1:{port}{path}", data, headers, method=method)
     with urllib.request.urlopen(request, timeout=120) as response:
         return json.loads(response.read() or "null")
@@ -260,6 +263,56 @@ def test_native_image() -> None:
     task.expect_oom()
 
 
+def enable_teams() -> None:
+    """Gives the servers accounts and turns teams on. All later requests are an operator's."""
+    accounts = "".join(f"{name} secret-of-{name}\n" for name in ("ops", "agent", "marathon"))
+    secrets = Path("/etc/tepui")
+    secrets.mkdir(exist_ok=True)
+    for name, content in (("accounts", accounts), ("agent", "agent secret-of-agent"), ("marathon", "secret-of-marathon")):
+        (secrets / name).touch(0o600)
+        (secrets / name).write_text(content)
+    settings = {
+        "master": {"credentials": secrets / "accounts", "operators": "ops"},
+        "agent": {"credential": secrets / "agent", "confine_team_images": "true"},
+        "marathon": {"mesos_authentication_principal": "marathon", "mesos_authentication_secret_file": secrets / "marathon"},
+    }
+    for server, flags in settings.items():
+        lines = [f"TEPUI_{name.upper()}={value}\n" for name, value in flags.items()]
+        Path(f"/etc/default/tepui-{server}").write_text("".join(lines))
+    sh("systemctl restart tepui-master tepui-agent tepui-marathon")
+    tepui = "TEPUI_PRINCIPAL=ops TEPUI_SECRET=secret-of-ops tepui"
+    wait_for("the scheduler and the agent", lambda: subprocess.call(f"{tepui} service list && {tepui} run -- true", shell=True) == 0)
+    sh(f"{tepui} auth enable --force && {tepui} team create shop")
+    os.environ["TEPUI_SECRET"] = sh(f"{tepui} token create guest --level operator")
+
+
+def test_user_namespace() -> None:
+    """A team's image starts as root, takes its volume, and serves it as an account of its own, within its limits."""
+    enable_teams()
+    volumes = [
+        {"containerPath": "data", "mode": "RW", "persistent": {"size": 8}},
+        {"containerPath": "/www", "hostPath": "data", "mode": "RW"},
+    ]
+    app = {
+        "id": "/shop/web",
+        "cmd": "chown 1:1 /www && su daemon -c 'id -u >/www/index.html && httpd -p 8000 -h /www' && exec sleep 100000",
+        "cpus": 0.5,
+        "mem": 64,
+        "env": {"MARK": "web.shop"},
+        "container": {"docker": {"image": IMAGE}, "volumes": volumes},
+    }
+    wait_for("the team's service", lambda: http(MARATHON, "/v2/apps", app))
+    task = Task("web.shop")
+    assert not sh("docker ps -q")
+    assert task.process.stat().st_uid == json.loads(sh("tepui --json team show shop"))["uid"]
+    sh("systemctl restart tepui-agent")
+    assert (task.cgroup.parent, task.limits()) == (SLICE, (20, 64 * MB, 64 * MB)), task.limits()
+    wait_for("the agent", lambda: subprocess.call(["tepui", "exec", task.id, "--", "true"]) == 0)
+    output = task.exec("until wget -qO- http://127.0.0.1:8000/; do sleep 1; done; id -u; cat /sys/fs/cgroup/memory.max")
+    assert output.split() == ["1", "0", str(64 * MB)], output
+    assert not list(Path("/var/lib/tepui/agent/images/layers").glob("*.*")), "the layers were copied"
+
+
 def start_docker(driver: str) -> None:
     # No task needs NAT, and iptables is slow in an emulator.
     settings = {"exec-opts": [f"native.cgroupdriver={driver}"], "iptables": False, "ip6tables": False}
@@ -297,7 +350,7 @@ def main() -> None:
             start_docker(driver)
         tests = (test_limits_survive_systemd, test_out_of_memory, test_cpu_competition, test_pod, test_memory_protection)
         results += [run(it, driver) for it in tests]
-    results.append(run(test_native_image))
+    results += [run(test_native_image), run(test_user_namespace)]
     print("all checks passed" if all(results) else f"{results.count(False)} of {len(results)} tests failed")
 
 

@@ -2,9 +2,12 @@
 //! and restrictions.
 
 use crate::{
-    cgroup_view, network,
+    cgroup_view,
+    namespaces::TaskNamespaces,
+    network,
     protocol::{BindMount, ShimSpec},
     restrictions, root_fs, sys,
+    user_namespace::UserNamespace,
 };
 use libc::{c_char, pid_t};
 use std::{
@@ -24,6 +27,9 @@ unsafe extern "C" {
 
 /// Directory in which each open file descriptor of this process is named by its number.
 pub const PROC_SELF_FD: &CStr = c"/proc/self/fd";
+
+const NO_USER_NAMESPACE: &str = "cannot create a user namespace; raise the host's sysctl \
+    user.max_user_namespaces, or give the task the variable TEPUI_USER_NAMESPACE=false";
 
 /// The file descriptors that become the task's stdin, stdout and stderr.
 pub struct StdioFds {
@@ -79,15 +85,16 @@ pub fn set_no_new_privs() -> io::Result<()> {
     sys::check_errno(unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) }).map(drop)
 }
 
-/// Sets up this process and executes the task's program. If `parent` is given, fails unless that
-/// process is still the parent. Returns only on failure, with a description of the failed step and
-/// its error.
+/// Sets up this process and executes the task's program. `joined` are the namespaces of the running
+/// task that the command is for. If `parent` is given, fails unless that process is still the parent.
+/// Returns only on failure, with a description of the failed step and its error.
 pub fn exec_task(
     spec: &ShimSpec<'_>,
     stdio: &StdioFds,
+    joined: Option<&TaskNamespaces>,
     parent: Option<pid_t>,
 ) -> (String, io::Error) {
-    match setup_and_exec(spec, stdio, parent) {
+    match setup_and_exec(spec, stdio, joined, parent) {
         Ok(never) => match never {},
         Err(failure) => failure,
     }
@@ -179,6 +186,7 @@ fn rlimit_error(resource: u32, error: io::Error) -> (String, io::Error) {
 fn setup_and_exec(
     spec: &ShimSpec<'_>,
     stdio: &StdioFds,
+    joined: Option<&TaskNamespaces>,
     parent: Option<pid_t>,
 ) -> Result<Never, (String, io::Error)> {
     let failed_step = |step: &'static str| move |error: io::Error| (step.to_owned(), error);
@@ -200,8 +208,12 @@ fn setup_and_exec(
         let entered = namespace.and_then(|it| sys::setns(&it, libc::CLONE_NEWIPC));
         entered.map_err(failed_step("cannot join the IPC namespace"))?;
     }
+    let new_map = spec.id_map.filter(|_| joined.is_none());
+    let created = new_map.map(UserNamespace::create).transpose();
+    let created = created.map_err(failed_step(NO_USER_NAMESPACE))?;
+    let user_ns = created.as_ref().or_else(|| joined?.user_ns.as_ref());
     if let Some(dir) = spec.rootfs {
-        root_fs::enter(spec, dir)?;
+        root_fs::enter(spec, dir, user_ns)?;
     } else if spec.mount_namespace {
         setup_mounts(spec)?;
     }
@@ -225,8 +237,8 @@ fn setup_and_exec(
         (None, Some(path)) => sys::trampoline(path).map_err(|error| chdir_error(path, error))?,
         (None, None) => {}
     }
-    if let Some(dir) = spec.image_cwd {
-        root_fs::prepare_command(dir).map_err(|error| chdir_error(dir, error))?;
+    if spec.image_cwd.is_some() {
+        root_fs::protect_descriptors().map_err(failed_step("cannot open the task's /dev/null"))?;
     }
     // Set after all steps that open files, because the task's open-file limit may be low.
     for limit in &spec.rlimits {
@@ -238,16 +250,18 @@ fn setup_and_exec(
         sys::check_errno(unsafe { libc::setrlimit(limit.resource as _, &value) })
             .map_err(|error| rlimit_error(limit.resource, error))?;
     }
+    // After the steps that need the host's root, and before the capabilities, which it resets.
+    if let Some(namespace) = user_ns {
+        let entered = namespace.enter(&spec.groups);
+        entered.map_err(failed_step("cannot enter the user namespace"))?;
+    }
+    if let Some(dir) = spec.image_cwd {
+        root_fs::enter_working_dir(dir).map_err(|error| chdir_error(dir, error))?;
+    }
     restrictions::before_user_switch(spec)?;
     if let Some((uid, gid)) = spec.user {
-        // SAFETY: the slice is valid for its length. Groups are set first, because `setuid` drops
-        // the privilege to do so.
-        unsafe {
-            sys::check_errno(libc::setgroups(spec.groups.len(), spec.groups.as_ptr()))
-                .and_then(|_| sys::check_errno(libc::setgid(gid)))
-                .and_then(|_| sys::check_errno(libc::setuid(uid)))
-                .map_err(|error| (format!("cannot switch to user {uid}:{gid}"), error))?;
-        }
+        switch_user(spec, uid, gid)
+            .map_err(|error| (format!("cannot switch to user {uid}:{gid}"), error))?;
     }
     // SAFETY: the calls take no pointers. The parent-death signal is set after switching users,
     // which clears it. A parent that has already died triggers no signal; that is checked below.
@@ -280,6 +294,24 @@ fn setup_and_exec(
     sys::unblock_signals();
     restrictions::before_exec(spec)?;
     Err(exec_program(spec))
+}
+
+/// Takes the host's numbers. In a user namespace, the process has its groups already.
+fn switch_user(spec: &ShimSpec<'_>, uid: u32, gid: u32) -> io::Result<()> {
+    let (uid, gid) = if let Some(map) = spec.id_map {
+        let inside = map.users.inside(uid).zip(map.groups.inside(gid));
+        inside.ok_or(io::ErrorKind::InvalidInput)?
+    } else {
+        // SAFETY: the slice is valid for its length. Groups are set first, because `setuid` drops
+        // the privilege to do so.
+        sys::check_errno(unsafe { libc::setgroups(spec.groups.len(), spec.groups.as_ptr()) })?;
+        (uid, gid)
+    };
+    // SAFETY: the calls take no pointers.
+    unsafe {
+        sys::check_errno(libc::setgid(gid))?;
+        sys::check_errno(libc::setuid(uid)).map(drop)
+    }
 }
 
 /// Returns whether the task keeps all of the shim's privileges: it runs as root or as the shim's

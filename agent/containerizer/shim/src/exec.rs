@@ -4,9 +4,10 @@
 use crate::{
     child::{self, StdioFds, WorkingDir, move_above_stdio},
     namespaces::TaskNamespaces,
-    protocol, sys,
+    protocol, root_fs, sys,
 };
 use std::{
+    ffi::OsString,
     io,
     os::fd::{AsRawFd, OwnedFd},
 };
@@ -59,8 +60,8 @@ fn run_command() -> Result<i32, String> {
                     .as_ref()
                     .map_or(Ok(()), TaskNamespaces::enter_cgroup_namespace)
             });
-            let (step, error) =
-                (joined.err()).unwrap_or_else(|| child::exec_task(&spec, &stdio, None));
+            let execute = || child::exec_task(&spec, &stdio, namespaces.as_ref(), None);
+            let (step, error) = joined.err().unwrap_or_else(execute);
             let _ = sys::write(
                 error_writer.as_raw_fd(),
                 format!("{step}: {error}").as_bytes(),
@@ -167,6 +168,17 @@ pub fn probe_namespaces() -> i32 {
     }
     println!("{supported}");
     0
+}
+
+/// Returns 0 if layers in `dir` can be shared with a user namespace, and prints why they cannot.
+pub fn probe_mapped_layers(dir: OsString) -> i32 {
+    match std::env::set_current_dir(dir).and_then(|()| root_fs::try_mapped_layer()) {
+        Ok(()) => 0,
+        Err(error) => {
+            println!("{error}");
+            EXIT_FAILED
+        }
+    }
 }
 
 fn succeeds_in_child(fork: fn() -> io::Result<libc::pid_t>, test: impl FnOnce() -> bool) -> bool {

@@ -16,6 +16,7 @@
 //! tepui-shim mpi ...         start MPI ranks in the members of a gang; see mpi
 //! tepui-shim pause           sleep until terminated, as the holder of a network namespace
 //! tepui-shim probe           print the namespaces that this user can create: `mount pid`
+//! tepui-shim probe DIR       exit with 0 if overlayfs takes an idmapped DIR/lower; see root_fs
 //! ```
 //!
 //! # Invariants
@@ -54,6 +55,7 @@ mod supervise;
 mod sys;
 mod terminal;
 mod time_index;
+mod user_namespace;
 
 use std::process::exit;
 
@@ -76,6 +78,7 @@ fn main() {
         (Some("session"), None, None) => session::run(),
         (Some("pause"), None, None) => network::pause(),
         (Some("probe"), None, None) => exec::probe_namespaces(),
+        (Some("probe"), Some(dir), None) => exec::probe_mapped_layers(dir),
         (Some("--version"), None, None) => {
             let commit = tepui_commit::commit!();
             println!("tepui-shim {} ({commit})", env!("CARGO_PKG_VERSION"));
@@ -84,7 +87,7 @@ fn main() {
         _ => {
             eprintln!(
                 "usage: tepui-shim ready PADDING | relay DIR | exec < SPEC | session | pause | \
-                 probe | mpi ... | --version"
+                 probe [DIR] | mpi ... | --version"
             );
             2
         }

@@ -8,6 +8,7 @@ use crate::{
     child::{self, file_id},
     protocol::ShimSpec,
     sys,
+    user_namespace::UserNamespace,
 };
 use std::{
     fs::File,
@@ -22,6 +23,8 @@ pub struct TaskNamespaces {
     others: Vec<(File, libc::c_int)>,
     /// The task's cgroup namespace, if it has its own.
     cgroup_ns: Option<File>,
+    /// The user namespace that the task was started in. [`child::exec_task`] enters it.
+    pub user_ns: Option<UserNamespace>,
     /// Whether the task may have replaced files or names that privileged programs trust. Commands
     /// then run with `no_new_privs`.
     pub is_untrusted: bool,
@@ -31,13 +34,13 @@ impl TaskNamespaces {
     /// Opens the namespaces of the process that the spec names, if any.
     pub fn of(spec: &ShimSpec<'_>) -> Result<Option<TaskNamespaces>, String> {
         let open = |pid| {
-            TaskNamespaces::open(pid, spec.join_start_time)
+            TaskNamespaces::open(pid, spec)
                 .map_err(|error| format!("cannot enter the namespaces of process {pid}: {error}"))
         };
         spec.join_pid.map(open).transpose()
     }
 
-    fn open(pid: u32, start_time: Option<u64>) -> io::Result<TaskNamespaces> {
+    fn open(pid: u32, spec: &ShimSpec<'_>) -> io::Result<TaskNamespaces> {
         let open = |name: &str| File::open(format!("/proc/{pid}/{name}"));
         let mut others = vec![(open("ns/mnt")?, libc::CLONE_NEWNS)];
         for (name, kind) in [
@@ -64,7 +67,9 @@ impl TaskNamespaces {
         for (namespace, _) in &others {
             is_untrusted |= !is_owned_by_own_user_ns(namespace)?;
         }
+        let user_ns = spec.id_map.map(|_| UserNamespace::of_process(pid));
         let namespaces = TaskNamespaces {
+            user_ns: user_ns.transpose()?,
             pid_ns: open("ns/pid")?,
             others,
             cgroup_ns,
@@ -72,6 +77,7 @@ impl TaskNamespaces {
         };
         // Checked last, to prove that all files above belong to the intended process and the pid
         // has not been reused.
+        let start_time = spec.join_start_time;
         if start_time.is_none_or(|it| sys::start_time(pid as libc::pid_t) == Some(it)) {
             Ok(namespaces)
         } else {

@@ -19,6 +19,8 @@
 //! | `rootfs` | a directory with the `upper` and `work` of an overlay that becomes the root; without `shm`, the task gets its own IPC namespace |
 //! | `shm_bytes` | the size of that namespace's `/dev/shm`; 64 MiB by default |
 //! | `layer` | repeated: a lower directory of the overlay, topmost first |
+//! | `id_map` | `uid:gid:first`: the command runs in a user namespace, new with `rootfs` and otherwise that of `join`. Root there is `uid:gid`, and the IDs up to 65535 are added to `first`. `user` and `group` still have the host's numbers. |
+//! | `map_layers` | `1`: the layers have the IDs of that namespace, and need idmapped mounts |
 //! | `stop_signal` | a kill request sends this number to the main process, and SIGTERM to the others after its exit |
 //! | `image_volume` | repeated: a directory of the image that is created if necessary, and stays writable |
 //! | `own_image_volumes` | `1`: these directories belong to `user` |
@@ -110,6 +112,7 @@
 //! None of these files is fsynced: after a reboot the agent knows that its tasks are gone without
 //! reading any of them.
 
+use crate::user_namespace::IdMap;
 use std::ffi::CStr;
 
 /// First record of a spec.
@@ -143,6 +146,8 @@ pub struct ShimSpec<'a> {
     pub rootfs: Option<&'a CStr>,
     pub shm_bytes: Option<u64>,
     pub layers: Vec<&'a CStr>,
+    pub id_map: Option<IdMap>,
+    pub maps_layers: bool,
     pub stop_signal: Option<i32>,
     pub image_volumes: Vec<&'a CStr>,
     pub owns_image_volumes: bool,
@@ -221,6 +226,11 @@ pub fn parse(bytes: &[u8]) -> Result<ShimSpec<'_>, String> {
             b"rootfs" => spec.rootfs = Some(value),
             b"shm_bytes" => spec.shm_bytes = Some(parse_value(key, value)?),
             b"layer" => spec.layers.push(value),
+            b"id_map" => {
+                let map = IdMap::parse(value_as_str(key, value)?);
+                spec.id_map = Some(map.ok_or("spec: id_map must be uid:gid:first, without root")?);
+            }
+            b"map_layers" => spec.maps_layers = value.to_bytes() == b"1",
             b"stop_signal" => spec.stop_signal = Some(parse_value(key, value)?),
             b"log_dir" => spec.log_dir = Some(value),
             b"log_bytes" => spec.log_bytes = parse_value(key, value)?,

@@ -7,12 +7,16 @@
 //!
 //! Every file system that the task can write to is `nodev`, so the device nodes that it creates, or
 //! that its image has, cannot be opened.
+//!
+//! For a task with a user namespace, the host's root mounts, and the namespace's root creates the
+//! mount points.
 
 use crate::{
     cgroup_view::{attach, clone_tree, path},
     child::{self, PROC_SELF_FD, file_id},
     protocol::ShimSpec,
     sys,
+    user_namespace::{IdMap, UserNamespace},
 };
 use libc::{MS_NODEV, MS_NOEXEC, MS_NOSUID, MS_RDONLY, O_DIRECTORY, O_NOFOLLOW, O_PATH, c_ulong};
 use std::{
@@ -82,7 +86,11 @@ struct HostMount<'a> {
 
 /// Gives this process a mount namespace whose root is the overlay of `spec.layers`. `dir` has the
 /// overlay's `upper` and `work`.
-pub fn enter(spec: &ShimSpec<'_>, dir: &CStr) -> Result<(), Failure> {
+pub fn enter(
+    spec: &ShimSpec<'_>,
+    dir: &CStr,
+    user_ns: Option<&UserNamespace>,
+) -> Result<(), Failure> {
     let failed = |step: &'static str| move |error| (format!("cannot {step}"), error);
     // What the host mounts later would arrive without `nodev`.
     unshare(libc::CLONE_NEWNS)
@@ -105,12 +113,14 @@ pub fn enter(spec: &ShimSpec<'_>, dir: &CStr) -> Result<(), Failure> {
     let system = copy_system_mounts(spec).map_err(failed("read the host's /dev or /etc"))?;
     let cgroups = copy_cgroups(spec).map_err(failed("read the task's cgroups"))?;
     let volumes = copy_volumes(spec)?;
-    change_root(spec, dir).map_err(failed("mount the image"))?;
+    change_root(spec, dir, user_ns).map_err(failed("mount the image"))?;
     mount_dev(spec).map_err(failed("mount /dev"))?;
     mount_sys(&cgroups).map_err(failed("mount /sys"))?;
-    link_mtab();
+    // As in Docker, `/etc/mtab` lists the task's mounts. Few programs need it, so a failure is ignored.
+    let _ = as_task_root(user_ns, link_mtab);
     for dir in &spec.image_volumes {
-        prepare_image_volume(spec, dir).map_err(mount_error(dir))?;
+        let prepared = create_dir(dir, user_ns).and_then(|()| prepare_image_volume(spec, dir));
+        prepared.map_err(mount_error(dir))?;
     }
     let is_in_volume = |target: &CStr| {
         let mut targets = spec.binds.iter().map(|bind| path(bind.to));
@@ -118,20 +128,24 @@ pub fn enter(spec: &ShimSpec<'_>, dir: &CStr) -> Result<(), Failure> {
     };
     let tmpfs = spec.tmpfs.iter();
     let (inner, outer): (Vec<_>, Vec<_>) = tmpfs.partition(|(_, target)| is_in_volume(target));
-    outer.into_iter().try_for_each(mount_tmpfs)?;
+    let add_tmpfs = |(options, target): &(&CStr, &CStr)| {
+        let mounted = create_dir(target, user_ns).and_then(|()| mount_tmpfs(spec, options, target));
+        mounted.map_err(mount_error(target))
+    };
+    outer.into_iter().try_for_each(add_tmpfs)?;
     for mount in &system {
         // Images often link `resolv.conf` to a file that does not exist.
         if path(mount.target).is_symlink() {
             fs::remove_file(path(mount.target)).map_err(mount_error(mount.target))?;
         }
-        mount.attach().map_err(mount_error(mount.target))?;
+        mount.attach(user_ns).map_err(mount_error(mount.target))?;
     }
     for mount in &volumes {
-        mount.attach().map_err(mount_error(mount.target))?;
+        mount.attach(user_ns).map_err(mount_error(mount.target))?;
     }
-    inner.into_iter().try_for_each(mount_tmpfs)?;
+    inner.into_iter().try_for_each(add_tmpfs)?;
     if let Some(dir) = spec.image_cwd {
-        fs::create_dir_all(path(dir)).map_err(failed("create the working directory"))?;
+        create_dir(dir, user_ns).map_err(failed("create the working directory"))?;
     }
     mount_proc(&system[0].tree).map_err(failed("mount /proc"))?;
     if spec.read_only_root {
@@ -141,8 +155,8 @@ pub fn enter(spec: &ShimSpec<'_>, dir: &CStr) -> Result<(), Failure> {
     close_directories().map_err(failed("close the host's directories"))
 }
 
-/// The last steps for any process in an image, once it has its standard streams.
-pub fn prepare_command(working_dir: &CStr) -> io::Result<()> {
+/// A step for any process in an image, once it has its standard streams.
+pub fn protect_descriptors() -> io::Result<()> {
     // Until the exec, the task's other processes must not read this one's descriptors.
     // SAFETY: the call takes no pointers.
     sys::check_errno(unsafe { libc::prctl(libc::PR_SET_DUMPABLE, 0, 0, 0, 0) })?;
@@ -154,12 +168,70 @@ pub fn prepare_command(working_dir: &CStr) -> io::Result<()> {
             sys::check_errno(unsafe { libc::dup2(null.as_raw_fd(), stream) })?;
         }
     }
-    sys::trampoline(working_dir)?;
+    Ok(())
+}
+
+/// Changes to a directory of the image.
+pub fn enter_working_dir(dir: &CStr) -> io::Result<()> {
+    sys::trampoline(dir)?;
     // A link in `/proc` may have led to a directory of the host, which has no path here.
     match std::env::current_dir() {
         Ok(dir) if dir.is_absolute() => Ok(()),
         _ => Err(io::Error::other("it is outside the image")),
     }
+}
+
+/// Tries to mount an overlay of an idmapped layer, which needs Linux 5.19 and a file system that
+/// supports it. The working directory has `lower`, `upper`, `work` and `root`.
+pub fn try_mapped_layer() -> io::Result<()> {
+    let map = IdMap::parse("65534:65534:65536").ok_or(io::ErrorKind::InvalidInput)?;
+    child::unshare_mount_namespace()?;
+    let layer = UserNamespace::create(map)?.mount_mapped(c"lower")?;
+    let layer = layer.as_raw_fd();
+    let options = format!("lowerdir=/proc/self/fd/{layer},upperdir=upper,workdir=work");
+    mount(c"overlay", c"root", 0, &CString::new(options)?)
+}
+
+fn as_task_root(
+    user_ns: Option<&UserNamespace>,
+    work: impl FnOnce() -> io::Result<()>,
+) -> io::Result<()> {
+    match user_ns {
+        Some(namespace) => namespace.as_root(work),
+        None => work(),
+    }
+}
+
+/// Creates a directory of the task and those above it, unless the path exists.
+fn create_dir(dir: &CStr, user_ns: Option<&UserNamespace>) -> io::Result<()> {
+    if path(dir).exists() {
+        return Ok(());
+    }
+    as_task_root(user_ns, || fs::create_dir_all(path(dir)))
+}
+
+/// Returns the options of a tmpfs that belongs to the task's root.
+fn tmpfs_options(spec: &ShimSpec<'_>, options: &[&str]) -> io::Result<CString> {
+    let owner = spec.id_map.iter().flat_map(|_| ["uid=0", "gid=0"]);
+    mount_options(spec, owner.chain(options.iter().copied()))
+}
+
+/// Joins mount options, with the host's numbers for `uid` and `gid`.
+fn mount_options<'a>(
+    spec: &ShimSpec<'_>,
+    options: impl IntoIterator<Item = &'a str>,
+) -> io::Result<CString> {
+    let translate = |option: &str| {
+        let (range, key, id) = match (spec.id_map, option.split_once('=')) {
+            (Some(map), Some((key @ "uid", id))) => (map.users, key, id),
+            (Some(map), Some((key @ "gid", id))) => (map.groups, key, id),
+            _ => return Some(option.to_owned()),
+        };
+        Some(format!("{key}={}", range.outside(id.parse().ok()?)?))
+    };
+    let options: Option<Vec<String>> = options.into_iter().map(translate).collect();
+    let invalid = || io::Error::other("uid and gid must be numbers up to 65535");
+    Ok(CString::new(options.ok_or_else(invalid)?.join(","))?)
 }
 
 fn mount_error(target: &CStr) -> impl Fn(io::Error) -> Failure {
@@ -203,14 +275,16 @@ impl<'a> HostMount<'a> {
         })
     }
 
-    fn attach(&self) -> io::Result<()> {
+    fn attach(&self, user_ns: Option<&UserNamespace>) -> io::Result<()> {
         let target = path(self.target);
         if sys::fstat(&self.tree)?.st_mode & libc::S_IFMT == libc::S_IFDIR {
-            fs::create_dir_all(target)?;
+            create_dir(self.target, user_ns)?;
         } else if !target.exists() {
-            target.parent().map_or(Ok(()), fs::create_dir_all)?;
-            let flags = libc::O_CREAT | libc::O_NONBLOCK;
-            sys::openat(libc::AT_FDCWD, self.target, flags, 0o644)?;
+            as_task_root(user_ns, || {
+                target.parent().map_or(Ok(()), fs::create_dir_all)?;
+                let flags = libc::O_CREAT | libc::O_NONBLOCK;
+                sys::openat(libc::AT_FDCWD, self.target, flags, 0o644).map(drop)
+            })?;
         }
         let mount_point = open(self.target, O_PATH)?;
         if file_id(&mount_point)? == file_id(&open(c"/", O_PATH)?)? {
@@ -274,9 +348,12 @@ fn copy_volumes<'a>(spec: &ShimSpec<'a>) -> Result<Vec<HostMount<'a>>, Failure> 
 }
 
 /// Mounts the overlay over `dir`, and makes it the root. The working directory stays.
-fn change_root(spec: &ShimSpec<'_>, dir: &CStr) -> io::Result<()> {
+fn change_root(spec: &ShimSpec<'_>, dir: &CStr, user_ns: Option<&UserNamespace>) -> io::Result<()> {
     // The options have room for one page, and no quoting, so they name descriptors.
-    let layers = spec.layers.iter().map(|it| open(it, O_PATH));
+    let layers = spec.layers.iter().map(|layer| match user_ns {
+        Some(namespace) if spec.maps_layers => namespace.mount_mapped(layer),
+        _ => open(layer, O_PATH),
+    });
     let layers = layers.collect::<io::Result<Vec<_>>>()?;
     let lower = Vec::from_iter(layers.iter().map(|it| it.as_raw_fd().to_string())).join(":");
     let own = open(dir, O_PATH)?;
@@ -299,19 +376,15 @@ fn change_root(spec: &ShimSpec<'_>, dir: &CStr) -> io::Result<()> {
     }
 }
 
-/// As in Docker, `/etc/mtab` lists the task's mounts. Few programs need it, so a failure is ignored.
-fn link_mtab() {
-    let _ = fs::create_dir_all("/etc");
+fn link_mtab() -> io::Result<()> {
+    fs::create_dir_all("/etc")?;
     let _ = fs::remove_file("/etc/mtab");
-    let _ = symlink("/proc/mounts", "/etc/mtab");
+    symlink("/proc/mounts", "/etc/mtab")
 }
 
 /// Makes a directory of the overlay stand for an anonymous volume. Both start with the image's content,
 /// and end with the task.
 fn prepare_image_volume(spec: &ShimSpec<'_>, dir: &CStr) -> io::Result<()> {
-    if !path(dir).exists() {
-        fs::create_dir_all(path(dir))?;
-    }
     // Only on the overlay: a link may lead to `/dev` or `/sys`.
     let is_in_image = fs::metadata(path(dir))?.dev() == fs::metadata("/")?.dev();
     if let Some((uid, gid)) = spec.user.filter(|_| spec.owns_image_volumes && is_in_image) {
@@ -324,7 +397,7 @@ fn prepare_image_volume(spec: &ShimSpec<'_>, dir: &CStr) -> io::Result<()> {
 }
 
 /// Mounts a tmpfs with the options of `docker run --tmpfs`. It is always `nodev`.
-fn mount_tmpfs((options, target): &(&CStr, &CStr)) -> Result<(), Failure> {
+fn mount_tmpfs(spec: &ShimSpec<'_>, options: &CStr, target: &CStr) -> io::Result<()> {
     let (options, mut flags, mut data) = (options.to_string_lossy(), INERT, Vec::new());
     for option in options.split(',') {
         match option {
@@ -335,28 +408,23 @@ fn mount_tmpfs((options, target): &(&CStr, &CStr)) -> Result<(), Failure> {
             other => data.push(other),
         }
     }
-    let mounted = fs::create_dir_all(path(target))
-        .and_then(|()| mount(c"tmpfs", target, flags, &CString::new(data.join(","))?));
-    mounted.map_err(mount_error(target))
+    mount(c"tmpfs", target, flags, &tmpfs_options(spec, &data)?)
 }
 
 fn mount_dev(spec: &ShimSpec<'_>) -> io::Result<()> {
-    mount_at_dir(
-        c"tmpfs",
-        c"/dev",
-        MS_NOSUID | MS_NODEV,
-        c"mode=755,size=64m",
-    )?;
-    let options = c"newinstance,ptmxmode=666,mode=620,gid=5";
-    mount_at_dir(c"devpts", c"/dev/pts", MS_NOSUID | MS_NOEXEC, options)?;
+    let options = tmpfs_options(spec, &["mode=755", "size=64m"])?;
+    mount_at_dir(c"tmpfs", c"/dev", MS_NOSUID | MS_NODEV, &options)?;
+    let options = mount_options(spec, ["newinstance", "ptmxmode=666", "mode=620", "gid=5"])?;
+    mount_at_dir(c"devpts", c"/dev/pts", MS_NOSUID | MS_NOEXEC, &options)?;
     match mount_at_dir(c"mqueue", c"/dev/mqueue", INERT, c"") {
         // The kernel has no message queues.
         Err(error) if error.raw_os_error() == Some(libc::ENODEV) => {}
         other => other?,
     }
     if spec.shm.is_none() {
-        let options = format!("mode=1777,size={}", spec.shm_bytes.unwrap_or(64 << 20));
-        mount_at_dir(c"tmpfs", c"/dev/shm", INERT, &CString::new(options)?)?;
+        let size = format!("size={}", spec.shm_bytes.unwrap_or(64 << 20));
+        let options = tmpfs_options(spec, &["mode=1777", &size])?;
+        mount_at_dir(c"tmpfs", c"/dev/shm", INERT, &options)?;
     }
     DEVICE_LINKS
         .iter()
@@ -381,7 +449,7 @@ fn mount_sys(cgroups: &[(String, OwnedFd)]) -> io::Result<()> {
             target,
             flags,
         }
-        .attach()?;
+        .attach(None)?;
         // Controllers that share a hierarchy, as in `cpu,cpuacct`.
         for alias in name.split(',').map(|it| path(ROOT).join(it)) {
             if !alias.exists() {

@@ -99,8 +99,8 @@ fn start(mut spec: ShimSpec<'_>) -> Result<(), String> {
             .and_then(|()| namespaces.as_ref().map_or(Ok(()), TaskNamespaces::enter))
             .and_then(|()| working_dir.as_ref().map_or(Ok(()), WorkingDir::enter));
         let can_execute = entered.is_ok();
-        let failure =
-            (entered.err()).unwrap_or_else(|| child::exec_task(&spec, &fds, Some(parent)));
+        let execute = || child::exec_task(&spec, &fds, namespaces.as_ref(), Some(parent));
+        let failure = entered.err().unwrap_or_else(execute);
         let is_missing = can_execute && failure.1.kind() == io::ErrorKind::NotFound;
         let _ = sys::write(fds.stderr, (describe(failure) + "\n").as_bytes());
         // SAFETY: exits the child without running the parent's exit handlers.

@@ -188,7 +188,7 @@ fn launch(
         let (step, error) = match recorded {
             Ok(state) => {
                 let _ = sys::write(report_writer.as_raw_fd(), state.as_bytes());
-                child::exec_task(spec, &stdio, Some(parent))
+                child::exec_task(spec, &stdio, None, Some(parent))
             }
             Err(failure) => failure,
         };

@@ -52,12 +52,18 @@ impl Containerizer {
         handle.is_ok_and(|handle| handle.spec.has_docker_user())
     }
 
+    /// Returns whether the container runs in a user namespace, where every user is its team's.
+    pub fn has_user_namespace(&self, id: &str) -> bool {
+        let handle = self.inner.handle(id);
+        handle.is_ok_and(|handle| handle.spec.has_user_namespace())
+    }
+
     /// Returns the user that a running Docker container runs as, in the form `USER[:GROUP]` and
     /// empty for root. Returns `None` if the engine has not reported it.
     pub fn docker_user(&self, id: &str) -> Option<String> {
         let handle = self.inner.handle(id).ok()?;
         let started = handle.require_running().ok()?;
-        if handle.spec.docker_options.is_some() {
+        if handle.spec.docker_options.is_some() || handle.spec.has_user_namespace() {
             let user = Restrictions::read(&handle.container_dir).ok()?.image?.user;
             return Some(if user.uid == 0 {
                 String::new()

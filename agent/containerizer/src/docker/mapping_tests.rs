@@ -54,6 +54,8 @@ fn spec() -> ContainerSpec {
         open_stdin: false,
         volume_gids: Vec::new(),
         docker_options: None,
+        first_id: None,
+        host_dirs: Vec::new(),
     }
 }
 

@@ -7,7 +7,9 @@ use rustix::{
     process::{chdir, pivot_root},
     thread::{UnshareFlags, unshare_unsafe},
 };
-use std::{fs, io, path::Path};
+use std::{fs, io, path::Path, process::Command};
+
+const TRIAL: &str = "trial";
 
 /// Creates the directory of a store, and checks that containers can run from it. Blocks.
 ///
@@ -17,7 +19,7 @@ pub fn check_host(store_dir: &Path) -> Result<(), String> {
     if !users::is_root() {
         return Err("the agent must run as root".into());
     }
-    let dir = store_dir.join("trial");
+    let dir = store_dir.join(TRIAL);
     let disk_error = |error: io::Error| format!("cannot use {}: {error}", store_dir.display());
     (store_dir
         .parent()
@@ -25,11 +27,29 @@ pub fn check_host(store_dir: &Path) -> Result<(), String> {
     // Layers have setuid programs and device nodes.
     .and_then(|()| ensure_private_dir(store_dir))
     .map_err(disk_error)?;
-    for name in ["lower", "upper", "work", "root"] {
-        fs::create_dir_all(dir.join(name)).map_err(disk_error)?;
-    }
+    create_trial(&dir).map_err(disk_error)?;
     let outcome = in_mount_namespace(|| try_mounts(&dir));
     outcome.and(remove_dir_recursive(&dir).map_err(disk_error))
+}
+
+/// Checks that idmapped mounts can share the layers of a store among user namespaces. Blocks.
+pub(super) fn check_mapped_layers(store_dir: &Path, shim: &Path) -> io::Result<()> {
+    let dir = store_dir.join(TRIAL);
+    create_trial(&dir)?;
+    let output = Command::new(shim).arg("probe").arg(&dir).output();
+    remove_dir_recursive(&dir)?;
+    let output = output?;
+    if output.status.success() {
+        return Ok(());
+    }
+    Err(io::Error::other(
+        String::from_utf8_lossy(&output.stdout).trim(),
+    ))
+}
+
+fn create_trial(dir: &Path) -> io::Result<()> {
+    let mut names = ["lower", "upper", "work", "root"].into_iter();
+    names.try_for_each(|name| fs::create_dir_all(dir.join(name)))
 }
 
 /// Runs `work` on a thread whose mounts, root and working directory end with it.

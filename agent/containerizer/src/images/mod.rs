@@ -7,8 +7,12 @@ pub(crate) mod accounts;
 mod digest;
 mod docker_options;
 mod host;
+mod id_map;
 mod implied_dirs;
+mod import;
 pub(crate) mod layer;
+mod layer_copy;
+mod owners;
 mod pull;
 mod registry;
 mod remote;
@@ -24,8 +28,10 @@ pub use docker_options::DockerOptions;
 pub(crate) use docker_options::NameFiles;
 pub use host::check_host;
 pub(crate) use host::in_mount_namespace;
+pub(crate) use id_map::IdMap;
 pub use registry::{ImageSource, Registry};
 pub(crate) use root_fs::{ImageContext, RootFs};
+pub use store::has_store;
 
 use crate::{
     docker::{PullCredentials, PullTimes},
@@ -37,7 +43,12 @@ use crate::{
 };
 use digest::Digest;
 use single_flight::SingleFlight;
-use std::{io, path::PathBuf, sync::Arc, time::Instant};
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Instant,
+};
 use store::{Image, ImageStore};
 use tepui_model::wire::{self, container_info::Type};
 use tokio::task::spawn_blocking;
@@ -63,6 +74,8 @@ pub struct ImageConfig {
     pub login_config_path: Option<PathBuf>,
     /// Images that are never removed.
     pub excluded_images: Vec<String>,
+    /// Whether user namespaces share layers if the host allows it. Otherwise each team gets a copy.
+    pub may_map_layers: bool,
 }
 
 impl ImageConfig {
@@ -78,6 +91,7 @@ impl ImageConfig {
             registry_config: None,
             login_config_path: None,
             excluded_images: Vec::new(),
+            may_map_layers: true,
         }
     }
 }
@@ -101,10 +115,18 @@ pub(crate) struct Provisioner {
 
 impl Provisioner {
     /// Opens the store. Blocks on disk I/O.
-    pub fn open(config: &ImageConfig) -> Result<Provisioner, String> {
+    pub fn open(config: &ImageConfig, shim: Option<&Path>) -> Result<Provisioner, String> {
         let dir = &config.store_dir;
         check_host(dir)?;
-        let store = ImageStore::open(dir)
+        let shim = shim.filter(|_| config.may_map_layers);
+        let maps_layers = shim.is_some_and(|shim| {
+            let checked = host::check_mapped_layers(dir, shim);
+            if let Err(error) = &checked {
+                tracing::info!(%error, "no idmapped mounts: each team gets a copy of its layers");
+            }
+            checked.is_ok()
+        });
+        let store = ImageStore::open(dir, maps_layers)
             .map_err(|error| format!("cannot open {}: {error}", dir.display()))?;
         Ok(Provisioner {
             config: config.clone(),
@@ -167,6 +189,11 @@ impl Provisioner {
         let sandbox = self.config.sandbox_directory.clone();
         let created = spawn_blocking(move || RootFs::create(&store, &image, &spec, user, sandbox));
         (created.await).map_err(|error| LaunchError::runtime(error.to_string()))?
+    }
+
+    /// Returns the directory of a container's writable layer and anonymous volumes.
+    pub fn container_dir(&self, id: &str) -> PathBuf {
+        self.store.container_dir(id)
     }
 
     /// Returns the digest of a container's image.

@@ -3,6 +3,8 @@
 use super::{
     NameFiles,
     accounts::{Accounts, find_file},
+    id_map::IdMap,
+    owners,
     settings::{RunSettings, parse_signal},
     store::{Image, ImageStore},
     task_user::{self, TaskUser},
@@ -22,6 +24,7 @@ use std::{
     path::{Path, PathBuf},
     sync::Arc,
 };
+use tepui_auth::teams::team_of_unix_user;
 use tepui_model::wire::CommandInfo;
 
 /// The group through which an image's user reaches its sandbox. The directory stays root's, because
@@ -38,6 +41,10 @@ pub(crate) struct RootFs {
     /// The task's command, completed by the image.
     pub command: CommandInfo,
     pub context: ImageContext,
+    /// The task's user namespace, if it has one.
+    pub id_map: Option<IdMap>,
+    /// Whether the shim must give the layers the IDs of that namespace.
+    maps_layers: bool,
 }
 
 /// What checks and sessions must know of a task's image.
@@ -45,7 +52,7 @@ pub(crate) struct RootFs {
 pub(crate) struct ImageContext {
     /// Topmost first.
     pub layers: Vec<PathBuf>,
-    /// The user that the task runs as.
+    /// The user that the task runs as, with the host's numbers.
     pub user: User,
     pub variables: Vec<(String, String)>,
     pub working_dir: PathBuf,
@@ -69,25 +76,43 @@ impl RootFs {
         let command = settings
             .complete(spec.command.clone())
             .map_err(LaunchError::invalid)?;
+        let host_user = host_user.as_ref();
+        let id_map = IdMap::of(spec, host_user)?;
         let mut layers = Vec::new();
-        for dir in image.layers.iter().rev().map(|it| store.layer_dir(it)) {
+        for digest in image.layers.iter().rev() {
+            let dir = store.layer_for(digest, id_map).map_err(failed)?;
             // Overlayfs refuses a repeated layer, whose lower copy has no effect.
             if !layers.contains(&dir) {
                 layers.push(dir);
             }
         }
         let accounts = Accounts::read(&layers);
-        let host_user = host_user.as_ref();
-        let user = match task_user::choose(spec, host_user, &settings.user, &accounts)? {
-            TaskUser::OfHost(user) => user,
-            TaskUser::OfImage(mut user) => {
+        let user = match (
+            task_user::choose(spec, host_user, &settings.user, &accounts)?,
+            id_map,
+        ) {
+            (TaskUser::OfHost(user), _) => {
+                reclaim_volumes(spec, &user)?;
+                user
+            }
+            (TaskUser::OfImage(user), Some(map)) => {
+                let mut user = map.to_host(user).map_err(LaunchError::invalid)?;
+                // They may give access to the team's directories on the host.
+                let host_groups = host_user.into_iter().flat_map(|user| &user.groups);
+                user.groups
+                    .extend(host_groups.filter(|gid| **gid != map.root_gid));
                 user.groups.extend(&spec.volume_gids);
-                if user.uid != 0 {
+                open_sandbox(spec);
+                shift_volumes(spec, map, &user)?;
+                user
+            }
+            (TaskUser::OfImage(mut user), None) => {
+                user.groups.extend(&spec.volume_gids);
+                if user.uid == 0 {
+                    open_sandbox(spec);
+                } else {
                     user.groups.push(SANDBOX_GID);
                     give_files(spec, host_user, &user).map_err(failed)?;
-                } else if let Err(error) = sandbox_access::open_to_container(&spec.sandbox) {
-                    let container = &spec.container_id;
-                    tracing::warn!(container, %error, "only root can use the task's sandbox");
                 }
                 user
             }
@@ -109,10 +134,17 @@ impl RootFs {
             let paths = settings.volumes.iter().chain(&options.volumes);
             volumes.extend(paths.map(|path| Path::new("/").join(path)));
         }
+        let dir = store
+            .add_container(&spec.container_id, image)
+            .map_err(failed)?;
+        if let Some((uid, gid)) = id_map.map(IdMap::root) {
+            // It is the container's `/`.
+            lchown(dir.join("upper"), Some(uid), Some(gid)).map_err(failed)?;
+        }
         Ok(RootFs {
-            dir: store
-                .add_container(&spec.container_id, image)
-                .map_err(failed)?,
+            dir,
+            id_map,
+            maps_layers: id_map.is_some() && store.maps_layers,
             stop_signal,
             volumes,
             command,
@@ -128,12 +160,21 @@ impl RootFs {
 
     /// Gives the image's user the sandbox's files that were written after [`RootFs::create`].
     pub async fn give_new_files(&self, sandbox: &Path) -> Result<(), LaunchError> {
-        if !self.context.user.groups.contains(&SANDBOX_GID) {
+        let (id_map, user) = (self.id_map, &self.context.user);
+        let lacks_files = match id_map {
+            Some(map) => user.uid != map.root_uid,
+            None => user.groups.contains(&SANDBOX_GID),
+        };
+        if !lacks_files {
             return Ok(());
         }
-        let (sandbox, user) = (sandbox.to_owned(), self.context.user.clone());
+        let (sandbox, user) = (sandbox.to_owned(), user.clone());
         let given = run_blocking_with_timeout(move || {
-            give_contents(sandbox, &user).map_err(|error| {
+            let given = match id_map {
+                Some(map) => owners::give_sandbox_files(&sandbox, map, &user),
+                None => give_contents(sandbox, &user),
+            };
+            given.map_err(|error| {
                 format!("cannot give the sandbox's files to the image's user: {error}")
             })
         });
@@ -162,6 +203,9 @@ impl RootFs {
         for layer in &self.context.layers {
             out.put("layer", layer);
         }
+        if self.maps_layers {
+            out.put("map_layers", "1");
+        }
         out.put("stop_signal", self.stop_signal.to_string());
         let Some(options) = &spec.docker_options else {
             return Ok(());
@@ -169,7 +213,7 @@ impl RootFs {
         for path in &self.volumes {
             out.put("image_volume", path);
         }
-        if options.is_confined {
+        if !spec.has_docker_user() {
             out.put("own_image_volumes", "1");
         }
         options.put(out, &self.dir, files)
@@ -209,6 +253,53 @@ fn expects_root_dir(spec: &ContainerSpec, settings: &RunSettings, layers: &[Path
     let is_in_image = |path: &&Path| find_file(layers, path.into()).is_some();
     let is_in_sandbox = |path: &&Path| spec.sandbox.join(path).is_file();
     paths.iter().any(is_in_image) && !paths.iter().any(is_in_sandbox)
+}
+
+/// Lets every account of the image use the sandbox.
+fn open_sandbox(spec: &ContainerSpec) {
+    if let Err(error) = sandbox_access::open_to_container(&spec.sandbox) {
+        let container = &spec.container_id;
+        tracing::warn!(container, %error, "only root can use the task's sandbox");
+    }
+}
+
+/// Gives the volumes the IDs of the task's user namespace.
+fn shift_volumes(spec: &ContainerSpec, map: IdMap, user: &User) -> Result<(), LaunchError> {
+    // Groups give access to shared volumes.
+    let volumes = spec.volumes.iter().filter(|_| spec.volume_gids.is_empty());
+    for (dir, target, is_read_only) in volumes {
+        owners::shift_volume(dir, map).map_err(owner_error(target))?;
+        if !is_read_only {
+            // In a pod, the data may be another container's.
+            let takes_data = spec.parent.is_none();
+            let given = owners::give_volume_to_user(dir, map, user, takes_data);
+            given.map_err(owner_error(target))?;
+        }
+    }
+    Ok(())
+}
+
+/// Gives a team's user the data that its task has written in a user namespace, as after a rollback.
+fn reclaim_volumes(spec: &ContainerSpec, user: &User) -> Result<(), LaunchError> {
+    let is_shared = spec.parent.is_some() || !spec.volume_gids.is_empty();
+    if is_shared || team_of_unix_user(&user.name).is_none() {
+        return Ok(());
+    }
+    let mut writable = spec
+        .volumes
+        .iter()
+        .filter(|(.., is_read_only)| !is_read_only);
+    writable.try_for_each(|(dir, target, _)| {
+        owners::reclaim_volume(dir, user).map_err(owner_error(target))
+    })
+}
+
+fn owner_error(target: &str) -> impl Fn(io::Error) -> LaunchError {
+    move |error| {
+        LaunchError::runtime(format!(
+            "volume at {target}: cannot change its owner: {error}"
+        ))
+    }
 }
 
 fn give_contents(dir: PathBuf, user: &User) -> io::Result<()> {

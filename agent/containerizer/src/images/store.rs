@@ -3,6 +3,7 @@
 //! ```text
 //! layers/<digest>/     an unpacked layer, named by the digest of its uncompressed archive, or
 //!                      by a hash of that and its repository if a task's credentials pulled it
+//! layers/<digest>.<map> a copy of it with the IDs of a user namespace, if it cannot be shared
 //! images/<key>         an [`Image`], named by a hash of its reference and the task's credentials
 //! containers/<ID>/     the directories of a container's overlay, and a copy of its [`Image`]
 //! staging/             layers that are being unpacked or deleted; emptied at startup
@@ -13,8 +14,10 @@
 
 use super::{
     digest::Digest,
+    id_map::IdMap,
     implied_dirs,
     layer::{self, LayerLimits},
+    layer_copy,
     settings::RunSettings,
 };
 use crate::runtime::{read_json, write_json};
@@ -62,6 +65,10 @@ pub(crate) struct Image {
 pub(super) struct ImageStore {
     dir: PathBuf,
     index: Mutex<Index>,
+    /// Whether user namespaces get the layers themselves, through idmapped mounts.
+    pub maps_layers: bool,
+    /// Held while a layer is copied, so that the instances of a service do not all copy it.
+    copying: Mutex<()>,
 }
 
 #[derive(Default)]
@@ -74,8 +81,13 @@ struct Index {
     removed: u64,
 }
 
+/// Returns whether an agent has opened a store in `dir` before.
+pub fn has_store(dir: &Path) -> bool {
+    dir.join(LAYERS).is_dir()
+}
+
 impl ImageStore {
-    pub fn open(dir: &Path) -> io::Result<ImageStore> {
+    pub fn open(dir: &Path, maps_layers: bool) -> io::Result<ImageStore> {
         remove(&dir.join(STAGING))?;
         for name in [LAYERS, IMAGES, CONTAINERS, STAGING] {
             fs::create_dir_all(dir.join(name))?;
@@ -83,6 +95,8 @@ impl ImageStore {
         let store = ImageStore {
             dir: dir.to_owned(),
             index: Mutex::default(),
+            maps_layers,
+            copying: Mutex::default(),
         };
         for name in store.list(IMAGES)? {
             let file = dir.join(IMAGES).join(&name);
@@ -111,7 +125,7 @@ impl ImageStore {
         names.collect()
     }
 
-    fn staging_path(&self) -> PathBuf {
+    pub fn staging_path(&self) -> PathBuf {
         self.dir
             .join(STAGING)
             .join(uuid::Uuid::new_v4().to_string())
@@ -119,6 +133,30 @@ impl ImageStore {
 
     pub fn layer_dir(&self, digest: &Digest) -> PathBuf {
         self.dir.join(LAYERS).join(digest.hex())
+    }
+
+    /// Returns the directory that a container with the user namespace `map` mounts for a layer, whose
+    /// image must be held.
+    pub fn layer_for(&self, digest: &Digest, map: Option<IdMap>) -> io::Result<PathBuf> {
+        let layer = self.layer_dir(digest);
+        let Some(map) = map.filter(|_| !self.maps_layers) else {
+            return Ok(layer);
+        };
+        let copy = layer.with_extension(map.to_string());
+        if copy.exists() {
+            return Ok(copy);
+        }
+        let _copying = self.copying.lock();
+        if !copy.exists() {
+            let staged = self.staging_path();
+            fs::create_dir(&staged)?;
+            let added = layer_copy::copy(&layer, &staged, map).and_then(|()| {
+                rustix::fs::syncfs(File::open(&staged)?)?;
+                fs::rename(&staged, &copy)
+            });
+            added.and(remove(&staged))?;
+        }
+        Ok(copy)
     }
 
     pub fn has_layer(&self, digest: &Digest) -> bool {
@@ -202,9 +240,13 @@ impl ImageStore {
         Some(image.clone())
     }
 
+    pub fn container_dir(&self, id: &str) -> PathBuf {
+        self.dir.join(CONTAINERS).join(id)
+    }
+
     /// Creates and returns the directory of a container's overlay.
     pub fn add_container(&self, id: &str, image: &Arc<Image>) -> io::Result<PathBuf> {
-        let dir = self.dir.join(CONTAINERS).join(id);
+        let dir = self.container_dir(id);
         remove(&dir)?;
         self.index
             .lock()
@@ -228,7 +270,7 @@ impl ImageStore {
 
     pub fn remove_container(&self, id: &str) -> io::Result<()> {
         self.index.lock().containers.remove(id);
-        remove(&self.dir.join(CONTAINERS).join(id))
+        remove(&self.container_dir(id))
     }
 
     /// Removes the least recently used image that nothing uses, and all layers without an image.
@@ -252,7 +294,8 @@ impl ImageStore {
         let used = BTreeSet::from_iter(held.iter().flat_map(|it| &it.layers).map(Digest::hex));
         let mut discarded = Vec::new();
         for name in self.list(LAYERS)? {
-            if !used.contains(name.as_str()) {
+            let (digest, _) = name.split_once('.').unwrap_or((&name, ""));
+            if !used.contains(digest) {
                 let staged = self.staging_path();
                 fs::rename(self.dir.join(LAYERS).join(name), &staged)?;
                 discarded.push(staged);

@@ -29,12 +29,12 @@ pub(super) fn choose(
         })
     };
     let docker = spec.docker_options.as_ref();
-    if let Some(options) = docker.filter(|options| !options.is_confined) {
-        let mut user = match &options.user {
+    if spec.has_docker_user() {
+        let mut user = match docker.and_then(|options| options.user.as_ref()) {
             Some(name) => resolve("the docker parameter user", name)?,
             None => resolve("the image's USER", image_user)?,
         };
-        for group in &options.groups {
+        for group in docker.iter().flat_map(|options| &options.groups) {
             let member = resolve("the docker parameter group-add", &format!("0:{group}"))?;
             user.groups.push(member.gid);
         }

@@ -14,7 +14,7 @@ pub use capabilities::CapabilitySet;
 pub(crate) use ipc::IpcNamespaces;
 
 use crate::{
-    images::{ImageContext, RootFs},
+    images::{IdMap, ImageContext, RootFs},
     process::{LaunchError, SpecWriter},
     runtime::{ContainerDir, read_json, write_json},
     spec::{ContainerSpec, ContainerizerKind},
@@ -90,6 +90,9 @@ pub(crate) struct Restrictions {
     no_new_privs: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<ImageContext>,
+    /// The task's user namespace. An older agent refuses the field, and so runs no command outside it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id_map: Option<IdMap>,
 }
 
 impl Restrictions {
@@ -121,6 +124,9 @@ impl Restrictions {
         }
         if self.no_new_privs {
             out.put("no_new_privs", "1");
+        }
+        if let Some(map) = self.id_map {
+            out.put("id_map", map.to_string());
         }
     }
 }
@@ -207,6 +213,7 @@ impl<'a> IsolationRequest<'a> {
                 seccomp,
                 no_new_privs: self.config.no_new_privs,
                 image: None,
+                id_map: None,
             },
             ipc_namespace: owner.map(|it| self.namespaces.pin(&it.container_id)),
             shm: shm_owner.map(|it| self.namespaces.shm(&it.container_id)),
@@ -254,6 +261,7 @@ impl<'a> IsolationRequest<'a> {
                 seccomp: seccomp.transpose().map_err(LaunchError::invalid)?,
                 no_new_privs: self.config.no_new_privs || no_new_privs || is_confined,
                 image: Some(root_fs.context.clone()),
+                id_map: root_fs.id_map,
             },
             ipc_namespace: owner.map(|it| self.namespaces.pin(&it.container_id)),
             shm,

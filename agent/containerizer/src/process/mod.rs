@@ -126,7 +126,7 @@ impl ProcessLauncher {
     }
 
     /// Returns the existing cgroup of a container, in the current or a legacy tree.
-    fn find_cgroup(&self, id: &str) -> Option<Cgroup> {
+    pub(crate) fn find_cgroup(&self, id: &str) -> Option<Cgroup> {
         self.cgroup_trees()
             .map(|it| it.cgroup(id))
             .find(Cgroup::exists)

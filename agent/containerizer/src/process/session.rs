@@ -14,7 +14,7 @@ use crate::{
     containerizer::ContainerHandle,
     environment::{self, Environment},
     event::Exit,
-    images::{ImageContext, accounts::Accounts},
+    images::accounts::Accounts,
     isolation::Restrictions,
     session::{CHUNK_BYTES, CommandInput, InputQueues, SessionOutput, SessionRequest, WindowSize},
     users::{self, User},
@@ -120,7 +120,7 @@ impl ProcessLauncher {
         };
         let user = match request.command.user.as_deref() {
             Some(name) if !name.is_empty() && self.config.switch_user && users::is_root() => {
-                Some(find_user(name, image).await?)
+                Some(find_user(name, &restrictions).await?)
             }
             _ => image.map(|it| &it.user).or(task_user.as_ref()).cloned(),
         };
@@ -190,14 +190,19 @@ impl ProcessLauncher {
 }
 
 /// Looks up the user that a session asks for. The task's own user may be unknown to its image.
-async fn find_user(name: &str, image: Option<&ImageContext>) -> Result<User, String> {
-    match image {
+async fn find_user(name: &str, restrictions: &Restrictions) -> Result<User, String> {
+    match &restrictions.image {
         Some(image) if image.user.name == name => Ok(image.user.clone()),
         Some(image) => {
             let layers = image.layers.clone();
             let accounts = run_blocking_with_timeout(move || Accounts::read(&layers)).await?;
             let user = accounts.resolve(name);
-            user.ok_or_else(|| format!("user '{name}' does not exist in the task's image"))
+            let user =
+                user.ok_or_else(|| format!("user '{name}' does not exist in the task's image"))?;
+            match restrictions.id_map {
+                Some(map) => map.to_host(user),
+                None => Ok(user),
+            }
         }
         None => {
             let user = users::find_async(name).await;

@@ -149,6 +149,8 @@ impl TestEnv {
             open_stdin: false,
             volume_gids: Vec::new(),
             docker_options: None,
+            first_id: None,
+            host_dirs: Vec::new(),
         }
     }
 
