@@ -25,6 +25,7 @@ use tepui_framework_runtime::{
         change_stream::{self, ViewRenderer},
         cluster_proxy,
         response::{body_size, encode_response, text_error_to_json},
+        shares,
         web_ui::WebUi,
     },
     drain_status::DrainStatusFollower,
@@ -34,7 +35,7 @@ use tepui_framework_runtime::{
 };
 use tepui_operator_api::Api;
 use tepui_service::{
-    auth::teams::Access,
+    auth::{shares::ShareReport, teams::Access},
     flags::CommonFlags,
     http::{
         body,
@@ -176,6 +177,11 @@ impl ChronosApiState {
         self.handle().view().unwrap_or_default()
     }
 
+    fn shares(&self, access: &Access) -> ShareReport {
+        let report = self.view().pools.report(access);
+        self.api.open_requests().add_to(report, access)
+    }
+
     fn request_context(&self, access: &Access) -> ChronosSnapshot {
         let leader = self.handle().leader_url();
         ChronosSnapshot {
@@ -231,8 +237,8 @@ impl ChronosApiState {
         }
     }
 
-    /// Handles the cluster proxy, metrics and UI stream endpoints. Returns `None` for any other
-    /// path.
+    /// Handles the cluster proxy, shares, metrics and UI stream endpoints. Returns `None` for any
+    /// other path.
     async fn handle_process_endpoint(self: Arc<Self>, parts: &Parts) -> Option<Response> {
         let path = parts.uri.path();
         let resource = path.strip_prefix("/tepui/v1/").unwrap_or_default();
@@ -250,6 +256,10 @@ impl ChronosApiState {
                 .await,
             );
         }
+        let access = || -> Access { parts.extensions.get().cloned().unwrap_or_default() };
+        if resource == "shares" {
+            return Some(shares::respond_with(&self.shares(&access()), parts));
+        }
         if !matches!(path, "/metrics" | "/metrics/prometheus" | "/tepui/v1/jobs") {
             return None;
         }
@@ -259,7 +269,7 @@ impl ChronosApiState {
         if resource == "jobs" {
             let resource = JobListRenderer {
                 has_mail: self.has_mail,
-                access: parts.extensions.get().cloned().unwrap_or_default(),
+                access: access(),
             };
             return Some(
                 change_stream::serve_change_stream(self.handle(), &self.shutdown, parts, resource)
@@ -267,6 +277,7 @@ impl ChronosApiState {
             );
         }
         let (is_json, options) = (path == "/metrics", ResponseOptions::from_request(parts));
+        let access = access();
         let response = run_blocking(move || {
             let (http_metrics, view) = (&self.http_metrics, self.view());
             if is_json {
@@ -275,6 +286,7 @@ impl ChronosApiState {
                 options.body(
                     CONTENT_TYPE,
                     (metrics::prometheus_text(http_metrics, &view)
+                        + &shares::prometheus_text(&self.shares(&access))
                         + &health::prometheus_text(&self.common_flags))
                         .into(),
                 )

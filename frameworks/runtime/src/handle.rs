@@ -9,6 +9,7 @@ use crate::{
 use http::StatusCode;
 use std::{fmt, sync::Arc, time::Duration};
 use tepui_framework_machine::{Scheduler, StorageLimitError, wire};
+use tepui_service::auth::teams::Directory;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 /// Maximum number of commands queued for the state machine. Further requests wait in their
@@ -69,6 +70,8 @@ pub(crate) struct SharedState<S: Scheduler> {
     pub master: watch::Sender<Option<wire::MasterInfo>>,
     /// The framework ID, sent again at each subscription.
     pub framework_id: watch::Sender<Option<String>>,
+    /// This process's copy of the teams.
+    pub directory: watch::Sender<Arc<Directory>>,
     pub counters: RuntimeCounters,
     /// The state machine's command queue, during a leader term.
     pub command_sender: watch::Sender<Option<mpsc::Sender<QueuedCommand<S>>>>,
@@ -89,6 +92,7 @@ impl<S: Scheduler> SharedState<S> {
             view: watch::Sender::new(None),
             master: watch::Sender::new(None),
             framework_id: watch::Sender::new(None),
+            directory: watch::Sender::default(),
             counters: RuntimeCounters::default(),
             command_sender: watch::Sender::new(None),
             events: Arc::new(EventBuffer::new()),
@@ -231,6 +235,11 @@ impl<S: Scheduler> SchedulerHandle<S> {
     /// Returns a receiver of the framework ID, which is notified at each subscription.
     pub(crate) fn watch_framework_id(&self) -> watch::Receiver<Option<String>> {
         self.0.framework_id.subscribe()
+    }
+
+    /// Gives the state machine a new copy of the teams, before its next step.
+    pub(crate) fn set_directory(&self, directory: Arc<Directory>) {
+        self.0.directory.send_replace(directory);
     }
 
     /// Returns the counters' totals since the process started.

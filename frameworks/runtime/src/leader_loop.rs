@@ -27,7 +27,8 @@ use tepui_scheduler_api::{
     Error, Event, Result,
     state::{Commit, Committed, Elected, Expect, State, Variable},
 };
-use tokio::sync::{mpsc, oneshot};
+use tepui_service::auth::teams::Directory;
+use tokio::sync::{mpsc, oneshot, watch};
 
 /// Why a leader term ended.
 #[derive(Debug)]
@@ -67,6 +68,9 @@ struct LeaderLoop<S: SendScheduler> {
     session: MasterSession,
     activity: ActivityWriter,
     candidates: CandidateStream,
+    directories: watch::Receiver<Arc<Directory>>,
+    /// The copy of the teams that the state machine has.
+    directory: Arc<Directory>,
     /// The version in the format marker, once the commit in flight is durable.
     marked_version: u32,
 }
@@ -178,6 +182,8 @@ impl<S: SendScheduler> LeaderLoop<S> {
         // Publish the view first: requests that wait for a leader read it as soon as the term
         // begins.
         shared.view.send_replace(Some(view));
+        let mut directories = shared.directory.subscribe();
+        directories.mark_changed();
         let mut leader_loop = LeaderLoop {
             commands: shared.begin_term(writer.token),
             journal,
@@ -190,6 +196,8 @@ impl<S: SendScheduler> LeaderLoop<S> {
             session,
             activity: ActivityWriter::default(),
             candidates,
+            directories,
+            directory: Arc::default(),
             marked_version,
         };
         leader_loop.apply_output(output)?;
@@ -236,6 +244,7 @@ impl<S: SendScheduler> LeaderLoop<S> {
             Some(list) = self.candidates.next(), if needs_candidates => LoopEvent::Candidates(list),
             // A full journal has a commit in flight, whose completion is handled first.
             () = self.clock.sleep_until(deadline), if !is_full => LoopEvent::Tick,
+            Ok(()) = self.directories.changed(), if !is_full => LoopEvent::Tick,
             () = self.activity.wait_for_write() => LoopEvent::ActivityDue,
             () = self.clock.sleep_until(activity_deadline) => LoopEvent::ActivityDue,
         }
@@ -295,6 +304,11 @@ impl<S: SendScheduler> LeaderLoop<S> {
             LoopEvent::Tick => SchedulerInput::Tick,
             LoopEvent::ActivityDue => return Ok(None),
         };
+        let directory = self.directories.borrow_and_update().clone();
+        if !Arc::ptr_eq(&directory, &self.directory) {
+            self.journal.observe_directory(&directory);
+            self.directory = directory;
+        }
         let counters = &self.shared.counters;
         match &input {
             SchedulerInput::Offers(offers) => counters.offers.add(offers.len()),
@@ -306,7 +320,7 @@ impl<S: SendScheduler> LeaderLoop<S> {
         let (events, step) = (self.journal.take_activity(), self.journal.steps());
         self.activity
             .outbox
-            .hold(step, events, principal.as_deref());
+            .hold(step, events, principal.as_deref(), &self.directory);
         counters.steps.add(1);
         counters
             .busy_us

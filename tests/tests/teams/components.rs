@@ -95,7 +95,7 @@ fn no_team_uses_up_a_schedulers_limits() -> Result<()> {
         expect(
             lab.send("POST", APPS, &app("/lab/a", greedy))?,
             403,
-            "may have 50000",
+            "its share is 50000",
         )?;
     }
     let small = app("/lab/small", json!({"cpus": 5}));
@@ -113,18 +113,14 @@ fn no_team_uses_up_a_schedulers_limits() -> Result<()> {
     for (path, definition) in definitions {
         let mut responses = (0..40).map(|it| lab.send("POST", path, &definition("lab", it)));
         let refusal = responses.find(|it| !it.as_ref().is_ok_and(|it| it.status < 300));
-        expect(
-            refusal.context("no limit")??,
-            507,
-            "half of what the others leave",
-        )?;
+        expect(refusal.context("no limit")??, 507, "tepui team show lab")?;
         ensure!(shop.send("POST", path, &definition("shop", 0))?.status < 300);
     }
     lab.run("--yes service delete /lab/a0")?;
     // Scaling down is no excuse for a larger definition.
     let larger = json!({"instances": 0, "env": {"A": padding.repeat(2), "B": padding.repeat(2)}});
     let path = format!("{APPS}/lab/small?force=true");
-    expect(lab.send("PUT", &path, &larger)?, 507, "half of what")?;
+    expect(lab.send("PUT", &path, &larger)?, 507, "its share is")?;
 
     // Deleting a job would change its children in another team.
     site.ops.run("auth grant bob deployer --cluster")?;

@@ -72,6 +72,33 @@ pub enum ChronosCommand {
         /// Elements processed since the last report.
         additional_elements: u64,
     },
+    /// Applies a command unless its job's team would exceed a share.
+    WithinShares(Box<ChronosCommand>),
+}
+
+impl ChronosCommand {
+    /// Returns the job that the command is about, if it is about one.
+    pub fn job(&self) -> Option<String> {
+        use ChronosCommand::*;
+        match self {
+            DefineJob(_, body) => crate::job::job_name(body),
+            RestoreVersion(id) | RetryRun(id) | StopRun(id) => Some(id.job.to_string()),
+            DeleteJob(job, _)
+            | SetDisabled(job, _)
+            | SetParentSuccesses(job, _)
+            | StartRun(job, _)
+            | MarkSuccessful(job)
+            | KillTasks(job)
+            | ReportProgress { job, .. } => Some(job.to_string()),
+            ReportAsyncResult { task_id, .. } => task_id.split(':').nth(3).map(str::to_owned),
+            WithinShares(command) => command.job(),
+            CancelQueuedRuns
+            | SetCalendar(..)
+            | AcknowledgeNotifications(_)
+            | ReportAgentHealth { .. }
+            | ReportUnplaceable(_) => None,
+        }
+    }
 }
 
 /// How a job definition was submitted.
@@ -83,8 +110,6 @@ pub struct DefineOptions {
     pub api_version: ChronosApiVersion,
     /// Whether the job may or must exist already.
     pub mode: WriteMode,
-    /// Whether it must fit into its team's share of the storage quota.
-    pub is_within_share: bool,
 }
 
 /// How a submitted definition treats an existing job of the same name.

@@ -27,6 +27,7 @@ pub mod runs;
 pub mod schedule;
 pub mod scheduler;
 pub mod settings;
+pub mod shares;
 pub mod state;
 pub mod urls;
 

@@ -10,6 +10,7 @@ use crate::{
     runs::{MemberCounts, Run, RunId},
     schedule::Calendars,
     scheduler::{demand::DemandCache, places::QueueView},
+    shares::JobPools,
 };
 use imbl::{OrdMap, OrdSet};
 use std::{collections::BTreeMap, fmt, ops::RangeInclusive, sync::Arc};
@@ -126,6 +127,8 @@ pub struct ChronosView {
     pub quota_blocked_jobs: OrdSet<JobName>,
     /// The framework ID. It is known before the scheduler has subscribed.
     pub framework_id: Option<String>,
+    /// The use of what teams share.
+    pub pools: JobPools,
 }
 
 impl ChronosView {

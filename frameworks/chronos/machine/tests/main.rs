@@ -18,5 +18,6 @@ mod scale;
 mod sharing;
 mod storage_quota;
 mod support;
+mod teams;
 mod ui_api;
 mod year;

@@ -278,7 +278,7 @@ pub(crate) const LOCKED_MESSAGE: &str = "App is locked by one or more deployment
 impl From<StorageLimitError> for CommandRejection {
     fn from(error: StorageLimitError) -> CommandRejection {
         match error {
-            StorageLimitError::QuotaExceeded { .. } | StorageLimitError::ShareExceeded { .. } => {
+            StorageLimitError::QuotaExceeded { .. } => {
                 CommandRejection::QuotaExceeded(error.to_string())
             }
             _ => CommandRejection::Malformed(error.to_string()),

@@ -42,6 +42,7 @@ pub mod path;
 pub mod release;
 pub mod scheduler;
 pub mod settings;
+pub mod shares;
 pub mod state;
 pub mod teams;
 pub mod unplaceable;

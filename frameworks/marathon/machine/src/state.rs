@@ -206,6 +206,8 @@ pub struct SchedulerView {
     pub moves: OrdMap<PathId, MoveProgress>,
     /// The moves that have ended in this leader term.
     pub ended_moves: EndedMoves,
+    /// The bytes of the stored records.
+    pub storage: tepui_framework_machine::shares::Tally,
 }
 
 /// A launch queue entry: the instances of one app that wait to be launched.

@@ -5,13 +5,13 @@ use crate::{
     App, CommandRejection, Deployment, OrderedJson, PathId, Settings, State,
     command::RequestedChange,
     event::MarathonEvent,
-    launch,
+    launch, shares,
     state::{RootGroupChanges, SchedulerView, VersionHistory},
 };
 use imbl::OrdMap;
 use std::{borrow::Borrow, ops::Bound, sync::Arc};
 use tepui_auth::teams::{Access, Denial, Level, Need, Team};
-use tepui_framework_machine::storage_quota::team_share;
+use tepui_framework_machine::{api::request::prefix_hint, shares::Tally};
 
 impl From<Denial> for CommandRejection {
     fn from(denial: Denial) -> CommandRejection {
@@ -40,8 +40,18 @@ pub fn can_view(access: &Access, id: &str) -> bool {
 }
 
 fn require_deployer(access: &Access, id: &str) -> Result<(), Denial> {
-    let need = need_on_service(access, id, Level::Deployer);
-    access.require(need, format_args!("changing '{id}'"))
+    require_change(access, id, need_on_service(access, id, Level::Deployer))
+}
+
+/// The denial of a name outside the caller's teams says how their names start.
+fn require_change(access: &Access, id: &str, need: Need<'_>) -> Result<(), Denial> {
+    if access.has(need) {
+        return Ok(());
+    }
+    // The name of a secret has no leading slash.
+    let root = if id.starts_with('/') { "/" } else { "" };
+    let hint = prefix_hint(access, |team| format!("{root}{team}/"));
+    access.require(need, format_args!("changing '{id}'{hint}"))
 }
 
 /// Checks a service or group before its change is computed, whose errors could describe it.
@@ -51,10 +61,10 @@ fn require_named(access: &Access, id: &PathId) -> Result<(), Denial> {
     } else {
         need_on_group(access, id, Level::Deployer)
     };
-    access.require(need, format_args!("changing '{id}'"))
+    require_change(access, id.as_str(), need)
 }
 
-fn id_in(body: &OrderedJson, base: &PathId) -> Option<PathId> {
+pub(crate) fn id_in(body: &OrderedJson, base: &PathId) -> Option<PathId> {
     Some(PathId::resolve(body.get("id")?.as_str()?, base))
 }
 
@@ -164,44 +174,7 @@ pub(crate) fn authorize_changes(
         };
         checked.map_err(|it| CommandRejection::Forbidden(format!("{}: {it}", app.id)))?;
     }
-    let mut teams = access.deployed_teams().into_iter().flatten();
-    teams.try_for_each(|it| check_instances(it, state, settings, changes))
-}
-
-/// Keeps a team within its share of `--max_instances`. Autoscaling counts with its maximum.
-fn check_instances(
-    team: &str,
-    state: &State,
-    settings: &Settings,
-    changes: &RootGroupChanges,
-) -> Result<(), CommandRejection> {
-    let group = format!("/{team}/");
-    let is_own = |it: &&Arc<App>| it.id.as_str().starts_with(&group);
-    let highest = |it: &Arc<App>| {
-        u64::from((it.autoscale.as_ref()).map_or(it.instances, |range| range.max.max(it.instances)))
-    };
-    let new = changes.apps.values().flat_map(|it| &it.to);
-    let old = changes.apps.keys().filter_map(|it| state.apps.get(it));
-    let added: u64 = new.filter(is_own).map(highest).sum();
-    let removed: u64 = old.filter(is_own).map(highest).sum();
-    if added <= removed {
-        return Ok(());
-    }
-    let own: u64 = state.apps.values().filter(is_own).map(highest).sum();
-    let others = state.apps.values().filter(|it| !is_own(it));
-    let others = others.map(|it| u64::from(it.instances)).sum();
-    let (needed, share) = (
-        own + added - removed,
-        team_share(settings.max_instances, others),
-    );
-    if needed <= share {
-        Ok(())
-    } else {
-        Err(CommandRejection::Forbidden(format!(
-            "instances: team '{team}' could have {needed}, but may have {share}, half of what the \
-             others leave of --max_instances"
-        )))
-    }
+    shares::check_changes(access, state, settings, changes)
 }
 
 /// The masters see neither routes nor the names of secrets. They check the rest again at each launch.
@@ -261,7 +234,7 @@ fn check_service_ports(
 }
 
 /// Returns the entries whose keys start with one of the prefixes.
-fn with_prefixes<K, V>(map: &OrdMap<K, V>, prefixes: &[String]) -> OrdMap<K, V>
+pub(crate) fn with_prefixes<K, V>(map: &OrdMap<K, V>, prefixes: &[String]) -> OrdMap<K, V>
 where
     K: Borrow<str> + Clone + Ord,
     V: Clone,
@@ -362,6 +335,7 @@ pub fn visible_view(access: &Access, view: SchedulerView) -> SchedulerView {
         orphans: filtered(&view.orphans, |id, _| is_visible(&id.app)),
         moves: with_prefixes(&view.moves, &paths),
         ended_moves: view.ended_moves,
+        storage: Tally::default(),
     }
 }
 

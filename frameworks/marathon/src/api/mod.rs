@@ -32,6 +32,7 @@ use tepui_framework_runtime::{
         change_stream::{self, ViewRenderer},
         cluster_proxy,
         response::{self, body_size, encode_response},
+        shares,
         web_ui::WebUi,
     },
     drain_status::DrainStatusFollower,
@@ -47,7 +48,7 @@ use tepui_marathon_machine::{
 };
 use tepui_operator_api::Api;
 use tepui_service::{
-    auth::teams::Access,
+    auth::{shares::ShareReport, teams::Access},
     flags::CommonFlags,
     http::{
         body, common_endpoints::run_blocking, listener::ShutdownSignal, respond::ResponseOptions,
@@ -199,6 +200,11 @@ impl ApiState {
         let unplaceable = self.unplaceable.borrow().clone();
         unplaceable.annotate(self.handle().view().unwrap_or_default())
     }
+
+    fn shares(&self, access: &Access) -> ShareReport {
+        let report = tepui_marathon_machine::shares::report(access, &self.view());
+        self.scheduler_api.open_requests().add_to(report, access)
+    }
 }
 
 fn now() -> Version {
@@ -342,7 +348,7 @@ impl ApiState {
                 events::serve_event_stream(&self, address, access, filter)
             }
             HandlerOutcome::Deferred(ApiAction::RunInShell(action), options) => {
-                self.run_shell_action(action, &options)
+                self.run_shell_action(action, &access, &options)
             }
         }
     }
@@ -364,6 +370,11 @@ impl ApiState {
                 )
                 .await
             }
+            "shares" => {
+                let state = self.clone();
+                let access: Access = parts.extensions.get().cloned().unwrap_or_default();
+                shares::respond_with(&run_blocking(move || state.shares(&access)).await, parts)
+            }
             _ if cluster_proxy::is_proxied_path(path) => {
                 let framework = self.view().framework_id;
                 cluster_proxy::proxy_request(
@@ -381,7 +392,12 @@ impl ApiState {
     }
 
     /// Executes an action that needs the process: logging, metrics or abdication.
-    fn run_shell_action(&self, action: ShellAction, options: &ResponseOptions) -> Response {
+    fn run_shell_action(
+        &self,
+        action: ShellAction,
+        access: &Access,
+        options: &ResponseOptions,
+    ) -> Response {
         match action {
             ShellAction::ListLoggers => {
                 let level = match logging::level() {
@@ -418,6 +434,7 @@ impl ApiState {
                 let view = self.view();
                 let metrics = self.metrics.snapshot(&view, self.event_streams.count());
                 let text = metrics.to_prometheus(&self.metrics_prefix)
+                    + &shares::prometheus_text(&self.shares(access))
                     + &health::prometheus_text(&self.common_flags);
                 options.body(CONTENT_TYPE, text.into())
             }

@@ -4,17 +4,20 @@
 //! durable, limits their rate, and hands them out for the state variable `NAME/events`, from whose
 //! writes every master derives the events.
 
+use crate::shares::take_fairly;
 use serde::Serialize;
 use std::{
     collections::{BTreeMap, VecDeque},
     time::Duration,
 };
+use tepui_auth::teams::Directory;
 use tepui_model::{
     time::Instant,
     truncate::{MAX_NAME, truncate_str},
 };
 
-/// The period of the rate limits, and the longest time that a coalesced event is held.
+/// The period of the rate limits, and the longest time that a coalesced event is held. Each team
+/// has its own limits, and so has the work outside all teams.
 const WINDOW: Duration = Duration::from_secs(60);
 /// Events of one type that are reported individually per window, unless they recur.
 const MAX_EVENTS_PER_WINDOW: usize = 500;
@@ -22,7 +25,7 @@ const MAX_EVENTS_PER_WINDOW: usize = 500;
 const MAX_FAILING_JOBS_PER_WINDOW: usize = 100;
 /// Jobs whose routine starts, or successes, are reported individually per window.
 const MAX_ROUTINE_JOBS_PER_WINDOW: usize = 20;
-/// Events that wait to be written. The rate limits allow fewer than this in one window.
+/// Events that wait to be written. One team's rate limits allow fewer than this in one window.
 const MAX_READY_EVENTS: usize = 8000;
 const MAX_TEXT_BYTES: usize = 1000;
 
@@ -118,6 +121,9 @@ pub struct Activity {
     pub cause: ActivityCause,
     /// The service's ID or the job's name. Empty in a summary of several.
     pub subject: String,
+    /// The subject's team, which the outbox sets.
+    #[serde(skip)]
+    team: Option<String>,
     /// A sentence for people.
     pub text: String,
     /// Who asked for it.
@@ -142,6 +148,7 @@ impl Activity {
             cause,
             subject: truncate_str(subject, MAX_NAME).into_owned(),
             text: truncate_str(text, MAX_TEXT_BYTES).into_owned(),
+            team: None,
             principal: None,
             user: None,
             version: None,
@@ -197,9 +204,9 @@ pub struct ActivityOutbox {
     /// bounds the number of such steps.
     held: VecDeque<(u64, Activity)>,
     window_ends_at: Option<Instant>,
-    /// How many events of each type were reported individually in this window, apart for recurring
-    /// ones.
-    reported: BTreeMap<(ActivityKind, bool), usize>,
+    /// How many events of each team and type were reported individually in this window, apart for
+    /// recurring ones.
+    reported: BTreeMap<(Option<String>, ActivityKind, bool), usize>,
     /// Repeats of the recurring events that were reported, by subject.
     repeats: BTreeMap<(ActivityKind, String), Withheld>,
     /// Events beyond the rate limits, by principal.
@@ -210,8 +217,20 @@ pub struct ActivityOutbox {
 impl ActivityOutbox {
     /// Holds the events of the step with this [number](crate::Journal::steps). `principal` sent the
     /// step's command.
-    pub fn hold(&mut self, step: u64, events: Vec<Activity>, principal: Option<&str>) {
+    pub fn hold(
+        &mut self,
+        step: u64,
+        events: Vec<Activity>,
+        principal: Option<&str>,
+        directory: &Directory,
+    ) {
         for mut activity in events {
+            let team = if activity.subject.starts_with('/') {
+                directory.team_of_path(&activity.subject)
+            } else {
+                directory.team_of_job(&activity.subject)
+            };
+            activity.team = team.map(str::to_owned);
             let principal = principal.filter(|_| activity.cause == ActivityCause::Client);
             activity.principal = principal.map(|it| truncate_str(it, MAX_NAME).into_owned());
             self.held.push_back((step, activity));
@@ -228,8 +247,13 @@ impl ActivityOutbox {
             self.window_ends_at.get_or_insert(now + WINDOW);
             self.admit(activity);
         }
-        let overflow = self.ready.len().saturating_sub(MAX_READY_EVENTS);
-        self.ready.drain(..overflow);
+        if self.ready.len() > MAX_READY_EVENTS {
+            let newest_first = self.ready.drain(..).rev().collect();
+            let kept = take_fairly(newest_first, MAX_READY_EVENTS, |event: &Activity| {
+                event.team.as_deref()
+            });
+            self.ready = kept.into_iter().rev().collect();
+        }
     }
 
     /// Returns when [`ActivityOutbox::release`] must be called again.
@@ -253,7 +277,8 @@ impl ActivityOutbox {
             (true, ActivityKind::JobRunFailed) => MAX_FAILING_JOBS_PER_WINDOW,
             (true, _) => MAX_ROUTINE_JOBS_PER_WINDOW,
         };
-        let reported = self.reported.entry((kind, recurs)).or_default();
+        let budget = (activity.team.clone(), kind, recurs);
+        let reported = self.reported.entry(budget).or_default();
         if *reported >= limit {
             let excess = self.excess.entry((kind, activity.principal.clone()));
             return excess.or_default().add(activity);
@@ -272,8 +297,9 @@ impl ActivityOutbox {
             let Some(summary) = repeats.take_summary(true) else {
                 return false;
             };
+            let budget = (summary.team.clone(), *kind, true);
+            *self.reported.entry(budget).or_default() += 1;
             self.ready.push_back(summary);
-            *self.reported.entry((*kind, true)).or_default() += 1;
             true
         });
         let excess = std::mem::take(&mut self.excess).into_values();
@@ -289,7 +315,11 @@ mod tests {
 
     /// Passes one durable event through the outbox at `second`, and returns what is released.
     fn pass(outbox: &mut ActivityOutbox, second: u64, event: Option<Activity>) -> Vec<Activity> {
-        outbox.hold(0, Vec::from_iter(event), Some("ana"));
+        let mut directory = Directory::default();
+        for team in ["lab", "shop"] {
+            directory.teams.insert(team.to_owned(), Default::default());
+        }
+        outbox.hold(0, Vec::from_iter(event), Some("ana"), &directory);
         outbox.release(0, Instant::ZERO + Duration::from_secs(second));
         std::iter::from_fn(|| outbox.pop()).collect()
     }
@@ -305,7 +335,7 @@ mod tests {
         let events = scaled
             .into_iter()
             .chain(event(DeploymentFailed, Scheduler, "/b"));
-        outbox.hold(7, events.collect(), Some("ana"));
+        outbox.hold(7, events.collect(), Some("ana"), &Directory::default());
         outbox.release(6, Instant::ZERO);
         assert_eq!(outbox.pop(), None);
         outbox.release(7, Instant::ZERO);
@@ -330,6 +360,22 @@ mod tests {
         assert!(events.iter().all(|it| it.subject == "tick"));
         assert_eq!(pass(&mut outbox, 240, None), []);
         assert_eq!(outbox.next_deadline(), None);
+    }
+
+    #[test]
+    fn each_team_has_its_own_rate_limits() {
+        for (kind, cause, busy, others) in [
+            (JobRunStarted, Recurring, "lab.", ["shop.once", "backup"]),
+            (ServiceDeployed, Client, "/lab/", ["/shop/web", "/web"]),
+        ] {
+            let mut outbox = ActivityOutbox::default();
+            let mut count = |subject: &str| pass(&mut outbox, 0, event(kind, cause, subject)).len();
+            for index in 0..MAX_EVENTS_PER_WINDOW {
+                count(&format!("{busy}{index}"));
+            }
+            assert_eq!(count(&format!("{busy}last")), 0);
+            assert_eq!(others.map(count), [1, 1]);
+        }
     }
 
     #[test]

@@ -12,6 +12,7 @@
 //! - [`placement`]: the choice among offers that match;
 //! - [`offer_demand`]: when to send SUPPRESS and REVIVE;
 //! - [`storage_quota`]: limits on the size of the stored records;
+//! - [`shares`]: each team's use of what all teams share;
 //! - [`feature_gate`]: when features that older releases lack may be stored;
 //! - [`files`]: the configuration files of a definition;
 //! - [`gang`]: what tasks that start together are told about each other;
@@ -47,6 +48,7 @@ pub mod offer_demand;
 pub mod offer_matching;
 pub mod placement;
 pub mod scheduler;
+pub mod shares;
 pub mod storage_quota;
 pub mod task_outcome;
 pub mod timers;

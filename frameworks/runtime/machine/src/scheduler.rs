@@ -3,7 +3,8 @@
 
 use crate::{Feature, Now, StorageQuota, activity::Activity};
 use bytes::Bytes;
-use std::fmt;
+use std::{fmt, sync::Arc};
+use tepui_auth::{shares::Pool, teams::Directory};
 use tepui_model::{time::Instant, wire};
 
 /// The pure state machine of a built-in scheduler.
@@ -27,6 +28,9 @@ pub trait Scheduler: Sized {
     /// [feature gate](crate::feature_gate) guards these. Entries are never removed.
     const FEATURES: &'static [Feature] = &[];
 
+    /// The pool that the open requests of its API count toward.
+    const REQUEST_POOL: Pool = Pool::ServiceRequests;
+
     /// Recovers the state machine from all stored records at the start of a leader term. `seed`
     /// drives its random choices and IDs, and is different in every term.
     ///
@@ -44,6 +48,9 @@ pub trait Scheduler: Sized {
     /// Called once, between [`Scheduler::recover`] and the first step. If the master has removed
     /// the framework, [`SchedulerInput::Subscribed`] later brings a new ID.
     fn restore_framework_id(&mut self, _framework_id: &str) {}
+
+    /// Takes a new copy of the teams, which is empty while they are off. A step follows.
+    fn observe_directory(&mut self, _directory: &Arc<Directory>) {}
 
     /// Processes one input. Must not panic: a rejected command is an ordinary reply.
     fn step(

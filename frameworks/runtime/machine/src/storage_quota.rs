@@ -6,8 +6,11 @@
 //! the runtime state of existing definitions. The [`Journal`](crate::Journal) catches whatever that
 //! check misses before any of it is stored. Both checks include the [`FeatureGate`].
 
-use crate::{FeatureGate, RecordWrite, StoredRecord, feature_gate::FeatureUnavailable, journal};
-use std::{collections::BTreeMap, ops::Bound};
+use crate::{
+    FeatureGate, RecordWrite, StoredRecord, feature_gate::FeatureUnavailable, journal,
+    shares::Tally,
+};
+use std::collections::BTreeMap;
 
 /// The state service's limit on the size of a value.
 const MAX_VALUE_BYTES: usize = 1 << 20;
@@ -26,7 +29,7 @@ pub(crate) const MAX_COMMIT_BYTES: usize = (4 << 20) - (16 << 10);
 /// Share of the quota that clients may fill with definitions. The rest is headroom for runtime
 /// state, which also makes definitions grow: a small job grows by 8 % from the results of its last
 /// runs.
-const CLIENT_LIMIT_PERCENT: u64 = 80;
+pub const CLIENT_LIMIT_PERCENT: u64 = 80;
 /// Share of the quota available to a removal, which may need extra space before it frees any.
 const REMOVAL_LIMIT_PERCENT: u64 = 95;
 /// Share of the quota above which launches are paused. Running tasks need the rest to terminate,
@@ -74,33 +77,22 @@ pub enum StorageLimitError {
         /// The bytes in use.
         used: u64,
     },
-    /// The writes would exceed a team's share of the quota.
-    #[error(
-        "storage quota exceeded: the team would store {needed} bytes, but may use {share}, half of \
-         what the others leave; delete definitions, or have an operator raise --state_quota"
-    )]
-    ShareExceeded {
-        /// The bytes that the team would use.
-        needed: u64,
-        /// The bytes that it may use.
-        share: u64,
-    },
 }
 
 /// Tracks the size of each of a scheduler's records against its quota.
 #[derive(Debug)]
 pub struct StorageQuota {
     quota: u64,
-    used: u64,
+    usage: Tally,
+    owner_of: fn(&str) -> Option<&str>,
     record_sizes: BTreeMap<Box<str>, u64>,
     /// Installed by the [`Journal`](crate::Journal) after recovery.
     pub feature_gate: FeatureGate,
 }
 
-/// Returns how much of a scheduler's `limit` a team may use: half of what the `others` leave, so that
-/// no team can block them.
-pub fn team_share(limit: u64, others: u64) -> u64 {
-    limit.saturating_sub(others) / 2
+/// Returns the bytes of a quota that clients may fill, and that teams therefore share.
+pub fn client_limit(quota: u64) -> u64 {
+    quota / 100 * CLIENT_LIMIT_PERCENT
 }
 
 /// Returns the bytes that a record is charged.
@@ -120,16 +112,40 @@ fn redo_log_overhead(step_bytes: u64) -> u64 {
 impl StorageQuota {
     /// Creates the accounting for the existing `records`, with a quota of `quota` bytes.
     pub fn new(quota: u64, records: &[StoredRecord]) -> StorageQuota {
-        let records: BTreeMap<Box<str>, u64> = records
-            .iter()
-            .map(|it| (it.name.as_str().into(), record_size(it)))
-            .collect();
+        StorageQuota::with_owners(quota, records, |_| None)
+    }
+
+    /// Like [`StorageQuota::new`], and also counts by the owner that a record's name gives.
+    pub fn with_owners(
+        quota: u64,
+        records: &[StoredRecord],
+        owner_of: fn(&str) -> Option<&str>,
+    ) -> StorageQuota {
+        let sizes = records.iter();
+        let sizes = sizes.map(|record| (record.name.as_str().into(), record_size(record)));
+        let record_sizes: BTreeMap<Box<str>, u64> = sizes.collect();
+        let mut usage = Tally::default();
+        for (name, size) in &record_sizes {
+            usage.replace(owner_of(name), 0, *size);
+        }
         StorageQuota {
             quota,
-            used: records.values().sum(),
-            record_sizes: records,
+            usage,
+            owner_of,
+            record_sizes,
             feature_gate: FeatureGate::default(),
         }
+    }
+
+    /// Returns the bytes in use.
+    pub fn usage(&self) -> &Tally {
+        &self.usage
+    }
+
+    /// Returns what `used` bytes become with the writes.
+    pub fn usage_after(&self, used: u64, writes: &[RecordWrite]) -> u64 {
+        let (added, freed) = self.added_and_freed(writes);
+        (used + added).saturating_sub(freed)
     }
 
     /// Returns whether usage exceeds `percent` of the quota.
@@ -139,7 +155,7 @@ impl StorageQuota {
 
     /// Returns whether usage would exceed `percent` of the quota with `added` more bytes.
     pub fn would_exceed_percent(&self, percent: u64, added: u64) -> bool {
-        self.used + added > self.quota / 100 * percent
+        self.usage.total() + added > self.quota / 100 * percent
     }
 
     /// Returns why launches must pause, if usage with `added` more bytes is over the launch limit.
@@ -162,37 +178,6 @@ impl StorageQuota {
     /// Returns the limit that would be exceeded, worded for the client.
     pub fn check_writes(&self, writes: &[RecordWrite]) -> Result<(), StorageLimitError> {
         self.check(writes, CLIENT_LIMIT_PERCENT, 0)
-    }
-
-    /// Checks that a team's writes keep it within its [`team_share`]. The names of its records start
-    /// with the `prefixes`.
-    ///
-    /// # Errors
-    /// The writes need more space, and the team has none left.
-    pub fn check_share(
-        &self,
-        prefixes: &[String],
-        writes: &[RecordWrite],
-    ) -> Result<(), StorageLimitError> {
-        let limit = self.quota / 100 * CLIENT_LIMIT_PERCENT;
-        let (added, freed) = self.added_and_freed(writes);
-        // It would fit even if all records were the team's, so they need no counting.
-        if self.used + added <= team_share(limit, 0) {
-            return Ok(());
-        }
-        let sizes = prefixes.iter().flat_map(|prefix| {
-            let from = (Bound::Included(prefix.as_str()), Bound::Unbounded);
-            let rest = self.record_sizes.range::<str, _>(from);
-            rest.take_while(move |it| it.0.starts_with(prefix))
-        });
-        let own: u64 = sizes.map(|it| it.1).sum();
-        let needed = (own + added).saturating_sub(freed);
-        let share = team_share(limit, self.used - own);
-        if needed > share.max(own) {
-            Err(StorageLimitError::ShareExceeded { needed, share })
-        } else {
-            Ok(())
-        }
     }
 
     /// Like [`StorageQuota::check_writes`], but with the higher limit for removals, which add
@@ -227,7 +212,8 @@ impl StorageQuota {
         writes.iter().try_for_each(validate_write)?;
         self.feature_gate.check_writes(writes)?;
         let (added, freed) = self.added_and_freed(writes);
-        let after = (self.used + added).saturating_sub(freed);
+        let used = self.usage.total();
+        let after = (used + added).saturating_sub(freed);
         // Replacing a record by one of the same size is always allowed.
         let is_full = after > self.quota / 100 * percent && added.saturating_sub(freed) > allowance;
         let peak = match journal::redo_commits_if_oversized(writes) {
@@ -236,9 +222,9 @@ impl StorageQuota {
         };
         if is_full || peak > self.quota {
             Err(StorageLimitError::QuotaExceeded {
-                needed: after.max(peak).saturating_sub(self.used),
+                needed: after.max(peak).saturating_sub(used),
                 quota: self.quota,
-                used: self.used,
+                used,
             })
         } else {
             Ok(())
@@ -264,7 +250,7 @@ impl StorageQuota {
     /// Returns the peak usage after any of the commits that increase usage. The masters always
     /// accept the other commits.
     fn peak_usage<'a>(&self, commits: impl IntoIterator<Item = &'a [RecordWrite]>) -> u64 {
-        let (mut used, mut peak) = (self.used, 0);
+        let (mut used, mut peak) = (self.usage.total(), 0);
         for commit in commits {
             let (added, freed) = self.added_and_freed(commit);
             used = (used + added).saturating_sub(freed);
@@ -279,15 +265,17 @@ impl StorageQuota {
     /// step.
     pub fn apply_writes(&mut self, writes: &[RecordWrite]) {
         for write in writes {
-            let previous = match write {
+            let (name, previous, size) = match write {
                 RecordWrite::Put(record) => {
                     let size = record_size(record);
-                    self.used += size;
-                    self.record_sizes.insert(record.name.as_str().into(), size)
+                    let previous = self.record_sizes.insert(record.name.as_str().into(), size);
+                    (&record.name, previous, size)
                 }
-                RecordWrite::Remove(name) => self.record_sizes.remove(name.as_str()),
+                RecordWrite::Remove(name) => (name, self.record_sizes.remove(name.as_str()), 0),
             };
-            self.used -= previous.unwrap_or_default();
+            let owner = (self.owner_of)(name);
+            self.usage
+                .replace(owner, previous.unwrap_or_default(), size);
         }
     }
 }
@@ -370,7 +358,7 @@ mod tests {
         );
         assert_eq!(quota.check_step(&[put("runs/0", 1000)]), Ok(()));
         (0..count).for_each(|it| quota.apply_writes(&[RecordWrite::Remove(format!("jobs/{it}"))]));
-        assert_eq!(quota.used, 0);
+        assert_eq!(quota.usage.total(), 0);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 
 use crate::{SchedulerHandle, SendScheduler, api::gateway::leading_master_first};
 use http::StatusCode;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 use tepui_operator_api::Api;
 use tepui_service::{
     auth::{BasicAuthenticator, teams::Directory},
@@ -83,8 +83,10 @@ impl<S: SendScheduler> DirectoryFollower<S> {
     }
 
     fn install(&self, directory: Directory) {
-        let version = directory.version;
-        (self.accounts).update(|it| it.with_directory(directory.into()));
+        let (version, directory) = (directory.version, Arc::new(directory));
+        // In this order, the state machine knows the team of every client that is admitted.
+        self.handle.set_directory(directory.clone());
+        (self.accounts).update(|accounts| accounts.with_directory(directory));
         self.version.send_replace(Some(version));
     }
 

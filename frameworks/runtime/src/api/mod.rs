@@ -18,12 +18,14 @@
 //! The submodules support the web UI: its pages ([`web_ui`]), live updates ([`change_stream`]), and
 //! task data from masters and agents ([`cluster_proxy`]).
 
+mod audit;
 pub mod change_stream;
 pub mod cluster_proxy;
 pub(crate) mod directory;
 mod forwarded_auth;
 pub(crate) mod gateway;
 pub mod response;
+pub mod shares;
 pub mod web_ui;
 
 use crate::{LeaderLocation, LeaderRecord, SchedulerHandle, SendScheduler};
@@ -34,6 +36,7 @@ use std::{
     net::{IpAddr, Ipv4Addr},
     time::Duration,
 };
+use tepui_framework_machine::api::audit::AuditedObjects;
 use tepui_operator_api::Api;
 use tepui_service::{
     auth::{
@@ -49,7 +52,6 @@ use tepui_service::{
     security::{
         access::ClientIdentity,
         accounts::{self, VERIFIED_PRINCIPAL},
-        audit,
         teams::Revocation,
     },
     tunnel::Caller,
@@ -104,6 +106,7 @@ pub struct SchedulerApi<S: SendScheduler> {
     http: reqwest::Client,
     leader_wait_timeout: Duration,
     directory_version: directory::CopyVersion,
+    open_requests: shares::OpenRequests,
 }
 
 /// A request that has passed authentication. Only these can be handled or forwarded.
@@ -166,6 +169,7 @@ impl<S: SendScheduler> SchedulerApi<S> {
             http: http.build().map_err(ApiSetupError::Http)?,
             leader_wait_timeout: LEADER_WAIT_TIMEOUT,
             directory_version: watch::channel(Some(0)).1,
+            open_requests: shares::OpenRequests::new(S::REQUEST_POOL),
         })
     }
 
@@ -187,6 +191,11 @@ impl<S: SendScheduler> SchedulerApi<S> {
     /// Returns the scheduler's handle.
     pub fn handle(&self) -> &SchedulerHandle<S> {
         &self.handle
+    }
+
+    /// Returns the teams' open requests.
+    pub fn open_requests(&self) -> &shares::OpenRequests {
+        &self.open_requests
     }
 
     /// Authenticates a request without reading its body.
@@ -257,22 +266,29 @@ impl<S: SendScheduler> SchedulerApi<S> {
         let principal = client.principal.as_ref().map(Principal::as_str);
         let access = Access::new(accounts.current().directory(), principal);
         let (method, uri) = (request.method().clone(), request.uri().clone());
-        let start_audit =
-            || audit::PendingAuditRecord::new(&client, format!("{method} {}", uri.path()));
-        let is_read = matches!(method, Method::GET | Method::HEAD | Method::OPTIONS);
-        let audit_record = (!is_read).then(start_audit);
-        let response = match admit(access, is_read, uri.path()) {
-            Ok(access) => {
-                request.extensions_mut().insert(access);
-                local_handler(client.clone(), request).await
-            }
-            Err(denial) => respond::text(StatusCode::FORBIDDEN, denial.to_string()),
+        let objects = AuditedObjects::default();
+        let start_audit = || audit::AuditedRequest {
+            client: &client,
+            line: format!("{method} {}", uri.path()),
+            objects: objects.clone(),
+            status: None,
         };
-        let status = response.status();
-        let is_denied = status == StatusCode::FORBIDDEN;
-        if let Some(audit_record) = audit_record.or_else(|| is_denied.then(start_audit)) {
-            let failed = status.is_client_error() || status.is_server_error();
-            audit_record.finish((!failed).then_some(()).ok_or(status.as_str()));
+        let is_read = matches!(method, Method::GET | Method::HEAD | Method::OPTIONS);
+        let audited = (!is_read).then(start_audit);
+        let admitted = admit(access, is_read, uri.path())
+            .map_err(|denial| Box::new(respond::text(StatusCode::FORBIDDEN, denial.to_string())))
+            .and_then(|access| Ok((self.open_requests.admit(&access, principal)?, access)));
+        let response = match admitted {
+            Ok((slot, access)) => {
+                request.extensions_mut().insert(access);
+                request.extensions_mut().insert(objects.clone());
+                shares::holding(local_handler(client.clone(), request).await, slot)
+            }
+            Err(rejection) => *rejection,
+        };
+        let is_denied = response.status() == StatusCode::FORBIDDEN;
+        if let Some(mut audited) = audited.or_else(|| is_denied.then(start_audit)) {
+            audited.set_status(response.status());
         }
         revocation.guard(response)
     }

@@ -207,7 +207,6 @@ fn define_job(body: Value) -> ChronosCommand {
         None => JobEndpoint::Iso8601,
     };
     let options = DefineOptions {
-        is_within_share: false,
         endpoint,
         api_version: ChronosApiVersion::V3,
         mode: WriteMode::CreateOrReplace,

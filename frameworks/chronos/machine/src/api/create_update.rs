@@ -21,7 +21,6 @@ fn submit_definition(
     mode: WriteMode,
 ) -> HandlerResult {
     let options = DefineOptions {
-        is_within_share: false,
         endpoint,
         api_version: request.api_version(),
         mode,

@@ -37,7 +37,10 @@ use request::ApiRequest;
 use routes::Route;
 use tepui_framework_machine::{
     Timestamp,
-    api::request::{QueryParams, matches_media_type, path_segments},
+    api::{
+        audit::AuditedObjects,
+        request::{QueryParams, matches_media_type, path_segments},
+    },
 };
 
 /// The point-in-time state that a request is served from.
@@ -104,11 +107,21 @@ pub fn handle(snapshot: &ChronosSnapshot, http: &http::Request<Bytes>) -> Chrono
         query: QueryParams::of(http.uri()),
     };
     let result = select_handler(route, is_v2, http).and_then(|handler| {
-        let mut action = handler(&api_request)?;
-        if let ChronosApiAction::Submit(command, _) = &mut action {
-            teams::authorize(&api_request, command)?;
+        let (mut command, to_response) = match handler(&api_request)? {
+            ChronosApiAction::Submit(command, to_response) => (command, to_response),
+            response => return Ok(response),
+        };
+        let job = command.job();
+        AuditedObjects::record(
+            http,
+            job.filter(|job| !api_request.path_params.contains(job)),
+        );
+        teams::authorize(&api_request, &mut command)?;
+        // Those who deploy in all teams are not held to shares.
+        if api_request.access.deployed_teams().is_some() {
+            command = ChronosCommand::WithinShares(Box::new(command));
         }
-        Ok(action)
+        Ok(ChronosApiAction::Submit(command, to_response))
     });
     result.unwrap_or_else(|error| ChronosApiAction::Respond(error.into_response(is_v2)))
 }

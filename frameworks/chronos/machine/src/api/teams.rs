@@ -16,7 +16,7 @@ use imbl::OrdMap;
 use serde_json::Value;
 use std::{ops::Range, sync::Arc};
 use tepui_auth::teams::{Access, Denial, Level, Need, Team, unix_user};
-use tepui_framework_machine::Timestamp;
+use tepui_framework_machine::{Timestamp, api::request::prefix_hint};
 
 impl From<Denial> for ChronosApiError {
     fn from(denial: Denial) -> ChronosApiError {
@@ -30,12 +30,9 @@ fn team_of<'a>(access: &'a Access, job: &'a str) -> Option<(&'a str, &'a Team)> 
 
 pub(super) fn require_deployer(access: &Access, job: &str) -> Result<(), Denial> {
     let team = team_of(access, job).map(|it| it.0);
-    let remedy = match team {
-        Some(_) => "",
-        None => ", whose name does not start with a team's and a dot,",
-    };
+    let hint = prefix_hint(access, |team| format!("{team}."));
     let need = Need::on(team, Level::Deployer);
-    access.require(need, format_args!("changing job '{job}'{remedy}"))
+    access.require(need, format_args!("changing job '{job}'{hint}"))
 }
 
 /// Checks a command, and gives a team's job the team's role and user unless it names others.
@@ -48,10 +45,8 @@ pub(super) fn authorize(
     let operator = Need::Cluster(Level::Operator);
     match command {
         _ if access.directory().is_none() => Ok(()),
-        DefineJob(options, body) => {
-            options.is_within_share = access.deployed_teams().is_some();
-            authorize_definition(request, *options, body)
-        }
+        DefineJob(options, body) => authorize_definition(request, *options, body),
+        WithinShares(command) => authorize(request, command),
         RestoreVersion(id) => {
             require_deployer(access, &id.job)?;
             (state.versions.get(id)).map_or(Ok(()), |it| check_job(access, it))
@@ -224,5 +219,6 @@ pub fn visible_view(access: &Access, view: ChronosView) -> ChronosView {
         launch_blocker: view.launch_blocker,
         quota_blocked_jobs: blocked.filter(|it| can_view(access, it)).cloned().collect(),
         framework_id: view.framework_id,
+        pools: Default::default(),
     }
 }

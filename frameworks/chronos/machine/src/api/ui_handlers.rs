@@ -171,7 +171,6 @@ fn sample_due_times(
 
 fn submit_definition(request: &ApiRequest<'_>, body: Value, mode: WriteMode) -> HandlerResult {
     let options = DefineOptions {
-        is_within_share: false,
         endpoint: create_update::infer_endpoint(&body),
         api_version: request.api_version(),
         mode,

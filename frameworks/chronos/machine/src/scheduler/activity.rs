@@ -6,7 +6,7 @@ use tepui_framework_machine::activity::{Activity, ActivityCause, ActivityKind};
 
 impl ChronosScheduler {
     /// Reports an event of a job that exists.
-    fn report(&mut self, activity: Activity) {
+    pub(super) fn report(&mut self, activity: Activity) {
         let job = self.state.jobs.get(&*activity.subject);
         let user = job.map(|job| job.shown_user());
         self.reports.push(activity.with_user(user));

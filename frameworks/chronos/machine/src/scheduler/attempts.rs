@@ -61,7 +61,7 @@ impl ChronosScheduler {
             }
             tasks.push(task);
         }
-        if self.quota.exceeds_percent(SHRINK_HISTORY_QUOTA_PERCENT) {
+        if self.is_storage_above(SHRINK_HISTORY_QUOTA_PERCENT, &id.job) {
             run.prune_attempts(1);
         }
         if job.array.is_some() {

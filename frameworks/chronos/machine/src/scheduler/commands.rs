@@ -1,6 +1,6 @@
 //! Applies client commands.
 
-use super::{ChronosScheduler, reconcile::MAX_UNFINISHED_RUNS, records};
+use super::{ChronosScheduler, reconcile::MAX_UNFINISHED_RUNS, records, teams::Shares};
 use crate::{
     Job, Schedule,
     command::{
@@ -46,7 +46,7 @@ fn disabled_or_enabled(is_disabled: bool) -> &'static str {
 impl From<StorageLimitError> for ChronosRejection {
     fn from(error: StorageLimitError) -> ChronosRejection {
         match error {
-            StorageLimitError::QuotaExceeded { .. } | StorageLimitError::ShareExceeded { .. } => {
+            StorageLimitError::QuotaExceeded { .. } => {
                 ChronosRejection::QuotaExceeded(error.to_string())
             }
             _ => ChronosRejection::Invalid(error.to_string()),
@@ -55,17 +55,28 @@ impl From<StorageLimitError> for ChronosRejection {
 }
 
 impl ChronosScheduler {
-    pub(super) fn handle_command(&mut self, command: ChronosCommand) -> ChronosReply {
+    pub(super) fn handle_command(
+        &mut self,
+        command: ChronosCommand,
+        shares: Shares,
+    ) -> ChronosReply {
         let result = match command {
-            ChronosCommand::DefineJob(options, body) => self.define_job(options, &body),
-            ChronosCommand::RestoreVersion(version) => self.restore_version(&version),
-            ChronosCommand::DeleteJob(job, orphan_policy) => self.delete_job(&job, orphan_policy),
+            ChronosCommand::WithinShares(command) => {
+                Ok(self.handle_command(*command, Shares::Enforced))
+            }
+            ChronosCommand::DefineJob(options, body) => self.define_job(options, &body, shares),
+            ChronosCommand::RestoreVersion(version) => self.restore_version(&version, shares),
+            ChronosCommand::DeleteJob(job, orphan_policy) => {
+                self.delete_job(&job, orphan_policy, shares)
+            }
             ChronosCommand::SetDisabled(job, disabled) => self.set_disabled(&job, disabled),
             ChronosCommand::SetParentSuccesses(job, successes) => {
                 self.set_parent_successes(&job, &successes)
             }
-            ChronosCommand::StartRun(job, overrides) => self.start_manual_run(&job, overrides),
-            ChronosCommand::RetryRun(run) => self.retry_run(&run),
+            ChronosCommand::StartRun(job, overrides) => {
+                self.start_manual_run(&job, overrides, shares)
+            }
+            ChronosCommand::RetryRun(run) => self.retry_run(&run, shares),
             ChronosCommand::StopRun(run) => self.stop_run(&run),
             ChronosCommand::MarkSuccessful(job) => self.mark_successful(&job),
             ChronosCommand::KillTasks(job) => self.kill_job_tasks(&job),
@@ -119,7 +130,12 @@ impl ChronosScheduler {
 
     /// Creates or replaces a job. Runs in progress continue, and their results count toward the new
     /// definition.
-    fn define_job(&mut self, options: DefineOptions, body: &Value) -> ChronosCommandResult {
+    fn define_job(
+        &mut self,
+        options: DefineOptions,
+        body: &Value,
+        shares: Shares,
+    ) -> ChronosCommandResult {
         let name = JobName::from(job::job_name(body).unwrap_or_default());
         let old = self.state.jobs.get(&name).cloned();
         match (options.mode, &old) {
@@ -164,17 +180,11 @@ impl ChronosScheduler {
             .as_ref()
             .is_none_or(|it| !self.state.has_all_parents(it));
         let allow_missing_parents = is_new && options.api_version == ChronosApiVersion::V3;
-        if let Some((team, _)) = job.name.split_once('.').filter(|_| options.is_within_share) {
-            use records::{JOBS_PREFIX, LINKS_PREFIX, RUNS_PREFIX, VERSIONS_PREFIX};
-            let prefixes = [JOBS_PREFIX, LINKS_PREFIX, RUNS_PREFIX, VERSIONS_PREFIX];
-            let write = records::write_job(&job.name.as_str().into(), Some(&job));
-            (self.quota).check_share(&prefixes.map(|it| format!("{it}{team}.")), &[write])?;
-        }
-        self.install_definition(job, old, allow_missing_parents)
+        self.install_definition(job, old, allow_missing_parents, shares)
     }
 
     /// Replaces the current definition with an earlier version.
-    fn restore_version(&mut self, id: &VersionId) -> ChronosCommandResult {
+    fn restore_version(&mut self, id: &VersionId, shares: Shares) -> ChronosCommandResult {
         let current = self.require_job(&id.job)?;
         let previous = self.state.versions.get(id).ok_or_else(|| {
             let message = format!(
@@ -185,7 +195,7 @@ impl ChronosScheduler {
         })?;
         let job = previous.restored(&current, &self.state.calendars, self.now.wall);
         let job = job.map_err(|it| invalid(it.to_string()))?;
-        self.install_definition(job, Some(current), false)
+        self.install_definition(job, Some(current), false, shares)
     }
 
     /// Stores a definition after checking its size, the storage quota and its parents.
@@ -194,6 +204,7 @@ impl ChronosScheduler {
         mut job: Job,
         old: Option<Arc<Job>>,
         allow_missing_parents: bool,
+        shares: Shares,
     ) -> ChronosCommandResult {
         let name = JobName::from(job.name.as_str());
         let parents = job.parents().iter().map(|it| JobName::from(it.as_str()));
@@ -206,6 +217,10 @@ impl ChronosScheduler {
                 format!("the job definition is {bytes} bytes; the limit is {MAX_JOB_BYTES}");
             return Err(invalid(message));
         }
+        if !job.disabled {
+            self.require_team_not_removed(&job)?;
+        }
+        self.check_definition_shares(&job, shares)?;
         self.quota
             .check_writes(&[records::write_job(&name, Some(&job))])?;
         if let Some(old) = &old {
@@ -314,6 +329,9 @@ impl ChronosScheduler {
 
     fn set_disabled(&mut self, name: &JobName, disabled: bool) -> ChronosCommandResult {
         let job = self.require_job(name)?;
+        if !disabled {
+            self.require_team_not_removed(&job)?;
+        }
         if job.disabled != disabled {
             let mut next = Job {
                 disabled,
@@ -341,7 +359,12 @@ impl ChronosScheduler {
         skipped.into_iter().collect()
     }
 
-    fn delete_job(&mut self, name: &JobName, orphan_policy: OrphanPolicy) -> ChronosCommandResult {
+    fn delete_job(
+        &mut self,
+        name: &JobName,
+        orphan_policy: OrphanPolicy,
+        shares: Shares,
+    ) -> ChronosCommandResult {
         let job = self.require_job(name)?;
         let children: Vec<JobName> = self.state.graph.children(name).cloned().collect();
         if orphan_policy == OrphanPolicy::Reject && !children.is_empty() {
@@ -398,6 +421,11 @@ impl ChronosScheduler {
             let message =
                 format!("updating the children of job '{name}' would exceed {limit}; {remedy}");
             return Err(ChronosRejection::Conflict(message));
+        }
+        let freed = (self.quota).stored_size(&format!("{}{name}", records::JOBS_PREFIX));
+        if let Err(error) = self.check_growth(name, extra_bytes.saturating_sub(freed), shares) {
+            let message = format!("{error}; children=detach needs less space");
+            return Err(ChronosRejection::QuotaExceeded(message));
         }
         for child in &children {
             self.reparent_child(child, name, &job, orphan_policy);
@@ -462,8 +490,9 @@ impl ChronosScheduler {
         &mut self,
         name: &JobName,
         overrides: RunOverrides,
+        shares: Shares,
     ) -> ChronosCommandResult {
-        self.require_job(name)?;
+        let job = self.require_job(name)?;
         self.require_handed_over(name)?;
         let variables = &overrides.environment_variables;
         if variables.iter().any(|it| it.secret.is_some()) {
@@ -478,19 +507,11 @@ impl ChronosScheduler {
             );
             return Err(invalid(message));
         }
-        if bytes > 0 {
-            // Every queued run stores its overrides in its record.
-            let record = StoredRecord {
-                name: format!("{}{name}", records::RUNS_PREFIX),
-                value: vec![0; bytes].into(),
-            };
-            self.quota.check_writes(&[RecordWrite::Put(record)])?;
-        }
         let unfinished = self.unfinished_runs(name);
         let mut waiting = unfinished.iter().filter(|it| it.awaits_first_attempt());
         let duplicate = waiting.find(|it| it.given == overrides && !it.is_partial());
         if duplicate.is_none() {
-            self.admit_run(name, unfinished.len())?;
+            self.admit_run(&job, &overrides, unfinished.len(), shares)?;
         }
         self.report_request(ActivityKind::JobRunStarted, name, "started manually");
         Ok(ChronosReply::Queued(match duplicate {
@@ -507,7 +528,27 @@ impl ChronosScheduler {
     }
 
     /// Checks that a job with `unfinished` runs may have another.
-    fn admit_run(&self, name: &JobName, unfinished: usize) -> Result<(), ChronosRejection> {
+    fn admit_run(
+        &self,
+        job: &Job,
+        overrides: &RunOverrides,
+        unfinished: usize,
+        shares: Shares,
+    ) -> Result<(), ChronosRejection> {
+        let (name, bytes) = (&job.name, overrides.encoded_len());
+        self.require_team_not_removed(job)?;
+        // Like a scheduled run, a job's only run without overrides needs no share.
+        if unfinished > 0 || bytes > 0 {
+            self.check_run_shares(name, bytes as u64, shares)?;
+        }
+        if bytes > 0 {
+            // Every queued run stores its overrides in its record.
+            let record = StoredRecord {
+                name: format!("{}{name}", records::RUNS_PREFIX),
+                value: vec![0; bytes].into(),
+            };
+            self.quota.check_writes(&[RecordWrite::Put(record)])?;
+        }
         if unfinished >= MAX_UNFINISHED_RUNS {
             let message = format!(
                 "job '{name}' has too many unfinished runs ({unfinished}); wait for some to \
@@ -524,7 +565,7 @@ impl ChronosScheduler {
         }
     }
 
-    fn retry_run(&mut self, id: &RunId) -> ChronosCommandResult {
+    fn retry_run(&mut self, id: &RunId, shares: Shares) -> ChronosCommandResult {
         let job = self.require_job(&id.job)?;
         self.require_handed_over(&id.job)?;
         let run = self.require_run(id)?;
@@ -549,7 +590,12 @@ impl ChronosScheduler {
             let message = format!("run {id} has already been retried");
             return Err(ChronosRejection::Conflict(message));
         }
-        self.admit_run(&id.job, self.unfinished_runs(&id.job).len())?;
+        self.admit_run(
+            &job,
+            &run.given,
+            self.unfinished_runs(&id.job).len(),
+            shares,
+        )?;
         let (cause, workflow) = (RunCause::Repeat(id.clone()), run.flow.clone());
         let retry_id = RunId::new(id.job.clone(), self.next_unique_timestamp(&id.job));
         self.put_run(Run {
@@ -595,7 +641,7 @@ impl ChronosScheduler {
     }
 
     /// Kills or cancels one run, depending on its state.
-    fn stop_run(&mut self, id: &RunId) -> ChronosCommandResult {
+    pub(super) fn stop_run(&mut self, id: &RunId) -> ChronosCommandResult {
         let run = self.require_run(id)?;
         let outcome = match run.state {
             RunState::Over { .. } => {

@@ -148,7 +148,9 @@ impl ChronosScheduler {
             SkipReason::Merged
         } else if others.len() >= MAX_UNFINISHED_RUNS {
             SkipReason::TooMany
-        } else if self.quota.launch_blocker(self.pending_bytes()).is_some() {
+        } else if self.quota.launch_blocker(self.pending_bytes()).is_some()
+            || !others.is_empty() && self.is_over_share(&id.job)
+        {
             // The run could wait, but waiting runs would eventually fill the quota and block every
             // launch.
             SkipReason::NoRoom
@@ -273,7 +275,7 @@ impl ChronosScheduler {
     }
 
     fn prune_job_history(&mut self, job: &JobName) {
-        let max_retained = if self.quota.exceeds_percent(SHRINK_HISTORY_QUOTA_PERCENT) {
+        let max_retained = if self.is_storage_above(SHRINK_HISTORY_QUOTA_PERCENT, job) {
             usize::from(!self.is_quota_nearly_full())
         } else {
             self.settings.retained_runs

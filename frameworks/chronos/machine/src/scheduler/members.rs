@@ -75,7 +75,7 @@ impl ChronosScheduler {
                 self.mark_members_dirty(&run_id);
             }
         }
-        let max_retained = if self.quota.exceeds_percent(DROP_OUTPUT_QUOTA_PERCENT) {
+        let max_retained = if self.is_storage_above(DROP_OUTPUT_QUOTA_PERCENT, &id.job) {
             1
         } else {
             MAX_RETAINED_SUCCESSES

@@ -17,6 +17,7 @@
 //! | `places` | tells readers the order of the queue |
 //! | `requests` | tells the master which runs wait for room |
 //! | `statuses`, `session` | handles status updates and the subscription to the master |
+//! | `teams` | holds teams to their shares, and stops the jobs of removed teams |
 //! | `agent_health` | handles silent agents and suspected partitions |
 //! | `store`, `members`, `records`, `recovery` | changes, writes and loads stored state; no other module does |
 //! | `due_queue`, `timers` | schedules wake-ups |
@@ -49,9 +50,12 @@ mod session;
 mod statuses;
 mod store;
 mod task_sets;
+mod teams;
 mod timers;
 mod usage;
 mod workflows;
+
+pub(crate) use store::ESTIMATED_RUN_BYTES;
 
 use crate::{
     ChronosSettings,
@@ -67,10 +71,11 @@ use std::{
     mem,
     sync::Arc,
 };
+use tepui_auth::{shares::Pool, teams::Directory};
 use tepui_framework_machine::{
     Instant, InvalidRecord, Now, Scheduler, SchedulerInput, SchedulerOutput, StorageQuota,
     StoredRecord, Timestamp, activity::Activity, kill_queue::KillQueue, offer_demand::OfferDemand,
-    placement::Scorer, wire,
+    placement::Scorer, shares::Tally, wire,
 };
 use tepui_workload::request::RequestSchedule;
 
@@ -91,6 +96,7 @@ const MAX_CONCURRENT_KILLS: usize = 1000;
 pub struct ChronosScheduler {
     settings: ChronosSettings,
     state: ChronosState,
+    directory: Arc<Directory>,
     /// The next due time of each job.
     due_queue: due_queue::DueQueue,
     /// Jobs to reconcile before the step ends.
@@ -106,7 +112,7 @@ pub struct ChronosScheduler {
     jobs_to_prune: BTreeSet<JobName>,
     activity: OrdMap<JobName, JobActivity>,
     /// Number of queued runs that have never had a task. Their records will grow once they launch.
-    unstarted_runs: u64,
+    unstarted_runs: Tally,
     workflows: workflows::WorkflowIndex,
     /// Runs that are ready to launch.
     launch_queue: queue::RunQueue,
@@ -133,6 +139,8 @@ pub struct ChronosScheduler {
     requests: RequestSchedule,
     /// Number of jobs for each role other than the scheduler's own.
     role_ref_counts: BTreeMap<String, usize>,
+    /// What those roles count toward the teams' shares.
+    role_weights: Tally,
     timers: timers::ChronosTimerQueue,
     /// The random seed of this leader term.
     seed: u64,
@@ -156,6 +164,7 @@ impl Scheduler for ChronosScheduler {
     type View = ChronosView;
 
     const FEATURES: &'static [tepui_framework_machine::Feature] = crate::job::FEATURES;
+    const REQUEST_POOL: Pool = Pool::JobRequests;
 
     fn recover(
         settings: ChronosSettings,
@@ -168,6 +177,13 @@ impl Scheduler for ChronosScheduler {
 
     fn restore_framework_id(&mut self, framework_id: &str) {
         self.session.framework_id = Some(framework_id.to_owned());
+    }
+
+    fn observe_directory(&mut self, directory: &Arc<Directory>) {
+        let previous = mem::replace(&mut self.directory, directory.clone());
+        if previous.removed_teams != directory.removed_teams {
+            self.mark_removed_teams_dirty();
+        }
     }
 
     fn step(
@@ -204,7 +220,7 @@ impl Scheduler for ChronosScheduler {
             SchedulerInput::InverseOffers(_) | SchedulerInput::RescindInverseOffer(_) => {}
             SchedulerInput::StatusUpdate(status) => self.handle_status_update(&status),
             SchedulerInput::Command(request_id, command) => {
-                let reply = self.handle_command(command);
+                let reply = self.handle_command(command, teams::Shares::Ignored);
                 self.output.replies.push((request_id, reply));
             }
         }
@@ -275,6 +291,7 @@ impl Scheduler for ChronosScheduler {
             launch_blocker: self.quota.launch_blocker(0),
             quota_blocked_jobs: self.deferred_jobs.clone(),
             framework_id: self.session.framework_id.clone(),
+            pools: self.pools(),
         }
     }
 
@@ -319,7 +336,7 @@ impl ChronosScheduler {
     /// Estimates the bytes that are committed to but not yet stored: this step's changes, and the
     /// growth of runs that await their first task.
     fn pending_bytes(&self) -> u64 {
-        self.changes.estimated_bytes() + self.unstarted_runs * store::ESTIMATED_RUN_BYTES
+        self.changes.estimated_bytes() + self.unstarted_runs.total() * ESTIMATED_RUN_BYTES
     }
 
     /// Returns whether the storage quota is too full to create runs for due jobs.

@@ -37,6 +37,7 @@ impl ChronosScheduler {
     /// or gives up on runs that timed out. Any change marks the job dirty again.
     pub(super) fn reconcile_job(&mut self, name: &JobName) {
         self.deferred_jobs.remove(name);
+        self.stop_if_team_removed(name);
         if let Some(job) = self.state.jobs.get(name).cloned() {
             self.rewind_schedule(name, &job);
         }
@@ -73,8 +74,8 @@ impl ChronosScheduler {
     /// Creates a run for a due time and records the skipped due times.
     ///
     /// A run is created only if no other run awaits its first attempt and, for a non-concurrent
-    /// job, none is unfinished. Until then, and while the storage quota is nearly full, the due
-    /// times stay pending in the schedule.
+    /// job or a team above its share, none is unfinished. Until then, and while the storage quota is
+    /// nearly full, the due times stay pending in the schedule.
     fn create_due_run(&mut self, name: &JobName, job: &Job) {
         let now = self.now.wall;
         let due = job.schedule().and_then(|it| it.next_due());
@@ -83,7 +84,8 @@ impl ChronosScheduler {
         }
         let unfinished = self.unfinished_runs(name);
         let queued = unfinished.iter().find(|it| it.awaits_first_attempt());
-        if queued.is_none() && !job.concurrent && !unfinished.is_empty() {
+        let runs_alone = !job.concurrent || self.is_over_share(name);
+        if queued.is_none() && runs_alone && !unfinished.is_empty() {
             return;
         }
         if let Some(queued) = queued {

@@ -32,6 +32,15 @@ pub(super) const CALENDARS_PREFIX: &str = "calendars/";
 pub(super) const NOTIFICATIONS_PREFIX: &str = "news/";
 pub(super) const VERSIONS_PREFIX: &str = "versions/";
 
+/// Returns the owner of the job that a record is about.
+pub(super) fn owner_of(name: &str) -> Option<&str> {
+    let prefixes = [JOBS_PREFIX, LINKS_PREFIX, RUNS_PREFIX, VERSIONS_PREFIX];
+    let id = prefixes
+        .iter()
+        .find_map(|prefix| name.strip_prefix(*prefix))?;
+    crate::shares::owner_of_job(id.split('@').next()?)
+}
+
 /// Returns the write for a job. `None` removes the record.
 pub(super) fn write_job(name: &JobName, job: Option<&Job>) -> RecordWrite {
     put_or_remove(format!("{JOBS_PREFIX}{name}"), job)

@@ -29,7 +29,7 @@ pub(super) fn recover(
 ) -> Result<ChronosScheduler, InvalidRecord> {
     let mut offer_demand = OfferDemand::new(settings.revive_interval, settings.decline_duration);
     offer_demand.add_role(&settings.role);
-    let quota = StorageQuota::new(settings.state_quota, &records);
+    let quota = StorageQuota::with_owners(settings.state_quota, &records, records::owner_of);
     let mut scheduler = ChronosScheduler {
         kills: KillQueue::new(MAX_CONCURRENT_KILLS, settings.kill_retry_interval),
         offer_demand,
@@ -43,7 +43,9 @@ pub(super) fn recover(
         is_launch_blocked: false,
         jobs_to_prune: BTreeSet::new(),
         activity: OrdMap::new(),
-        unstarted_runs: 0,
+        unstarted_runs: Default::default(),
+        role_weights: Default::default(),
+        directory: Arc::default(),
         workflows: WorkflowIndex::default(),
         requests: Default::default(),
         launch_queue: RunQueue::default(),

@@ -3,6 +3,7 @@
 use super::{ChronosScheduler, queue::DemandGroup};
 use crate::demand::shape_of;
 use std::{cmp::Reverse, collections::BTreeSet};
+use tepui_framework_machine::shares::take_fairly;
 use tepui_workload::{
     demand::{DrainOutcome, WorkloadDemand},
     request::{MAX_REQUESTS, WorkloadRequest},
@@ -20,6 +21,8 @@ impl ChronosScheduler {
             return;
         }
         let mut groups: Vec<&DemandGroup> = self.launch_queue.groups().collect();
+        let rejected = self.offer_demand.rejected_roles();
+        groups.retain(|group| !rejected.contains_key(&group.demand.key.role));
         groups.sort_by_cached_key(|group| {
             let heads = group
                 .lanes
@@ -27,8 +30,15 @@ impl ChronosScheduler {
                 .map(|(lane, runs)| (Reverse(lane.priority), runs.first()));
             (self.held_agent(group).is_none(), heads.min())
         });
+        let groups = take_fairly(groups, MAX_REQUESTS, |group| {
+            self.directory.team_of_role(&group.demand.key.role)
+        });
         let workloads = groups.iter().flat_map(|it| self.workload_requests(it));
-        let workloads = workloads.take(MAX_REQUESTS).collect();
+        let workloads = take_fairly(
+            workloads.collect(),
+            MAX_REQUESTS,
+            |workload: &WorkloadRequest| self.directory.team_of_role(&workload.demand.role),
+        );
         self.output.calls.extend(self.requests.state(workloads));
     }
 
@@ -39,12 +49,11 @@ impl ChronosScheduler {
 
     /// Returns a workload for each `priority` in a group, highest first. Only the first has the hold.
     fn workload_requests(&self, group: &DemandGroup) -> Vec<WorkloadRequest> {
-        let rejected = self.offer_demand.rejected_roles();
         let first = group.lanes.values().find_map(BTreeSet::first);
         let Some(job) = first.and_then(|(_, run)| self.state.jobs.get(&run.job)) else {
             return Vec::new();
         };
-        if rejected.contains_key(&group.demand.key.role) || self.quota.launch_blocker(0).is_some() {
+        if self.quota.launch_blocker(0).is_some() {
             return Vec::new();
         }
         let gang_size = group.demand.key.gang_size;

@@ -79,7 +79,7 @@ impl ChronosScheduler {
             if let Some(attempt) = run
                 .attempts
                 .last_mut()
-                .filter(|_| self.quota.exceeds_percent(DROP_OUTPUT_QUOTA_PERCENT))
+                .filter(|_| self.is_storage_above(DROP_OUTPUT_QUOTA_PERCENT, &run.id.job))
             {
                 attempt.last_lines.clear();
             }

@@ -7,6 +7,7 @@ use crate::{
     graph::JobName,
     notification::{self, OwnerNotification},
     runs::{Run, RunId, RunState},
+    shares::{owner_of_job, role_weight},
     state::{JobActivity, VersionId},
 };
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -24,7 +25,7 @@ pub(super) struct ChangedKeys {
 }
 
 /// The estimated growth of a run's record per change, before its real size is known.
-pub(super) const ESTIMATED_RUN_BYTES: u64 = 512;
+pub(crate) const ESTIMATED_RUN_BYTES: u64 = 512;
 
 impl ChangedKeys {
     /// Estimates the bytes that this step will add to storage.
@@ -89,6 +90,8 @@ impl ChronosScheduler {
             *count += 1;
             if *count == 1 {
                 self.offer_demand.add_role(role);
+                let owner = role.split('/').next();
+                self.role_weights.replace(owner, 0, role_weight(role));
             }
         }
     }
@@ -104,6 +107,8 @@ impl ChronosScheduler {
             if *count == 0 {
                 self.role_ref_counts.remove(role);
                 self.offer_demand.remove_role(role);
+                let owner = role.split('/').next();
+                self.role_weights.replace(owner, role_weight(role), 0);
             }
         }
     }
@@ -112,7 +117,7 @@ impl ChronosScheduler {
     pub(super) fn archive_version(&mut self, job: Arc<Job>) {
         let name = JobName::from(job.name.as_str());
         let id = VersionId::new(name.clone(), job.version);
-        let max_versions = if self.quota.exceeds_percent(SHRINK_HISTORY_QUOTA_PERCENT) {
+        let max_versions = if self.is_storage_above(SHRINK_HISTORY_QUOTA_PERCENT, &name) {
             // Leave the space for runs.
             0
         } else {
@@ -194,7 +199,8 @@ impl ChronosScheduler {
     pub(super) fn index_run(&mut self, run: &Run) {
         self.workflows.add(run);
         self.track_usage(run);
-        self.unstarted_runs += u64::from(run.awaits_first_attempt());
+        let (owner, is_unstarted) = (owner_of_job(&run.id.job), run.awaits_first_attempt());
+        self.unstarted_runs.replace(owner, 0, is_unstarted.into());
         if let Some(task_id) = run.awaited_task() {
             self.runs_by_task.insert(task_id.to_owned(), run.id.clone());
         }
@@ -204,7 +210,8 @@ impl ChronosScheduler {
     /// Reverts [`ChronosScheduler::index_run`].
     fn unindex_run(&mut self, run: &Run) {
         self.workflows.remove(run);
-        self.unstarted_runs -= u64::from(run.awaits_first_attempt());
+        let (owner, is_unstarted) = (owner_of_job(&run.id.job), run.awaits_first_attempt());
+        self.unstarted_runs.replace(owner, is_unstarted.into(), 0);
         if let Some(task_id) = run.awaited_task() {
             self.runs_by_task.remove(task_id);
         }
@@ -226,7 +233,7 @@ impl ChronosScheduler {
         }
     }
 
-    /// Queues a notification for a job's owners. Drops the oldest ones if the queue is full.
+    /// Queues a notification for a job's owners. A full queue drops older ones.
     pub(super) fn queue_notification(&mut self, notification: OwnerNotification) {
         if !self.settings.notifications_enabled {
             return;
@@ -246,9 +253,10 @@ impl ChronosScheduler {
             notification::MAX_PENDING
         };
         while self.state.notifications.len() > limit
-            && let Some((oldest, _)) = self.state.notifications.get_min().cloned()
+            && let Some(dropped) = self.notification_to_drop()
         {
-            self.acknowledge_notifications(oldest);
+            self.state.notifications.remove(&dropped);
+            self.changes.notifications.insert(dropped);
         }
     }
 

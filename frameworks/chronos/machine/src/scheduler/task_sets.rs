@@ -23,7 +23,7 @@ impl ChronosScheduler {
         };
         let counts = self.members.counts_of(&run.id);
         let parallelism = array.parallelism.unwrap_or(JobArray::MAX_PARALLELISM);
-        let max_new = if self.quota.exceeds_percent(SHRINK_HISTORY_QUOTA_PERCENT) {
+        let max_new = if self.is_storage_above(SHRINK_HISTORY_QUOTA_PERCENT, &job.name) {
             MAX_MEMBERS_IF_SCARCE.saturating_sub(counts.running + counts.waiting)
         } else if counts.waiting < MAX_WAITING_MEMBERS {
             parallelism
@@ -57,8 +57,8 @@ impl ChronosScheduler {
         {
             let limit = array.max_failures.unwrap_or(JobArray::MAX_FAILURES);
             // Failed members would otherwise fill the quota, and block every job for good.
-            let is_out_of_space =
-                counts.failed > MAX_WAITING_MEMBERS && self.is_quota_nearly_full();
+            let is_out_of_space = counts.failed > MAX_WAITING_MEMBERS
+                && (self.is_quota_nearly_full() || self.is_over_share(&job.name));
             if counts.failed + counts.killed > limit || is_out_of_space {
                 let stop = Some(StopReason::TooManyFailures);
                 return self.put_run(Run {

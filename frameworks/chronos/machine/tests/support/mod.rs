@@ -10,6 +10,7 @@ use cluster::{FakeCluster, framework_id};
 use imbl::OrdMap;
 use serde_json::Value;
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+use tepui_auth::teams::Access;
 use tepui_chronos_machine::{
     ChronosScheduler, ChronosSettings, Job,
     api::{self, ChronosApiAction, ChronosSnapshot},
@@ -33,6 +34,8 @@ pub struct ChronosHarness {
     pub cluster: FakeCluster,
     pub now: Now,
     pub seed: u64,
+    /// What the sender of the requests may do.
+    pub access: Access,
     /// The accumulated output of all steps since a test last cleared it.
     pub output: SchedulerOutput<ChronosReply, Infallible>,
     /// Events for the cluster's history since a test last cleared them.
@@ -85,6 +88,7 @@ impl ChronosHarness {
             cluster: FakeCluster::default(),
             now,
             seed: 1,
+            access: Access::default(),
             output: SchedulerOutput::default(),
             activity: Vec::new(),
             checks_invariants: true,
@@ -178,6 +182,7 @@ impl ChronosHarness {
     ) -> (u16, String) {
         let (method, path) = request_line.split_once(' ').expect("a method and a path");
         let request = http::Request::builder().method(method).uri(path);
+        let request = request.extension(self.access.clone());
         let request = match content_type {
             Some(content_type) => request.header("Content-Type", content_type),
             None => request,

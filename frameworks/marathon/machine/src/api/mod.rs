@@ -11,6 +11,7 @@
 mod alerts;
 mod apply;
 mod apps;
+mod audit;
 mod autoscale;
 mod deployments;
 mod embed;
@@ -50,7 +51,10 @@ use serde_json::Value;
 use std::{cell::LazyCell, collections::BTreeMap, time::Duration};
 use tepui_framework_machine::{
     Timestamp,
-    api::request::{QueryParams, matches_media_type, path_segments},
+    api::{
+        audit::AuditedObjects,
+        request::{QueryParams, matches_media_type, path_segments},
+    },
 };
 
 /// The Marathon version reported to clients.
@@ -182,6 +186,10 @@ pub fn handle(
         query: QueryParams::of(request.uri()),
     };
     let result = select_handler(route, request).and_then(|handler| handler(&ctx));
+    if let Ok(ApiAction::Submit(command, _)) = &result {
+        let objects = audit::objects_of(command, &snapshot.view.state);
+        AuditedObjects::record(request, objects);
+    }
     result.unwrap_or_else(|error| ApiAction::Respond(error.into()))
 }
 

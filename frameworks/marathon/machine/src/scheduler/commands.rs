@@ -11,6 +11,7 @@ use crate::{
     CommandRejection, CommandReply, Deployment, DeploymentId, MarathonCommand, PathId, Version,
     command::{RequestedChange, SecretValue},
     event::{MarathonEvent, PodChange},
+    shares,
     state::{self, RootGroupChanges},
     teams,
     update::{self, RejectedUpdate, RootGroupUpdate},
@@ -21,7 +22,7 @@ use std::{
     time::Duration,
 };
 use tepui_auth::teams::Access;
-use tepui_framework_machine::{RecordWrite, StorageLimitError, StoredRecord, Timestamp};
+use tepui_framework_machine::{RecordWrite, StoredRecord, Timestamp};
 
 /// Options that control how a change is deployed.
 #[derive(Clone, Copy, Debug, Default)]
@@ -255,7 +256,8 @@ impl MarathonScheduler {
         let is_removal = changes.apps.values().all(|it| it.to.is_none())
             && changes.groups.values().all(|it| it.to.is_none());
         let admitted = if is_removal {
-            self.storage_quota.check_removal(&all_writes)
+            let checked = self.storage_quota.check_removal(&all_writes);
+            checked.map_err(CommandRejection::from)
         } else {
             // A team that is over its share can still scale down.
             let charged = changes
@@ -271,8 +273,8 @@ impl MarathonScheduler {
             let ids = charged.map(|it| it.0).chain(changes.groups.keys());
             self.check_storage(options.access, ids.map(PathId::as_str), &all_writes)
         };
-        if let Err(error) = admitted {
-            return CommandReply::Rejected(error.into());
+        if let Err(rejection) = admitted {
+            return CommandReply::Rejected(rejection);
         }
         if !deployment.is_rollback {
             deployment.deadline = self.deployment_deadline(&deployment);
@@ -390,18 +392,20 @@ impl MarathonScheduler {
         access: Option<&'a Access>,
         paths: impl IntoIterator<Item = &'a str>,
         writes: &[RecordWrite],
-    ) -> Result<(), StorageLimitError> {
-        self.storage_quota.check_writes(writes)?;
-        let Some(access) = access.filter(|it| it.deployed_teams().is_some()) else {
-            return Ok(());
-        };
-        let owners = paths
-            .into_iter()
-            .filter_map(|it| teams::team_of(access, it));
-        let mut owners = BTreeSet::from_iter(owners.map(|it| it.0)).into_iter();
-        owners.try_for_each(|it| {
-            (self.storage_quota).check_share(&records::prefixes_of_team(it), writes)
-        })
+    ) -> Result<(), CommandRejection> {
+        let quota = &self.storage_quota;
+        let limited = access.filter(|access| access.deployed_teams().is_some());
+        if let Some(directory) = limited.and_then(Access::directory) {
+            let teams = paths
+                .into_iter()
+                .filter_map(|path| directory.team_of_path(path));
+            for team in BTreeSet::from_iter(teams) {
+                let share = shares::of_storage(quota.usage(), &self.settings, team, directory);
+                let checked = share.check(team, quota.usage_after(share.used, writes));
+                checked.map_err(|error| CommandRejection::QuotaExceeded(error.to_string()))?;
+            }
+        }
+        Ok(quota.check_writes(writes)?)
     }
 
     fn set_secret(
@@ -418,15 +422,21 @@ impl MarathonScheduler {
             }),
             None => RecordWrite::Remove(record_name),
         };
-        if let Err(error) = self.check_storage(Some(access), [name], std::slice::from_ref(&write)) {
-            return CommandReply::Rejected(error.into());
+        let admitted = self.check_storage(Some(access), [name], std::slice::from_ref(&write));
+        if let Err(rejection) = admitted {
+            return CommandReply::Rejected(rejection);
         }
         match value {
             Some(value) => drop(self.secrets.insert(name.to_owned(), value)),
             None => drop(self.secrets.remove(name)),
         }
         self.out.writes.push(write);
-        // Apps that were blocked by a missing secret may be able to launch now.
+        self.retry_blocked_launches();
+        CommandReply::Done
+    }
+
+    /// Lets the apps try again that a missing secret or the removal of their team has blocked.
+    pub(super) fn retry_blocked_launches(&mut self) {
         let blocked = self
             .app_states
             .iter_mut()
@@ -435,6 +445,5 @@ impl MarathonScheduler {
             app_state.launch_blocker = None;
             self.dirty_apps.insert(id.clone());
         }
-        CommandReply::Done
     }
 }

@@ -115,6 +115,7 @@ use std::{
     sync::Arc,
 };
 use store::PendingChanges;
+use tepui_auth::teams::Directory;
 use tepui_framework_machine::{
     Now, Scheduler, SchedulerInput, SchedulerOutput, StorageQuota, StoredRecord,
     activity::Activity, kill_queue::KillQueue, offer_demand::OfferDemand,
@@ -138,6 +139,7 @@ const MAX_CONCURRENT_KILLS: usize = 1000;
 pub struct MarathonScheduler {
     settings: Arc<Settings>,
     state: State,
+    directory: Arc<Directory>,
     /// Working state of each app that is defined, has instances or is affected by a deployment.
     app_states: BTreeMap<PathId, AppState>,
     /// Apps that may need reconciling. They are visited before the step ends.
@@ -220,6 +222,13 @@ impl Scheduler for MarathonScheduler {
 
     fn restore_framework_id(&mut self, framework_id: &str) {
         self.session.framework_id = Some(framework_id.to_owned());
+    }
+
+    fn observe_directory(&mut self, directory: &Arc<Directory>) {
+        if directory.removed_teams != self.directory.removed_teams {
+            self.retry_blocked_launches();
+        }
+        self.directory = directory.clone();
     }
 
     fn step(
@@ -322,6 +331,7 @@ impl Scheduler for MarathonScheduler {
             orphans: self.orphans.clone(),
             moves: self.move_progress(),
             ended_moves: self.ended_moves,
+            storage: self.storage_quota.usage().clone(),
         }
     }
 

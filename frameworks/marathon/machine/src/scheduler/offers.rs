@@ -15,6 +15,7 @@ use tepui_framework_machine::{
         InstanceReservation, MatchContext, OfferMatch, OfferRemainder, ReservationOwner,
         ResourceRequirements,
     },
+    shares::removed_team_of,
 };
 use tepui_model::wire::{self, Filters, OfferId, offer::Operation};
 use tepui_workload::room::Room;
@@ -324,9 +325,17 @@ impl MarathonScheduler {
             app,
         };
         self.dirty_apps.insert(launched.id.app.clone());
-        if let Err(missing) = self.add_launch(offer, &launched, offer_match) {
+        let added = match removed_team_of(&self.directory, &launched.app.role) {
+            Some(team) => Err(format!(
+                "team '{team}' was removed: delete the service, change its role, or create the team \
+                 again"
+            )),
+            None => (self.add_launch(offer, &launched, offer_match))
+                .map_err(|missing| missing.to_string()),
+        };
+        if let Err(reason) = added {
             if let Some(app_state) = self.app_states.get_mut(&launched.id.app) {
-                app_state.launch_blocker = Some(missing.to_string());
+                app_state.launch_blocker = Some(reason);
             }
             return false;
         }

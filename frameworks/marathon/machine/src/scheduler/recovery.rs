@@ -88,7 +88,8 @@ pub(super) fn recover(
     now: Now,
     seed: u64,
 ) -> Result<MarathonScheduler, InvalidRecord> {
-    let storage_quota = StorageQuota::new(settings.state_quota, &records);
+    let storage_quota =
+        StorageQuota::with_owners(settings.state_quota, &records, records::owner_of);
     let by_kind = RecordsByKind::new(records)?;
     let mut state = State::default();
     load_definitions(&mut state, &by_kind)?;
@@ -129,6 +130,7 @@ pub(super) fn recover(
         blocked: Default::default(),
         moves: BTreeMap::new(),
         ended_moves: Default::default(),
+        directory: Arc::default(),
         app_states: BTreeMap::new(),
         dirty_apps: BTreeSet::new(),
         deployment_progress: BTreeMap::new(),

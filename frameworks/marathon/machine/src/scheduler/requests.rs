@@ -1,8 +1,9 @@
 //! Tells the master which instances wait for room, and which room to keep for them.
 
 use super::MarathonScheduler;
-use crate::{PathId, demand};
+use crate::{App, PathId, demand};
 use std::cmp::Reverse;
+use tepui_framework_machine::shares::take_fairly;
 use tepui_workload::request::{MAX_REQUESTS, WorkloadRequest};
 
 impl MarathonScheduler {
@@ -27,17 +28,25 @@ impl MarathonScheduler {
         });
         let waiting = waiting.into_iter();
         let apps = (kept.keys().cloned()).chain(waiting.filter(|it| !kept.contains_key(it)));
-        let workloads = apps.filter_map(|it| self.workload_request(&it));
-        let workloads = workloads.take(MAX_REQUESTS).collect();
+        let apps = apps
+            .filter(|id| self.requesting_app(id).is_some())
+            .collect();
+        let apps = take_fairly(apps, MAX_REQUESTS, |id: &PathId| {
+            self.directory.team_of_path(id.as_str())
+        });
+        let workloads = apps.iter().filter_map(|id| self.workload_request(id));
+        let workloads = workloads.collect();
         self.out.calls.extend(self.requests.state(workloads));
     }
 
+    /// Returns an app's definition, unless the master has rejected its role.
+    fn requesting_app(&self, id: &PathId) -> Option<&App> {
+        let app = self.app_states.get(id)?.app.as_deref()?;
+        (!self.offer_demand.rejected_roles().contains_key(&app.role)).then_some(app)
+    }
+
     fn workload_request(&self, id: &PathId) -> Option<WorkloadRequest> {
-        let app_state = self.app_states.get(id)?;
-        let app = app_state.app.as_deref()?;
-        if self.offer_demand.rejected_roles().contains_key(&app.role) {
-            return None;
-        }
+        let (app_state, app) = (self.app_states.get(id)?, self.requesting_app(id)?);
         let instances = self.state.instances.get(id);
         let instances = || instances.into_iter().flat_map(|it| it.values());
         let mut demand = demand::workload(app, &self.settings, false);

@@ -89,6 +89,21 @@ fn media_ranges(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &
         .flat_map(|value| value.split(','))
 }
 
+/// Returns the clause for the denial of a name outside the caller's teams, which says how their
+/// names start.
+pub fn prefix_hint(
+    access: &tepui_auth::teams::Access,
+    prefix_of: impl Fn(&str) -> String,
+) -> String {
+    let prefixes = match access.deployed_teams() {
+        Some(teams) if teams.is_empty() => return String::new(),
+        Some(teams) => Vec::from_iter(teams.into_iter().map(prefix_of)),
+        None => vec![prefix_of("TEAM")],
+    };
+    let prefixes = prefixes.join("' or '");
+    format!(", whose name does not start with '{prefixes}',")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -32,7 +32,8 @@ use crate::{
 };
 use batch::CommitBatch;
 pub(crate) use batch::redo_commits_if_oversized;
-use std::{collections::VecDeque, time::Duration};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
+use tepui_auth::teams::Directory;
 use tepui_model::{
     time::Instant,
     truncate::{MAX_MESSAGE, truncate_str},
@@ -172,6 +173,11 @@ impl<S: Scheduler> Journal<S> {
     pub fn restore_framework_id(&mut self, framework_id: &str) -> S::View {
         self.machine.restore_framework_id(framework_id);
         self.machine.view()
+    }
+
+    /// Calls [`Scheduler::observe_directory`].
+    pub fn observe_directory(&mut self, directory: &Arc<Directory>) {
+        self.machine.observe_directory(directory);
     }
 
     /// Returns the state machine for read-only queries.

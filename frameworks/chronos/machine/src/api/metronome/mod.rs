@@ -110,7 +110,6 @@ fn define(
     let parsed = create_update::parse_job(request, &definition);
     let response = respond(&parsed.map_err(translate::to_metronome_issue)?.job);
     let options = DefineOptions {
-        is_within_share: false,
         endpoint: create_update::infer_endpoint(&definition),
         api_version: ChronosApiVersion::V3,
         mode,

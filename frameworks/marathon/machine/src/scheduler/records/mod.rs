@@ -43,16 +43,13 @@ pub(super) const PROGRESS: &str = "progress/";
 pub(super) const FAILURES: &str = "failures";
 pub(super) const RELEASED: &str = "released/";
 
-/// Returns how the names of a team's larger records start.
-pub(super) fn prefixes_of_team(team: &str) -> [String; 5] {
-    use tepui_workload::services::keys;
-    [
-        format!("{}/{team}/", keys::APPS),
-        format!("{}/{team}/", keys::DEFINITIONS),
-        format!("{GROUPS}/{team}/"),
-        format!("{}{team}_", keys::INSTANCES),
-        format!("{}{team}/", keys::SECRETS),
-    ]
+/// Returns the top-level group of the service, instance or secret that a record is about.
+pub(super) fn owner_of(name: &str) -> Option<&str> {
+    let (owner, _) = match name.strip_prefix(INSTANCES).or(name.strip_prefix(RELEASED)) {
+        Some(instance) => instance.split_once('_')?,
+        None => name.split_once('/')?.1.split_once('/')?,
+    };
+    Some(owner)
 }
 
 /// Serializes a value whose serialization cannot fail.
