@@ -73,6 +73,9 @@ flags! {
         /// With --cluster_dns, the cluster's DNS servers (IP or IP:PORT), separated by commas. By
         /// default, those of `tepui init` and `tepui join`.
         pub cluster_dns_servers: Option<DnsServers>,
+        /// Keep the host's root from the images of teams without --allow_root: they run natively in a
+        /// user namespace, also beside the Docker engine. Needs --image_runtime=native or auto.
+        pub confine_team_images: bool = "false",
         /// Interval between checks of each task's disk usage.
         pub container_disk_watch_interval: Duration = "15secs",
         /// With --isolation=network/ports, check only these ports, such as [1-32767].
@@ -183,7 +186,7 @@ flags! {
         pub image_gc_config: Option<ImageGcFlag>,
         /// What runs containers of type MESOS that have an image: `docker`, the Docker engine, or
         /// `native`, the agent itself, which needs root and overlayfs. On a host without an engine,
-        /// `native` also runs containers of type DOCKER.
+        /// `native` also runs containers of type DOCKER. `auto` means `native` if the host allows it.
         pub image_runtime: ImageRuntime = "docker",
         /// IP address to listen on; 0.0.0.0 for all interfaces.
         pub ip: IpAddr = "127.0.0.1",
@@ -246,6 +249,9 @@ flags! {
         pub strict: bool = "true",
         /// Run each task as its configured user, if the agent runs as root.
         pub switch_user: bool = "true",
+        /// Keep teams' tasks on the host's network from the VXLAN ports, and from the virtual networks
+        /// that their team may not join. Needs nftables.
+        pub team_firewall: bool = "false",
         /// Interval between reports of actual task and host usage to the leading master.
         pub usage_interval: Duration = "30secs" from "100ms",
         /// Comma-separated networks, such as 10.0.0.0/8, in which a v0 executor may ask to be

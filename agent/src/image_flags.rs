@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use tepui_containerizer::{
     DockerConfig,
     docker::is_engine_installed,
-    images::{ImageConfig, Registry, check_host},
+    images::{ImageConfig, Registry, check_host, has_store},
 };
 use tepui_service::flags::{FlagValue, FlagValueError};
 
@@ -21,6 +21,8 @@ pub(crate) enum ImageRuntime {
     Docker,
     /// The process containerizer.
     Native,
+    /// The process containerizer if the host allows it, and otherwise the engine.
+    Auto,
 }
 
 impl FlagValue for ImageRuntime {
@@ -28,7 +30,8 @@ impl FlagValue for ImageRuntime {
         match text {
             "docker" => Ok(ImageRuntime::Docker),
             "native" => Ok(ImageRuntime::Native),
-            _ => Err(format!("{text:?} is neither docker nor native").into()),
+            "auto" => Ok(ImageRuntime::Auto),
+            _ => Err(format!("{text:?} is neither docker nor native nor auto").into()),
         }
     }
 }
@@ -56,7 +59,12 @@ pub(crate) fn warnings(flags: &AgentFlags) -> impl Iterator<Item = String> {
     ];
     let is_unused = flags.image_runtime == ImageRuntime::Docker;
     let unused = given.into_iter().filter(move |it| it.1 && is_unused);
-    unused.map(|(name, _)| format!("--{name} is ignored without --image_runtime=native"))
+    let refusal = "with --confine_team_images and --image_runtime=docker, teams without \
+                   --allow_root can run only images with GPUs; set --image_runtime=auto";
+    let refusal = (flags.confine_team_images && is_unused).then(|| refusal.to_owned());
+    unused
+        .map(|(name, _)| format!("--{name} is ignored without --image_runtime=native"))
+        .chain(refusal)
 }
 
 /// Checks the flags of the native runtime, if it is selected.
@@ -65,9 +73,36 @@ pub(crate) fn warnings(flags: &AgentFlags) -> impl Iterator<Item = String> {
 /// Names the invalid flag.
 pub(crate) fn validate(flags: &AgentFlags) -> Result<()> {
     match flags.image_runtime {
-        ImageRuntime::Native => image_config(flags, Path::new("/"), "").map(drop),
         ImageRuntime::Docker => Ok(()),
+        ImageRuntime::Auto if !flags.containerizers.process => Ok(()),
+        _ => image_config(flags, Path::new("/"), "").map(drop),
     }
+}
+
+/// Returns the provisioner's configuration, apart from the credentials, if the agent is to run images
+/// itself. Blocks.
+///
+/// # Errors
+/// Names the invalid flag.
+pub(crate) fn choose_config(
+    flags: &AgentFlags,
+    work_dir: &Path,
+    owner: &str,
+) -> Result<Option<ImageConfig>> {
+    let config = match flags.image_runtime {
+        ImageRuntime::Docker => return Ok(None),
+        ImageRuntime::Auto if !flags.containerizers.process => return Ok(None),
+        _ => image_config(flags, work_dir, owner)?,
+    };
+    // A passing fault, such as a full disk, must not change the runtime of an agent.
+    if flags.image_runtime == ImageRuntime::Auto
+        && !has_store(&config.store_dir)
+        && let Err(reason) = check_host(&config.store_dir)
+    {
+        tracing::warn!(reason, "only the Docker engine can run images on this host");
+        return Ok(None);
+    }
+    Ok(Some(config))
 }
 
 /// Returns the images that `--image_gc_config` keeps.
@@ -83,11 +118,7 @@ pub(crate) fn excluded_images(flags: &AgentFlags) -> Vec<String> {
 ///
 /// # Errors
 /// Names the invalid flag.
-pub(crate) fn image_config(
-    flags: &AgentFlags,
-    work_dir: &Path,
-    owner: &str,
-) -> Result<ImageConfig> {
+fn image_config(flags: &AgentFlags, work_dir: &Path, owner: &str) -> Result<ImageConfig> {
     ensure!(
         flags.containerizers.process,
         "--image_runtime=native needs `process` in --containerizers"

@@ -44,12 +44,14 @@ use crate::{
     flags::FLAG_TABLE,
     nested::NestedContainers,
     shell::{
+        agent_reserve::AgentReserve,
         clock::AgentClock,
         conditions::{ConditionMonitor, HostConditions},
         container_spec::ContainerLaunchContext,
         containers::{self, ContainerManager},
         counters::AgentCounters,
         disk_reclaimer::DiskReclaimer,
+        disk_watcher::DiskWatcher,
         estimator,
         executors::ExecutorRegistry,
         gc::SandboxCollector,
@@ -354,7 +356,9 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
         .with_tls(settings.tls.clone())
         .with_authority(settings.authenticator.clone());
     settings.apply_cgroup_limits(&records)?;
-    let options = settings.machine_options(&identity);
+    let mut options = settings.machine_options(&identity);
+    let confinement = shell::team_images::capability(&settings.flags, &containerizer).await;
+    options.capabilities.extend(confinement);
     let (machine, initial_output) =
         Machine::recover(records, options, clock.now(), clock.wall(), rand::random())
             .map_err(anyhow::Error::msg)?;
@@ -439,6 +443,7 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
         work_dir: settings.work_dir.clone(),
         checkpoints_failing: Arc::default(),
     };
+    let checkpoints_failing = monitor.checkpoints_failing.clone();
     let sinks = OutputSinks {
         checkpoints_failing: monitor.checkpoints_failing.clone(),
         links: links.clone(),
@@ -461,6 +466,12 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
         tokio::spawn(collector.clone().run(settings.disk_watch_interval)).abort_handle(),
         tokio::spawn(monitor.run()).abort_handle(),
         tokio::spawn(networks.clone().run(links.clone(), counters.clone())).abort_handle(),
+        tokio::spawn(
+            networks
+                .clone()
+                .run_team_firewall(settings.flags.team_firewall, settings.authorizer.clone()),
+        )
+        .abort_handle(),
         tokio::spawn(
             networks
                 .clone()
@@ -495,15 +506,32 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
         links: links.clone(),
         volumes: volumes.clone(),
         counters: counters.clone(),
-        work_dir: settings.work_dir.clone(),
     };
-    tasks.push(tokio::spawn(volume_reporter.run()).abort_handle());
+    let (volume_sizes, measured_volumes) = watch::channel(Vec::new());
+    tasks.push(tokio::spawn(volume_reporter.run(measured_volumes)).abort_handle());
+    let reserve = Arc::new(AgentReserve::new(&settings.work_dir));
+    let reserving = reserve.clone().run(checkpoints_failing, counters.clone());
+    tasks.push(tokio::spawn(reserving).abort_handle());
+    let disk_watcher = DiskWatcher {
+        interval: settings.flags.usage_interval,
+        inbox: inbox.clone(),
+        links: links.clone(),
+        containerizer: containerizer.clone(),
+        collector: collector.clone(),
+        counters: counters.clone(),
+        rules: settings.authorizer.clone(),
+        work_dir: settings.work_dir.clone(),
+        reserve,
+        volume_sizes,
+    };
+    // The reclaimer asks for one scan at a time.
+    let (scan_requests, requested_scans) = tokio::sync::mpsc::channel(1);
     let reclaimer = DiskReclaimer {
         volumes: volumes.clone(),
         conditions: conditions.clone(),
         containerizer: containerizer.clone(),
         collector: collector.clone(),
-        counters: counters.clone(),
+        scan_requests,
         work_dir: settings.work_dir.clone(),
         image_gc: (settings.flags.image_gc_config.as_ref()).and_then(|it| it.config().cloned()),
     };
@@ -540,6 +568,7 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
     }
     // Not before recovery, which tells it what is in use.
     tasks.push(tokio::spawn(reclaimer.run()).abort_handle());
+    tasks.push(tokio::spawn(disk_watcher.run(requested_scans)).abort_handle());
     let recovery_us = u64::try_from(recovery_start.elapsed().as_micros()).unwrap_or(u64::MAX);
     counters.recovery_us.store(recovery_us, Ordering::Relaxed);
     links.set_learned(&known_masters);

@@ -12,7 +12,7 @@ from rig import CHECKOUT
 from rig.commands import CommandError
 from rig.hosts import Network
 
-from manual import application
+from manual import application, neighbors
 from manual.pages import Page, PageError, parse
 from manual.session import ExampleError, Session
 from manual.setting import Setting
@@ -82,11 +82,12 @@ def run_variant(variant: str, pages: dict[str, Page], selected: dict[str, Page])
             runs = {path: pool.submit(run_page, setting, workloads, path, page, logs) for path, page in selected.items()}
         failed = [path for path, run in runs.items() if not run.result()]
         if application.PAGE in selected and application.PAGE not in failed:
-            try:
-                application.check(setting)
-            except (ExampleError, CommandError, TimeoutError) as error:
-                print(f"FAILED the project of {application.PAGE} under faults: {error}")
-                failed.append(application.PAGE)
+            for check, situation in ((neighbors.check, "beside another team"), (application.check, "under faults")):
+                try:
+                    check(setting)
+                except (ExampleError, CommandError, TimeoutError) as error:
+                    print(f"FAILED the project of {application.PAGE} {situation}: {error}")
+                    failed.append(f"{application.PAGE} {situation}")
         return [f"{path} ({variant})" for path in failed]
 
 

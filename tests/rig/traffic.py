@@ -41,7 +41,9 @@ class Connection(http.client.HTTPConnection):
 
 
 @contextmanager
-def requesting(address: str, port: int, page: bytes, site: SecureSite | None = None) -> Iterator[Requests]:
+def requesting(
+    address: str, port: int, page: bytes, site: SecureSite | None = None, host: str | None = None
+) -> Iterator[Requests]:
     """Runs two clients during a `with` block: one connects for each request, and one keeps its connection."""
     requests, stopping = Requests(), threading.Event()
 
@@ -50,7 +52,7 @@ def requesting(address: str, port: int, page: bytes, site: SecureSite | None = N
         while not stopping.wait(INTERVAL_SECONDS):
             began = time.monotonic()
             try:
-                connection.request("GET", "/", headers={"Connection": mode})
+                connection.request("GET", "/", headers={"Connection": mode} | ({"Host": host} if host else {}))
                 response = connection.getresponse()
                 body = response.read()
                 if (response.status, body) != (200, page):

@@ -96,11 +96,11 @@ impl AgentSettings {
             Some(flag_value) => docker_config_path(flag_value).map(Path::to_owned),
             None => std::env::home_dir().map(|home| home.join(".docker/config.json")),
         };
-        if flags.image_runtime == image_flags::ImageRuntime::Native {
+        if let Some(images) = image_flags::choose_config(flags, &self.work_dir, &config.owner)? {
             config.images = Some(containerizer::images::ImageConfig {
                 registry_config: read_docker_config(flags.docker_config.as_ref())?,
                 login_config_path: login_config_path.clone(),
-                ..image_flags::image_config(flags, &self.work_dir, &config.owner)?
+                ..images
             });
         }
         config.docker = if selection.docker {

@@ -5,7 +5,7 @@ use crate::{
     isolation_flags::gpu_environment,
     shell::{
         executors::ExecutorRegistry, group_members, ignored_fields, task_field_support,
-        volume_gids::VolumeGids,
+        team_images, volume_gids::VolumeGids,
     },
 };
 use std::{
@@ -26,13 +26,11 @@ use tepui_agent_machine::{
     output::{GroupRole, LaunchRequest},
 };
 use tepui_containerizer::{
-    AgentRuntimes, ContainerSpec, ContainerizerKind, ResourceAmounts, ResourceLimit,
-    docker::to_native_spec, sandbox,
+    AgentRuntimes, ContainerSpec, ContainerizerKind, ResourceAmounts, ResourceLimit, sandbox,
 };
 use tepui_service::{
     auth::{
         acls::{Action, Authorizer},
-        teams::team_of_unix_user,
         users::effective_user,
     },
     flags::value::format_duration,
@@ -59,6 +57,8 @@ pub(crate) struct ContainerLaunchContext {
     pub(crate) kill_grace: Duration,
     /// What runs images.
     pub(crate) runtimes: AgentRuntimes,
+    /// `--confine_team_images`.
+    pub(crate) confine_team_images: bool,
     /// `--switch_user`.
     pub(crate) switch_user: bool,
     /// Value of `MESOS_RECOVERY_TIMEOUT`: how long an executor should wait for the agent to return.
@@ -103,6 +103,7 @@ impl ContainerLaunchContext {
             volume_gids: gid_ranges.map(|it| Arc::new(VolumeGids::new(&settings.work_dir, it.0))),
             kill_grace: flags.executor_shutdown_grace_period,
             runtimes,
+            confine_team_images: flags.confine_team_images,
             switch_user: flags.switch_user,
             // The Mesos default. The agent does not enforce it, because tasks are unaffected by
             // agent downtime.
@@ -142,21 +143,6 @@ impl ContainerLaunchContext {
             let reason = forbidden.to_string();
             audit::record(&client, operation, Err(&reason));
             reason
-        })
-    }
-
-    /// Returns whether a task belongs to a team without `--allow_root`, by its role or its user. A team
-    /// that this agent has not heard of yet counts as one.
-    fn denies_root(&self, resources: &Resources, user: &str) -> bool {
-        let authorizer = self.authorizer.current();
-        let directory = authorizer.teams();
-        let mut roles = resources
-            .iter()
-            .filter_map(|resource| resource.allocation_role.as_ref());
-        let of_role = roles.find_map(|role| directory?.team_of_role(role.as_str()));
-        of_role.or(team_of_unix_user(user)).is_some_and(|name| {
-            let team = directory.and_then(|directory| directory.teams.get(name));
-            !team.is_some_and(|team| team.root)
         })
     }
 
@@ -210,8 +196,8 @@ pub(crate) fn output_reader(task: &wire::TaskInfo) -> Option<&str> {
     (!name.is_empty() && name.len() <= 64 && name.chars().all(is_allowed)).then_some(name)
 }
 
-/// Returns whether the task is a Docker container or a process. An agent without an engine turns the
-/// former into the latter afterwards.
+/// Returns whether the task is a Docker container or a process. [`team_images`] may turn the former
+/// into the latter afterwards.
 fn containerizer_kind(task: &wire::TaskInfo, runtimes: AgentRuntimes) -> ContainerizerKind {
     let has_image = task_field_support::mesos_container_image(task).is_some();
     if is_docker_type(task) || (has_image && runtimes == AgentRuntimes::Engine) {
@@ -227,7 +213,7 @@ fn is_group(launch: &LaunchRequest) -> bool {
 }
 
 /// Returns whether the task's container is of type DOCKER.
-fn is_docker_type(task: &wire::TaskInfo) -> bool {
+pub(super) fn is_docker_type(task: &wire::TaskInfo) -> bool {
     let container = task.container.as_ref();
     container.is_some_and(|it| it.r#type() == wire::container_info::Type::Docker)
 }
@@ -308,19 +294,9 @@ pub(crate) fn build_spec(
             .warnings
             .log_once(rule, &launch.framework_id, &task.task_id.value);
     }
-    let user = command.user.as_ref().unwrap_or(&launch.framework.user);
-    let lacks_engine =
-        kind == ContainerizerKind::Docker && context.runtimes == AgentRuntimes::Native;
-    let is_confined = lacks_engine && context.denies_root(&resources, user);
-    let is_team_process = kind == ContainerizerKind::Process && team_of_unix_user(user).is_some();
-    if !context.switch_user
-        && (is_team_process || is_confined)
-        && tepui_containerizer::users::is_root()
-    {
-        return Err("a team's task would run as root: start this agent with --switch_user".into());
-    }
+    let user = task.command.as_ref().and_then(|given| given.user.as_ref());
+    let user = user.unwrap_or(&launch.framework.user);
     let switches_user = context.switch_user && !is_group(launch) && !user.is_empty();
-    let user = switches_user.then(|| user.clone());
     let has_image = task_field_support::mesos_container_image(task).is_some();
     let kill_grace = task
         .kill_policy
@@ -343,7 +319,7 @@ pub(crate) fn build_spec(
             comes_last: context.revocable_cpu_low_priority && has_revocable_cpus(&resources),
             ..resource_amounts(&resources, task)
         },
-        user,
+        user: switches_user.then(|| user.clone()),
         sandbox: sandbox_path(&launch.container_id),
         volumes: [
             persistent_volumes(&resources, &context.work_dir),
@@ -374,12 +350,15 @@ pub(crate) fn build_spec(
         open_stdin: label_value(task, STDIN) == Some("true"),
         volume_gids: Vec::new(),
         docker_options: None,
+        first_id: None,
+        host_dirs: Vec::new(),
     };
-    if lacks_engine {
-        to_native_spec(spec, is_confined)
-    } else {
-        Ok(spec)
-    }
+    let owner = team_images::TaskOwner {
+        resources: &resources,
+        user,
+        has_default_container: default.is_some(),
+    };
+    team_images::choose_runtime(spec, task, &owner, context)
 }
 
 /// Converts the total resources of an executor and its tasks into new container limits.
@@ -561,6 +540,7 @@ mod tests {
             gpu_environment: Vec::new(),
             volume_gids: None,
             kill_grace: Duration::from_secs(5),
+            confine_team_images: false,
             switch_user: true,
             recovery_timeout: Duration::from_secs(900),
             revocable_cpu_low_priority: true,
@@ -629,6 +609,36 @@ mod tests {
         assert_eq!(value("MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD"), Some("5secs"));
         assert_eq!(value("FROM_FLAG"), Some("1"));
         assert_eq!(value("MESOS_RECOVERY_TIMEOUT"), None);
+    }
+
+    #[test]
+    fn the_engine_runs_a_teams_image_only_for_gpus_and_as_the_teams_user() {
+        let mut launch = launch(Some(wire::container_info::Type::Docker));
+        launch.framework.user = "tepui-team-lab".into();
+        let container = launch.task.container.as_mut().unwrap();
+        let docker = container.docker.get_or_insert_default();
+        docker.image = "cuda".into();
+        for key in ["user", "group-add"] {
+            let (key, value) = (key.to_owned(), "0".to_owned());
+            docker.parameters.push(wire::Parameter { key, value });
+        }
+        let context = ContainerLaunchContext {
+            confine_team_images: true,
+            ..context()
+        };
+        let error = build_spec(&launch, &context).unwrap_err();
+        assert!(error.contains("--image_runtime=native"), "{error}");
+
+        launch.resources = Resources::parse("cpus:1;gpus:1", "*").unwrap().to_wire();
+        let spec = build_spec(&launch, &context).unwrap();
+        assert_eq!(spec.kind, ContainerizerKind::Docker);
+        let parameters = spec.container.unwrap().docker.unwrap().parameters;
+        let values = parameters.iter().map(|parameter| &parameter.value);
+        let id = tepui_service::auth::teams::unix_id("lab");
+        assert_eq!(
+            Vec::from_iter(values),
+            [&format!("{id}:{id}"), "no-new-privileges"]
+        );
     }
 
     #[test]

@@ -15,6 +15,12 @@ use tepui_model::wire::{
 };
 use tepui_model::{truncate, wire};
 
+/// The capability of an agent on which no image of a team without `--allow_root` has the host's root.
+pub const CONFINED_TEAMS_CAPABILITY: &str = "TEPUI_CONFINED_TEAMS";
+
+/// Says whether an operator has given the task a path of the host.
+type IsGiven<'a> = &'a dyn Fn(&str) -> bool;
+
 /// Docker parameters that give the container's root user no access to the host and no more
 /// resources than the task was allocated. Annotations are excluded: container engines pass them to
 /// systemd, which acts on some of them.
@@ -83,7 +89,7 @@ const DEFAULT_CAPABILITIES: [&str; 14] = [
 ///
 /// A container without an image has no root user of its own and is confined to the rights of the
 /// task's user, so fewer settings matter for it.
-fn find_privileged_setting(container: &ContainerInfo) -> Option<String> {
+fn find_privileged_setting(container: &ContainerInfo, is_given: IsGiven<'_>) -> Option<String> {
     let ContainerInfo {
         r#type: _,
         volumes,
@@ -111,7 +117,8 @@ fn find_privileged_setting(container: &ContainerInfo) -> Option<String> {
                 .as_ref()
                 .is_some_and(|it| it.docker_volume.is_some())
         };
-        let plugin_mount = || volumes.iter().filter(uses_plugin).find_map(find_host_mount);
+        let mut of_plugins = volumes.iter().filter(uses_plugin);
+        let plugin_mount = || of_plugins.find_map(|volume| find_host_mount(volume, is_given));
         return shares
             .then(|| "linux_info.share_pid_namespace".to_owned())
             .or_else(|| linux_info.as_ref().and_then(find_process_capability))
@@ -126,7 +133,7 @@ fn find_privileged_setting(container: &ContainerInfo) -> Option<String> {
         .or_else(|| process_info.and_then(find_process_capability))
         .or_else(|| linux_info.as_ref().and_then(find_privileged_linux_setting))
         .or_else(|| network_infos.iter().find_map(find_container_network))
-        .or_else(|| volumes.iter().find_map(find_host_mount))
+        .or_else(|| find_host_mounts(volumes, is_given))
 }
 
 /// Finds a capability that gives a process on the host more than its user's rights, apart from low
@@ -149,6 +156,15 @@ pub fn find_privileged_task_setting(
     task: &wire::TaskInfo,
     executor: Option<&wire::ExecutorInfo>,
 ) -> Option<String> {
+    find_privileged_task_setting_outside(task, executor, &|_| false)
+}
+
+/// Like [`find_privileged_task_setting`], but passes over the host's paths that the task was given.
+pub(crate) fn find_privileged_task_setting_outside(
+    task: &wire::TaskInfo,
+    executor: Option<&wire::ExecutorInfo>,
+    is_given: IsGiven<'_>,
+) -> Option<String> {
     let executor_container = executor.and_then(|it| it.container.as_ref());
     let mut containers = task.container.iter().chain(executor_container);
     // A task of a group can mount the volumes of its executor.
@@ -162,8 +178,8 @@ pub fn find_privileged_task_setting(
         .iter()
         .chain(executor.and_then(|it| it.command.as_ref()));
     containers
-        .find_map(find_privileged_setting)
-        .or_else(|| inherited?.volumes.iter().find_map(find_host_mount))
+        .find_map(|container| find_privileged_setting(container, is_given))
+        .or_else(|| find_host_mounts(&inherited?.volumes, is_given))
         .or_else(|| commands.find_map(find_volume_variable))
 }
 
@@ -319,8 +335,13 @@ fn find_container_network(info: &NetworkInfo) -> Option<String> {
     Some(format!("the network '{}'", truncate_name(name)))
 }
 
+fn find_host_mounts(volumes: &[Volume], is_given: IsGiven<'_>) -> Option<String> {
+    let mut volumes = volumes.iter();
+    volumes.find_map(|volume| find_host_mount(volume, is_given))
+}
+
 /// Returns a description of the volume if it mounts, or could mount, a host directory.
-fn find_host_mount(volume: &Volume) -> Option<String> {
+fn find_host_mount(volume: &Volume, is_given: IsGiven<'_>) -> Option<String> {
     let Volume {
         mode: _,
         container_path: _,
@@ -328,8 +349,8 @@ fn find_host_mount(volume: &Volume) -> Option<String> {
         image: _,
         source,
     } = volume;
-    let is_absolute = |it: &&String| it.starts_with('/');
-    let mount = host_path.as_ref().filter(is_absolute).or_else(|| {
+    let is_foreign = |path: &&String| path.starts_with('/') && !is_given(path);
+    let mount = host_path.as_ref().filter(is_foreign).or_else(|| {
         let Source {
             r#type: _,
             docker_volume,
@@ -339,7 +360,7 @@ fn find_host_mount(volume: &Volume) -> Option<String> {
             csi_volume: _,
         } = source.as_ref()?;
         let path = host_path.as_ref().map(|it| &it.path);
-        path.filter(is_absolute)
+        path.filter(is_foreign)
             .or_else(|| docker_volume.as_ref().and_then(docker_volume_host_mount))
     })?;
     Some(format!("the volume '{}'", truncate_name(mount)))
@@ -371,6 +392,10 @@ fn truncate_name(value: &str) -> impl std::fmt::Display {
 mod tests {
     use super::*;
     use tepui_model::wire::{Image, Parameter, capability_info::Capability};
+
+    fn find_privileged_setting(container: &ContainerInfo) -> Option<String> {
+        super::find_privileged_setting(container, &|_| false)
+    }
 
     #[test]
     fn capabilities_make_a_process_privileged() {

@@ -287,8 +287,25 @@ impl Machine {
         self.check_team_task(framework, role, task, executor)
             .map_err(|it| format!("Task '{}' is not authorized: {it}", task.task_id))?;
         let executor_info = task.executor.as_ref().or(executor).map(|it| &*it.wire);
-        if !self.config.root_submissions
-            && let Some(setting) = find_privileged_task_setting(&task.wire, executor_info)
+        let team = self.config.authorizer.teams().and_then(|directory| {
+            let team = directory.teams.get(directory.team_of_role(role.as_str())?);
+            team.filter(|team| !team.root && !team.directories.is_empty())
+        });
+        let find_setting = || find_privileged_task_setting(&task.wire, executor_info);
+        if team.is_some() {
+            // The team's own check has left only its directories.
+            let agent = self.agents.get(&task.agent_id);
+            if agent.is_some_and(|agent| !agent.capabilities.confined_teams)
+                && let Some(mount) = find_setting()
+            {
+                return Err(format!(
+                    "Task '{}' is not authorized: {mount} needs an agent with \
+                     --confine_team_images; see `tepui doctor`",
+                    task.task_id
+                ));
+            }
+        } else if !self.config.root_submissions
+            && let Some(setting) = find_setting()
         {
             return Err(format!(
                 "Task '{}' would gain root privileges on the agent host through {setting}, but \

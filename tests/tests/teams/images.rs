@@ -1,9 +1,13 @@
-//! Containers of type `DOCKER` on an agent without an engine: whom they run as, and what waits.
+//! Containers of type `DOCKER`, with and without an engine: whom they run as, and what waits.
 
 use super::{APPS, JOBS, app, job, site::Site, site::expect, wait_for_logs};
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
-use std::process::Command;
+use std::{
+    fs,
+    os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink},
+    process::Command,
+};
 use tepui_tests::{
     cluster::{prepare_docker, wait_for},
     http::DEFAULT_TIMEOUT,
@@ -97,4 +101,82 @@ fn work_that_needs_the_engine_waits_and_says_so() -> Result<()> {
             .contains("native")
     );
     Ok(())
+}
+
+/// Starts a cluster whose agent has the engine, and only there the test image.
+fn start_beside_engine(flags: &[&str]) -> Result<Site> {
+    prepare_docker()?;
+    Site::start_with_agent(&[&["--containerizers=docker,process"], flags].concat(), &[])
+}
+
+const NEW_CLUSTER: [&str; 2] = ["--image_runtime=auto", "--confine_team_images=true"];
+const ROOT_ALERT: &str = "agent.confine_team_images=true";
+
+fn overview(site: &Site) -> Result<String> {
+    Ok(site.ops.get("/tepui/v1/overview")?.text())
+}
+
+#[test]
+fn beside_an_engine_only_a_team_that_may_be_root_has_the_hosts() -> Result<()> {
+    let site = start_beside_engine(&NEW_CLUSTER)?;
+    let (shop, lab) = site.enable_teams()?;
+    site.ops.run("team update lab --allow_root true --yes")?;
+    let uid = site.ops.json("team show shop")?["uid"].to_string();
+    for (client, root_on_host) in [(&shop, uid.as_str()), (&lab, "0")] {
+        let map = client.run(&format!("run {IMAGE} -- cat /proc/self/uid_map"))?;
+        let first: Vec<&str> = map.split_whitespace().take(2).collect();
+        ensure!(first == ["0", root_on_host], "{map}");
+    }
+    let named_volume = format!("run --volume shop.data:/data {IMAGE} -- true");
+    shop.refused(&named_volume, "would give team 'shop' the host's root")?;
+    ensure!(!overview(&site)?.contains(ROOT_ALERT));
+    Ok(())
+}
+
+#[test]
+fn an_image_mounts_its_teams_directory_but_follows_no_link_in_it() -> Result<()> {
+    let site = start_beside_engine(&NEW_CLUSTER)?;
+    let (shop, lab) = site.enable_teams()?;
+    let uid: u32 = serde_json::from_value(site.ops.json("team show shop")?["uid"].take())?;
+    let root = tempfile::tempdir()?;
+    fs::set_permissions(root.path(), fs::Permissions::from_mode(0o755))?;
+    let dir = root.path().join("shop");
+    fs::create_dir(&dir)?;
+    chown(&dir, Some(uid), Some(uid))?;
+    symlink(root.path(), dir.join("link"))?;
+    let run = |below: &str| {
+        let volume = format!("{}{below}:/data", dir.display());
+        format!("run --volume {volume} {IMAGE} -- touch /data/new")
+    };
+    shop.refused(&run(""), "--directories")?;
+
+    let grant = format!("team update shop --directories {}", dir.display());
+    site.ops.run(&grant)?;
+    shop.run(&run(""))?;
+    ensure!(fs::metadata(dir.join("new"))?.uid() == uid);
+    lab.refused(&run(""), "--directories")?;
+    shop.refused(&run("/link"), "symbolic links")?;
+    shop.refused(&run("/link/missing"), "No such file")?;
+    ensure!(fs::read_dir(root.path())?.count() == 1);
+    Ok(())
+}
+
+#[test]
+fn an_engine_that_gives_teams_the_hosts_root_raises_an_alert() -> Result<()> {
+    let site = start_beside_engine(&[])?;
+    ensure!(!overview(&site)?.contains(ROOT_ALERT));
+    let (shop, _) = site.enable_teams()?;
+    wait_for("the alert", DEFAULT_TIMEOUT, || {
+        Ok(overview(&site)?.contains(ROOT_ALERT).then_some(()))
+    })?;
+    let doctor = site.ops.command("doctor").output()?;
+    let findings = String::from_utf8(doctor.stdout)?;
+    ensure!(findings.contains(ROOT_ALERT), "{findings}");
+
+    let dir = tempfile::tempdir()?;
+    let dir = dir.path().display();
+    site.ops
+        .run(&format!("team update shop --directories {dir}"))?;
+    let mount = format!("run --volume {dir}:/data {IMAGE} -- true");
+    shop.refused(&mount, "needs an agent with --confine_team_images")
 }

@@ -1,6 +1,6 @@
 //! Gives a launching process task the root file system of its image, and names a container's image.
 
-use super::{ContainerHandle, ContainerizerInner};
+use super::{ContainerHandle, Containerizer, ContainerizerInner, PING_TIMEOUT};
 use crate::{
     event::StartedContainer,
     images::{RootFs, image_of},
@@ -8,6 +8,17 @@ use crate::{
     spec::ContainerSpec,
     users::User,
 };
+
+impl Containerizer {
+    /// Returns whether the Docker engine says that root in its containers is not the host's.
+    pub async fn engine_remaps_users(&self) -> bool {
+        let Some(engine) = &self.inner.docker else {
+            return false;
+        };
+        let answer = tokio::time::timeout(PING_TIMEOUT, engine.remaps_users());
+        answer.await.unwrap_or(false)
+    }
+}
 
 impl ContainerizerInner {
     /// Returns `None` for a container without such an image. A kill aborts the pull.
@@ -28,8 +39,15 @@ impl ContainerizerInner {
                  type DOCKER",
             ));
         }
+        // Boxed, or the future of every container's driver would have its size.
+        let fetch = Box::pin(async {
+            match &self.docker {
+                Some(engine) => provisioner.fetch_beside(engine, spec, image, user).await,
+                None => provisioner.fetch(spec, image, user).await,
+            }
+        });
         let image = tokio::select! {
-            image = provisioner.fetch(spec, image, user) => image?,
+            image = fetch => image?,
             _ = handle.wait_for_kill() => return Err(LaunchError::killed()),
         };
         provisioner.provision(spec, image, user).await.map(Some)

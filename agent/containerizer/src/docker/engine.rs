@@ -129,6 +129,8 @@ pub(crate) struct EngineSettings {
     pub cgroup_driver: Option<SystemInfoCgroupDriverEnum>,
     /// Where the engine stores images and containers.
     pub data_root: Option<PathBuf>,
+    /// Whether it has `userns-remap`, or runs without root.
+    pub remaps_users: bool,
 }
 
 /// A negotiated API version, and what is known of the engine that runs with it.
@@ -272,7 +274,11 @@ impl EngineClient {
             let info = self
                 .call("info", async |docker| docker.info().await)
                 .await?;
+            let mut options = info.security_options.iter().flatten();
+            let remaps_users =
+                options.any(|option| matches!(option.as_str(), "name=userns" | "name=rootless"));
             Ok::<_, EngineError>(EngineSettings {
+                remaps_users,
                 log_driver: info.logging_driver,
                 cgroup_driver: info.cgroup_driver,
                 data_root: info.docker_root_dir.map(PathBuf::from),
@@ -300,6 +306,13 @@ impl EngineClient {
         let body = async { Ok::<_, EngineError>(send(request).await?.bytes().await?) };
         let body = self.with_timeout(call, body).await?;
         Ok(String::from_utf8_lossy(&body).into_owned())
+    }
+
+    /// Starts a GET request whose body may take long.
+    pub async fn download(&self, path: &str) -> Result<Response, EngineError> {
+        let request = self.request(Method::GET, path, &[]).await?;
+        let response = self.with_extended_timeout("download", || false, send(request));
+        response.await?
     }
 
     /// Sends a DELETE request. `call` identifies it in errors.

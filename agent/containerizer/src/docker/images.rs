@@ -95,6 +95,17 @@ impl PulledImages {
         digest_of(&self.inspect(id).await.ok()??, image_name(spec)?)
     }
 
+    /// Returns the ID and the digest of the engine's image `name`, whoever put it there.
+    pub async fn find(&self, name: &str) -> Result<Option<(String, String)>, EngineError> {
+        let image = self.inspect(name).await?;
+        Ok(image.and_then(|image| image_id(&image["Id"]).zip(digest_of(&image, name))))
+    }
+
+    /// Starts to read the image `id` as an archive of `docker save`.
+    pub async fn save(&self, id: &str) -> Result<reqwest::Response, EngineError> {
+        self.client.download(&format!("images/{id}/get")).await
+    }
+
     /// Runs the `pull` of `image`, and records the image unless someone else had put it there.
     pub async fn record_pull(
         &self,

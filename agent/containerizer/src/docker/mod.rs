@@ -35,6 +35,7 @@ mod volume_pins;
 mod volumes;
 
 pub(crate) use engine::EngineError;
+pub(crate) use inspect::EngineDirs;
 pub(crate) use launch::StartError;
 pub(crate) use mapping::check_host_port;
 pub(crate) use native::read_env_files;
@@ -47,6 +48,7 @@ pub(crate) use pull_credentials::PullCredentials;
 pub(crate) use pull_times::PullTimes;
 pub(crate) use relay::kill as kill_relay;
 pub(crate) use supervise::{AttachedContainer, RecoveredDockerContainer, StopRequest};
+pub use tepui_image_runtimes::find_engine_setting;
 pub(crate) use unified::{MESOS_BRIDGE_NETWORK, is_unified, to_docker_spec};
 pub(crate) use volume_owner::give_volume;
 
@@ -139,6 +141,12 @@ impl DockerBackend {
             *self.data_root.lock() = settings.data_root;
         }
         answers
+    }
+
+    /// Returns whether the engine runs its containers in a user namespace.
+    pub async fn remaps_users(&self) -> bool {
+        let settings = self.client.settings().await;
+        settings.is_ok_and(|settings| settings.remaps_users)
     }
 
     /// Returns whether the engine is down, or has been since shortly before `start`.

@@ -1,5 +1,5 @@
-//! Translates a container of type `DOCKER` into a process task with an image, for agents without an
-//! engine. [`unified`](super::unified) translates the other way.
+//! Translates a container of type `DOCKER` into a process task with an image, for an agent that lacks
+//! or avoids the engine. [`unified`](super::unified) translates the other way.
 //!
 //! The parameters are parsed as for the engine. Those with a counterpart in `ContainerInfo` move
 //! there, and the rest become [`DockerOptions`].

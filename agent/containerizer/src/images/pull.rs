@@ -33,9 +33,11 @@ const QUEUED_CHUNKS: usize = 8;
 /// Content that arrives from a registry.
 pub(super) type Blob = BoxStream<'static, io::Result<Bytes>>;
 
-enum Origin {
+/// Where an image's configuration and layers are read from.
+pub(super) enum Origin {
     Remote(Box<RemoteImage>),
-    Saved(Arc<SavedImage>),
+    /// With the image's digest, if the engine has named one.
+    Saved(Arc<SavedImage>, Option<Digest>),
 }
 
 impl Provisioner {
@@ -50,7 +52,7 @@ impl Provisioner {
         if let Some(ImageSource::Directory(dir)) = self.config.source.clone() {
             let (name, wanted) = (name.to_owned(), reference.clone());
             let saved = spawn_blocking(move || SavedImage::open(&dir, &name, &wanted)).await;
-            let origin = Origin::Saved(Arc::new(saved.map_err(|it| it.to_string())??));
+            let origin = Origin::Saved(Arc::new(saved.map_err(|it| it.to_string())??), None);
             return self.pull_from(&origin, key, reference, false).await;
         }
         let (mut errors, is_private) = (Vec::new(), !credentials.of_task().is_empty());
@@ -78,7 +80,8 @@ impl Provisioner {
         Err(errors.join("; before that: "))
     }
 
-    async fn pull_from(
+    /// Stores the image of `origin`, and records it under `key`.
+    pub(super) async fn pull_from(
         &self,
         origin: &Origin,
         key: &Digest,
@@ -92,13 +95,13 @@ impl Provisioner {
                 image.manifest = Some(remote.digest.clone());
                 image
             }
-            Origin::Saved(saved) => {
+            Origin::Saved(saved, digest) => {
                 let saved = saved.clone();
                 let json = blocking(move || saved.config()).await;
                 let json =
                     json.map_err(|error| format!("cannot read its configuration: {error}"))?;
                 let mut image = settings::parse(reference.whole(), &json, None)?;
-                image.manifest = Some(Digest::of(&json));
+                image.manifest = Some(digest.clone().unwrap_or_else(|| Digest::of(&json)));
                 image
             }
         };
@@ -154,7 +157,7 @@ impl Provisioner {
         }
         let mut blob = match origin {
             Origin::Remote(remote) => remote.layer(index)?,
-            Origin::Saved(saved) => {
+            Origin::Saved(saved, _) => {
                 let saved = saved.clone();
                 return blocking(move || store.add_layer(&name, &digest, saved.layer(index)?))
                     .await;
@@ -176,7 +179,7 @@ impl Provisioner {
     }
 }
 
-async fn blocking<T: Send + 'static>(
+pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     spawn_blocking(work).await?

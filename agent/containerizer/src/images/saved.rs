@@ -6,10 +6,11 @@ use oci_spec::distribution::Reference;
 use serde::Deserialize;
 use std::{
     collections::BTreeMap,
-    fs::File,
+    fs::{self, File},
     io::{self, Read, Seek, SeekFrom},
     path::{Path, PathBuf},
 };
+use tokio::io::AsyncWriteExt;
 
 /// An entry of `manifest.json`.
 #[derive(Default, Deserialize)]
@@ -18,6 +19,34 @@ struct Manifest {
     config: PathBuf,
     repo_tags: Option<Vec<String>>,
     layers: Vec<PathBuf>,
+}
+
+/// An archive that the agent has downloaded. It is deleted when this is dropped.
+pub(super) struct TemporaryArchive(PathBuf);
+
+impl TemporaryArchive {
+    /// Writes the body of `response` into a new file.
+    pub async fn download(path: PathBuf, mut response: reqwest::Response) -> io::Result<Self> {
+        let archive = TemporaryArchive(path);
+        let mut file = tokio::fs::File::from_std(File::create(&archive.0)?);
+        while let Some(chunk) = response.chunk().await.map_err(io::Error::other)? {
+            file.write_all(&chunk).await?;
+        }
+        file.flush().await?;
+        Ok(archive)
+    }
+
+    /// Opens its only image. Blocks on disk I/O.
+    pub fn image(&self) -> io::Result<SavedImage> {
+        SavedImage::read(&self.0, |_| true)
+    }
+}
+
+impl Drop for TemporaryArchive {
+    fn drop(&mut self) {
+        // The store's next start deletes what is left.
+        let _ = fs::remove_file(&self.0);
+    }
 }
 
 /// An image in an archive. All methods block on disk I/O.
@@ -40,13 +69,15 @@ impl SavedImage {
         let mut files = [&tagged, &plain].map(|it| dir.join(it)).into_iter();
         let missing = || format!("{} has neither {tagged} nor {plain}", dir.display());
         let file = files.find(|it| it.is_file()).ok_or_else(missing)?;
-        SavedImage::read(&file, reference).map_err(|error| {
+        let is_wanted = |tag: &String| tag.parse::<Reference>().is_ok_and(|tag| tag == *reference);
+        let has_tag = |manifest: &Manifest| manifest.repo_tags.iter().flatten().any(is_wanted);
+        SavedImage::read(&file, has_tag).map_err(|error| {
             let file = file.display();
             format!("{file}: {error}; create it with `docker save {name}`, without compression")
         })
     }
 
-    fn read(file: &Path, reference: &Reference) -> io::Result<SavedImage> {
+    fn read(file: &Path, is_wanted: impl Fn(&Manifest) -> bool) -> io::Result<SavedImage> {
         let (mut members, mut links) = (BTreeMap::new(), Vec::new());
         for entry in tar::Archive::new(File::open(file)?).entries_with_seek()? {
             let entry = entry?;
@@ -69,9 +100,7 @@ impl SavedImage {
         };
         let manifests: Vec<Manifest> =
             serde_json::from_slice(&image.read_json(Path::new("manifest.json"))?)?;
-        let is_wanted = |tag: &String| tag.parse::<Reference>().is_ok_and(|it| it == *reference);
-        let mut manifests = manifests.into_iter();
-        let manifest = manifests.find(|it| it.repo_tags.iter().flatten().any(is_wanted));
+        let manifest = manifests.into_iter().find(is_wanted);
         image.manifest = manifest.ok_or_else(|| io::Error::other("no image has this tag"))?;
         Ok(image)
     }

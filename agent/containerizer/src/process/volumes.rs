@@ -173,8 +173,9 @@ fn collect_binds(
         let mut read_only = volume.mode() == wire::volume::Mode::Ro;
         let mut nested = Vec::new();
         let source = if Path::new(host).is_absolute() {
-            // As in the Docker engine. A host path in an image already amounts to root.
-            if image_of(spec).is_some() && !Path::new(host).exists() {
+            // As in the Docker engine. A host path in an image already amounts to root, unless it
+            // is in a team's directory, where this could follow the team's links.
+            if image_of(spec).is_some() && spec.host_dirs.is_empty() && !Path::new(host).exists() {
                 create_shared_dir(host.as_ref()).map_err(|it| volume_error(host.as_ref(), &it))?;
             }
             VolumeSource::Host(host.into())
@@ -285,7 +286,7 @@ fn path_in_sandbox(sandbox: &Path, path: &str) -> Result<ResolvedPath, LaunchErr
 /// time.
 fn task_writable_dirs(spec: &ContainerSpec) -> impl Iterator<Item = &PathBuf> {
     let volumes = spec.volumes.iter().map(|(dir, ..)| dir);
-    volumes.chain([&spec.sandbox])
+    volumes.chain(&spec.host_dirs).chain([&spec.sandbox])
 }
 
 /// Creates a missing mount point if it is in the sandbox or in a persistent volume. Returns whether

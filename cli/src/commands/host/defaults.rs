@@ -27,6 +27,36 @@ pub(super) const SETTINGS: &[DefaultSetting] = &[
         purpose: "every task resolves the cluster's names",
     },
     DefaultSetting {
+        server: Role::Agent,
+        flag: "image_runtime",
+        value: "auto",
+        purpose: "agents run images themselves where they can, also beside Docker",
+    },
+    DefaultSetting {
+        server: Role::Agent,
+        flag: "confine_team_images",
+        value: "true",
+        purpose: "a team's images get the host's root only with --allow_root",
+    },
+    DefaultSetting {
+        server: Role::Agent,
+        flag: "team_firewall",
+        value: "true",
+        purpose: "a team's task on the host's network reaches only the team's virtual networks",
+    },
+    DefaultSetting {
+        server: Role::Lb,
+        flag: "private_status",
+        value: "true",
+        purpose: "the balancers' statistics need credentials, and no task can reload HAProxy",
+    },
+    DefaultSetting {
+        server: Role::Dns,
+        flag: "private_status",
+        value: "true",
+        purpose: "the list of all DNS names needs credentials",
+    },
+    DefaultSetting {
         server: Role::Dns,
         flag: "allow_clients",
         value: "cluster",

@@ -255,7 +255,7 @@ impl Unit {
         flags.iter().map(|it| (it.0, it.1.to_owned())).collect()
     }
 
-    /// Chooses the runtime of a new agent, unless the operator has said how it runs containers.
+    /// Chooses the runtime of a new agent, unless the cluster or the operator says how it runs containers.
     fn image_runtime(self, extra: &[&ExtraFlag]) -> Option<(&'static str, String)> {
         let is_set = |name: &str| {
             extra.iter().any(|it| it.name == name)
@@ -263,9 +263,14 @@ impl Unit {
         };
         // Only an agent that was configured before has `work_dir`.
         let is_native = self.role == Role::Agent
-            && !["work_dir", "containerizers", "docker_socket"]
-                .into_iter()
-                .any(is_set)
+            && ![
+                "work_dir",
+                "containerizers",
+                "docker_socket",
+                "image_runtime",
+            ]
+            .into_iter()
+            .any(is_set)
             && tepui_agent::should_run_images_natively(files::AGENT_WORK_DIR.as_ref());
         is_native.then(|| ("image_runtime", "native".to_owned()))
     }

@@ -1,9 +1,9 @@
 //! What the tasks of a team may use.
 
 use super::team_of_unix_user;
-use crate::privileged::find_privileged_task_setting;
+use crate::privileged::find_privileged_task_setting_outside;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, path::Path};
 use tepui_model::{
     truncate::{MAX_NAME, truncate_str},
     wire::{CommandInfo, ContainerInfo, ExecutorInfo, TaskInfo, volume::Source},
@@ -11,6 +11,8 @@ use tepui_model::{
 
 /// The default network of bridged containers, which all teams share like the host's.
 const SHARED_BRIDGE: &str = "mesos-bridge";
+/// Every agent has a copy of each team's directories.
+const MAX_DIRECTORY_BYTES: usize = 1024;
 /// The balancer's labels, after `HAPROXY_` and a port's index, that affect only their own service.
 /// The others open ports, read the balancer's files or become its configuration.
 const SAFE_BALANCER_LABELS: [&str; 21] = [
@@ -52,6 +54,12 @@ pub struct Team {
     pub volumes: BTreeSet<String>,
     /// Whether they may do what amounts to root on a host or a balancer.
     pub root: bool,
+    /// The directories of the hosts that their images may mount, with all that is below them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub directories: BTreeSet<String>,
+    /// The start of the team's range of user and group IDs on the hosts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_id: Option<u32>,
 }
 
 impl Team {
@@ -66,6 +74,52 @@ impl Team {
             || is_named_after(name, network)
             || self.networks.contains(network)
             || network == SHARED_BRIDGE
+    }
+
+    /// Checks a value for [`Team::directories`].
+    ///
+    /// # Errors
+    /// It is not the plain, absolute path of a directory below the root.
+    pub fn check_directory(path: &str) -> Result<(), String> {
+        let is_name = |part: &str| !matches!(part, "" | "." | "..") && !part.contains('\0');
+        let below_root = path.strip_prefix('/');
+        let is_plain = below_root.is_some_and(|rest| {
+            let rest = rest.strip_suffix('/').unwrap_or(rest);
+            rest.split('/').all(is_name)
+        });
+        if is_plain && path.len() <= MAX_DIRECTORY_BYTES {
+            return Ok(());
+        }
+        Err(format!(
+            "directories: '{}' is invalid: expected an absolute path such as /srv/shop, without \
+             '..', of at most {MAX_DIRECTORY_BYTES} bytes",
+            truncate_str(path, MAX_NAME)
+        ))
+    }
+
+    /// Returns the outermost of its directories that has `path`. The team may be able to replace
+    /// anything below that one with a link, even another of its directories.
+    pub fn directory_of(&self, path: &str) -> Option<&Path> {
+        if path.split('/').any(|part| part == "..") {
+            return None;
+        }
+        // The shim compares bytes too, so another spelling of the directory must not pass.
+        let has_path = |directory: &&String| {
+            let rest = path.strip_prefix(directory.trim_end_matches('/'));
+            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        };
+        // A directory sorts before those below it.
+        self.directories.iter().find(has_path).map(Path::new)
+    }
+
+    /// Describes the first setting of a task that amounts to root, apart from the team's directories.
+    pub fn find_privileged_setting(
+        &self,
+        task: &TaskInfo,
+        executor: Option<&ExecutorInfo>,
+    ) -> Option<String> {
+        let is_given = |path: &str| self.directory_of(path).is_some();
+        find_privileged_task_setting_outside(task, executor, &is_given)
     }
 
     /// Checks a task of the team `name`. A command without a user gets the team's, and passes.
@@ -91,8 +145,11 @@ impl Team {
         if self.root {
             return Ok(());
         }
-        if let Some(setting) = find_privileged_task_setting(task, executor) {
+        if let Some(setting) = find_privileged_task_setting_outside(task, executor, &|_| true) {
             return Err(refusal(name, &setting, "--allow_root true"));
+        }
+        if let Some(host_path) = self.find_privileged_setting(task, executor) {
+            return Err(refusal(name, &host_path, "--directories"));
         }
         let executor_command = executor.and_then(|it| it.command.as_ref());
         for command in task.command.iter().chain(executor_command) {
@@ -237,4 +294,59 @@ fn refusal(team: &str, what: &str, flag: &str) -> String {
         "team '{team}' may not use {what} unless an operator allows it with `tepui team update \
          {team} {flag}`"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tepui_model::wire::{Volume, container_info::Type};
+
+    fn check_mount(path: &str) -> Result<(), String> {
+        let team = Team {
+            directories: ["/nfs/shop", "/nfs/shop/db"].map(String::from).into(),
+            ..Team::default()
+        };
+        let container = ContainerInfo {
+            r#type: Type::Docker as i32,
+            volumes: vec![Volume {
+                host_path: Some(path.to_owned()),
+                ..Volume::default()
+            }],
+            ..ContainerInfo::default()
+        };
+        let task = TaskInfo {
+            container: Some(container),
+            ..TaskInfo::default()
+        };
+        team.check_task("shop", &task, None)?;
+        assert_eq!(team.directory_of(path), Some(Path::new("/nfs/shop")));
+        Ok(())
+    }
+
+    #[test]
+    fn an_image_mounts_only_what_is_in_the_teams_directories() {
+        for path in ["/nfs/shop", "/nfs/shop/", "/nfs/shop/db/1"] {
+            assert_eq!(check_mount(path), Ok(()));
+        }
+        for path in [
+            "/nfs",
+            "/nfs/shopping",
+            "/nfs/shop/../lab",
+            "/nfs//shop/a",
+            "/",
+        ] {
+            let error = check_mount(path).unwrap_err();
+            assert!(error.contains("update shop --directories"), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_directory_is_a_plain_absolute_path() {
+        for path in ["/srv", "/srv/a b/"] {
+            assert_eq!(Team::check_directory(path), Ok(()));
+        }
+        for path in ["", "/", "//", "srv", "/srv/..", "/.", &"/a".repeat(513)] {
+            assert!(Team::check_directory(path).is_err(), "{path}");
+        }
+    }
 }

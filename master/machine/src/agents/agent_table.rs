@@ -86,6 +86,8 @@ pub(crate) struct AgentFeatures {
     pub(crate) task_group: bool,
     /// `TEPUI_DETECTED_GPUS`: the operator has not declared the agent's GPUs.
     pub(crate) detected_gpus: bool,
+    /// No image of a team without `--allow_root` has the host's root there.
+    pub(crate) confined_teams: bool,
     /// `TEPUI_LIFETIME`: the agent will leave the cluster.
     pub(crate) lifetime: Option<AgentLifetime>,
 }
@@ -98,6 +100,7 @@ impl AgentFeatures {
             custom_executor: has("TEPUI_CUSTOM_EXECUTOR"),
             task_group: has("TEPUI_DEFAULT_EXECUTOR"),
             detected_gpus: has("TEPUI_DETECTED_GPUS"),
+            confined_teams: has(tepui_auth::privileged::CONFINED_TEAMS_CAPABILITY),
             lifetime: names
                 .iter()
                 .find_map(|it| AgentLifetime::from_capability(it)),

@@ -10,7 +10,10 @@ use super::{
 use crate::{json::JsonWriter, view::authorization::Approver};
 use std::collections::BTreeMap;
 use tepui_master_machine::AgentCondition;
-use tepui_service::observability::alert::{self, Alert, AlertKind, AlertLevel, Subject};
+use tepui_service::{
+    auth::{acls::Action, privileged::CONFINED_TEAMS_CAPABILITY},
+    observability::alert::{self, Alert, AlertKind, AlertLevel, Subject},
+};
 
 /// A remaining failover timeout of more than a year is considered intentional and raises no alert.
 const UNLIMITED_FAILOVER_SECS: f64 = 365.0 * 86_400.0;
@@ -161,6 +164,33 @@ fn open_agents_alert(tables: &ListingTables) -> Option<Alert> {
     })
 }
 
+/// Names the agents whose Docker engine gives the host's root to teams that may not have it.
+fn team_root_alert(tables: &ListingTables, approver: &Approver) -> Option<Alert> {
+    if !approver.has_team_without_root() || !approver.is_allowed(Action::ViewFlags) {
+        return None;
+    }
+    let is_exposed = |agent: &&AgentRow| {
+        let mut capabilities = agent.info.record.capabilities.iter();
+        agent.version.is_some() && !capabilities.any(|name| name == CONFINED_TEAMS_CAPABILITY)
+    };
+    let agents: Vec<_> = tables.agents().iter().filter(is_exposed).collect();
+    (!agents.is_empty()).then(|| {
+        let problem = format!(
+            "{} exposed to teams without --allow_root: their Docker containers have the host's \
+             root, without a user namespace",
+            describe_agents(&agents)
+        );
+        let rows = Subject::rows("agents", "");
+        Alert::new(AlertLevel::Warning, AlertKind::Settings, rows, problem)
+            .with_urgent_remedy(
+                "run `tepui host settings set agent.image_runtime=auto \
+                 agent.confine_team_images=true` and `tepui host upgrade`, or start the agents with \
+                 these flags",
+            )
+            .counted(agents.len(), None)
+    })
+}
+
 fn add_framework_alerts(tables: &ListingTables, approver: &Approver, alerts: &mut Vec<Alert>) {
     for framework in tables
         .frameworks()
@@ -240,6 +270,7 @@ pub fn all_alerts(
     add_condition_alerts(tables, &mut alerts);
     // Teams close every agent's port.
     alerts.extend(open_agents_alert(tables).filter(|_| !approver.has_teams()));
+    alerts.extend(team_root_alert(tables, approver));
     add_framework_alerts(tables, approver, &mut alerts);
     add_quota_alerts(tables, approver, &mut alerts);
     alerts.extend(failure_alerts(tables, approver));

@@ -1,0 +1,198 @@
+"""A team's deployer runs the project of docs/run/compose.md, while another team exhausts each shared pool in turn."""
+
+import json
+import shlex
+from collections.abc import Callable, Iterable
+from contextlib import ExitStack
+from dataclasses import dataclass
+from typing import Any
+
+from rig.commands import CommandError
+from rig.hosts import Host
+from rig.traffic import requesting
+from rig.waiting import wait_until
+
+from manual import application
+from manual.session import ExampleError
+from manual.setting import Setting
+from manual.workloads import delete_jobs, delete_services
+
+DIRECTORY = "/root/neighbors"
+HOST = "blog.shop.example.com"
+PAGE = b"Hello from v2\n"
+# A pool that is taken in large pieces counts as exhausted from this part of the share on.
+NEARLY_ALL = 0.8
+
+
+@dataclass(frozen=True)
+class Deployer:
+    host: Host
+    team: str
+    token: str
+
+    @staticmethod
+    def of_new_team(host: Host, team: str, options: str) -> Deployer:
+        host.run(f"tepui team create {team} {options} --hosts '*.{team}.example.com'")
+        return Deployer(host, team, host.run(f"tepui token create {team}/ci"))
+
+    def run(self, script: str, stdin: str = "") -> str:
+        return self.host.run(f"cd {DIRECTORY}; export TEPUI_SECRET={shlex.quote(self.token)}; {script}", stdin)
+
+    def apply(self, name: str, **fields: Any) -> None:
+        service = {"id": f"/{self.team}/{name}", "cmd": "sleep 3000", "cpus": 0.01, "mem": 16, "portDefinitions": []}
+        self.run("cat >service.json; tepui service apply -f service.json", json.dumps(service | fields))
+
+    def wait_for_share(self, pool: str) -> None:
+        def is_used_up() -> bool:
+            shares = json.loads(self.run(f"tepui --json team show {self.team}"))["shares"]
+            return any(share["pool"] == pool and share["used"] >= NEARLY_ALL * share["limit"] for share in shares)
+
+        wait_until(f"{self.team} has its share of {pool}", is_used_up)
+
+    def wait_for_end(self, name: str, reason: str) -> None:
+        explain = f"tepui --json task list --all --where service=/{self.team}/{name}"
+        wait_until(f"{name} is stopped for its {reason}", lambda: reason in self.run(explain).lower())
+
+
+def until_refused(attempt: Callable[[int], object], numbers: Iterable[int]) -> None:
+    try:
+        for number in numbers:
+            attempt(number)
+    except CommandError as error:
+        if "its share is" in str(error):
+            return
+        raise
+    raise ExampleError("nothing was refused")
+
+
+def cpus(lab: Deployer, _cleanup: ExitStack) -> None:
+    lab.apply("cpus", cpus=0.25, instances=40)
+    lab.wait_for_share("cpus")
+
+
+def memory(lab: Deployer, _cleanup: ExitStack) -> None:
+    lab.apply("memory", mem=128, instances=40)
+    lab.wait_for_share("memory")
+
+
+def memory_limits(lab: Deployer, _cleanup: ExitStack) -> None:
+    lab.apply("greedy", cmd="head -c 1000000000 /dev/zero | tail", resourceLimits={"mem": "unlimited"})
+    lab.wait_for_end("greedy", "memory")
+
+
+def disk(lab: Deployer, _cleanup: ExitStack) -> None:
+    # The test hosts share this machine's disk, so it only exceeds the team's limit.
+    lab.apply("filler", cmd="fallocate -l 400M data; sleep 3000")
+    lab.wait_for_end("filler", "disk")
+
+
+def host_ports(lab: Deployer, _cleanup: ExitStack) -> None:
+    lab.apply("ports", instances=30, portDefinitions=[{"port": 0}] * 100)
+    lab.wait_for_share("host_ports")
+
+
+def service_ports(lab: Deployer, _cleanup: ExitStack) -> None:
+    ports = [{"port": 0}] * 1000
+    until_refused(lambda number: lab.apply(f"ports{number}", instances=0, portDefinitions=ports), range(11))
+
+
+def instances(lab: Deployer, _cleanup: ExitStack) -> None:
+    until_refused(lambda count: lab.apply("many", instances=count), [99_000])
+
+
+def routes(lab: Deployer, _cleanup: ExitStack) -> None:
+    def add(number: int) -> None:
+        names = ",".join(f"{number}-{index}.lab.example.com" for index in range(2000))
+        lab.apply(f"routes{number}", instances=0, portDefinitions=[{"port": 0}], labels={"HAPROXY_0_VHOST": names})
+
+    until_refused(add, range(11))
+
+
+def service_state(lab: Deployer, cleanup: ExitStack) -> None:
+    def store(number: int) -> None:
+        lab.run(f"tepui secret set lab/{number}", "x" * 200_000)
+        cleanup.callback(lab.run, f"tepui secret delete lab/{number}")
+
+    until_refused(store, range(300))
+
+
+def job_state(lab: Deployer, _cleanup: ExitStack) -> None:
+    job = {"name": "lab.queue", "schedule": "manual", "command": "true", "cpus": 5, "concurrent": True}
+    lab.run("cat >job.json; tepui job apply -f job.json", json.dumps(job))
+    until_refused(lambda _: lab.run('INPUT=$(cat) tepui job run lab.queue -e INPUT', "x" * 90_000), range(700))
+
+
+def readers(lab: Deployer, cleanup: ExitStack) -> None:
+    lab.apply("quiet", cmd="echo ready; sleep 3000")
+    wait_until("the service runs", lambda: "ready" in lab.run("tepui logs lab/quiet"))
+    follow = "for i in $(seq 70); do tepui logs -f lab/quiet & done; wait"
+    start = f"systemd-run --collect --unit readers --setenv TEPUI_SECRET --setenv HOME sh -c '{follow}'"
+    lab.run(start)
+    cleanup.callback(lab.run, "systemctl stop readers")
+    wait_until("a reader is refused", lambda: "its share is" in lab.run("journalctl -u readers"))
+
+
+def finished_frameworks(lab: Deployer, _cleanup: ExitStack) -> None:
+    lab.run("for i in $(seq 55); do tepui run --cpus 0.01 --mem 32 -- true; done")
+
+
+POOLS = (
+    cpus,
+    memory,
+    memory_limits,
+    disk,
+    host_ports,
+    service_ports,
+    instances,
+    routes,
+    service_state,
+    job_state,
+    readers,
+    finished_frameworks,
+)
+
+
+def work(shop: Deployer, release: str) -> None:
+    """Replaces the backends, reads logs and opens a shell."""
+    shop.run(f"echo 'services: {{backend: {{environment: [NEXT={release}]}}}}' >next.yaml")
+    shop.run(f"{application.APPLY} -f next.yaml")
+    if "ready to accept connections" not in shop.run("tepui logs shop/blog/db 2>&1"):
+        raise ExampleError("the database's log is missing")
+    if shop.run("tepui exec shop/blog/db -- sh -c 'head -1 /proc/self/uid_map'").split()[:2] == ["0", "0"]:
+        raise ExampleError("the database has the host's root")
+
+
+def check(setting: Setting) -> None:
+    first = setting.place("cluster")
+    first.run(f"rm -rf {DIRECTORY}; cp -r {application.DIRECTORY} {DIRECTORY}")
+    first.run(f"sed -i s/{application.HOST}/{HOST}/ {DIRECTORY}/cluster.yaml")
+    shop = Deployer.of_new_team(first, "shop", "--cpus 2 --mem 2G")
+    lab = Deployer.of_new_team(first, "lab", "--cpus 1 --mem 512 --disk 200")
+    with ExitStack() as afterwards:
+        afterwards.callback(delete_services, setting.cluster)
+        shop.run(application.APPLY)
+        wait_until("the page is served", lambda: first.succeeds(f"curl -fsS -H 'Host: {HOST}' {first.address} | grep v2"))
+        with requesting(first.address, 80, PAGE, host=HOST) as requests:
+            failed = [pool.__name__ for pool in POOLS if not survives(setting, pool, shop, lab)]
+    if failed or requests.failures:
+        raise ExampleError(f"{len(requests.failures)} requests failed, and these pools: {failed}")
+
+
+def survives(setting: Setting, exhaust: Callable[[Deployer, ExitStack], None], shop: Deployer, lab: Deployer) -> bool:
+    """Returns whether `shop` can work while `lab` has all that it can get of a pool."""
+    try:
+        with ExitStack() as cleanup:
+            cleanup.callback(delete_jobs, setting.cluster)
+            cleanup.callback(delete_own_services, lab)
+            exhaust(lab, cleanup)
+            work(shop, exhaust.__name__)
+    except (ExampleError, CommandError, TimeoutError) as error:
+        print(f"    FAILED while lab exhausts {exhaust.__name__}: {str(error)[:2000]}")
+        return False
+    print(f"    shop works while lab exhausts {exhaust.__name__}")
+    return True
+
+
+def delete_own_services(deployer: Deployer) -> None:
+    for service in json.loads(deployer.run("tepui --json service list")):
+        deployer.run(f"tepui service delete {service['id']} --force --wait")
