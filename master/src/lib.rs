@@ -256,6 +256,7 @@ async fn start_with_settings(mut settings: MasterSettings) -> Result<MasterHandl
         agent_directories: Arc::default(),
         service_addresses: Arc::default(),
         team_disks: Default::default(),
+        share_metrics: Default::default(),
         event_streams: Slots::new(Pool::EventStreams, subscribers as u64),
         certificates: api::certificates::Certificates::default(),
         agent_monitor: Default::default(),

@@ -117,6 +117,7 @@ pub(crate) struct AppContext {
     pub(crate) team_disks: super::team_disks::TeamDisks,
     /// Divides the operator event streams among the teams.
     pub(crate) event_streams: tepui_service::auth::shares::Slots,
+    pub(crate) share_metrics: super::shares::ShareMetrics,
     /// Finds silent agents and dead hosts.
     pub(crate) agent_monitor: crate::api::agent_monitor::AgentMonitor,
     /// The endpoint table.
