@@ -10,7 +10,7 @@ interface Explanation {
   clients?: { role: string; reasons?: { reason: string; message: string; agents: number }[] }[];
 }
 
-const REASONS = new Set(['QUOTA_LIMIT', 'KEPT_FOR_GUARANTEES', 'CLAIMED']);
+const REASONS = new Set(['QUOTA_LIMIT', 'KEPT_FOR_GUARANTEES', 'CLAIMED', 'TEAM_SHARE']);
 const MAX_LINES = 5;
 const REFRESH_SECONDS = 5;
 

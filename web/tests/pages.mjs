@@ -42,7 +42,7 @@ export async function allPages(cluster, service, job) {
     frameworks: 'frameworks',
     framework: `frameworks/${task.framework}`,
     roles: 'roles',
-    ...tabs('teams', 'teams', ['members', 'tokens']),
+    ...tabs('teams', 'teams', ['shares', 'members', 'tokens']),
     accounting: 'accounting',
     events: 'events',
     masters: 'masters',

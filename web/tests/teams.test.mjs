@@ -120,6 +120,9 @@ test('a deployer signs in, deploys, opens a shell, and sees the quota and nothin
   await page.goto(`http://${master}/ui/teams`);
   await page.getByRole('row', { name: /shop.*0\.5 of 2/ }).waitFor();
   assert.ok(await button(page, /^Create a team/).isDisabled());
+  await page.goto(`http://${master}/ui/teams?tab=shares`);
+  await page.getByRole('row', { name: /shop.*host ports.*1 of / }).waitFor();
+  await page.getByRole('row', { name: /shop.*instances.*1 of / }).waitFor();
 
   // No response may name the other team, whether or not a page shows that part.
   const leaks = [];

@@ -253,14 +253,14 @@ pub(super) async fn execute(
         }
         Operation::AttachOutput => {
             let from_start = routing::query_param(parts.uri.query(), "from_start");
-            let attaching = nested.attach(id, from_start.as_deref() == Some("true"));
+            let attaching = nested.attach(id, from_start.as_deref() == Some("true"), client);
             let attachment = audited(caller, &what, attaching).await?;
             let guard = (attachment.permit, caller.audit_end(&what));
             process_io::output_response(format, attachment.output, guard)
         }
         Operation::AttachInput => {
             let attaching = async {
-                let attachment = nested.attach(id, false).await?;
+                let attachment = nested.attach(id, false, client).await?;
                 let stdio = attachment.stdio.as_ref();
                 if let Some(reason) = stdio.and_then(|it| it.no_input_reason.as_ref()) {
                     let message = format!("container '{id}' takes no input: {reason}\n");

@@ -1,11 +1,13 @@
 //! Connects clients to the input and output of running containers.
 
-use super::{Entry, MAX_ACTIVE, NestedContainers, Phase, Target, not_running};
+use super::{Entry, NestedContainers, Phase, Target, not_running};
 use http::StatusCode;
 use tepui_agent_machine::model::ContainerId;
 use tepui_containerizer::{ContainerizerError, Session, SessionOutput, SessionSender};
-use tepui_service::http::api_error::ApiError;
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tepui_service::{
+    auth::shares::Slot, http::api_error::ApiError, security::access::ClientIdentity,
+};
+use tokio::sync::mpsc;
 
 /// Messages queued for a reader. A few keep its socket busy; when they are unread, the container
 /// has to wait.
@@ -37,7 +39,7 @@ pub(crate) struct Attachment {
     /// `None` if the container has ended.
     pub(crate) stdio: Option<Stdio>,
     /// Counts the connection against the agent's limit.
-    pub(crate) permit: OwnedSemaphorePermit,
+    pub(crate) permit: Slot,
 }
 
 /// The exclusive right to send input to a container.
@@ -79,18 +81,15 @@ impl NestedContainers {
     /// Connects to a container. Its output begins now, or at its first byte with `from_start`.
     ///
     /// # Errors
-    /// Returns 404 if the container is unknown, and 503 if there are too many connections.
+    /// Returns 404 if the container is unknown, and 429 or 503 if there are too many connections.
     pub(crate) async fn attach(
         &self,
         id: &ContainerId,
         from_start: bool,
+        client: &ClientIdentity,
     ) -> Result<Attachment, ApiError> {
         let target = self.resolve(id)?;
-        let permit = self.attach_permits.clone().try_acquire_owned();
-        let permit = permit.map_err(|_| {
-            let message = format!("this agent already has {MAX_ACTIVE} attached connections\n");
-            ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message)
-        })?;
+        let permit = self.acquire(&self.attachments, client)?;
         let runtime_id = match target {
             Target::Task(task) => {
                 self.wait_for_start(&task).await;

@@ -35,12 +35,13 @@ impl NestedContainers {
     /// Launches a container and waits until it has started.
     ///
     /// # Errors
-    /// Returns 400 if the launch fails, and 503 if too many containers are running.
+    /// Returns 400 if the launch fails, and 429 or 503 if too many containers are running.
     pub(crate) async fn launch(
         self: &Arc<Self>,
         plan: LaunchPlan,
         client: &ClientIdentity,
     ) -> Result<Launched, ApiError> {
+        let slot = self.acquire(&self.launches, client)?;
         let entry = Arc::new(plan.entry);
         if !self.insert(&entry)? {
             return Ok(Launched::Already);
@@ -50,6 +51,7 @@ impl NestedContainers {
         // In a task of its own, so that a client that disconnects cannot interrupt the launch.
         tokio::spawn(async move {
             let outcome = this.drive(entry, plan.runner, reply).await;
+            drop(slot);
             let what = format_args!("end of container {name}: {outcome}");
             audit::record(&client, what, Ok(()));
         });

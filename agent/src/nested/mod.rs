@@ -35,8 +35,15 @@ use tepui_containerizer::{
     ContainerEvent, Containerizer, ContainerizerKind, SessionInput, SessionOutput,
     sandbox::SandboxRemover,
 };
-use tepui_service::http::api_error::ApiError;
-use tokio::sync::{Notify, Semaphore, mpsc, watch};
+use tepui_service::{
+    auth::{
+        Principal,
+        shares::{Pool, Slot, Slots},
+    },
+    http::api_error::ApiError,
+    security::access::ClientIdentity,
+};
+use tokio::sync::{Notify, mpsc, watch};
 
 /// Prefix of the last component of the runtime ID of a container that was launched through the API.
 const RUNTIME_ID_PREFIX: &str = "nested-";
@@ -59,7 +66,9 @@ pub(crate) struct NestedContainers {
     table: Mutex<BTreeMap<ContainerId, Arc<Entry>>>,
     /// The containers that have an input connection.
     inputs: Mutex<BTreeSet<ContainerId>>,
-    attach_permits: Arc<Semaphore>,
+    attachments: Slots,
+    /// The containers that have been launched since the agent started, and have not ended.
+    launches: Slots,
     exits: ExitLog,
     is_recovered: AtomicBool,
 }
@@ -166,10 +175,22 @@ impl NestedContainers {
             collector,
             table: Mutex::default(),
             inputs: Mutex::default(),
-            attach_permits: Arc::new(Semaphore::new(MAX_ACTIVE)),
+            attachments: Slots::new(Pool::Sessions, MAX_ACTIVE as u64),
+            launches: Slots::new(Pool::Sessions, MAX_ACTIVE as u64),
             exits: ExitLog::default(),
             is_recovered: AtomicBool::new(false),
         }
+    }
+
+    /// Takes one of `slots` for a client's team.
+    fn acquire(&self, slots: &Slots, client: &ClientIdentity) -> Result<Slot, ApiError> {
+        let rules = self.context.authorizer.current();
+        let principal = client.principal.as_ref().map(Principal::as_str);
+        slots.acquire(rules.teams(), principal).map_err(|refusal| {
+            let status = StatusCode::from_u16(refusal.status());
+            let status = status.unwrap_or(StatusCode::SERVICE_UNAVAILABLE);
+            ApiError::new(status, format!("on this agent, {refusal}\n"))
+        })
     }
 
     /// Returns whether the containers of the previous run have been recovered.

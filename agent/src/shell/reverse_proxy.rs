@@ -21,16 +21,22 @@ use tepui_protocol::link::{
     agent_link_client::AgentLinkClient, answer_part::Kind,
 };
 use tepui_service::{
-    auth::Principal, http::respond, links::TOKEN_METADATA, security::access::ForwardedPrincipal,
+    auth::{
+        Principal,
+        shares::{Pool, Slots},
+    },
+    http::respond,
+    links::TOKEN_METADATA,
+    security::access::ForwardedPrincipal,
 };
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, transport::Channel};
 use tower::ServiceExt;
 
-/// Maximum number of responses to GET requests in flight. Further requests get 503. POST requests
-/// may last for hours, so they do not count; the master limits them.
-const MAX_CONCURRENT_RESPONSES: usize = 64;
+/// Maximum number of responses to GET requests in flight, of which each team has a share. POST
+/// requests may last for hours, so they do not count; the master limits them.
+const MAX_CONCURRENT_RESPONSES: u64 = 128;
 /// Maximum size of one part of a response body.
 const MAX_PART_BYTES: usize = 64 << 10;
 /// Maximum number of idle connections pooled per master.
@@ -43,7 +49,7 @@ pub(crate) struct ReverseProxy {
     /// Idle connections by master. Each carries one response at a time, because a slow client would
     /// fill the HTTP/2 flow-control window for all others.
     idle_connections: Mutex<BTreeMap<String, Vec<Channel>>>,
-    permits: Arc<Semaphore>,
+    readers: Slots,
 }
 
 impl Default for ReverseProxy {
@@ -51,7 +57,7 @@ impl Default for ReverseProxy {
         ReverseProxy {
             router: OnceLock::new(),
             idle_connections: Mutex::default(),
-            permits: Arc::new(Semaphore::new(MAX_CONCURRENT_RESPONSES)),
+            readers: Slots::new(Pool::Readers, MAX_CONCURRENT_RESPONSES),
         }
     }
 }
@@ -74,20 +80,25 @@ impl ReverseProxy {
             });
             return;
         }
-        let permit = self.permits.clone().try_acquire_owned();
+        let rules = links.directory.rules();
+        let slot = self.readers.acquire(rules.teams(), Some(&fetch.principal));
         tokio::spawn(async move {
             let token = fetch.token.clone();
-            let response = match (permit.as_ref(), links.reverse_proxy.router.get()) {
+            let response = match (&slot, links.reverse_proxy.router.get()) {
                 (Ok(_), Some(router)) => call_router(router.clone(), fetch, Body::empty()).await,
-                _ => {
-                    let text = "too many concurrent proxied requests on this agent; retry later\n";
-                    respond::text(StatusCode::SERVICE_UNAVAILABLE, text)
+                (Ok(_), None) => {
+                    respond::text(StatusCode::SERVICE_UNAVAILABLE, "the agent is starting\n")
+                }
+                (Err(refusal), _) => {
+                    let status = StatusCode::from_u16(refusal.status());
+                    let status = status.unwrap_or(StatusCode::SERVICE_UNAVAILABLE);
+                    respond::text(status, format!("on this agent, {refusal}\n"))
                 }
             };
             if let Err(error) = send_response(&links, &master, token, response).await {
                 tracing::debug!(master, error, "cannot deliver a proxied response");
             }
-            drop(permit);
+            drop(slot);
         });
     }
 

@@ -73,6 +73,7 @@ mod tests {
         Usage {
             at: at.into(),
             machine: None,
+            process_shares: Vec::new(),
             containers: vec![ContainerUsage {
                 container_id: container.to_owned(),
                 measured: Some(Measured {

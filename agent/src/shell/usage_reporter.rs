@@ -1,12 +1,12 @@
 //! Measures the resource usage of the host and of each container, and reports it to the leading
 //! master for display. No decision depends on it, so lost reports are not resent. A new leader
-//! receives the latest report immediately.
+//! receives the latest report immediately. The same loop drives [`process_shares`], and reports them.
 
 use crate::{
     render::{containers::running_containers, executors::group_members},
     shell::{
-        machine_thread::MachineInbox, master_links::MasterLinks, statistics::fetch_statistics,
-        usage_history::UsageHistory,
+        machine_thread::MachineInbox, master_links::MasterLinks, process_shares,
+        statistics::fetch_statistics, usage_history::UsageHistory,
     },
 };
 use futures_util::{StreamExt, stream};
@@ -46,12 +46,21 @@ impl UsageReporter {
         let mut next_sample_at = Instant::now();
         let mut interval = INITIAL_INTERVAL.min(self.interval);
         let mut latest_usage = None;
+        let mut shares = Vec::new();
+        let mut next_shares_at = Instant::now();
         loop {
             tokio::select! {
+                () = sleep_until(next_shares_at.into()) => {
+                    let enforced = process_shares::enforce(&self.inbox, &self.links, &self.containerizer);
+                    shares = enforced.await.unwrap_or_default();
+                    next_shares_at = Instant::now() + process_shares::INTERVAL.min(self.interval);
+                    continue;
+                }
                 () = sleep_until(next_sample_at.into()) => {
-                    let Some(usage) = self.measure(&mut rates).await else {
+                    let Some(mut usage) = self.measure(&mut rates).await else {
                         return;
                     };
+                    usage.process_shares.clone_from(&shares);
                     self.history.record(&usage);
                     latest_usage = Some(usage);
                     next_sample_at = Instant::now() + interval;
@@ -97,6 +106,7 @@ impl UsageReporter {
                 disk: disk.await.ok().flatten(),
             }),
             containers: rates.container_usages(stats),
+            ..Usage::default()
         })
     }
 }

@@ -55,8 +55,8 @@ const MAX_CHUNK_BYTES: u64 = 1 << 20;
 /// Timeout for the long-lived connection that keeps a reader attached.
 const READER_CONNECTION_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
-/// Limits the readers that are attached through a master. An agent serves 64 proxied requests at a
-/// time, and the requests for output must get their turn.
+/// Limits the readers that are attached through a master. An agent serves a team up to 64 proxied
+/// requests at a time, and the requests for output must get their turn.
 static PROXIED_ATTACHMENTS: Semaphore = Semaphore::const_new(16);
 
 /// A task's stdout or stderr.
@@ -530,7 +530,7 @@ impl TaskLogReader {
                 if timed_out && !warned {
                     warned = true;
                     let address = &self.inner.location.address;
-                    eprintln!("tepui: agent {address} is not responding");
+                    eprintln!("tepui: agent {address} is not responding: {failure:#}");
                 }
                 if timed_out && (terminated || !follow || self.is_task_terminated().await) {
                     let missing = match params.first() {

@@ -25,6 +25,7 @@ mod credentials;
 pub mod fuzzing;
 pub mod hosts;
 pub mod privileged;
+pub mod shares;
 pub mod teams;
 pub mod users;
 

@@ -46,12 +46,21 @@ impl core::str::FromStr for Pool {
 }
 
 impl Table {
-    /// Adds an automatic network with the highest free subnet of the pool. It has room for twice the
-    /// cluster's hosts. `servers` are as in [`Table::create`].
-    ///
-    /// # Errors
-    /// The name is invalid, or there is no room.
-    pub fn allocate(&mut self, name: &str, pool: Pool, servers: &[Ipv4Addr]) -> Result<(), String> {
+    /// Returns how many automatic networks there can be, including those that exist.
+    pub fn automatic_capacity(&self, pool: Pool, servers: &[Ipv4Addr]) -> usize {
+        let existing = self
+            .networks
+            .values()
+            .filter(|network| network.is_automatic);
+        MAX_AUTOMATIC_NETWORKS.min(existing.count() + self.free_subnets(pool, servers).count())
+    }
+
+    /// Returns the free subnets of the pool, highest first. Each has room for twice the cluster's hosts.
+    fn free_subnets(
+        &self,
+        pool: Pool,
+        servers: &[Ipv4Addr],
+    ) -> impl Iterator<Item = Ipv4Net> + use<> {
         let slots = self.hosts.values().max().map_or(0, |slot| slot + 1);
         let hosts = (2 * slots).clamp(MIN_HOSTS, MAX_HOSTS).next_power_of_two();
         let near = |host: &Ipv4Addr| Ipv4Net::new_assert(*host, NEIGHBORHOOD_PREFIX).trunc();
@@ -72,9 +81,17 @@ impl Table {
             .into_iter()
             .flatten()
             .collect();
-        let free = subnets
-            .into_iter()
-            .rfind(|subnet| !taken.iter().any(|range| overlap(*range, *subnet)));
+        let is_free = move |subnet: &Ipv4Net| !taken.iter().any(|range| overlap(*range, *subnet));
+        subnets.into_iter().rev().filter(is_free)
+    }
+
+    /// Adds an automatic network with the highest free subnet of the pool. `servers` are as in
+    /// [`Table::create`].
+    ///
+    /// # Errors
+    /// The name is invalid, or there is no room.
+    pub fn allocate(&mut self, name: &str, pool: Pool, servers: &[Ipv4Addr]) -> Result<(), String> {
+        let free = self.free_subnets(pool, servers).next();
         let free = free.ok_or_else(|| {
             format!("the masters' --network_pool {pool} has no room; set a larger one")
         })?;

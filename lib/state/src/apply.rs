@@ -503,10 +503,9 @@ impl ClusterState {
         });
         self.delete_executors_and_operations(&id);
         while self.indexes.completed_frameworks.len() > MAX_COMPLETED_FRAMEWORKS
-            && let Some((_, oldest)) = self.indexes.completed_frameworks.get_min()
+            && let Some(evicted) = self.framework_to_evict()
         {
-            let oldest = oldest.clone();
-            self.evict_framework(&oldest);
+            self.evict_framework(&evicted);
         }
     }
 

@@ -2,6 +2,7 @@
 
 use crate::{
     dirty_tracking::record_hash,
+    eviction::CompletedTasks,
     state::{
         COMPLETED_BYTES_VERSION, ClusterIndexes, ClusterState, MAX_COMPLETED_FRAMEWORKS,
         MAX_COMPLETED_TASK_BYTES, MAX_COMPLETED_TASKS, MAX_UNREACHABLE_TASKS,
@@ -40,7 +41,7 @@ impl ClusterState {
             );
         }
         if self.cluster_version() >= COMPLETED_BYTES_VERSION {
-            for (id, bytes) in &self.indexes.completed_task_bytes {
+            for (id, CompletedTasks { bytes, .. }) in &self.indexes.completed_tasks {
                 let has_single_task = self.completed_tasks(id).len() == 1;
                 assert!(
                     has_single_task || *bytes <= MAX_COMPLETED_TASK_BYTES,
@@ -89,9 +90,11 @@ impl ClusterState {
             }
         }
         for (framework, ring) in &self.completed_tasks {
-            let bytes = ring.values().map(|it| it.record.encoded_len()).sum();
-            let index = &mut indexes.completed_task_bytes;
-            index.insert(framework.clone(), bytes);
+            let index = indexes
+                .completed_tasks
+                .entry(framework.clone())
+                .or_default();
+            ring.values().for_each(|slot| index.add(&slot.record));
         }
         for (agent, executors) in &self.executors {
             for (framework, executor) in executors.keys() {

@@ -34,6 +34,7 @@ mod command;
 mod directory;
 mod dirty_tracking;
 mod encoded;
+mod eviction;
 mod field_versions;
 mod invariants;
 mod key;

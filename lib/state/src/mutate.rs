@@ -303,8 +303,8 @@ impl ClusterState {
             .mark_deleted(slot, || RecordKey::Task(key.0, key.1));
     }
 
-    /// Moves a task into its framework's ring of completed tasks. A full ring evicts its oldest
-    /// task.
+    /// Moves a task into its framework's ring of completed tasks. A full ring
+    /// [evicts](crate::eviction) another.
     pub(crate) fn complete_task(
         &mut self,
         framework: &str,
@@ -354,8 +354,7 @@ impl ClusterState {
         self.trim_completed_tasks(&framework);
     }
 
-    /// Evicts a framework's oldest completed tasks until the ring is within its limits. The newest
-    /// task is kept whatever its size, because the next sequence number derives from it.
+    /// Evicts a framework's completed tasks until the ring is within its limits, or has only one.
     fn trim_completed_tasks(&mut self, framework: &FrameworkId) {
         // Older releases have no size limit, so enforcing it before this version would make
         // replicas diverge.
@@ -364,13 +363,15 @@ impl ClusterState {
         } else {
             usize::MAX
         };
-        while let Some(ring) = self.completed_tasks.get(framework)
-            && ring.len() > 1
-            && (ring.len() > MAX_COMPLETED_TASKS
-                || self.completed_task_bytes(framework) > max_bytes)
-            && let Some(&(oldest, _)) = ring.get_min()
+        while self.completed_tasks(framework).len() > MAX_COMPLETED_TASKS
+            && let Some(evicted) = self.task_to_evict(framework, |holding| holding.tasks)
         {
-            self.delete_completed_task(framework, oldest);
+            self.delete_completed_task(framework, evicted);
+        }
+        while self.completed_task_bytes(framework) > max_bytes
+            && let Some(evicted) = self.task_to_evict(framework, |holding| holding.bytes)
+        {
+            self.delete_completed_task(framework, evicted);
         }
     }
 
@@ -384,19 +385,16 @@ impl ClusterState {
     }
 
     pub(crate) fn completed_task_bytes(&self, framework: &FrameworkId) -> usize {
-        let bytes = self.indexes.completed_task_bytes.get(framework);
-        bytes.copied().unwrap_or(0)
+        let index = self.indexes.completed_tasks.get(framework);
+        index.map_or(0, |index| index.bytes)
     }
 
     pub(crate) fn put_completed_task(&mut self, record: Arc<TaskRecord>) {
         let framework = record.framework_id.clone();
         let ring_sequence = record.ring_sequence;
         self.delete_completed_task(&framework, ring_sequence);
-        *self
-            .indexes
-            .completed_task_bytes
-            .entry(framework.clone())
-            .or_default() += record.encoded_len();
+        let index = self.indexes.completed_tasks.entry(framework.clone());
+        index.or_default().add(&record);
         let record_key = || RecordKey::CompletedTask(framework.clone(), ring_sequence);
         let slot = self.tracker.add(record, record_key);
         let ring = self.completed_tasks.entry(framework).or_default();
@@ -414,9 +412,9 @@ impl ClusterState {
         self.tracker.mark_deleted(&slot, record_key);
         if records.is_empty() {
             self.completed_tasks.remove(framework);
-            self.indexes.completed_task_bytes.remove(framework);
-        } else if let Some(bytes) = self.indexes.completed_task_bytes.get_mut(framework) {
-            *bytes -= slot.record.encoded_len();
+            self.indexes.completed_tasks.remove(framework);
+        } else if let Some(index) = self.indexes.completed_tasks.get_mut(framework) {
+            index.remove(&slot.record);
         }
     }
 

@@ -14,6 +14,7 @@ use crate::{
     command::CommandRecord,
     directory::DirectoryRecords,
     dirty_tracking::{AnyRecord, AnyRecordSlot, ChangeTracker, RecordSlot, record_hash},
+    eviction::CompletedTasks,
     key::RecordKey,
     table::{Iter, Set, Table},
     task::TaskRecord,
@@ -98,8 +99,7 @@ pub(crate) struct ClusterIndexes {
     pub(crate) tasks_by_agent: Table<AgentId, Set<(FrameworkId, TaskId)>>,
     // Oldest first.
     pub(crate) unreachable_tasks: Table<FrameworkId, Table<u64, TaskId>>,
-    // Total encoded size of each framework's completed tasks.
-    pub(crate) completed_task_bytes: Table<FrameworkId, usize>,
+    pub(crate) completed_tasks: Table<FrameworkId, CompletedTasks>,
     // Oldest first.
     pub(crate) completed_frameworks: Table<u64, FrameworkId>,
     pub(crate) executors_by_framework: Table<FrameworkId, Set<(AgentId, ExecutorId)>>,

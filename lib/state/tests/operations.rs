@@ -328,6 +328,66 @@ fn ring_buffers_evict_the_oldest() {
 }
 
 #[test]
+fn with_teams_a_full_ring_evicts_from_whoever_has_the_most() {
+    let mut state = ClusterState::new();
+    let version = log::SetClusterVersion {
+        version: tepui_state::DIRECTORY_RECORDS_VERSION,
+        wall_time: 1.0,
+    };
+    apply(&mut state, Kind::SetClusterVersion(version));
+    let team = log::directory_record::Kind::Team(Default::default());
+    let team = log::DirectoryRecord::new("shop", team);
+    let change = log::ChangeDirectory {
+        put: vec![team],
+        ..log::ChangeDirectory::default()
+    };
+    apply(&mut state, Kind::ChangeDirectory(change));
+    apply(&mut state, put_agent("A"));
+    apply(&mut state, put_framework("F"));
+    let complete = |state: &mut ClusterState, task: &str, role: &str, bytes: usize| {
+        let mut kind = launch("F", task, "A", 1);
+        if let Kind::LaunchTask(launch) = &mut kind {
+            let record = launch.task.as_mut().expect("a task");
+            (record.role, record.task_info_payload) = (role.into(), vec![7; bytes].into());
+        }
+        apply_unchecked(state, kind);
+        let remove = log::RemoveTask {
+            framework_id: "F".into(),
+            task_id: task.into(),
+        };
+        apply_unchecked(state, Kind::RemoveTask(remove));
+    };
+    complete(&mut state, "nightly", "shop", 1);
+    for n in 0..MAX_COMPLETED_TASKS + 20 {
+        let bytes = if n > MAX_COMPLETED_TASKS { 1 << 20 } else { 1 };
+        complete(&mut state, &format!("T{n}"), &format!("lab/{n}"), bytes);
+    }
+    let oldest = state.completed_tasks(&"F".into()).next().expect("a task");
+    assert_eq!(oldest.task_id.as_str(), "nightly");
+
+    for n in 0..2 * MAX_COMPLETED_FRAMEWORKS {
+        let info = tepui_state::model::wire::FrameworkInfo {
+            user: if n == 0 { "shop" } else { "lab" }.into(),
+            ..Default::default()
+        };
+        let mut kind = put_framework(&format!("F{n}"));
+        if let Kind::PutFramework(put) = &mut kind {
+            let record = put.framework.as_mut().expect("a framework");
+            record.info_payload = prost::Message::encode_to_vec(&info).into();
+        }
+        apply_unchecked(&mut state, kind);
+        let remove = log::RemoveFramework {
+            framework_id: format!("F{n}"),
+            wall_time: 1.0,
+        };
+        apply_unchecked(&mut state, Kind::RemoveFramework(remove));
+    }
+    state.check_invariants();
+    let oldest = state.completed_frameworks().map(|(id, _)| id.as_str());
+    assert_eq!(Vec::from_iter(oldest.take(2)), ["F0", "F51"]);
+}
+
+#[test]
 fn completed_tasks_have_a_size_limit_from_version_2() {
     let complete = |state: &mut ClusterState, n: usize, payload_len: usize| {
         let task = format!("C{n:04}");

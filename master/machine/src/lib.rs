@@ -50,6 +50,7 @@ mod networks;
 mod offers;
 mod operator_calls;
 pub mod output;
+pub mod shares;
 pub mod state_service;
 mod tasks;
 pub mod teams;

@@ -48,6 +48,7 @@ use crate::output::{
     Destination, MasterOutput, MessageBody, OperationAuthor, OutboxMessage, ResponseStatus,
     SendCondition, ViewChange,
 };
+use crate::shares::RefusedTeams;
 use crate::state_service::lease_timers::LeaseTimers;
 use crate::state_service::watches::Watches;
 use crate::tasks::statuses::is_terminal;
@@ -88,6 +89,7 @@ pub struct Machine {
     pub(crate) allocator: Allocator,
     pub(crate) allocation_schedule: AllocationSchedule,
     pub(crate) idle_offers: IdleOffers,
+    pub(crate) refused_teams: RefusedTeams,
     pub(crate) demands: DemandTable,
     pub(crate) claims: ClaimTable,
     pub(crate) holds: HoldTable,
@@ -169,6 +171,7 @@ impl Machine {
             next_gc_at: now + agent_gc::GC_INTERVAL,
             next_timestamp_at: now + cluster_time::TIMESTAMP_INTERVAL,
             allocation_schedule: AllocationSchedule::new(now, config.allocator.allocation_interval),
+            refused_teams: RefusedTeams::default(),
             idle_offers: IdleOffers::new(now, config.idle_offer_timeout),
             demands: DemandTable::default(),
             claims: ClaimTable::new(),

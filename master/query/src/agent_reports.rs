@@ -10,8 +10,9 @@ use std::sync::{
     Arc,
     atomic::{AtomicU64, Ordering},
 };
+use tepui_master_machine::auth::shares::{Pool, Share};
 use tepui_master_machine::{input::ConnectionId, model::AgentId};
-use tepui_protocol::link::{Measured, Usage};
+use tepui_protocol::link::{Measured, ProcessShare, Usage};
 use tepui_protocol::volumes::VolumeReport;
 
 /// Maximum number of containers stored per agent; more than any agent runs in practice.
@@ -83,6 +84,7 @@ pub(crate) struct AgentUsage {
     pub(crate) host: MeasuredUsage,
     /// Usage per container, sorted by container ID.
     containers: Vec<(Box<str>, MeasuredUsage)>,
+    process_shares: Vec<ProcessShare>,
 }
 
 impl AgentUsage {
@@ -96,6 +98,7 @@ impl AgentUsage {
             measured_at: usage.at,
             host: MeasuredUsage::new(usage.machine),
             containers,
+            process_shares: (usage.process_shares.into_iter().take(MAX_CONTAINERS)).collect(),
         }
     }
 
@@ -196,6 +199,21 @@ impl AgentReports {
         drop(old);
     }
 
+    /// Returns a team's share of processes on the agent where it is fullest; zeros if it has no task.
+    pub fn process_share(&self, team: &str) -> Share {
+        let share = |used, limit| Share {
+            pool: Pool::Processes,
+            used,
+            limit,
+        };
+        let agents = self.snapshot();
+        let usages = agents.values().filter_map(|report| report.usage.as_ref());
+        let reported = usages.flat_map(|usage| &usage.process_shares);
+        let own = reported.filter(|reported| reported.team == team);
+        let own = own.map(|reported| share(reported.used, reported.limit));
+        own.fold(share(0, 0), Share::or_fuller)
+    }
+
     /// Returns an agent's latest report of its volumes.
     pub fn volumes(&self, agent: &AgentId) -> Option<Arc<VolumeReport>> {
         self.lock().get(agent)?.volumes.clone()
@@ -245,8 +263,8 @@ mod tests {
         });
         Usage {
             at: 5.0,
-            machine: None,
             containers: containers.collect(),
+            ..Usage::default()
         }
     }
 

@@ -104,7 +104,7 @@ pub(crate) async fn handle_call(
     };
     respond::check_method(&parts.method, "POST")?;
     app.redirect_if_follower(&parts).await?;
-    let permit = app.agent_relay.session_permit()?;
+    let permit = app.session_slot(&client)?;
     let content_type = parts.headers.get(header::CONTENT_TYPE);
     let (call, content_type, body) =
         if content_type.is_some_and(|it| it == ContentType::RecordIo.as_str()) {

@@ -134,6 +134,7 @@ pub(crate) async fn handle_proxy(
             value: parts.headers.get(name)?.to_str().ok()?.to_owned(),
         })
     });
+    let slot = app.reader_slot(principal.as_ref())?;
     let fetch = Fetch {
         path: match query {
             Some(query) => format!("/{path}?{query}"),
@@ -146,7 +147,7 @@ pub(crate) async fn handle_proxy(
     let agent = AgentId::from(id);
     let agent_response = app
         .agent_relay
-        .request(&app.dispatcher, &agent, fetch)
+        .request(&app.dispatcher, &agent, fetch, slot)
         .await?;
     let head = agent_response.head.clone();
     Ok(client_response(id, head, agent_response.into_body()))

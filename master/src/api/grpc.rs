@@ -272,7 +272,7 @@ impl Operator for OperatorService {
                 "Watch accepts only SUBSCRIBE: use Call for other calls",
             ));
         }
-        let events = operator_stream::subscribe(&self.0, client, None);
+        let events = operator_stream::subscribe(&self.0, client, None).map_err(to_grpc_status)?;
         // The first event holds the whole state and is not shared, so it is moved instead of
         // cloned.
         let events = events

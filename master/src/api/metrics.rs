@@ -177,6 +177,7 @@ pub(crate) async fn collect(app: &AppContext) -> BTreeMap<String, f64> {
     app.v0_counters.export_metrics(&mut metrics);
     super::certificates::export_metrics(app, &mut metrics);
     super::teams::export_metrics(app, &mut metrics);
+    super::shares::export_metrics(app, &mut metrics).await;
     super::host_reports::export_metrics(app, &mut metrics);
     super::alerts::export_health(app, &mut metrics);
     let removals = app.shared.agent_removals();

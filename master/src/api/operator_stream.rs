@@ -1,7 +1,7 @@
 //! The operator event stream (SUBSCRIBE): the full state, a heartbeat, then every later change.
 
 use crate::{
-    api::context::AppContext,
+    api::{context::AppContext, shares::slot_error},
     render::state,
     shell::{
         operator_events::{EncodedEvent, SubscriptionItem, empty_event},
@@ -18,6 +18,7 @@ use std::{
 use tepui_master_machine::model::wire::master::event;
 use tepui_master_query::view::authorization::AuthorizedView;
 use tepui_service::{
+    auth::shares::{NoSlot, Slot},
     http::{api_error::ApiError, common_endpoints::run_blocking, respond},
     proto::media::ContentType,
     security::access::ClientIdentity,
@@ -55,6 +56,7 @@ struct OperatorStreamState {
     app: Arc<AppContext>,
     client: ClientIdentity,
     _count_guard: SubscriberCountGuard,
+    _slot: Option<Slot>,
 }
 
 /// Returns the event stream of a new subscription, filtered by the client's permissions. If
@@ -64,7 +66,13 @@ pub(crate) fn subscribe(
     app: &Arc<AppContext>,
     client: ClientIdentity,
     accept: Option<ContentType>,
-) -> impl Stream<Item = Arc<EncodedEvent>> + Send + use<> {
+) -> Result<impl Stream<Item = Arc<EncodedEvent>> + Send + use<>, ApiError> {
+    let slot = match app.acquire(&app.event_streams, client.principal.as_ref()) {
+        Ok(slot) => Some(slot),
+        // The oldest subscription is closed to make room.
+        Err(NoSlot::Full { .. }) => None,
+        Err(refusal) => return Err(slot_error(&refusal)),
+    };
     let (sink, items) = mpsc::channel(MAX_QUEUED_EVENTS);
     app.view.send(ViewMessage::Subscribe(sink));
     let mut heartbeats = interval_at(Instant::now() + HEARTBEAT_INTERVAL, HEARTBEAT_INTERVAL);
@@ -76,8 +84,9 @@ pub(crate) fn subscribe(
         app: app.clone(),
         client,
         _count_guard: SubscriberCountGuard::new(app),
+        _slot: slot,
     };
-    futures_util::stream::unfold(initial_state, move |mut subscriber| async move {
+    let events = futures_util::stream::unfold(initial_state, move |mut subscriber| async move {
         let heartbeat = || Arc::new(EncodedEvent::new(empty_event(event::Type::Heartbeat)));
         if std::mem::take(&mut subscriber.initial_heartbeat_due) {
             return Some((heartbeat(), subscriber));
@@ -115,7 +124,8 @@ pub(crate) fn subscribe(
                 }
             }
         }
-    })
+    });
+    Ok(events)
 }
 
 /// Returns the streaming HTTP response for a new subscription.
@@ -124,7 +134,7 @@ pub(crate) fn subscribe_http(
     client: ClientIdentity,
     accept: ContentType,
 ) -> Result<Response, ApiError> {
-    let events = subscribe(app, client, Some(accept));
+    let events = subscribe(app, client, Some(accept))?;
     let records = events.map(move |event| event.to_recordio(accept));
     let mut response = Response::new(respond::subscription_body(records));
     let content_type = HeaderValue::from_static(accept.as_str());

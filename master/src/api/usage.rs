@@ -104,6 +104,7 @@ async fn fetch_samples(
     task: &MeasuredTask,
     principal: Option<Principal>,
 ) -> Result<AgentSamples, ApiError> {
+    let slot = app.reader_slot(principal.as_ref())?;
     let fetch = Fetch {
         // The master generates container IDs, which need no escaping.
         path: format!("/tepui/v1/usage/samples?container={}", task.container),
@@ -112,7 +113,7 @@ async fn fetch_samples(
     };
     let response = match app
         .agent_relay
-        .request(&app.dispatcher, &task.agent, fetch)
+        .request(&app.dispatcher, &task.agent, fetch, slot)
         .await
     {
         Err(error) if error.status == StatusCode::NOT_FOUND => return Ok(AgentSamples::default()),

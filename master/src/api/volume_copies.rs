@@ -172,7 +172,7 @@ async fn carry(
     role: &str,
     pass: Arc<Pass>,
 ) -> Result<(), ApiError> {
-    let _permit = app.agent_relay.session_permit()?;
+    let _permit = app.session_slot(client)?;
     let [role, from, to] = [role, &key.from.1, &key.to.1].map(percent_encode);
     let (number, is_last) = (key.number, key.is_last);
     let path = format!("/{SEND_ROUTE}?role={role}&id={from}&to={to}&pass={number}&last={is_last}");

@@ -157,7 +157,7 @@ pub(super) async fn post_to_agent(
     agent: &AgentId,
     path: &str,
 ) -> Result<(u32, String), ApiError> {
-    let _permit = app.agent_relay.session_permit()?;
+    let _permit = app.session_slot(client)?;
     let principal = client.principal.as_ref();
     let fetch = Fetch {
         path: format!("/{path}"),

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream, stream::BoxStream};
 use http::StatusCode;
 use parking_lot::Mutex;
-use std::{collections::HashMap, io, sync::Arc, time::Duration};
+use std::{collections::HashMap, io, time::Duration};
 use tepui_master_machine::{
     input::ConnectionId,
     model::AgentId,
@@ -17,18 +17,21 @@ use tepui_master_machine::{
 use tepui_protocol::link::{
     AnswerHead, AnswerPart, Fetch, MasterMessage, RequestPart, answer_part::Kind, master_message,
 };
-use tepui_service::http::api_error::ApiError;
+use tepui_service::{
+    auth::shares::{Pool, Slot, Slots},
+    http::api_error::ApiError,
+};
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch},
+    sync::{oneshot, watch},
     time::timeout,
 };
 use tonic::{Status, Streaming};
 
 /// Maximum number of relayed GET requests in flight.
-const MAX_CONCURRENT_REQUESTS: usize = 256;
+const MAX_CONCURRENT_REQUESTS: u64 = 256;
 /// Maximum number of exec sessions and relayed POST requests. They may last for hours, so they are
 /// counted apart from reads.
-const MAX_CONCURRENT_SESSIONS: usize = 512;
+const MAX_CONCURRENT_SESSIONS: u64 = 512;
 /// Maximum size of one part of a request body.
 const MAX_PART_BYTES: usize = 64 << 10;
 /// Timeout for the head of a response. Clients may long-poll for up to half of it.
@@ -46,8 +49,8 @@ pub(crate) struct AgentRelay {
     pending_posts: Mutex<HashMap<String, PendingPost>>,
     /// For each link that has carried a POST, a sender that is dropped when the link closes.
     link_guards: Mutex<HashMap<ConnectionId, watch::Sender<()>>>,
-    permits: Arc<Semaphore>,
-    session_permits: Arc<Semaphore>,
+    pub(crate) readers: Slots,
+    pub(crate) sessions: Slots,
 }
 
 impl Default for AgentRelay {
@@ -57,8 +60,8 @@ impl Default for AgentRelay {
             pending: Mutex::default(),
             pending_posts: Mutex::default(),
             link_guards: Mutex::default(),
-            session_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_SESSIONS)),
-            permits: Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS)),
+            readers: Slots::new(Pool::Readers, MAX_CONCURRENT_REQUESTS),
+            sessions: Slots::new(Pool::Sessions, MAX_CONCURRENT_SESSIONS),
         }
     }
 }
@@ -79,50 +82,31 @@ impl AgentRelay {
     }
 
     /// Sends a request to an agent and waits for the head of the response. The token in `fetch` is
-    /// filled in here.
+    /// filled in here. The response keeps `slot`, one of [`Self::readers`], until it ends.
     ///
     /// # Errors
-    /// Returns 404 if the agent is not connected, 503 if too many requests are in flight, and 504
-    /// on timeout.
+    /// Returns 404 if the agent is not connected, and 504 on timeout.
     pub(crate) async fn request(
         &self,
         dispatcher: &Dispatcher,
         agent: &AgentId,
         fetch: Fetch,
+        slot: Slot,
     ) -> Result<RelayedResponse, ApiError> {
-        let api_error = |status, error_message: String| ApiError::new(status, error_message);
-        let permit = self.permits.clone().try_acquire_owned().map_err(|_| {
-            let error_message = format!(
-                "{MAX_CONCURRENT_REQUESTS} requests to agents are already in progress: try again \
-                 later\n"
-            );
-            api_error(StatusCode::SERVICE_UNAVAILABLE, error_message)
-        })?;
         let link = self.links.lock().get(agent).copied();
         let connection = link.ok_or_else(|| not_connected(agent))?;
         let guard = PendingRequestGuard(self, uuid::Uuid::new_v4().to_string());
         let response = guard.send(dispatcher, connection, fetch);
         match timeout(RESPONSE_HEAD_TIMEOUT, response).await {
             Ok(Ok(response)) => Ok(RelayedResponse {
-                _permit: Some(permit),
+                _slot: Some(slot),
                 ..response
             }),
             _ => {
                 let error_message = format!("request to agent {agent} timed out\n");
-                Err(api_error(StatusCode::GATEWAY_TIMEOUT, error_message))
+                Err(ApiError::new(StatusCode::GATEWAY_TIMEOUT, error_message))
             }
         }
-    }
-
-    /// Reserves the slot for an exec session or a POST request.
-    ///
-    /// # Errors
-    /// Returns 503 if none is free.
-    pub(crate) fn session_permit(&self) -> Result<OwnedSemaphorePermit, ApiError> {
-        self.session_permits.clone().try_acquire_owned().map_err(|_| {
-            let message = format!("{MAX_CONCURRENT_SESSIONS} sessions with agents are already open: try again later\n");
-            ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message)
-        })
     }
 
     /// Sends a POST request to an agent and waits, without a timeout, for the head of the response.
@@ -335,7 +319,7 @@ pub(crate) struct RelayedResponse {
     /// Signaled when the body has been read completely; dropped if the client stops early.
     done: oneshot::Sender<()>,
     /// Counts this response against [`MAX_CONCURRENT_REQUESTS`].
-    _permit: Option<OwnedSemaphorePermit>,
+    _slot: Option<Slot>,
 }
 
 impl RelayedResponse {
@@ -361,7 +345,7 @@ impl RelayedResponse {
             head,
             parts,
             done,
-            _permit: None,
+            _slot: None,
         };
         Ok((response, done_receiver))
     }

@@ -185,7 +185,11 @@ impl Site {
         let files = tempfile::tempdir()?;
         let file = |flag, content: &str| private_file(files.path(), flag, content);
         let accounts = ACCOUNTS.map(|it| format!("{it} secret-of-{it}\n")).concat();
-        let mut cluster = Cluster::start(&[&file("credentials", &accounts)?, "--operators=ops"])?;
+        let mut cluster = Cluster::start(&[
+            &file("credentials", &accounts)?,
+            "--operators=ops",
+            "--share_disk_requests",
+        ])?;
         // The teams' users must reach their sandboxes.
         fs::set_permissions(cluster.dir(), fs::Permissions::from_mode(0o755))?;
         let mut agent_flags = vec![

@@ -374,6 +374,23 @@ impl Cgroup {
         }
     }
 
+    /// Returns the directory of the `pids` controller, and the processes and threads that it counts.
+    pub(crate) fn pids(&self) -> Option<(PathBuf, u64)> {
+        let count = |dir: PathBuf| read_number(&dir.join("pids.current")).map(|count| (dir, count));
+        match self {
+            Cgroup::V1(group) => group.dirs().find_map(count),
+            Cgroup::V2(group) => count(group.dir().to_owned()),
+        }
+    }
+
+    /// Changes the limit of processes and threads.
+    pub(crate) fn set_max_pids(&self, max: u64) {
+        if let Some((dir, _)) = self.pids() {
+            // Fails only if the cgroup has just been removed.
+            let _ = write_value(dir.join("pids.max"), max);
+        }
+    }
+
     /// Returns the pids in the cgroup.
     pub fn processes(&self) -> Vec<i32> {
         let mut pids: Vec<i32> = self

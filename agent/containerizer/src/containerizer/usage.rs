@@ -18,8 +18,69 @@ use tepui_model::wire;
 /// Between these limits, a Docker container is sampled at intervals of a tenth of its age.
 const MIN_SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
 const MAX_SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+/// The length of the engine's ID of a container.
+const ENGINE_ID_DIGITS: usize = 64;
+
+/// The processes and threads of a running container.
+#[derive(Debug)]
+pub struct ProcessLimit {
+    /// How many it has.
+    pub current: u64,
+    /// Its own limit.
+    ceiling: u64,
+    cgroup: Cgroup,
+}
+
+impl ProcessLimit {
+    /// Lets the container start at most `growth` more.
+    pub fn allow(&self, growth: u64) {
+        let max = self.current.saturating_add(growth);
+        self.cgroup.set_max_pids(max.min(self.ceiling));
+    }
+}
+
+/// Returns whether a cgroup is named after a container of the engine.
+fn is_of_engine(dir: &Path) -> bool {
+    let path = dir.to_string_lossy();
+    let mut numbers = path.split(|character: char| !character.is_ascii_hexdigit());
+    numbers.any(|number| number.len() == ENGINE_ID_DIGITS)
+}
 
 impl Containerizer {
+    /// Returns a container's processes, if it is running in a cgroup of its own that counts them.
+    pub fn process_limit(&self, id: &str) -> Option<ProcessLimit> {
+        let handle = self.inner.handle(id).ok()?;
+        let pid = handle.require_running().ok()?.pid;
+        let (cgroup, default) = match handle.spec.kind {
+            ContainerizerKind::Group => return None,
+            ContainerizerKind::Process => (
+                self.inner.process.as_ref()?.find_cgroup(id)?,
+                self.inner.config.process.as_ref()?.pids_limit,
+            ),
+            ContainerizerKind::Docker => (self.inner.docker_cgroup(pid)?, None),
+        };
+        let (dir, current) = cgroup.pids()?;
+        // The engine may be in another PID namespace.
+        if handle.spec.kind == ContainerizerKind::Docker && !is_of_engine(&dir) {
+            return None;
+        }
+        let docker = handle
+            .spec
+            .container
+            .iter()
+            .flat_map(|container| &container.docker);
+        let parameters = docker.flat_map(|docker| &docker.parameters);
+        let requested = parameters
+            .filter(|parameter| parameter.key == "pids-limit")
+            .filter_map(|parameter| parameter.value.parse().ok())
+            .find(|limit| *limit > 0);
+        Some(ProcessLimit {
+            current,
+            ceiling: requested.or(default).unwrap_or(u64::MAX),
+            cgroup,
+        })
+    }
+
     /// Returns a container's current CPU, memory and process usage, read from its cgroup, and its
     /// last measured disk usage.
     ///

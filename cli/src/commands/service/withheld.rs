@@ -1,5 +1,5 @@
-//! The quotas and claims for which the master withholds resources from a scheduler. The scheduler sees
-//! only smaller offers, or none.
+//! The quotas, shares and claims for which the master withholds resources from a scheduler. The
+//! scheduler sees only smaller offers, or none.
 
 use crate::{Context, output};
 use anyhow::Result;
@@ -7,7 +7,12 @@ use std::time::Duration;
 use tepui_model::operator::Explanation;
 use tepui_proto::json;
 
-const REASONS: [&str; 3] = ["QUOTA_LIMIT", "KEPT_FOR_GUARANTEES", "CLAIMED"];
+const REASONS: [&str; 4] = [
+    "QUOTA_LIMIT",
+    "KEPT_FOR_GUARANTEES",
+    "CLAIMED",
+    "TEAM_SHARE",
+];
 const MAX_LINES: usize = 5;
 /// The caller has an answer without these lines, so it does not wait long for them.
 const TIMEOUT: Duration = Duration::from_secs(2);

@@ -37,6 +37,16 @@ pub fn now() -> f64 {
     now.map_or(0.0, |it| it.as_secs_f64())
 }
 
+/// Returns how many processes and threads the host has, and how many it can have.
+pub fn threads() -> Option<(u64, u64)> {
+    let number = |text: &str| text.trim().parse::<u64>().ok();
+    let load = read_or_empty("/proc/loadavg");
+    let (_running, existing) = load.split(' ').nth(3)?.split_once('/')?;
+    let pid_max = number(&read_or_empty("/proc/sys/kernel/pid_max"))?;
+    let threads_max = number(&read_or_empty("/proc/sys/kernel/threads-max"))?;
+    Some((number(existing)?, pid_max.min(threads_max)))
+}
+
 /// Returns the kernel's host name.
 pub(crate) fn hostname() -> String {
     read_or_empty("/proc/sys/kernel/hostname").trim().to_owned()

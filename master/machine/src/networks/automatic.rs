@@ -4,9 +4,12 @@
 use core::time::Duration;
 use std::collections::BTreeMap;
 
+use tepui_auth::shares::{Pool, PoolUse, Share};
+use tepui_auth::teams::Directory;
 use tepui_model::id::{FrameworkId, TaskId};
 use tepui_model::time::Instant;
 use tepui_model::wire::{ContainerInfo, NetworkInfo};
+use tepui_network::Table;
 use tepui_state::{DIRECTORY_RECORDS_VERSION, TaskRecord};
 use tepui_workload::networks::AUTOMATIC_LABEL;
 
@@ -32,6 +35,20 @@ fn asks_for_creation(network: &&NetworkInfo) -> bool {
 /// An unreachable task counts, because it may return.
 fn may_run(task: &TaskRecord) -> bool {
     !is_terminal(task.state)
+}
+
+/// Returns a team's share of the automatic networks, of which there can be `capacity`.
+pub(crate) fn network_share(
+    table: &Table,
+    capacity: usize,
+    directory: &Directory,
+    team: &str,
+) -> Share {
+    let mut taken = PoolUse::default();
+    for (name, network) in &table.networks {
+        taken.add(directory.team_of_job(name), network.is_automatic.into());
+    }
+    taken.share(Pool::Networks, capacity as u64, team, directory.teams.len())
 }
 
 impl Machine {
@@ -76,6 +93,14 @@ impl Machine {
         let mut table = self.table_with_current_hosts();
         let mut servers = self.server_addresses();
         servers.extend(&self.config.name_servers);
+        if let Some(directory) = self.config.authorizer.teams()
+            && let Some(team) = directory.team_of_job(name)
+        {
+            let capacity = table.automatic_capacity(self.config.network_pool, &servers);
+            let share = network_share(&table, capacity, directory, team);
+            let within_share = share.check(team, share.used + 1);
+            within_share.map_err(|exceeded| exceeded.to_string())?;
+        }
         table.allocate(name, self.config.network_pool, &servers)?;
         self.publish_networks(table, None);
         Ok(())

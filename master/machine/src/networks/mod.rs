@@ -6,6 +6,8 @@ mod automatic;
 mod changes;
 mod status;
 
+pub(crate) use automatic::network_share;
+
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -80,6 +82,10 @@ impl NetworkState {
             is_stale: true,
             ..NetworkState::default()
         }
+    }
+
+    pub(crate) fn table(&self) -> &Table {
+        &self.table
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -239,6 +239,7 @@ fn client_to_wire(
             None => reasons.push(new),
         }
     }
+    reasons.extend(share_reason(viewer.machine, &entry.role));
     explanation::Client {
         framework_id: entry.framework.to_wire(),
         role: entry.role.as_str().to_owned(),
@@ -248,6 +249,23 @@ fn client_to_wire(
         gets: allocations.collect(),
         reasons,
     }
+}
+
+/// Returns why the offers to a team's role are trimmed, with the figures of one agent.
+fn share_reason(machine: &Machine, role: &Role) -> Option<explanation::Reason> {
+    let directory = machine.config.authorizer.teams()?;
+    let team = directory.team_of_role(role.as_str())?;
+    let refusals = Vec::from_iter(machine.refused_teams.of_team(team, machine.now));
+    let (example, refusal) = refusals.first()?;
+    let listed = refusals.iter().take(MAX_LISTED_AGENTS);
+    Some(explanation::Reason {
+        reason: "TEAM_SHARE".to_owned(),
+        message: refusal.to_string(),
+        agents: to_u64(refusals.len()),
+        example: example.to_wire(),
+        agent_ids: listed.map(|(agent_id, _)| agent_id.to_wire()).collect(),
+        ..explanation::Reason::default()
+    })
 }
 
 fn reason_to_wire(

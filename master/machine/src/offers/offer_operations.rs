@@ -54,6 +54,8 @@ impl Machine {
                 conversion.consumed, accept.pool
             ));
         }
+        self.check_agent_shares(accept, &conversion.consumed)
+            .map_err(|exceeded| exceeded.to_string())?;
         let total = self.converted_total(&accept.agent_id, &conversion)?;
         check_range_and_item_limit(&total)?;
         self.check_total_size(&accept.agent_id, &total)?;
@@ -306,6 +308,7 @@ impl Machine {
         validation::operation_id(operation, context.agent_capabilities)
             .map_err(|rejection| rejection.message)?;
         validation::operation(operation, &context)?;
+        self.check_reservation_names(framework, &operation.kind)?;
         match &operation.kind {
             OperationKind::Destroy { volumes } => {
                 match self.find_volume_user(agent_id, &volumes.unallocate()) {

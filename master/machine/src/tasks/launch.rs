@@ -32,6 +32,24 @@ const LARGE_TASK_INFO_BYTES: usize = 32 << 10;
 /// Limit for the total `TaskInfo` size of a framework's terminal, unacknowledged tasks.
 const MAX_UNACKNOWLEDGED_BYTES: usize = 256 << 20;
 
+/// A task as it will run, and its payloads for the agent.
+type AdmittedTask = (Arc<TaskInfo>, LaunchPayloads);
+
+/// Returns the status of a rejected task. The reasons differ between a task and a group.
+fn status_of(
+    rejection: LaunchRejection,
+    unauthorized: Reason,
+    invalid: Reason,
+) -> (TaskState, Reason, String) {
+    match rejection {
+        LaunchRejection::Unauthorized(message) => (TaskState::TaskError, unauthorized, message),
+        LaunchRejection::Invalid(message) => (TaskState::TaskError, invalid, message),
+        LaunchRejection::NoRoom(message) => {
+            (TaskState::TaskDropped, Reason::InvalidOffers, message)
+        }
+    }
+}
+
 impl Machine {
     /// Handles LAUNCH. Tasks are independent: an invalid one does not affect the others.
     pub(crate) fn launch_tasks(&mut self, accept: &mut AcceptContext, operation: &OfferOperation) {
@@ -48,18 +66,18 @@ impl Machine {
         }
         for task in tasks {
             match self.admit_task(accept, task) {
-                Ok((executor, payloads)) => self.launch_task(accept, task, executor, payloads),
+                Ok((executor, (task, payloads))) => {
+                    self.launch_task(accept, &task, executor, payloads);
+                }
                 Err(rejection) => {
-                    let (reason, message) = match rejection {
-                        LaunchRejection::Unauthorized(it) => (Reason::TaskUnauthorized, it),
-                        LaunchRejection::Invalid(it) => (Reason::TaskInvalid, it),
-                    };
+                    let (state, reason, message) =
+                        status_of(rejection, Reason::TaskUnauthorized, Reason::TaskInvalid);
                     let framework_id = accept.framework_id.clone();
                     self.reject_task(
                         &framework_id,
                         task.task_id.as_str(),
                         task.agent_id.as_str(),
-                        TaskState::TaskError,
+                        state,
                         reason,
                         &message,
                     );
@@ -78,21 +96,16 @@ impl Machine {
         if tasks.iter().map(|it| it.payload.len()).sum::<usize>() > LARGE_TASK_INFO_BYTES {
             self.recount_unacknowledged_bytes(&accept.framework_id);
         }
-        let payloads = match self.admit_task_group(accept, executor, tasks) {
-            Ok(payloads) => payloads,
+        let admitted = match self.admit_task_group(accept, executor, tasks) {
+            Ok(admitted) => admitted,
             Err(rejection) => {
-                let (reason, message) = match rejection {
-                    LaunchRejection::Unauthorized(it) => (Reason::TaskGroupUnauthorized, it),
-                    LaunchRejection::Invalid(it) => (Reason::TaskGroupInvalid, it),
-                };
-                let framework_id = accept.framework_id.clone();
-                self.reject_launch(
-                    &framework_id,
-                    operation,
-                    TaskState::TaskError,
-                    reason,
-                    &message,
+                let (state, reason, message) = status_of(
+                    rejection,
+                    Reason::TaskGroupUnauthorized,
+                    Reason::TaskGroupInvalid,
                 );
+                let framework_id = accept.framework_id.clone();
+                self.reject_launch(&framework_id, operation, state, reason, &message);
                 return;
             }
         };
@@ -107,7 +120,7 @@ impl Machine {
             executor_record = Some(self.build_executor_record(accept, &executor));
         }
         let parent = self.executor_container_id(accept, &executor, executor_record.as_ref());
-        for (index, (task, payloads)) in tasks.iter().zip(payloads).enumerate() {
+        for (index, (task, payloads)) in admitted.into_iter().enumerate() {
             let container_id = match executor.kind {
                 // The task gets its own container, nested in the executor's. The agent learns the
                 // executor's container ID from this one.
@@ -118,8 +131,8 @@ impl Machine {
             // Only the first task carries the `ExecutorInfo`, which may be a thousand times the
             // size of a task.
             let task_executor = (index == 0).then_some((&*executor, is_new_executor));
-            runs.push(self.build_run_task(accept, task, task_executor, payloads, &container_id));
-            records.push(self.build_task_record(accept, task, Some(&executor), container_id));
+            runs.push(self.build_run_task(accept, &task, task_executor, payloads, &container_id));
+            records.push(self.build_task_record(accept, &task, Some(&executor), container_id));
         }
         let group = log::RunTaskGroup {
             framework_id: accept.framework_id.as_str().to_owned(),
@@ -180,26 +193,39 @@ impl Machine {
 
     // ------------------------------------------------------------ validation
 
-    /// Authorizes and validates a task, and resolves its secrets. Returns its executor, if any, and
-    /// the payloads for the agent.
+    /// Authorizes and validates a task, and resolves its secrets. Also returns its executor, if any.
     fn admit_task(
         &mut self,
         accept: &mut AcceptContext,
-        task: &TaskInfo,
-    ) -> Result<(Option<ExecutorInfo>, LaunchPayloads), LaunchRejection> {
+        task: &Arc<TaskInfo>,
+    ) -> Result<(Option<ExecutorInfo>, AdmittedTask), LaunchRejection> {
         self.authorize_task(accept, task, None)
             .map_err(LaunchRejection::Unauthorized)?;
         let executor = self
             .validate_task(accept, task)
             .map_err(LaunchRejection::Invalid)?;
-        let payloads = self.resolve_secrets(accept, task, executor.as_ref())?;
+        self.check_shares(accept, [&**task], executor.as_ref())?;
+        let admitted = self.prepare_task(accept, task, executor.as_ref())?;
         let of_executor = executor
             .as_ref()
             .and_then(|executor| executor.wire.container.as_ref());
         let container = task.wire.container.as_ref().or(of_executor);
         self.provide_networks(container, &accept.framework_id, &task.task_id)
             .map_err(LaunchRejection::Invalid)?;
-        Ok((executor, payloads))
+        Ok((executor, admitted))
+    }
+
+    /// Applies its team's limits to a valid task, and resolves its secrets.
+    fn prepare_task(
+        &mut self,
+        accept: &mut AcceptContext,
+        task: &Arc<TaskInfo>,
+        executor: Option<&ExecutorInfo>,
+    ) -> Result<AdmittedTask, LaunchRejection> {
+        let lowered = self.with_team_limits(accept, task);
+        let task = lowered.map_or_else(|| Arc::clone(task), Arc::new);
+        let payloads = self.resolve_secrets(accept, &task, executor)?;
+        Ok((task, payloads))
     }
 
     /// Like [`Machine::admit_task`], for a group. Only the first task's payloads have the executor.
@@ -208,13 +234,14 @@ impl Machine {
         accept: &mut AcceptContext,
         executor: &ExecutorInfo,
         tasks: &[Arc<TaskInfo>],
-    ) -> Result<Vec<LaunchPayloads>, LaunchRejection> {
+    ) -> Result<Vec<AdmittedTask>, LaunchRejection> {
         for task in tasks {
             self.authorize_task(accept, task, Some(executor))
                 .map_err(LaunchRejection::Unauthorized)?;
         }
         self.validate_task_group(accept, executor, tasks)
             .map_err(LaunchRejection::Invalid)?;
+        self.check_shares(accept, tasks.iter().map(Arc::as_ref), Some(executor))?;
         if let Some(task) = tasks.first() {
             let container = executor.wire.container.as_ref();
             self.provide_networks(container, &accept.framework_id, &task.task_id)
@@ -223,7 +250,7 @@ impl Machine {
         let mut executor = Some(executor);
         tasks
             .iter()
-            .map(|task| self.resolve_secrets(accept, task, executor.take()))
+            .map(|task| self.prepare_task(accept, task, executor.take()))
             .collect()
     }
 
@@ -417,7 +444,7 @@ impl Machine {
         Ok(())
     }
 
-    fn is_new_executor(&self, accept: &AcceptContext, executor: &ExecutorInfo) -> bool {
+    pub(crate) fn is_new_executor(&self, accept: &AcceptContext, executor: &ExecutorInfo) -> bool {
         self.state
             .executor(
                 &accept.framework_id,

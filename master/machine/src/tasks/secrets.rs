@@ -33,6 +33,8 @@ pub(crate) struct LaunchPayloads {
 pub(crate) enum LaunchRejection {
     Unauthorized(String),
     Invalid(String),
+    /// Its team has no room on this agent now, so the framework should wait for another offer.
+    NoRoom(String),
 }
 
 /// A secret in a task or an executor, and its place there.

@@ -11,7 +11,7 @@
 //! Entries that are reapplied after a restart are deduplicated by log position. A master that
 //! joined later, or lagged so far that it received a snapshot, has only the events since then, and
 //! records a `history_missing` event. Exec sessions are not in the log, so only the master that led
-//! at the time has their events.
+//! at the time has their events. Each team has a share of a minute's events (`team_budget`).
 
 mod coalesce;
 mod collector;
@@ -20,6 +20,7 @@ mod event;
 mod format;
 mod reported;
 mod segments;
+mod team_budget;
 
 pub use collector::{EntryEvents, EventCollector};
 pub(crate) use event::EventLevel;
@@ -39,7 +40,8 @@ use std::{
     thread::JoinHandle,
     time::{Duration, SystemTime},
 };
-use tepui_master_machine::auth::acls::Authorizer;
+use team_budget::TeamBudget;
+use tepui_master_machine::auth::{acls::Authorizer, shares::Share};
 use tepui_safe_fs::ensure_private_dir;
 use tepui_service::{
     observability::{log_throttle::LogThrottle, system},
@@ -67,6 +69,7 @@ struct HistoryState {
     recent: VecDeque<Arc<HistoryEvent>>,
     /// All segment files. They also contain the events in `recent`.
     segments: Vec<HistorySegment>,
+    budget: TeamBudget,
 }
 
 /// This master's event history.
@@ -135,6 +138,11 @@ impl EventHistory {
         if let Some(queue) = self.queue.get().and_then(flume::WeakSender::upgrade) {
             let _ = queue.try_send(RawEventBatch::for_session(state, task, principal, program));
         }
+    }
+
+    /// Returns a team's share of the current minute's events, on a cluster with this many `teams`.
+    pub fn share(&self, team: &str, teams: usize, now: f64) -> Share {
+        self.lock().budget.share(team, teams, now)
     }
 
     /// Returns a receiver for the position of the latest event. It changes whenever events are
@@ -242,6 +250,7 @@ impl HistoryWriter {
         *history.lock() = HistoryState {
             recent,
             segments: segments.segments().to_vec(),
+            budget: TeamBudget::default(),
         };
         history.latest_position.send_replace(recovered_position);
         HistoryWriter {
@@ -317,7 +326,11 @@ impl HistoryWriter {
         }
     }
 
-    fn write_events(&mut self, events: Vec<HistoryEvent>) {
+    fn write_events(&mut self, mut events: Vec<HistoryEvent>) {
+        if let Some(directory) = self.authorizer.current().teams() {
+            let mut state = self.history.lock();
+            events.retain_mut(|event| state.budget.admit(directory, event));
+        }
         let events = events.into_iter().map(|event| {
             // Keep positions increasing: a coalesced event is written after events that occurred
             // later.

@@ -57,7 +57,7 @@ pub(crate) async fn handle(
     let revocation = Revocation::new(accounts, principal, Realm::ReadWrite);
     match (app.locate_leader(&parts.headers).await, handshake) {
         (LeaderLocation::Local, Some((upgrade, response))) => {
-            let permit = app.agent_relay.session_permit()?;
+            let permit = app.session_slot(&client.identity)?;
             tokio::spawn(async move {
                 if let Ok(connection) = upgrade.await {
                     tokio::select! {
@@ -70,7 +70,7 @@ pub(crate) async fn handle(
             Ok(response)
         }
         (LeaderLocation::Local, None) => {
-            let permit = app.agent_relay.session_permit()?;
+            let permit = app.session_slot(&client.identity)?;
             let (connection, outgoing, writer) = open_tunnel();
             tokio::spawn(copy_body(request.body, writer));
             tokio::spawn(async move {

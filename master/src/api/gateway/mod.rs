@@ -30,6 +30,7 @@ use names::{Kind, Service};
 use serde_json::{Value, json};
 use std::{sync::Arc, time::Duration};
 use tepui_service::{
+    auth::shares::{Pool, Slots},
     http::{
         body::{self, HttpRejection},
         respond::{self, ResponseOptions},
@@ -39,10 +40,7 @@ use tepui_service::{
     tunnel::{self, percent_encode},
     web_ui::is_mutating,
 };
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
-    time::timeout,
-};
+use tokio::time::timeout;
 
 /// Response header that tells a framework's response (`forwarded`) from the gateway's own.
 const OUTCOME_HEADER: HeaderName = HeaderName::from_static("tepui-gateway");
@@ -54,7 +52,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) struct Gateway {
     tunnels: tunnels::Tunnels,
     /// Limits the concurrent requests to frameworks' web servers.
-    web_server_permits: Arc<Semaphore>,
+    pub(super) web_server_slots: Slots,
     /// The port that this master's client listener is bound to.
     own_port: u16,
 }
@@ -63,7 +61,7 @@ impl Gateway {
     pub(crate) fn new(own_port: u16) -> Gateway {
         Gateway {
             tunnels: tunnels::Tunnels::default(),
-            web_server_permits: Arc::new(Semaphore::new(web_server::MAX_REQUESTS)),
+            web_server_slots: Slots::new(Pool::GatewayRequests, web_server::MAX_REQUESTS),
             own_port,
         }
     }
@@ -79,6 +77,8 @@ enum Refusal {
     /// The caller is anonymous, and may be admitted after logging in.
     Unauthenticated(String),
     Denied(String),
+    /// The caller's team has its share of requests.
+    TooMany(String),
     /// The request may have been delivered.
     Failed(String),
 }
@@ -90,6 +90,7 @@ impl Refusal {
             Refusal::Unavailable(it) => (StatusCode::SERVICE_UNAVAILABLE, "unavailable", it),
             Refusal::Unauthenticated(it) => (StatusCode::UNAUTHORIZED, "denied", it),
             Refusal::Denied(it) => (StatusCode::FORBIDDEN, "denied", it),
+            Refusal::TooMany(text) => (StatusCode::TOO_MANY_REQUESTS, "unavailable", text),
             Refusal::Failed(it) => (StatusCode::BAD_GATEWAY, "failed", it),
         }
     }
@@ -132,7 +133,7 @@ pub(super) fn mark_denied(response: &mut Response) {
 }
 
 /// A framework's response, and the permit that it holds until its body ends.
-type Upstream = (http::Response<Incoming>, OwnedSemaphorePermit);
+type Upstream = (http::Response<Incoming>, Box<dyn Send + Sync>);
 
 /// A request for a framework. The body is buffered, so that a request that was not delivered can be
 /// sent again.

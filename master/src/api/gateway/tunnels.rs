@@ -159,7 +159,7 @@ pub(super) async fn send(
         caller.write(outgoing.headers_mut());
         let mut sender = tunnel.sender.clone();
         match sender.try_send_request(outgoing).await {
-            Ok(response) => return Ok((response, permit)),
+            Ok(response) => return Ok((response, Box::new(permit))),
             Err(error) if tunnel::was_turned_away(error.error()) => failed = Some(tunnel),
             Err(error) if request.is_write() && error.message().is_none() => {
                 let cause = tepui_errors::chain(&error.into_error());

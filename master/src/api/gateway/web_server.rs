@@ -8,10 +8,11 @@ use crate::api::context::AppContext;
 use http::{HeaderValue, Uri, header};
 use hyper_util::rt::TokioIo;
 use std::{net::SocketAddr, time::Duration};
+use tepui_service::auth::shares::NoSlot;
 use tokio::{net::TcpStream, time::timeout};
 
 /// Maximum number of concurrent requests, each of which has its own connection.
-pub(super) const MAX_REQUESTS: usize = 256;
+pub(super) const MAX_REQUESTS: u64 = 256;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the framework's `webui_url`, if the master may forward to such URLs.
@@ -72,11 +73,13 @@ pub(super) async fn send(
     base: &Uri,
     request: &ServiceRequest,
 ) -> Result<Upstream, Refusal> {
-    let permit = app.gateway.web_server_permits.clone().try_acquire_owned();
-    let permit = permit.map_err(|_| {
-        Refusal::Unavailable(format!(
-            "{MAX_REQUESTS} requests to frameworks are already in progress; try again later"
-        ))
+    let slot = app.acquire(
+        &app.gateway.web_server_slots,
+        request.client.principal.as_ref(),
+    );
+    let slot = slot.map_err(|refusal| match refusal {
+        NoSlot::Share(_) => Refusal::TooMany(refusal.to_string()),
+        NoSlot::Full { .. } => Refusal::Unavailable(refusal.to_string()),
     })?;
     let base_path = base.path().trim_end_matches('/');
     let mut outgoing = request.for_framework(&parse_uri(format!("{base_path}{}", request.target))?);
@@ -95,5 +98,5 @@ pub(super) async fn send(
     // The connection ends when the response has been read or dropped.
     tokio::spawn(connection);
     let response = sender.send_request(outgoing).await.map_err(failed)?;
-    Ok((response, permit))
+    Ok((response, Box::new(slot)))
 }

@@ -645,6 +645,22 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         ),
     ),
     (
+        "tepui/shares/{team}/{pool}/used",
+        metric(
+            Gauge,
+            "tepui_team_share_used",
+            "What a team uses of a shared pool.",
+        ),
+    ),
+    (
+        "tepui/shares/{team}/{pool}/limit",
+        metric(
+            Gauge,
+            "tepui_team_share_limit",
+            "What a team may use of a shared pool.",
+        ),
+    ),
+    (
         "tepui/auth/tokens_expiring",
         metric(
             Gauge,
@@ -742,11 +758,19 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         ),
     ),
     (
+        "tepui/disk_reserve_bytes",
+        metric(
+            Gauge,
+            "tepui_agent_disk_reserve_bytes",
+            "Disk space that the agent holds for a full disk.",
+        ),
+    ),
+    (
         "tepui/tasks_evicted",
         metric(
             Counter,
             "tepui_agent_tasks_evicted_total",
-            "Tasks and executors that were stopped under disk pressure.",
+            "Tasks and executors that were stopped under disk pressure, or for their team's limit of disk.",
         ),
     ),
     (
@@ -959,6 +983,14 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
             Gauge,
             "tepui_master_disk_free_bytes",
             "Free space at this master's work directory.",
+        ),
+    ),
+    (
+        "tepui/disk/reserve_bytes",
+        metric(
+            Gauge,
+            "tepui_master_disk_reserve_bytes",
+            "Disk space that this master holds for writes on a full disk.",
         ),
     ),
     (
