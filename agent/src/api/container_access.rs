@@ -103,7 +103,6 @@ impl Caller {
         // Check this before the parent is looked up, so that a denial is not hidden by a 400.
         if let Operation::Launch(launch) = &call.operation
             && let Some(user) = launch.command.as_ref().and_then(|it| it.user.as_deref())
-            && !app.nested.stays_in_user_namespace(launch)
         {
             self.require(app, as_user_action(call.kind), Some(user), what)?;
         }

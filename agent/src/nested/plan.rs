@@ -166,15 +166,6 @@ impl NestedContainers {
         Ok(plan)
     }
 
-    /// Returns whether a call runs a command in a user namespace, where every user is the team's.
-    pub(crate) fn stays_in_user_namespace(&self, call: &LaunchCall) -> bool {
-        let parent = call.id.parent.as_deref();
-        let parent = parent.and_then(|id| self.find_parent(id).ok());
-        !call.needs_own_container()
-            && parent
-                .is_some_and(|parent| self.containerizer.has_user_namespace(&parent.runtime_id))
-    }
-
     fn find_parent(&self, id: &ContainerId) -> Result<Parent, String> {
         let find = || {
             let (runtime_id, exec_dir) = match self.resolve(id).ok()? {
@@ -217,9 +208,7 @@ impl NestedContainers {
             Some(user) => vec![Some(without_group(user)), Some(user.clone())],
             None => vec![default_user.as_deref().map(without_group)],
         };
-        let gains_rights = command.user.is_some()
-            && command.user != default_user
-            && !self.containerizer.has_user_namespace(&parent.runtime_id);
+        let gains_rights = command.user.is_some() && command.user != default_user;
         let terminal = task.container.and_then(|it| it.tty_info);
         let tty = terminal.as_ref().map(window_size);
         let exec_dir = parent.exec_dir.unwrap_or_default().join("containers");

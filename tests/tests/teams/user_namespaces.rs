@@ -78,9 +78,9 @@ fn a_server_drops_root_listens_on_port_80_and_moves_with_its_volume() -> Result<
         wait_for_deployments(&shop)?;
         let fetch = "exec /shop/web -- wget -qO- http://127.0.0.1/";
         ensure!(shop.run(fetch)? == "file hush");
-        ensure!(shop.run("exec --user root /shop/web -- id -u")? == "0\n");
-        ensure!(shop.run("exec --user daemon /shop/web -- id -u")? == "1\n");
-        lab.refused("exec --user root /shop/web -- id -u", "")?;
+        ensure!(shop.run("exec /shop/web -- id -u")? == "0\n");
+        ensure!(site.ops.run("exec --user daemon /shop/web -- id -u")? == "1\n");
+        lab.refused("exec /shop/web -- id -u", "")?;
 
         let (sent, received) = (dir.path().join("sent"), dir.path().join("received"));
         fs::write(&sent, "copied")?;

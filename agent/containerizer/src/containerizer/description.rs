@@ -52,12 +52,6 @@ impl Containerizer {
         handle.is_ok_and(|handle| handle.spec.has_docker_user())
     }
 
-    /// Returns whether the container runs in a user namespace, where every user is its team's.
-    pub fn has_user_namespace(&self, id: &str) -> bool {
-        let handle = self.inner.handle(id);
-        handle.is_ok_and(|handle| handle.spec.has_user_namespace())
-    }
-
     /// Returns the user that a running Docker container runs as, in the form `USER[:GROUP]` and
     /// empty for root. Returns `None` if the engine has not reported it.
     pub fn docker_user(&self, id: &str) -> Option<String> {
