@@ -9,7 +9,7 @@ use std::{
     process::Command,
 };
 use tepui_tests::{
-    cluster::{prepare_docker, wait_for},
+    cluster::{free_port, prepare_docker, wait_for},
     http::DEFAULT_TIMEOUT,
 };
 
@@ -131,6 +131,33 @@ fn beside_an_engine_only_a_team_that_may_be_root_has_the_hosts() -> Result<()> {
     shop.refused(&named_volume, "would give team 'shop' the host's root")?;
     ensure!(!overview(&site)?.contains(ROOT_ALERT));
     Ok(())
+}
+
+#[test]
+fn an_image_that_only_the_engine_has_is_copied_again_after_a_build() -> Result<()> {
+    let site = start_beside_engine(&NEW_CLUSTER)?;
+    let (shop, _) = site.enable_teams()?;
+    // No registry listens there.
+    let name = format!("127.0.0.1:{}/built", free_port()?);
+    let context = tempfile::tempdir()?;
+    let build_and_run = |(release, kind): (&str, &str)| {
+        let dockerfile = format!("FROM {IMAGE}\nENV RELEASE={release}\n");
+        fs::write(context.path().join("Dockerfile"), dockerfile)?;
+        let mut build = Command::new("docker");
+        build.args(["build", "--quiet", "--tag", &name]);
+        let built = build.arg(context.path()).output()?;
+        ensure!(built.status.success(), "{built:?}");
+        let variables = shop.run(&format!("run --containerizer {kind} {name} -- env"))?;
+        ensure!(
+            variables.contains(&format!("RELEASE={release}")),
+            "{variables}"
+        );
+        Ok(())
+    };
+    let releases = [("1", "docker"), ("2", "docker"), ("3", "mesos")];
+    let outcome = releases.into_iter().try_for_each(build_and_run);
+    Command::new("docker").args(["rmi", &name]).output()?;
+    outcome
 }
 
 #[test]

@@ -45,6 +45,12 @@ pub(super) const SETTINGS: &[DefaultSetting] = &[
         purpose: "a team's task on the host's network reaches only the team's virtual networks",
     },
     DefaultSetting {
+        server: Role::Master,
+        flag: "share_disk_requests",
+        value: "true",
+        purpose: "a team without --disk cannot request all of an agent's disk",
+    },
+    DefaultSetting {
         server: Role::Lb,
         flag: "private_status",
         value: "true",
