@@ -4,8 +4,9 @@ use super::site::{Client, Site};
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 use tepui_tests::{
+    cluster::wait_for,
     http::DEFAULT_TIMEOUT,
-    scheduler::{TestScheduler, command_task},
+    scheduler::{TestScheduler, command_task, scalar_amount},
 };
 
 const INSTANCE: &str = "instance-7b1c0e52-1111-4222-8333-444455556666";
@@ -89,8 +90,8 @@ fn a_framework_cannot_pose_as_another_teams_service_or_job() -> Result<()> {
         }
     }
 
-    for (team, state) in [("shop", "OPERATION_ERROR"), ("lab", "OPERATION_FINISHED")] {
-        let offer = framework.wait_for_offer(|_| true)?;
+    for team in ["shop", "lab"] {
+        let offer = framework.wait_for_offer(|offer| scalar_amount(offer, "disk") >= 10.0)?;
         let label = json!({"key": "instance_id", "value": format!("{team}_db.{INSTANCE}")});
         let disk = json!({
             "name": "disk",
@@ -99,19 +100,18 @@ fn a_framework_cannot_pose_as_another_teams_service_or_job() -> Result<()> {
             "role": "lab",
             "reservation": {"principal": "lab/ci", "labels": {"labels": [label]}},
         });
-        let reserve =
-            json!({"type": "RESERVE", "id": {"value": team}, "reserve": {"resources": [disk]}});
+        let reserve = json!({"type": "RESERVE", "reserve": {"resources": [disk]}});
         let accept = json!({
             "offer_ids": [offer["id"]],
             "operations": [reserve],
             "filters": {"refuse_seconds": 0},
         });
         framework.call_expecting_accepted(json!({"type": "ACCEPT", "accept": accept}))?;
-        let event = framework.wait_for_event("the reservation", DEFAULT_TIMEOUT, |event| {
-            event["update_operation_status"]["status"]["operation_id"]["value"] == team
-        })?;
-        let status = &event["update_operation_status"]["status"];
-        ensure!(status["state"] == state, "{status}");
     }
+    let agents = wait_for("the team's own reservation", DEFAULT_TIMEOUT, || {
+        let agents = site.ops.get("/slaves")?.text();
+        Ok(agents.contains("lab_db").then_some(agents))
+    })?;
+    ensure!(!agents.contains("shop_db"), "{agents}");
     Ok(())
 }
