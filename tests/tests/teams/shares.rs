@@ -119,7 +119,7 @@ fn every_pool_has_a_share_in_team_show_the_metrics_and_the_manual() -> Result<()
         }
         for name in Pool::ALL.iter().map(|pool| pool.name()) {
             ensure!(
-                shown.contains(&format!("\n{name} ")),
+                shown.contains(&format!(" {name} ")),
                 "no share of {name}: {shown}"
             );
             ensure!(

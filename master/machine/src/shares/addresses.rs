@@ -114,3 +114,70 @@ impl Machine {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tepui_auth::teams::Team;
+    use tepui_model::wire::{NetworkInfo, TaskInfo, TaskState};
+    use tepui_protocol::log::{self, operation::Kind};
+
+    fn launch(state: &mut ClusterState, task_id: String, role: &str, network: &str) {
+        let network = NetworkInfo {
+            name: Some(network.to_owned()),
+            ..NetworkInfo::default()
+        };
+        let container = ContainerInfo {
+            network_infos: vec![network],
+            ..ContainerInfo::default()
+        };
+        let info = TaskInfo {
+            container: Some(container),
+            ..TaskInfo::default()
+        };
+        let task = log::Task {
+            framework_id: "F".into(),
+            task_id,
+            agent_id: "A".into(),
+            role: role.into(),
+            state: TaskState::TaskRunning.into(),
+            task_info_payload: info.encode_to_vec().into(),
+            ..log::Task::default()
+        };
+        let launch = log::LaunchTask {
+            task: Some(task),
+            ..log::LaunchTask::default()
+        };
+        let kind = Some(Kind::LaunchTask(Box::new(launch)));
+        state.apply(&log::Operation { kind }).unwrap();
+    }
+
+    #[test]
+    fn teams_divide_the_automatic_networks_and_the_addresses_of_a_shared_one() {
+        let mut directory = Directory::locked();
+        for name in ["lab", "shop"] {
+            directory.teams.insert(name.to_owned(), Team::default());
+        }
+        // It has room for eight networks, each with 29 addresses on a host.
+        let (mut table, pool) = (Table::default(), "10.8.0.0/16".parse().unwrap());
+        for name in ["lab.a", "lab.b", "lab.c", "common"] {
+            table.allocate(name, pool, &[]).unwrap();
+        }
+        let capacity = table.automatic_capacity(pool, &[]);
+        let share = crate::networks::network_share(&table, capacity, &directory, "lab");
+        assert_eq!((capacity, share.used, share.limit), (8, 3, 4));
+
+        let mut state = ClusterState::new();
+        for (number, role) in ["lab", "lab/batch", "shop", "*"].into_iter().enumerate() {
+            launch(&mut state, number.to_string(), role, "common");
+        }
+        let capacity_of = |network| shared_capacity((&table, &directory), network, "lab");
+        assert_eq!(
+            ["lab.a", "common", "of-plugin"].map(capacity_of),
+            [None, Some(29), None]
+        );
+        let taken = count_addresses(&state, &directory, &"A".into());
+        let share = taken["common"].share(Pool::Addresses, 29, "lab", 2);
+        assert_eq!((share.used, share.limit), (2, 14));
+    }
+}
