@@ -34,6 +34,16 @@ struct SavedCopy {
     fields_version: u32,
 }
 
+impl SavedCopy {
+    fn into_copy(self) -> AgentCopy {
+        let hash = self.hash.filter(|_| self.fields_version == FIELDS_VERSION);
+        AgentCopy {
+            directory: self.directory,
+            hash: hash.unwrap_or(AgentCopy::UNKNOWN_HASH),
+        }
+    }
+}
+
 /// Installs and saves the copies that the leading master sends.
 pub(crate) struct DirectoryCopy {
     accounts: Reloadable<BasicAuthenticator>,
@@ -58,24 +68,18 @@ impl DirectoryCopy {
     pub(crate) fn load(settings: &AgentSettings) -> Result<Arc<DirectoryCopy>> {
         let (file, mut state) = (settings.work_dir.join(FILE), State::default());
         if let Some(saved) = first_start::load(&file)? {
-            let SavedCopy {
-                directory,
-                hash,
-                fields_version,
-            } = serde_json::from_value(saved).with_context(|| {
+            let saved: SavedCopy = serde_json::from_value(saved).with_context(|| {
                 format!(
                     "{} is invalid: remove it, and the masters send it again",
                     file.display()
                 )
             })?;
+            state.copy = saved.into_copy();
             teams::install(
-                directory.clone(),
+                state.copy.directory.clone(),
                 &settings.authenticator,
                 &settings.authorizer,
             );
-            let hash = hash.filter(|_| fields_version == FIELDS_VERSION);
-            let hash = hash.unwrap_or(AgentCopy::UNKNOWN_HASH);
-            state.copy = AgentCopy { directory, hash };
         }
         Ok(Arc::new(DirectoryCopy {
             accounts: settings.authenticator.clone(),
@@ -134,5 +138,25 @@ impl DirectoryCopy {
                 "cannot save the teams and tokens"
             );
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn copy_of_an_older_agent_is_used_but_requested_again() {
+        let load = |saved| {
+            serde_json::from_value::<SavedCopy>(saved)
+                .unwrap()
+                .into_copy()
+        };
+        let older = load(json!({"enforced": true, "hash": 7}));
+        assert!(older.directory.enforced);
+        assert_eq!(older.hash, AgentCopy::UNKNOWN_HASH);
+        let own = load(json!({"hash": 7, "fields_version": FIELDS_VERSION}));
+        assert_eq!(own.hash, 7);
     }
 }
