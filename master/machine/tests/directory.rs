@@ -51,7 +51,9 @@ fn raising_the_version_moves_the_directory_into_records() {
         .with_supported_version(DIRECTORY_RECORDS_VERSION);
     let networks = networks_of_next_leader(&mut master);
     assert!(networks.contains("10.90.0.0/16"), "{networks}");
-    let directory = DirectoryReader::read(&master.replica);
+    let mut directory = DirectoryReader::read(&master.replica);
+    assert!(directory.teams.values().all(|team| team.first_id.is_none()));
+    directory.store_first_ids();
     assert_eq!(master.replica.directory().bytes(), 0);
 
     let _ = master.run(&format!("operator upgrade {DIRECTORY_RECORDS_VERSION}"));

@@ -83,12 +83,7 @@ impl Machine {
             }
         }
         let now = self.wall.as_secs() as u64;
-        let mut base = Directory::clone(&directory);
-        if self.has_directory_records() {
-            // A new team must not move the IDs of the older ones.
-            base.store_first_ids();
-        }
-        let next = base.apply(caller.unwrap_or_default(), change.clone(), now, &random);
+        let next = directory.apply(caller.unwrap_or_default(), change.clone(), now, &random);
         let mut next = next.map_err(|it| OperatorRejection::new(BadRequest, it.to_string()))?;
         if self.has_directory_records() {
             next.store_first_ids();

@@ -100,10 +100,12 @@ impl Machine {
     pub(crate) fn migrate_directory(&mut self) {
         let variable = self.state.variable(OWNER, TEAMS);
         let variable = variable.filter(|_| self.has_directory_records());
-        if let Some(Ok(stored)) =
+        if let Some(Ok(mut stored)) =
             variable.map(|json| serde_json::from_slice::<Directory>(&json.value))
         {
+            stored.store_first_ids();
             self.replace_variable(TEAMS, stored.change_since(&Directory::default()));
+            self.load_directory();
         }
     }
 
