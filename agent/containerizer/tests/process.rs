@@ -432,6 +432,23 @@ async fn statistics_report_only_enforced_limits() {
 }
 
 #[tokio::test]
+async fn a_running_task_starts_no_more_processes_than_it_is_allowed() {
+    let mut env = TestEnv::new().await;
+    let command = "until [ -e go ]; do sleep 0.02; done; for n in $(seq 30); do sleep 1000 & done";
+    for (id, growth, is_refused) in [("within", 100, false), ("beyond", 5, true)] {
+        let spec = env.spec(ContainerizerKind::Process, id, command);
+        env.launch(&spec).await;
+        let limit = env.containerizer.process_limit(&spec.container_id);
+        limit.expect("a cgroup that counts processes").allow(growth);
+        std::fs::write(spec.sandbox.join("go"), "").expect("write");
+        let exit = env.wait_exited().await.exit;
+        let stderr = read(spec.sandbox.join("stderr"));
+        assert_eq!(exit != Exit::Code(0), is_refused, "{id}: {stderr}");
+        assert_eq!(stderr.contains("fork"), is_refused, "{id}: {stderr}");
+    }
+}
+
+#[tokio::test]
 async fn tasks_survive_agent_restart_and_exits_are_recovered() {
     let mut env = TestEnv::new().await;
     let running = env.spec(

@@ -109,13 +109,12 @@ fn every_pool_has_a_share_in_team_show_the_metrics_and_the_manual() -> Result<()
     let site = Site::start_with("process", &[])?;
     let (shop, _) = site.enable_teams()?;
     let manual = fs::read_to_string(workspace_root().join("docs/operate/shares.md"))?;
-    let mut metrics = String::new();
     wait_for("the schedulers' shares", DEFAULT_TIMEOUT, || {
         let shown = shop.run("team show shop")?;
-        let servers = ["", "/service/marathon", "/service/chronos"];
-        metrics.clear();
-        for server in servers {
-            metrics += &site.ops.get(&format!("{server}/metrics"))?.text();
+        let mut metrics = site.ops.get("/metrics")?.text();
+        for scheduler in ["marathon", "chronos"] {
+            let path = format!("/service/{scheduler}/metrics/prometheus");
+            metrics += &site.ops.get(&path)?.text();
         }
         for name in Pool::ALL.iter().map(|pool| pool.name()) {
             ensure!(
