@@ -30,10 +30,9 @@ fn task_user(
     task: &TaskView,
 ) -> Option<String> {
     let info = tasks::redacted_task_info(task);
-    let allocation = info
-        .resources
-        .iter()
-        .find_map(|it| it.allocation_info.as_ref());
+    // A framework may leave the role out of its `TaskInfo`, as `tepui run` does.
+    let mut resources = task.task.resources.iter().chain(&info.resources);
+    let allocation = resources.find_map(|resource| resource.allocation_info.as_ref());
     // A framework with one role need not name it in its resources.
     #[allow(deprecated)]
     let role = allocation.map_or(framework.info.role(), |it| it.role());

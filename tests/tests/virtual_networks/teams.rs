@@ -34,7 +34,7 @@ fn a_task_on_the_hosts_network_reaches_only_its_teams_networks() -> Result<()> {
         let datagram = |port: u16| format!("echo >/dev/udp/127.0.0.1/{port}");
         let is_confined = format!("{}; ! ({reach} || {})", datagram(4790), datagram(4789));
         run_as(&lab, "", &is_confined)?;
-        run_as(&site.ops, "--role lab --user nobody", &is_confined)?;
+        run_as(&lab, "--user nobody", &is_confined)?;
 
         site.ops.run("team update lab --networks shop.back")?;
         eventually(|| run_as(&lab, "", &reach))?;
