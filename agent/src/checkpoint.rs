@@ -11,7 +11,10 @@
 //! If the two files differ, records may be missing from both. The agent then changes nothing until
 //! [`StoredLog::check_complete`] has compared the records with what is on the host.
 
-use crate::checkpoint_frames::{self, MAGIC, RecoveredLog, Unreadable, encode_frame};
+use crate::{
+    checkpoint_frames::{self, MAGIC, RecoveredLog, Unreadable, encode_frame},
+    shell::agent_reserve::AgentReserve,
+};
 use prost::Message;
 use std::{
     collections::BTreeSet,
@@ -109,6 +112,7 @@ impl StoredLog {
             }
         };
         let found = read(LOG_FILE)?;
+        AgentReserve::new(work_dir).make_room_to_start(found.len() as u64);
         let mirror = read(MIRROR_FILE).unwrap_or_else(|error| {
             tracing::warn!(%error, "ignoring the mirror of the checkpoint log");
             Vec::new()

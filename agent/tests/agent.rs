@@ -357,6 +357,54 @@ async fn disk_pressure_frees_old_sandboxes_and_then_stops_only_the_hog() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn agent_starts_on_a_full_disk_and_evicts_a_task_without_a_request() {
+    let dir = tempfile::tempdir().unwrap();
+    mount_tmpfs(dir.path());
+    let mut remount = Command::new("mount");
+    let remount = remount.args(["-o", "remount,size=128m"]).arg(dir.path());
+    assert!(remount.status().unwrap().success());
+    let mut master = FakeMaster::start().await;
+    let mut agent = AgentProcess::start(dir.path(), &master);
+    master.accept_registration().await;
+    let reserve =
+        |agent: &AgentProcess| agent.get("/metrics/snapshot")["tepui/disk_reserve_bytes"].as_f64();
+    eventually("the reserve", || {
+        reserve(&agent) == Some(f64::from(8 << 20))
+    })
+    .await;
+    let go = dir.path().join("go");
+    let command = format!(
+        "until [ -e {} ]; do sleep 0.1; done; cat /dev/zero >data; sleep 1000",
+        go.display()
+    );
+    // The files in a tmpfs count as memory.
+    let hog = TestTask {
+        edit: |task| task.resources = Resources::parse("cpus:0.1;mem:256", "*").unwrap().to_wire(),
+        ..TestTask::new("hog", &command)
+    };
+    master.launch(hog).await;
+    master.wait_for_state("hog", TaskState::TaskRunning).await;
+
+    agent.crash();
+    std::fs::write(&go, "").unwrap();
+    let is_full = || rustix::fs::statvfs(dir.path()).unwrap().f_bavail == 0;
+    eventually("the disk is full", is_full).await;
+    let agent = AgentProcess::start(dir.path(), &master);
+    master.accept_registration().await;
+    let failed = master.wait_for_state("hog", TaskState::TaskFailed).await;
+    assert!(
+        failed.message().contains("its disk request is 0 MB"),
+        "{failed:?}"
+    );
+    eventually("the sandbox is deleted and the reserve is back", || {
+        !is_full() && reserve(&agent) == Some(f64::from(8 << 20))
+    })
+    .await;
+    drop(agent);
+    let _ = Command::new("umount").arg("-l").arg(dir.path()).status();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn updates_are_resent_until_acknowledged() {
     let dir = tempfile::tempdir().unwrap();
     let mut master = FakeMaster::start().await;

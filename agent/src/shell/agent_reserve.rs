@@ -67,6 +67,13 @@ impl AgentReserve {
         self.reserve.fill(space.room().bytes)
     }
 
+    /// On a full disk, frees the space for a start that rewrites checkpoints of `log_bytes`.
+    pub(crate) fn make_room_to_start(&self, log_bytes: u64) {
+        let needed = log_bytes.saturating_add(DiskReserve::PIECE_BYTES);
+        let free = self.reserve.free_bytes().unwrap_or(u64::MAX);
+        self.reserve.release(needed.saturating_sub(free));
+    }
+
     /// On a full disk, frees all but the checkpoints' part. Blocks on disk I/O.
     pub(super) fn share_if_full(&self) {
         let reserve = &self.reserve;
