@@ -49,9 +49,16 @@ class Deployer:
 
         wait_until(f"{self.team} has its share of {pool}", is_used_up)
 
+    def wait_for_tasks(self, count: int) -> None:
+        running = "tepui task list -q --where state=running"
+        wait_until(f"{self.team} has {count} tasks", lambda: len(self.run(running).split()) == count)
+
     def wait_for_end(self, name: str, reason: str) -> None:
-        explain = f"tepui --json task list --all --where service=/{self.team}/{name}"
-        wait_until(f"{name} is stopped for its {reason}", lambda: reason in self.run(explain).lower())
+        def is_stopped() -> bool:
+            tasks = json.loads(self.run(f"tepui --json task list --all --where service=/{self.team}/{name}"))
+            return any(reason in (task.get("message") or "").lower() for task in tasks)
+
+        wait_until(f"{name} is stopped for its {reason}", is_stopped)
 
 
 def until_refused(attempt: Callable[[int], object], numbers: Iterable[int]) -> None:
@@ -67,12 +74,12 @@ def until_refused(attempt: Callable[[int], object], numbers: Iterable[int]) -> N
 
 def cpus(lab: Deployer, _cleanup: ExitStack) -> None:
     lab.apply("cpus", cpus=0.25, instances=40)
-    lab.wait_for_share("cpus")
+    lab.wait_for_tasks(4)
 
 
 def memory(lab: Deployer, _cleanup: ExitStack) -> None:
     lab.apply("memory", mem=128, instances=40)
-    lab.wait_for_share("memory")
+    lab.wait_for_tasks(4)
 
 
 def memory_limits(lab: Deployer, _cleanup: ExitStack) -> None:
@@ -119,17 +126,19 @@ def service_state(lab: Deployer, cleanup: ExitStack) -> None:
 def job_state(lab: Deployer, _cleanup: ExitStack) -> None:
     job = {"name": "lab.queue", "schedule": "manual", "command": "true", "cpus": 5, "concurrent": True}
     lab.run("cat >job.json; tepui job apply -f job.json", json.dumps(job))
-    until_refused(lambda _: lab.run('INPUT=$(cat) tepui job run lab.queue -e INPUT', "x" * 90_000), range(700))
+    # Waiting runs with the same input would count as one.
+    run = "INPUT=$(cat) tepui job run lab.queue -e INPUT"
+    until_refused(lambda number: lab.run(run, str(number) + "x" * 90_000), range(700))
 
 
 def readers(lab: Deployer, cleanup: ExitStack) -> None:
     lab.apply("quiet", cmd="echo ready; sleep 3000")
     wait_until("the service runs", lambda: "ready" in lab.run("tepui logs lab/quiet"))
-    follow = "for i in $(seq 70); do tepui logs -f lab/quiet & done; wait"
+    follow = "for i in $(seq 130); do tepui logs -f lab/quiet & done; wait"
     start = f"systemd-run --collect --unit readers --setenv TEPUI_SECRET --setenv HOME sh -c '{follow}'"
     lab.run(start)
     cleanup.callback(lab.run, "systemctl stop readers")
-    wait_until("a reader is refused", lambda: "its share is" in lab.run("journalctl -u readers"))
+    lab.wait_for_share("readers")
 
 
 def finished_frameworks(lab: Deployer, _cleanup: ExitStack) -> None:

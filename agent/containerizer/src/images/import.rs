@@ -1,7 +1,7 @@
 //! Copies images from the Docker engine into the store, such as those of `docker build`.
 
 use super::{
-    Provisioner,
+    ImageSource, Provisioner,
     digest::Digest,
     pull::{Origin, blocking},
     registry,
@@ -21,7 +21,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Provisioner {
     /// Like [`fetch`](Provisioner::fetch), on a host with an engine. A `DOCKER` container prefers the
-    /// engine's image, as it does in Docker. A `MESOS` container takes it if the pull fails.
+    /// engine's image, as it does in Docker. A `MESOS` container takes it if a registry fails.
     pub async fn fetch_beside(
         &self,
         engine: &DockerBackend,
@@ -35,9 +35,10 @@ impl Provisioner {
                 None => self.fetch(spec, image, user).await,
             };
         }
+        let has_archives = matches!(self.config.source, Some(ImageSource::Directory(_)));
         match self.fetch(spec, image, user).await {
-            Ok(pulled) => Ok(pulled),
-            Err(error) => self.import(engine, image).await?.ok_or(error),
+            Err(error) if !has_archives => self.import(engine, image).await?.ok_or(error),
+            fetched => fetched,
         }
     }
 
