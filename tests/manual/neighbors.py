@@ -19,6 +19,7 @@ from manual.workloads import delete_jobs, delete_services
 
 DIRECTORY = "/root/neighbors"
 HOST = "blog.shop.example.com"
+CLUSTER_CA = "/etc/tepui/ca.pem"
 PAGE = b"Hello from v2\n"
 # A pool that is taken in large pieces counts as exhausted from this part of the share on.
 NEARLY_ALL = 0.8
@@ -132,13 +133,18 @@ def job_state(lab: Deployer, _cleanup: ExitStack) -> None:
 
 
 def readers(lab: Deployer, cleanup: ExitStack) -> None:
-    lab.apply("quiet", cmd="echo ready; sleep 3000")
-    wait_until("the service runs", lambda: "ready" in lab.run("tepui logs lab/quiet"))
-    follow = "for i in $(seq 130); do tepui logs -f lab/quiet & done; wait"
-    start = f"systemd-run --collect --unit readers --setenv TEPUI_SECRET --setenv HOME sh -c '{follow}'"
-    lab.run(start)
+    lab.apply("quiet")
+    lab.wait_for_tasks(1)
+    [task] = json.loads(lab.run("tepui --json task list --where state=running"))
+    # `tepui logs` would ask the agent itself, and not the masters.
+    query = f"framework={task['framework']}&executor={task['id']}&stream=stderr&offset=0&wait=5"
+    url = f"https://{lab.host.address}:5050/tepui/v1/agents/{task['agent']}/tepui/v1/output?{query}"
+    read = f"curl -sS --location-trusted --cacert {CLUSTER_CA} -u ci:{lab.token} '{url}'"
+    script = f"for i in $(seq 70); do while sleep 0.5; do {read}; echo; done & done; wait"
+    lab.run("cat >readers.sh", script)
+    lab.run(f"systemd-run --collect --unit readers sh {DIRECTORY}/readers.sh")
     cleanup.callback(lab.run, "systemctl stop readers")
-    lab.wait_for_share("readers")
+    wait_until("a reader is refused", lambda: "its share is" in lab.run("journalctl -u readers"))
 
 
 def finished_frameworks(lab: Deployer, _cleanup: ExitStack) -> None:
