@@ -260,7 +260,7 @@ fn find_shim(dir: Option<&Path>) -> Result<PathBuf> {
     const NAME: &str = "tepui-shim";
     let program =
         std::env::current_exe().context("cannot determine the path of this executable")?;
-    // Test executables are one directory below the binaries.
+    // The executable's directory, and the one above it.
     let executable_dirs = program.ancestors().skip(1).take(2);
     let mut candidates = dir
         .into_iter()

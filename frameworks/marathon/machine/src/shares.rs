@@ -76,7 +76,7 @@ impl DefinitionPool {
         apps.map(|app| (self.amount)(app, settings)).sum()
     }
 
-    /// Returns what is no longer there for others. Instances that autoscaling may add still are.
+    /// Returns how much of the pool these apps use now, without instances that autoscaling may add.
     fn taken<'a>(&self, apps: impl Iterator<Item = &'a Arc<App>>, settings: &Settings) -> u64 {
         match self.pool {
             Pool::Instances => apps.map(|app| u64::from(app.instances)).sum(),

@@ -345,7 +345,7 @@ impl Directory {
                 name,
                 revoke_created: true,
             } => {
-                // Whoever has created a token may no longer manage it.
+                // Having created a token does not permit revoking it, so each one is authorized.
                 let created = self.created_tokens(change, 0);
                 for name in [name].into_iter().chain(&created.names) {
                     let alone = Change::RevokeToken {
