@@ -218,12 +218,14 @@ fn a_teams_waiting_readers_leave_room_for_the_others() -> Result<()> {
     let path = format!("{silent}&wait=25");
     let request = http::request_bytes("GET", &path, &[("Authorization", &authorization)], b"");
     let mut readers = Vec::new();
-    for _ in 0..100 {
-        let mut reader = TcpStream::connect(lab.address)?;
-        reader.write_all(&request)?;
-        readers.push(reader);
-    }
     wait_for("the refusal", DEFAULT_TIMEOUT, || {
+        // The probe holds a slot for a moment, and a reader that is refused meanwhile does not
+        // return. So every attempt adds readers, until they have the whole share.
+        for _ in 0..16 {
+            let mut reader = TcpStream::connect(lab.address)?;
+            reader.write_all(&request)?;
+            readers.push(reader);
+        }
         let reason = "65 open reads of logs and files, but its share is 64";
         expect(lab.get(&silent)?, 429, reason).map(Some)
     })?;
