@@ -36,4 +36,7 @@ pub struct OfferHints {
     /// which there is no record.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub awaits_agents: bool,
+    /// Whether the agent takes no tasks, and is offered only so that reservations can be released.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_for_release: bool,
 }

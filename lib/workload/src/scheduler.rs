@@ -69,6 +69,8 @@ pub enum Feature {
     HeldRoom,
     /// It uses held room only for work that ends in time, and is told which room that is.
     Backfill,
+    /// It is offered its unused reservations on agents under disk pressure, to release them.
+    ReleaseOffers,
 }
 
 impl Feature {
@@ -86,7 +88,9 @@ impl Feature {
             return false;
         };
         match (SchedulerKind::from_labels(labels), self) {
-            (Some(kind), Feature::KeptRoom) => kind == SchedulerKind::Services,
+            (Some(kind), Feature::KeptRoom | Feature::ReleaseOffers) => {
+                kind == SchedulerKind::Services
+            }
             (Some(kind), Feature::Backfill) => kind == SchedulerKind::Jobs,
             (Some(_), _) => true,
             (None, _) => requested_names(labels).any(|name| Feature::NAMED.contains(&(name, self))),
@@ -118,7 +122,14 @@ mod tests {
             labels: Some(Labels { labels }),
             ..FrameworkInfo::default()
         };
-        let all = [Hints, KeptRoom, StatesDemand, HeldRoom, Backfill];
+        let all = [
+            Hints,
+            KeptRoom,
+            StatesDemand,
+            HeldRoom,
+            Backfill,
+            ReleaseOffers,
+        ];
         all.into_iter()
             .filter(|feature| feature.is_on(&info))
             .collect()
@@ -126,7 +137,7 @@ mod tests {
 
     #[test]
     fn features_follow_from_the_kind_or_the_label() {
-        let services = [Hints, KeptRoom, StatesDemand, HeldRoom];
+        let services = [Hints, KeptRoom, StatesDemand, HeldRoom, ReleaseOffers];
         assert_eq!(features(GATEWAY_LABEL, "services"), services);
         let jobs = [Hints, StatesDemand, HeldRoom, Backfill];
         assert_eq!(features(GATEWAY_LABEL, "jobs"), jobs);

@@ -1,6 +1,6 @@
 //! Queries for preemption: what a client could be allocated if resources were freed.
 
-use crate::{allocator::Allocator, offer_selection::DiscardReasons};
+use crate::{agents::AgentEntry, allocator::Allocator, offer_selection::DiscardReasons};
 use std::sync::Arc;
 use tepui_model::{AgentId, FrameworkId, Quantities, Resources, Role, Scalar};
 
@@ -23,13 +23,34 @@ impl Allocator {
         if !is_offerable {
             return None;
         }
+        Some(self.visible_available(agent, client, role))
+    }
+
+    /// Returns the available resources that are reserved to exactly `role`, also on an agent that is
+    /// not offered. They are empty if the client wants no offers.
+    pub fn unused_reservations(
+        &self,
+        agent: &AgentId,
+        framework: &FrameworkId,
+        role: &Role,
+    ) -> Resources {
+        let client = self.find_client(framework, role);
+        let client = client.filter(|client| self.tree.active.contains(*client));
+        let Some((client, ordinal)) = client.zip(self.find_agent(agent)) else {
+            return Resources::new();
+        };
+        self.visible_available(self.agent(ordinal), client, role)
+            .filter(|resource| resource.is_reserved_to(role))
+    }
+
+    fn visible_available(&self, agent: &AgentEntry, client: u32, role: &Role) -> Resources {
         let visibility = self.rules(client).visibility;
         let available = if agent.stale {
             agent.compute_available().0
         } else {
             agent.available.clone()
         };
-        Some(available.filter(|it| visibility.is_visible(it, role)))
+        available.filter(|resource| visibility.is_visible(resource, role))
     }
 
     /// Returns whether allocating `additional` to the role stays within all quota limits.

@@ -131,6 +131,13 @@ impl ConditionTable {
         self.by_agent.get(agent_id).copied().unwrap_or_default()
     }
 
+    pub(crate) fn agents_with(&self, condition: AgentCondition) -> impl Iterator<Item = &AgentId> {
+        self.by_agent
+            .iter()
+            .filter(move |(_, conditions)| conditions.has(condition))
+            .map(|(agent_id, _)| agent_id)
+    }
+
     pub(crate) fn runtimes(&self, agent_id: &AgentId) -> AgentRuntimes {
         self.runtimes.get(agent_id).copied().unwrap_or_default()
     }

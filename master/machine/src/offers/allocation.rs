@@ -56,6 +56,7 @@ pub(crate) struct AllocationSchedule {
     interval: Duration,
     next_periodic_run: Instant,
     next_full_scan: Instant,
+    pub(super) next_release_offers: Instant,
     triggered_run: Option<Instant>,
     // Number of tasks that have ended since the last run.
     releases_since_run: usize,
@@ -118,6 +119,7 @@ impl AllocationSchedule {
             interval,
             next_periodic_run: now + interval,
             next_full_scan: now + FULL_SCAN_INTERVAL,
+            next_release_offers: now,
             triggered_run: None,
             releases_since_run: 0,
             last_run_delay: Duration::ZERO,
@@ -509,6 +511,8 @@ impl Machine {
         self.make_offers(cycle.allocations);
         self.make_inverse_offers();
         if !has_more {
+            let for_release = self.allocate_for_release();
+            self.make_offers(for_release);
             self.make_room();
             self.rescind_idle_offers();
         }

@@ -8,6 +8,7 @@ use tepui_workload::offers::{HINTS_ATTRIBUTE, OfferHints};
 use tepui_workload::room::Room;
 use tepui_workload::scheduler::Feature;
 
+use crate::agents::conditions::AgentCondition::DiskPressure;
 use crate::machine::Machine;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,6 +52,7 @@ impl Machine {
                 has_detected_gpus: (self.agents.get(&offer.agent_id))
                     .is_some_and(|it| it.capabilities.detected_gpus),
                 awaits_agents: self.may_have_unreported_tasks(framework_id),
+                is_for_release: self.conditions.get(&offer.agent_id).has(DiskPressure),
             };
             if hints != OfferHints::default()
                 && let Ok(json) = serde_json::to_string(&hints)

@@ -20,6 +20,7 @@ pub(crate) mod operation_status;
 pub(crate) mod oversubscription;
 pub(crate) mod preemption;
 mod preemption_settings;
+mod release_offers;
 pub(crate) mod roles;
 pub(crate) mod room_plan;
 pub(crate) mod room_search;

@@ -80,8 +80,10 @@ impl MarathonScheduler {
         };
         let (mut open, mut unusable) = (Vec::with_capacity(offers.len()), Vec::new());
         for offer in offers {
+            let mut is_for_release = false;
             match OfferRemainder::new(&offer, &context) {
                 Ok(mut remainder) => {
+                    is_for_release = remainder.hints.is_for_release;
                     remainder.freed_ports = self.freed_ports.get(&offer.agent_id.value).cloned();
                     self.blocked.awaits_agents = remainder.hints.awaits_agents;
                     self.session.zones.insert(remainder.agent.zone.clone());
@@ -103,7 +105,7 @@ impl MarathonScheduler {
                 self.forget_departing_agent(agent);
             }
             // Kept so that the API can explain why an app is waiting.
-            if !self.queued_apps.is_empty() {
+            if !self.queued_apps.is_empty() && !is_for_release {
                 self.session.record_offer(&offer, self.now.wall);
             }
         }
@@ -129,6 +131,13 @@ impl MarathonScheduler {
 
     /// Fills offers with waiting instances, accepts the used offers and declines the rest.
     pub(super) fn match_offers(&mut self, mut offers: Vec<OfferInUse>) {
+        let mut for_release: Vec<_> = offers
+            .extract_if(.., |offer| offer.remainder.hints.is_for_release)
+            .collect();
+        for offer in &mut for_release {
+            self.follow_moved_reservations(offer);
+            self.release_orphaned_reservations(offer);
+        }
         self.confirm_reservations(&offers);
         self.review_inherited_copies(&offers);
         self.prepare_moves(&mut offers);
@@ -146,7 +155,7 @@ impl MarathonScheduler {
             refuse_seconds: Some(Duration::ZERO.as_secs_f64()),
         };
         let mut unused = Vec::new();
-        for mut offer in offers {
+        for mut offer in offers.into_iter().chain(for_release) {
             let filters = if has_more || offer.releases_reservation {
                 no_filter
             } else {
