@@ -279,7 +279,7 @@ fn build_machine_config(flags: &MasterFlags, auth_config: &AuthConfig) -> Machin
         require_agent_domain: flags.require_agent_domain,
         state_quota: flags.state_quota.0.clone(),
         network_pool: flags.network_pool.0,
-        share_disk_requests: flags.share_disk_requests,
+        strict_shares: flags.strict_shares,
         name_servers: host_name_servers(),
         ..MachineConfig::default()
     };

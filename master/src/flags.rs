@@ -188,8 +188,9 @@ flags! {
         pub secret_store_principal: String = "marathon",
         /// IPv4 range from which the networks of Compose projects get their subnets.
         pub network_pool: NetworkPool = "10.128.0.0/9",
-        /// Hold a team without a limit of disk to a share of each agent's disk.
-        pub share_disk_requests: bool = "false",
+        /// Hold a team without a limit of disk to a share of each agent's disk, and refuse a single
+        /// task that needs more than its team's share of an agent's ports.
+        pub strict_shares: bool = "false",
         /// State service quota per principal, covering its variables and leases, with optional
         /// overrides: 64MB,chronos=1GB.
         pub state_quota: StateQuotas = "192MB",

@@ -70,8 +70,8 @@ pub struct MachineConfig {
     pub max_reconcile_tasks: usize,
     /// `--network_pool`.
     pub network_pool: tepui_network::Pool,
-    /// `--share_disk_requests`.
-    pub share_disk_requests: bool,
+    /// `--strict_shares`.
+    pub strict_shares: bool,
     /// The resolvers of this host. An automatic network would hide them, if it had their addresses.
     pub name_servers: Vec<core::net::Ipv4Addr>,
     /// `--state_quota`: size limit for each principal's variables and leases in the state service.
@@ -206,7 +206,7 @@ impl Default for MachineConfig {
             task_removals_per_step: 500,
             max_reconcile_tasks: 1_000_000,
             network_pool: tepui_network::Pool::default(),
-            share_disk_requests: false,
+            strict_shares: false,
             name_servers: Vec::new(),
             // Enough for both built-in schedulers plus other clients when all are unauthenticated
             // and share one quota.

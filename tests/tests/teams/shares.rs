@@ -171,6 +171,16 @@ fn a_team_leaves_ports_and_disk_of_each_agent_to_the_others() -> Result<()> {
 }
 
 #[test]
+fn an_upgraded_cluster_starts_a_task_that_needs_most_of_an_agents_ports() -> Result<()> {
+    let site = Site::start_upgraded()?;
+    let (_, lab) = site.enable_teams()?;
+    // The agent has 25 ports.
+    let relay = json!({"portDefinitions": vec![json!({"port": 0}); 20]});
+    expect(lab.send("POST", APPS, &app("/lab/relay", relay))?, 201, "")?;
+    wait_for_share(&lab, Pool::HostPorts, (20, 13))
+}
+
+#[test]
 fn a_task_gets_no_more_memory_than_its_team_and_its_processes_count() -> Result<()> {
     let site =
         Site::start_with_agent(&["--containerizers=process", "--usage_interval=200ms"], &[])?;

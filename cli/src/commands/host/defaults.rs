@@ -46,9 +46,9 @@ pub(super) const SETTINGS: &[DefaultSetting] = &[
     },
     DefaultSetting {
         server: Role::Master,
-        flag: "share_disk_requests",
+        flag: "strict_shares",
         value: "true",
-        purpose: "a team without --disk cannot request all of an agent's disk",
+        purpose: "a team cannot request all of an agent's disk, or all of its ports for one task",
     },
     DefaultSetting {
         server: Role::Lb,

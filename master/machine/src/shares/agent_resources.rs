@@ -126,13 +126,13 @@ impl AgentPool {
         state: &ClusterState,
         directory: &Directory,
         team: &str,
-        shares_disk: bool,
+        is_strict: bool,
     ) -> Share {
         let teams = directory.teams.len();
         let mut share = self.taken.share(self.pool, self.capacity, team, teams);
         // Disk is then divided like CPUs and memory.
         let has_quota = || quota_limit(state, team, "disk").is_some();
-        if self.pool == Pool::DiskRequests && (!shares_disk || teams == 1 || has_quota()) {
+        if self.pool == Pool::DiskRequests && (!is_strict || teams == 1 || has_quota()) {
             let others = self.taken.total() - share.used;
             share.limit = self.capacity.saturating_sub(others);
         }
@@ -206,12 +206,11 @@ impl Machine {
         }
         let agent = (&accept.agent_id, &*agent.total);
         let counted = AgentPool::count(pool, &self.state, directory, agent);
-        let share = counted.share(
-            &self.state,
-            directory,
-            team,
-            self.config.share_disk_requests,
-        );
+        let share = counted.share(&self.state, directory, team, self.config.strict_shares);
+        // A service from before the shares may need more than half of the ports for each instance.
+        if pool == Pool::HostPorts && share.used == 0 && !self.config.strict_shares {
+            return Ok(());
+        }
         share.check(team, share.used.saturating_add(added))
     }
 
@@ -233,12 +232,7 @@ impl Machine {
         for pool in POOLS {
             let counted = AgentPool::count(pool, &self.state, directory, (agent_id, &agent.total));
             let room = counted
-                .share(
-                    &self.state,
-                    directory,
-                    team,
-                    self.config.share_disk_requests,
-                )
+                .share(&self.state, directory, team, self.config.strict_shares)
                 .room();
             if unreserved_in(pool, &offer) > room {
                 offer = Arc::new(trim(&offer, pool, room));

@@ -41,7 +41,7 @@ impl<'a> StateShares<'a> {
         directory: &'a Directory,
         teams: &'a [&'a str],
         network_pool: tepui_network::Pool,
-        shares_disk: bool,
+        is_strict: bool,
     ) -> BTreeMap<(&'a str, Pool), Share> {
         let mut counted = StateShares {
             state,
@@ -50,7 +50,7 @@ impl<'a> StateShares<'a> {
             shares: BTreeMap::new(),
         };
         let networks = NetworkState::load(state);
-        counted.count_agents(networks.table(), shares_disk);
+        counted.count_agents(networks.table(), is_strict);
         let capacity = networks.table().automatic_capacity(network_pool, &[]);
         counted.add(|team| network_share(networks.table(), capacity, directory, team));
         counted.count_histories();
@@ -68,7 +68,7 @@ impl<'a> StateShares<'a> {
         *kept = kept.or_fuller(share);
     }
 
-    fn count_agents(&mut self, table: &Table, shares_disk: bool) {
+    fn count_agents(&mut self, table: &Table, is_strict: bool) {
         let (state, directory) = (self.state, self.directory);
         let teams = directory.teams.len();
         for pool in agent_resources::POOLS {
@@ -83,7 +83,7 @@ impl<'a> StateShares<'a> {
             cluster.add(&total.quantities());
             for pool in agent_resources::POOLS {
                 let counted = AgentPool::count(pool, state, directory, (id, &total));
-                self.add(|team| counted.share(state, directory, team, shares_disk));
+                self.add(|team| counted.share(state, directory, team, is_strict));
             }
             self.count_networks(table, id);
             self.count_requests((id, &total), &mut disk, &mut highest_limits);
