@@ -274,7 +274,7 @@ impl Api {
                 Ok(response) if is_stale(&response) => {
                     stale_response.get_or_insert((response, format!("master {host}")));
                 }
-                Ok(response) if response.status() != StatusCode::SERVICE_UNAVAILABLE => {
+                Ok(response) if !lacks_leader(&response) => {
                     self.preferred_index.store(index, Relaxed);
                     self.learn_masters(&response);
                     return self
@@ -598,6 +598,14 @@ async fn parse_json_response(response: Response, path: &str) -> Result<Value> {
     serde_json::from_slice(&body).map_err(|source| Error::NotJson { path, source })
 }
 
+/// Returns whether another master may serve the request. One that is only busy says when to return.
+fn lacks_leader(response: &Response) -> bool {
+    response.status() == StatusCode::SERVICE_UNAVAILABLE
+        && !response
+            .headers()
+            .contains_key(reqwest::header::RETRY_AFTER)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -717,6 +725,13 @@ mod tests {
             .await
             .unwrap();
         assert!(is_stale(&response));
+    }
+
+    #[tokio::test]
+    async fn a_busy_master_is_not_taken_for_one_without_a_leader() {
+        let (busy, _) = serve_once("HTTP/1.1 503 No\r\nretry-after: 1\r\n\r\nno room\n".into());
+        let error = Api::new([busy]).unwrap().tasks().await.unwrap_err();
+        assert!(matches!(error, Error::Unanswered { .. }), "{error}");
     }
 
     #[tokio::test]

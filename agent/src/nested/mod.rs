@@ -186,11 +186,9 @@ impl NestedContainers {
     fn acquire(&self, slots: &Slots, client: &ClientIdentity) -> Result<Slot, ApiError> {
         let rules = self.context.authorizer.current();
         let principal = client.principal.as_ref().map(Principal::as_str);
-        slots.acquire(rules.teams(), principal).map_err(|refusal| {
-            let status = StatusCode::from_u16(refusal.status());
-            let status = status.unwrap_or(StatusCode::SERVICE_UNAVAILABLE);
-            ApiError::new(status, format!("on this agent, {refusal}\n"))
-        })
+        slots
+            .acquire(rules.teams(), principal)
+            .map_err(|refusal| ApiError::from(refusal).prefixed("on this agent, "))
     }
 
     /// Returns whether the containers of the previous run have been recovered.

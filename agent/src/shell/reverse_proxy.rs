@@ -25,7 +25,7 @@ use tepui_service::{
         Principal,
         shares::{Pool, Slots},
     },
-    http::respond,
+    http::{api_error::ApiError, respond},
     links::TOKEN_METADATA,
     security::access::ForwardedPrincipal,
 };
@@ -90,9 +90,8 @@ impl ReverseProxy {
                     respond::text(StatusCode::SERVICE_UNAVAILABLE, "the agent is starting\n")
                 }
                 (Err(refusal), _) => {
-                    let status = StatusCode::from_u16(refusal.status());
-                    let status = status.unwrap_or(StatusCode::SERVICE_UNAVAILABLE);
-                    respond::text(status, format!("on this agent, {refusal}\n"))
+                    let error = ApiError::from(refusal.clone());
+                    error.prefixed("on this agent, ").into_response()
                 }
             };
             if let Err(error) = send_response(&links, &master, token, response).await {

@@ -303,16 +303,6 @@ pub enum NoSlot {
     },
 }
 
-impl NoSlot {
-    /// Returns the HTTP status of the refusal.
-    pub fn status(&self) -> u16 {
-        match self {
-            NoSlot::Share(_) => 429,
-            NoSlot::Full { .. } => 503,
-        }
-    }
-}
-
 impl Slots {
     /// Creates a pool whose slots are all free.
     pub fn new(pool: Pool, capacity: u64) -> Slots {
@@ -413,10 +403,10 @@ mod tests {
         let take_all = |name: &str| Vec::from_iter(std::iter::from_fn(|| acquire(name).ok()));
         let held = Vec::from_iter(names.iter().map(|name| take_all(name)));
         assert_eq!(Vec::from_iter(held.iter().map(Vec::len))[..3], [32, 16, 8]);
-        assert_eq!(acquire("t0").unwrap_err().status(), 429);
+        assert!(matches!(acquire("t0"), Err(NoSlot::Share(_))));
         let of_operator = take_all("ops");
         assert_eq!(of_operator.len(), 3);
-        assert_eq!(acquire("ops").unwrap_err().status(), 503);
+        assert!(matches!(acquire("ops"), Err(NoSlot::Full { .. })));
         drop((held, of_operator));
         assert_eq!(*slots.taken.lock(), PoolUse::default());
     }

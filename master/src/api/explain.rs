@@ -78,10 +78,7 @@ impl ExplainQuery {
     ) -> Result<Explanation, ApiError> {
         let result = app.explain(client, self.framework_id, self.role).await;
         result.map_err(|error| match error.status {
-            StatusCode::NOT_FOUND => ApiError {
-                message: format!("{}: {}", field_names.framework, error.message),
-                ..error
-            },
+            StatusCode::NOT_FOUND => error.prefixed(&format!("{}: ", field_names.framework)),
             _ => error,
         })
     }

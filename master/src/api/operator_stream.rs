@@ -1,7 +1,7 @@
 //! The operator event stream (SUBSCRIBE): the full state, a heartbeat, then every later change.
 
 use crate::{
-    api::{context::AppContext, shares::slot_error},
+    api::context::AppContext,
     render::state,
     shell::{
         operator_events::{EncodedEvent, SubscriptionItem, empty_event},
@@ -71,7 +71,7 @@ pub(crate) fn subscribe(
         Ok(slot) => Some(slot),
         // The oldest subscription is closed to make room.
         Err(NoSlot::Full { .. }) => None,
-        Err(refusal) => return Err(slot_error(&refusal)),
+        Err(refusal) => return Err(refusal.into()),
     };
     let (sink, items) = mpsc::channel(MAX_QUEUED_EVENTS);
     app.view.send(ViewMessage::Subscribe(sink));

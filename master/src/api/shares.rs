@@ -2,7 +2,6 @@
 
 use crate::api::context::AppContext;
 use axum::response::Response;
-use http::StatusCode;
 use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
@@ -34,12 +33,6 @@ const METRICS_MAX_AGE: Duration = Duration::from_secs(15);
 #[derive(Debug, Default)]
 pub(crate) struct ShareMetrics(Mutex<Option<(Instant, Arc<ShareReport>)>>);
 
-/// Converts the lack of a slot into a response.
-pub(crate) fn slot_error(refusal: &NoSlot) -> ApiError {
-    let status = StatusCode::from_u16(refusal.status()).unwrap_or(StatusCode::SERVICE_UNAVAILABLE);
-    ApiError::new(status, format!("{refusal}\n"))
-}
-
 impl AppContext {
     /// Takes one of `slots` for a caller.
     pub(crate) fn acquire(
@@ -53,14 +46,12 @@ impl AppContext {
 
     /// Takes the slot of a GET request that is relayed to an agent.
     pub(crate) fn reader_slot(&self, principal: Option<&Principal>) -> Result<Slot, ApiError> {
-        let slot = self.acquire(&self.agent_relay.readers, principal);
-        slot.map_err(|refusal| slot_error(&refusal))
+        Ok(self.acquire(&self.agent_relay.readers, principal)?)
     }
 
     /// Takes the slot of an exec session, or of a POST request that is relayed to an agent.
     pub(crate) fn session_slot(&self, client: &ClientIdentity) -> Result<Slot, ApiError> {
-        let slot = self.acquire(&self.agent_relay.sessions, client.principal.as_ref());
-        slot.map_err(|refusal| slot_error(&refusal))
+        Ok(self.acquire(&self.agent_relay.sessions, client.principal.as_ref())?)
     }
 }
 
@@ -122,7 +113,7 @@ async fn report(app: &AppContext, view: Arc<View>, visible: Vec<String>) -> Shar
     let rules = app.settings.authorizer.current();
     let teams = rules.directory().teams.len();
     let (names, network_pool) = (visible.clone(), app.settings.machine.network_pool);
-    let shares_disk = app.settings.machine.share_disk_requests;
+    let is_strict = app.settings.machine.strict_shares;
     let mut report = run_blocking(move || {
         let names = Vec::from_iter(names.iter().map(String::as_str));
         let counted = StateShares::count(
@@ -130,7 +121,7 @@ async fn report(app: &AppContext, view: Arc<View>, visible: Vec<String>) -> Shar
             rules.directory(),
             &names,
             network_pool,
-            shares_disk,
+            is_strict,
         );
         let mut report = ShareReport::default();
         for ((team, _), share) in counted {

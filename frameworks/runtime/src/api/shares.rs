@@ -5,15 +5,16 @@ use axum::{
     response::Response,
 };
 use futures_util::StreamExt as _;
-use http::{StatusCode, request::Parts};
+use http::request::Parts;
 use serde_json::json;
 use tepui_framework_machine::shares::reported_teams;
 use tepui_service::{
     auth::{
-        shares::{NoSlot, Pool, ShareReport, ShareUse, Slot, Slots},
+        shares::{Pool, ShareReport, ShareUse, Slot, Slots},
         teams::Access,
     },
     http::{
+        api_error::ApiError,
         body::HttpRejection,
         respond::{self, ResponseOptions},
     },
@@ -41,13 +42,7 @@ impl OpenRequests {
             return Ok(None);
         }
         let slot = self.0.acquire(access.directory(), principal);
-        slot.map(Some).map_err(|error| {
-            let status = match error {
-                NoSlot::Share(_) => StatusCode::TOO_MANY_REQUESTS,
-                NoSlot::Full { .. } => StatusCode::SERVICE_UNAVAILABLE,
-            };
-            Box::new(respond::text(status, error.to_string()))
-        })
+        Ok(Some(slot.map_err(ApiError::from)?))
     }
 
     /// Adds this pool to the state machine's report.
