@@ -70,8 +70,7 @@ impl AgentReserve {
     /// On a full disk, frees the space for a start that rewrites checkpoints of `log_bytes`.
     pub(crate) fn make_room_to_start(&self, log_bytes: u64) {
         let needed = log_bytes.saturating_add(DiskReserve::PIECE_BYTES);
-        let free = self.reserve.free_bytes().unwrap_or(u64::MAX);
-        self.reserve.release(needed.saturating_sub(free));
+        self.reserve.make_room(needed);
     }
 
     /// On a full disk, frees all but the checkpoints' part. Blocks on disk I/O.

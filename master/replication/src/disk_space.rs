@@ -41,12 +41,11 @@ impl StoreReserve {
 
     /// On a full disk, frees the space for opening the store or for one flush.
     pub fn make_room(&self) {
-        let free = self.0.free_bytes().unwrap_or(u64::MAX);
-        self.0.release(WORKING_BYTES.saturating_sub(free));
+        self.0.make_room(WORKING_BYTES);
     }
 
     pub(crate) fn is_disk_full(&self) -> bool {
-        self.0.free_bytes().is_some_and(|free| free < WORKING_BYTES)
+        !self.0.has_room(WORKING_BYTES)
     }
 
     /// Allocates the blocks for appending `bytes` to the write-ahead log in `db_dir`, as far as the

@@ -377,10 +377,7 @@ pub(crate) fn store_reserve(work_dir: &Path) -> StoreReserve {
 /// message.
 pub(crate) fn check_free_disk_space(work_dir: &Path) -> Result<()> {
     // Assume that a file system without statistics does not fill up.
-    let Ok(stats) = rustix::fs::statvfs(work_dir) else {
-        return Ok(());
-    };
-    let free_bytes = stats.f_bavail.saturating_mul(stats.f_frsize);
+    let free_bytes = tepui_safe_fs::writable_bytes(work_dir).unwrap_or(u64::MAX);
     ensure!(
         free_bytes >= MIN_FREE_DISK_BYTES,
         "the disk of --work_dir={} has {} KiB free, but a master needs at least {} KiB: free \

@@ -41,7 +41,7 @@ pub use permissions::{create_shared_dir, ensure_private_dir, set_private_umask};
 pub use pin::PinnedPath;
 pub use remove::remove_all;
 pub use replace::replace_file;
-pub use reserve::DiskReserve;
+pub use reserve::{DiskReserve, writable_bytes};
 pub use usage::TreeUsage;
 
 use rustix::{

@@ -3,7 +3,10 @@
 //! A piece is an empty file with preallocated blocks, so copies and backups of its directory stay
 //! small. The files are the only state: threads can share a reserve, and it survives a crash.
 
-use rustix::fs::{FallocateFlags, fallocate, statvfs};
+use rustix::{
+    fs::{FallocateFlags, fallocate, statfs, statvfs},
+    thread::{CapabilitySet, capabilities},
+};
 use std::{
     fs::{self, File},
     io,
@@ -14,6 +17,31 @@ use std::{
 const MAX_PIECES: u64 = 64;
 /// A reserve takes at most one part in this many of its file system.
 const DISK_DIVISOR: u64 = 16;
+
+/// With fewer free inodes, a disk is full. Each piece holds one.
+const WORKING_INODES: u64 = 16;
+/// Identifies ext2, ext3 and ext4.
+const EXT_MAGIC: u32 = 0xEF53;
+/// At most this much of the free space that ext4 withholds from users is also withheld from root.
+const EXT_METADATA_BYTES: u64 = 16 << 20;
+
+/// Returns the bytes that this process can write below `dir`, if the file system says.
+///
+/// Ext4 keeps a part for root and for `CAP_SYS_RESOURCE`. Root's containers go on writing into that
+/// part, and then all that a reserve releases belongs to it too.
+pub fn writable_bytes(dir: &Path) -> Option<u64> {
+    let disk = statvfs(dir).ok().filter(|disk| disk.f_blocks > 0)?;
+    let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
+    let is_ext = statfs(dir).is_ok_and(|kind| kind.f_type as u32 == EXT_MAGIC);
+    let is_privileged = rustix::process::geteuid().is_root()
+        || capabilities(None).is_ok_and(|own| own.effective.contains(CapabilitySet::SYS_RESOURCE));
+    let of_root = if is_ext && is_privileged {
+        bytes(disk.f_bfree).saturating_sub(EXT_METADATA_BYTES)
+    } else {
+        0
+    };
+    Some(bytes(disk.f_bavail).max(of_root))
+}
 
 /// A reserve of 256 MiB, or of a sixteenth of the file system if that is less.
 #[derive(Clone, Debug)]
@@ -54,7 +82,8 @@ impl DiskReserve {
         let spare = self.free_bytes().unwrap_or(0).saturating_sub(keep_free);
         let pieces = self.pieces(self.capacity() / Self::PIECE_BYTES);
         let missing = pieces.filter(|piece| !is_held(piece));
-        for piece in missing.take((spare / Self::PIECE_BYTES) as usize) {
+        let spare_inodes = self.free_inodes().saturating_sub(2 * WORKING_INODES);
+        for piece in missing.take((spare / Self::PIECE_BYTES).min(spare_inodes) as usize) {
             fs::create_dir_all(&self.dir)?;
             allocate(&piece).inspect_err(|_| {
                 let _ = fs::remove_file(&piece);
@@ -70,6 +99,30 @@ impl DiskReserve {
             .filter(|piece| fs::remove_file(piece).is_ok());
         let wanted = bytes.div_ceil(Self::PIECE_BYTES) as usize;
         removed.take(wanted).count() > 0
+    }
+
+    /// Returns whether this process can write `bytes` into a few new files.
+    pub fn has_room(&self, bytes: u64) -> bool {
+        self.shortfall(bytes) == 0
+    }
+
+    /// Releases what is missing for [`Self::has_room`].
+    pub fn make_room(&self, bytes: u64) {
+        self.release(self.shortfall(bytes));
+    }
+
+    fn shortfall(&self, bytes: u64) -> u64 {
+        let writable = self.dir.parent().and_then(writable_bytes);
+        let missing_inodes = WORKING_INODES.saturating_sub(self.free_inodes());
+        let missing_bytes = bytes.saturating_sub(writable.unwrap_or(u64::MAX));
+        missing_bytes.max(missing_inodes * Self::PIECE_BYTES)
+    }
+
+    /// Some file systems have no limit.
+    fn free_inodes(&self) -> u64 {
+        let disk = self.dir.parent().and_then(|dir| statvfs(dir).ok());
+        let limited = disk.filter(|disk| disk.f_files > 0);
+        limited.map_or(u64::MAX, |disk| disk.f_favail)
     }
 
     fn pieces(&self, count: u64) -> impl Iterator<Item = PathBuf> {

@@ -45,6 +45,14 @@ impl Drop for Disk {
     }
 }
 
+fn wait_until_complete(reserve: &StoreReserve) {
+    let deadline = Instant::now() + Duration::from_secs(30);
+    while reserve.bytes() < 256 << 20 {
+        assert!(Instant::now() < deadline, "the reserve stays incomplete");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
 #[test]
 fn commits_and_restarts_on_a_disk_that_is_kept_full() {
     let disk = Disk(tempfile::tempdir().expect("temporary directory"));
@@ -54,15 +62,8 @@ fn commits_and_restarts_on_a_disk_that_is_kept_full() {
         reserve: Some(reserve.clone()),
         ..options(&disk.path().join("store"))
     };
-    let wait_for_reserve = || {
-        let deadline = Instant::now() + Duration::from_secs(30);
-        while reserve.bytes() < 256 << 20 {
-            assert!(Instant::now() < deadline, "the reserve stays incomplete");
-            std::thread::sleep(Duration::from_millis(10));
-        }
-    };
     let mut running = TestReplica::start(&options).expect("start");
-    wait_for_reserve();
+    wait_until_complete(&reserve);
     disk.mount(&["-o", "remount,size=320M"]);
 
     // More than RocksDB has preallocated, and more than a memtable.
@@ -80,5 +81,27 @@ fn commits_and_restarts_on_a_disk_that_is_kept_full() {
     assert!(running.payloads() == Vec::from_iter((0..=80).map(entry)));
 
     disk.mount(&["-o", "remount,size=4G"]);
-    wait_for_reserve();
+    wait_until_complete(&reserve);
+}
+
+#[test]
+fn starts_on_a_disk_without_inodes() {
+    let disk = Disk(tempfile::tempdir().expect("temporary directory"));
+    disk.mount(&["-t", "tmpfs", "-o", "size=4G,nr_inodes=300", "tmpfs"]);
+    let reserve = StoreReserve::new(disk.path().join("reserve"));
+    let options = ReplicaOptions {
+        reserve: Some(reserve.clone()),
+        ..options(&disk.path().join("store"))
+    };
+    let mut running = TestReplica::start(&options).expect("start");
+    wait_until_complete(&reserve);
+    running.commit(b"first");
+    drop(running);
+
+    let files = (0..).map(|number: u32| std::fs::write(disk.path().join(number.to_string()), ""));
+    assert!(files.take_while(Result::is_ok).count() > 0);
+    reserve.make_room();
+    let mut running = TestReplica::start(&options).expect("start without inodes");
+    running.commit(b"second");
+    assert_eq!(running.payloads().len(), 2);
 }
