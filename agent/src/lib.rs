@@ -522,6 +522,7 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
         rules: settings.authorizer.clone(),
         work_dir: settings.work_dir.clone(),
         reserve,
+        refills: containers.refills.clone(),
         volume_sizes,
     };
     // The reclaimer asks for one scan at a time.

@@ -20,6 +20,7 @@ use std::{
     time::Duration,
 };
 use tepui_agent_machine::{
+    disk_ledger::VolumeRefills,
     input::{
         AgentInput, ContainerEvent, ContainerExit, ExceededLimit, LaunchFailureCause,
         RecoveredState,
@@ -52,6 +53,7 @@ pub(crate) struct ContainerManager {
     pub(crate) volumes: Arc<VolumeManager>,
     /// How long a Docker container is kept after it exits.
     pub(crate) docker_remove_delay: Duration,
+    pub(crate) refills: Arc<Mutex<VolumeRefills>>,
     tracked: Mutex<TrackedContainers>,
     /// Unbounded, but holds at most one launch, the kills and one removal per task.
     commands: mpsc::UnboundedSender<ContainerCommand>,
@@ -90,6 +92,7 @@ impl ContainerManager {
             collector,
             volumes,
             docker_remove_delay,
+            refills: Arc::default(),
             tracked: Mutex::default(),
             commands,
         });
@@ -242,6 +245,7 @@ impl ContainerManager {
             prepared.map_err(failed)?;
         }
         if !spec.volumes.is_empty() {
+            self.check_refills(&spec).map_err(failed)?;
             // Disk operations can be slow or hang.
             let prepare = self
                 .prepare_volumes(&launch, &spec, owner, team_gid)
@@ -273,6 +277,23 @@ impl ContainerManager {
             // The state machine may repeat a launch command.
             Err(ContainerizerError::Duplicate(_)) => return Ok(()),
             Err(error) => return Err(failed(tepui_errors::chain(&error))),
+        }
+        Ok(())
+    }
+
+    /// Refuses a command that was evicted for the growth of a volume, and then again after its restart.
+    fn check_refills(&self, spec: &ContainerSpec) -> Result<(), String> {
+        let words = spec.command.value.iter().chain(&spec.command.arguments);
+        let command: Vec<String> = words.cloned().collect();
+        let mut refills = self.refills.lock();
+        for (dir, target, is_read_only) in &spec.volumes {
+            if !is_read_only && !refills.admit(&dir.to_string_lossy(), &command) {
+                return Err(format!(
+                    "volume at {target}: this command keeps filling it while its team is above its \
+                     limit of disk; free space, start a command that deletes from the volume, or \
+                     have an operator raise the team's --disk"
+                ));
+            }
         }
         Ok(())
     }

@@ -14,13 +14,14 @@ use crate::{
         master_links::MasterLinks,
     },
 };
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
-use tepui_agent_machine::disk_ledger::{Cause, DiskLedger, Eviction, TeamLimit};
+use tepui_agent_machine::disk_ledger::{Cause, DiskLedger, Eviction, TeamLimit, VolumeRefills};
 use tepui_containerizer::{Containerizer, sandbox};
 use tepui_protocol::{
     link::{AgentMessage, TeamDiskReport, TeamDiskUsage, agent_message::Kind},
@@ -67,6 +68,7 @@ pub(crate) struct DiskWatcher {
     pub(crate) rules: Reloadable<Authorizer>,
     pub(crate) work_dir: PathBuf,
     pub(crate) reserve: Arc<AgentReserve>,
+    pub(crate) refills: Arc<Mutex<VolumeRefills>>,
     /// Receives the sizes of the persistent volumes.
     pub(crate) volume_sizes: watch::Sender<Vec<MeasuredVolume>>,
 }
@@ -189,7 +191,12 @@ impl DiskWatcher {
         self.volume_sizes.send_replace(volume_sizes);
         history.ledger.record(scan);
         let limits = self.exchange_team_usage(history).await;
+        let overfull = history.ledger.overfull_volumes(&limits);
+        self.refills.lock().retain(&overfull);
         for eviction in history.ledger.enforce_limits(&limits) {
+            if let Some(volume) = &eviction.volume {
+                self.refills.lock().record_eviction(volume);
+            }
             self.evict(&eviction, history);
         }
         Some(())

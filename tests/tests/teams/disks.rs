@@ -5,6 +5,10 @@ use super::{
     site::{Client, Site, expect},
     wait_for_logs,
 };
+use crate::{
+    members::SmallDisk,
+    returning_hosts::{database, wait_for_text},
+};
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use std::{fs, process::Command};
@@ -77,6 +81,28 @@ fn sandboxes_and_volumes_on_all_agents_count() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn restarts_do_not_grow_a_volume_for_ever() -> Result<()> {
+    let site = Site::start_with_agent(&["--containerizers=process", FAST_SCANS], &[])?;
+    let (_, lab) = site.enable_teams()?;
+    site.ops.run("team update lab --disk 20")?;
+    let mut service = database();
+    service["id"] = "/lab/db".into();
+    service["mem"] = 128.into();
+    service["cmd"] = "dd if=/dev/zero bs=1M count=30 >>data/rows; sleep 600".into();
+    service["backoffSeconds"] = 1.into();
+    expect(lab.send("POST", APPS, &service)?, 201, "")?;
+    wait_for_text(&lab, "--json service show /lab/db", "keeps filling it")?;
+
+    service["cmd"] = "rm data/rows; echo emptied; sleep 600".into();
+    expect(
+        lab.send("PUT", &format!("{APPS}/lab/db?force=true"), &service)?,
+        200,
+        "",
+    )?;
+    wait_for_logs(&lab, "/lab/db", "emptied")
+}
+
 fn writable_layer_counts(agent_flags: &[&str]) -> Result<()> {
     let site = Site::start_with_agent(&[agent_flags, &[FAST_SCANS]].concat(), &[])?;
     let (_, lab) = site.enable_teams()?;
@@ -121,4 +147,27 @@ fn a_task_cannot_list_the_sandboxes_of_others() -> Result<()> {
     let list = json!({"cmd": "while ls ../../..; do sleep 0.1; done 2>&1; sleep 600"});
     expect(lab.send("POST", APPS, &app("/lab/ls", list))?, 201, "")?;
     wait_for_logs(&lab, "/lab/ls", "Permission denied")
+}
+
+#[test]
+fn deleting_a_service_frees_the_disk_that_its_volume_has_filled() -> Result<()> {
+    let mut site = Site::start_with_agent(&["--containerizers=process", FAST_SCANS], &[])?;
+    let work_dir = site.cluster().dir().join("agent-1");
+    let _disk = SmallDisk::mount(&work_dir)?;
+    site.add_agent_with("--resources=cpus:2;mem:512;disk:8;ports:[1-1]")?;
+    site.cluster().agents[0].kill()?;
+    wait_for_text(&site.ops, "agents", "inactive")?;
+    let mut database = database();
+    database["cmd"] = "cat /dev/zero >data/rows; sleep 600".into();
+    database["portDefinitions"] = json!([]);
+    database["container"]["volumes"][0]["persistent"]["size"] = 1.into();
+    expect(site.ops.send("POST", APPS, &database)?, 201, "")?;
+    wait_for_text(&site.ops, "status", "under disk pressure")?;
+
+    site.ops.run("service delete /shop/db --force --yes")?;
+    wait_for_text(&site.ops, "events", "early, under disk pressure")?;
+    wait_for("the end of the pressure", DEFAULT_TIMEOUT, || {
+        let agents = site.ops.run("agents")?;
+        Ok((!agents.contains("disk_pressure")).then_some(()))
+    })
 }

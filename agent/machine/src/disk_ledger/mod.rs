@@ -4,14 +4,22 @@
 //! beyond the size of a volume, since its file system last had room or its team was last within its
 //! limit. Whoever was large before that keeps what it has, unless only its eviction ends the pressure.
 
+mod refills;
+
+pub use refills::VolumeRefills;
+
 use crate::disk_pressure::{DiskAmount, DiskSpace};
-use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// Growth below this is not held against a container whose team is above its limit.
 const MIN_TEAM_GROWTH_BYTES: u64 = 8 << 20;
-/// Growth causes pressure only if it is at least the threshold divided by this,
+/// Containers cause pressure only if their growth together is at least the threshold divided by this.
 const THRESHOLD_DIVISOR: u64 = 10;
-/// and at least the greatest growth divided by this.
+/// Each of them has at least the greatest growth divided by this.
 const GREATEST_DIVISOR: u64 = 4;
 
 /// A directory tree and its size.
@@ -234,6 +242,25 @@ impl DiskLedger {
         evictions
     }
 
+    /// Returns the volumes that exceed their sizes while their teams are above their limits.
+    pub fn overfull_volumes(&self, limits: &BTreeMap<String, TeamLimit>) -> BTreeSet<&str> {
+        let here = self.team_bytes();
+        let is_above_limit = |team: &String| {
+            let Some((limit, here)) = limits.get(team).zip(here.get(team)) else {
+                return false;
+            };
+            let used_bytes = here.saturating_add(limit.elsewhere_bytes);
+            limit.limit_bytes.is_some_and(|most| used_bytes > most)
+        };
+        self.scan
+            .volumes
+            .iter()
+            .filter(|volume| volume.dir.used.bytes > volume.size_bytes)
+            .filter(|volume| volume.team.as_ref().is_some_and(is_above_limit))
+            .map(|volume| volume.dir.path.as_str())
+            .collect()
+    }
+
     fn choose_in_team(&self, team: &str, used_bytes: u64, limit_bytes: u64) -> Vec<Eviction> {
         let Some(before) = self.teams.get(team).filter(|_| used_bytes > limit_bytes) else {
             return Vec::new();
@@ -287,14 +314,12 @@ impl DiskLedger {
         }
 
         let greatest = running.first().map_or(0, |account| account.growth());
-        let min_growth = (threshold / THRESHOLD_DIVISOR)
-            .max(greatest / GREATEST_DIVISOR)
-            .max(1);
+        let min_growth = (greatest / GREATEST_DIVISOR).max(1);
         let growing = (running.iter()).take_while(|account| account.growth() >= min_growth);
         let growth = sum(growing.clone().map(|account| account.growth()));
         // Otherwise, something else has taken most of the space.
         let lost = in_unit(cause, baseline.free).saturating_sub(free);
-        if growth > 0 && growth >= lost / 2 {
+        if growth >= (threshold / THRESHOLD_DIVISOR).max(lost / 2).max(1) {
             let mut chosen = Vec::new();
             for account in growing {
                 if free < threshold {

@@ -180,3 +180,12 @@ fn growth_counts_until_the_limit_is_known_and_only_once() {
     assert_eq!(enforce(&mut ledger, grown.clone(), 0), ["db"]);
     assert_eq!(enforce(&mut ledger, grown, 0), NONE);
 }
+
+#[test]
+fn many_containers_that_grow_evenly_are_evicted() {
+    let instances =
+        |used_mb| Vec::from_iter((0..20).map(|index| container(&index.to_string(), 0, used_mb)));
+    let mut ledger = ledger(scan(160, &instances(0), &[]));
+    let evictions = relieve(&mut ledger, scan(80, &instances(4), &[]));
+    assert_eq!(evictions.len(), 5);
+}
