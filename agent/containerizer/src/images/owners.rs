@@ -33,8 +33,8 @@ pub(super) fn shift_volume(volume: &Path, map: IdMap) -> io::Result<()> {
         _ => to_host(map, id).unwrap_or(id),
     };
     let shift_uid = |uid| shift(uid, map.root_uid, IdMap::uid);
-    let owner = fs::metadata(volume)?.uid();
-    if shift_uid(owner) == owner {
+    // The agent may have given only the top directory to the task's user.
+    if !has_owner(volume, |uid| shift_uid(uid) != uid)? {
         return Ok(());
     }
     let shift_owner = |(uid, gid)| (shift_uid(uid), shift(gid, map.root_gid, IdMap::gid));
@@ -63,12 +63,37 @@ pub(super) fn give_sandbox_files(sandbox: &Path, map: IdMap, user: &User) -> io:
     OwnerChange::new(from_root_to(user, map)).apply_below(&open_top(sandbox)?, 0)
 }
 
+/// Undoes [`shift_volume`] for an image that has left its user namespace, as when its team is allowed
+/// root. What root wrote stays with the team's user.
+pub(crate) fn unshift_volume(volume: &Path) -> io::Result<()> {
+    if !has_owner(volume, is_shifted)? {
+        return Ok(());
+    }
+    let unshift = |id| {
+        if is_shifted(id) {
+            id % IDS_PER_TEAM
+        } else {
+            id
+        }
+    };
+    OwnerChange::new(|(uid, gid)| (unshift(uid), unshift(gid))).apply_to_tree(volume)
+}
+
+fn is_shifted(id: u32) -> bool {
+    ALL_ID_RANGES.contains(&id)
+}
+
+/// Returns whether the top directory of a volume, or an entry of it, has such an owner.
+fn has_owner(volume: &Path, is_wanted: impl Fn(u32) -> bool) -> io::Result<bool> {
+    let top = fs::metadata(volume)?.uid();
+    let entries = fs::read_dir(volume)?.take(MAX_SEARCHED_ENTRIES).flatten();
+    let owners = entries.filter_map(|entry| Some(entry.metadata().ok()?.uid()));
+    Ok([top].into_iter().chain(owners).any(is_wanted))
+}
+
 /// Returns to `user` of the host what the accounts of a user namespace own in a volume, if anything.
 pub(super) fn reclaim_volume(volume: &Path, user: &User) -> io::Result<()> {
-    let is_shifted = |uid: u32| ALL_ID_RANGES.contains(&uid);
-    let entries = fs::read_dir(volume)?.take(MAX_SEARCHED_ENTRIES).flatten();
-    let mut owners = entries.filter_map(|entry| Some(entry.metadata().ok()?.uid()));
-    if !owners.any(is_shifted) {
+    if !has_owner(volume, is_shifted)? {
         return Ok(());
     }
     let reclaim = |owner: Owner| match owner {

@@ -107,6 +107,9 @@ impl RootFs {
                 user
             }
             (TaskUser::OfImage(mut user), None) => {
+                for (dir, target) in own_volumes(spec) {
+                    owners::unshift_volume(dir).map_err(owner_error(target))?;
+                }
                 user.groups.extend(&spec.volume_gids);
                 if user.uid == 0 {
                     open_sandbox(spec);
@@ -281,17 +284,21 @@ fn shift_volumes(spec: &ContainerSpec, map: IdMap, user: &User) -> Result<(), La
 
 /// Gives a team's user the data that its task has written in a user namespace, as after a rollback.
 fn reclaim_volumes(spec: &ContainerSpec, user: &User) -> Result<(), LaunchError> {
-    let is_shared = spec.parent.is_some() || !spec.volume_gids.is_empty();
-    if is_shared || team_of_unix_user(&user.name).is_none() {
+    if team_of_unix_user(&user.name).is_none() {
         return Ok(());
     }
-    let mut writable = spec
-        .volumes
-        .iter()
-        .filter(|(.., is_read_only)| !is_read_only);
-    writable.try_for_each(|(dir, target, _)| {
+    own_volumes(spec).try_for_each(|(dir, target)| {
         owners::reclaim_volume(dir, user).map_err(owner_error(target))
     })
+}
+
+/// Returns the volumes that only this task writes to, each with its path in the container.
+fn own_volumes(spec: &ContainerSpec) -> impl Iterator<Item = (&Path, &str)> {
+    let is_shared = spec.parent.is_some() || !spec.volume_gids.is_empty();
+    spec.volumes
+        .iter()
+        .filter(move |(.., is_read_only)| !is_shared && !is_read_only)
+        .map(|(dir, target, _)| (dir.as_path(), target.as_str()))
 }
 
 fn owner_error(target: &str) -> impl Fn(io::Error) -> LaunchError {

@@ -106,6 +106,24 @@ async fn data_follows_a_task_into_the_namespace_and_back() {
 }
 
 #[tokio::test]
+async fn data_keeps_its_accounts_from_the_engine_to_a_namespace_and_to_the_hosts_root() {
+    let mut env = with_archives().await;
+    let image = BuiltImage::new(&env, WITH_ACCOUNT);
+    let (dir, team) = (env.work_dir.path().to_owned(), unix_id("shop"));
+    // The agent gives the top directory to the task's user before each launch.
+    let create = format!("mkdir -p volume/table; chown 70:71 volume/table; chown {team} volume");
+    sh(&dir, &create);
+    let script = "stat -c %u:%g /var/lib/db/table";
+    let task = with_volume(team_spec(&env, &image, script), &dir);
+    assert_eq!(output(&mut env, &task).await, "70:71\n");
+
+    let mut task = with_volume(team_spec(&env, &image, script), &dir);
+    (task.first_id, task.user) = (None, None);
+    assert_eq!(output(&mut env, &task).await, "70:71\n");
+    assert_eq!(sh(&dir, "stat -c %u:%g volume/table"), "70:71\n");
+}
+
+#[tokio::test]
 async fn checks_and_sessions_enter_the_namespace_after_a_restart() {
     let mut env = with_archives().await;
     let image = BuiltImage::new(&env, WITH_ACCOUNT);
