@@ -114,7 +114,7 @@ pub use event::{
     StartedContainer, Termination, TotalUsage,
 };
 pub use isolation::{CapabilitySet, IsolationConfig};
-pub use network::{AddressTable, NetworkConfig, VirtualNetworks};
+pub use network::{AddressTable, ClosedSubnets, NetworkConfig, VirtualNetworks};
 pub use readers::OutputReaders;
 pub use session::{
     Session, SessionInput, SessionOutput, SessionRequest, SessionSender, WindowSize,

@@ -310,3 +310,36 @@ async fn password_follows_redirects_only_within_its_origin() {
     assert_eq!(within, r#"Some("Basic YTpiPw==")"#);
     assert_eq!(fixture.read(uri(format!("{own}/away"))).await, "None");
 }
+
+#[tokio::test]
+async fn a_team_downloads_nothing_from_a_network_that_it_may_not_join() {
+    // The test's server stands for a task on that network.
+    let network = tepui_network::Network {
+        id: 1,
+        subnet: "127.0.0.0/8".parse().expect("subnet"),
+        host_prefix: 24,
+        mtu: None,
+        port: None,
+        is_automatic: false,
+    };
+    let mut table = tepui_network::Table::default();
+    table.networks.insert("shop.back".to_owned(), network);
+    let nobody = users::find("nobody").expect("users").expect("nobody").uid;
+    let mut team = tepui_network::teams::ConfinedTeam {
+        user_ids: vec![nobody..=nobody],
+        networks: [].into(),
+    };
+    let closed = tepui_containerizer::ClosedSubnets::default();
+    closed.set(std::slice::from_ref(&team), &table);
+    let fixture = Fixture::new(|config| config.closed_subnets = closed.clone());
+    let script = Uri {
+        value: format!("{}/script", serve().await),
+        ..Uri::default()
+    };
+    let refusal = fixture.fetch(script.clone(), "nobody").await.unwrap_err();
+    assert!(refusal.contains("may not join"), "{refusal}");
+    fixture.fetch(script.clone(), "root").await.expect("fetch");
+    team.networks.insert(network.id);
+    closed.set(&[team], &table);
+    assert_eq!(fixture.read(script).await, "echo script");
+}

@@ -29,7 +29,7 @@ use crate::{
     docker::{self, DockerBackend, PauseContainers},
     error::ContainerizerError,
     event::{ContainerEvent, Exit},
-    fetcher::Fetcher,
+    fetcher::{Fetcher, FetcherConfig},
     gpus::GpuAllocator,
     images::{Provisioner, image_of},
     isolation::IpcNamespaces,
@@ -227,6 +227,10 @@ impl Containerizer {
         let parents = process.iter().flat_map(ProcessLauncher::protected_parents);
         let slice = shared_parent.and_then(|it| it.slice().cloned());
         let memory_protection = MemoryProtection::start(slice, parents.collect());
+        let fetcher = Fetcher::new(FetcherConfig {
+            closed_subnets: networks.virtual_networks.closed_subnets.clone(),
+            ..config.fetcher.clone()
+        });
         let containerizer = Containerizer {
             inner: Arc::new(ContainerizerInner {
                 networks,
@@ -237,7 +241,7 @@ impl Containerizer {
                     &config.volume_records_dir,
                     &config.volume_plugin_dirs,
                 ),
-                fetcher: Fetcher::new(config.fetcher.clone()),
+                fetcher,
                 ipc_namespaces: IpcNamespaces::new(runtime_dirs.disk()),
                 trash: Trash::new(runtime_dirs.disk()),
                 failed_removals: AtomicU64::new(0),

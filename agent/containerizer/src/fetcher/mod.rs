@@ -21,6 +21,7 @@ pub(crate) use local::open_as;
 pub(crate) use source::is_remote;
 
 use crate::{
+    ClosedSubnets,
     archive::{self, ExtractOptions},
     uri_redaction::{redact_query_in, redact_uri},
     users::User,
@@ -85,6 +86,8 @@ pub struct FetcherConfig {
     pub cache_size: u64,
     /// Size and time limits.
     pub limits: FetchLimits,
+    /// Where teams may not download from.
+    pub closed_subnets: ClosedSubnets,
 }
 
 impl Default for FetcherConfig {
@@ -95,6 +98,7 @@ impl Default for FetcherConfig {
             cache_dir: std::env::temp_dir(),
             cache_size: 2 << 30,
             limits: FetchLimits::default(),
+            closed_subnets: ClosedSubnets::default(),
         }
     }
 }

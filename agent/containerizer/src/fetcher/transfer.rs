@@ -70,7 +70,17 @@ impl Transfer {
         Ok(match source {
             Source::Http(url) => {
                 let response = timeout(stall_timeout, http::get(url.clone())).await;
-                Transfer::Http(Box::new(response.map_err(|_| stalled(stall_timeout))??))
+                let response = response.map_err(|_| stalled(stall_timeout))??;
+                if let Some((user, server)) = user.zip(response.remote_addr())
+                    && config.closed_subnets.excludes(user.uid, server.ip())
+                {
+                    return Err(
+                        "its server is on a virtual network that the team may not join; \
+                                an operator can add it to the team's --networks"
+                            .to_owned(),
+                    );
+                }
+                Transfer::Http(Box::new(response))
             }
             Source::Ftp(url) => Transfer::Ftp(url.clone(), user.cloned()),
             Source::Hadoop(uri) => {

@@ -17,7 +17,7 @@ mod release;
 mod repair;
 
 pub(crate) use etc_files::ETC_FILES;
-pub use overlay::{AddressTable, VirtualNetworks};
+pub use overlay::{AddressTable, ClosedSubnets, VirtualNetworks};
 pub(crate) use plan::{has_own_network, named_networks};
 
 use crate::{

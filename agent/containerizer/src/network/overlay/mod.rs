@@ -2,6 +2,7 @@
 //! DNS relays, and gives tasks their CNI configurations.
 
 mod addresses;
+mod closed_subnets;
 mod commands;
 mod firewall;
 mod forwarding;
@@ -10,6 +11,7 @@ mod prober;
 mod team_firewall;
 
 pub use addresses::AddressTable;
+pub use closed_subnets::ClosedSubnets;
 
 use super::{NetworkConfig, cni_config::Attachment, plugins};
 use crate::cluster_dns::{ClusterDns, MAX_NAMESERVERS};
@@ -45,6 +47,7 @@ pub struct VirtualNetworks {
     prober: Mutex<Prober>,
     /// `None` once the host has left.
     team_firewall: Mutex<Option<TeamFirewall>>,
+    pub(crate) closed_subnets: ClosedSubnets,
 }
 
 #[derive(Default)]
@@ -72,6 +75,7 @@ impl VirtualNetworks {
             applied: Mutex::default(),
             prober: Mutex::new(Prober::new()),
             team_firewall: Mutex::new(Some(TeamFirewall::default())),
+            closed_subnets: ClosedSubnets::default(),
         }
     }
 
@@ -108,6 +112,7 @@ impl VirtualNetworks {
     /// reports the reason for each network.
     pub async fn confine_teams(&self, teams: &[ConfinedTeam]) {
         let table = self.table();
+        self.closed_subnets.set(teams, &table);
         // The rules on a host whose cluster has never had a network are another cluster's.
         if table.last_id > 0
             && crate::users::is_root()
