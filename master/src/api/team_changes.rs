@@ -83,6 +83,14 @@ pub(super) fn add_warnings(app: &AppContext, change: &Change, response: &mut Val
         {
             directory.host_warnings(name)
         }
+        // Below cluster version 5, the masters cannot record the removal.
+        Change::RemoveTeam {
+            name,
+            owns_nothing: false,
+        } if !directory.removed_teams.contains(name) => vec![format!(
+            "until `tepui master upgrade`, the jobs and services of a removed team go on running, and \
+             a new team '{name}' inherits all that is left; delete it now"
+        )],
         Change::SetLevel {
             name,
             level: Some(_),

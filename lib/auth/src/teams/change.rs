@@ -554,7 +554,7 @@ impl Directory {
                 };
                 self.tokens.insert(name, token);
             }
-            Change::RevokeToken { name, .. } => check(self.tokens.remove(&name).is_some(), || {
+            Change::RevokeToken { name, .. } => check(self.remove_token(&name), || {
                 format!("name: there is no token '{name}'; see `tepui token list`")
             })?,
             Change::SetProvider(it) => self.set_provider(*it).map_err(ChangeError::Invalid)?,
@@ -681,7 +681,7 @@ impl Directory {
             owned.filter(|(own, token)| token.expires <= now && (is_full || *own == name));
         let replaced = expired.min_by_key(|(own, token)| (*own != name, token.expires));
         if let Some(replaced) = replaced.map(|(own, _)| own.clone()) {
-            self.tokens.remove(&replaced);
+            self.remove_token(&replaced);
         }
     }
 

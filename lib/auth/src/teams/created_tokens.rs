@@ -42,6 +42,27 @@ impl Directory {
         CreatedTokens { names, join_tokens }
     }
 
+    /// Removes a token, and returns whether it existed. What a team's token has created passes to its own
+    /// creator, and so is still found when that one leaves.
+    pub(super) fn remove_token(&mut self, name: &str) -> bool {
+        let Some(removed) = self.tokens.remove(name) else {
+            return false;
+        };
+        let owner = name.rsplit_once('/').map_or("", |(owner, _)| owner);
+        if !self.teams.contains_key(owner) {
+            return true;
+        }
+        let created = self
+            .tokens
+            .iter()
+            .filter(|(_, token)| token.created_by == name);
+        let created: Vec<String> = created.map(|(own, _)| own.clone()).collect();
+        for own in created {
+            self.tokens[&own].created_by.clone_from(&removed.created_by);
+        }
+        true
+    }
+
     pub(super) fn revoke_created(&mut self, created: &CreatedTokens) {
         for name in &created.names {
             self.tokens.remove(name);

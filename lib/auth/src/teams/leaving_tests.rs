@@ -47,6 +47,16 @@ fn the_tokens_that_a_user_has_created_are_found_and_can_end_with_it() {
 }
 
 #[test]
+fn a_token_is_still_found_after_the_one_that_made_it_was_replaced() {
+    let mut fixture = with_ottos_tokens();
+    let rotation = json!({"revoke_token": {"name": "shop/first"}});
+    fixture.change("shop/second", rotation).unwrap();
+    let removal = json!({"remove_user": {"name": "otto", "revoke_created": true}});
+    fixture.change("ops", removal).unwrap();
+    assert_eq!(Vec::from_iter(fixture.0.tokens.keys()), ["shop/ci"]);
+}
+
+#[test]
 fn only_those_who_manage_the_created_tokens_can_end_them() {
     let mut fixture = with_ottos_tokens();
     let scope = json!({"teams": {"shop": "operator"}});
