@@ -192,14 +192,28 @@ async fn show_defaults(context: &Context, api: &Api) -> Result<()> {
     Ok(())
 }
 
+/// The defaults that can stop existing work, and which an operator must therefore set by name.
+const RUNTIME_SETTINGS: [&str; 2] = ["agent.image_runtime", "agent.confine_team_images"];
+
 async fn apply_defaults(context: &Context, api: &Api) -> Result<()> {
     let (stored, mut missing) = (read(api).await?, defaults::settings());
     missing.retain(|name, _| !stored.contains_key(name));
+    let runtimes: Vec<String> = missing
+        .extract_if(.., |name, _| RUNTIME_SETTINGS.contains(&name.as_str()))
+        .map(|(name, value)| format!("{name}={value}"))
+        .collect();
     confirm::prompt(
         context,
         Impact::Normal,
         "Apply the defaults of a new cluster?",
     )?;
+    if !runtimes.is_empty() {
+        eprintln!(
+            "tepui: left out what moves existing containers out of the Docker engine; read \
+             docs/operate/team-images.md, then run `tepui host settings set {}`",
+            runtimes.join(" ")
+        );
+    }
     if store(api, &missing).await? {
         eprintln!("tepui: added the missing settings; {NEXT_STEP}");
     }
