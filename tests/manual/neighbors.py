@@ -20,6 +20,7 @@ from manual.workloads import delete_jobs, delete_services
 DIRECTORY = "/root/neighbors"
 HOST = "blog.shop.example.com"
 CLUSTER_CA = "/etc/tepui/ca.pem"
+EVENT_STREAM = "-H 'Accept: text/event-stream'"
 PAGE = b"Hello from v2\n"
 # A pool that is taken in large pieces counts as exhausted from this part of the share on.
 NEARLY_ALL = 0.8
@@ -45,10 +46,20 @@ class Deployer:
 
     def wait_for_share(self, pool: str) -> None:
         def is_used_up() -> bool:
-            shares = json.loads(self.run(f"tepui --json team show {self.team}"))["shares"]
+            # As the operator, because the team may have no request left.
+            shares = json.loads(self.host.run(f"tepui --json team show {self.team}"))["shares"]
             return any(share["pool"] == pool and share["used"] >= NEARLY_ALL * share["limit"] for share in shares)
 
         wait_until(f"{self.team} has its share of {pool}", is_used_up)
+
+    def keep_open(self, cleanup: ExitStack, count: int, path: str, options: str) -> None:
+        """Keeps this many requests open, in batches of 100 that start again when they have ended."""
+        login = f"--location-trusted --cacert {CLUSTER_CA} -u ci:{self.token}"
+        parallel = "--http1.1 --parallel --parallel-immediate --parallel-max 100"
+        request = f"curl -s {login} {parallel} {options} 'https://{self.host.address}:5050{path}#[1-100]' >/dev/null"
+        self.run("cat >requests.sh", f"for i in $(seq {count // 100}); do while sleep 1; do {request}; done & done; wait")
+        self.run(f"systemd-run --collect --unit requests sh {DIRECTORY}/requests.sh")
+        cleanup.callback(self.run, "systemctl stop requests")
 
     def wait_for_tasks(self, count: int) -> None:
         running = "tepui task list -q --where state=running"
@@ -147,6 +158,45 @@ def readers(lab: Deployer, cleanup: ExitStack) -> None:
     wait_until("a reader is refused", lambda: "its share is" in lab.run("journalctl -u readers"))
 
 
+def sessions(lab: Deployer, cleanup: ExitStack) -> None:
+    headers = ["Connection: upgrade", "Upgrade: websocket", "Sec-WebSocket-Version: 13", f"Sec-WebSocket-Key: {'A' * 22}=="]
+    lab.keep_open(cleanup, 300, "/tepui/v1/exec", " ".join(f"-H '{header}'" for header in headers))
+    lab.wait_for_share("sessions")
+
+
+def event_streams(lab: Deployer, cleanup: ExitStack) -> None:
+    lab.keep_open(cleanup, 500, "/api/v1", """--json '{"type": "SUBSCRIBE"}'""")
+    lab.wait_for_share("event_streams")
+
+
+def service_requests(lab: Deployer, cleanup: ExitStack) -> None:
+    lab.keep_open(cleanup, 600, "/service/marathon/v2/events", EVENT_STREAM)
+    lab.wait_for_share("service_requests")
+
+
+def job_requests(lab: Deployer, cleanup: ExitStack) -> None:
+    lab.keep_open(cleanup, 600, "/service/chronos/tepui/v1/jobs", EVENT_STREAM)
+    lab.wait_for_share("job_requests")
+
+
+def addresses(lab: Deployer, _cleanup: ExitStack) -> None:
+    # Each host has 5 addresses in it.
+    lab.host.run("tepui network create common --subnet 10.99.0.0/24 --host_prefix 29")
+    lab.host.run("tepui team update lab --networks common")
+    lab.apply("addresses", instances=12, networks=[{"mode": "container", "name": "common"}])
+    lab.wait_for_share("addresses")
+
+
+def job_roles(lab: Deployer, _cleanup: ExitStack) -> None:
+    def define(number: int) -> None:
+        # It counts as 40 roles.
+        role = f"lab/{number}" + "/a" * 398
+        job = {"name": f"lab.role{number}", "schedule": "manual", "command": "true", "role": role}
+        lab.run("cat >job.json; tepui job apply -f job.json", json.dumps(job))
+
+    until_refused(define, range(51))
+
+
 def finished_frameworks(lab: Deployer, _cleanup: ExitStack) -> None:
     lab.run("for i in $(seq 55); do tepui run --cpus 0.01 --mem 32 -- true; done")
 
@@ -163,6 +213,12 @@ POOLS = (
     service_state,
     job_state,
     readers,
+    sessions,
+    event_streams,
+    service_requests,
+    job_requests,
+    addresses,
+    job_roles,
     finished_frameworks,
 )
 
@@ -198,7 +254,7 @@ def survives(setting: Setting, exhaust: Callable[[Deployer, ExitStack], None], s
     try:
         with ExitStack() as cleanup:
             cleanup.callback(delete_jobs, setting.cluster)
-            cleanup.callback(delete_own_services, lab)
+            cleanup.callback(delete_services_of, lab)
             exhaust(lab, cleanup)
             work(shop, exhaust.__name__)
     except (ExampleError, CommandError, TimeoutError) as error:
@@ -208,6 +264,8 @@ def survives(setting: Setting, exhaust: Callable[[Deployer, ExitStack], None], s
     return True
 
 
-def delete_own_services(deployer: Deployer) -> None:
-    for service in json.loads(deployer.run("tepui --json service list")):
-        deployer.run(f"tepui service delete {service['id']} --force --wait")
+def delete_services_of(deployer: Deployer) -> None:
+    """Acts as the operator, because the team's requests may not have ended yet."""
+    for service in json.loads(deployer.host.run("tepui --json service list")):
+        if service["id"].startswith(f"/{deployer.team}/"):
+            deployer.host.run(f"tepui service delete {service['id']} --force --wait")
