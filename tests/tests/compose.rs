@@ -11,7 +11,11 @@ const PROJECT: &str = "
 services:
   web:
     image: nginx:stable
-    ports: ['80:80', '10080:80']
+    ports: ['80:80', '3000:80']
+    tmpfs: /tmp
+    cap_drop: [ALL]
+    cap_add: [CHOWN]
+    security_opt: ['no-new-privileges:true']
     volumes: ['./conf:/etc/nginx/conf.d:ro']
     secrets: [token]
     x-tepui: {routes: [{host: shop.example, https: true}]}
@@ -51,7 +55,6 @@ fn apply_and_remove() -> Result<()> {
     run_command(&format!("mount --bind {resolver} /etc/resolv.conf"))?;
     let site = Site::start()?;
     let (shop, _) = site.enable_teams()?;
-    site.ops.run("team update shop --allow_root true")?;
     let dir = tempfile::tempdir()?;
     let (project, file) = (
         dir.path().join("blog"),

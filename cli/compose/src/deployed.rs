@@ -29,6 +29,15 @@ pub enum DataConflict {
         /// The path in its container.
         target: String,
     },
+    /// A deployed service would get a further volume, which its instance cannot.
+    Added {
+        /// The service's ID.
+        service: String,
+        /// The path in its container.
+        target: String,
+        /// Whether the service has data already.
+        has_data: bool,
+    },
     /// A service mounts what another one holds.
     HeldByOther {
         /// The service's ID.
@@ -48,6 +57,22 @@ impl fmt::Display for DataConflict {
                 "{service} has data at {target}, which it would not find after this change; keep that mount as it \
                  was, or give the data up with `tepui service delete {service}`"
             ),
+            DataConflict::Added {
+                service,
+                target,
+                has_data,
+            } => {
+                let first = if *has_data {
+                    "save its data with `tepui cp`, "
+                } else {
+                    ""
+                };
+                write!(
+                    f,
+                    "{service} is deployed, and cannot get a volume for {target}; {first}run `tepui service delete \
+                     {service}`, and apply again"
+                )
+            }
             DataConflict::HeldByOther {
                 service,
                 holder,
@@ -110,6 +135,21 @@ pub fn check_data(apps: &[Value], deployed: &[Value]) -> Result<(), DataConflict
                     source: path.to_owned(),
                 });
             }
+        }
+        // All directories of the host share the one volume that ties the service to it.
+        let needs_volume = |(target, source): &(&String, &String)| {
+            if is_host(source) {
+                !held.values().any(is_host)
+            } else {
+                !held.contains_key(*target)
+            }
+        };
+        if let Some((target, _)) = wanted.iter().find(needs_volume).filter(|_| own.is_some()) {
+            return Err(DataConflict::Added {
+                service,
+                target: target.clone(),
+                has_data: !held.is_empty(),
+            });
         }
     }
     Ok(())

@@ -88,7 +88,7 @@ pub(crate) const KEYS: &[(&str, Key)] = &[
     ("oom_score_adj", Parameter("oom-score-adj")),
     ("pid", Translated),
     ("pids_limit", Parameter("pids-limit")),
-    ("platform", Parameter("platform")),
+    ("platform", Ignored("a host pulls the image for its own platform; choose hosts with x-tepui.constraints")),
     ("ports", Translated),
     ("post_start", Refused("run it from the service's command, or as x-tepui.preDeploy")),
     ("pre_stop", Refused("handle the stop signal in the service's command")),

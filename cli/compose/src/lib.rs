@@ -31,13 +31,12 @@ mod variables;
 
 pub use names::to_name;
 pub use project::translate;
+pub use tepui_workload::services::PROJECT_LABEL;
 
 use serde_json::Value;
-use std::{collections::BTreeMap, fmt, sync::Arc};
+use std::{collections::BTreeMap, fmt, ops::RangeInclusive, sync::Arc};
 use tepui_spec_file::node::Node;
 
-/// The label of a project's services. Its value is the project's group.
-pub const PROJECT_LABEL: &str = "COMPOSE_PROJECT";
 /// The most bytes that are read from one local file.
 pub const MAX_LOCAL_BYTES: usize = 1 << 20;
 /// The most files that a service can be sent.
@@ -107,6 +106,8 @@ pub struct Settings {
     pub directory_name: String,
     /// The team in whose group the project goes.
     pub team: Option<String>,
+    /// Set if that team lacks `--allow_root`.
+    pub confinement: Option<Confinement>,
     /// The variables of the user's shell.
     pub environment: BTreeMap<String, String>,
     /// The files to read instead of `.env`.
@@ -115,6 +116,13 @@ pub struct Settings {
     pub profiles: Vec<String>,
     /// Whether writable host directories become volumes.
     pub host_paths_as_volumes: bool,
+}
+
+/// What a team without `--allow_root` is limited to.
+#[derive(Clone, Debug)]
+pub struct Confinement {
+    /// The ports that it may open on the balancers.
+    pub service_ports: RangeInclusive<u16>,
 }
 
 /// A translated project.

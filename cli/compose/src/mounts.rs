@@ -15,19 +15,29 @@ use tepui_workload::services::HOST_ANCHOR;
 const DEFAULT_MEGABYTES: u64 = 1024;
 const MAX_MOUNTS: usize = 90;
 /// Every host has its own, and they hold no data of the service.
-const SYSTEM_PATHS: [&str; 11] = [
+const SYSTEM_PATHS: &[&str] = &[
     "/dev",
     "/proc",
     "/sys",
     "/run",
     "/var/run",
     "/lib/modules",
-    "/usr",
+    "/usr/bin",
+    "/usr/include",
+    "/usr/lib",
+    "/usr/lib64",
+    "/usr/sbin",
+    "/usr/share/ca-certificates",
+    "/usr/share/fonts",
+    "/usr/share/zoneinfo",
+    "/usr/src",
     "/tmp/.X11-unix",
     "/etc/localtime",
     "/etc/timezone",
     "/etc/machine-id",
 ];
+/// Many projects mount these only for the times in their logs.
+const TIME_ZONE_FILES: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
 /// Files that only keep a directory in Git.
 const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".gitignore", ".keep"];
 
@@ -83,9 +93,13 @@ pub(crate) fn read(service: &mut Service<'_>, context: &mut Context<'_>) -> Resu
     if entries.len() > MAX_MOUNTS {
         return Err(volumes.problem(format!("a service has at most {MAX_MOUNTS} mounts")));
     }
+    let anonymous = entries
+        .iter()
+        .filter(|(_, entry)| matches!(entry.kind, EntryKind::Anonymous));
     let mut mounter = Mounter {
         service,
         context,
+        anonymous_targets: anonymous.map(|(target, _)| target.clone()).collect(),
         sent_directories: Vec::new(),
         data: BTreeMap::new(),
         is_pinned: false,
@@ -218,6 +232,7 @@ fn parse_long<'a>(
 struct Mounter<'a, 'b, 'c> {
     service: &'a mut Service<'b>,
     context: &'a mut Context<'c>,
+    anonymous_targets: Vec<String>,
     sent_directories: Vec<String>,
     /// The sources of the mounts that hold data, by target.
     data: BTreeMap<String, String>,
@@ -298,7 +313,7 @@ impl Mounter<'_, '_, '_> {
                     .keys()
                     .any(|name| !PLACEHOLDERS.contains(&name.as_str())) =>
             {
-                self.sent_directories.push(target.to_owned());
+                self.hide_images_files(target);
                 files
                     .into_iter()
                     .map(|(name, file)| (format!("/{name}"), file))
@@ -308,7 +323,8 @@ impl Mounter<'_, '_, '_> {
                 return Err(item.problem(format!("{path} does not exist; create it")));
             }
             Local::Directory(_) if entry.is_read_only => {
-                return Ok(format!("gets nothing, because {path} is empty"));
+                self.hide_images_files(target);
+                return Ok(format!("is empty, like {path}"));
             }
             Local::Absent | Local::Directory(_) => {
                 return self.add_persistent(target, entry, Source::Local(path), item);
@@ -334,11 +350,30 @@ impl Mounter<'_, '_, '_> {
         Ok(format!("is a copy of {path}"))
     }
 
+    /// Covers `target` with an empty directory of the sandbox, since the files of a local directory are
+    /// mounted one by one. An anonymous volume below it asks for the image's files.
+    fn hide_images_files(&mut self, target: &str) {
+        self.sent_directories.push(target.to_owned());
+        let mut anonymous = self.anonymous_targets.iter();
+        if !anonymous.any(|below| is_within(below, target)) {
+            let empty = format!("mount-{}", self.sent_directories.len());
+            self.service
+                .add_volume(json!({"containerPath": target, "hostPath": empty, "mode": "RW"}));
+        }
+    }
+
     fn mount_host(&mut self, target: &str, entry: &Entry<'_>, path: String) -> Result<String> {
+        if self.context.settings.confinement.is_some() && TIME_ZONE_FILES.contains(&path.as_str()) {
+            let warning = "ignored: a team mounts no file of the host; set the variable TZ";
+            self.context
+                .report
+                .warnings
+                .push(entry.item.problem(warning));
+            return Ok("keeps the image's file".to_owned());
+        }
         let is_system = path == "/"
             || path.ends_with(".sock")
             || SYSTEM_PATHS.iter().any(|system| is_within(&path, system))
-                && !is_within(&path, "/usr/local")
                 && !is_within(&path, "/run/media");
         let has_data = !is_system && !entry.is_read_only;
         if has_data && self.context.settings.host_paths_as_volumes {

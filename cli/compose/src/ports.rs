@@ -9,9 +9,10 @@ use core::net::IpAddr;
 use serde_json::{Value, json};
 
 const MAX_PORTS: usize = 1000;
-/// The balancers' own ports for HTTP and HTTPS, and for their statistics and app IDs.
+/// The balancers' own ports for HTTP and HTTPS.
 const WEB_PORTS: [u16; 2] = [80, 443];
-const OTHER_BALANCER_PORTS: [u16; 2] = [9090, 9091];
+/// The ports of Tepui's servers, which run on the balancers' hosts too.
+const SERVER_PORTS: [u16; 9] = [53, 4400, 5050, 5051, 5052, 8080, 8123, 9090, 9091];
 
 #[derive(Clone, Copy, Debug)]
 struct Port<'a> {
@@ -51,6 +52,7 @@ pub(crate) fn read(service: &mut Service<'_>, context: &mut Context<'_>) -> Resu
             }
         }
     }
+    choose_route_ports(service, &ports);
     let routes = service.extension["routes"]
         .as_array()
         .cloned()
@@ -91,7 +93,21 @@ pub(crate) fn read(service: &mut Service<'_>, context: &mut Context<'_>) -> Resu
     Ok(())
 }
 
-/// Returns the balancers' port for a published one, or warns that there is none.
+/// A route without a port would take the first, so it gets the one that is published as 80.
+fn choose_route_ports(service: &mut Service<'_>, ports: &[Port<'_>]) {
+    let is_web = |port: &Port<'_>| port.published == Some(80) && !port.is_udp;
+    let Some(index) = ports.iter().position(is_web).filter(|index| *index > 0) else {
+        return;
+    };
+    let routes = service.extension.get_mut("routes");
+    for route in routes.and_then(Value::as_array_mut).into_iter().flatten() {
+        if let Some(fields) = route.as_object_mut() {
+            fields.entry("port").or_insert(ports[index].target.into());
+        }
+    }
+}
+
+/// Returns the balancers' port for a published one, which is 0 for any, or warns that there is none.
 fn service_port(port: &Port<'_>, has_routes: bool, context: &mut Context<'_>) -> Option<u16> {
     let number = port.published?;
     let reason = if port.is_udp {
@@ -105,8 +121,14 @@ fn service_port(port: &Port<'_>, has_routes: bool, context: &mut Context<'_>) ->
         return None;
     } else if WEB_PORTS.contains(&number) {
         "the balancers share it by host name; add x-tepui: {routes: [{host: NAME}]}"
-    } else if OTHER_BALANCER_PORTS.contains(&number) {
-        "the balancers use it themselves; publish another port, or add x-tepui.routes"
+    } else if let Some(problem) = why_unavailable(number, context) {
+        let warning = format!(
+            "{problem}, so port {} gets a free one, which `tepui service show` names; to \
+             choose it, publish another port",
+            port.target
+        );
+        context.report.warnings.push(port.item.problem(warning));
+        return Some(0);
     } else {
         return Some(number);
     };
@@ -116,6 +138,17 @@ fn service_port(port: &Port<'_>, has_routes: bool, context: &mut Context<'_>) ->
     );
     context.report.warnings.push(port.item.problem(warning));
     None
+}
+
+fn why_unavailable(number: u16, context: &Context<'_>) -> Option<String> {
+    if SERVER_PORTS.contains(&number) {
+        return Some(format!("Tepui's servers use port {number}"));
+    }
+    let allowed = &context.settings.confinement.as_ref()?.service_ports;
+    (number != 0 && !allowed.contains(&number)).then(|| {
+        let (first, last) = (allowed.start(), allowed.end());
+        format!("a team publishes only the ports {first} to {last}")
+    })
 }
 
 fn parse<'a>(item: &'a Item, context: &mut Context<'_>) -> Result<Vec<Port<'a>>> {

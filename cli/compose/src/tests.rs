@@ -433,3 +433,57 @@ fn expansions_are_bounded() {
     let nested = format!("user: '{}{}'", "${A:-".repeat(100), "}".repeat(100));
     assert!(web(&nested, &[]).unwrap_err().contains("nested more than"));
 }
+
+#[test]
+fn a_port_that_is_not_available_becomes_a_free_one() {
+    let published = |confinement| {
+        let settings = Settings {
+            confinement,
+            ..settings()
+        };
+        let text = "services: {web: {image: a, ports: ['8080:1', '3000:2', '10080:3'],
+            volumes: ['/etc/localtime:/etc/localtime:ro']}}";
+        let project = run(&[text], &[], &settings).unwrap();
+        let container = &project.apps[0]["container"];
+        let ports = container["portMappings"].as_array().unwrap().iter();
+        let ports = Vec::from_iter(ports.map(|port| port["servicePort"].as_u64().unwrap()));
+        (
+            ports,
+            project.warnings.len(),
+            container["volumes"].is_null(),
+        )
+    };
+    assert_eq!(published(None), (vec![0, 3000, 10080], 1, false));
+    let service_ports = 10_000..=20_000;
+    let of_team = published(Some(Confinement { service_ports }));
+    assert_eq!(of_team, (vec![0, 0, 10080], 3, true));
+}
+
+#[test]
+fn a_route_leads_to_the_port_that_is_published_as_80() {
+    let keys = "ports: ['2222:22', '80:3000'], x-tepui: {routes: [{host: a}, {host: b, port: 22}]}";
+    let expected = json!([{"host": "a", "port": 3000}, {"host": "b", "port": 22}]);
+    assert_eq!(app(keys, &[])["routes"], expected);
+}
+
+#[test]
+fn a_local_directory_hides_the_images() {
+    let app = app("volumes: ['./conf:/conf:ro']", &[("conf/a.conf", "text")]);
+    let cover = json!({"containerPath": "/conf", "hostPath": "mount-1", "mode": "RW"});
+    assert_eq!(app["container"]["volumes"], json!([cover]));
+}
+
+#[test]
+fn a_deployed_service_gets_no_further_volume() {
+    let refusal = |before: &str, after: &str| {
+        let [before, after] =
+            [before, after].map(|mounts| app(&format!("volumes: [{mounts}]"), &[]));
+        deployed::check_data(&[after], &[before])
+            .unwrap_err()
+            .to_string()
+    };
+    let pinned = refusal("", "'/usr/share/appdata/vpn:/config'");
+    assert!(pinned.contains("for /config; run `tepui"), "{pinned}");
+    let second = refusal("'data:/data'", "'data:/data', /uploads");
+    assert!(second.contains("for /uploads; save its data"), "{second}");
+}

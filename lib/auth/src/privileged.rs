@@ -24,7 +24,7 @@ type IsGiven<'a> = &'a dyn Fn(&str) -> bool;
 /// Docker parameters that give the container's root user no access to the host and no more
 /// resources than the task was allocated. Annotations are excluded: container engines pass them to
 /// systemd, which acts on some of them.
-const SAFE_DOCKER_PARAMETERS: [&str; 39] = [
+const SAFE_DOCKER_PARAMETERS: [&str; 40] = [
     "add-host",
     "cap-drop",
     "cpu-period",
@@ -61,9 +61,15 @@ const SAFE_DOCKER_PARAMETERS: [&str; 39] = [
     "shm-size",
     "stop-signal",
     "stop-timeout",
+    "tty",
     "ulimit",
     "user",
     "workdir",
+];
+
+/// The options of a `tmpfs` that allow neither devices nor setuid programs. Its files count as memory.
+const SAFE_TMPFS_OPTIONS: [&str; 10] = [
+    "exec", "gid", "mode", "nodev", "noexec", "nosuid", "ro", "rw", "size", "uid",
 ];
 
 /// The capabilities that Docker grants to every container.
@@ -271,13 +277,35 @@ fn find_privileged_docker_setting(docker: &DockerInfo) -> Option<String> {
         return Some("docker.privileged".to_owned());
     }
     parameters.iter().find_map(|it| {
-        if !SAFE_DOCKER_PARAMETERS.contains(&it.key.as_str()) {
+        if !SAFE_DOCKER_PARAMETERS.contains(&it.key.as_str()) && !has_safe_value(it) {
             return Some(format!("the parameter '{}'", truncate_name(&it.key)));
         }
         let name = it.value.split('=').next().unwrap_or_default();
         let is_priority = it.key == "ulimit" && ["rtprio", "nice"].contains(&name);
         is_priority.then(|| format!("the parameter 'ulimit={}'", truncate_name(&it.value)))
     })
+}
+
+/// Recognizes the harmless values of parameters that are privileged with others.
+fn has_safe_value(parameter: &wire::Parameter) -> bool {
+    let value = parameter.value.as_str();
+    match parameter.key.as_str() {
+        "cap-add" => {
+            let name = value.to_ascii_uppercase();
+            DEFAULT_CAPABILITIES.contains(&name.strip_prefix("CAP_").unwrap_or(&name))
+        }
+        "security-opt" => matches!(
+            value.split_once(['=', ':']).unwrap_or((value, "true")),
+            ("no-new-privileges", "true")
+        ),
+        "tmpfs" => value.split_once(':').is_none_or(|(_, options)| {
+            options.split(',').all(|option| {
+                let name = option.split_once('=').map_or(option, |(name, _)| name);
+                SAFE_TMPFS_OPTIONS.contains(&name)
+            })
+        }),
+        _ => false,
+    }
 }
 
 #[allow(deprecated)] // `capability_info`: agents treat it as `effective_capabilities`.
@@ -505,6 +533,9 @@ mod tests {
         );
         for (key, value, expected) in [
             ("cap-add", "ALL", "'cap-add'"),
+            ("cap-add", "CHOWN,SYS_ADMIN", "'cap-add'"),
+            ("security-opt", "seccomp=unconfined", "'security-opt'"),
+            ("tmpfs", "/tmp:size=1m,suid", "'tmpfs'"),
             ("v", "/:/host", "'v'"),
             ("annotation", "org.systemd.property.Wants=x", "'annotation'"),
             ("ulimit", "rtprio=99", "'ulimit=rtprio=99'"),
@@ -512,6 +543,13 @@ mod tests {
         ] {
             let setting = parameter(key, value);
             assert!(setting.ends_with(expected), "{setting}");
+        }
+        for (key, value) in [
+            ("cap-add", "cap_chown"),
+            ("security-opt", "no-new-privileges:true"),
+            ("tmpfs", "/tmp:size=1m,exec"),
+        ] {
+            assert_eq!(parameter(key, value), "");
         }
         let with_linux_info =
             |info: LinuxInfo| privileged_setting_after(|it, _| it.linux_info = Some(info));

@@ -4,6 +4,7 @@ use super::{ApplyOptions, owned};
 use crate::{
     Context,
     commands::{
+        rows,
         secret::secret_path,
         service::{
             apply::ServicePlan,
@@ -25,10 +26,13 @@ use std::{
     path::{Path, PathBuf},
 };
 use tepui_compose::{
-    File, Local, LocalFile, MAX_LOCAL_BYTES, MAX_SENT_FILES, PROJECT_LABEL, Project, Settings,
-    Workspace, deployed,
+    Confinement, File, Local, LocalFile, MAX_LOCAL_BYTES, MAX_SENT_FILES, PROJECT_LABEL, Project,
+    Settings, Workspace, deployed,
 };
 use tepui_service::auth::teams::{Grants, Level};
+
+/// The defaults of the service scheduler's `--local_port_min` and `--local_port_max`.
+const DEFAULT_SERVICE_PORTS: std::ops::RangeInclusive<u16> = 10_000..=20_000;
 
 /// The most entries that are looked at below a mounted directory.
 const MAX_ENTRIES: usize = 10_000;
@@ -119,11 +123,39 @@ pub(super) async fn team(context: &Context, options: &ApplyOptions) -> Result<Op
     Ok(teams.pop())
 }
 
+/// Returns the limits of a team that lacks `--allow_root`. Without a cluster, they are the defaults.
+pub(super) async fn confinement(
+    context: &Context,
+    options: &ApplyOptions,
+    team: Option<&str>,
+) -> Result<Option<Confinement>> {
+    let Some(team) = team else { return Ok(None) };
+    let mut service_ports = DEFAULT_SERVICE_PORTS;
+    if !options.is_offline() {
+        let directory = context.api()?.master("/tepui/v1/teams", &[]).await?;
+        let mut teams = rows(&directory, "teams").iter();
+        if !teams.any(|row| row["name"] == team && row["root"] != true) {
+            return Ok(None);
+        }
+        let address = options.marathon.services.as_deref();
+        let info = MarathonClient::connect(context, address)
+            .await?
+            .fetch_info()
+            .await;
+        let port = |key: &str| u16::try_from(info["marathon_config"][key].as_u64()?).ok();
+        if let Some((first, last)) = port("local_port_min").zip(port("local_port_max")) {
+            service_ports = first..=last;
+        }
+    }
+    Ok(Some(Confinement { service_ports }))
+}
+
 /// Translates the files, and prints the warnings. `first` is the path of the first one.
 pub(super) fn translate(
     files: &[File],
     first: &Path,
     team: Option<String>,
+    confinement: Option<Confinement>,
     options: &ApplyOptions,
 ) -> Result<Project> {
     let first = std::path::absolute(first)?;
@@ -145,6 +177,7 @@ pub(super) fn translate(
             .to_string_lossy()
             .into_owned(),
         team,
+        confinement,
         environment: variables.collect(),
         env_files: env_files
             .collect::<io::Result<_>>()

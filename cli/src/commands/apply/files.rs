@@ -75,7 +75,8 @@ impl Files {
             std::mem::take(&mut files.compose_files).into_iter().unzip();
         if let Some(first) = paths.first() {
             let team = compose::team(context, options).await?;
-            let project = compose::translate(&parsed, first, team, options)?;
+            let confinement = compose::confinement(context, options, team.as_deref()).await?;
+            let project = compose::translate(&parsed, first, team, confinement, options)?;
             files.secrets.extend(project.secrets.clone());
             files.project = Some(project);
         }

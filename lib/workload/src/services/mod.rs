@@ -27,3 +27,5 @@ pub const VERSION_VARIABLE: &str = "MARATHON_APP_VERSION";
 
 /// The path of a persistent volume that only keeps its instance on a host with its data. It never moves.
 pub const HOST_ANCHOR: &str = "stays-on-host";
+/// The label of the services of a Compose project. Its value is the project's group.
+pub const PROJECT_LABEL: &str = "COMPOSE_PROJECT";

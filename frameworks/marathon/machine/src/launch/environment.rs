@@ -158,6 +158,14 @@ fn generated_variables(
     }
     variables.extend(label_variables(&app.labels));
     variables.extend(port_variables(ports));
+    if app
+        .labels
+        .contains_key(tepui_workload::services::PROJECT_LABEL)
+    {
+        // Compose sets neither, and many images take them for the address to listen on.
+        variables.remove("HOST");
+        variables.remove("PORT");
+    }
     variables
 }
 
