@@ -180,3 +180,54 @@ fn a_service_with_a_volume_can_change_its_host_ports() -> Result<()> {
     ensure!(mark(&tepui)? == first);
     Ok(())
 }
+
+/// Starts two members, of which index 1 is on the second agent. Returns that agent's ID.
+fn start_members() -> Result<(Site, Value, String)> {
+    let mut site = Site::start()?;
+    let mut definition = database();
+    definition["stateful"] = true.into();
+    apply(&site.ops, &definition)?;
+    wait_for_text(&site.ops, "service list", "1/1")?;
+    site.ops.run("agent deactivate S0")?;
+    let second = site.add_agent()?;
+    site.ops.run("service scale /shop/db 2 --force --wait")?;
+    definition["instances"] = 2.into();
+    Ok((site, definition, second))
+}
+
+#[test]
+fn a_wipe_spares_a_member_on_a_deactivated_host() -> Result<()> {
+    let (mut site, _, second) = start_members()?;
+    site.cluster().agents[1].signal(rustix::process::Signal::USR1)?;
+    wait_for_text(&site.ops, "volume list", "away")?;
+    let result = site.ops.json("volume wipe /shop/db")?;
+    let wiped = result["wiped"].as_array().into_iter().flatten();
+    ensure!(
+        wiped.map(|row| &row["agent_id"]).eq([&json!(second)]),
+        "{result}"
+    );
+    Ok(())
+}
+
+#[test]
+fn a_restore_into_an_existing_service_says_what_it_lacks() -> Result<()> {
+    let (mut site, definition, _) = start_members()?;
+    site.ops.run("agent reactivate S0")?;
+    site.ops.run("service delete /shop/db --force --wait")?;
+    wait_for("the release", DEFAULT_TIMEOUT, || {
+        let listed = site.ops.run("volume list")?;
+        Ok((listed.matches("released").count() == 2).then_some(()))
+    })?;
+    site.cluster().agents[1].kill()?;
+    wait_for_text(&site.ops, "agents", "disconnected")?;
+    apply(&site.ops, &definition)?;
+    wait_for("the new members", DEFAULT_TIMEOUT, || {
+        let deployments = site.ops.get("/service/marathon/v2/deployments")?.json()?;
+        Ok((deployments == json!([])).then_some(()))
+    })?;
+    site.ops
+        .refused("volume restore /shop/db", "1 of the 2 instances")?;
+    let summary = site.ops.run("volume restore /shop/db --partial --wait")?;
+    ensure!(summary.contains("restored 1 of 2 instances"), "{summary}");
+    Ok(())
+}

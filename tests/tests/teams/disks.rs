@@ -156,7 +156,7 @@ fn deleting_a_service_frees_the_disk_that_its_volume_has_filled() -> Result<()> 
     let _disk = SmallDisk::mount(&work_dir)?;
     site.add_agent_with("--resources=cpus:2;mem:512;disk:8;ports:[1-1]")?;
     site.cluster().agents[0].kill()?;
-    wait_for_text(&site.ops, "agents", "inactive")?;
+    wait_for_text(&site.ops, "agents", "disconnected")?;
     let mut database = database();
     database["cmd"] = "cat /dev/zero >data/rows; sleep 600".into();
     database["portDefinitions"] = json!([]);

@@ -102,6 +102,14 @@ pub(super) async fn run(context: &Context, api: &Api, options: DrainOptions) -> 
     print_state(context, &agent, &state)
 }
 
+/// Returns whether the masters cannot tell if an agent's tasks still run.
+pub(crate) fn is_lost(agent: &Value) -> bool {
+    matches!(
+        text(agent, "state"),
+        "unreachable" | "disconnected" | "recovering"
+    ) || format_field(agent, "conditions").contains("silent")
+}
+
 /// Moves an agent's tasks if it is connected, and marks it gone. One that `has_volumes` is not marked,
 /// which would give them up; the masters remove it together with its host.
 pub(crate) async fn retire(
@@ -110,11 +118,7 @@ pub(crate) async fn retire(
     deadline: Option<Duration>,
     has_volumes: bool,
 ) -> Result<()> {
-    let is_lost = matches!(
-        text(agent, "state"),
-        "unreachable" | "disconnected" | "recovering"
-    );
-    if is_lost || format_field(agent, "conditions").contains("silent") {
+    if is_lost(agent) {
         if !has_volumes {
             super::send_agent_call(api, "MARK_AGENT_GONE", agent).await?;
         }

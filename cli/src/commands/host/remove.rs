@@ -96,6 +96,13 @@ pub(super) async fn run(context: &Context, api: &Api, options: RemoveOptions) ->
             print_stranded(context, &[text(&agent, "id")], Stranding::UntilReturn).await;
         agents.push((agent, has_volumes));
     }
+    if agents.iter().any(|(agent, _)| agent::is_lost(agent)) {
+        eprintln!(
+            "tepui: warning: {} does not answer, so its tasks cannot be stopped. Unless it is switched \
+             off, they go on running beside their replacements, also the members of stateful services",
+            host.name
+        );
+    }
     let question = format!(
         "Remove host {}? Its tasks move, and its volumes stay behind.",
         host.name

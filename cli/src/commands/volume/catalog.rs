@@ -44,6 +44,10 @@ impl VolumeRow {
         self.state == "released"
     }
 
+    pub(super) fn is_away(&self) -> bool {
+        self.state == "away"
+    }
+
     /// Returns the name of its host, or else its agent's hostname.
     pub(super) fn display_host(&self) -> &str {
         self.host_name.as_deref().unwrap_or(&self.host)

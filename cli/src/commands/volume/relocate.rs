@@ -135,6 +135,31 @@ async fn agent_id(context: &Context, name: Option<&str>) -> Result<Option<String
     Ok(Some(text(&agent, "id").to_owned()))
 }
 
+/// Leaves out what an earlier move has copied to a host that is away now. The instance's own volumes
+/// are elsewhere.
+async fn without_abandoned_copies<'a>(
+    client: &MarathonClient,
+    volumes: Vec<&'a Volume>,
+) -> Result<Vec<&'a Volume>> {
+    let (away, mut kept): (Vec<&Volume>, Vec<&Volume>) =
+        volumes.into_iter().partition(|volume| volume.is_away());
+    let present = kept.clone();
+    for volume in away {
+        let is_copy = present.iter().any(|own| own.index == volume.index)
+            && (volume.index.is_some()
+                || client
+                    .fetch_app_by_id(&volume.service)
+                    .await?
+                    .definition
+                    .instances
+                    == 1);
+        if !is_copy {
+            kept.push(volume);
+        }
+    }
+    Ok(kept)
+}
+
 pub(super) async fn run(context: &Context, options: MoveOptions) -> Result<()> {
     let client = MarathonClient::connect(context, options.marathon.services.as_deref()).await?;
     let from = agent_id(context, options.from.as_deref()).await?;
@@ -148,7 +173,8 @@ pub(super) async fn run(context: &Context, options: MoveOptions) -> Result<()> {
                 .is_none_or(|index| volume.index == Some(index))
             && from.as_ref().is_none_or(|agent| volume.agent_id == *agent)
     });
-    let instances = BTreeSet::from_iter(named.map(|volume| volume.instance.clone()));
+    let named = without_abandoned_copies(&client, named.collect()).await?;
+    let instances = BTreeSet::from_iter(named.iter().map(|volume| volume.instance.clone()));
     volumes.retain(|volume| instances.contains(&volume.instance));
     let selected = VolumesToMove::select(client, volumes).await;
     let missing = format!("{name} has no such volume; see `tepui volume list`");
@@ -163,11 +189,7 @@ pub(super) async fn run(context: &Context, options: MoveOptions) -> Result<()> {
              list {name}`"
         ))
     );
-    if let Some(away) = selected
-        .volumes
-        .iter()
-        .find(|volume| volume.state == "away")
-    {
+    if let Some(away) = selected.volumes.iter().find(|volume| volume.is_away()) {
         let reason = output::sanitize(away.reason.as_deref().unwrap_or_default());
         anyhow::bail!("cannot read {}: {reason}", away.describe());
     }

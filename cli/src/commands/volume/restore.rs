@@ -72,8 +72,8 @@ pub(super) async fn run(context: &Context, options: RestoreOptions) -> Result<()
             ))
         );
         let sets = fitting(client, &id, sets).await?;
-        if app.is_none() && !options.partial {
-            refuse_partial(context, client, &id, sets.len()).await?;
+        if !options.partial {
+            refuse_partial(context, client, &id, app.as_ref(), &sets).await?;
         }
         sets
     } else {
@@ -111,18 +111,20 @@ pub(super) async fn run(context: &Context, options: RestoreOptions) -> Result<()
     }
     if context.json || options.wait {
         let wanted = client.fetch_app_by_id(&id).await?.definition.instances as usize;
-        let empty = if app.is_none() {
-            wanted.saturating_sub(sets.len())
-        } else {
-            0
-        };
+        let others = wanted.saturating_sub(sets.len());
+        let empty = if app.is_none() { others } else { 0 };
         let result = json!({
             "service": id, "created": app.is_none(), "restored": restored, "empty_instances": empty,
         });
-        let summary = match empty {
+        let fate = if app.is_none() {
+            "start empty"
+        } else {
+            "keep the volumes that they have"
+        };
+        let summary = match others {
             0 => "done".to_owned(),
             _ => format!(
-                "restored {} of {wanted} instances; the others start empty",
+                "restored {} of {wanted} instances; the others {fate}",
                 sets.len()
             ),
         };
@@ -131,37 +133,70 @@ pub(super) async fn run(context: &Context, options: RestoreOptions) -> Result<()
     Ok(())
 }
 
-/// Fails if a deleted service had more instances than are `found`, and an agent is away. Its released
-/// volumes are not listed, so their instances would start empty.
+/// Fails if an agent is away, whose released volumes are not listed, and the service seems to lack some:
+/// there are fewer `sets` than instances, or one is older than the others, as from before a move.
 async fn refuse_partial(
     context: &Context,
     client: &MarathonClient,
     id: &str,
-    found: usize,
+    app: Option<&Service>,
+    sets: &[VolumeSet<'_>],
 ) -> Result<()> {
+    let Some(away) = find_absent_host(context).await? else {
+        return Ok(());
+    };
+    let wanted = match app {
+        Some(app) => app.definition.instances as usize,
+        None => {
+            // A scheduler of release 0.2.0 does not tell.
+            let path = format!("/tepui/v1/restore{id}");
+            let last = client.request("GET", &path, &[], &Value::Null).await;
+            last.unwrap_or_default()["instances"]
+                .as_u64()
+                .unwrap_or_default() as usize
+        }
+    };
+    let found = sets.len();
+    ensure!(
+        found >= wanted,
+        "found the volumes of {found} of the {wanted} instances of {id}, and {away}, may have more; \
+         restore when it is back, or add --partial to go on without them"
+    );
+    let released_at = |set: &VolumeSet<'_>| set[0].released_at.unwrap_or_default();
+    let newest = sets.iter().map(released_at).fold(0.0, f64::max);
+    match sets
+        .iter()
+        .find(|set| newest - released_at(set) > BATCH_SECONDS)
+    {
+        Some(old) => bail!(
+            "{} was released before the others, and {away}, may have a newer one; restore when it \
+             is back, or add --partial to use this one",
+            old[0].describe()
+        ),
+        None => Ok(()),
+    }
+}
+
+/// Describes a host that may return, such as `node3, which is unreachable`.
+async fn find_absent_host(context: &Context) -> Result<Option<String>> {
+    let api = context.api()?;
     let query = ListQuery {
         path: AGENTS.path,
         filter: "state=disconnected,unreachable,recovering".to_owned(),
         ..ListQuery::default()
     };
-    let away = query.fetch_all(&context.api()?).await?;
-    let Some(agent) = away.first() else {
-        return Ok(());
-    };
-    // A scheduler of release 0.2.0 does not tell.
-    let last = client
-        .request("GET", &format!("/tepui/v1/restore{id}"), &[], &Value::Null)
-        .await;
-    let wanted = last.ok().and_then(|last| last["instances"].as_u64());
-    let Some(wanted) = wanted.filter(|wanted| *wanted > found as u64) else {
-        return Ok(());
-    };
-    let host = agent["host_name"].as_str().unwrap_or(text(agent, "host"));
-    bail!(
-        "found the volumes of {found} of the {wanted} instances of {id}, and {host}, which is {}, may \
-         have more; restore when it is back, or add --partial to start the others empty",
-        text(agent, "state")
-    )
+    if let Some(agent) = query.fetch_all(&api).await?.first() {
+        let host = agent["host_name"].as_str().unwrap_or(text(agent, "host"));
+        return Ok(Some(format!("{host}, which is {}", text(agent, "state"))));
+    }
+    // Not everybody who restores may view the maintenance.
+    let status = api
+        .master("/maintenance/status", &[])
+        .await
+        .unwrap_or_default();
+    let machine = &status["down_machines"][0];
+    let host = machine["hostname"].as_str().or(machine["ip"].as_str());
+    Ok(host.map(|host| format!("{host}, which is down for maintenance")))
 }
 
 /// Returns the service that `names` refer to, and whether they name it rather than its volumes.

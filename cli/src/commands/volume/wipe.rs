@@ -46,7 +46,7 @@ pub(super) async fn run(context: &Context, options: WipeOptions) -> Result<()> {
         .iter()
         .any(|volume| volume.instance != first.instance)
     {
-        selected.retain(|volume| volume.reason.is_some());
+        selected.retain(|volume| volume.is_away());
         ensure!(
             !selected.is_empty(),
             FailureKind::Usage.error(format!(
