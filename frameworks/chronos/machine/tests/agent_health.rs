@@ -133,3 +133,21 @@ fn images_that_the_agent_runs_itself_ignore_its_engine() {
     let counts = ["MESOS", "DOCKER"].map(|name| harness.tasks_of(name).len());
     assert_eq!(counts, [1, 0]);
 }
+
+#[test]
+fn a_retry_avoids_the_agent_on_which_the_run_has_just_failed() {
+    let mut harness = ChronosHarness::new();
+    harness
+        .cluster
+        .add_agent("two", "cpus:8;mem:8192;disk:8192", "rack:b");
+    let schedule = "R1/2026-01-01T00:01:00Z/PT1H";
+    harness.post_job(json!({"name": "a", "command": "true", "schedule": schedule, "retries": 1}));
+    harness.advance(MINUTE + SECOND);
+    harness.launch_pending();
+    harness.end_tasks("a", tepui_model::wire::TaskState::TaskFailed);
+    harness.advance(2 * MINUTE);
+    harness.launch_pending();
+    let attempts = &harness.runs("a")[0].attempts;
+    assert_eq!(attempts.len(), 2);
+    assert_ne!(attempts[0].agent_id, attempts[1].agent_id);
+}

@@ -17,12 +17,32 @@ fn job(schedule: &str, extra_fields: &Value) -> Value {
     job
 }
 
-/// Sets the wall clock and waits ten seconds for the scheduler to notice.
+/// Sets the wall clock and waits until the scheduler believes it.
 fn set_wall_clock(harness: &mut ChronosHarness, wall: Timestamp) {
+    hold_wall_clock(harness, wall, 50);
+}
+
+fn hold_wall_clock(harness: &mut ChronosHarness, wall: Timestamp, seconds: u32) {
     harness.now.wall = wall;
-    harness.advance(Duration::from_secs(10));
-    harness.deliver_updates();
+    for _ in 0..seconds / 10 {
+        harness.advance(Duration::from_secs(10));
+        harness.deliver_updates();
+    }
     harness.launch_pending();
+}
+
+#[test]
+fn a_clock_that_the_master_shares_repeats_no_run_if_it_is_behind_for_seconds() {
+    let mut harness = ChronosHarness::new();
+    harness.post_job(job("0 3 * * *", &Value::Null));
+    harness.advance(3 * HOUR + Duration::from_secs(5));
+    harness.launch_pending();
+    assert_eq!(harness.end_tasks("a", TaskFinished), 1);
+    let correct_time = harness.now.wall.after(Duration::from_secs(20));
+    hold_wall_clock(&mut harness, START.after(HOUR), 20);
+    set_wall_clock(&mut harness, correct_time);
+    assert_eq!(harness.end_tasks("a", TaskFinished), 0);
+    assert_eq!(harness.runs("a").len(), 1);
 }
 
 /// Returns the first and last due time of each scheduled run or recorded skip, in hours since

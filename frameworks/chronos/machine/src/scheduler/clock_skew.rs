@@ -2,7 +2,7 @@
 //! corrected.
 //!
 //! A clock that is set back may as well have become wrong, and a rewind would then repeat runs. So a
-//! schedule is rewound only once the master's clock agrees.
+//! schedule is rewound only once the master's clock has agreed for a while.
 
 use super::{ChronosScheduler, timers::ChronosTimer};
 use crate::{
@@ -22,9 +22,15 @@ pub(super) const CLOCK_QUERY: &str = "clock:";
 /// The interval between such queries while a schedule is ahead, and how long an agreement counts.
 const CLOCK_QUERY_INTERVAL: Duration = Duration::from_secs(2);
 
+/// How long the master must agree. It may share this host's clock, and the other masters take seconds
+/// to replace a leader whose clock is wrong.
+const AGREEMENT_TIME: Duration = Duration::from_secs(30);
+
 /// The comparison of the wall clock with the master's.
 #[derive(Debug, Default)]
 pub(super) struct ClockCheck {
+    /// The first of the replies that have all agreed.
+    agrees_since: Option<Instant>,
     agrees_until: Option<Instant>,
     next_query_at: Option<Instant>,
 }
@@ -35,7 +41,7 @@ impl ChronosScheduler {
     pub(super) fn detect_clock_rewind(&mut self, now: Now) {
         let expected = self.now.wall.after(now.monotonic - self.now.monotonic);
         if expected > now.wall.after(MAX_CLOCK_SKEW) {
-            self.clock_check.agrees_until = None;
+            self.clock_check = ClockCheck::default();
             self.dirty_jobs.extend(self.state.jobs.keys().cloned());
         }
     }
@@ -68,8 +74,11 @@ impl ChronosScheduler {
         let masters = status
             .timestamp
             .map(|seconds| Timestamp((seconds * 1e3) as i64));
-        if masters.is_none_or(|masters| masters.since(self.now.wall) < MAX_CLOCK_SKEW / 2) {
-            self.clock_check.agrees_until = Some(self.now.monotonic + CLOCK_QUERY_INTERVAL);
+        let (now, check) = (self.now.monotonic, &mut self.clock_check);
+        if masters.is_some_and(|masters| masters.since(self.now.wall) >= MAX_CLOCK_SKEW / 2) {
+            check.agrees_since = None;
+        } else if now.saturating_since(*check.agrees_since.get_or_insert(now)) >= AGREEMENT_TIME {
+            check.agrees_until = Some(now + CLOCK_QUERY_INTERVAL);
             self.dirty_jobs.extend(self.state.jobs.keys().cloned());
         }
     }

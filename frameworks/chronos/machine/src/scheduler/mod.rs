@@ -27,6 +27,7 @@
 mod activity;
 mod agent_health;
 mod attempts;
+mod avoided_agents;
 mod clock_skew;
 mod commands;
 mod completion;
@@ -131,6 +132,7 @@ pub struct ChronosScheduler {
     deadlines: BTreeMap<RunId, reconcile::RunDeadline>,
     session: session::SubscriptionState,
     agent_health: agent_health::AgentHealth,
+    avoided_agents: avoided_agents::AvoidedAgents,
     clock_check: clock_skew::ClockCheck,
     /// The timestamp of the latest notification in this leader term.
     last_notification_at: Option<Timestamp>,

@@ -11,7 +11,7 @@ use super::{
 use crate::runs::RunId;
 use std::{
     cmp::Reverse,
-    collections::{BTreeMap, BinaryHeap},
+    collections::{BTreeMap, BinaryHeap, VecDeque},
 };
 use tepui_framework_machine::{
     offer_matching::{OfferMatch, OfferRemainder},
@@ -234,12 +234,25 @@ impl ChronosScheduler {
         let awaits_better = role.is_partial
             && (turn.run.at..turn.run.at.after(BETTER_OFFER_WAIT)).contains(&self.now.wall);
         let (mut found, mut still_open) = (None, Vec::new());
-        while found.is_none()
-            && let Some(Reverse((score, index))) = candidates.pop()
-        {
+        // The agents on which the job has just failed come last. Other jobs share the search.
+        let mut avoided = VecDeque::new();
+        let now = self.now.monotonic;
+        while found.is_none() {
+            let is_last_resort = candidates.is_empty();
+            let Some(candidate) = candidates.pop().or_else(|| avoided.pop_front()) else {
+                break;
+            };
+            let Reverse((score, index)) = candidate;
             let offer = &mut offers[index];
+            let agent_id = &offer.remainder.agent_id.value;
+            let failure = self.avoided_agents.get(&turn.run.job, agent_id, now);
+            if failure.is_some() && !is_last_resort {
+                avoided.push_back(candidate);
+                continue;
+            }
+            let is_resting = role.is_partial && failure.is_some_and(|last| last.is_resting(now));
             let is_held = offer.holds.iter().any(|it| !it.admits(needs, duration));
-            let outcome = if is_held || score.crowds_gpus && awaits_better {
+            let outcome = if is_held || is_resting || score.crowds_gpus && awaits_better {
                 Err(offer
                     .remainder
                     .mismatch_reason(resources, constraint_tracker))
@@ -286,7 +299,7 @@ impl ChronosScheduler {
             }
             still_open.push(rank(offer, index));
         }
-        candidates.extend(still_open);
+        candidates.extend(still_open.into_iter().chain(avoided));
         found
     }
 

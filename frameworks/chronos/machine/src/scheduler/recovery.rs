@@ -60,6 +60,7 @@ pub(super) fn recover(
         deadlines: BTreeMap::new(),
         session: SubscriptionState::default(),
         agent_health: Default::default(),
+        avoided_agents: Default::default(),
         clock_check: Default::default(),
         last_notification_at: None,
         timers: ChronosTimerQueue::default(),

@@ -43,6 +43,12 @@ impl ChronosScheduler {
         }
         let mut run = (**run).clone();
         let job = self.state.jobs.get(&run.id.job);
+        if outcome == TaskOutcome::Failed
+            && job.is_some()
+            && let Some(attempt) = run.last_attempt()
+        {
+            self.avoided_agents.record(&run.id.job, attempt, self.now);
+        }
         if outcome.is_terminal()
             && job.is_some_and(|it| !it.executor.is_empty())
             && let Some(agent_id) = status.agent_id.clone()

@@ -147,6 +147,7 @@ impl ChronosScheduler {
         }
         self.state.graph.set_edges(name, Vec::new());
         self.changes.mark_links(name);
+        self.avoided_agents.remove(name);
         self.demands.remove(name);
         self.dirty_jobs.insert(name.clone());
         self.changes.jobs.insert(name.clone());
