@@ -13,7 +13,7 @@ use std::{
 };
 use tepui_agent_machine::{gc::SandboxGcSchedule, model::time::WallTime};
 use tepui_containerizer::{sandbox, sandbox_paths::SandboxView};
-use tepui_service::http::files::AttachedFiles;
+use tepui_service::{http::files::AttachedFiles, observability::settled_clock};
 
 /// Directory in the work directory with the sandboxes of containers that belong to no executor.
 pub(crate) const STANDALONE_DIR: &str = "containers";
@@ -131,7 +131,7 @@ impl SandboxCollector {
         if state.live.remove(&container_of(sandbox)).is_some() {
             state
                 .ended
-                .add(schedule_key(sandbox), to_wall_time(SystemTime::now()));
+                .add(schedule_key(sandbox), WallTime(settled_clock::latest_now()));
         }
     }
 
@@ -213,7 +213,7 @@ impl SandboxCollector {
 
     /// Deletes the sandboxes that are due. Blocks on disk I/O.
     pub(crate) fn collect(&self) {
-        let now = to_wall_time(SystemTime::now());
+        let now = WallTime(settled_clock::earliest_now());
         let usage = disk_usage(&self.work_dir);
         let due = self.lock().ended.take_due(now, usage);
         let mut remover = sandbox::SandboxRemover::new();
@@ -257,7 +257,7 @@ impl SandboxCollector {
             tracing::warn!(sandbox = %run.display(), %error, "cannot delete the sandbox; will retry");
             // Reschedule. Unless the disk fills, the retry comes after another full GC delay.
             let mut state = self.lock();
-            state.ended.add(&key, to_wall_time(SystemTime::now()));
+            state.ended.add(&key, WallTime(settled_clock::latest_now()));
             state.undeletable.insert(key);
             return;
         }

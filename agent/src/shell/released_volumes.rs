@@ -140,7 +140,7 @@ impl ReleasedVolumes {
             key: uuid::Uuid::new_v4().to_string(),
             volume: volume.clone(),
             path: path.to_owned(),
-            released_at: system::now(),
+            released_at: tepui_service::observability::settled_clock::latest_now(),
             mount: is_mount.then(|| (metadata.uid(), metadata.mode() & 0o7777)),
             used_bytes: None,
             is_unsaved: false,

@@ -102,6 +102,7 @@ pub struct Machine {
     pub(crate) preemption: PreemptionConfig,
     /// When unreachable and gone agents are next garbage-collected.
     pub(crate) next_gc_at: Instant,
+    pub(crate) last_gc: (Instant, WallTime),
     /// When to next check whether a timestamp-only entry is due.
     pub(crate) next_timestamp_at: Instant,
     pub(crate) counters: MasterCounters,
@@ -169,6 +170,7 @@ impl Machine {
         let cluster_time_at_recovery = state.cluster_time();
         let mut machine = Machine {
             next_gc_at: now + agent_gc::GC_INTERVAL,
+            last_gc: (now, wall),
             next_timestamp_at: now + cluster_time::TIMESTAMP_INTERVAL,
             allocation_schedule: AllocationSchedule::new(now, config.allocator.allocation_interval),
             refused_teams: RefusedTeams::default(),

@@ -6,6 +6,7 @@ pub mod log_throttle;
 pub mod logging;
 pub mod metrics;
 pub mod prometheus;
+pub mod settled_clock;
 pub mod system;
 pub mod version;
 

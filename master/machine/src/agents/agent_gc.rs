@@ -20,20 +20,22 @@ const MAX_AGENT_COUNT: usize = 100 * 1024;
 const MAX_REMOVALS_PER_STEP: usize = 1000;
 
 impl Machine {
-    /// Removes agents over the age or count limit. Ages use wall-clock time, which is good enough
-    /// because the records and their expiry are only informational.
+    /// Removes agents over the age or count limit. Their tasks then count as ended, so an age
+    /// must also hold by the wall clock of the previous collection and the time since.
     pub(crate) fn garbage_collect_agents(&mut self) {
         if self.next_gc_at > self.now {
             return;
         }
         self.next_gc_at = self.now + GC_INTERVAL;
+        let (read_at, reading) = core::mem::replace(&mut self.last_gc, (self.now, self.wall));
+        let expected = reading.as_secs() + self.now.saturating_since(read_at).as_secs_f64();
         self.track_idle_recovered_frameworks();
         let admitted = self.agents.iter().len();
         let not_admitted = self.state.agents().len().saturating_sub(admitted);
         if not_admitted == 0 {
             return;
         }
-        let cutoff = self.wall.as_secs() - MAX_AGENT_AGE.as_secs_f64();
+        let cutoff = self.wall.as_secs().min(expected) - MAX_AGENT_AGE.as_secs_f64();
         let mut candidates: Vec<(f64, AgentId)> = self
             .state
             .agents()

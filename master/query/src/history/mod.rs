@@ -344,7 +344,8 @@ impl HistoryWriter {
         {
             tracing::warn!(%error, times, "failed to write the event history to --work_dir; events were lost");
         }
-        self.segments.apply_retention(system::now());
+        self.segments
+            .apply_retention(tepui_service::observability::settled_clock::earliest_now());
         let mut state = self.history.lock();
         state.segments = self.segments.segments().to_vec();
         let has_new_events = !events.is_empty();
