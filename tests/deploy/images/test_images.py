@@ -265,7 +265,8 @@ class Containers(Case):
         tls = self.dir / "tls"
         tls.mkdir()
         new = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
-        run(*new, "-subj", "/CN=ca", "-keyout", self.dir / "ca.key", "-out", tls / "ca.pem")
+        authority = ["-subj", "/CN=ca", "-addext", "keyUsage=keyCertSign"]
+        run(*new, *authority, "-keyout", self.dir / "ca.key", "-out", tls / "ca.pem")
         new += ["-CA", tls / "ca.pem", "-CAkey", self.dir / "ca.key", "-addext", "basicConstraints=CA:FALSE"]
         run(
             *new,
