@@ -49,6 +49,7 @@ pub fn sample_table(tasks: u16) -> Table {
             labels: Default::default(),
             version: None,
             index: None,
+            inner_addresses: Box::default(),
             launched_at: 0,
             user: Default::default(),
         });

@@ -41,7 +41,11 @@ pub struct AddressBook {
 }
 
 fn ipv4_addresses(task: &Task) -> impl Iterator<Item = u32> {
-    task.addresses.iter().filter_map(|address| match address {
+    let own = match &*task.inner_addresses {
+        [] => &task.addresses,
+        inner => inner,
+    };
+    own.iter().filter_map(|address| match address {
         IpAddr::V4(address) => Some(address.to_bits()),
         IpAddr::V6(_) => None,
     })
@@ -254,6 +258,7 @@ mod tests {
             labels: BTreeMap::new(),
             version: None,
             index: None,
+            inner_addresses: Box::default(),
             launched_at: 0,
             user: Arc::default(),
         });

@@ -167,6 +167,10 @@ pub(crate) fn derive(
         host: agent.host.clone(),
         host_address: agent.address,
         network: mode,
+        inner_addresses: match (network.requested, mode) {
+            (NetworkMode::Container, NetworkMode::Bridge) => network.own.as_slice().into(),
+            _ => Box::default(),
+        },
         addresses: match mode {
             NetworkMode::Container => network.own,
             _ => vec![agent.address],

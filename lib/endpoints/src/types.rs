@@ -222,6 +222,10 @@ pub struct Task {
     /// The user that the task runs as, for the ACLs. Known only to the master.
     #[serde(skip)]
     pub user: Arc<str>,
+    /// Its own addresses on a container network, if `addresses` has the agent's because all its ports
+    /// are mapped. Known only to the master.
+    #[serde(skip)]
+    pub inner_addresses: Box<[IpAddr]>,
 }
 
 /// Most tasks have one endpoint, and a growing vector reserves room for four.

@@ -52,13 +52,21 @@ impl Addresses {
     pub fn rules(&self, table: &Table) -> AddressRules {
         let mut rules = AddressRules::default();
         for (address, entry) in &self.entries {
-            for network in entry
-                .networks
-                .iter()
-                .filter_map(|name| table.networks.get(name))
-            {
-                let ready = entry.ready.iter().copied().map(Ipv4Addr::from);
-                let ready = ready.filter(|instance| network.subnet.contains(instance));
+            let ready = entry.ready.iter().copied().map(Ipv4Addr::from);
+            let named = entry.networks.iter();
+            let named = named.filter_map(|name| table.networks.get(name));
+            // While a service changes its network, its old instances serve their neighbors.
+            let former = ready
+                .clone()
+                .filter(|instance| !named.clone().any(|own| own.subnet.contains(instance)))
+                .filter_map(|instance| {
+                    let mut all = table.networks.values();
+                    all.find(|network| network.subnet.contains(&instance))
+                });
+            for network in named.clone().chain(former) {
+                let ready = ready
+                    .clone()
+                    .filter(|instance| network.subnet.contains(instance));
                 rules.0.insert((*address, network.id), ready.collect());
             }
         }
@@ -213,6 +221,31 @@ mod tests {
         assert!(script.ends_with("mod 1 0 dnat to 10.0.0.7\n"), "{script}");
         assert_eq!(after.script(Some(&after)), "");
         assert!(!after.outdates_flows(&before) && before.outdates_flows(&after));
+    }
+
+    #[test]
+    fn old_instances_serve_the_network_that_their_service_is_leaving() {
+        let (mut table, pool) = (Table::default(), "10.8.0.0/16".parse().unwrap());
+        for name in ["old", "new", "other"] {
+            table.allocate(name, pool, &[]).unwrap();
+        }
+        let (old, new) = (table.networks["old"], table.networks["new"]);
+        let (address, instance) = (
+            Ipv4Addr::new(240, 0, 0, 1),
+            old.subnet.hosts().next().unwrap(),
+        );
+        let mut addresses = Addresses::default();
+        let entry = ServiceAddress {
+            networks: vec!["new".to_owned()],
+            ready: vec![instance.to_bits()],
+            ..ServiceAddress::default()
+        };
+        addresses.entries.insert(address, entry);
+        let expected = [
+            ((address, old.id), BTreeSet::from([instance])),
+            ((address, new.id), BTreeSet::new()),
+        ];
+        assert_eq!(addresses.rules(&table), AddressRules(expected.into()));
     }
 
     #[test]

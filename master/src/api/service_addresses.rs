@@ -86,18 +86,29 @@ impl ServiceAddresses {
 pub(super) fn alert(app: &AppContext) -> Option<Alert> {
     let published = app.endpoints.subscribe().borrow().clone()?;
     let state = app.service_addresses.state.lock();
-    let (_, reason) = state
-        .problems
-        .values()
-        .next()
-        .filter(|_| !state.book.is_empty())?;
-    let agents = state.problems.values();
-    let agents = agents.filter_map(|(agent, _)| published.table.agents.get(agent.as_str()));
+    if state.book.is_empty() {
+        return None;
+    }
+    let (agents, reason, remedy): (Vec<&AgentId>, _, _) = match state.problems.values().next() {
+        Some((_, reason)) => (
+            state.problems.values().map(|(agent, _)| agent).collect(),
+            reason.as_str(),
+            "install nftables and conntrack there; the agent then tries again",
+        ),
+        None if state.older.is_empty() => return None,
+        None => (
+            state.older.values().collect(),
+            "the agent is of an earlier release",
+            "upgrade it",
+        ),
+    };
+    let agents = agents.into_iter();
+    let agents = agents.filter_map(|agent| published.table.agents.get(agent.as_str()));
     let hosts = name_some(agents.map(|agent| agent.host.as_str()).collect());
     Some(Alert::error(
         AlertKind::Networks,
         format!("services' addresses do not work on {hosts}: {reason}"),
-        "install nftables and conntrack there; the agent then tries again",
+        remedy,
     ))
 }
 

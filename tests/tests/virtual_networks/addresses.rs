@@ -72,7 +72,10 @@ fn an_address_leads_to_the_ready_instances_through_a_restart_and_without_the_ser
             json!([{"protocol": "MESOS_TCP", "port": 7, "delaySeconds": 0, "intervalSeconds": 1}]);
         apply(cluster, &backend)?;
         apply(cluster, &service("/shop/client", "shop", CLIENT))?;
-        apply(cluster, &service("/lab/other", "lab", ECHO))?;
+        // A port that is mapped to the host changes nothing about the service's address.
+        let mut other = service("/lab/other", "lab", ECHO);
+        other["container"]["portMappings"] = json!([{"containerPort": 7, "hostPort": 0}]);
+        apply(cluster, &other)?;
         let network = cluster.json("network show shop")?;
         assert_eq!(network["automatic"], true);
         // Its /16 depends on this machine's name servers.

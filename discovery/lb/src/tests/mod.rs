@@ -90,6 +90,7 @@ fn task(service: &str, id: &str, port: u16, state: EndpointState) -> Task {
         labels: Default::default(),
         version: None,
         index: None,
+        inner_addresses: Box::default(),
         launched_at: 0,
         user: "".into(),
     }
