@@ -7,6 +7,9 @@ pub const GATEWAY_LABEL: &str = "tepui.gateway";
 /// The label in which a framework lists the [`Feature`]s that it wants, separated by commas.
 pub const FEATURES_LABEL: &str = "tepui.features";
 
+/// How a service scheduler asks for [`Feature::ReleaseOffers`]. That of release 0.2.0 would launch on them.
+const RELEASE_OFFERS: &str = "release_offers";
+
 /// The API that a built-in scheduler serves at the gateway.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SchedulerKind {
@@ -40,13 +43,15 @@ impl SchedulerKind {
 
     /// Returns the labels that a scheduler of this kind subscribes with.
     pub fn labels(self) -> Labels {
-        let label = Label {
-            key: GATEWAY_LABEL.to_owned(),
-            value: Some(self.name().to_owned()),
+        let label = |key: &str, value: &str| Label {
+            key: key.to_owned(),
+            value: Some(value.to_owned()),
         };
-        Labels {
-            labels: vec![label],
+        let mut labels = vec![label(GATEWAY_LABEL, self.name())];
+        if self == SchedulerKind::Services {
+            labels.push(label(FEATURES_LABEL, RELEASE_OFFERS));
         }
+        Labels { labels }
     }
 }
 
@@ -88,8 +93,9 @@ impl Feature {
             return false;
         };
         match (SchedulerKind::from_labels(labels), self) {
-            (Some(kind), Feature::KeptRoom | Feature::ReleaseOffers) => {
-                kind == SchedulerKind::Services
+            (Some(kind), Feature::KeptRoom) => kind == SchedulerKind::Services,
+            (Some(_), Feature::ReleaseOffers) => {
+                requested_names(labels).any(|name| name == RELEASE_OFFERS)
             }
             (Some(kind), Feature::Backfill) => kind == SchedulerKind::Jobs,
             (Some(_), _) => true,
@@ -137,7 +143,7 @@ mod tests {
 
     #[test]
     fn features_follow_from_the_kind_or_the_label() {
-        let services = [Hints, KeptRoom, StatesDemand, HeldRoom, ReleaseOffers];
+        let services = [Hints, KeptRoom, StatesDemand, HeldRoom];
         assert_eq!(features(GATEWAY_LABEL, "services"), services);
         let jobs = [Hints, StatesDemand, HeldRoom, Backfill];
         assert_eq!(features(GATEWAY_LABEL, "jobs"), jobs);
