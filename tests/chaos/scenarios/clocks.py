@@ -35,7 +35,7 @@ def clock_master_agent(c: Cluster) -> None:
 
 
 @scenario(
-    "Upgrades work. After the correction, jobs resume at once if the jump was over an hour, and else pause as long.",
+    "Upgrades work. After the correction, jobs resume after 30 s if the jump was over an hour, and else pause as long.",
     Setup(clocks=SCHEDULERS),
     jobs="at most once",
 )

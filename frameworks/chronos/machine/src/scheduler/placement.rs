@@ -47,6 +47,8 @@ pub(super) struct Search<'a> {
     too_small: Vec<usize>,
     pub declines: BTreeMap<DeclineReason, u32>,
     has_failed: bool,
+    /// Whether the latest run was kept from an agent only because its job has just failed there.
+    has_rested: bool,
 }
 
 /// A role's part of the offers and of the queue.
@@ -108,6 +110,7 @@ impl ChronosScheduler {
                     too_small: Vec::new(),
                     declines: BTreeMap::new(),
                     has_failed: false,
+                    has_rested: false,
                 });
             }
         }
@@ -126,6 +129,13 @@ impl ChronosScheduler {
                 Some(size) => self.place_gang(size, &turn, search, role, offers),
                 None => Vec::from_iter(self.place_run(&turn, search, role, offers)),
             };
+            let has_rested = std::mem::take(&mut search.has_rested);
+            if found.is_empty() && has_rested && key.gang_size.is_none() {
+                // The other jobs in its lane can use that agent.
+                budget -= 1;
+                order.end_turn(&turn, Some(0));
+                continue;
+            }
             if found.is_empty() {
                 order.end_turn(&turn, None);
                 if std::mem::replace(&mut search.has_failed, true) {
@@ -280,6 +290,7 @@ impl ChronosScheduler {
                 }
                 Err(None) => {
                     offer.is_deferred = true;
+                    search.has_rested |= is_resting;
                     search
                         .declines
                         .extend(is_held.then_some((DeclineReason::Held, 1)));
