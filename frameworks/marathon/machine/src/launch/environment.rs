@@ -158,10 +158,8 @@ fn generated_variables(
     }
     variables.extend(label_variables(&app.labels));
     variables.extend(port_variables(ports));
-    if app
-        .labels
-        .contains_key(tepui_workload::services::PROJECT_LABEL)
-    {
+    let project = app.labels.get(tepui_workload::services::PROJECT_LABEL);
+    if project.is_some_and(|group| app.id.as_str().starts_with(&format!("{group}/"))) {
         // Compose sets neither, and many images take them for the address to listen on.
         variables.remove("HOST");
         variables.remove("PORT");
