@@ -11,7 +11,7 @@ use crate::{
         ContainerEvent, Exit, FailureClass, Limitation, StartedContainer, Termination, TotalUsage,
     },
     fetcher,
-    images::{RootFs, image_of},
+    images::{RootFs, image_of, unshift_volumes},
     mpi, output_interleaved, privileged_rlimits,
     process::{self, LaunchError, Shim, ShimExit},
     runtime::now_ms,
@@ -136,6 +136,17 @@ impl ContainerizerInner {
             fetched = self.prepare_sandbox(spec) => fetched?,
             _ = kill.wait_for(Option::is_some) => return Err(LaunchError::killed()),
         };
+        // Before secrets and external volumes join the persistent ones.
+        if spec.kind == ContainerizerKind::Docker
+            && !spec.volumes.is_empty()
+            && !docker::is_unified(spec)
+            && users::is_root()
+        {
+            let handle = handle.clone();
+            let unshifted =
+                tokio::task::spawn_blocking(move || unshift_volumes(&handle.spec)).await;
+            unshifted.map_err(|error| LaunchError::runtime(error.to_string()))??;
+        }
         let mut root_fs = Box::pin(self.provision(handle, user.as_ref())).await?;
         let image = root_fs.as_ref().map(|it| &it.context);
         let (host_user, user) = (user.clone(), image.map(|it| it.user.clone()).or(user));

@@ -1,7 +1,6 @@
 //! Gives a task's new persistent volumes to the user that its container runs as.
 
 use super::{DockerBackend, is_unified};
-use crate::images::unshift_volume;
 use crate::{
     blocking_io::run_blocking_with_timeout,
     images::accounts::{Accounts, MAX_ACCOUNT_FILE_BYTES},
@@ -40,17 +39,6 @@ impl DockerBackend {
         let has_access = is_host_user || !spec.volume_gids.is_empty();
         if dirs.is_empty() || has_access || !crate::users::is_root() {
             return Ok(());
-        }
-        if spec.parent.is_none() {
-            let dirs = dirs.clone();
-            let unshift = move || {
-                dirs.iter().try_for_each(|dir| {
-                    unshift_volume(dir).map_err(|error| format!("{}: {error}", dir.display()))
-                })
-            };
-            // A large volume may take longer than other file operations are allowed to.
-            let unshifted = tokio::task::spawn_blocking(unshift).await;
-            unshifted.map_err(|error| error.to_string())??;
         }
         let name = spec.docker_name();
         let inspect = self.client.inspect(&name).await;

@@ -29,9 +29,8 @@ pub(crate) use docker_options::NameFiles;
 pub use host::check_host;
 pub(crate) use host::in_mount_namespace;
 pub(crate) use id_map::IdMap;
-pub(crate) use owners::unshift_volume;
 pub use registry::{ImageSource, Registry};
-pub(crate) use root_fs::{ImageContext, RootFs};
+pub(crate) use root_fs::{ImageContext, RootFs, unshift_volumes};
 pub use store::has_store;
 
 use crate::{

@@ -65,7 +65,7 @@ pub(super) fn give_sandbox_files(sandbox: &Path, map: IdMap, user: &User) -> io:
 
 /// Undoes [`shift_volume`] for an image that has left its user namespace, as when its team is allowed
 /// root. What root wrote stays with the team's user.
-pub(crate) fn unshift_volume(volume: &Path) -> io::Result<()> {
+pub(super) fn unshift_volume(volume: &Path) -> io::Result<()> {
     if !has_owner(volume, is_shifted)? {
         return Ok(());
     }

@@ -107,9 +107,7 @@ impl RootFs {
                 user
             }
             (TaskUser::OfImage(mut user), None) => {
-                for (dir, target) in own_volumes(spec) {
-                    owners::unshift_volume(dir).map_err(owner_error(target))?;
-                }
+                unshift_volumes(spec)?;
                 user.groups.extend(&spec.volume_gids);
                 if user.uid == 0 {
                     open_sandbox(spec);
@@ -290,6 +288,13 @@ fn reclaim_volumes(spec: &ContainerSpec, user: &User) -> Result<(), LaunchError>
     own_volumes(spec).try_for_each(|(dir, target)| {
         owners::reclaim_volume(dir, user).map_err(owner_error(target))
     })
+}
+
+/// Gives the persistent volumes the image's own IDs again, for a task that has the host's root. Blocks on
+/// disk I/O.
+pub(crate) fn unshift_volumes(spec: &ContainerSpec) -> Result<(), LaunchError> {
+    own_volumes(spec)
+        .try_for_each(|(dir, target)| owners::unshift_volume(dir).map_err(owner_error(target)))
 }
 
 /// Returns the volumes that only this task writes to, each with its path in the container.
