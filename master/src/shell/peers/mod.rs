@@ -274,12 +274,13 @@ impl PeerContext {
     /// Publishes the client addresses of the leader and of all members.
     pub(crate) fn publish_leadership(&self) {
         let members = self.members.borrow();
-        let leader = *self.leader.borrow();
         let address = |id: NodeId| match self.local_member.get() {
             Some(it) if it.identity.node_id == id => Some(self.local_info().client_address),
             _ => member_metadata(&members, id).map(|it| it.client_address),
         };
         self.leadership.update(|it| {
+            // Read under the lock: at the start, the Raft thread may be publishing its election.
+            let leader = *self.leader.borrow();
             it.leader = leader.and_then(address);
             it.masters = members.ids().into_iter().filter_map(address).collect();
         });
