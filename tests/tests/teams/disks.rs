@@ -159,6 +159,7 @@ fn deleting_a_service_frees_the_disk_that_its_volume_has_filled() -> Result<()> 
     wait_for_text(&site.ops, "agents", "disconnected")?;
     let mut database = database();
     database["cmd"] = "cat /dev/zero >data/rows; sleep 600".into();
+    database["role"] = "shop".into();
     database["portDefinitions"] = json!([]);
     database["container"]["volumes"][0]["persistent"]["size"] = 1.into();
     expect(site.ops.send("POST", APPS, &database)?, 201, "")?;
