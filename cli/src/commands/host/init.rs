@@ -259,7 +259,11 @@ async fn set_first_password(api: &Api) -> Result<Option<String>> {
     }
     let password = files::random_secret()[..PASSWORD_CHARS].to_owned();
     let change = json!({"set_password": {"name": name, "password": password}});
-    api.post(TEAMS_UPDATE, &change).await?;
+    // Hashing takes seconds on a busy host, and after a timeout nobody would know the password.
+    let patient = api
+        .clone()
+        .read_timeout(std::time::Duration::from_secs(30))?;
+    patient.post(TEAMS_UPDATE, &change).await?;
     Ok(Some(password))
 }
 
