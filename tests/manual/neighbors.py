@@ -148,7 +148,7 @@ def readers(lab: Deployer, cleanup: ExitStack) -> None:
     lab.wait_for_tasks(1)
     [task] = json.loads(lab.run("tepui --json task list --where state=running"))
     # `tepui logs` would ask the agent itself, and not the masters.
-    query = f"framework={task['framework']}&executor={task['id']}&stream=stderr&offset=0&wait=5"
+    query = f"framework={task['framework']}&executor={task['id']}&stream=stderr&offset=0&wait=25"
     url = f"https://{lab.host.address}:5050/tepui/v1/agents/{task['agent']}/tepui/v1/output?{query}"
     read = f"curl -sS --location-trusted --cacert {CLUSTER_CA} -u ci:{lab.token} '{url}'"
     script = f"for i in $(seq 70); do while sleep 0.5; do {read}; echo; done & done; wait"
