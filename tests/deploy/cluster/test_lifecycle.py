@@ -159,7 +159,9 @@ def adopt_defaults(cluster, edge):
     unset = [row for row in cluster.listed("host settings defaults --apply") if not row["value"]]
     assert [row["name"] for row in unset] == ["agent.image_runtime", "agent.confine_team_images"]
     cluster.tepui("host settings set " + " ".join(f"{row['name']}={row['default']}" for row in unset))
-    assert ["lb"] not in [servers for _, servers in restarted(cluster.listed("host upgrade"))]
+    # Only the job scheduler has no new default.
+    servers = {server for _, servers in restarted(cluster.listed("host upgrade")) for server in servers}
+    assert servers == {"master", "agent", "marathon", "dns", "lb"}, servers
     assert "cluster_dns" not in flag_files and "cluster_dns" in edge.run("ls /etc/tepui-agent")
     deploy_vault(cluster, edge)
     cluster.wait_until_healthy()
