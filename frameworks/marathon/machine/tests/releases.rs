@@ -632,6 +632,32 @@ fn canceled_rollback_repeats_only_the_pre_deploy_that_has_not_passed() {
 }
 
 #[test]
+fn return_to_an_earlier_version_has_no_canaries_after_a_canceled_rollback() {
+    let cancel = |world: &mut SchedulerHarness| {
+        let deployments = world.scheduler.view().state.deployments;
+        let id = *deployments.keys().next().expect("a deployment");
+        world.send_command(RequestedChange::CancelDeployment(id), "");
+    };
+    let world = &mut cluster(&[("a", 8)]);
+    apply(world, &with_canary("v1", json!({"weight": 0})), "");
+    let first = world.cluster.tasks.keys().next().unwrap().clone();
+    apply(world, &with_canary("v2", json!({"weight": 50})), "");
+    // Without an instance and without offers, no deployment can finish.
+    (world.cluster).set_task_state(&first, TaskState::TaskFailed, "");
+    world.deliver_status_updates();
+    cancel(world);
+    cancel(world);
+    assert!(world.records.contains_key("canaries/web"));
+    world.send_command(RequestedChange::Promote(PathId::new("/web")), "force");
+    outcome(world).unwrap();
+    cancel(world);
+    assert!(!world.records.contains_key("canaries/web"));
+    run_for(world, 10);
+    assert_eq!(commands(world), "v1 v1");
+    assert!(is_settled(world));
+}
+
+#[test]
 fn canceled_deletion_restores_the_last_version_that_passed() {
     let mut first = cluster(&[("a", 8)]);
     apply(&mut first, &migrating("v2"), "");

@@ -25,8 +25,10 @@ impl Deployment {
                 continue;
             };
             self.resizes |= from.is_some_and(|it| update::is_resized(it, to));
+            // A version before the baseline has served already. Masters take every later version
+            // for a canary, so its canaries would take the requests from the baseline too.
             let is_new = |from: &App| {
-                from.version_info.renewed_at != to.version_info.renewed_at
+                from.version_info.renewed_at < to.version_info.renewed_at
                     && classify_intent(from, to) == AppChangeKind::Replace
             };
             if is_rollback || !from.is_none_or(is_new) {
