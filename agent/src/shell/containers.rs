@@ -35,6 +35,18 @@ use tepui_containerizer::{
 use tepui_service::auth::teams::team_of_unix_user;
 use tokio::sync::mpsc;
 
+/// A command was refused because it fills its volume again after each eviction.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "volume at {target}: this command keeps filling it while its team is above its limit of disk; \
+     free space, start a command that deletes from the volume, or have an operator raise the \
+     team's --disk"
+)]
+struct VolumeKeepsFilling {
+    /// The volume's path in the container.
+    target: String,
+}
+
 /// Capacity of the container event queue. The state machine never blocks on a container, so the
 /// queue always drains.
 pub(crate) const EVENT_QUEUE_CAPACITY: usize = 1024;
@@ -245,7 +257,8 @@ impl ContainerManager {
             prepared.map_err(failed)?;
         }
         if !spec.volumes.is_empty() {
-            self.check_refills(&spec).map_err(failed)?;
+            self.check_refills(&spec)
+                .map_err(|error| failed(error.to_string()))?;
             // Disk operations can be slow or hang.
             let prepare = self
                 .prepare_volumes(&launch, &spec, owner, team_gid)
@@ -282,17 +295,14 @@ impl ContainerManager {
     }
 
     /// Refuses a command that was evicted for the growth of a volume, and then again after its restart.
-    fn check_refills(&self, spec: &ContainerSpec) -> Result<(), String> {
+    fn check_refills(&self, spec: &ContainerSpec) -> Result<(), VolumeKeepsFilling> {
         let words = spec.command.value.iter().chain(&spec.command.arguments);
         let command: Vec<String> = words.cloned().collect();
         let mut refills = self.refills.lock();
         for (dir, target, is_read_only) in &spec.volumes {
             if !is_read_only && !refills.admit(&dir.to_string_lossy(), &command) {
-                return Err(format!(
-                    "volume at {target}: this command keeps filling it while its team is above its \
-                     limit of disk; free space, start a command that deletes from the volume, or \
-                     have an operator raise the team's --disk"
-                ));
+                let target = target.clone();
+                return Err(VolumeKeepsFilling { target });
             }
         }
         Ok(())

@@ -259,7 +259,7 @@ async fn set_first_password(api: &Api) -> Result<Option<String>> {
     }
     let password = files::random_secret()[..PASSWORD_CHARS].to_owned();
     let change = json!({"set_password": {"name": name, "password": password}});
-    // Hashing takes seconds on a busy host, and after a timeout nobody would know the password.
+    // Hashing takes seconds on a busy host, and after a timeout the password would be lost.
     let patient = api
         .clone()
         .read_timeout(std::time::Duration::from_secs(30))?;
