@@ -124,7 +124,9 @@ impl Certificates {
         // Of two certificates for a name, HAProxy takes the first.
         versions.sort_by_cached_key(|it| it.has_expired());
         let mut names = Vec::from_iter(versions.iter().map(|it| it.name.clone()));
-        let lines = names.join("\n") + "\n";
+        // The self-signed one is only a fallback, and must not win a name from another certificate.
+        let is_fallback = paths == [haproxy.dir.path.join(SELF_SIGNED)];
+        let lines = names.join("\n") + if is_fallback { " localhost\n" } else { "\n" };
         let list = format!("{DIRECTORY}/{:016x}.list", stable_hash(lines.as_bytes()));
         if last.and_then(<[_]>::last) != Some(&list) {
             haproxy

@@ -5,7 +5,7 @@ use super::{
     rig::{Rig, free_port, has, until},
 };
 use crate::{loader::Loader, plan::Catalog};
-use std::{fs, path::Path, sync::atomic::Ordering};
+use std::{fs, path::Path, process::Stdio, sync::atomic::Ordering};
 
 /// Returns a certificate that expires in `year`, and its key.
 fn pair(name: &str, year: i32) -> [String; 2] {
@@ -113,5 +113,30 @@ async fn a_missing_file_is_counted_and_does_not_stop_the_start() {
     .await;
     has(&metrics, "\ntepui_discovery_table_stale 0\n");
     has(&metrics, "\ntepui_lb_bad_certificate_files 1\n");
+    rig.stop().await;
+}
+
+#[tokio::test]
+async fn the_self_signed_certificate_hides_no_wildcard_of_the_cluster() {
+    let mut rig = Rig::start("--domain apps.test").await;
+    let [certificate, key] = pair("*.apps.test", 3000);
+    let directory = rig.options.work_dir.join("cluster-certificates");
+    fs::create_dir_all(&directory).unwrap();
+    fs::write(directory.join("wildcard.pem"), certificate.clone() + &key).unwrap();
+    rig.send().await;
+    let (line, port) = (certificate.lines().nth(4).unwrap(), rig.options.https_port);
+    let served_for = async |name: &str| {
+        let mut client = tokio::process::Command::new("openssl");
+        client.args(["s_client", "-servername", name, "-connect"]);
+        client.arg(format!("127.0.0.1:{port}"));
+        let output = client.stdin(Stdio::null()).output().await.unwrap();
+        String::from_utf8(output.stdout).unwrap()
+    };
+    until("the wildcard", async || {
+        served_for("web.apps.test").await.contains(line)
+    })
+    .await;
+    has(&served_for("other.test").await, "BEGIN CERTIFICATE");
+    assert!(!served_for("other.test").await.contains(line));
     rig.stop().await;
 }
