@@ -57,6 +57,8 @@ fn restore_keeps_newer_tasks_and_volumes() -> Result<()> {
         "container": {"type": "MESOS", "volumes": [volume]},
     });
     deploy(&marathon, "/db", database.clone())?;
+    let archive = json!({"cmd": "exec sleep 600", "container": database["container"]});
+    deploy(&marathon, "/archive", archive)?;
     deploy(&marathon, "/unwanted", json!({"cmd": "exec sleep 600"}))?;
 
     std::fs::remove_file(&gate)?;
@@ -114,7 +116,28 @@ fn restore_keeps_newer_tasks_and_volumes() -> Result<()> {
             Ok((has_data && !running.contains("unwanted")).then_some(()))
         },
     )?;
-    let orphans = http::get(marathon.address, "/tepui/v1/orphans")?;
-    ensure!(orphans == json!({"orphans": []}), "{orphans}");
+    let orphans = http::get(marathon.address, "/tepui/v1/orphans")?["orphans"].take();
+    ensure!(
+        orphans[0]["service"] == "/archive" && orphans[1].is_null(),
+        "{orphans}"
+    );
+
+    // An orphan's volume cannot move, and does not prevent a drain.
+    tepui(&masters, &["service", "delete", "/db", "--wait"])?;
+    wait_for("the release of its volume", DEFAULT_TIMEOUT, || {
+        let volumes = tepui(&masters, &["volume", "list", "/db"])?;
+        Ok(volumes.contains("released").then_some(()))
+    })?;
+    let agent = orphans[0]["agent"].as_str().unwrap_or_default();
+    let drain = [
+        "agent",
+        "drain",
+        agent,
+        "--migrate",
+        "--volumes",
+        "--no-wait",
+        "--yes",
+    ];
+    tepui(&masters, &drain)?;
     Ok(())
 }

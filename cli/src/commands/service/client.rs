@@ -253,7 +253,7 @@ impl MarathonClient {
     }
 
     /// Fetches the instances that the scheduler has no record of.
-    pub(super) async fn fetch_orphans(&self) -> Result<Vec<OrphanJson>> {
+    pub(crate) async fn fetch_orphans(&self) -> Result<Vec<OrphanJson>> {
         let list: OrphanListJson = self.0.get(super::orphans::ORPHANS_PATH, &[]).await?;
         Ok(list.orphans)
     }

@@ -61,7 +61,7 @@ impl VolumesToMove {
         VolumesToMove { client, volumes }
     }
 
-    /// Selects those on an agent.
+    /// Selects those on an agent, except orphans, which have no instance that could move.
     pub(crate) async fn on_agent(
         context: &Context,
         scheduler: Option<&str>,
@@ -70,6 +70,15 @@ impl VolumesToMove {
         let client = MarathonClient::connect(context, scheduler).await?;
         let mut volumes = catalog::fetch(context).await?;
         volumes.retain(|volume| volume.agent_id == agent);
+        for orphan in client.fetch_orphans().await? {
+            let is_orphan = |volume: &mut Volume| orphan.volumes.contains(&volume.id);
+            for volume in volumes.extract_if(.., is_orphan) {
+                eprintln!(
+                    "tepui: warning: {} stays, because it is an orphan; see `tepui service orphans`",
+                    volume.describe()
+                );
+            }
+        }
         Ok(VolumesToMove::select(client, volumes).await)
     }
 
