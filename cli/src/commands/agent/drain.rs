@@ -104,10 +104,12 @@ pub(super) async fn run(context: &Context, api: &Api, options: DrainOptions) -> 
 
 /// Returns whether the masters cannot tell if an agent's tasks still run.
 pub(crate) fn is_lost(agent: &Value) -> bool {
-    matches!(
+    let is_away = matches!(
         text(agent, "state"),
         "unreachable" | "disconnected" | "recovering"
-    ) || format_field(agent, "conditions").contains("silent")
+    );
+    let mut conditions = agent["conditions"].as_array().into_iter().flatten();
+    is_away || conditions.any(|condition| condition == "silent")
 }
 
 /// Moves an agent's tasks if it is connected, and marks it gone. One that `has_volumes` is not marked,
