@@ -24,18 +24,22 @@ EVENT_STREAM = "-H 'Accept: text/event-stream'"
 PAGE = b"Hello from v2\n"
 # A pool that is taken in large pieces counts as exhausted from this part of the share on.
 NEARLY_ALL = 0.8
+MAX_SERVICES = 60
+PID_MAX = "/proc/sys/kernel/pid_max"
 
 
 @dataclass(frozen=True)
 class Deployer:
     host: Host
+    all_hosts: list[Host]
     team: str
     token: str
 
     @staticmethod
-    def of_new_team(host: Host, team: str, options: str) -> Deployer:
+    def of_new_team(hosts: list[Host], team: str, options: str) -> Deployer:
+        host = hosts[0]
         host.run(f"tepui team create {team} {options} --hosts '*.{team}.example.com'")
-        return Deployer(host, team, host.run(f"tepui token create {team}/ci"))
+        return Deployer(host, hosts, team, host.run(f"tepui token create {team}/ci"))
 
     def run(self, script: str, stdin: str = "") -> str:
         return self.host.run(f"cd {DIRECTORY}; export TEPUI_SECRET={shlex.quote(self.token)}; {script}", stdin)
@@ -52,14 +56,26 @@ class Deployer:
 
         wait_until(f"{self.team} has its share of {pool}", is_used_up)
 
-    def keep_open(self, cleanup: ExitStack, count: int, path: str, options: str) -> None:
-        """Keeps this many requests open, in batches of 100 that start again when they have ended."""
+    def keep_running(self, cleanup: ExitStack, unit: str, script: str) -> None:
+        self.run(f"cat >{unit}.sh", script)
+        self.run(f"systemd-run --collect --unit {unit} sh {DIRECTORY}/{unit}.sh")
+        cleanup.callback(self.run, f"systemctl stop {unit}")
+
+    def curl(self, path: str, options: str = "") -> str:
+        """Returns the command for a request to the masters."""
         login = f"--location-trusted --cacert {CLUSTER_CA} -u ci:{self.token}"
-        parallel = "--http1.1 --parallel --parallel-immediate --parallel-max 100"
-        request = f"curl -s {login} {parallel} {options} 'https://{self.host.address}:5050{path}#[1-100]' >/dev/null"
-        self.run("cat >requests.sh", f"for i in $(seq {count // 100}); do while sleep 1; do {request}; done & done; wait")
-        self.run(f"systemd-run --collect --unit requests sh {DIRECTORY}/requests.sh")
-        cleanup.callback(self.run, "systemctl stop requests")
+        return f"curl -s --http1.1 {login} {options} 'https://{self.host.address}:5050{path}'"
+
+    def subscription(self, **fields: str) -> str:
+        """Returns the options of curl that subscribe a framework of the team."""
+        framework = {"user": "", "role": self.team} | fields
+        return "--json " + shlex.quote(json.dumps({"type": "SUBSCRIBE", "subscribe": {"framework_info": framework}}))
+
+    def keep_open(self, cleanup: ExitStack, count: int, path: str, options: str = "") -> None:
+        """Keeps this many requests open, in batches of 100 that start again when they have ended."""
+        request = self.curl(f"{path}#[1-100]", f"--parallel --parallel-immediate --parallel-max 100 {options}")
+        script = f"for i in $(seq {count // 100}); do while sleep 1; do {request} >/dev/null; done & done; wait"
+        self.keep_running(cleanup, "requests", script)
 
     def wait_for_tasks(self, count: int) -> None:
         running = "tepui task list -q --where state=running"
@@ -105,6 +121,34 @@ def disk(lab: Deployer, _cleanup: ExitStack) -> None:
     lab.wait_for_end("filler", "disk")
 
 
+def disk_requests(lab: Deployer, cleanup: ExitStack) -> None:
+    lab.host.run("tepui team update lab --disk none")
+    cleanup.callback(lab.host.run, "tepui team update lab --disk 200 --force")
+    shares = json.loads(lab.host.run("tepui --json team show lab"))["shares"]
+    [limit] = [share["limit"] for share in shares if share["pool"] == "disk_requests"]
+    lab.apply("requests", instances=9, disk=int(limit * 0.45))
+    lab.wait_for_share("disk_requests")
+
+
+def processes(lab: Deployer, cleanup: ExitStack) -> None:
+    # The test hosts share this machine's table of processes, so their agents are shown a smaller one.
+    for host in lab.all_hosts:
+        host.run("echo $(($(cut -d' ' -f4 /proc/loadavg | cut -d/ -f2) + 6000)) >/run/pid_max")
+        host.run(f"mount --bind /run/pid_max {PID_MAX}")
+        cleanup.callback(host.run, f"umount {PID_MAX}")
+    # Children that nobody waits for keep their place in it, and need no memory.
+    forks = "for (1 .. 5000) { sleep 1 until defined($child = fork); exit unless $child; sleep 1 unless $_ % 200 }"
+    lab.apply("forks", cmd=f"perl -e '{forks}; sleep 3000'", cpus=0.5, mem=256)
+    lab.wait_for_share("processes")
+
+
+def networks(lab: Deployer, _cleanup: ExitStack) -> None:
+    for number in range(8):
+        network = {"mode": "container", "name": f"lab.{number}", "labels": {"tepui.automatic": "true"}}
+        lab.apply(f"network{number}", networks=[network])
+    lab.wait_for_share("networks")
+
+
 def host_ports(lab: Deployer, _cleanup: ExitStack) -> None:
     lab.apply("ports", instances=30, portDefinitions=[{"port": 0}] * 100)
     lab.wait_for_share("host_ports")
@@ -113,6 +157,10 @@ def host_ports(lab: Deployer, _cleanup: ExitStack) -> None:
 def service_ports(lab: Deployer, _cleanup: ExitStack) -> None:
     ports = [{"port": 0}] * 1000
     until_refused(lambda number: lab.apply(f"ports{number}", instances=0, portDefinitions=ports), range(11))
+
+
+def services(lab: Deployer, _cleanup: ExitStack) -> None:
+    until_refused(lambda number: lab.apply(f"service{number}", instances=0), range(MAX_SERVICES))
 
 
 def instances(lab: Deployer, _cleanup: ExitStack) -> None:
@@ -135,12 +183,23 @@ def service_state(lab: Deployer, cleanup: ExitStack) -> None:
     until_refused(store, range(300))
 
 
-def job_state(lab: Deployer, _cleanup: ExitStack) -> None:
+def define_job_that_waits(lab: Deployer) -> None:
     job = {"name": "lab.queue", "schedule": "manual", "command": "true", "cpus": 5, "concurrent": True}
     lab.run("cat >job.json; tepui job apply -f job.json", json.dumps(job))
+
+
+def queued_runs(lab: Deployer, _cleanup: ExitStack) -> None:
+    define_job_that_waits(lab)
+    runs = "for i in $(seq 100); do INPUT=$batch-$i tepui job run lab.queue -e INPUT || exit; done"
+    until_refused(lambda batch: lab.run(f"batch={batch}; {runs}"), range(9))
+    lab.wait_for_share("queued_runs")
+
+
+def job_state(lab: Deployer, _cleanup: ExitStack) -> None:
+    define_job_that_waits(lab)
     # Waiting runs with the same input would count as one.
     run = "INPUT=$(cat) tepui job run lab.queue -e INPUT"
-    until_refused(lambda number: lab.run(run, str(number) + "x" * 90_000), range(700))
+    until_refused(lambda number: lab.run(run, str(number) + "x" * 90_000), range(20))
 
 
 def readers(lab: Deployer, cleanup: ExitStack) -> None:
@@ -149,12 +208,8 @@ def readers(lab: Deployer, cleanup: ExitStack) -> None:
     [task] = json.loads(lab.run("tepui --json task list --where state=running"))
     # `tepui logs` would ask the agent itself, and not the masters.
     query = f"framework={task['framework']}&executor={task['id']}&stream=stderr&offset=0&wait=25"
-    url = f"https://{lab.host.address}:5050/tepui/v1/agents/{task['agent']}/tepui/v1/output?{query}"
-    read = f"curl -sS --location-trusted --cacert {CLUSTER_CA} -u ci:{lab.token} '{url}'"
-    script = f"for i in $(seq 70); do while sleep 0.5; do {read}; echo; done & done; wait"
-    lab.run("cat >readers.sh", script)
-    lab.run(f"systemd-run --collect --unit readers sh {DIRECTORY}/readers.sh")
-    cleanup.callback(lab.run, "systemctl stop readers")
+    read = lab.curl(f"/tepui/v1/agents/{task['agent']}/tepui/v1/output?{query}")
+    lab.keep_running(cleanup, "readers", f"for i in $(seq 70); do while sleep 0.5; do {read}; echo; done & done; wait")
     wait_until("a reader is refused", lambda: "its share is" in lab.run("journalctl -u readers"))
 
 
@@ -179,6 +234,21 @@ def job_requests(lab: Deployer, cleanup: ExitStack) -> None:
     lab.wait_for_share("job_requests")
 
 
+def gateway_requests(lab: Deployer, cleanup: ExitStack) -> None:
+    never_answers = "$socket = IO::Socket::INET->new(LocalPort => 7070, Listen => 1000, ReuseAddr => 1); sleep 3000"
+    lab.keep_running(cleanup, "web", f"perl -MIO::Socket::INET -e '{never_answers}'")
+    subscription = lab.subscription(name="slow", webui_url=f"http://{lab.host.address}:7070")
+    lab.keep_running(cleanup, "framework", lab.curl("/api/v1/scheduler", subscription) + " >/dev/null")
+    lab.keep_open(cleanup, 200, "/service/slow/")
+    lab.wait_for_share("gateway_requests")
+
+
+def events(lab: Deployer, cleanup: ExitStack) -> None:
+    # Each framework comes and goes.
+    lab.keep_open(cleanup, 100, "/api/v1/scheduler", "--max-time 2 " + lab.subscription(name="brief"))
+    lab.wait_for_share("events")
+
+
 def addresses(lab: Deployer, _cleanup: ExitStack) -> None:
     # Each host has 5 addresses in it.
     lab.host.run("tepui network create common --subnet 10.99.0.0/24 --host_prefix 29")
@@ -201,25 +271,40 @@ def finished_frameworks(lab: Deployer, _cleanup: ExitStack) -> None:
     lab.run("for i in $(seq 55); do tepui run --cpus 0.01 --mem 32 -- true; done")
 
 
+def finished_tasks(lab: Deployer, _cleanup: ExitStack) -> None:
+    array = {"count": 1000, "parallelism": 16}
+    job = {"name": "lab.sweep", "schedule": "manual", "command": "true", "cpus": 0.05, "mem": 32, "array": array}
+    lab.run("cat >job.json; tepui job apply -f job.json; tepui job run lab.sweep --wait", json.dumps(job))
+    lab.wait_for_share("finished_tasks")
+
+
 POOLS = (
     cpus,
     memory,
     memory_limits,
     disk,
+    disk_requests,
+    processes,
+    networks,
     host_ports,
     service_ports,
+    services,
     instances,
     routes,
     service_state,
+    queued_runs,
     job_state,
     readers,
     sessions,
     event_streams,
     service_requests,
     job_requests,
+    gateway_requests,
+    events,
     addresses,
     job_roles,
     finished_frameworks,
+    finished_tasks,
 )
 
 
@@ -237,8 +322,11 @@ def check(setting: Setting) -> None:
     first = setting.place("cluster")
     first.run(f"rm -rf {DIRECTORY}; cp -r {application.DIRECTORY} {DIRECTORY}")
     first.run(f"sed -i s/{application.HOST}/{HOST}/ {DIRECTORY}/cluster.yaml")
-    shop = Deployer.of_new_team(first, "shop", "--cpus 2 --mem 2G")
-    lab = Deployer.of_new_team(first, "lab", "--cpus 1 --mem 512 --disk 200")
+    # Eight networks, few services and 800 queued runs, so that a team soon reaches its share.
+    small_pools = f"master.network_pool=10.255.0.0/16 marathon.max_apps={MAX_SERVICES} chronos.state_quota=1MB"
+    first.run(f"tepui host settings set {small_pools} master.gateway_networks={first.address}/32; tepui host upgrade")
+    shop = Deployer.of_new_team(setting.cluster.masters, "shop", "--cpus 2 --mem 2G")
+    lab = Deployer.of_new_team(setting.cluster.masters, "lab", "--cpus 1 --mem 512 --disk 200")
     with ExitStack() as afterwards:
         afterwards.callback(delete_services, setting.cluster)
         shop.run(application.APPLY)
