@@ -31,6 +31,9 @@ pub(super) async fn examine(
         {
             let property = team_property::list(app, client, &team.name).await?;
             refuse_inheritance(&team.name, &property)?;
+            if team_property::has_history(app.snapshot().await?.state(), &team.name) {
+                return Err(history_conflict(&team.name));
+            }
             return Ok(json!({}));
         }
         Change::RemoveTeam { name, owns_nothing } => {
@@ -70,6 +73,15 @@ fn refuse_inheritance(team: &str, property: &[Leftover]) -> Result<(), ApiError>
         names.join(", ")
     );
     Err(ApiError::new(StatusCode::CONFLICT, message))
+}
+
+fn history_conflict(team: &str) -> ApiError {
+    let message = format!(
+        "name: a new team could read the history of the removed team '{team}': earlier versions of its \
+         services, or the logs of its tasks. Choose another name, or hand it over with `tepui team create \
+         {team}` or the field `inherit`\n"
+    );
+    ApiError::new(StatusCode::CONFLICT, message)
 }
 
 /// Adds the `warnings` about a change that has been made.

@@ -10,6 +10,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use tepui_master_machine::{config::PreemptionOverrides, input::OperatorRequest};
 use tepui_master_query::{records, volumes::AgentVolumes};
 use tepui_service::{
+    auth::teams::team_of_unix_user,
     http::{
         api_error::ApiError,
         body::HttpRejection,
@@ -21,7 +22,7 @@ use tepui_service::{
 use tepui_state::{ClusterState, master_variables};
 use tepui_workload::{
     jobs::JOBS_PREFIX,
-    services::keys::{self, APPS, SECRETS},
+    services::keys::{self, APPS, DEFINITIONS, SECRETS},
 };
 
 /// Something that outlasts a team, a user or a token.
@@ -68,7 +69,9 @@ pub(super) async fn handle(
     let team = param(&parts, "name");
     let team = team.ok_or_else(|| ApiError::bad_request("expected the query 'name=TEAM'\n"))?;
     let is_removed = app.rules().directory().removed_teams.contains(&team);
-    let json = json!({"removed": is_removed, "objects": list(&app, &client, &team).await?});
+    let objects = list(&app, &client, &team).await?;
+    let has_history = has_history(app.snapshot().await?.state(), &team);
+    let json = json!({"removed": is_removed, "objects": objects, "has_history": has_history});
     Ok(ResponseOptions::from_request(&parts).json(json.to_string()))
 }
 
@@ -97,6 +100,23 @@ pub(super) async fn list(
     property.extend(networks);
     property.extend(settings(state, is_own));
     Ok(property)
+}
+
+/// Returns whether the masters have versions of the team's services, or its finished tasks. No command
+/// deletes these, and a new team of that name can read them.
+pub(super) fn has_history(state: &ClusterState, team: &str) -> bool {
+    let has_versions = gateway::built_in_schedulers(state).any(|(scheduler, _)| {
+        let prefix = keys::variable(scheduler, &format!("{DEFINITIONS}/{team}/"));
+        state.variables_with_prefix(&prefix).next().is_some()
+    });
+    let has_tasks = state
+        .frameworks()
+        .flat_map(|(id, _)| state.completed_tasks_by_role(id))
+        .any(|(role, _)| role == team);
+    let has_frameworks = state
+        .completed_framework_users()
+        .any(|(_, user)| team_of_unix_user(user) == Some(team));
+    has_versions || has_tasks || has_frameworks
 }
 
 fn definitions(state: &ClusterState, team: &str) -> Vec<Leftover> {

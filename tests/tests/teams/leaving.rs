@@ -57,7 +57,12 @@ fn a_removed_team_lists_what_it_leaves_and_no_new_team_gets_that_unasked() -> Re
     for command in commands {
         ops.run(command.trim_start_matches("tepui "))?;
     }
-    ops.run("team create shop")?;
+    expect(ops.send("POST", UPDATE, &creation)?, 409, "history")?;
+    ops.refused("team create shop", "its history")?;
+    ops.run("--yes team create shop")?;
+    for verb in ["create", "remove", "create"] {
+        ops.run(&format!("team {verb} idle"))?;
+    }
 
     ensure!(
         ops.run("team remove lab")?

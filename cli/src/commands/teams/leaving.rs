@@ -116,14 +116,17 @@ pub(super) async fn show_removed_team(context: &Context, api: &Api, name: &str) 
 pub(super) async fn confirm_inheritance(context: &Context, api: &Api, name: &str) -> Result<bool> {
     let property = fetch_property(api, name).await.unwrap_or_default();
     let objects = rows(&property, "objects");
-    if objects.is_empty() {
+    let has_history = property["has_history"] == true;
+    if objects.is_empty() && !has_history {
         return Ok(false);
     }
     eprintln!("tepui: warning: a removed team of this name has left what a new one inherits:");
     for object in objects {
         eprintln!("{}", format_object(object));
     }
-    if objects.iter().all(|object| object["is_setting"] == true) {
+    if has_history {
+        eprintln!("  its history: earlier versions of services, and the logs and events of tasks");
+    } else if objects.iter().all(|object| object["is_setting"] == true) {
         return Ok(false);
     }
     let question = format!("Hand all of this over to the new team {name}?");
