@@ -43,6 +43,8 @@ type MastersListener = Arc<dyn Fn(&[String]) + Send + Sync + std::panic::RefUnwi
 pub struct Api {
     http: reqwest::Client,
     read_timeout: Duration,
+    /// Kept to build the client again for another timeout.
+    tls: Option<Tls>,
     scheme: &'static str,
     masters: Vec<String>,
     /// The masters that the last response named. Clones share them.
@@ -85,6 +87,7 @@ impl Api {
                 .tls_certs_only([])
                 .build()?,
             read_timeout: DEFAULT_READ_TIMEOUT,
+            tls: None,
             scheme: "http",
             masters: masters.into_iter().map(Into::into).collect(),
             learned: Arc::default(),
@@ -96,12 +99,14 @@ impl Api {
     }
 
     /// Sets the read timeout (default: 8 s), for servers that are slower to respond than masters.
-    /// Must be called before [`Api::tls`].
     ///
     /// # Errors
     /// The HTTP client cannot be initialized.
     pub fn read_timeout(mut self, timeout: Duration) -> Result<Self> {
         self.read_timeout = timeout;
+        if let Some(tls) = self.tls.take() {
+            return self.tls(&tls);
+        }
         self.http = client_builder(timeout).tls_certs_only([]).build()?;
         Ok(self)
     }
@@ -168,6 +173,7 @@ impl Api {
         self.http = client_builder(self.read_timeout)
             .tls_backend_preconfigured(settings)
             .build()?;
+        self.tls = Some(tls.clone());
         self.scheme = "https";
         Ok(self)
     }

@@ -47,7 +47,9 @@ impl Site {
         if let Some(text) = certificate {
             tls = tls.with_client_cert(self.write("client", text)?, self.dir.path().join("key"));
         }
+        // As for the first password of `tepui init`: a new timeout keeps the CA and the certificate.
         let api = Api::new([&self.master])?.tls(&tls)?;
+        let api = api.read_timeout(std::time::Duration::from_secs(30))?;
         let method = if body.is_null() { "GET" } else { "POST" };
         Ok(self
             .runtime
