@@ -41,5 +41,6 @@ class Cluster:
         return json.loads(self.tepui(f"--json {arguments}"))
 
     def wait_until_healthy(self) -> None:
-        # The doctor fails while it has findings, so a timeout shows them.
-        wait_until("the doctor finds nothing", lambda: self.listed("doctor")["findings"] == [])
+        # It fails while there are findings, even warnings, so that a timeout shows them.
+        check = """--json doctor | tee /dev/stderr | grep -F '"findings": []'"""
+        wait_until("the doctor finds nothing", lambda: self.tepui(check))
