@@ -35,11 +35,18 @@ impl Applied {
     pub(super) fn overridden(&self, host: &Host) -> BTreeSet<String> {
         let differing = self.values.iter().filter(|(name, value)| {
             locate(host, name).is_some_and(|(unit, flag)| {
-                config::read(unit, &flag).ok().flatten().as_ref() != Some(value)
+                let own = config::read(unit, &flag).ok().flatten();
+                !own.is_some_and(|own| satisfies(name, value, &own))
             })
         });
         differing.map(|(name, _)| name.clone()).collect()
     }
+}
+
+/// Returns whether a host's `own` value does what the cluster's setting asks for. Without a setting,
+/// `tepui join` writes `native` on a host that has no Docker, which is what `auto` chooses there.
+fn satisfies(name: &str, wanted: &str, own: &str) -> bool {
+    own == wanted || (name, wanted, own) == ("agent.image_runtime", "auto", "native")
 }
 
 /// Returns the server and the flag of a setting, if the host has configured that server.
@@ -104,6 +111,13 @@ mod tests {
         ] {
             assert_eq!(should_write(current, written, wanted), expected, "{case}");
         }
+    }
+
+    #[test]
+    fn a_native_runtime_does_not_differ_from_the_automatic_one() {
+        assert!(satisfies("agent.image_runtime", "auto", "native"));
+        assert!(!satisfies("agent.image_runtime", "native", "auto"));
+        assert!(!satisfies("agent.image_runtime", "auto", "docker"));
     }
 
     #[test]
