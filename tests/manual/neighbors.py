@@ -245,7 +245,7 @@ def gateway_requests(lab: Deployer, cleanup: ExitStack) -> None:
 
 def events(lab: Deployer, cleanup: ExitStack) -> None:
     # Each framework comes and goes.
-    lab.keep_open(cleanup, 100, "/api/v1/scheduler", "--max-time 2 " + lab.subscription(name="brief"))
+    lab.keep_open(cleanup, 300, "/api/v1/scheduler", "--max-time 15 " + lab.subscription(name="brief"))
     lab.wait_for_share("events")
 
 
@@ -273,7 +273,7 @@ def finished_frameworks(lab: Deployer, _cleanup: ExitStack) -> None:
 
 def finished_tasks(lab: Deployer, _cleanup: ExitStack) -> None:
     array = {"count": 1000, "parallelism": 16}
-    job = {"name": "lab.sweep", "schedule": "manual", "command": "true", "cpus": 0.05, "mem": 32, "array": array}
+    job = {"name": "lab.sweep", "schedule": "manual", "command": "true", "cpus": 0.05, "mem": 32, "disk": 8, "array": array}
     lab.run("cat >job.json; tepui job apply -f job.json; tepui job run lab.sweep --wait", json.dumps(job))
     lab.wait_for_share("finished_tasks")
 
