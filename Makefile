@@ -211,7 +211,7 @@ test-init: ## Start a cluster with `tepui init` and `join` on bare test hosts, a
 	@scripts/docker.sh
 	@tests/deploy/init.sh $(STAGES)
 
-# STAGES="upgrade fresh" selects the stages (default: both).
+# STAGES="upgrade fresh routine wrong_clock" selects the stages (default: all).
 test-host-lifecycle: ## Upgrade joined hosts under load, change their settings, and reset them; requires root and make dist
 	@scripts/docker.sh
 	@tests/deploy/lifecycle.sh $(STAGES)

@@ -203,7 +203,8 @@ def change_settings(cluster, second):
     cluster.tepui("host settings set agent.gc_delay=5days lb.group=inner")
     assert restarted(cluster.listed("host upgrade")) == [(first.name, ["agent"]), (first.name, ["lb"]), (second.name, ["lb"])]
     assert [host.run("cat /etc/tepui-agent/gc_delay") for host in [first, second]] == ["5days", "9days"]
-    assert second.run("tail -n 2 /etc/default/tepui-lb") == 'TEPUI_FLAGS="--group=inner"\n# ours'
+    ending = second.run("tail -n 2 /etc/default/tepui-lb")
+    assert ending == 'TEPUI_FLAGS="--private_status=true --group=inner"\n# ours', ending
     assert f"differ from the cluster's agent.gc_delay: {second.name}" in problems(cluster)
     assert [row["overridden_on"] for row in cluster.listed("host settings") if row["name"] == "agent.gc_delay"] == [[second.name]]
 
