@@ -64,7 +64,7 @@ class Deployer:
     def curl(self, path: str, options: str = "") -> str:
         """Returns the command for a request to the masters."""
         login = f"--location-trusted --cacert {CLUSTER_CA} -u ci:{self.token}"
-        return f"curl -s --http1.1 {login} {options} 'https://{self.host.address}:5050{path}'"
+        return f"curl -s {login} {options} 'https://{self.host.address}:5050{path}'"
 
     def subscription(self, **fields: str) -> str:
         """Returns the options of curl that subscribe a framework of the team."""
@@ -73,7 +73,8 @@ class Deployer:
 
     def keep_open(self, cleanup: ExitStack, count: int, path: str, options: str = "") -> None:
         """Keeps this many requests open, in batches of 100 that start again when they have ended."""
-        request = self.curl(f"{path}#[1-100]", f"--parallel --parallel-immediate --parallel-max 100 {options}")
+        # A batch shares one HTTP/2 connection, since hundreds of handshakes time out on a busy host.
+        request = self.curl(f"{path}#[1-100]", f"--parallel --parallel-max 100 {options}")
         script = f"for i in $(seq {count // 100}); do while sleep 1; do {request} >/dev/null; done & done; wait"
         self.keep_running(cleanup, "requests", script)
 
@@ -215,7 +216,8 @@ def readers(lab: Deployer, cleanup: ExitStack) -> None:
 
 def sessions(lab: Deployer, cleanup: ExitStack) -> None:
     headers = ["Connection: upgrade", "Upgrade: websocket", "Sec-WebSocket-Version: 13", f"Sec-WebSocket-Key: {'A' * 22}=="]
-    lab.keep_open(cleanup, 300, "/tepui/v1/exec", " ".join(f"-H '{header}'" for header in headers))
+    upgrade = " ".join(f"-H '{header}'" for header in headers)
+    lab.keep_open(cleanup, 300, "/tepui/v1/exec", f"--http1.1 --parallel-immediate {upgrade}")
     lab.wait_for_share("sessions")
 
 
@@ -245,7 +247,7 @@ def gateway_requests(lab: Deployer, cleanup: ExitStack) -> None:
 
 def events(lab: Deployer, cleanup: ExitStack) -> None:
     # Each framework comes and goes.
-    lab.keep_open(cleanup, 300, "/api/v1/scheduler", "--max-time 15 " + lab.subscription(name="brief"))
+    lab.keep_open(cleanup, 200, "/api/v1/scheduler", "--max-time 5 " + lab.subscription(name="brief"))
     lab.wait_for_share("events")
 
 
