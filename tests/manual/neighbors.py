@@ -21,6 +21,7 @@ DIRECTORY = "/root/neighbors"
 HOST = "blog.shop.example.com"
 CLUSTER_CA = "/etc/tepui/ca.pem"
 EVENT_STREAM = "-H 'Accept: text/event-stream'"
+OWN_CONNECTIONS = "--http1.1 --parallel-immediate"
 PAGE = b"Hello from v2\n"
 # A pool that is taken in large pieces counts as exhausted from this part of the share on.
 NEARLY_ALL = 0.8
@@ -217,7 +218,7 @@ def readers(lab: Deployer, cleanup: ExitStack) -> None:
 def sessions(lab: Deployer, cleanup: ExitStack) -> None:
     headers = ["Connection: upgrade", "Upgrade: websocket", "Sec-WebSocket-Version: 13", f"Sec-WebSocket-Key: {'A' * 22}=="]
     upgrade = " ".join(f"-H '{header}'" for header in headers)
-    lab.keep_open(cleanup, 300, "/tepui/v1/exec", f"--http1.1 --parallel-immediate {upgrade}")
+    lab.keep_open(cleanup, 300, "/tepui/v1/exec", f"{OWN_CONNECTIONS} {upgrade}")
     lab.wait_for_share("sessions")
 
 
@@ -241,7 +242,7 @@ def gateway_requests(lab: Deployer, cleanup: ExitStack) -> None:
     lab.keep_running(cleanup, "web", f"perl -MIO::Socket::INET -e '{never_answers}'")
     subscription = lab.subscription(name="slow", webui_url=f"http://{lab.host.address}:7070")
     lab.keep_running(cleanup, "framework", lab.curl("/api/v1/scheduler", subscription) + " >/dev/null")
-    lab.keep_open(cleanup, 200, "/service/slow/")
+    lab.keep_open(cleanup, 200, "/service/slow/", OWN_CONNECTIONS)
     lab.wait_for_share("gateway_requests")
 
 
