@@ -74,7 +74,11 @@ class RollingUpgrade:
             keys = ("attributes", "resources", "reserved_resources_full", "registered_time")
             snapshot[f"agent {agent['id']}"] = {key: agent[key] for key in keys}
         for framework in cluster.operator_call("GET_FRAMEWORKS")["get_frameworks"]["frameworks"]:
-            snapshot[f"framework {framework['framework_info']['name']}"] = framework["framework_info"]
+            info = framework["framework_info"]
+            if labels := info.get("labels"):
+                # A built-in scheduler states the features of the release that it runs.
+                labels["labels"] = [label for label in labels["labels"] if label["key"] != "tepui.features"]
+            snapshot[f"framework {info['name']}"] = info
         tasks = cluster.operator_call("GET_TASKS")["get_tasks"]
         for task in tasks["tasks"] + tasks["completed_tasks"]:
             if task["task_id"]["value"] in self.long_tasks or task["framework_id"]["value"] == self.framework.id:
