@@ -21,6 +21,7 @@ DIRECTORY = "/root/neighbors"
 HOST = "blog.shop.example.com"
 CLUSTER_CA = "/etc/tepui/ca.pem"
 EVENT_STREAM = "-H 'Accept: text/event-stream'"
+# The options of curl that give each request of a batch its own connection.
 OWN_CONNECTIONS = "--http1.1 --parallel-immediate"
 PAGE = b"Hello from v2\n"
 # A pool that is taken in large pieces counts as exhausted from this part of the share on.
@@ -74,7 +75,7 @@ class Deployer:
 
     def keep_open(self, cleanup: ExitStack, count: int, path: str, options: str = "") -> None:
         """Keeps this many requests open, in batches of 100 that start again when they have ended."""
-        # A batch shares one HTTP/2 connection, since hundreds of handshakes time out on a busy host.
+        # By default a batch shares one HTTP/2 connection, since hundreds of handshakes time out on a busy host.
         request = self.curl(f"{path}#[1-100]", f"--parallel --parallel-max 100 {options}")
         script = f"for i in $(seq {count // 100}); do while sleep 1; do {request} >/dev/null; done & done; wait"
         self.keep_running(cleanup, "requests", script)
@@ -128,6 +129,7 @@ def disk_requests(lab: Deployer, cleanup: ExitStack) -> None:
     cleanup.callback(lab.host.run, "tepui team update lab --disk 200 --force")
     shares = json.loads(lab.host.run("tepui --json team show lab"))["shares"]
     [limit] = [share["limit"] for share in shares if share["pool"] == "disk_requests"]
+    # Two of them fit into the share of each agent, and nearly fill it.
     lab.apply("requests", instances=9, disk=int(limit * 0.45))
     lab.wait_for_share("disk_requests")
 
@@ -138,7 +140,7 @@ def processes(lab: Deployer, cleanup: ExitStack) -> None:
         host.run("echo $(($(cut -d' ' -f4 /proc/loadavg | cut -d/ -f2) + 6000)) >/run/pid_max")
         host.run(f"mount --bind /run/pid_max {PID_MAX}")
         cleanup.callback(host.run, f"umount {PID_MAX}")
-    # Children that nobody waits for keep their place in it, and need no memory.
+    # Zombie processes count as processes, and need almost no memory.
     forks = "for (1 .. 5000) { sleep 1 until defined($child = fork); exit unless $child; sleep 1 unless $_ % 200 }"
     lab.apply("forks", cmd=f"perl -e '{forks}; sleep 3000'", cpus=0.5, mem=256)
     lab.wait_for_share("processes")
@@ -247,7 +249,7 @@ def gateway_requests(lab: Deployer, cleanup: ExitStack) -> None:
 
 
 def events(lab: Deployer, cleanup: ExitStack) -> None:
-    # Each framework comes and goes.
+    # Each request registers a framework for five seconds. Its arrival and its removal are events.
     lab.keep_open(cleanup, 200, "/api/v1/scheduler", "--max-time 5 " + lab.subscription(name="brief"))
     lab.wait_for_share("events")
 
