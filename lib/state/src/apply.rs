@@ -320,7 +320,7 @@ impl ClusterState {
             let known: Vec<AgentId> = self.agents().map(|(id, _)| id.clone()).collect();
             for id in known {
                 self.edit_agent(id.as_str(), |record| {
-                    record.is_awaited = record.state() != log::AgentState::Gone;
+                    record.is_awaited |= record.state() != log::AgentState::Gone;
                 });
             }
         }
@@ -381,7 +381,7 @@ impl ClusterState {
             record.set_state(log::AgentState::Gone);
             record.wall_gone = Some(op.wall_time);
             record.absence = op.absence;
-            record.is_awaited = false;
+            record.is_awaited &= op.absence.is_some_and(|absence| absence.may_run_tasks);
         });
         if op.absence.is_some() {
             return self.clear_removed_agent(&id, op.wall_time);

@@ -113,6 +113,7 @@ pub const ALL: &[Scenario] = &[
     stateful::RETURNING_VOLUMES,
     stateful::ABANDONED_VOLUMES,
     stateful::RESTORED_MEMBERS,
+    stateful::RESTORED_MAINTENANCE,
     stateful::RESTORED_ABSENCE,
     stateful::RECREATED_MEMBERS,
     masters::SLOW_LEADER_DISK,

@@ -47,6 +47,28 @@ pub(super) const RESTORED_MEMBERS: Scenario = Scenario {
     check: check_members_stopped,
 };
 
+/// As above, and an operator takes the missing agent's machine down before it returns.
+pub(super) const RESTORED_MAINTENANCE: Scenario = Scenario {
+    name: "restored_maintenance",
+    invariant: "maintenance does not end the wait for an agent that a restore misses",
+    plan: |seed| {
+        let cluster = cluster(seed, 130, &[ReleasedService::Members]);
+        let rounds = (0..cluster.agents).flat_map(|agent| {
+            let at = (60 * agent as u64 + 1) * SECOND;
+            let restore = [
+                fault(at, Fault::Backup),
+                cut_off(&cluster, agent, at + 24 * SECOND, 25 * SECOND),
+                fault(at + 25 * SECOND, Fault::Restore { duration: SECOND }),
+            ];
+            let maintenance = AgentRemoval::Maintenance.steps(agent, at + 31 * SECOND, 8 * SECOND);
+            restore.into_iter().chain(maintenance)
+        });
+        let steps = rounds.collect();
+        plan(cluster, steps)
+    },
+    check: check_members_stopped,
+};
+
 /// The backup has an agent that is still stopping its tasks. Its host returns before the restore.
 pub(super) const RESTORED_ABSENCE: Scenario = Scenario {
     name: "restored_absence",

@@ -42,7 +42,7 @@ impl Absences {
         }
     }
 
-    /// Records that an agent has registered or is removed.
+    /// Records that an agent has registered, or that its tasks are known to have ended.
     pub(crate) fn settle(&mut self, agent_id: &AgentId) {
         self.awaited.remove(agent_id);
         self.stopping.remove(agent_id);
@@ -95,10 +95,12 @@ impl Machine {
         let record = self.state.agent(agent_id)?;
         let mut tasks = self.state.tasks_of_agent(agent_id);
         let has_instances = tasks.any(|(framework_id, ..)| self.is_service_scheduler(framework_id));
+        // A restored record lacks the instances that started after the backup.
+        let may_run_instances = has_instances || record.is_awaited;
         let (reason, may_run_tasks) = match removal {
             AgentRemovalReason::Gone => return None,
-            AgentRemovalReason::Unregistered => (Reason::Left, has_instances),
-            AgentRemovalReason::MachineDown => (Reason::Maintenance, has_instances),
+            AgentRemovalReason::Unregistered => (Reason::Left, may_run_instances),
+            AgentRemovalReason::MachineDown => (Reason::Maintenance, may_run_instances),
             AgentRemovalReason::Replaced => (Reason::Replaced, false),
             AgentRemovalReason::HostRemoved => (Reason::HostRemoved, false),
         };
@@ -113,9 +115,10 @@ impl Machine {
     /// Logs the removal of an agent whose tasks have been ended.
     pub(crate) fn log_removal(&mut self, agent_id: &AgentId, absence: Option<log::Absence>) {
         let (id, wall_time) = (agent_id.to_string(), self.wall.as_secs());
-        self.absences.settle(agent_id);
         if absence.is_some_and(|absence| absence.may_run_tasks) {
             self.absences.stopping.insert(agent_id.clone());
+        } else {
+            self.absences.settle(agent_id);
         }
         self.log_operation(match absence {
             Some(_) => Kind::MarkGone(log::MarkGone {
