@@ -88,22 +88,19 @@ impl MarathonScheduler {
         id: InstanceId,
         record: OrphanedReservationRecord,
     ) {
-        let role = &record.role;
-        self.acquire_role(role);
-        self.launch_queue
-            .insert(role, OfferWaiter::Release(id.clone()));
-        self.offer_demand.request_offers(role, self.now.monotonic);
-        let key = (record.agent.clone(), role.clone());
+        let key = (record.agent.clone(), record.role.clone());
+        let role = key.1.clone();
         let orphan = OrphanedReservation {
             record,
             last_activity: self.now.monotonic,
             was_offered: false,
         };
-        self.orphaned_reservations
-            .0
-            .entry(key)
-            .or_default()
-            .insert(id, orphan);
+        let on_agent = self.orphaned_reservations.0.entry(key).or_default();
+        if on_agent.insert(id.clone(), orphan).is_none() {
+            self.acquire_role(&role);
+        }
+        self.launch_queue.insert(&role, OfferWaiter::Release(id));
+        self.offer_demand.request_offers(&role, self.now.monotonic);
     }
 
     /// Lets a copy be released, because its original stays in use.
