@@ -370,3 +370,31 @@ fn discarded_orphans_are_killed_and_destroyed() {
     assert_eq!((world.cluster.tasks.len(), volume_count(&world)), (0, 0));
     assert!(world.scheduler.view().orphans.is_empty());
 }
+
+#[test]
+fn volume_can_be_wiped_and_then_discarded_as_an_orphan() {
+    let mut world = cluster();
+    deploy(&mut world, "/dev/db", database());
+    run_for(&mut world, 6);
+    let backup = world.records.clone();
+    deploy(&mut world, "/dev/db", json!({"cmd": "next"}));
+    run_for(&mut world, 20);
+    let (instance, _) = InstanceId::from_task_id(&tasks(&world)[0]).unwrap();
+    (world.records, world.is_restored) = (backup, true);
+    world.fail_over();
+    // The newer task is not adopted, because its reservation is too small by now.
+    world.put_app("/dev/db", json!({"cpus": 2}), "relaxed");
+    world.deliver_status_updates();
+    assert_eq!(world.scheduler.view().orphans.len(), 1);
+    let wipe = RequestedChange::Kill {
+        instances: vec![instance.clone()],
+        scale: false,
+        wipe: true,
+    };
+    world.send_command(wipe, "");
+    world.send_command(RequestedChange::DiscardOrphans(PathId::new("/dev/db")), "");
+    run_for(&mut world, 10);
+    assert!(world.scheduler.view().orphans.is_empty());
+    assert!(!tasks(&world)[0].starts_with(&instance.to_string()));
+    assert_eq!(volume_count(&world), 1);
+}
