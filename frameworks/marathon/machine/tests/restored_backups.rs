@@ -398,3 +398,35 @@ fn volume_can_be_wiped_and_then_discarded_as_an_orphan() {
     assert!(!tasks(&world)[0].starts_with(&instance.to_string()));
     assert_eq!(volume_count(&world), 1);
 }
+
+#[test]
+fn member_beyond_the_restored_count_serves_until_the_others_are_up() {
+    let mut world = cluster();
+    deploy(
+        &mut world,
+        "/web",
+        json!({"stateful": true, "instances": 2}),
+    );
+    run_for(&mut world, 10);
+    let (backup, older) = (world.records.clone(), tasks(&world));
+    deploy(&mut world, "/web", json!({"instances": 3}));
+    run_for(&mut world, 10);
+    let mut third = tasks(&world);
+    third.retain(|task| !older.contains(task));
+    for task in &older {
+        world
+            .cluster
+            .set_task_state(task, TaskState::TaskFailed, "");
+    }
+    restore(&mut world, backup);
+    // No offer arrives.
+    world.advance(Duration::from_secs(10));
+    world.deliver_status_updates();
+    assert_eq!(tasks(&world), third);
+    run_for(&mut world, 30);
+    let remaining = tasks(&world);
+    assert!(
+        remaining.len() == 2 && !remaining.contains(&third[0]),
+        "{remaining:?}"
+    );
+}

@@ -2,7 +2,7 @@
 //! task only when every earlier task of it is known to have ended, and the scheduler takes one member
 //! down at a time.
 
-use super::{MarathonScheduler, departing_agents::Departure};
+use super::{MarathonScheduler, departing_agents::Departure, ids::created_at};
 use crate::{Instance, PathId, instance::Goal};
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -56,7 +56,9 @@ impl MarathonScheduler {
         if self.work_budget != budget_before || by_index.values().flatten().any(is_stopping) {
             return;
         }
-        if let Some(highest) = surplus {
+        let are_all_up =
+            members.len() == target as usize && members.iter().all(|member| member.is_up());
+        if let Some(highest) = surplus.filter(|highest| are_all_up || !self.stands_in(highest)) {
             return self.retire_member(highest);
         }
         // A member cannot be replaced while an unreachable second task of its index may still run.
@@ -72,6 +74,15 @@ impl MarathonScheduler {
         } else {
             self.drain_next_member(&members)
         }
+    }
+
+    /// Returns whether a member serves that is surplus only because the records are older than it, as
+    /// after a restore. No one has asked for its end.
+    fn stands_in(&self, member: &Instance) -> bool {
+        let (app, uuid) = (&member.id.app, member.id.uuid);
+        let definition = self.app_with_state(app);
+        definition.is_some_and(|(definition, _)| created_at(uuid) > definition.version)
+            && (member.is_up() || self.may_be_up_unnoticed(app, uuid))
     }
 
     fn retire_member(&mut self, instance: &Instance) {
