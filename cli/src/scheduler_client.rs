@@ -107,6 +107,21 @@ impl SchedulerClient {
         }
     }
 
+    /// Creates a client for a command that has no flag for the scheduler's address, and also works
+    /// without a scheduler. `variable` is the environment variable that may have the address.
+    pub(crate) async fn find(
+        context: &Context,
+        profile: &'static SchedulerProfile,
+        variable: &str,
+    ) -> Option<SchedulerClient> {
+        let address = std::env::var(variable).ok();
+        let address = address.as_deref().filter(|address| !address.is_empty());
+        match address.or((profile.saved_address)(context)) {
+            Some(address) => Self::connect(context, profile, Some(address)).await.ok(),
+            None => Self::discover(context, profile).await.ok()?,
+        }
+    }
+
     /// Creates a client that uses the masters' gateway or, if that does not serve the scheduler,
     /// the URL that the framework advertises. Returns `None` if no such framework is active.
     pub(crate) async fn discover(

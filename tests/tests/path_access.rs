@@ -12,6 +12,14 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
     ),
     ("agent/src/checkpoint.rs", "the checkpoints"),
     (
+        "agent/containerizer/src/results/files.rs",
+        "only descriptors and `SafeDir`",
+    ),
+    (
+        "agent/containerizer/src/results/mod.rs",
+        "the records beside sandboxes, in a directory owned by the agent",
+    ),
+    (
         "agent/containerizer/src/docker/presence.rs",
         "looks for the Docker engine, and notes it in the runtime directory",
     ),

@@ -8,6 +8,7 @@ mod keycloak;
 mod leaving;
 mod names;
 mod provider;
+mod results;
 mod routes;
 mod scheduler_shares;
 mod shares;

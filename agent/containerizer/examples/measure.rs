@@ -84,6 +84,7 @@ async fn measure(shim: &std::path::Path, namespaces: bool, cgroups: bool) {
         docker_options: None,
         first_id: None,
         host_dirs: Vec::new(),
+        result: None,
     };
 
     let (mut started, mut exited) = (Vec::new(), Vec::new());

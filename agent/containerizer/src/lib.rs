@@ -25,6 +25,7 @@
 //! session/                exec and attach sessions
 //! output.rs               reads task output by position
 //! readers.rs              tracks the active readers of task output
+//! results/                the results of jobs' tasks: their records, files and tar archives
 //! ownership_label.rs      identifies the agent that owns a container
 //! sandbox.rs              sandbox directory layout
 //! sandbox_access.rs       opens a sandbox to the accounts of an image
@@ -89,6 +90,7 @@ pub mod ownership_label;
 mod privileged_rlimits;
 pub mod process;
 mod readers;
+pub mod results;
 mod runtime;
 mod runtime_dirs;
 pub mod sandbox;

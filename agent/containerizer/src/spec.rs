@@ -3,7 +3,7 @@
 //! The containerizer checkpoints it in its own runtime directory, so the agent does not need to
 //! keep it for recovery.
 
-use crate::{images::DockerOptions, runtime::wire_field};
+use crate::{images::DockerOptions, results::ResultRecord, runtime::wire_field};
 use serde::{Deserialize, Serialize};
 use std::{path::PathBuf, time::Duration};
 use tepui_model::{probes::Probe, secrets::redact_container, wire};
@@ -142,6 +142,9 @@ pub struct ContainerSpec {
     /// The host's directories that the task's team was given. The task can create symlinks in them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub host_dirs: Vec<PathBuf>,
+    /// Set for a job's task: what is recorded beside its sandbox when it ends.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub result: Option<Box<ResultRecord>>,
 }
 
 impl ContainerSpec {

@@ -4,13 +4,16 @@ use super::context::ApiContext;
 use crate::render::tasks;
 use prost::Message;
 use serde_json::Value;
-use std::{os::unix::fs::MetadataExt, path::Path};
+use std::{
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+};
 use tepui_agent_machine::{
     model::wire::{self, agent::call::Type},
     output::{AgentView, FrameworkView, TaskView},
     parent_container_id,
 };
-use tepui_containerizer::{sandbox, users};
+use tepui_containerizer::{results::ResultRecord, sandbox, users};
 use tepui_protocol::link;
 use tepui_service::{
     auth::{
@@ -191,6 +194,7 @@ pub(super) async fn authorize_file(
     }
     let user =
         task.and_then(|(framework, task)| task_user(&rules, &view.executors, framework, task));
+    let user = user.or_else(|| recorded_owner(app, &run.as_ref()?.real_path(app)?));
     let user = match (user, &run) {
         (None, Some(run)) => match framework_user(&view, run.framework) {
             Some(user) => {
@@ -207,6 +211,16 @@ pub(super) async fn authorize_file(
         Some(user) => authorize(app, client, Action::AccessSandboxes, Some(&user)),
         None => authorize_all(app, client, Action::AccessSandboxes),
     }
+}
+
+/// Returns the [owner](Authorizer::owner) of a job's task that has ended.
+pub(super) fn owner_of(rules: &Authorizer, record: &ResultRecord) -> String {
+    rules.owner(&record.user, &record.role).into_owned()
+}
+
+/// Like [`owner_of`], for the task of a sandbox.
+pub(super) fn recorded_owner(app: &ApiContext, sandbox: &Path) -> Option<String> {
+    Some(owner_of(&app.rules(), &ResultRecord::read(sandbox)?))
 }
 
 /// Returns the default user of a framework's tasks.
@@ -275,6 +289,15 @@ impl SandboxPath<'_> {
             }),
             _ => None,
         }
+    }
+
+    /// Returns the sandbox's directory, if it is the executor's latest.
+    fn real_path(&self, app: &ApiContext) -> Option<PathBuf> {
+        let (framework, executor) = (self.framework, self.executor);
+        let latest = format!("/frameworks/{framework}/executors/{executor}/runs/latest");
+        let latest = app.files.real_path(&latest)?;
+        let is_meant = self.container.is_none_or(|id| latest.ends_with(id));
+        is_meant.then_some(latest)
     }
 
     fn matches_task(&self, task: &TaskView) -> bool {

@@ -15,6 +15,7 @@ mod output;
 mod output_interleaved;
 mod process_io;
 mod reconfigure;
+mod results;
 mod search;
 mod v0;
 mod volume_copies;
@@ -100,6 +101,16 @@ fn routes() -> RouteTable<ApiContext> {
             "tepui/v1/output/search",
             Restricted(ReadOnly, OUTPUT_PERMISSION),
             search::handle_search,
+        ),
+        Route::read(
+            tepui_workload::results::LIST_ROUTE,
+            Restricted(ReadOnly, OUTPUT_PERMISSION),
+            results::handle_list,
+        ),
+        Route::read(
+            tepui_workload::results::TAR_ROUTE,
+            Restricted(ReadOnly, OUTPUT_PERMISSION),
+            results::handle_tar,
         ),
         Route::read(
             "tepui/v1/runs",

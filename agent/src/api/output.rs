@@ -22,7 +22,7 @@
 //! for at most one minute in total, and after that for a tenth of its run time. If it was launched
 //! for this reader (label `tepui.reader`), it blocks for as long as the connection lasts.
 
-use super::{authorization, context::ApiContext, output_interleaved};
+use super::{authorization, context::ApiContext, output_interleaved, results};
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
 use futures_util::stream;
@@ -130,6 +130,7 @@ pub(super) async fn long_poll(
         }
         if ended {
             headers.insert("tepui-ended", HeaderValue::from_static("true"));
+            results::name_owner(app, run, headers);
         }
         if let Ok(container) = HeaderValue::from_str(&run.container_id) {
             headers.insert("tepui-container", container);

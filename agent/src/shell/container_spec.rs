@@ -26,7 +26,8 @@ use tepui_agent_machine::{
     output::{GroupRole, LaunchRequest},
 };
 use tepui_containerizer::{
-    AgentRuntimes, ContainerSpec, ContainerizerKind, ResourceAmounts, ResourceLimit, sandbox,
+    AgentRuntimes, ContainerSpec, ContainerizerKind, ResourceAmounts, ResourceLimit,
+    results::ResultRecord, sandbox,
 };
 use tepui_service::{
     auth::{
@@ -37,6 +38,7 @@ use tepui_service::{
     reload::Reloadable,
     security::{access::ClientIdentity, audit},
 };
+use tepui_workload::results::JobTask;
 
 /// Settings shared by all launches.
 #[derive(Debug, Clone)]
@@ -186,6 +188,22 @@ fn probe_address_labels(task: &wire::TaskInfo) -> Vec<(String, String)> {
 fn last_output_bytes(task: &wire::TaskInfo) -> u32 {
     let length = label_value(task, LAST_OUTPUT).and_then(|it| it.parse().ok());
     length.unwrap_or(0).min(MAX_LAST_OUTPUT_BYTES)
+}
+
+/// Returns what is recorded of a job's task when it ends.
+fn result_record(
+    task: &wire::TaskInfo,
+    user: &str,
+    resources: &Resources,
+) -> Option<Box<ResultRecord>> {
+    let mut resources = resources.iter();
+    let role = resources.find_map(|resource| resource.allocation_role.as_ref());
+    Some(Box::new(ResultRecord {
+        task: JobTask::of(task)?,
+        user: effective_user(user).to_owned(),
+        role: role.map(ToString::to_string).unwrap_or_default(),
+        succeeded: false,
+    }))
 }
 
 /// Returns the name of the reader that must receive the task's output from the first byte, if any.
@@ -352,6 +370,7 @@ pub(crate) fn build_spec(
         docker_options: None,
         first_id: None,
         host_dirs: Vec::new(),
+        result: result_record(task, user, &resources),
     };
     let owner = team_images::TaskOwner {
         resources: &resources,

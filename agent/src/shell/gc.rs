@@ -12,7 +12,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 use tepui_agent_machine::{gc::SandboxGcSchedule, model::time::WallTime};
-use tepui_containerizer::{sandbox, sandbox_paths::SandboxView};
+use tepui_containerizer::{results::ResultRecord, sandbox, sandbox_paths::SandboxView};
 use tepui_service::{http::files::AttachedFiles, observability::settled_clock};
 
 /// Directory in the work directory with the sandboxes of containers that belong to no executor.
@@ -140,6 +140,13 @@ impl SandboxCollector {
         self.lock().live.get(container_id).cloned()
     }
 
+    /// Returns all sandboxes, also those from the agent's earlier IDs.
+    pub(crate) fn sandboxes(&self) -> Vec<PathBuf> {
+        let state = self.lock();
+        let ended = state.ended.oldest_first().into_iter().map(PathBuf::from);
+        ended.chain(state.live.values().cloned()).collect()
+    }
+
     /// Returns the number of sandboxes scheduled for deletion.
     pub(crate) fn pending(&self) -> usize {
         self.lock().ended.len()
@@ -261,6 +268,7 @@ impl SandboxCollector {
             state.undeletable.insert(key);
             return;
         }
+        ResultRecord::remove(run);
         self.lock().undeletable.remove(&key);
         self.succeeded.fetch_add(1, Relaxed);
         tracing::info!(sandbox = %run.display(), "deleted sandbox");

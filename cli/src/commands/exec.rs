@@ -23,7 +23,7 @@ const UNKNOWN_USER_DENIAL: &str = "'launch_nested_container_sessions_as_user' is
   127  the command was not found"
 )]
 pub(crate) struct ExecOptions {
-    /// Task ID or unique partial ID, or the ID of a service
+    /// Task ID or unique partial ID, the ID of a service, or the name of a job
     task: String,
     /// Command and arguments, after `--`
     #[arg(last = true, required = true)]
@@ -44,9 +44,9 @@ pub(crate) struct ExecOptions {
     /// Container of a pod (default: its first)
     #[arg(short, long, value_name = "NAME")]
     container: Option<String>,
-    /// Instance of a stateful service (default: the newest)
+    /// Instance of a stateful service (default: the newest), or index of the job's latest run
     #[arg(long, value_name = "INDEX")]
-    index: Option<u16>,
+    index: Option<u32>,
 }
 
 /// Runs the command and returns its exit status.

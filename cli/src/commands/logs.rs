@@ -1,8 +1,11 @@
-//! `tepui logs`: prints the stdout and stderr of a task or a service.
+//! `tepui logs`: prints the stdout and stderr of a task, a service or a job.
 
 use crate::{
     Context,
-    commands::service,
+    commands::{
+        job::locate::{self, ChosenTask},
+        service,
+    },
     exit_code::FailureKind,
     ids,
     lists::columns::{TASKS, is_terminated},
@@ -10,6 +13,7 @@ use crate::{
     sandbox::{
         self, LinePrefixer, LogDestination, LogStream, StartPosition, TailSize, TaskLogReader,
     },
+    session::target,
 };
 use anyhow::Result;
 use serde_json::{Value, json};
@@ -25,8 +29,11 @@ use tokio::task::JoinSet;
 Exit status: 0 if all output was printed; 3 if the task or its sandbox was not found; 123 if some output was lost to log rotation (the amount is reported on standard error)."
 )]
 pub(crate) struct LogsOptions {
-    /// Task ID or unique partial ID, or the ID of a service
+    /// Task ID or unique partial ID, the ID of a service, or the name of a job
     task: String,
+    /// Instance of a stateful service, or index of the job's latest run
+    #[arg(long, value_name = "INDEX")]
+    index: Option<u32>,
     #[command(flatten)]
     selection: LogSelection,
 }
@@ -51,19 +58,15 @@ pub(crate) struct LogSelection {
     bytes: Option<u64>,
 }
 
-impl LogsOptions {
-    /// Returns options that print both streams of `task`.
-    pub(crate) fn for_task(task: String, follow: bool, lines: Option<usize>) -> LogsOptions {
-        let selection = LogSelection {
+impl LogSelection {
+    pub(crate) fn both_streams(follow: bool, lines: Option<usize>) -> LogSelection {
+        LogSelection {
             follow,
             lines,
             ..LogSelection::default()
-        };
-        LogsOptions { task, selection }
+        }
     }
-}
 
-impl LogSelection {
     fn streams(&self) -> &'static [LogStream] {
         match (self.stdout, self.stderr) {
             (true, false) => &[LogStream::Stdout],
@@ -73,17 +76,45 @@ impl LogSelection {
     }
 }
 
-/// Prints the output of the named task or, if the name does not identify one, of a service.
+/// Prints the output of the named task or, if the name does not identify one, of a service or job.
 pub(crate) async fn run(context: &Context, options: LogsOptions) -> Result<ExitCode> {
+    let LogsOptions {
+        task: name,
+        index,
+        selection,
+    } = options;
     let api = context.api()?;
-    match ids::resolve(&api, &TASKS, &options.task).await {
-        Ok(task) => print_task(context, &api, &task, &options.selection).await,
-        Err(error) if FailureKind::from_error(&error) == Some(FailureKind::NoMaster) => Err(error),
-        Err(error) => {
-            let printed =
-                service::logs::print_if_service(context, &options.task, &options.selection);
-            printed.await?.ok_or(error)
+    let error = match ids::resolve(&api, &TASKS, &name).await {
+        Ok(task) if index.is_none() => return print_task(context, &api, &task, &selection).await,
+        Ok(_) => target::index_of_task(&name),
+        Err(error) if FailureKind::from_error(&error) == Some(FailureKind::NoMaster) => {
+            return Err(error);
         }
+        Err(error) => error,
+    };
+    if let Some(code) = service::logs::print_if_service(context, &name, index, &selection).await? {
+        return Ok(code);
+    }
+    let task = locate::find_task(context, &name, index).await?;
+    print_job_task(context, task.ok_or(error)?, &selection).await
+}
+
+/// Like [`print_task`]. If the agent or the sandbox is gone, it prints the last lines that the scheduler
+/// has stored.
+pub(crate) async fn print_job_task(
+    context: &Context,
+    ChosenTask { row, last_lines }: ChosenTask,
+    selection: &LogSelection,
+) -> Result<ExitCode> {
+    let print = async { print_task(context, &context.api()?, &row?, selection).await };
+    match print.await {
+        Err(error) if !last_lines.is_empty() && !context.json => {
+            output::print_line(format_args!("{last_lines}"))?;
+            Err(FailureKind::OutputLost.error(format!(
+                "the full logs are unavailable, so only the last lines are shown: {error:#}"
+            )))
+        }
+        result => result,
     }
 }
 

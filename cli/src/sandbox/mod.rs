@@ -9,14 +9,16 @@
 //! masters. Masters of earlier releases do not attach a reader, so a slow one then loses the oldest
 //! output, just as if there were no reader.
 
+mod agent_client;
 mod interleave;
 
+pub(crate) use agent_client::{AgentClient, AgentLocation, Refusal};
 pub(crate) use interleave::{TailSize, stdout_and_stderr_are_same_file};
 
 use crate::{
     exit_code::FailureKind,
     lists::{
-        columns::{AGENTS, TASKS, is_terminated},
+        columns::{TASKS, is_terminated},
         pages::{ListQuery, quote_value},
     },
 };
@@ -142,18 +144,6 @@ impl LinePrefixer {
     }
 }
 
-/// The agent on which a task runs.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct AgentLocation {
-    /// The agent ID.
-    pub(crate) agent: String,
-    /// The agent's address (`host:port`).
-    pub(crate) address: String,
-}
-
-/// Header that marks a response proxied by a master as coming from the agent.
-const AGENT_HEADER: &str = "tepui-agent";
-
 /// Reads the output of one run of a task from its agent.
 #[derive(Debug, Clone)]
 pub(crate) struct TaskLogReader {
@@ -162,10 +152,7 @@ pub(crate) struct TaskLogReader {
 
 #[derive(Debug)]
 struct TaskLogReaderInner {
-    api: Api,
-    location: AgentLocation,
-    /// Whether requests are proxied through a master because the agent cannot be used directly.
-    via_master: AtomicBool,
+    agent: AgentClient,
     is_sandbox_missing: AtomicBool,
     framework: String,
     executor: String,
@@ -210,9 +197,7 @@ impl TaskLogReader {
     ) -> TaskLogReader {
         TaskLogReader {
             inner: Arc::new(TaskLogReaderInner {
-                api: api.clone(),
-                location,
-                via_master: AtomicBool::new(false),
+                agent: AgentClient::new(api, location),
                 is_sandbox_missing: AtomicBool::new(false),
                 framework: framework.to_owned(),
                 executor: executor.to_owned(),
@@ -229,22 +214,7 @@ impl TaskLogReader {
     /// # Errors
     /// The master does not return the agent's address.
     pub(crate) async fn for_task(api: &Api, task: &Value) -> Result<TaskLogReader> {
-        let agent = text(task, "agent").to_owned();
-        let query = ListQuery {
-            path: AGENTS.path,
-            filter: format!("id={}", quote_value(&agent)),
-            columns: "id,address".into(),
-            ..ListQuery::default()
-        };
-        let rows = query.fetch_all(api).await?;
-        let address = rows.iter().find(|it| text(it, "id") == agent);
-        let address = address.map(|it| text(it, "address").to_owned());
-        let location = AgentLocation {
-            address: address.with_context(|| {
-                format!("agent {agent} is no longer registered, so the task's logs are unavailable")
-            })?,
-            agent,
-        };
+        let location = AgentLocation::look_up(api, text(task, "agent")).await?;
         Ok(TaskLogReader::for_task_at(api, location, task))
     }
 
@@ -308,26 +278,12 @@ impl TaskLogReader {
         let extra_params: Vec<_> = extra_params.collect();
         let (inner, query) = (&self.inner, self.query_params(&extra_params));
         let (path, timeout) = ("/tepui/v1/output/reader", READER_CONNECTION_TIMEOUT);
-        let direct = if inner.via_master.load(Relaxed) {
-            None
-        } else {
-            match inner
-                .api
-                .agent(&inner.location.address, path, &query, timeout)
-                .await
-            {
-                Err(error) if needs_proxy(&error) => None,
-                response => Some(response?),
-            }
-        };
-        let (mut response, _permit) = match direct {
+        let (mut response, _permit) = match inner.agent.get_directly(path, &query, timeout).await? {
             Some(response) => (response, None),
             None => {
                 let permit = PROXIED_ATTACHMENTS.try_acquire()?;
-                (
-                    self.request_via_master(path, &query, timeout).await?,
-                    Some(permit),
-                )
+                let response = inner.agent.get_via_master(path, &query, timeout).await?;
+                (response, Some(permit))
             }
         };
         if !response.status().is_success() {
@@ -351,47 +307,14 @@ impl TaskLogReader {
         query
     }
 
-    /// Sends a request to the agent, falling back to a master as proxy.
     async fn request(
         &self,
         path: &str,
         extra_params: &[(&str, &str)],
         timeout: Duration,
     ) -> Result<Response> {
-        let (inner, query) = (&self.inner, self.query_params(extra_params));
-        if !inner.via_master.load(Relaxed) {
-            match inner
-                .api
-                .agent(&inner.location.address, path, &query, timeout)
-                .await
-            {
-                Err(error) if needs_proxy(&error) => {}
-                response => return Ok(response?),
-            }
-        }
-        let response = self.request_via_master(path, &query, timeout).await;
-        inner.via_master.store(response.is_ok(), Relaxed);
-        response
-    }
-
-    /// Returns the agent's response, or the master's if that denies access.
-    async fn request_via_master(
-        &self,
-        path: &str,
-        query: &[(&str, &str)],
-        timeout: Duration,
-    ) -> Result<Response> {
-        let AgentLocation { agent, address } = &self.inner.location;
-        let path = format!("/tepui/v1/agents/{agent}{path}");
-        let failure = || format!("cannot read from agent {address} through the masters");
-        let response = self.inner.api.read(&path, query, "*/*", timeout).await;
-        let response = response.with_context(failure)?;
-        let is_from_agent = response.headers().contains_key(AGENT_HEADER);
-        if is_from_agent || response.status() == StatusCode::FORBIDDEN {
-            return Ok(response);
-        }
-        // Any other response from the master describes a proxy failure, not the task.
-        bail!("{}: {}", failure(), response.text().await?.trim())
+        let query = self.query_params(extra_params);
+        self.inner.agent.get(path, &query, timeout).await
     }
 
     /// Seeks to the start of the last `lines` lines of a stream, or as far back as output is
@@ -529,7 +452,7 @@ impl TaskLogReader {
                 let timed_out = since.elapsed() > AGENT_UNREACHABLE_TIMEOUT;
                 if timed_out && !warned {
                     warned = true;
-                    let address = &self.inner.location.address;
+                    let address = &self.inner.agent.location.address;
                     eprintln!("tepui: agent {address} is not responding: {failure:#}");
                 }
                 if timed_out && (terminated || !follow || self.is_task_terminated().await) {
@@ -539,7 +462,7 @@ impl TaskLogReader {
                     };
                     let message = format!(
                         "agent {} is not responding: the end of {missing} is missing",
-                        self.inner.location.address,
+                        self.inner.agent.location.address,
                     );
                     return Err(failure.context(FailureKind::OutputLost.with_message(message)));
                 }
@@ -561,12 +484,12 @@ impl TaskLogReader {
         };
         // A command task is its own executor.
         let mut rows = query_by("executor")
-            .fetch_all(&inner.api)
+            .fetch_all(&inner.agent.api)
             .await
             .unwrap_or_default();
         rows.extend(
             query_by("id")
-                .fetch_all(&inner.api)
+                .fetch_all(&inner.agent.api)
                 .await
                 .unwrap_or_default(),
         );
@@ -611,11 +534,6 @@ fn find_last_lines(data: &[u8], lines: usize) -> Option<usize> {
         0 => Some(data.len()),
         _ => breaks.map(|(index, _)| index + 1).nth(lines - 1),
     }
-}
-
-/// Returns whether a direct request to an agent failed in a way that a master's proxy avoids.
-fn needs_proxy(error: &Error) -> bool {
-    error.is_unauthorized() || matches!(error, Error::Connection(it) if it.is_connect())
 }
 
 /// Returns whether the credentials were rejected, so that a retry would fail too.

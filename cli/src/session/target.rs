@@ -1,27 +1,31 @@
-//! Resolves the name of a task or service to the task in which a session runs.
+//! Resolves the name of a task, service or job to the task in which a session runs.
 
 use crate::{
     Context,
-    commands::service::{
-        client::MarathonClient,
-        instance::{self, container_names},
+    commands::{
+        job::locate,
+        service::{
+            client::MarathonClient,
+            instance::{self, container_names},
+        },
     },
     exit_code::FailureKind,
     ids,
     lists::columns::{TASKS, is_terminated},
 };
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use serde_json::Value;
 use tepui_marathon::responses::{AppJson, TaskJson};
 use tepui_operator_api::Api;
 
-/// Returns the row of the task that `name` identifies, or of a running task of that service.
+/// Returns the row of the task that `name` identifies, of a running task of that service, or of the
+/// latest task of that job.
 pub(crate) async fn resolve(
     context: &Context,
     api: &Api,
     name: &str,
     container: Option<&str>,
-    index: Option<u16>,
+    index: Option<u32>,
 ) -> Result<Value> {
     let task = match ids::resolve(api, &TASKS, name).await {
         Ok(task) if container.is_none() && index.is_none() && !is_terminated(&task) => {
@@ -33,18 +37,24 @@ pub(crate) async fn resolve(
         task => task,
     };
     let Some((_, mut service)) = MarathonClient::find_service(context, name).await? else {
-        let task = task?;
+        let job_task = match &task {
+            Ok(_) if index.is_none() => None,
+            _ => locate::find_task(context, name, index).await?,
+        };
+        let task = match job_task {
+            Some(chosen) => chosen.row?,
+            None if index.is_some() => {
+                return Err(task.err().unwrap_or_else(|| index_of_task(name)));
+            }
+            None => task?,
+        };
         ensure!(
             container.is_none(),
             "{name} is a task; --container requires the ID of a pod"
         );
-        ensure!(
-            index.is_none(),
-            "{name} is a task; --index requires the ID of a stateful service"
-        );
         return Ok(task);
     };
-    instance::retain_index(&mut service.decoded, index)?;
+    instance::retain_index(&mut service.decoded, instance::narrow_index(index)?)?;
     let running = running_tasks(&service, container)?;
     let id = service.id();
     let newest = running.first().with_context(|| {
@@ -57,6 +67,11 @@ pub(crate) async fn resolve(
         );
     }
     ids::resolve(api, &TASKS, newest).await
+}
+
+/// Returns the error for `--index` after the ID of a task.
+pub(crate) fn index_of_task(name: &str) -> anyhow::Error {
+    anyhow!("{name} is a task; --index requires the ID of a stateful service, or the name of a job")
 }
 
 /// Returns the running tasks of an app, or of one container of a pod, newest first.

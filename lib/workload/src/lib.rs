@@ -6,6 +6,7 @@
 //! - [`constraint`], [`room`] and [`runtimes`]: where that work fits;
 //! - [`offers`]: what the master adds to offers;
 //! - [`image_digest`]: which image a task runs;
+//! - [`results`]: the files that a job's task leaves behind;
 //! - [`services`] and [`jobs`]: the records that a scheduler keeps, and that masters read;
 //! - [`alert`]: how both describe a problem.
 
@@ -19,6 +20,7 @@ pub mod networks;
 pub mod offers;
 pub mod owner;
 pub mod request;
+pub mod results;
 pub mod room;
 pub mod scheduler;
 pub mod service_address;

@@ -3,7 +3,8 @@
 //!
 //! The agent responds as it would on its own port to the principal that the master names. Its ACLs
 //! may differ from the master's, so both must permit the request. A sandbox is authorized by the
-//! user that its task runs as.
+//! user that its task runs as. Once the master has forgotten a job's task, the agent's response says
+//! who that was.
 
 use crate::api::{agent_call_acls::task_owner, context::AppContext};
 use axum::{body::Body, response::Response};
@@ -18,7 +19,7 @@ use tepui_protocol::link::{AnswerHead, Fetch, Header};
 use tepui_service::{
     auth::{
         Realm,
-        acls::{Action, Authorizer},
+        acls::{Action, Authorizer, Forbidden},
         teams::team_of_unix_user,
         users::effective_user,
     },
@@ -26,13 +27,14 @@ use tepui_service::{
         api_error::ApiError,
         body::HttpRejection,
         respond,
-        routing::{RoutedRequest, query_param},
+        routing::{RoutedRequest, percent_decode, query_param},
     },
     security::{
         access::{ClientIdentity, authorize, authorize_all, deny},
         accounts, csrf,
     },
 };
+use tepui_workload::results;
 
 /// The request headers that are forwarded to the agent.
 const FORWARDED_REQUEST_HEADERS: [HeaderName; 3] =
@@ -66,6 +68,8 @@ const AGENT_HEADER: HeaderName = HeaderName::from_static("tepui-agent");
 enum AgentEndpointKind {
     File,
     Output,
+    /// The results of one task, or of a job's runs.
+    Results,
     Containers,
     Flags,
     Metrics,
@@ -79,7 +83,7 @@ enum AgentEndpointKind {
 const READER_PATH: &str = "tepui/v1/output/reader";
 
 /// The allowlist of agent endpoints that are proxied.
-const PROXIED_ENDPOINTS: [(&str, AgentEndpointKind); 15] = [
+const PROXIED_ENDPOINTS: [(&str, AgentEndpointKind); 17] = [
     ("containers", AgentEndpointKind::Containers),
     ("files/browse", AgentEndpointKind::File),
     ("files/download", AgentEndpointKind::File),
@@ -93,6 +97,8 @@ const PROXIED_ENDPOINTS: [(&str, AgentEndpointKind); 15] = [
     ("tepui/v1/output/at", AgentEndpointKind::Output),
     (READER_PATH, AgentEndpointKind::Output),
     ("tepui/v1/output/search", AgentEndpointKind::Output),
+    (results::LIST_ROUTE, AgentEndpointKind::Results),
+    (results::TAR_ROUTE, AgentEndpointKind::Output),
     ("tepui/v1/runs", AgentEndpointKind::Output),
     ("version", AgentEndpointKind::Public),
 ];
@@ -120,13 +126,24 @@ pub(crate) async fn handle_proxy(
         csrf::reject_cross_site_navigation(&parts.headers)?;
     }
     let query = parts.uri.query();
-    authorize_read(&app, &client, path, *kind, query).await?;
+    let reject = |forbidden| {
+        let kind = format_args!("READ of {path} on an agent");
+        deny(&client, kind, &forbidden)
+    };
+    let unless_owned = match authorize_read(&app, &client, *kind, query).await? {
+        Decision::Permitted => None,
+        Decision::UnknownOwner(forbidden) if path != READER_PATH => Some(forbidden),
+        Decision::UnknownOwner(forbidden) | Decision::Denied(forbidden) => {
+            return Err(reject(forbidden).into());
+        }
+    };
     // The agent may require authentication for reads even if the master does not.
     let authenticator = app.settings.authenticator.current();
     let authenticate_for_write =
         || accounts::authenticate(&authenticator, Realm::ReadWrite, &parts.headers);
     let principal = client
         .principal
+        .clone()
         .or_else(|| authenticate_for_write().ok().flatten());
     let headers = FORWARDED_REQUEST_HEADERS.iter().filter_map(|name| {
         Some(Header {
@@ -150,6 +167,9 @@ pub(crate) async fn handle_proxy(
         .request(&app.dispatcher, &agent, fetch, slot)
         .await?;
     let head = agent_response.head.clone();
+    if let Some(forbidden) = unless_owned {
+        authorize_named_owners(&app, &client, &head, forbidden).map_err(reject)?;
+    }
     Ok(client_response(id, head, agent_response.into_body()))
 }
 
@@ -198,78 +218,116 @@ fn force_download_if_unsafe(headers: &mut HeaderMap) {
     }
 }
 
+/// What the master's ACLs say of a read.
+enum Decision {
+    Permitted,
+    Denied(Forbidden),
+    /// It is denied, unless the agent names an owner whose sandboxes the client may read.
+    UnknownOwner(Forbidden),
+}
+
 /// Checks the master's ACLs for a read of an agent endpoint.
 async fn authorize_read(
     app: &AppContext,
     client: &ClientIdentity,
-    path: &str,
     kind: AgentEndpointKind,
     query: Option<&str>,
-) -> Result<(), ApiError> {
+) -> Result<Decision, ApiError> {
     let authorizer = app.settings.authorizer.current();
     if authorizer.allows_all_reads() {
-        return Ok(());
+        return Ok(Decision::Permitted);
     }
-    let reject = |forbidden| {
-        let kind = format_args!("READ of {path} on an agent");
-        deny(client, kind, &forbidden)
-    };
-    let authorize_object =
-        |action, object: Option<&str>| authorize(app, client, action, object).map_err(reject);
-    let authorize_every_object = |action| authorize_all(app, client, action).map_err(reject);
-    let (action, object) = match kind {
+    let authorize_object = |action, object: Option<&str>| authorize(app, client, action, object);
+    let authorize_every_object = |action| authorize_all(app, client, action);
+    let permitted = match (kind, sandbox_owner(kind, query)) {
         // An agent without ACLs would return everything, including what the master's ACLs hide.
-        AgentEndpointKind::State => {
-            authorize_every_object(Action::ViewFrameworks)?;
-            authorize_every_object(Action::ViewExecutors)?;
-            return authorize_every_object(Action::ViewTasks);
+        (AgentEndpointKind::State, _) => {
+            let actions = [
+                Action::ViewFrameworks,
+                Action::ViewExecutors,
+                Action::ViewTasks,
+            ];
+            actions.into_iter().try_for_each(authorize_every_object)
         }
-        AgentEndpointKind::Public => return Ok(()),
-        AgentEndpointKind::Flags => (Action::ViewFlags, None),
-        AgentEndpointKind::Metrics => (Action::GetEndpoints, Some("/metrics/snapshot".to_owned())),
-        AgentEndpointKind::Containers => (Action::ViewContainers, None),
-        AgentEndpointKind::File | AgentEndpointKind::Output => match sandbox_owner(kind, query) {
-            None => (Action::AccessMesosLogs, None),
-            Some((framework, task)) => {
-                let view = app.snapshot().await?;
-                let member = || {
-                    member_user(
-                        &authorizer,
-                        &view,
-                        &framework,
-                        &member_container(kind, query)?,
-                    )
-                };
-                let user = member().or_else(|| sandbox_user(&authorizer, &view, &framework, &task));
-                let record = view.state().framework(&FrameworkId::from(&*framework));
-                if let (None, Some(record)) = (&user, record) {
-                    // The sandbox's user is unknown. A client that is denied the framework user's
-                    // sandboxes is denied this one, too.
-                    let framework_user = user_of_framework(record);
-                    authorize_object(
-                        Action::AccessSandboxes,
-                        Some(effective_user(&framework_user)),
-                    )?;
-                    // All of a team's framework is the team's.
-                    if authorizer.teams().is_some() && team_of_unix_user(&framework_user).is_some()
-                    {
-                        return Ok(());
+        (AgentEndpointKind::Public, _) => Ok(()),
+        (AgentEndpointKind::Flags, _) => authorize_object(Action::ViewFlags, None),
+        (AgentEndpointKind::Metrics, _) => {
+            authorize_object(Action::GetEndpoints, Some("/metrics/snapshot"))
+        }
+        (AgentEndpointKind::Containers, _) => authorize_object(Action::ViewContainers, None),
+        (AgentEndpointKind::Results, None) => {
+            let permitted = authorize_every_object(Action::AccessSandboxes);
+            return Ok(permitted.map_or_else(Decision::UnknownOwner, |()| Decision::Permitted));
+        }
+        (_, None) => authorize_object(Action::AccessMesosLogs, None),
+        (_, Some((framework, task))) => {
+            let view = app.snapshot().await?;
+            let member = member_container(kind, query)
+                .and_then(|container| member_user(&authorizer, &view, &framework, &container));
+            match member.or_else(|| sandbox_user(&authorizer, &view, &framework, &task)) {
+                Some(user) => authorize_object(Action::AccessSandboxes, Some(&user)),
+                None => {
+                    let permitted = authorize_unknown_sandbox(app, client, &view, &framework);
+                    if let (Err(forbidden), false) = (&permitted, kind == AgentEndpointKind::File) {
+                        return Ok(Decision::UnknownOwner(forbidden.clone()));
                     }
+                    permitted
                 }
-                if user.is_none() {
-                    return authorize_every_object(Action::AccessSandboxes);
-                }
-                (Action::AccessSandboxes, user)
             }
-        },
+        }
     };
-    authorize_object(action, object.as_deref())
+    Ok(permitted.map_or_else(Decision::Denied, |()| Decision::Permitted))
+}
+
+/// Authorizes the read of a sandbox whose user is unknown.
+fn authorize_unknown_sandbox(
+    app: &AppContext,
+    client: &ClientIdentity,
+    view: &View,
+    framework: &str,
+) -> Result<(), Forbidden> {
+    if let Some(record) = view.state().framework(&FrameworkId::from(framework)) {
+        // A client that is denied the framework user's sandboxes is denied this one, too.
+        let user = user_of_framework(record);
+        authorize(
+            app,
+            client,
+            Action::AccessSandboxes,
+            Some(effective_user(&user)),
+        )?;
+        // All of a team's framework is the team's.
+        let has_teams = app.settings.authorizer.current().teams().is_some();
+        if has_teams && team_of_unix_user(&user).is_some() {
+            return Ok(());
+        }
+    }
+    authorize_all(app, client, Action::AccessSandboxes)
+}
+
+/// Authorizes a response by the owners that it names. Without that header, it is `forbidden`.
+fn authorize_named_owners(
+    app: &AppContext,
+    client: &ClientIdentity,
+    head: &AnswerHead,
+    forbidden: Forbidden,
+) -> Result<(), Forbidden> {
+    let mut headers = head.headers.iter();
+    let named = headers.find(|header| header.name == results::OWNERS_HEADER);
+    let mut owners = named.ok_or(forbidden)?.value.split_terminator(',');
+    owners.try_for_each(|owner| {
+        authorize(
+            app,
+            client,
+            Action::AccessSandboxes,
+            Some(&percent_decode(owner)),
+        )
+    })
 }
 
 /// Returns the framework and executor IDs of the sandbox that a request reads. A task without an
 /// executor uses its task ID. Returns `None` for the agent's own files.
 fn sandbox_owner(kind: AgentEndpointKind, query: Option<&str>) -> Option<(String, String)> {
-    if kind == AgentEndpointKind::Output {
+    if kind != AgentEndpointKind::File {
         return Some((
             query_param(query, "framework")?,
             query_param(query, "executor")?,
@@ -288,7 +346,7 @@ fn sandbox_owner(kind: AgentEndpointKind, query: Option<&str>) -> Option<(String
 /// Returns the container that a request reads, if it names that of a task in a group.
 fn member_container(kind: AgentEndpointKind, query: Option<&str>) -> Option<String> {
     let container = match kind {
-        AgentEndpointKind::Output => query_param(query, "container")?,
+        AgentEndpointKind::Output | AgentEndpointKind::Results => query_param(query, "container")?,
         _ => {
             let path = query_param(query, "path").filter(|it| !it.contains(".."))?;
             let segments: Vec<&str> = path.split('/').filter(|it| !it.is_empty()).collect();

@@ -13,7 +13,7 @@ use tepui_tests::{
     http::DEFAULT_TIMEOUT,
 };
 
-const IMAGE: &str = "tepui-test:1";
+pub(super) const IMAGE: &str = "tepui-test:1";
 
 /// Starts a cluster whose agent has only the test image. The directory must outlive it.
 fn start_without_engine() -> Result<(Site, tempfile::TempDir)> {
@@ -104,12 +104,12 @@ fn work_that_needs_the_engine_waits_and_says_so() -> Result<()> {
 }
 
 /// Starts a cluster whose agent has the engine, and only there the test image.
-fn start_beside_engine(flags: &[&str]) -> Result<Site> {
+pub(super) fn start_beside_engine(flags: &[&str]) -> Result<Site> {
     prepare_docker()?;
     Site::start_with_agent(&[&["--containerizers=docker,process"], flags].concat(), &[])
 }
 
-const NEW_CLUSTER: [&str; 2] = ["--image_runtime=auto", "--confine_team_images=true"];
+pub(super) const NEW_CLUSTER: [&str; 2] = ["--image_runtime=auto", "--confine_team_images=true"];
 const ROOT_ALERT: &str = "agent.confine_team_images=true";
 
 fn overview(site: &Site) -> Result<String> {

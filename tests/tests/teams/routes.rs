@@ -247,8 +247,11 @@ fn no_route_or_call_lets_others_see_or_change_a_teams_work() -> Result<()> {
         "tepui/v1/output",
         "tepui/v1/runs",
     ];
-    at_master.extend(proxied.map(|it| format!("tepui/v1/agents/{agent_id}/{it}")));
-    let at_agent = paths(&["agent/src/api/mod.rs", common], declared)?;
+    let results = ["tepui/v1/results", "tepui/v1/results/tar"];
+    let proxied = proxied.iter().chain(&results);
+    at_master.extend(proxied.map(|path| format!("tepui/v1/agents/{agent_id}/{path}")));
+    let mut at_agent = paths(&["agent/src/api/mod.rs", common], declared)?;
+    at_agent.extend(results.map(str::to_owned));
     for (port, routes) in [(&master_port, at_master), (&agent_port, at_agent)] {
         for route in &routes {
             for (method, query) in [("GET", ""), ("GET", &query), ("POST", &query)] {

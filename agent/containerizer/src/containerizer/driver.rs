@@ -1,7 +1,7 @@
 //! The per-container driver task: launches the container, watches it until it exits, and emits an
 //! event for both.
 
-use super::{ContainerHandle, ContainerPhase, ContainerizerInner, nesting, networks};
+use super::{ContainerHandle, ContainerPhase, ContainerizerInner, nesting, networks, results};
 use crate::{
     cgroups::Cgroup,
     checks, config_files,
@@ -98,6 +98,7 @@ impl ContainerizerInner {
                 {
                     tracing::warn!(container = id, %error, "failed to write the launch error to the sandbox");
                 }
+                results::write_record(&handle.spec, false);
                 *handle.phase.lock() = ContainerPhase::Ended;
                 let engine = self.docker.as_ref();
                 if engine.is_some_and(|engine| !engine.may_have_created(&id)) {
@@ -419,6 +420,7 @@ impl ContainerizerInner {
         let Some(mut termination) = termination else {
             return;
         };
+        self.keep_results(&handle, &mut termination).await;
         termination.last_output = read_last_output(&handle.spec).await;
         let _ = handle.exit.set(termination.exit);
         self.secrets.remove(&handle.spec);

@@ -15,6 +15,7 @@ mod networks;
 mod ports;
 mod process_gpus;
 mod recovery;
+mod results;
 mod sessions;
 mod shutdown;
 mod usage;

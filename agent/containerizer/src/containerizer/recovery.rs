@@ -228,6 +228,7 @@ impl ContainerizerInner {
                 return gone(Some(handle.spec.clone()));
             }
             Some(Err(mut termination)) => {
+                self.keep_results(&handle, &mut termination).await;
                 termination.last_output = read_last_output(&handle.spec).await;
                 let _ = handle.exit.set(termination.exit);
                 self.trim_launch_record(&container_dir, &handle);

@@ -309,8 +309,12 @@ impl EngineClient {
     }
 
     /// Starts a GET request whose body may take long.
-    pub async fn download(&self, path: &str) -> Result<Response, EngineError> {
-        let request = self.request(Method::GET, path, &[]).await?;
+    pub async fn download(
+        &self,
+        path: &str,
+        query: &[(&str, &str)],
+    ) -> Result<Response, EngineError> {
+        let request = self.request(Method::GET, path, query).await?;
         let response = self.with_extended_timeout("download", || false, send(request));
         response.await?
     }

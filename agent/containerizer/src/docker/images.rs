@@ -103,7 +103,7 @@ impl PulledImages {
 
     /// Starts to read the image `id` as an archive of `docker save`.
     pub async fn save(&self, id: &str) -> Result<reqwest::Response, EngineError> {
-        self.client.download(&format!("images/{id}/get")).await
+        self.client.download(&format!("images/{id}/get"), &[]).await
     }
 
     /// Runs the `pull` of `image`, and records the image unless someone else had put it there.

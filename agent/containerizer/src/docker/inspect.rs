@@ -38,6 +38,11 @@ pub(crate) struct EngineDirs {
     pub volumes: Vec<PathBuf>,
 }
 
+/// The engine gives an anonymous volume a random ID as its name.
+pub(super) fn is_anonymous_volume(name: &str) -> bool {
+    name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
 impl EngineDirs {
     fn from_inspect(inspect: &Value) -> EngineDirs {
         let path = |value: &Value| {
@@ -56,8 +61,7 @@ impl EngineDirs {
         let mounts = inspect["Mounts"].as_array().into_iter().flatten();
         for mount in mounts.filter(|mount| mount["Driver"] == "local" && mount["RW"] == true) {
             let name = mount["Name"].as_str().unwrap_or_default();
-            // The engine gives an anonymous volume a random ID as its name.
-            if name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+            if is_anonymous_volume(name) {
                 dirs.own.extend(path(&mount["Source"]));
             } else {
                 dirs.volumes.extend(path(&mount["Source"]));

@@ -56,6 +56,7 @@ fn spec() -> ContainerSpec {
         docker_options: None,
         first_id: None,
         host_dirs: Vec::new(),
+        result: None,
     }
 }
 

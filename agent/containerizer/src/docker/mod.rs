@@ -16,6 +16,7 @@ pub mod mapping;
 #[cfg(test)]
 mod mock_engine_tests;
 mod native;
+mod outputs;
 pub mod parameters;
 mod pause;
 mod pause_image;

@@ -67,9 +67,14 @@ fn read_file(layers: &[PathBuf], path: PathBuf) -> Option<String> {
     Some(String::from_utf8_lossy(&content).into_owned())
 }
 
-/// Returns the regular file that the overlay of the layers would show at `path`. Links are resolved
+/// Like [`find_entry`], for a regular file.
+pub(super) fn find_file(layers: &[PathBuf], path: PathBuf) -> Option<PathBuf> {
+    find_entry(layers, path).filter(|file| file.is_file())
+}
+
+/// Returns the topmost entry that the overlay of the layers would show at `path`. Links are resolved
 /// within the image.
-pub(super) fn find_file(layers: &[PathBuf], mut path: PathBuf) -> Option<PathBuf> {
+pub(super) fn find_entry(layers: &[PathBuf], mut path: PathBuf) -> Option<PathBuf> {
     const MAX_LINKS: usize = 16;
     'restart: for _ in 0..MAX_LINKS {
         let (mut visible, mut walked) = (layers.to_vec(), PathBuf::new());
@@ -87,7 +92,7 @@ pub(super) fn find_file(layers: &[PathBuf], mut path: PathBuf) -> Option<PathBuf
             }
             walked.push(name);
         }
-        return visible.into_iter().next().filter(|file| file.is_file());
+        return visible.into_iter().next();
     }
     None
 }

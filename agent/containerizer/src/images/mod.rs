@@ -196,6 +196,15 @@ impl Provisioner {
         self.store.container_dir(id)
     }
 
+    /// Returns the directory with what an ended container has written to its working directory, if
+    /// anything. Blocks on disk I/O.
+    pub fn written_dir(&self, id: &str, image: &ImageContext) -> Option<PathBuf> {
+        let upper = self.container_dir(id).join("upper");
+        let layers = [std::slice::from_ref(&upper), &image.layers].concat();
+        let top = accounts::find_entry(&layers, image.working_dir.clone())?;
+        top.starts_with(&upper).then_some(top)
+    }
+
     /// Returns the digest of a container's image.
     pub fn digest(&self, id: &str) -> Option<String> {
         let image = self.store.image_of_container(id)?;

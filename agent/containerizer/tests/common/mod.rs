@@ -151,6 +151,7 @@ impl TestEnv {
             docker_options: None,
             first_id: None,
             host_dirs: Vec::new(),
+            result: None,
         }
     }
 

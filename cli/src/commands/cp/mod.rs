@@ -1,11 +1,13 @@
 //! `tepui cp`: copies files to or from a running task, as an archive that `tar` reads or writes
-//! there.
+//! there. The files of a task that has ended come from its sandbox.
 
+mod ended;
 mod extract;
 
 use crate::{
     Context,
     exit_code::FailureKind,
+    lists::columns::is_terminated,
     session::{Outcome, Session, SignalMode, Streams, target},
 };
 use anyhow::{Context as _, Result, bail, ensure};
@@ -22,7 +24,7 @@ use tokio::task::spawn_blocking;
 /// Options of `tepui cp`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "TASK is a task ID, a unique partial ID or the ID of a service. A relative PATH starts at the task's working directory. The task must have `tar`.
+    after_help = "TASK is a task ID, a unique partial ID, the ID of a service or the name of a job. A relative PATH starts at the task's working directory. A running task must have `tar`. Of a task that has ended, the files in its sandbox can be copied.
 
 If DESTINATION is a directory, SOURCE is copied into it; otherwise the copy gets that name. `SOURCE/.` copies the contents of a directory. `-` reads or writes a tar archive."
 )]
@@ -34,6 +36,9 @@ pub(crate) struct CpOptions {
     /// Container of a pod (default: its first)
     #[arg(short, long, value_name = "NAME")]
     container: Option<String>,
+    /// Instance of a stateful service (default: the newest), or index of the job's latest run
+    #[arg(long, value_name = "INDEX")]
+    index: Option<u32>,
 }
 
 /// Copies a file or directory.
@@ -46,7 +51,12 @@ pub(crate) async fn run(context: &Context, options: CpOptions) -> Result<ExitCod
         )
     })?;
     let api = context.api()?;
-    let row = target::resolve(context, &api, name, options.container.as_deref(), None).await?;
+    let container = options.container.as_deref();
+    let row = target::resolve(context, &api, name, container, options.index).await?;
+    if is_download && is_terminated(&row) {
+        ended::download(&api, &row, path, destination).await?;
+        return Ok(ExitCode::SUCCESS);
+    }
     let task = RemoteTask { api, row };
     // The prefix keeps a path from being taken for an option.
     let path = if path.starts_with('/') {
@@ -64,11 +74,7 @@ pub(crate) async fn run(context: &Context, options: CpOptions) -> Result<ExitCod
 
 /// Returns whether the source is the remote side, and the task and path of that side.
 fn find_remote<'a>(source: &'a str, destination: &'a str) -> Option<(bool, (&'a str, &'a str))> {
-    let split = |it: &'a str| {
-        it.split_once(':')
-            .filter(|(task, _)| !task.is_empty() && !task.starts_with('.'))
-    };
-    match (split(source), split(destination)) {
+    match (split_remote(source), split_remote(destination)) {
         (Some(remote), None) => Some((true, remote)),
         (None, Some(remote)) => Some((false, remote)),
         // An absolute path is taken for a service ID only if the other side is local.
@@ -79,6 +85,18 @@ fn find_remote<'a>(source: &'a str, destination: &'a str) -> Option<(bool, (&'a 
         },
         (None, None) => None,
     }
+}
+
+/// Splits `TASK:PATH`. The ID of a job's task has four colons of its own: `ct:TIME:ATTEMPT:JOB:INDEX`.
+fn split_remote(text: &str) -> Option<(&str, &str)> {
+    let is_number = |part: &str| part.parse::<u64>().is_ok();
+    let parts: Vec<&str> = text.splitn(6, ':').collect();
+    let path = match parts[..] {
+        ["ct", time, attempt, _, .., path] if is_number(time) && is_number(attempt) => path,
+        _ => text.split_once(':')?.1,
+    };
+    let task = &text[..text.len() - path.len() - 1];
+    (!task.is_empty() && !task.starts_with('.')).then_some((task, path))
 }
 
 /// Splits a path into a directory and the name of an entry. The name is `.` if the path stands for
@@ -249,6 +267,15 @@ mod tests {
             find_remote("/tmp/12:00", "web:"),
             Some((false, ("web", "")))
         );
+        for (task, path) in [
+            ("ct:1799077661390:0:slow:", "out.txt"),
+            ("ct:1799077661390:0:sweep:7", "a:b"),
+            ("ct:1799077661390:0:slow", ""),
+            ("ct", "/a:1:2:3:4"),
+        ] {
+            let source = format!("{task}:{path}");
+            assert_eq!(find_remote(&source, "."), Some((true, (task, path))));
+        }
         assert_eq!(find_remote("a:b", "c:d"), None);
         assert_eq!(find_remote("a", "b"), None);
     }

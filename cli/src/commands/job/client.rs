@@ -79,6 +79,14 @@ impl ChronosClient {
         ))
     }
 
+    /// Returns a client if there is a scheduler, and it has a job of exactly this name.
+    pub(super) async fn find_with_job(context: &Context, name: &str) -> Option<ChronosClient> {
+        let client = SchedulerClient::find(context, &CHRONOS, "TEPUI_JOBS").await;
+        let client = ChronosClient(client?);
+        let names = client.job_names().await.ok()?;
+        names.iter().any(|known| known == name).then_some(client)
+    }
+
     /// Sends a request to the Chronos API and returns the JSON response.
     pub(crate) async fn request(
         &self,

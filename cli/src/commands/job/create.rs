@@ -67,6 +67,9 @@ pub(super) struct JobCreateOptions {
     /// Make each run a gang of this many tasks, which start and fail together
     #[arg(long, value_name = "COUNT", conflicts_with_all = ["file", "array"])]
     gang: Option<u32>,
+    /// Pattern of the files that `tepui job fetch` copies, such as 'results/*.csv'; may be repeated
+    #[arg(long, value_name = "PATTERN", conflicts_with = "file")]
+    outputs: Vec<String>,
     /// JSON or YAML file with a Chronos job definition or a list of them; - for standard input
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
@@ -176,6 +179,9 @@ fn job_from_options(options: &JobCreateOptions, default_zone: Option<String>) ->
     if !options.environment.is_empty() {
         let variables = super::parse_environment(&options.environment)?;
         put("environmentVariables", variables.into());
+    }
+    if !options.outputs.is_empty() {
+        put("outputs", options.outputs.as_slice().into());
     }
     if !options.after.is_empty() {
         put("parents", options.after.as_slice().into());

@@ -1,6 +1,6 @@
 //! The demo job of `tepui local --demo`, which prints the time periodically.
 
-use super::{client::ChronosClient, display};
+use super::{client::ChronosClient, display, locate};
 use crate::{Context, commands::logs, output::try_println};
 use anyhow::{Result, bail};
 use serde_json::json;
@@ -47,10 +47,9 @@ pub(crate) async fn run(context: &Context, scheduler_address: SocketAddr) -> Res
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     let seconds = started.elapsed().as_secs_f64();
-    let attempt = super::last_attempt(&client, JOB_NAME, None, None).await?;
-    let task = attempt.task_id.into_owned();
+    let task = locate::choose_task(context, &client, JOB_NAME, None, None).await?;
     // Missing output is reported, and does not fail the demo.
-    let _ = logs::run(context, logs::LogsOptions::for_task(task, false, None)).await?;
+    let _ = logs::print_job_task(context, task, &logs::LogSelection::default()).await?;
     try_println!(
         "==> first run succeeded after {seconds:.1} s; list the runs with `tepui job history \
          {JOB_NAME}`"

@@ -8,7 +8,9 @@ pub(crate) mod client;
 pub(crate) mod create;
 pub(crate) mod demo;
 mod display;
+mod fetch;
 mod graph;
+pub(crate) mod locate;
 mod queue;
 mod tasks;
 pub(crate) mod wait;
@@ -27,7 +29,7 @@ use clap::{Subcommand, ValueEnum};
 use client::ChronosClient;
 use serde_json::{Value, json};
 use std::process::ExitCode;
-use tepui_chronos::responses::{AttemptJson, RunCause, StartedRunJson};
+use tepui_chronos::responses::{RunCause, StartedRunJson};
 
 /// Options of `tepui job`.
 #[derive(Debug, clap::Args)]
@@ -84,6 +86,8 @@ enum JobCommand {
         #[arg(short = 'n', long, visible_alias = "tail", value_name = "LINES")]
         lines: Option<usize>,
     },
+    /// Copy the logs and outputs of a job run
+    Fetch(fetch::FetchOptions),
     /// Show the job dependency graph
     Graph {
         /// Print in Graphviz DOT format: `tepui job graph --dot | dot -Tsvg`
@@ -188,23 +192,11 @@ pub(crate) async fn run(context: &Context, options: JobOptions) -> Result<ExitCo
             lines,
         } => {
             let name = client.resolve_name(&target.job).await?;
-            let attempt = last_attempt(&client, &name, run.as_deref(), index).await?;
-            let task = attempt.task_id.into_owned();
-            let result = logs::run(context, logs::LogsOptions::for_task(task, follow, lines)).await;
-            let last_lines = attempt.last_lines;
-            return match result {
-                // The agent or the sandbox may be gone. Fall back to the last lines stored by the
-                // scheduler.
-                Err(error) if !last_lines.is_empty() && !context.json => {
-                    output::print_line(format_args!("{last_lines}"))?;
-                    let message = format!(
-                        "the full logs are unavailable, so only the last lines are shown: {error:#}"
-                    );
-                    Err(FailureKind::OutputLost.error(message))
-                }
-                result => result,
-            };
+            let task = locate::choose_task(context, &client, &name, run.as_deref(), index).await?;
+            let selection = logs::LogSelection::both_streams(follow, lines);
+            return logs::print_job_task(context, task, &selection).await;
         }
+        JobCommand::Fetch(args) => return fetch::run(context, &client, args).await,
         JobCommand::Graph { dot: true } => {
             let graph = client.get_text("/graph/dot").await?;
             output::print_line(format_args!("{}", graph.trim_end()))?;
@@ -377,32 +369,6 @@ async fn set_disabled(
     client.set_disabled(&name, is_disabled).await?;
     let outcome = if is_disabled { "disabled" } else { "enabled" };
     print_result(context, &name, outcome)
-}
-
-/// Returns the last attempt of a [started run](started_run), or of one of its indexes.
-async fn last_attempt(
-    client: &ChronosClient,
-    name: &str,
-    run: Option<&str>,
-    index: Option<u32>,
-) -> Result<AttemptJson<'static>> {
-    let mut run = started_run(client, name, run).await?;
-    if let Some(index) = index {
-        let member = client
-            .tasks(name, &run.id, None, index, 1)
-            .await?
-            .tasks
-            .pop();
-        let member = member.filter(|it| it.index == Some(index) && !it.attempts.is_empty());
-        run = member.ok_or_else(|| {
-            FailureKind::NotFound.error(format!(
-                "--index: run {} has no record of index {index}, which has not started or is one of \
-                 many that succeeded; see `tepui job tasks {name}`",
-                run.id
-            ))
-        })?;
-    }
-    Ok(run.decoded.attempts.pop().unwrap_or_default())
 }
 
 /// Returns `run` or, if that is `None`, the latest run that has an attempt.

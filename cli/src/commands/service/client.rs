@@ -66,19 +66,7 @@ impl MarathonClient {
         context: &Context,
         name: &str,
     ) -> Result<Option<(MarathonClient, Service)>> {
-        let client = match std::env::var("TEPUI_SERVICES")
-            .ok()
-            .filter(|it| !it.is_empty())
-            .or_else(|| context.services.clone())
-        {
-            Some(address) => SchedulerClient::connect(context, &MARATHON_PROFILE, Some(&address))
-                .await
-                .ok(),
-            None => SchedulerClient::discover(context, &MARATHON_PROFILE)
-                .await
-                .ok()
-                .flatten(),
-        };
+        let client = SchedulerClient::find(context, &MARATHON_PROFILE, "TEPUI_SERVICES").await;
         let Some(client) = client.map(MarathonClient) else {
             return Ok(None);
         };

@@ -48,6 +48,12 @@ pub(crate) fn retain_index(app: &mut AppJson, index: Option<u16>) -> Result<()> 
     Ok(())
 }
 
+/// Converts the `--index` of a command that also takes jobs, which have more indexes.
+pub(crate) fn narrow_index(index: Option<u32>) -> Result<Option<u16>> {
+    let too_large = |_| FailureKind::Usage.error("--index: a service has at most 65,536 instances");
+    index.map(u16::try_from).transpose().map_err(too_large)
+}
+
 /// Returns whether `version` differs from the current definition by scaling at most.
 fn is_current(app: &AppJson, version: Option<Version>) -> bool {
     version >= app.definition.version_info.last_config_change_at

@@ -136,12 +136,16 @@ pub(super) async fn print(
 pub(crate) async fn print_if_service(
     context: &Context,
     name: &str,
+    index: Option<u32>,
     selection: &LogSelection,
 ) -> Result<Option<ExitCode>> {
     let Some((_, app)) = MarathonClient::find_service(context, name).await? else {
         return Ok(None);
     };
-    let instances = InstanceSelection::default();
+    let instances = InstanceSelection {
+        index: instance::narrow_index(index)?,
+        ..InstanceSelection::default()
+    };
     print(context, app, &instances, selection).await.map(Some)
 }
 

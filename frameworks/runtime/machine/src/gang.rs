@@ -9,7 +9,7 @@ use tepui_model::wire::{self, volume::Mode};
 pub const MAX_MEMBERS: u32 = 1024;
 
 /// The variable with a task's index, from 0.
-pub const INDEX_VARIABLE: &str = "TEPUI_TASK_INDEX";
+pub use tepui_workload::results::INDEX_VARIABLE;
 /// The variable with the number of tasks.
 pub const COUNT_VARIABLE: &str = "TEPUI_TASK_COUNT";
 

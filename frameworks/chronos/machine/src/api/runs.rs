@@ -136,7 +136,7 @@ fn attempt_json<'a>(snapshot: &ChronosSnapshot, attempt: &'a Attempt) -> Attempt
         }),
         last_lines: last_lines.into(),
         number: *number,
-        agent_id,
+        agent_id: agent_id.into(),
         started_at: *started_at,
         report: *report,
         processed: *processed,

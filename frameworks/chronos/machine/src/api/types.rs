@@ -174,8 +174,8 @@ pub struct RunJson<'a> {
     /// What the last attempt has used; for an array or gang, the most of any one task.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub usage: Option<TaskUsage>,
-    #[serde(skip_deserializing)]
-    pub(super) flow: String,
+    /// The ID of the run that began its workflow run. A retry has that of the run that it repeats.
+    pub flow: String,
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
     pub(super) arguments: Option<String>,
     #[serde(skip_deserializing, skip_serializing_if = "<[_]>::is_empty")]
@@ -184,8 +184,9 @@ pub struct RunJson<'a> {
     pub(super) is_wanted: bool,
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
     pub(super) stop: Option<StopReason>,
-    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
-    pub(super) stamp: Option<Timestamp>,
+    /// The timestamp in the ID of its latest task.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stamp: Option<Timestamp>,
     #[serde(skip_deserializing, skip_serializing_if = "is_default")]
     pub(super) failures: u32,
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
@@ -390,8 +391,8 @@ pub struct AttemptJson<'a> {
     pub last_lines: Cow<'a, str>,
     #[serde(skip_deserializing)]
     pub(super) number: u32,
-    #[serde(skip_deserializing)]
-    pub(super) agent_id: &'a str,
+    /// The agent's ID.
+    pub agent_id: Cow<'a, str>,
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
     pub(super) started_at: Option<Timestamp>,
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]

@@ -69,6 +69,12 @@ pub(crate) const FEATURES: &[Feature] = &[
         cluster_version: 4,
         is_used_by: |it| it.name.starts_with("jobs/") && has_field(it, "/gang"),
     },
+    Feature {
+        name: "outputs",
+        format_version: 3,
+        cluster_version: 5,
+        is_used_by: |record| record.name.starts_with("jobs/") && has_field(record, "/outputs"),
+    },
 ];
 
 /// A job definition with its counters. Most fields of most jobs have their default value and are
@@ -170,6 +176,9 @@ pub struct Job {
     /// Configuration files that each task gets.
     #[serde(default, skip_serializing_if = "is_default")]
     pub files: Vec<ConfigFile>,
+    /// Patterns of the files that are a task's results.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub outputs: Vec<String>,
     /// Makes each run an array of tasks.
     #[serde(default, skip_serializing_if = "is_default")]
     pub array: Option<JobArray>,
@@ -416,6 +425,7 @@ impl Job {
             uris,
             fetch,
             files,
+            outputs,
             array,
             gang,
             environment,
@@ -457,6 +467,7 @@ impl Job {
             && *uris == other.uris
             && *fetch == other.fetch
             && *files == other.files
+            && *outputs == other.outputs
             && *array == other.array
             && *gang == other.gang
             && *environment == other.environment

@@ -71,6 +71,7 @@ impl Serialize for JobJson<'_> {
             uris,
             fetch,
             files,
+            outputs,
             array,
             gang,
             environment,
@@ -140,6 +141,9 @@ impl Serialize for JobJson<'_> {
         }
         if !files.is_empty() {
             map.serialize_entry("files", files)?;
+        }
+        if !outputs.is_empty() {
+            map.serialize_entry("outputs", outputs)?;
         }
         if let Some(array) = array {
             map.serialize_entry("array", array)?;

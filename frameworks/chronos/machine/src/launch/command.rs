@@ -10,6 +10,7 @@ use tepui_model::wire::{
     environment::{Variable, variable},
     secret,
 };
+use tepui_workload::results::{JOB_VARIABLE, RUN_TIME_VARIABLE};
 
 /// Builds the command of a task.
 pub(super) fn build_command_info(launch: &RunLaunch<'_>) -> CommandInfo {
@@ -133,13 +134,13 @@ fn environment_variables(launch: &RunLaunch<'_>) -> Vec<Variable> {
         ("mesos_task_id", launch.task_id.to_owned()),
         ("MESOS_TASK_ID", launch.task_id.to_owned()),
         ("CHRONOS_JOB_OWNER", job.owner.clone()),
-        ("CHRONOS_JOB_NAME", job.name.clone()),
+        (JOB_VARIABLE, job.name.clone()),
         ("HOST", launch.offer.agent.hostname.to_string()),
         // Formatted as in Java: `128.0`.
         ("CHRONOS_RESOURCE_MEM", format!("{:?}", resources.mem)),
         ("CHRONOS_RESOURCE_CPU", format!("{:?}", resources.cpus)),
         ("CHRONOS_RESOURCE_DISK", format!("{:?}", resources.disk)),
-        ("CHRONOS_JOB_RUN_TIME", launch.run_time.0.to_string()),
+        (RUN_TIME_VARIABLE, launch.run_time.0.to_string()),
         ("CHRONOS_JOB_RUN_ATTEMPT", launch.attempt_number.to_string()),
     ] {
         variables.insert(name, plain_variable(name, value));

@@ -19,7 +19,9 @@ use tepui_model::{
     label::LAST_OUTPUT,
     wire::{self, CommandInfo, ExecutorId, ExecutorInfo, Label, Labels, TaskId, TaskInfo},
 };
-use tepui_workload::{constraint::Constraint, request::PRIORITY_LABEL, runtimes::RuntimeNeed};
+use tepui_workload::{
+    constraint::Constraint, request::PRIORITY_LABEL, results, runtimes::RuntimeNeed,
+};
 
 /// The inputs for launching one attempt of a run.
 pub(crate) struct RunLaunch<'a> {
@@ -138,7 +140,8 @@ pub(crate) fn build_task_info(launch: RunLaunch<'_>) -> TaskInfo {
         key: "tepui.owner".to_owned(),
         value: Some(job.owner.clone()),
     });
-    let labels = Vec::from_iter(owner.into_iter().chain(priority));
+    let labels = [owner, priority, results::outputs_label(&job.outputs)];
+    let labels: Vec<Label> = labels.into_iter().flatten().collect();
     if job.executor.is_empty() {
         let data = job.task_info_data.as_bytes().to_vec();
         let last_output = Label {

@@ -41,6 +41,33 @@ fn files_are_validated_unless_they_mean_something_else() {
 }
 
 #[test]
+fn outputs_are_patterns_within_the_working_directory() {
+    let messages = |fields| validation_messages(JobEndpoint::Iso8601, &fields);
+    assert_eq!(
+        messages(json!({"outputs": ["*.csv", "plots/"]})),
+        Ok(vec![])
+    );
+    for (fields, expected) in [
+        (
+            json!({"outputs": ["/data"]}),
+            "outputs: \"/data\" is outside",
+        ),
+        (
+            json!({"outputs": ["a"], "executor": "/bin/x"}),
+            "outputs: cannot be combined",
+        ),
+    ] {
+        let errors = messages(fields).unwrap_err();
+        assert!(errors[0].starts_with(expected), "{errors:?}");
+    }
+    let warning = r#"outputs: "*.csv" is ignored: use a list of strings"#;
+    assert_eq!(
+        messages(json!({"outputs": "*.csv"})),
+        Ok(vec![warning.to_owned()])
+    );
+}
+
+#[test]
 fn relative_host_path_causes_a_warning() {
     let volume = json!({"containerPath": "/backups", "hostPath": "backups"});
     let fields = json!({"container": {"image": "i", "volumes": [volume]}});

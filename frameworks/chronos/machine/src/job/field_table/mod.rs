@@ -130,6 +130,9 @@ pub static JOB: Type = Object(&[
         .doc("[Files to download](#fetched-files) into the sandbox."),
     field("files", List(&FILE)).if_omitted("empty").extension().section("command")
         .doc("[Configuration files](../run/files.md) that each run gets."),
+    field("outputs", TEXTS).if_omitted("the whole sandbox").extension().section("command")
+        .doc("At most 20 patterns of the [files that are a task's results](../run/results.md), \
+              relative to its working directory."),
     field("constraints", CONSTRAINTS).if_omitted("empty").section("resources")
         .doc("At most 100 entries of the form `[ATTRIBUTE, OPERATOR, VALUE]`. All of them must \
               hold."),

@@ -82,6 +82,19 @@ impl<'a, 'r> FieldReader<'a, 'r> {
         value.as_object()
     }
 
+    /// Reads a list of strings. Any other value is ignored with a warning: clients of older releases
+    /// may use the name with a meaning of their own.
+    pub fn strings_or_ignore(&mut self, name: &'static str) -> Vec<String> {
+        let Some(value) = self.get_non_null(name) else {
+            return Vec::new();
+        };
+        serde::Deserialize::deserialize(value).unwrap_or_else(|_| {
+            let value = abbreviate(value);
+            self.warn(name, format!("{value} is ignored: use a list of strings"));
+            Vec::new()
+        })
+    }
+
     /// Returns whether the field is a list in which an item has one of the subfields `inner`. Any
     /// other value that is not empty causes a warning.
     pub fn is_list_with_subfield(&mut self, name: &'static str, inner: &[&str]) -> bool {

@@ -23,6 +23,7 @@ use tepui_framework_machine::{
     api::request::encoding_hint,
     files::{self, ConfigFile},
 };
+use tepui_workload::results::OutputPatterns;
 
 /// The context in which a job definition is parsed.
 #[derive(Clone, Copy, Debug)]
@@ -220,6 +221,7 @@ fn parse_job_fields(
         uris,
         fetch,
         files: parse_files(fields),
+        outputs: parse_outputs(fields),
         array: task_set::parse_array(fields),
         gang: task_set::parse_gang(fields),
         environment: fields.objects("environmentVariables", parse_variable),
@@ -399,6 +401,18 @@ fn parse_files(fields: &mut FieldReader<'_, '_>) -> Vec<ConfigFile> {
         fields.reject(&format!("files[{index}].{field}"), message);
     }
     files
+}
+
+fn parse_outputs(fields: &mut FieldReader<'_, '_>) -> Vec<String> {
+    let outputs = fields.strings_or_ignore("outputs");
+    if !outputs.is_empty() {
+        fields.ok_or_reject("outputs", OutputPatterns::new(&outputs));
+        if !fields.string("executor", "").is_empty() {
+            let message = "cannot be combined with executor; remove one of them";
+            fields.reject("outputs", message);
+        }
+    }
+    outputs
 }
 
 fn parse_variable(fields: &mut FieldReader<'_, '_>) -> EnvironmentVariable {
