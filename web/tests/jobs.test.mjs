@@ -329,6 +329,10 @@ test('the grid of an array leads to the logs of a failed index', async () => {
   await button('Index 12: failed').click();
   await text('frame 12').waitFor();
   await text(/B of 16 MB$/).waitFor();
+  const download = page.waitForEvent('download');
+  await page.getByRole('complementary', { name: 'Run details' }).getByRole('link', { name: 'Download' }).click();
+  assert.match((await download).suggestedFilename(), /^frames-\d+-12\.tar$/);
+  assert.match(readFileSync(await (await download).path(), 'latin1'), /^stdout[^]*frame 12\n/);
   assert.deepEqual(await violations(page), []);
   await button('Show all').click();
   await button('Indexes 14900 to 14999: some not started').waitFor();

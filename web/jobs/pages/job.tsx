@@ -106,6 +106,7 @@ function Configuration({ name }: { name: string }) {
             ['Command', job.command && <code>{String(job.command)}</code>],
             ['Arguments', Array.isArray(job.arguments) && job.arguments.length > 0 && <code>{job.arguments.join(' ')}</code>],
             ['Image', image],
+            ['Outputs', Array.isArray(job.outputs) && <code>{job.outputs.join(' ')}</code>],
             ['Notification email', text('owner')],
             ['Retries', text('retries')],
             ['Tasks', tasks && `${job.gang ? 'Gang' : 'Array'} of ${count(tasks.count)}`],

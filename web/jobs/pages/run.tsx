@@ -1,6 +1,6 @@
 //! One run: what it wrote, its files, and each time that it was tried.
 
-import { usePlace } from '../../kit/address';
+import { afar, usePlace } from '../../kit/address';
 import { Files } from '../../kit/files';
 import { bytes, count, counted, megabytes } from '../../kit/format';
 import { Logs, NoLogs } from '../../kit/logs';
@@ -44,6 +44,16 @@ function Output({ job, at, attempt }: { job: string; at: string; attempt: Attemp
         ['files', 'Files', () => <Files agent={agent} top={`/frameworks/${source.framework}/executors/${executor}/runs/latest`} page={page} />],
       ]}
     />
+  );
+}
+
+/** A link to the logs and outputs of one task. */
+function Results({ name, attempt }: { name: string; attempt: Attempt }) {
+  if (!framework.value) return null;
+  return (
+    <a href={afar(attempt.agentId, 'tepui/v1/results/tar', { framework: framework.value, executor: attempt.taskId })} download={`${name}.tar`}>
+      Download
+    </a>
   );
 }
 
@@ -111,6 +121,8 @@ function One({ job, at }: { job: string; at: string }) {
               ['Agent', attempt && <AgentLink of={attempt} />],
               ['Attempt started', attempt && attempts.length > 1 && <DateTime at={timeOf(attempt.launchedAt)} />],
               ['Attempt result', attempt && attempt !== attempts.at(-1) && attempt.last?.message],
+              ['Logs and outputs', attempt && !shown?.tasks && <Results name={member ? `${job}-${at}-${member.index}` : `${job}-${at}`} attempt={attempt} />],
+              ['All results', run.tasks && <code>{`tepui job fetch ${job} --run ${at}`}</code>],
               ['Task', attempt && <TaskLink of={attempt} />],
             ]}
           />
