@@ -1,7 +1,7 @@
 //! Workloads that run a whole cluster over real sockets.
 //!
 //! The masters are the binaries in this executable's directory. Except in `tasks`, `pods`, `peers`,
-//! `arrays`, `volume-move`, the Docker workloads and the upgrades of `discovery`, the agents are
+//! `arrays`, `job-fetch`, `volume-move`, the Docker workloads and the upgrades of `discovery`, the agents are
 //! [`crate::noop_agent`]s, which start no processes, so only the cost of masters, agent links and frameworks is measured.
 //! Frameworks use only the public v1 API, so `-p master=HOST:PORT` can measure any Mesos v1
 //! master with its own agents.
@@ -20,6 +20,7 @@ mod growth;
 mod hostile;
 mod http_framework;
 mod images;
+mod job_fetch;
 mod jobs;
 pub(crate) mod json_commands;
 mod latency;
@@ -66,6 +67,7 @@ pub(crate) static ALL: &[&Workload] = &[
     &trace::WORKLOAD,
     &jobs::WORKLOAD,
     &arrays::WORKLOAD,
+    &job_fetch::WORKLOAD,
     &discovery::WORKLOAD,
     &pods::WORKLOAD,
     &volume_move::WORKLOAD,
