@@ -366,9 +366,10 @@ pub(super) async fn choose_task(
         if let Some(attempt) = &attempt {
             match ids::resolve(&api, &TASKS, &attempt.task_id).await {
                 Ok(row) if text(&row, "id") == attempt.task_id => return Ok(row),
-                Err(error) if FailureKind::from_error(&error) != Some(FailureKind::NotFound) => {
+                Err(error) if FailureKind::from_error(&error) == Some(FailureKind::NoMaster) => {
                     return Err(error);
                 }
+                // The ID of index 1 is also the start of that of index 10.
                 _ => {}
             }
         }
