@@ -508,6 +508,30 @@ fn pod_outlives_a_container_that_finished_unnoticed() {
 }
 
 #[test]
+fn dropped_container_of_a_starting_pod_has_finished_only_after_a_restore() {
+    for (is_from_backup, expected_tasks) in [(true, 1), (false, 0)] {
+        let mut world = cluster();
+        world.put_pod("/pod", checked_pod(&["init", "main"]), "");
+        world.advance(Duration::from_secs(1));
+        world.send_offers();
+        let init = tasks(&world).remove(0);
+        world
+            .cluster
+            .report_task(&init, Some(Reason::Reconciliation));
+        let mut update = world.cluster.pending_updates.pop().unwrap();
+        world.cluster.pending_updates.clear();
+        world.cluster.tasks.remove(&init);
+        update.set_state(TaskState::TaskDropped);
+        update.executor_id = Some(Default::default());
+        if is_from_backup {
+            tepui_workload::services::reconciliation::mark_from_backup(&mut update);
+        }
+        world.step(SchedulerInput::StatusUpdate(update.into()));
+        assert_eq!(tasks(&world).len(), expected_tasks);
+    }
+}
+
+#[test]
 fn stopped_instance_gives_up_its_volume_only_if_its_agent_is_gone() {
     for (state, expected) in [
         (TaskState::TaskUnreachable, 0),

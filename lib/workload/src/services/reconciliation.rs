@@ -2,6 +2,7 @@
 //!
 //! - A reply about a task whose agent is silent [says so](is_unconfirmed), because it only repeats
 //!   what the agent last reported.
+//! - An update that the master derives from a restored record [says so](is_from_backup).
 //! - A reply to a request that names no agent has an [`InstanceDescription`] as its `data`.
 //! - A reply to a [query about an agent](AGENT_QUERY_PREFIX) says whether that is
 //!   [deactivated](is_deactivated), and why it [takes no tasks](unavailability).
@@ -11,6 +12,7 @@ use tepui_model::wire::{self, TaskStatus, task_status::Reason};
 
 const SILENT_AGENT_LABEL: &str = "tepui.silent_agent";
 const DEACTIVATED_AGENT_LABEL: &str = "tepui.deactivated_agent";
+const FROM_BACKUP_LABEL: &str = "tepui.from_backup";
 const UNAVAILABILITY_LABEL: &str = "tepui.unavailable_agent";
 
 /// With an agent's ID, makes the ID of a task that never exists. No service's ID has a colon.
@@ -24,6 +26,17 @@ pub fn mark_unconfirmed(status: &mut TaskStatus) {
 /// Returns whether a status is a reply about a task whose agent is silent.
 pub fn is_unconfirmed(status: &TaskStatus) -> bool {
     has_label(status, SILENT_AGENT_LABEL)
+}
+
+/// Marks an update as being about a task that the master knows only from a backup.
+pub fn mark_from_backup(status: &mut TaskStatus) {
+    add_label(status, FROM_BACKUP_LABEL);
+}
+
+/// Returns whether the master knows the task only from a backup. It may have run since, even if the
+/// update calls it dropped.
+pub fn is_from_backup(status: &TaskStatus) -> bool {
+    has_label(status, FROM_BACKUP_LABEL)
 }
 
 /// Marks a reply as being about an agent that an operator has deactivated.

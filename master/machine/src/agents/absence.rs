@@ -48,6 +48,11 @@ impl Absences {
         self.stopping.remove(agent_id);
     }
 
+    /// Returns whether the records of an agent's tasks are still those of a backup.
+    pub(crate) fn awaits(&self, agent_id: &AgentId) -> bool {
+        self.awaited.contains(agent_id)
+    }
+
     /// Returns whether an agent may run tasks that are newer than the restored records.
     pub(crate) fn awaits_agents(&self) -> bool {
         !self.awaited.is_empty()

@@ -243,7 +243,6 @@ impl Machine {
             agent_id: agent_id.as_str().to_owned(),
             wall_time: self.wall.as_secs(),
         }));
-        self.absences.settle(&agent_id);
         self.confirm_commands(&agent_id, registration.register.commands_done);
         self.supersede_stale_totals(&agent_id, &total);
         self.counters.increment(Counter::SlaveReregistrations);
@@ -268,6 +267,7 @@ impl Machine {
         }
         self.mark_operations_pending(&agent_id);
         self.is_readmitting = false;
+        self.absences.settle(&agent_id);
         if known.is_some_and(|record| record.is_awaited) {
             self.report_instances_on(&agent_id);
         }

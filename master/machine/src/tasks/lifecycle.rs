@@ -9,6 +9,7 @@ use tepui_model::wire::task_status::Reason;
 use tepui_model::wire::{self, TaskState};
 use tepui_protocol::log;
 use tepui_protocol::log::operation::Kind;
+use tepui_workload::services::reconciliation;
 
 use crate::accounting::Change;
 use crate::counters::Counter;
@@ -166,6 +167,9 @@ impl Machine {
                 status.executor_id = Some(wire::ExecutorId {
                     value: record.executor_id().to_owned(),
                 });
+            }
+            if self.absences.awaits(&record.agent_id) && self.is_service_scheduler(framework_id) {
+                reconciliation::mark_from_backup(&mut status);
             }
             let unreachable = disposition == TaskDisposition::Unreachable;
             self.update_task(framework_id, task_id, &status, None, unreachable);

@@ -110,6 +110,7 @@ impl MarathonScheduler {
             // The exceptions are an unknown agent, and a launch that the agent dropped: that reply
             // has an executor ID.
             let may_have_run = status.executor_id.is_none()
+                || reconciliation::is_from_backup(status)
                 || container.is_some_and(|it| instance.containers[it].started_at.is_some());
             let has_finished = is_missing(status)
                 && condition != Condition::Unknown
