@@ -11,13 +11,16 @@ use tepui_tests::{
     scheduler_process::SchedulerProcess,
 };
 
+/// The first format that neither scheduler reads.
+const NEWER_FORMAT: &str = "4";
+const FORMAT_ERROR: &str =
+    "format version 4, but this binary supports up to version 3: run a release";
+
 /// One master, and a scheduler that stores its records there.
 struct Fixture {
     masters: MultiMasterCluster,
     /// The scheduler's framework name, and the prefix of its variables.
     name: &'static str,
-    /// The newest format that it reads.
-    format: u32,
     /// The route and body of a request that stores a record.
     create: (&'static str, Value),
 }
@@ -27,7 +30,6 @@ impl Fixture {
         Ok(Fixture {
             masters: MultiMasterCluster::start(1, &[])?,
             name: "marathon",
-            format: 3,
             create: ("/v2/groups", json!({"id": "/shop"})),
         })
     }
@@ -38,7 +40,6 @@ impl Fixture {
         Ok(Fixture {
             masters: MultiMasterCluster::start(1, &[])?,
             name: "chronos",
-            format: 2,
             create: ("/v1/scheduler/iso8601", job),
         })
     }
@@ -57,13 +58,6 @@ impl Fixture {
             leader.request("POST", route, body).map(Some)
         })?;
         Ok(leader)
-    }
-
-    fn format_error(&self) -> String {
-        let (own, newer) = (self.format, self.format + 1);
-        format!(
-            "format version {newer}, but this binary supports up to version {own}: run a release"
-        )
     }
 
     fn wait_for_log(&self, text: &str, times: usize) -> Result<()> {
@@ -104,11 +98,11 @@ impl Fixture {
 }
 
 fn newer_format_at_startup(fixture: &Fixture) -> Result<()> {
-    fixture.set_marker(&(fixture.format + 1).to_string())?;
+    fixture.set_marker(NEWER_FORMAT)?;
     let before = fixture.state_call("list", &json!({}))?;
     let _scheduler = fixture.start_scheduler()?;
     // The second rejection shows that the first attempt is over.
-    fixture.wait_for_log(&fixture.format_error(), 2)?;
+    fixture.wait_for_log(FORMAT_ERROR, 2)?;
     // Includes the revision of the state service, which any write or lease would raise.
     assert_eq!(fixture.state_call("list", &json!({}))?, before);
     assert_eq!(fixture.active_frameworks()?, 0);
@@ -125,7 +119,7 @@ fn format_raised_while_on_standby(fixture: &Fixture) -> Result<()> {
         Ok((response.status == 200).then_some(()))
     })?;
 
-    fixture.set_marker(&(fixture.format + 1).to_string())?;
+    fixture.set_marker(NEWER_FORMAT)?;
     let stored = || -> Result<_> {
         let names = ["format", "framework", "rows/"];
         names.map(|it| fixture.variables(it)).into_iter().collect()
@@ -133,7 +127,7 @@ fn format_raised_while_on_standby(fixture: &Fixture) -> Result<()> {
     leader.signal(Signal::KILL)?;
     let before: Vec<Value> = stored()?;
     assert!(before.iter().all(|variables| variables[0].is_object()));
-    fixture.wait_for_log(&fixture.format_error(), 2)?;
+    fixture.wait_for_log(FORMAT_ERROR, 2)?;
     assert_eq!(stored()?, before);
     assert_eq!(fixture.active_frameworks()?, 0);
 
