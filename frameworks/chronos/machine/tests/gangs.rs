@@ -1,6 +1,6 @@
 //! Runs whose tasks start, fail and are retried together.
 
-use crate::support::ChronosHarness;
+use crate::{sharing::set_hints, support::ChronosHarness};
 use serde_json::{Value, json};
 use std::time::Duration;
 use tepui_chronos_machine::{ChronosSettings, runs::RunOutcome};
@@ -86,6 +86,22 @@ fn kept_offers_are_returned_if_the_other_room_is_gone() {
     harness.advance(Duration::from_secs(1));
     submit(harness, json!({"name": "small", "command": "true"}));
     assert_eq!(harness.tasks(), [harness.tasks_of("small").remove(0)]);
+}
+
+#[test]
+fn overdue_gang_now_and_then_collects_room_that_others_may_be_offered() {
+    let harness = &mut cluster(0);
+    add_agent(harness, "one");
+    set_hints(harness, json!({"agents": 2}));
+    harness.post_job(gang("sim", 2, 4));
+    let mut keeps_offer_after = |seconds| {
+        harness.advance(Duration::from_secs(seconds));
+        harness.cluster.handle_call(&call::revive(vec!["*".into()]));
+        harness.send_offers();
+        harness.cluster.agents["one"].free.is_empty()
+    };
+    let kept = [1, 3600, 5, 15].map(&mut keeps_offer_after);
+    assert_eq!(kept, [false, true, false, true]);
 }
 
 #[test]

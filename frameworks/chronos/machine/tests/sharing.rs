@@ -69,7 +69,7 @@ fn place_of(harness: &mut ChronosHarness, job: &str) -> Value {
     harness.get_json(&format!("job/{job}/runs"))[0]["queue"].clone()
 }
 
-fn set_hints(harness: &mut ChronosHarness, hints: Value) {
+pub fn set_hints(harness: &mut ChronosHarness, hints: Value) {
     harness.cluster.agents.get_mut("one").unwrap().attributes = vec![wire::Attribute {
         name: HINTS_ATTRIBUTE.into(),
         r#type: wire::value::Type::Text as i32,

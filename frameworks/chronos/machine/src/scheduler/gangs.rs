@@ -3,6 +3,9 @@
 //! A waiting gang declines offers like any run, but remembers what each agent had free. When that
 //! adds up to all members, it revives its role and keeps the offers for a moment, until all have
 //! arrived. Only one gang does so at a time. Until then, its role's hold covers several agents.
+//!
+//! While other frameworks have offers, an agent's room arrives in pieces that never add up. So an
+//! overdue gang also collects now and then without having seen enough.
 
 use super::{
     ChronosScheduler,
@@ -29,6 +32,8 @@ const COLLECTION_TIME: Duration = Duration::from_millis(500);
 /// lack ports, a quota is in the way, or others have taken the room. A pause follows.
 const LAUNCH_TIME: Duration = Duration::from_secs(15);
 const HOLD_PAUSE: Duration = Duration::from_secs(60);
+/// The least time between two collections of a gang that has not seen enough room.
+const GUESS_INTERVAL: Duration = Duration::from_secs(15);
 /// With more agents than this, the held ones are chosen anew only once in each interval.
 const MAX_AGENTS_PER_STEP: usize = 64;
 const PLAN_INTERVAL: Duration = Duration::from_secs(1);
@@ -49,6 +54,8 @@ struct Collection {
     until: Instant,
     /// The most members that its offers have had room for.
     slots: u32,
+    /// Whether it began although the known room was too small.
+    is_guess: bool,
 }
 
 /// The room for the gangs of one demand.
@@ -64,6 +71,8 @@ pub(super) struct GangRoom {
     plan: Option<(Instant, Option<Backfill>)>,
     /// A collection that fails is followed by a pause.
     paused_until: Instant,
+    /// The earliest time of the next collection that is a guess.
+    guess_at: Instant,
     /// Since when all held room has seemed free.
     free_since: Option<Instant>,
 }
@@ -185,11 +194,11 @@ impl Gangs {
     pub fn collect(
         &mut self,
         search: &mut Search<'_>,
-        duration: Option<Duration>,
+        turn: &Turn<'_>,
         offers: &mut [OpenOffer],
         now: Instant,
     ) -> bool {
-        let (demand, key) = (search.demand, &search.demand.key);
+        let (demand, key, duration) = (search.demand, &search.demand.key, turn.lane.duration);
         let room = self.rooms.entry(key.clone()).or_default();
         room.observe(demand, duration, offers);
         if room.slots > 0 {
@@ -199,15 +208,24 @@ impl Gangs {
         for offer in offers.iter_mut().filter(|it| !it.holds.is_empty()) {
             offer.is_deferred |= offer.agent.free.covers(search.needs);
         }
-        if Some(room.slots) < key.gang_size {
-            return false;
-        }
         let is_new = self.collection.is_none() && room.paused_until <= now;
+        let is_guess = Some(room.slots) < key.gang_size;
+        if is_guess {
+            let is_partial = |offer: &OpenOffer| offer.remainder.hints.agents.is_some();
+            let may_guess = turn.is_overdue && room.slots > 0 && offers.iter().any(is_partial);
+            let running = self.collection.as_ref();
+            if is_new && may_guess && room.guess_at <= now {
+                room.guess_at = now + GUESS_INTERVAL;
+            } else if !running.is_some_and(|running| running.is_guess && running.demand == *key) {
+                return false;
+            }
+        }
         if is_new {
             self.collection = Some(Collection {
                 demand: key.clone(),
                 until: now + COLLECTION_TIME,
                 slots: 0,
+                is_guess,
             });
         }
         let (own, mut total) = (self.collection.as_mut().filter(|it| it.demand == *key), 0);

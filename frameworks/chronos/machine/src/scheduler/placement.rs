@@ -143,7 +143,7 @@ impl ChronosScheduler {
                 }
                 if key.gang_size.is_some() {
                     waiting_gangs.push((key, needs));
-                    if gangs.collect(search, turn.lane.duration, offers, self.now.monotonic) {
+                    if gangs.collect(search, &turn, offers, self.now.monotonic) {
                         self.offer_demand
                             .request_offers(&key.role, self.now.monotonic);
                     }
