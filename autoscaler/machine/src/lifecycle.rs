@@ -22,6 +22,11 @@ const MASTER_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a provider's lists must omit a new node before it is given up.
 const LIST_LAG: Duration = Duration::from_secs(90);
 
+/// The reason of a node that is neither deleted nor kept.
+const VOLUMES_AT_RISK: &str = "it got volumes or reservations after a call to delete it, which may \
+    still take effect; move them with `tepui agent drain --migrate --volumes`, or give them up with \
+    `tepui agent gone`";
+
 /// Updates the phase of `node`, whose agents, including gone ones, are `all_agents`.
 pub(crate) fn advance(
     node: &mut Node,
@@ -70,6 +75,9 @@ pub(crate) fn advance(
                 || reachable.any(|it| !it.allocated.is_zero());
             if is_used && !node.record.is_doomed {
                 node.resume(now, "its agent is in use", out);
+            } else if node.record.has_reservations && is_used && node.reason != VOLUMES_AT_RISK {
+                VOLUMES_AT_RISK.clone_into(&mut node.reason);
+                node.report(EventKind::NodeFailed, "needs an operator", out);
             }
         }
         _ if is_gone => node.enter(NodePhase::Removing, now, "its agent left for good", out),

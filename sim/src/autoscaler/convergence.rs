@@ -6,6 +6,7 @@ use super::{
     recover,
 };
 use crate::{
+    checkers::availability::Eviction,
     clock::SECOND,
     framework::{
         DAEMON_CPUS,
@@ -71,6 +72,7 @@ impl SimAutoscaler {
     ///   canceled. The autoscaler cannot tell it from an operator's drain.
     /// - That of a node which joined after a call to delete it is forced if a framework that
     ///   ignores drains has tasks there. The call may still take effect, so the node is not kept.
+    ///   If it has got a volume, the operator gives that up, as the autoscaler's event offers.
     pub(crate) fn end_stuck_drains(&mut self, world: &mut World) {
         let Some((_, state)) = world.leader_state().filter(|_| self.processes.len() == 1) else {
             return;
@@ -94,6 +96,12 @@ impl SimAutoscaler {
             })
             .map(|(id, _)| id.clone())
             .collect();
+        let with_volumes: BTreeSet<_> = state
+            .agents()
+            .filter(|(_, record)| record.drain.is_some() && !record.is_given_up())
+            .filter(|(_, record)| !record.resources().persistent_volumes().is_empty())
+            .map(|(id, _)| id.clone())
+            .collect();
         for node in status.pools.iter().flat_map(|it| &it.nodes) {
             let Some(agent) = &node.agent else { continue };
             let (agent_id, checkers) = (agent.as_str().into(), &mut world.core.checkers);
@@ -113,6 +121,17 @@ impl SimAutoscaler {
                         max_grace_period_ns: Some(SECOND),
                         mark_gone: false,
                     }
+                }
+                NodePhase::Removing
+                    if with_volumes.contains(&agent_id)
+                        && checkers.nodes.was_removed_before_joining(&node.name) =>
+                {
+                    checkers.nodes.on_volumes_given_up(&node.name);
+                    let mut nodes = self.provider.own_nodes();
+                    if let Some((host, _)) = nodes.find(|(_, name)| **name == node.name) {
+                        world.evict(host, Eviction::Gone);
+                    }
+                    OperatorRequest::MarkAgentGone { agent_id }
                 }
                 _ => continue,
             };

@@ -81,6 +81,8 @@ pub struct NodeChecker {
     agents: BTreeMap<String, KnownAgent>,
     // The agents that were protected when the removal of each node was last decided.
     removals: BTreeMap<String, ProtectedAgents>,
+    // The nodes whose volumes an operator has given up.
+    given_up: BTreeSet<String>,
     // The progress since the demand became steady.
     steady: Option<SteadyPhase>,
 }
@@ -126,6 +128,11 @@ impl NodeChecker {
     pub fn was_removed_before_joining(&self, node: &str) -> bool {
         let protected = self.removals.get(node);
         protected.is_some_and(|it| !it.joined_nodes.contains(node))
+    }
+
+    /// Records that an operator marks a node's agent gone, although it has volumes.
+    pub fn on_volumes_given_up(&mut self, node: &str) {
+        self.given_up.insert(node.to_owned());
     }
 
     /// Records that the provider put a node on a host.
@@ -256,6 +263,7 @@ impl Checkers {
             }
             if let Some(volume) = self.volumes.volumes_on(host).first()
                 && protected.joined_nodes.contains(node)
+                && !self.nodes.given_up.contains(node)
             {
                 return Err(format!("node {node} is removed with volume {volume}"));
             }

@@ -70,6 +70,12 @@ fn an_agent_that_joins_after_a_delete_call_gets_no_more_tasks() {
     cluster.run(30 * MINUTE);
     assert_eq!(cluster.states(), [AgentState::Draining]);
     assert_eq!(cluster.count("p"), 1);
+
+    cluster.agents[0].has_reservations = true;
+    cluster.run(MINUTE);
+    let status = cluster.autoscaler.status();
+    let reason = &status.pools[0].nodes[0].reason;
+    assert!(reason.contains("drain --migrate --volumes"), "{reason}");
 }
 
 #[test]
