@@ -44,27 +44,35 @@ struct KnownAgent {
     unreachable_since: Option<u64>,
 }
 
-/// What the autoscaler has done under steady demand. A scheduler may move tasks to other agents
-/// than the autoscaler planned, so one consolidation may have to be undone, but not a second.
-#[derive(Clone, Copy, Debug)]
-enum SteadyPhase {
-    Unchanged,
-    Shrinking,
-    Undoing,
-    ShrinkingAgain,
+/// The latest consolidation under steady demand. A scheduler may move tasks to other agents than the
+/// autoscaler planned, so one may have to be undone. After one that has saved no node, none may.
+#[derive(Clone, Debug, Default)]
+struct Consolidation {
+    /// Agents, and then agents and nodes. Calls are repeated, so they are sets.
+    drained: BTreeSet<String>,
+    added: BTreeSet<String>,
+    follows_failure: bool,
 }
 
-impl SteadyPhase {
-    /// Returns the next phase, or `None` if the action is not allowed.
-    fn after(self, action: &Action) -> Option<SteadyPhase> {
-        use SteadyPhase::*;
-        match (action, self) {
-            (Action::Drain { .. }, Unchanged) => Some(Shrinking),
-            (Action::Drain { .. }, Undoing) => Some(ShrinkingAgain),
-            (Action::Create { .. } | Action::Reactivate { .. }, _) => {
-                matches!(self, Shrinking | Undoing).then_some(Undoing)
+impl Consolidation {
+    /// Records an action, and returns whether it is allowed.
+    fn admit(&mut self, action: &Action) -> bool {
+        match action {
+            Action::Drain { agent } => {
+                if !self.added.is_empty() {
+                    *self = Consolidation {
+                        follows_failure: self.added.len() >= self.drained.len(),
+                        ..Consolidation::default()
+                    };
+                }
+                self.drained.insert(agent.clone());
+                true
             }
-            _ => Some(self),
+            Action::Create { node: name, .. } | Action::Reactivate { agent: name } => {
+                self.added.insert(name.clone());
+                !self.drained.is_empty() && !self.follows_failure
+            }
+            _ => true,
         }
     }
 }
@@ -84,7 +92,7 @@ pub struct NodeChecker {
     // The nodes whose volumes an operator has given up.
     given_up: BTreeSet<String>,
     // The progress since the demand became steady.
-    steady: Option<SteadyPhase>,
+    steady: Option<Consolidation>,
 }
 
 impl NodeChecker {
@@ -147,7 +155,7 @@ impl NodeChecker {
 
     /// Records that the demand is met and no longer changes.
     pub fn on_demand_steady(&mut self) {
-        self.steady = Some(SteadyPhase::Unchanged);
+        self.steady = Some(Consolidation::default());
     }
 
     /// Checks the actions that a step has decided, given the status after it and the agents that
@@ -202,9 +210,12 @@ impl Checkers {
     /// Checks an action that an autoscaler process executes.
     pub fn check_autoscaler_action(&mut self, action: &Action) -> Result<(), String> {
         let nodes = &mut self.nodes;
-        if let Some(phase) = &mut nodes.steady {
-            let next = phase.after(action);
-            *phase = next.ok_or_else(|| format!("oscillation under steady demand: {action:?}"))?;
+        if nodes
+            .steady
+            .as_mut()
+            .is_some_and(|consolidation| !consolidation.admit(action))
+        {
+            return Err(format!("oscillation under steady demand: {action:?}"));
         }
         match action {
             Action::List { .. } => {}
