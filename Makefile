@@ -95,11 +95,11 @@ test-python: setup ## Test the Python client, and the gRPC API with stock client
 	@clients/python/test.sh
 
 ##@ Slow suites
-.PHONY: release-check test-slow fresh test-web test-jvm test-upgrade test-discovery test-provisioner test-dcos test-v0 test-clients test-elasticity test-shop test-analytics test-arrays test-mpi test-chaos torture sim exact fuzz
+.PHONY: release-check test-slow fresh test-web test-jvm test-upgrade test-discovery test-provisioner test-archive test-dcos test-v0 test-clients test-elasticity test-shop test-analytics test-arrays test-mpi test-chaos torture sim exact fuzz
 
-SUITES ?= test-packages test-images test-manual test-init test-host-lifecycle test-shop-hosts test-deploy test-ansible test-salt test-templates test-zabbix test-cgroup2 \
+SUITES ?= test-packages test-images test-manual test-init test-host-lifecycle test-archive-hosts test-shop-hosts test-deploy test-ansible test-salt test-templates test-zabbix test-cgroup2 \
 	test-slow fresh test-web test-jvm \
-	test-upgrade test-discovery test-provisioner test-dcos test-v0 test-clients test-elasticity test-shop test-analytics test-arrays test-mpi test-chaos sim exact fuzz
+	test-upgrade test-discovery test-provisioner test-archive test-dcos test-v0 test-clients test-elasticity test-shop test-analytics test-arrays test-mpi test-chaos sim exact fuzz
 
 release-check: ## Run all slow suites (or SUITES) against one make dist; run it again to resume; requires root
 	@PROFILE=$(PROFILE) scripts/release-check.sh $(SUITES)
@@ -133,6 +133,13 @@ test-provisioner: ## Test images without the Docker engine against a real regist
 	@scripts/setup.sh test
 	@scripts/docker.sh
 	@scripts/test-provisioner.sh
+
+test-archive: ## Test the archive with SeaweedFS and the autoscaler, and logs with an OpenTelemetry collector; requires root
+	@scripts/setup.sh test
+	@scripts/docker.sh
+	@scripts/seaweedfs.sh >/dev/null
+	@scripts/otel-collector.sh >/dev/null
+	@scripts/test.sh --run-ignored all -E 'package(tepui-tests) & test(/^archive::/)'
 
 test-dcos: ## Test the DC/OS CLI from PyPI against three masters, with and without accounts
 	@scripts/setup.sh run
@@ -193,7 +200,7 @@ fuzz: ## Fuzz every parser of untrusted input for SECONDS_EACH (60) seconds each
 	@scripts/fuzz.sh
 
 ##@ Slow suites that install the packages
-.PHONY: test-packages test-images test-manual test-init test-host-lifecycle test-shop-hosts test-deploy test-ansible test-salt test-templates test-zabbix test-cgroup2
+.PHONY: test-packages test-images test-manual test-init test-host-lifecycle test-archive-hosts test-shop-hosts test-deploy test-ansible test-salt test-templates test-zabbix test-cgroup2
 
 test-packages: ## Check the archive, the deb and the rpm, and their units on a test host; requires root and make dist
 	@scripts/docker.sh
@@ -215,6 +222,10 @@ test-init: ## Start a cluster with `tepui init` and `join` on bare test hosts, a
 test-host-lifecycle: ## Upgrade joined hosts under load, change their settings, and reset them; requires root and make dist
 	@scripts/docker.sh
 	@tests/deploy/lifecycle.sh $(STAGES)
+
+test-archive-hosts: ## Destroy one host and then all, and restore PostgreSQL from the archive; requires root and make dist
+	@scripts/docker.sh
+	@tests/deploy/archive.sh
 
 test-shop-hosts: ## Run the shop on a virtual network of three test hosts without Docker; requires root, micromamba and make dist
 	@scripts/docker.sh

@@ -211,6 +211,9 @@ flags! {
         /// Comma-separated indexes of the GPUs that tasks get, as nvidia-smi numbers them. The
         /// agent's gpus resource must equal their number.
         pub nvidia_gpu_devices: Option<GpuDevices>,
+        /// URL of an OpenTelemetry collector's OTLP/HTTP receiver, such as http://127.0.0.1:4318. It gets
+        /// every line of the tasks' output.
+        pub otlp_endpoint: Option<crate::shell::uploads::CollectorUrl>,
         /// Interval between estimates of oversubscribed resources.
         pub oversubscribed_resources_interval: Duration = "15secs",
         /// Port to listen on.

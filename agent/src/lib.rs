@@ -58,6 +58,7 @@ use crate::{
         machine_thread::{self, AgentExit, MachineInbox, OutputSinks},
         master_links::MasterLinks,
         network_copy::NetworkCopy,
+        uploads::Uploads,
         usage_history::UsageHistory,
         usage_reporter::UsageReporter,
         volume_reporter::VolumeReporter,
@@ -429,12 +430,19 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
             .load()
             .context("cannot read the records of standalone containers")?,
     );
+    let collector_url = settings.flags.otlp_endpoint.clone();
+    let uploads = Arc::new(Uploads::load(
+        &settings.work_dir,
+        links.clone(),
+        collector_url,
+    ));
     let (containers, commands) = ContainerManager::new(
         containerizer.clone(),
         context,
         inbox.clone(),
         collector.clone(),
         volumes.clone(),
+        uploads.clone(),
         settings.flags.docker_remove_delay,
     );
     let monitor = ConditionMonitor {
@@ -550,12 +558,14 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
             counters: counters.clone(),
             executors,
             nested: nested.clone(),
+            links: links.clone(),
+            uploads: uploads.clone(),
             usage_history,
             volumes,
         },
     ));
     tasks.push(tokio::spawn(track_registered_master(links.clone(), app.clone())).abort_handle());
-    let router = api::router(app);
+    let router = api::router(app.clone());
     links.reverse_proxy.set_router(router.clone());
     let server = tokio::spawn(listener.serve(router, shutdown_signal.clone()));
     if let Err(error) = containers.recover(&expected, &nested).await {
@@ -567,6 +577,9 @@ async fn start_with_settings(mut settings: AgentSettings) -> Result<Option<Agent
         containers.detach();
         return Err(error).context("cannot recover the containers of the previous run");
     }
+    app.containerizer.thaw_recovered();
+    api::archive::follow_recovered(&app).await;
+    tasks.push(tokio::spawn(uploads.run(app.identity.hostname.clone())).abort_handle());
     // Not before recovery, which tells it what is in use.
     tasks.push(tokio::spawn(reclaimer.run()).abort_handle());
     tasks.push(tokio::spawn(disk_watcher.run(requested_scans)).abort_handle());
@@ -678,6 +691,7 @@ impl AgentHandle {
 
     /// Leaves the cluster: kills all tasks, after which [`exited`](AgentHandle::exited) completes.
     pub async fn unregister(&self) {
+        self.containers.uploads.flush().await;
         self.inbox.send(AgentInput::Unregister).await;
     }
 

@@ -158,6 +158,8 @@ enum Command {
     Usage(commands::usage::UsageOptions),
     /// Decide whose tasks may be killed for more important work
     Preemption(commands::preemption::PreemptionOptions),
+    /// Keep logs, results and backups in a bucket or a shared directory
+    Archive(commands::archive::ArchiveOptions),
     /// Manage the certificates of the load balancers
     Certificate(commands::certificate::CertificateOptions),
     /// Manage virtual networks that span hosts
@@ -341,6 +343,7 @@ async fn dispatch(context: &Context, command: Command) -> anyhow::Result<ExitCod
         Command::Logout => commands::teams::logout(context).await,
         Command::Quota(options) => commands::quota::run(context, options).await,
         Command::Usage(options) => commands::usage::run(context, options).await,
+        Command::Archive(options) => commands::archive::run(context, options).await,
         Command::Certificate(options) => commands::certificate::run(context, options).await,
         Command::Network(options) => commands::network::run(context, options).await,
         Command::Preemption(options) => commands::preemption::run(context, options).await,

@@ -258,6 +258,7 @@ async fn start_with_settings(mut settings: MasterSettings) -> Result<MasterHandl
         team_disks: Default::default(),
         share_metrics: Default::default(),
         event_streams: Slots::new(Pool::EventStreams, subscribers as u64),
+        archive: Default::default(),
         certificates: api::certificates::Certificates::default(),
         agent_monitor: Default::default(),
         endpoints: Default::default(),
@@ -324,6 +325,7 @@ async fn start_with_settings(mut settings: MasterSettings) -> Result<MasterHandl
     tokio::spawn(set_initial_weights(app.clone()));
     tokio::spawn(watch_acls(app.clone()));
     tokio::spawn(api::agent_directories::follow(app.clone()));
+    tokio::spawn(api::archive::run(app.clone()));
     tokio::spawn(api::certificates::orders::run(app.clone()));
     tokio::spawn(api::service_addresses::follow(app.clone()));
     tokio::spawn(api::sso::refresh_keys(app.clone()));

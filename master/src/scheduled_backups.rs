@@ -129,7 +129,7 @@ fn list(dir: &Path, prefix: &str) -> Result<Vec<(Timestamp, PathBuf)>> {
 }
 
 /// Writes a backup, and gives it its name once its state can be loaded.
-async fn save(app: &AppContext, dir: &Path, path: &Path) -> Result<()> {
+pub(crate) async fn save(app: &AppContext, dir: &Path, path: &Path) -> Result<()> {
     let partial = dir.join(PARTIAL_NAME);
     let write = async {
         fs::create_dir_all(dir).await?;

@@ -18,7 +18,7 @@ use tepui_tests::{
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A `tepui` process that is killed on drop. Its log is then printed, which shows if a test fails.
-struct Process(process::Process);
+pub struct Process(process::Process);
 
 impl Process {
     fn spawn(command: &mut Command, log: PathBuf) -> Result<Process> {
@@ -52,10 +52,10 @@ impl Drop for Process {
 }
 
 /// The `work_dir` of a local pool. Its agents are stopped on drop.
-struct Nodes(PathBuf);
+pub struct Nodes(PathBuf);
 
 impl Nodes {
-    fn directories(&self) -> usize {
+    pub fn directories(&self) -> usize {
         fs::read_dir(&self.0).map_or(0, Iterator::count)
     }
 
@@ -103,7 +103,7 @@ fn configure(dir: &Path, fields: &str) -> Result<String> {
     Ok(format!("--config={}", path.display()))
 }
 
-fn configure_local(dir: &Path, fields: &str) -> Result<(String, Nodes)> {
+pub fn configure_local(dir: &Path, fields: &str) -> Result<(String, Nodes)> {
     let nodes = Nodes(dir.join("nodes"));
     let provider = format!(
         "[pools.provider]\ntype = 'local'\nwork_dir = {:?}\n\
@@ -114,7 +114,7 @@ fn configure_local(dir: &Path, fields: &str) -> Result<(String, Nodes)> {
 }
 
 /// Starts an autoscaler, and returns it with the address of its metrics.
-fn start(cluster: &Cluster, config: &str) -> Result<(Process, SocketAddr)> {
+pub fn start(cluster: &Cluster, config: &str) -> Result<(Process, SocketAddr)> {
     let port = free_port()?;
     let mut command = tepui(cluster.master.address, &["autoscaler", config]);
     command.args(["--lease_ttl=4s", &format!("--port={port}")]);

@@ -30,6 +30,14 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("tepui-format-test", &[]),
     ("tepui-fields", &[]),
     ("tepui-https", &[]),
+    (
+        "tepui-archive",
+        &["tepui-https", "tepui-model", "tepui-workload"],
+    ),
+    (
+        "tepui-archive-store",
+        &["tepui-archive", "tepui-protocol", "tepui-tls"],
+    ),
     ("tepui-network", &["tepui-model", "tepui-protocol"]),
     ("tepui-proto", &[]),
     ("tepui-protocol", &["tepui-proto"]),
@@ -96,6 +104,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-containerizer",
         &[
+            "tepui-archive",
             "tepui-network",
             "tepui-auth",
             "tepui-safe-fs",
@@ -122,6 +131,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-master",
         &[
+            "tepui-archive",
+            "tepui-archive-store",
             "tepui-protocol",
             "tepui-https",
             "tepui-network",
@@ -142,6 +153,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-agent",
         &[
+            "tepui-archive",
             "tepui-protocol",
             "tepui-dns",
             "tepui-network",
@@ -227,6 +239,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-autoscaler",
         &[
+            "tepui-archive",
             "tepui-workload",
             "tepui-autoscaler-machine",
             "tepui-framework-machine",
@@ -309,6 +322,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-cli",
         &[
+            "tepui-archive",
+            "tepui-archive-store",
             "tepui-tls",
             "tepui-certificates",
             "tepui-cli-connection",

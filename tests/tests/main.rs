@@ -4,6 +4,7 @@ mod accounting;
 mod agent_conditions;
 mod agent_proxy;
 mod alerts;
+mod archive;
 mod authorization;
 mod autoscaler;
 mod availability;

@@ -10,6 +10,12 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
         "agent/src/api/v0/record.rs",
         "a directory in the work directory that only the agent can access",
     ),
+    ("agent/src/shell/uploads/mod.rs", "the agent's own records"),
+    (
+        "agent/src/shell/uploads/logs.rs",
+        "whether a sandbox exists",
+    ),
+    ("agent/containerizer/src/cgroups/freezer.rs", "cgroups"),
     ("agent/src/checkpoint.rs", "the checkpoints"),
     (
         "agent/containerizer/src/results/files.rs",

@@ -54,7 +54,7 @@ const TABS: Tab[] = [
     ],
   },
   { title: 'Events', path: 'events', key: 'e', icon: 'events' },
-  { title: 'Masters', path: 'masters', key: 's', icon: 'masters' },
+  { title: 'Masters', path: 'masters', key: 's', icon: 'masters', subtabs: [{ title: 'Archive', path: 'archive', key: 'z' }] },
 ];
 
 const jumps: Jumps = {
@@ -99,6 +99,7 @@ const PAGES: Record<string, unknown> = {
   autoscaler: page(() => import('./pages/autoscaler')),
   maintenance: page(() => import('./pages/maintenance')),
   masters: page(() => import('./pages/masters')),
+  archive: page(() => import('./pages/archive')),
 };
 
 /** Who leads, on every page. */

@@ -1,8 +1,9 @@
-//! The pages for hosts, secrets and networks, the names of hosts, and the links to services, in a cluster with teams.
+//! The pages for hosts, the archive, secrets and networks, the names of hosts, and the links to services, in a cluster with teams.
 
 import assert from 'node:assert/strict';
 import { generateKeyPairSync } from 'node:crypto';
-import { readFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, afterEach, before, test } from 'node:test';
 import { AGENT_FLAGS, browse, checkAppearance, Cluster, open, until } from './cluster.mjs';
@@ -69,6 +70,24 @@ test('the hosts page lists the hosts, and the command for a laptop', async () =>
   await page.getByRole('row').filter({ hasText: 'node1' }).getByText('master, balancer').waitFor();
   assert.match(await page.getByRole('link', { name: 'node3' }).getAttribute('href'), /agents\?where=host%3Dnode3$/);
   await checkAppearance(page, 'hosts');
+});
+
+test('the archive page shows the settings and the backups of volumes', async (context) => {
+  await visit('archive');
+  await text('No archive').waitFor();
+  const directory = mkdtempSync(join(tmpdir(), 'tepui-archive-'));
+  context.after(async () => {
+    await post('archive/update', { unset: {} });
+    rmSync(directory, { recursive: true });
+  });
+  const backup = { id: '20270101T030000Z-1a2b', service: '/shop/db', index: null, taken_at: Date.now() / 1000 - 7200, stored_bytes: 5 << 20 };
+  await page.route('**/tepui/v1/volumes/backups*', (route) => route.fulfill({ json: { backups: [backup], attempts: [] } }));
+  await post('archive/update', { set: { location: { directory }, size_mb: 2048 } });
+  await text(directory).waitFor();
+  await page.getByRole('row').filter({ hasText: '/shop/db' }).getByText(backup.id).waitFor();
+  await text(`tepui volume restore /shop/db --backup ${backup.id}`).waitFor();
+  await checkAppearance(page, 'archive');
+  await visit('');
 });
 
 test('a secret is created, replaced and deleted, and its value is never shown', async () => {

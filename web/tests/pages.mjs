@@ -46,6 +46,7 @@ export async function allPages(cluster, service, job) {
     accounting: 'accounting',
     events: 'events',
     masters: 'masters',
+    archive: 'archive',
   };
 }
 

@@ -108,7 +108,10 @@ mod volume_plugins;
 
 pub use cluster_dns::{ClusterDns, ClusterServers};
 pub use config::{ContainerizerConfig, DockerConfig, LogLimits, PortWatchConfig, ProcessConfig};
-pub use containerizer::{ContainerDescription, ContainerFiles, Containerizer};
+pub use containerizer::{
+    ContainerDescription, ContainerFiles, Containerizer, FreezeError, FrozenContainers,
+    SandboxPreparation,
+};
 pub use dns::{DefaultDns, DnsNetwork, DnsSettings};
 pub use error::ContainerizerError;
 pub use event::{

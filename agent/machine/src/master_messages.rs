@@ -67,6 +67,8 @@ impl Machine {
             | From::DirectoryUpdate(_)
             | From::NetworkUpdate(_)
             | From::AddressUpdate(_)
+            | From::ArchiveMode(_)
+            | From::ArchiveReply(_)
             | From::TeamDiskLimits(_) => {}
             From::Shutdown(shutdown) => {
                 self.is_gone = shutdown.is_gone;

@@ -67,6 +67,9 @@ pub(crate) fn collect(app: &ApiContext, view: &AgentView) -> BTreeMap<String, f6
         "tepui/disk_reserve_bytes",
         read(&counters.disk_reserve_bytes),
     );
+    for (name, value) in app.uploads.metrics() {
+        put(name, value);
+    }
     put("tepui/tasks_evicted", read(&counters.evictions));
     put("tepui/released_volumes", read(&counters.released_volumes));
     put(

@@ -3,6 +3,7 @@
 //! Handlers request a snapshot of the state from the state machine thread and do all other work
 //! themselves, so that a slow client or an unresponsive Docker engine delays no other request.
 
+pub(crate) mod archive;
 mod authorization;
 mod container_access;
 mod container_calls;
@@ -18,6 +19,7 @@ mod reconfigure;
 mod results;
 mod search;
 mod v0;
+mod volume_backups;
 mod volume_copies;
 mod volumes;
 
@@ -127,6 +129,16 @@ fn routes() -> RouteTable<ApiContext> {
             tepui_service::links::RECONFIGURE_ROUTE,
             Public,
             reconfigure::handle,
+        ),
+        Route::call(
+            tepui_protocol::ARCHIVE_CHECK_ROUTE,
+            Public,
+            archive::handle_check,
+        ),
+        Route::call(
+            tepui_protocol::volumes::BACKUP_ROUTE,
+            Public,
+            volume_backups::handle,
         ),
         Route::call(
             tepui_protocol::volumes::PURGE_ROUTE,

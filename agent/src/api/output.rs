@@ -27,7 +27,7 @@ use axum::{body::Body, response::Response};
 use bytes::Bytes;
 use futures_util::stream;
 use http::{HeaderValue, StatusCode, header};
-use std::{io, path::PathBuf, str::FromStr, sync::Arc, time::Duration};
+use std::{io, path::PathBuf, sync::Arc, time::Duration};
 use tepui_containerizer::output::{OutputStream, StreamFiles};
 use tepui_service::{
     http::{
@@ -35,6 +35,7 @@ use tepui_service::{
         common_endpoints::run_blocking,
         respond,
         routing::{self, RoutedRequest},
+        task_output::parse_number,
     },
     security::{
         access::{ClientIdentity, deny},
@@ -273,17 +274,6 @@ pub(super) fn parse_reader(query: Option<&str>) -> Result<Option<String>, HttpRe
         ))),
         name => Ok(name),
     }
-}
-
-pub(super) fn parse_number<N: FromStr>(
-    query: Option<&str>,
-    name: &str,
-) -> Result<Option<N>, HttpRejection> {
-    let Some(text) = routing::query_param(query, name) else {
-        return Ok(None);
-    };
-    let invalid = |_| bad_request(format!("{name} is {text:?}: expected a number, 0 or more"));
-    text.parse().map(Some).map_err(invalid)
 }
 
 pub(super) fn bad_request(text: impl Into<String>) -> HttpRejection {

@@ -15,35 +15,26 @@
 
 use super::{
     context::ApiContext,
-    output::{
-        self, ExecutorRun, MAX_RESPONSE_BYTES, OutputRead, bad_request, long_poll, parse_number,
-    },
+    output::{self, ExecutorRun, MAX_RESPONSE_BYTES, OutputRead, bad_request, long_poll},
 };
 use axum::response::Response;
 use http::request::Parts;
 use serde_json::json;
 use tepui_containerizer::{
     output::{OutputStream, StreamFiles},
-    output_interleaved::{InterleavedOutput, OutputChunk, OutputCursor, STREAMS},
+    output_interleaved::{InterleavedOutput, STREAMS},
 };
 use tepui_service::http::{
-    body::HttpRejection, common_endpoints::run_blocking, respond::ResponseOptions,
+    body::HttpRejection,
+    common_endpoints::run_blocking,
+    respond::ResponseOptions,
     routing::query_param,
+    task_output::{encode_frames, parse_cursor, parse_number},
 };
 
 /// Maximum value of `back`. It leaves space in the response for extending the range to the start of
 /// a line.
 const MAX_BACK_BYTES: u64 = MAX_RESPONSE_BYTES as u64 / 2;
-
-/// Parses the cursor from the `stdout` and `stderr` parameters. Returns `None` if both are absent.
-fn parse_cursor(query: Option<&str>) -> Result<Option<OutputCursor>, HttpRejection> {
-    let (stdout, stderr) = (
-        parse_number(query, "stdout")?,
-        parse_number(query, "stderr")?,
-    );
-    let is_given = stdout.is_some() || stderr.is_some();
-    Ok(is_given.then(|| [stdout, stderr].map(Option::unwrap_or_default)))
-}
 
 /// Parses the `streams` parameter. Returns `None` if it is absent, in which case the request is not
 /// for interleaved output.
@@ -107,22 +98,14 @@ pub(super) async fn handle_read(
                 ("tepui-stdout-end", end[0]),
                 ("tepui-stderr-end", end[1]),
             ],
-            data: encode_frames(&frames),
+            data: encode_frames(
+                frames
+                    .iter()
+                    .map(|frame| (frame.stream as usize, &frame.data[..])),
+            ),
         })
     };
     long_poll(app, run, query, read_output).await
-}
-
-fn encode_frames(frames: &[OutputChunk]) -> Vec<u8> {
-    let length: usize = frames.iter().map(|it| it.data.len() + 8).sum();
-    let mut body = Vec::with_capacity(length);
-    for frame in frames {
-        body.extend([frame.stream as u8 + 1, 0, 0, 0]);
-        // Chunks are far smaller than `u32::MAX`.
-        body.extend((frame.data.len() as u32).to_be_bytes());
-        body.extend(&frame.data);
-    }
-    body
 }
 
 /// Responds with the offsets of both streams at a given time, or at the moment when one stream

@@ -11,7 +11,7 @@
 use super::{
     authorization::{owner_of, recorded_owner},
     context::ApiContext,
-    output::{ExecutorRun, bad_request, find_run, parse_number},
+    output::{ExecutorRun, bad_request, find_run},
 };
 use axum::{body::Body, response::Response};
 use futures_util::stream;
@@ -30,6 +30,7 @@ use tepui_service::{
         common_endpoints::run_blocking,
         respond,
         routing::{RoutedRequest, query_param},
+        task_output::parse_number,
     },
     security::access::{Authenticator as _, ClientIdentity},
     tunnel::percent_encode,
@@ -69,6 +70,7 @@ impl FoundTask {
             index: self.record.as_ref().and_then(|record| record.task.index),
             ended: self.ended,
             succeeded: self.record.as_ref().is_some_and(|record| record.succeeded),
+            has_only_logs: false,
             problem: files.as_ref().err().map(io::Error::to_string),
             files: files.unwrap_or_default(),
         }

@@ -7,22 +7,16 @@ use crate::shell::{
     volume_copy::{self, Manifest},
 };
 use axum::{body::Body, response::Response};
-use bytes::{Buf as _, Bytes};
-use futures_util::StreamExt as _;
+use futures_util::TryStreamExt as _;
 use http::{StatusCode, request::Parts};
 use parking_lot::Mutex;
-use std::{
-    collections::HashMap,
-    io::{self, BufWriter, Read, Write},
-    path::PathBuf,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::HashMap, io, path::PathBuf, sync::Arc, time::Duration};
 use tepui_agent_machine::model::Resource;
 use tepui_protocol::volumes::VolumeInfo;
 use tepui_service::{
     http::{
         api_error::ApiError,
+        blocking_pipe,
         body::HttpRejection,
         common_endpoints::run_blocking,
         respond,
@@ -30,12 +24,8 @@ use tepui_service::{
     },
     security::access::ForwardedPrincipal,
 };
-use tokio::{sync::mpsc, time::sleep};
-use tokio_stream::wrappers::ReceiverStream;
+use tokio::time::sleep;
 
-/// The chunks between a copy's thread and its connection: their size, and how many may wait.
-const CHUNK_BYTES: usize = 64 << 10;
-const QUEUED_CHUNKS: usize = 32;
 /// How long a pass is remembered for the next. Without it, the next sends everything.
 const MANIFEST_LIFETIME: Duration = Duration::from_secs(30 * 60);
 /// A new volume is offered before its agent has created it.
@@ -50,14 +40,26 @@ fn param(parts: &Parts, name: &str) -> String {
     query_param(parts.uri.query(), name).unwrap_or_default()
 }
 
-/// Returns the directory of the volume that the request names.
-async fn find_volume(app: &ApiContext, parts: &Parts) -> Result<PathBuf, HttpRejection> {
+/// Admits only a master's POST. `command` is what a user runs instead.
+pub(super) fn require_master(parts: &Parts, command: &str) -> Result<(), HttpRejection> {
     if parts.extensions.get::<ForwardedPrincipal>().is_none() {
-        let text = "volumes are copied through the masters: use `tepui volume move`\n";
+        let text = format!("only the masters may ask this: use `{command}`\n");
         return Err(ApiError::new(StatusCode::FORBIDDEN, text).into());
     }
-    respond::check_method(&parts.method, "POST")?;
-    let (role, id) = (param(parts, "role"), param(parts, "id"));
+    respond::check_method(&parts.method, "POST")
+}
+
+/// Returns the directory of the volume that the request names.
+async fn find_volume(app: &ApiContext, parts: &Parts) -> Result<PathBuf, HttpRejection> {
+    require_master(parts, "tepui volume move")?;
+    volume_dir(app, &param(parts, "role"), &param(parts, "id")).await
+}
+
+pub(super) async fn volume_dir(
+    app: &ApiContext,
+    role: &str,
+    id: &str,
+) -> Result<PathBuf, HttpRejection> {
     let is_named = |volume: VolumeInfo| volume.role == role && volume.id == id;
     let find = async {
         loop {
@@ -89,11 +91,10 @@ pub(super) async fn handle_send(
     let pass: u32 = param(&parts, "pass").parse().unwrap_or_default();
     let previous = (to.clone(), pass.wrapping_sub(1));
     let previous = app.sent_passes.0.lock().remove(&previous);
-    let (chunks, stream) = mpsc::channel(QUEUED_CHUNKS);
+    let (mut output, stream) = blocking_pipe::writer();
     tokio::spawn(async move {
         let (sender, key) = (app.clone(), (to.clone(), pass));
         run_blocking(move || {
-            let mut output = BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(chunks));
             match volume_copy::send(&path, previous.unwrap_or_default(), is_last, &mut output) {
                 Ok(_) if is_last => {}
                 // Before the response ends, which lets the next pass begin.
@@ -107,7 +108,6 @@ pub(super) async fn handle_send(
         sleep(MANIFEST_LIFETIME).await;
         app.sent_passes.0.lock().remove(&(to, pass));
     });
-    let stream = ReceiverStream::new(stream).map(io::Result::Ok);
     Ok(Response::new(Body::from_stream(stream)))
 }
 
@@ -118,50 +118,12 @@ pub(super) async fn handle_receive(
 ) -> Result<Response, HttpRejection> {
     let path = find_volume(&app, &request.parts).await?;
     let is_last = param(&request.parts, "last") == "true";
-    let (chunks, queued) = mpsc::channel(QUEUED_CHUNKS);
-    let mut body = request.body.into_data_stream();
-    let forward = async move {
-        while let Some(Ok(chunk)) = body.next().await {
-            if chunks.send(chunk).await.is_err() {
-                break;
-            }
-        }
-    };
-    let input = ChunkReader(queued, Bytes::new());
+    let body = request.body.into_data_stream();
+    let (input, forward) =
+        blocking_pipe::reader(body.map_err(|_| io::ErrorKind::UnexpectedEof.into()));
     let receive = run_blocking(move || app.volumes.receive(&path, input, is_last));
     Ok(match tokio::join!(forward, receive).1 {
         Ok(()) => respond::text(StatusCode::OK, ""),
         Err(error) => respond::text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
     })
-}
-
-struct ChunkWriter(mpsc::Sender<Bytes>);
-
-impl Write for ChunkWriter {
-    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
-        let sent = self.0.blocking_send(Bytes::copy_from_slice(data));
-        sent.map_err(|_| io::Error::other("the copy was canceled"))?;
-        Ok(data.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-/// The chunks to come, and the rest of the current one.
-struct ChunkReader(mpsc::Receiver<Bytes>, Bytes);
-
-impl Read for ChunkReader {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.1.is_empty() {
-            match self.0.blocking_recv() {
-                Some(chunk) => self.1 = chunk,
-                None => return Ok(0),
-            }
-        }
-        let length = buffer.len().min(self.1.len());
-        self.1.copy_to_slice(&mut buffer[..length]);
-        Ok(length)
-    }
 }

@@ -5,7 +5,7 @@ use crate::{
     isolation_flags::gpu_environment,
     shell::{
         executors::ExecutorRegistry, group_members, ignored_fields, task_field_support,
-        team_images, volume_gids::VolumeGids,
+        team_images, uploads::OutputSource, volume_gids::VolumeGids,
     },
 };
 use std::{
@@ -38,7 +38,7 @@ use tepui_service::{
     reload::Reloadable,
     security::{access::ClientIdentity, audit},
 };
-use tepui_workload::results::JobTask;
+use tepui_workload::results::{INPUTS_LABEL, JobTask};
 
 /// Settings shared by all launches.
 #[derive(Debug, Clone)]
@@ -148,6 +148,31 @@ impl ContainerLaunchContext {
         })
     }
 
+    /// Describes whose output a container writes. A group writes none.
+    pub(crate) fn output_source(
+        &self,
+        launch: &LaunchRequest,
+        sandbox: &Path,
+    ) -> Option<OutputSource> {
+        let command_user = launch
+            .task
+            .command
+            .as_ref()
+            .and_then(|command| command.user.as_ref());
+        let user = effective_user(command_user.unwrap_or(&launch.framework.user));
+        let mut resources = launch.resources.iter();
+        let allocation = resources.find_map(|resource| resource.allocation_info.as_ref());
+        let role = allocation.map_or("", |allocation| allocation.role());
+        (!is_group(launch)).then(|| OutputSource {
+            container: launch.container_id.clone(),
+            framework: launch.framework_id.clone(),
+            task: launch.task.task_id.value.clone(),
+            owner: self.authorizer.current().owner(user, role).into_owned(),
+            sandbox: sandbox.to_owned(),
+            job: JobTask::of(&launch.task),
+        })
+    }
+
     /// Returns the sandbox path of a run.
     pub(crate) fn sandbox_path(
         &self,
@@ -188,6 +213,11 @@ fn probe_address_labels(task: &wire::TaskInfo) -> Vec<(String, String)> {
 fn last_output_bytes(task: &wire::TaskInfo) -> u32 {
     let length = label_value(task, LAST_OUTPUT).and_then(|it| it.parse().ok());
     length.unwrap_or(0).min(MAX_LAST_OUTPUT_BYTES)
+}
+
+/// Returns whether a task needs the outputs of its job's parents.
+pub(crate) fn has_inputs(task: &wire::TaskInfo) -> bool {
+    label_value(task, INPUTS_LABEL).is_some()
 }
 
 /// Returns what is recorded of a job's task when it ends.

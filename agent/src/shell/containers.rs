@@ -10,6 +10,7 @@ use crate::shell::{
     gc::SandboxCollector,
     group_members,
     machine_thread::MachineInbox,
+    uploads::Uploads,
     volumes::VolumeManager,
 };
 use parking_lot::{Mutex, MutexGuard};
@@ -63,6 +64,7 @@ pub(crate) struct ContainerManager {
     pub(crate) inbox: MachineInbox,
     pub(crate) collector: Arc<SandboxCollector>,
     pub(crate) volumes: Arc<VolumeManager>,
+    pub(crate) uploads: Arc<Uploads>,
     /// How long a Docker container is kept after it exits.
     pub(crate) docker_remove_delay: Duration,
     pub(crate) refills: Arc<Mutex<VolumeRefills>>,
@@ -94,6 +96,7 @@ impl ContainerManager {
         inbox: MachineInbox,
         collector: Arc<SandboxCollector>,
         volumes: Arc<VolumeManager>,
+        uploads: Arc<Uploads>,
         docker_remove_delay: Duration,
     ) -> (Arc<ContainerManager>, CommandReceiver) {
         let (commands, receiver) = mpsc::unbounded_channel();
@@ -103,6 +106,7 @@ impl ContainerManager {
             inbox,
             collector,
             volumes,
+            uploads,
             docker_remove_delay,
             refills: Arc::default(),
             tracked: Mutex::default(),
@@ -174,6 +178,12 @@ impl ContainerManager {
     }
 
     async fn send_event(&self, id: &str, event: ContainerEvent) {
+        if matches!(
+            event,
+            ContainerEvent::Exited(_) | ContainerEvent::LaunchFailed { .. }
+        ) {
+            self.uploads.end(id);
+        }
         let container_id = id.to_owned();
         self.inbox
             .send(AgentInput::Container {
@@ -191,6 +201,9 @@ impl ContainerManager {
             &launch.executor_id,
             &id,
         );
+        if let Some(source) = self.context.output_source(&launch, &sandbox) {
+            self.uploads.follow(source);
+        }
         match self.try_launch(launch).await {
             Ok(()) => {}
             Err((message, cause)) => {
@@ -285,7 +298,9 @@ impl ContainerManager {
                 tracked.delayed_removal.insert(spec.container_id.clone());
             }
         }
-        match self.containerizer.launch(spec).await {
+        let inputs =
+            container_spec::has_inputs(&launch.task).then(|| self.uploads.fetch_inputs(&spec));
+        match self.containerizer.launch_after(spec, inputs).await {
             Ok(()) => {}
             // The state machine may repeat a launch command.
             Err(ContainerizerError::Duplicate(_)) => return Ok(()),
@@ -398,6 +413,7 @@ impl ContainerManager {
             tracked.killed.remove(id);
             tracked.delayed_removal.remove(id)
         };
+        self.uploads.end(id);
         let sandbox = self.collector.sandbox_of(id);
         if let Some(sandbox) = sandbox {
             self.collector.release(&sandbox);

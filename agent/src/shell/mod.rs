@@ -32,6 +32,7 @@ pub(crate) mod reverse_proxy;
 pub(crate) mod statistics;
 pub(crate) mod task_field_support;
 pub(crate) mod team_images;
+pub(crate) mod uploads;
 pub(crate) mod usage_history;
 pub(crate) mod usage_reporter;
 mod user_namespace;

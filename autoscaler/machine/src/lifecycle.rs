@@ -22,6 +22,9 @@ const MASTER_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a provider's lists must omit a new node before it is given up.
 const LIST_LAG: Duration = Duration::from_secs(90);
 
+/// The reason of a node that is kept for its uploads.
+pub(crate) const UNSENT_OUTPUTS: &str = "has outputs that the archive does not have yet";
+
 /// The reason of a node that is neither deleted nor kept.
 const VOLUMES_AT_RISK: &str = "it got volumes or reservations after a call to delete it, which may \
     still take effect; move them with `tepui agent drain --migrate --volumes`, or give them up with \
@@ -84,6 +87,13 @@ pub(crate) fn advance(
         _ if !is_reachable => handle_lost(node, pool, !agents.is_empty(), now, out),
         NodePhase::Draining if node.record.has_reservations => {
             node.resume(now, "it has persistent volumes or reservations", out);
+        }
+        NodePhase::Draining
+            if agents
+                .iter()
+                .any(|agent| agent.state == AgentState::Drained && agent.has_unsent_outputs) =>
+        {
+            node.resume(now, UNSENT_OUTPUTS, out);
         }
         NodePhase::Draining if reachable.all(|it| it.state == AgentState::Drained) => {
             let reason = node.reason.clone();

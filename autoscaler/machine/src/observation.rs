@@ -41,6 +41,8 @@ pub struct Agent {
     /// Whether the agent has persistent volumes or dynamic reservations, or might have some that
     /// the autoscaler cannot see. For an unreachable agent it may be false if that is unknown.
     pub has_reservations: bool,
+    /// Whether it holds outputs of jobs that the archive does not have yet.
+    pub has_unsent_outputs: bool,
 }
 
 /// The state of an agent.

@@ -2,6 +2,7 @@
 
 use crate::{
     AgentState, Autoscaler, EventKind, NodePhase, Output,
+    lifecycle::UNSENT_OUTPUTS,
     node::{Node, format_duration},
     plan::Plan,
     scale_up::{describe_use, is_usable, uses_of},
@@ -114,6 +115,9 @@ fn reason_to_keep(node: &Node, snapshot: &Snapshot<'_>, plan: &Plan<'_>) -> Opti
         return Some(
             match (snapshot.agent(agent).state, &node.consolidation_obstacle) {
                 (AgentState::Disconnected, _) => "its agent is disconnected".to_owned(),
+                _ if !is_busy && snapshot.agent(agent).has_unsent_outputs => {
+                    UNSENT_OUTPUTS.to_owned()
+                }
                 _ if !is_busy => continue,
                 (AgentState::Active, Some(obstacle)) => format!("in use; {obstacle}"),
                 (AgentState::Active, None) => "in use".to_owned(),

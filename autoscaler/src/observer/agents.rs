@@ -163,6 +163,7 @@ fn absent_agent(row: ListedAgent) -> Agent {
         },
         // Every persistent volume is on reserved disk space.
         has_reservations: row.amounts("reserved") != Amounts::ZERO,
+        has_unsent_outputs: false,
         id: row.id,
         fields: AgentFields {
             hostname: row.host.into(),

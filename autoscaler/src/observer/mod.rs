@@ -10,9 +10,13 @@ pub(crate) use workloads::{read_workloads, validate_demand};
 use anyhow::{Context as _, Result, ensure};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::json;
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+use tepui_archive::api::{STATUS_PATH, Status};
 use tepui_autoscaler_machine::{AgentState, Amounts, Observation, Quota};
-use tepui_operator_api::{Api, error_for_status, is_stale};
+use tepui_operator_api::{Api, Error, StatusCode, error_for_status, is_stale};
 
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -33,6 +37,11 @@ pub(crate) async fn read_agents_and_quotas(api: &Api) -> Result<Observation> {
             agent.state = AgentState::Deactivated;
         }
     }
+    // After the agents, so that a drained one's last outputs are seen.
+    let unsent = read_agents_with_unsent_outputs(api).await?;
+    for agent in &mut agents {
+        agent.has_unsent_outputs = unsent.contains(&agent.id);
+    }
     Ok(Observation {
         agents,
         region,
@@ -49,6 +58,22 @@ async fn get<T: DeserializeOwned>(api: &Api, path: &str, query: &[(&str, &str)])
     let context = format!("{path} returned {}", response.status());
     let body = error_for_status(response).await.context(context)?.bytes();
     serde_json::from_slice(&body.await?).with_context(|| format!("invalid response of {path}"))
+}
+
+async fn read_agents_with_unsent_outputs(api: &Api) -> Result<BTreeSet<String>> {
+    let status = match api.master(STATUS_PATH, &[]).await {
+        // A master of an earlier release has no archive.
+        Err(Error::Refused {
+            status: StatusCode::NOT_FOUND,
+            ..
+        }) => return Ok(BTreeSet::new()),
+        response => Status::deserialize(response.context(STATUS_PATH)?)?,
+    };
+    let agents = status
+        .agents
+        .into_iter()
+        .filter(|agent| agent.unsent_outputs > 0);
+    Ok(agents.map(|agent| agent.id).collect())
 }
 
 async fn read_region(api: &Api) -> Result<Option<String>> {

@@ -1,11 +1,12 @@
 //! Workloads that run a whole cluster over real sockets.
 //!
 //! The masters are the binaries in this executable's directory. Except in `tasks`, `pods`, `peers`,
-//! `arrays`, `job-fetch`, `volume-move`, the Docker workloads and the upgrades of `discovery`, the agents are
+//! `arrays`, `job-fetch`, `archiving`, `volume-move`, the Docker workloads and the upgrades of `discovery`, the agents are
 //! [`crate::noop_agent`]s, which start no processes, so only the cost of masters, agent links and frameworks is measured.
 //! Frameworks use only the public v1 API, so `-p master=HOST:PORT` can measure any Mesos v1
 //! master with its own agents.
 
+mod archiving;
 mod arrays;
 mod client;
 mod cluster;
@@ -68,6 +69,7 @@ pub(crate) static ALL: &[&Workload] = &[
     &jobs::WORKLOAD,
     &arrays::WORKLOAD,
     &job_fetch::WORKLOAD,
+    &archiving::WORKLOAD,
     &discovery::WORKLOAD,
     &pods::WORKLOAD,
     &volume_move::WORKLOAD,

@@ -157,7 +157,7 @@ pub(crate) async fn run(context: &Context, options: CertificateOptions) -> Resul
     Ok(ExitCode::SUCCESS)
 }
 
-fn read_text(flag: &str, path: &Path) -> Result<String> {
+pub(super) fn read_text(flag: &str, path: &Path) -> Result<String> {
     let (name, bytes) = spec_file::read_bytes(flag, path)?;
     let text = tepui_text_file::decode(&bytes).map(|text| text.to_string());
     text.with_context(|| {

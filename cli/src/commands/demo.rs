@@ -135,6 +135,7 @@ pub(crate) async fn run(context: &Context, image: Option<&str>) -> Result<ExitCo
         let location = AgentLocation {
             agent: shard.agent.clone(),
             address: shard.address.clone(),
+            is_absent: false,
         };
         let stdout = TaskLogReader::for_task_at(&api, location, &task_row);
         let mut text = LogDestination::Memory(Vec::new());

@@ -3,6 +3,7 @@
 use crate::{
     Context,
     commands::{
+        archive,
         job::locate::{self, ChosenTask},
         service,
     },
@@ -95,8 +96,20 @@ pub(crate) async fn run(context: &Context, options: LogsOptions) -> Result<ExitC
     if let Some(code) = service::logs::print_if_service(context, &name, index, &selection).await? {
         return Ok(code);
     }
-    let task = locate::find_task(context, &name, index).await?;
-    print_job_task(context, task.ok_or(error)?, &selection).await
+    if let Some(task) = locate::find_task(context, &name, index).await? {
+        return print_job_task(context, task, &selection).await;
+    }
+    let is_missing =
+        |error: &anyhow::Error| FailureKind::from_error(error) == Some(FailureKind::NotFound);
+    if is_missing(&error) && archive::is_set(&api).await {
+        let forgotten =
+            json!({"id": name, "agent": tepui_archive::api::AGENT_ID, "state": "finished"});
+        match print_task(context, &api, &forgotten, &selection).await {
+            Err(error) if is_missing(&error) => {}
+            result => return result,
+        }
+    }
+    Err(error)
 }
 
 /// Like [`print_task`]. If the agent or the sandbox is gone, it prints the last lines that the scheduler
@@ -255,6 +268,12 @@ async fn copy_task(
              agent's --gc_delay and --gc_disk_headroom), or the task never started",
             text(task, "id")
         )));
+    }
+    if source.is_partial() {
+        let id = text(task, "id");
+        eprintln!(
+            "tepui: the host of {id} is away, so this is from the archive, and may lack the last 30 seconds"
+        );
     }
     Ok(copies)
 }

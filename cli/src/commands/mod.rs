@@ -3,6 +3,7 @@
 
 pub(crate) mod agent;
 pub(crate) mod apply;
+pub(crate) mod archive;
 pub(crate) mod autoscaler;
 pub(crate) mod certificate;
 pub(crate) mod completions;

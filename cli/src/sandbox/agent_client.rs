@@ -1,9 +1,12 @@
 //! Reads from an agent: on its own port, or through the masters if that is unreachable or rejects the
 //! credentials.
 
-use crate::lists::{
-    columns::AGENTS,
-    pages::{ListQuery, quote_value},
+use crate::{
+    commands::{agent, archive},
+    lists::{
+        columns::AGENTS,
+        pages::{ListQuery, quote_value},
+    },
 };
 use anyhow::{Context as _, Result, bail};
 use futures_util::TryStreamExt as _;
@@ -27,25 +30,41 @@ pub(crate) struct AgentLocation {
     pub(crate) agent: String,
     /// The agent's address (`host:port`).
     pub(crate) address: String,
+    /// Whether it is known not to answer, so that the masters read from the archive instead.
+    pub(crate) is_absent: bool,
 }
 
 impl AgentLocation {
+    /// Stands for the archive.
+    pub(crate) fn archive() -> AgentLocation {
+        AgentLocation {
+            agent: tepui_archive::api::AGENT_ID.to_owned(),
+            address: "of the archive".to_owned(),
+            is_absent: true,
+        }
+    }
+
     /// Asks the masters for the agent's address.
     pub(crate) async fn look_up(api: &Api, agent: &str) -> Result<AgentLocation> {
         let query = ListQuery {
             path: AGENTS.path,
             filter: format!("id={}", quote_value(agent)),
-            columns: "id,address".into(),
             ..ListQuery::default()
         };
         let rows = query.fetch_all(api).await?;
         let row = rows.iter().find(|row| text(row, "id") == agent);
+        let is_lost = row.is_none_or(|row| agent::is_lost(row) || row["state"] == "gone");
+        let is_absent = is_lost && archive::is_set(api).await;
+        if row.is_none() && is_absent {
+            return Ok(AgentLocation::archive());
+        }
         let row = row.with_context(|| {
             format!("agent {agent} is no longer registered, so the task's logs are unavailable")
         })?;
         Ok(AgentLocation {
             agent: agent.to_owned(),
             address: text(row, "address").to_owned(),
+            is_absent,
         })
     }
 }
@@ -80,8 +99,8 @@ impl AgentClient {
     pub(crate) fn new(api: &Api, location: AgentLocation) -> AgentClient {
         AgentClient {
             api: api.clone(),
+            via_master: AtomicBool::new(location.is_absent),
             location,
-            via_master: AtomicBool::new(false),
         }
     }
 
@@ -100,6 +119,13 @@ impl AgentClient {
         response
     }
 
+    /// Makes the next request go through the masters, if that can find a deleted sandbox in the archive.
+    pub(super) async fn fall_back_to_archive(&self) -> bool {
+        let may_help = !self.via_master.load(Relaxed) && archive::is_set(&self.api).await;
+        self.via_master.fetch_or(may_help, Relaxed);
+        may_help
+    }
+
     /// Returns the body of a successful response, for a blocking thread to read.
     ///
     /// # Errors
@@ -110,7 +136,10 @@ impl AgentClient {
         query: &[(&str, &str)],
     ) -> Result<impl Read + Send + use<>> {
         let path = format!("/{route}");
-        let response = self.get(&path, query, DOWNLOAD_TIMEOUT).await?;
+        let mut response = self.get(&path, query, DOWNLOAD_TIMEOUT).await?;
+        if response.status() == StatusCode::NOT_FOUND && self.fall_back_to_archive().await {
+            response = self.get(&path, query, DOWNLOAD_TIMEOUT).await?;
+        }
         let status = response.status();
         if !status.is_success() {
             let message = response.text().await?;
@@ -144,7 +173,7 @@ impl AgentClient {
         query: &[(&str, &str)],
         timeout: Duration,
     ) -> Result<Response> {
-        let AgentLocation { agent, address } = &self.location;
+        let AgentLocation { agent, address, .. } = &self.location;
         let path = format!("/tepui/v1/agents/{agent}{path}");
         let failure = || format!("cannot read from agent {address} through the masters");
         let response = self.api.read(&path, query, "*/*", timeout).await;

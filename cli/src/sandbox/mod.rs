@@ -34,6 +34,7 @@ use std::{
     },
     time::Duration,
 };
+use tepui_archive::api::{PARTIAL, SOURCE_HEADER};
 use tepui_operator_api::{Api, Error, Response, StatusCode, text};
 use tokio::{
     sync::{Semaphore, watch},
@@ -154,11 +155,15 @@ pub(crate) struct TaskLogReader {
 struct TaskLogReaderInner {
     agent: AgentClient,
     is_sandbox_missing: AtomicBool,
+    /// Whether output has come from the archive, which may lack its end.
+    is_partial: AtomicBool,
     framework: String,
     executor: String,
     /// Container ID of the run, pinned by the first response so that a later task with the same ID
     /// is not mistaken for it.
     container: OnceLock<String>,
+    /// The ID of the task, if it is one of a group.
+    member: OnceLock<String>,
     /// Identifies this reader to the agent.
     reader_id: String,
     /// Offsets of the next byte to read from stdout and stderr.
@@ -199,6 +204,8 @@ impl TaskLogReader {
             inner: Arc::new(TaskLogReaderInner {
                 agent: AgentClient::new(api, location),
                 is_sandbox_missing: AtomicBool::new(false),
+                is_partial: AtomicBool::new(false),
+                member: OnceLock::new(),
                 framework: framework.to_owned(),
                 executor: executor.to_owned(),
                 container: OnceLock::new(),
@@ -239,6 +246,7 @@ impl TaskLogReader {
         let container = text(task, "container");
         if container.contains('.') {
             let _ = reader.inner.container.set(container.to_owned());
+            let _ = reader.inner.member.set(text(task, "id").to_owned());
         }
         reader
     }
@@ -246,6 +254,11 @@ impl TaskLogReader {
     /// Returns whether the agent has reported that the task has no sandbox there.
     pub(crate) fn is_sandbox_missing(&self) -> bool {
         self.inner.is_sandbox_missing.load(Relaxed)
+    }
+
+    /// Returns whether the output came from the archive, which had not got its end.
+    pub(crate) fn is_partial(&self) -> bool {
+        self.inner.is_partial.load(Relaxed)
     }
 
     /// Attaches this reader, so that the agent retains unread output until the returned guard is
@@ -303,6 +316,7 @@ impl TaskLogReader {
         if let Some(container) = inner.container.get() {
             query.push(("container", container));
         }
+        query.extend(inner.member.get().map(|task| ("task", task.as_str())));
         query.extend_from_slice(extra_params);
         query
     }
@@ -414,6 +428,7 @@ impl TaskLogReader {
     ) -> Result<Option<LogChunk>> {
         let mut backoff = RETRY_BACKOFF[0];
         let (mut unreachable_since, mut warned) = (None, false);
+        let mut has_asked_masters = false;
         loop {
             let terminated = *self.inner.terminated.borrow();
             let mut extra_params = params.to_vec();
@@ -424,6 +439,10 @@ impl TaskLogReader {
             let failure = match response.await {
                 Ok(response) if response.status() == StatusCode::NOT_FOUND => {
                     // Unless the task has terminated, its sandbox is about to be created.
+                    if terminated && !std::mem::replace(&mut has_asked_masters, true) {
+                        self.inner.agent.fall_back_to_archive().await;
+                        continue;
+                    }
                     if terminated || !follow {
                         self.inner.is_sandbox_missing.store(true, Relaxed);
                         return Ok(None);
@@ -501,6 +520,11 @@ impl TaskLogReader {
             let status = response.status();
             bail!("{status}: {}", response.text().await?.trim());
         }
+        let is_partial = response
+            .headers()
+            .get(SOURCE_HEADER)
+            .is_some_and(|extent| extent == PARTIAL);
+        self.inner.is_partial.store(is_partial, Relaxed);
         let headers = response.headers().iter().filter_map(|(name, value)| {
             let name = name.as_str().strip_prefix("tepui-")?;
             Some((name.to_owned(), value.to_str().ok()?.to_owned()))

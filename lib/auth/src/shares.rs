@@ -78,6 +78,8 @@ pools! {
         "its oldest are deleted";
     Events: "events", "events in a minute",
         "its further events of this minute are dropped";
+    Archive: "archive", "MB in the archive",
+        "its oldest logs and results are deleted";
     Services: "services", "services",
         "delete services, or have an operator raise --max_apps";
     Instances: "instances", "instances",

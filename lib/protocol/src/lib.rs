@@ -50,3 +50,8 @@ pub fn registry() -> &'static Registry {
 pub fn check_decoded_size<M: Name>(bytes: &[u8]) -> Result<(), wire::Error> {
     wire::check_decoded_size_in(registry(), &M::full_name(), bytes)
 }
+
+/// The agent's route that writes [`ARCHIVE_CHECK_TEXT`] to the [`link::ObjectAddress`] in its body.
+pub const ARCHIVE_CHECK_ROUTE: &str = "tepui/v1/archive/check";
+/// The content of the object with which a host proves that it can write to the archive.
+pub const ARCHIVE_CHECK_TEXT: &str = "tepui archive check\n";

@@ -1,7 +1,9 @@
 //! What an agent tells the leading master about its persistent volumes.
 
 use crate::generated::tepui::volume::v1::volume_event::Kind;
+use prost::Message as _;
 use serde::{Deserialize, Serialize};
+use std::io::{self, Read, Write};
 use tepui_proto::mesos::v1::Resource;
 
 pub use crate::generated::tepui::volume::v1::{
@@ -16,6 +18,62 @@ pub const PURGE_ROUTE: &str = "tepui/v1/volumes/purge";
 pub const SEND_ROUTE: &str = "tepui/v1/volumes/send";
 /// The agent's route that takes such a pass. The query has `role`, `id` and `last`.
 pub const RECEIVE_ROUTE: &str = "tepui/v1/volumes/receive";
+/// The agent's route that takes a [`BackupRequest`], and responds with all its passes.
+pub const BACKUP_ROUTE: &str = "tepui/v1/volumes/backup";
+
+/// The largest record. Only extended attributes make one larger than a piece of a file.
+const MAX_RECORD_BYTES: usize = 16 << 20;
+
+/// Asks for a consistent copy of the volumes of one instance.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct BackupRequest {
+    /// The volumes' role.
+    pub role: String,
+    /// Their IDs, in the order in which each pass has them.
+    pub volumes: Vec<String>,
+    /// What to run in the instance first, instead of freezing it.
+    pub command: Option<String>,
+}
+
+impl BackupRequest {
+    /// Returns the number of passes. Without a command, the instance is frozen during the last, which the
+    /// one before it keeps short.
+    pub fn passes(&self) -> u32 {
+        if self.command.is_some() { 1 } else { 3 }
+    }
+}
+
+/// Writes one record of a pass, after its length. Backups store these bytes.
+///
+/// # Errors
+/// Those of `output`.
+pub fn write_record(output: &mut impl Write, kind: copy_record::Kind) -> io::Result<()> {
+    let record = CopyRecord { kind: Some(kind) }.encode_to_vec();
+    let length = u32::try_from(record.len()).map_err(io::Error::other)?;
+    output.write_all(&length.to_be_bytes())?;
+    output.write_all(&record)
+}
+
+/// Reverses [`write_record`].
+///
+/// # Errors
+/// `input` fails or ends, or the record is invalid.
+pub fn read_record(input: &mut impl Read) -> io::Result<copy_record::Kind> {
+    let interrupted = |error: io::Error| match error.kind() {
+        io::ErrorKind::UnexpectedEof => io::Error::other("the copy was interrupted"),
+        _ => error,
+    };
+    let mut length = [0; 4];
+    input.read_exact(&mut length).map_err(interrupted)?;
+    let length = u32::from_be_bytes(length) as usize;
+    if length > MAX_RECORD_BYTES {
+        return Err(io::Error::other("a file has over 16 MiB of attributes"));
+    }
+    let mut record = vec![0; length];
+    input.read_exact(&mut record).map_err(interrupted)?;
+    let kind = CopyRecord::decode(prost::bytes::Bytes::from(record))?.kind;
+    kind.ok_or_else(|| io::Error::other("a later release has written the copy; upgrade this one"))
+}
 
 impl VolumeInfo {
     /// Describes a resource, if it is a persistent volume.

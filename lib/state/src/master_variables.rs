@@ -8,6 +8,9 @@ pub const OWNER: &str = "tepui:masters";
 /// The variable with the settings of `tepui preemption`, in JSON.
 pub const PREEMPTION: &str = "preemption";
 
+/// The variable with the archive's settings and credentials, in JSON.
+pub const ARCHIVE: &str = "archive";
+
 /// The variable with the teams, users, tokens and hosts in JSON, below
 /// [`DIRECTORY_RECORDS_VERSION`](crate::DIRECTORY_RECORDS_VERSION).
 pub const TEAMS: &str = "teams";

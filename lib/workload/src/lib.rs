@@ -11,6 +11,7 @@
 //! - [`alert`]: how both describe a problem.
 
 pub mod alert;
+pub mod backup_policy;
 pub mod constraint;
 pub mod demand;
 pub mod encoded;

@@ -160,6 +160,7 @@ impl Machine {
             | OperatorRequest::UpdatePreemption(_)
             | OperatorRequest::ChangeNetworks(_)
             | OperatorRequest::ChangeCertificates(_)
+            | OperatorRequest::SetArchive { .. }
             | OperatorRequest::ChangeTeams(_)
             | OperatorRequest::PlanTeams(_) => AuthzRequest::without_object(Action::ManageMasters),
             // The response omits what the principal may not view.

@@ -4,7 +4,7 @@ use serde::Serialize;
 use tepui_auth::teams::{Directory, Level, Need};
 use tepui_https::{Attempt, Certificate, Change, Key, MAX_CERTIFICATES, Origin};
 use tepui_model::id::Principal;
-use tepui_state::{DIRECTORY_RECORDS_VERSION, master_variables::OWNER};
+use tepui_state::master_variables::OWNER;
 
 use crate::machine::Machine;
 use crate::operator_calls::OperatorRejection;
@@ -41,12 +41,7 @@ impl Machine {
         requester: Requester<'_>,
         change: Change,
     ) -> Result<(), OperatorRejection> {
-        if !self.has_directory_records() {
-            let message = format!(
-                "certificates need cluster version {DIRECTORY_RECORDS_VERSION}: upgrade all masters, then run `tepui master upgrade`"
-            );
-            return Err(OperatorRejection::new(Conflict, message));
-        }
+        self.require_directory_records("certificates need")?;
         match change {
             Change::Put(certificate) => self.put_certificate(requester, &certificate)?,
             Change::Remove(name) => self.remove_certificates(requester, &name)?,

@@ -380,6 +380,13 @@ pub enum OperatorRequest {
     ChangeNetworks(tepui_network::Change),
     /// `/tepui/v1/certificates/update` and `acme`, and the leader's own orders.
     ChangeCertificates(Box<tepui_https::Change>),
+    /// `/tepui/v1/archive/update`.
+    SetArchive {
+        /// Where it is, for the audit log.
+        location: String,
+        /// Its settings in JSON, or `None` to stop using it.
+        settings: Option<tepui_https::Private>,
+    },
     /// GET `/tepui/v1/networks`. The response's message is the JSON. Read-only.
     GetNetworks {
         /// Selects one network, with its agents.

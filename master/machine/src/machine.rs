@@ -80,6 +80,7 @@ pub struct Machine {
     pub(crate) inverse_offers: InverseOfferTable,
     /// When each graceful drain starts to kill tasks.
     pub(crate) drain_deadlines: Timers<AgentId>,
+    pub(crate) upload_waits: crate::agents::upload_waits::UploadWaits,
     /// When each agent with a lifetime starts its final drain.
     pub(crate) lifetime_drains: Timers<AgentId>,
     pub(crate) absences: Absences,
@@ -198,6 +199,7 @@ impl Machine {
             offers: OfferTable::default(),
             inverse_offers: InverseOfferTable::default(),
             drain_deadlines: Timers::new(),
+            upload_waits: crate::agents::upload_waits::UploadWaits::new(),
             lifetime_drains: Timers::new(),
             absences: Absences::default(),
             leases: LeaseTimers::new(),
@@ -293,6 +295,7 @@ impl Machine {
             self.offers.next_deadline(),
             self.inverse_offers.next_deadline(),
             self.drain_deadlines.next_deadline(),
+            self.upload_waits.next_deadline(),
             self.lifetime_drains.next_deadline(),
             self.leases.next_deadline(),
             self.allocation_schedule.next_deadline(),

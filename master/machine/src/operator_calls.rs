@@ -29,6 +29,18 @@ impl OperatorRejection {
 }
 
 impl Machine {
+    /// Refuses what an older master would not know. `subject` starts the message.
+    pub(crate) fn require_directory_records(&self, subject: &str) -> Result<(), OperatorRejection> {
+        if self.has_directory_records() {
+            return Ok(());
+        }
+        let version = tepui_state::DIRECTORY_RECORDS_VERSION;
+        let message = format!(
+            "{subject} cluster version {version}: upgrade all masters, then run `tepui master upgrade`"
+        );
+        Err(OperatorRejection::new(ResponseStatus::Conflict, message))
+    }
+
     pub(crate) fn handle_operator_call(&mut self, input: OperatorInput) {
         let reply = input.reply;
         let authz_requests = if input.is_internal {
@@ -148,6 +160,11 @@ impl Machine {
                     Requester::Client(input.principal.as_ref())
                 };
                 self.change_certificates(requester, *change)?
+            }
+            OperatorRequest::SetArchive { settings, .. } => {
+                self.require_directory_records("an archive needs")?;
+                let json = settings.map(|json| json.0.into_bytes());
+                self.write_master_variable(tepui_state::master_variables::ARCHIVE, json);
             }
             // Already handled by `handle_operator_call`.
             OperatorRequest::Explain { .. }
@@ -283,6 +300,7 @@ impl Machine {
         drain: Option<log::DrainInfo>,
     ) {
         self.drain_deadlines.clear(agent_id);
+        self.upload_waits.reset(agent_id);
         self.log_operation(Kind::SetAgentActivation(log::SetAgentActivation {
             agent_id: agent_id.as_str().to_owned(),
             deactivated,

@@ -23,6 +23,7 @@ impl Machine {
         self.expire_leases();
         self.start_lifetime_drains();
         self.expire_graceful_drains();
+        self.expire_upload_waits();
         if self.inverse_offers.expire_filters(self.now) {
             self.make_inverse_offers();
         }

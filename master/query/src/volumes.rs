@@ -69,7 +69,7 @@ impl AgentVolumes {
 }
 
 /// Returns the ID of the service that a volume belongs to.
-pub(crate) fn service_of(volume: &VolumeInfo) -> Option<String> {
+pub fn service_of(volume: &VolumeInfo) -> Option<String> {
     let (prefix, _) = parse_instance_id(volume.instance.as_ref()?)?;
     Some(service_id(prefix))
 }

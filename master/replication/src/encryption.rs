@@ -26,6 +26,7 @@ impl fmt::Display for KeyId {
 pub struct EncryptionKey {
     id: KeyId,
     cipher: XChaCha20Poly1305,
+    bytes: [u8; 32],
 }
 
 impl EncryptionKey {
@@ -35,12 +36,21 @@ impl EncryptionKey {
         EncryptionKey {
             id: KeyId(std::array::from_fn(|index| hash.as_ref()[index])),
             cipher: XChaCha20Poly1305::new(bytes.into()),
+            bytes: *bytes,
         }
     }
 
     /// Returns the key's ID.
     pub fn id(&self) -> KeyId {
         self.id
+    }
+
+    /// Returns the key's line in a key file, in lowercase. It is the passphrase of volumes' backups.
+    pub fn passphrase(&self) -> String {
+        self.bytes
+            .iter()
+            .map(|byte| format!("{byte:02x}"))
+            .collect()
     }
 
     /// Returns the ciphertext, its tag and its nonce. It can be decrypted only with the same

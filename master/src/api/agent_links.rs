@@ -11,6 +11,7 @@
 //! few agents that its invitation did not reach. Idle links are woken in batches, because waking
 //! all of them on a leader change would starve other work.
 
+use super::archive;
 use crate::{
     api::{
         agent_directories::AgentDirectories,
@@ -253,6 +254,9 @@ impl AgentSession {
         self.directories
             .add(app, self.connection, is_older, held_hash);
         self.addresses.add(app, self.connection, id, is_older);
+        if !is_older {
+            archive::agents::add(app, self.connection, id);
+        }
     }
 
     /// Stores a resource usage report for API clients. The state machine does not receive it.
@@ -277,6 +281,7 @@ impl Drop for AgentSession {
             self.usages.on_agent_disconnected(id, self.connection);
             self.directories.remove(self.connection);
             self.addresses.remove(self.connection);
+            archive::agents::remove(&self.app, self.connection);
             self.app
                 .team_disks
                 .replace(self.connection, Default::default());
@@ -520,6 +525,17 @@ async fn read_agent_messages(
                     }
                     continue;
                 }
+                Some(agent_message::Kind::ArchiveRequest(request)) => {
+                    archive::agents::answer(
+                        &session.app,
+                        session.connection,
+                        std::mem::take(request),
+                    );
+                    continue;
+                }
+                Some(agent_message::Kind::UploadReport(report)) => {
+                    archive::agents::record(&session.app, session.connection, report);
+                }
                 Some(agent_message::Kind::HeldCopies(held)) => {
                     session
                         .directory_hash
@@ -530,7 +546,11 @@ async fn read_agent_messages(
             // Like usage, these are reported even if the agent's state machine hangs.
             let is_report = matches!(
                 message.kind,
-                Some(agent_message::Kind::Conditions(_) | agent_message::Kind::HeldCopies(_))
+                Some(
+                    agent_message::Kind::Conditions(_)
+                        | agent_message::Kind::HeldCopies(_)
+                        | agent_message::Kind::UploadReport(_)
+                )
             );
             if !is_report {
                 session.activity.record_heard();

@@ -4,9 +4,9 @@
 //! The agent responds as it would on its own port to the principal that the master names. Its ACLs
 //! may differ from the master's, so both must permit the request. A sandbox is authorized by the
 //! user that its task runs as. Once the master has forgotten a job's task, the agent's response says
-//! who that was.
+//! who that was. The [archive](archive::reads) answers for a task whose agent or sandbox is gone.
 
-use crate::api::{agent_call_acls::task_owner, context::AppContext};
+use crate::api::{agent_call_acls::task_owner, archive, context::AppContext};
 use axum::{body::Body, response::Response};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use std::sync::Arc;
@@ -126,6 +126,23 @@ pub(crate) async fn handle_proxy(
         csrf::reject_cross_site_navigation(&parts.headers)?;
     }
     let query = parts.uri.query();
+    let agent = AgentId::from(id);
+    let log_query = archive::reads::log_download_query(query)
+        .filter(|_| path == archive::reads::DOWNLOAD_ROUTE);
+    let is_archived = matches!(kind, AgentEndpointKind::Output | AgentEndpointKind::Results)
+        && path != READER_PATH
+        || log_query.is_some();
+    let archived = archive::reads::Read {
+        app: &app,
+        client: &client,
+        agent: &agent,
+        path,
+        query: log_query.as_deref().or(query),
+    };
+    // The archive authorizes a read itself.
+    if is_archived && let Some(response) = archived.for_absent_agent().await? {
+        return Ok(mark_agent(id, response));
+    }
     let reject = |forbidden| {
         let kind = format_args!("READ of {path} on an agent");
         deny(&client, kind, &forbidden)
@@ -161,12 +178,17 @@ pub(crate) async fn handle_proxy(
         headers: headers.collect(),
         ..Fetch::default()
     };
-    let agent = AgentId::from(id);
     let agent_response = app
         .agent_relay
         .request(&app.dispatcher, &agent, fetch, slot)
         .await?;
     let head = agent_response.head.clone();
+    if is_archived
+        && head.status == 404
+        && let Some(response) = archived.for_deleted_sandbox().await?
+    {
+        return Ok(mark_agent(id, response));
+    }
     if let Some(forbidden) = unless_owned {
         authorize_named_owners(&app, &client, &head, forbidden).map_err(reject)?;
     }
@@ -192,7 +214,10 @@ pub(super) fn client_response(id: &str, head: AnswerHead, body: Body) -> Respons
         }
     }
     force_download_if_unsafe(response.headers_mut());
+    mark_agent(id, response)
+}
 
+fn mark_agent(id: &str, mut response: Response) -> Response {
     if let Ok(id) = HeaderValue::try_from(id) {
         response.headers_mut().insert(AGENT_HEADER, id);
     }

@@ -1,6 +1,6 @@
 //! Alerts that cannot be derived from the listing tables: disconnected or lagging masters, paused
 //! agent removal, a suspected partition, open ACLs, expiring tokens, a failed sign-in provider or
-//! its unlisted clients, certificates, backups, hosts, and flapping agents, which only the event
+//! its unlisted clients, certificates, backups, the archive, hosts, and flapping agents, which only the event
 //! history reveals.
 
 use super::context::AppContext;
@@ -54,6 +54,7 @@ pub(super) fn collect_alerts(app: &AppContext, approver: &Approver) -> Vec<Alert
         alerts.extend(super::certificates::alerts(app));
         alerts.extend(super::service_addresses::alert(app));
     }
+    alerts.extend(super::archive::report::alerts(app, approver));
     alerts.extend(partition_alert(app));
     alerts.extend(super::discovery_alerts::collect(app));
     alerts.extend(paused_removal_alert(app));

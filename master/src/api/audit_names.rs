@@ -72,6 +72,8 @@ pub(crate) fn describe_operator_request(request: &OperatorRequest) -> String {
             format!("REMOVE_NETWORK {}", join_names([name].into_iter()))
         }
         OperatorRequest::ChangeCertificates(change) => describe_certificate_change(change),
+        OperatorRequest::SetArchive { settings: None, .. } => "UNSET_ARCHIVE".to_owned(),
+        OperatorRequest::SetArchive { location, .. } => format!("SET_ARCHIVE {location}"),
         OperatorRequest::ChangeTeams(it) => it.change.describe(),
         OperatorRequest::PlanTeams(_) => "PLAN_TEAMS".to_owned(),
         OperatorRequest::AgentOperation {

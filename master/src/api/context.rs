@@ -127,6 +127,7 @@ pub(crate) struct AppContext {
     pub(crate) sessions: Arc<SchedulerSessions>,
     /// The session cookies of logged-in browsers.
     pub(crate) cookies: SessionCookies,
+    pub(crate) archive: super::archive::ArchiveState,
     pub(crate) certificates: super::certificates::Certificates,
     pub(crate) sso: super::sso::SsoStatus,
     pub(crate) host_reports: super::host_reports::HostReports,

@@ -175,6 +175,7 @@ pub(crate) async fn collect(app: &AppContext) -> BTreeMap<String, f64> {
     }
     app.framework_rate_limiter.export_metrics(&mut metrics);
     app.v0_counters.export_metrics(&mut metrics);
+    super::archive::report::export_metrics(app, &mut metrics);
     super::certificates::export_metrics(app, &mut metrics);
     super::teams::export_metrics(app, &mut metrics);
     super::shares::export_metrics(app, &mut metrics).await;

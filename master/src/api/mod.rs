@@ -10,6 +10,7 @@ mod agent_links;
 pub(crate) mod agent_monitor;
 mod agent_proxy;
 mod alerts;
+pub(crate) mod archive;
 mod audit_names;
 mod autoscaler;
 pub(crate) mod certificates;
@@ -241,6 +242,26 @@ fn routes() -> RouteTable<AppContext> {
             "tepui/v1/agents",
             Restricted(ReadOnly, AGENT_PROXY_ACTIONS),
             agent_proxy::handle_proxy,
+        ),
+        Route::call(
+            "tepui/v1/archive",
+            Restricted(ReadOnly, Nothing),
+            archive::handle_status,
+        ),
+        Route::call(
+            "tepui/v1/archive/check",
+            MANAGE_MASTERS_ACCESS,
+            archive::check::handle,
+        ),
+        Route::call(
+            "tepui/v1/archive/logs",
+            Restricted(ReadOnly, PerObject(&[AccessSandboxes])),
+            archive::logs::handle_list,
+        ),
+        Route::call(
+            "tepui/v1/archive/update",
+            MANAGE_MASTERS_ACCESS,
+            archive::handle_update,
         ),
         Route::call(
             "tepui/v1/autoscaler",
@@ -495,6 +516,18 @@ fn routes() -> RouteTable<AppContext> {
                 PerObject(&[ViewFrameworks, ViewRoles, DestroyVolumes]),
             ),
             volumes::handle,
+        ),
+        // The handler admits only writers to a change.
+        Route::call(
+            "tepui/v1/archive/uploads",
+            Restricted(ReadOnly, PerObject(&[AccessSandboxes, RunTasks])),
+            archive::uploads::handle,
+        ),
+        // The handler admits only writers to a POST or a DELETE.
+        Route::call(
+            "tepui/v1/volumes/backups",
+            Restricted(ReadOnly, PerObject(&[AccessSandboxes, DestroyVolumes])),
+            archive::volumes::handle,
         ),
         Route::call(
             "tepui/v1/volumes/copy",

@@ -146,6 +146,7 @@ async fn report(app: &AppContext, view: Arc<View>, visible: Vec<String>) -> Shar
         for pool in slots {
             report.add(team, pool.share(team, teams));
         }
+        report.add(team, super::archive::report::share(app, team));
         report.add(team, app.history.share(team, teams, system::now()));
     }
     let rows = &mut report.shares;

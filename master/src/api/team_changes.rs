@@ -31,7 +31,7 @@ pub(super) async fn examine(
         {
             let property = team_property::list(app, client, &team.name).await?;
             refuse_inheritance(&team.name, &property)?;
-            if team_property::has_history(app.snapshot().await?.state(), &team.name) {
+            if team_property::has_history(app, &team.name).await? {
                 return Err(history_conflict(&team.name));
             }
             return Ok(json!({}));

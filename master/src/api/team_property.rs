@@ -70,7 +70,7 @@ pub(super) async fn handle(
     let team = team.ok_or_else(|| ApiError::bad_request("expected the query 'name=TEAM'\n"))?;
     let is_removed = app.rules().directory().removed_teams.contains(&team);
     let objects = list(&app, &client, &team).await?;
-    let has_history = has_history(app.snapshot().await?.state(), &team);
+    let has_history = has_history(&app, &team).await?;
     let json = json!({"removed": is_removed, "objects": objects, "has_history": has_history});
     Ok(ResponseOptions::from_request(&parts).json(json.to_string()))
 }
@@ -102,9 +102,11 @@ pub(super) async fn list(
     Ok(property)
 }
 
-/// Returns whether the masters have versions of the team's services, or its finished tasks. No command
-/// deletes these, and a new team of that name can read them.
-pub(super) fn has_history(state: &ClusterState, team: &str) -> bool {
+/// Returns whether the masters have versions of the team's services, its finished tasks, or anything of it
+/// in the archive. No command deletes these, and a new team of that name can read them.
+pub(super) async fn has_history(app: &AppContext, team: &str) -> Result<bool, ApiError> {
+    let view = app.snapshot().await?;
+    let state = view.state();
     let has_versions = gateway::built_in_schedulers(state).any(|(scheduler, _)| {
         let prefix = keys::variable(scheduler, &format!("{DEFINITIONS}/{team}/"));
         state.variables_with_prefix(&prefix).next().is_some()
@@ -116,7 +118,7 @@ pub(super) fn has_history(state: &ClusterState, team: &str) -> bool {
     let has_frameworks = state
         .completed_framework_users()
         .any(|(_, user)| team_of_unix_user(user) == Some(team));
-    has_versions || has_tasks || has_frameworks
+    Ok(has_versions || has_tasks || has_frameworks || super::archive::holds_team(app, team).await)
 }
 
 fn definitions(state: &ClusterState, team: &str) -> Vec<Leftover> {

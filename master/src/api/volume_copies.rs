@@ -1,9 +1,13 @@
-//! Handler of `/tepui/v1/volumes/copy`: carries one pass of a volume's copy from one agent to another.
+//! Handler of `/tepui/v1/volumes/copy`: carries one pass of a volume's copy from one agent to another,
+//! or all passes of a backup from the archive.
 //!
 //! The first request for a pass starts it, and each waits briefly for its end. The agents need no
 //! connection to each other, and a client never sees or supplies the data.
 
-use super::volumes::{authorize_destroy, param};
+use super::{
+    archive::volume_data::{self, NewVolumes},
+    volumes::{authorize_destroy, param},
+};
 use crate::api::context::AppContext;
 use axum::{body::Body, response::Response};
 use futures_util::TryStreamExt as _;
@@ -44,11 +48,20 @@ pub(crate) struct VolumeCopies(Mutex<HashMap<PassKey, Arc<Pass>>>);
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct PassKey {
-    /// Each volume's agent and ID.
-    from: (AgentId, String),
-    to: (AgentId, String),
-    number: u32,
-    is_last: bool,
+    from: Source,
+    /// The agent of the new volumes, and their IDs.
+    to: (AgentId, Vec<String>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+enum Source {
+    Volume {
+        agent: AgentId,
+        id: String,
+        pass: u32,
+        is_last: bool,
+    },
+    Backup(String),
 }
 
 #[derive(Debug, Default)]
@@ -66,7 +79,8 @@ struct Progress {
     error: Option<String>,
 }
 
-/// Handles `POST /tepui/v1/volumes/copy?from_agent=&from=&to_agent=&to=&pass=&last=`.
+/// Handles `POST /tepui/v1/volumes/copy?from_agent=&from=&to_agent=&to=&pass=&last=`, and
+/// `?backup=&to_agent=&to=` with a line in `to` for each volume of the backup.
 pub(crate) async fn handle(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -79,9 +93,18 @@ pub(crate) async fn handle(
             "from_agent=ID&from=VOLUME&to_agent=ID&to=VOLUME&pass=NUMBER&last=true|false";
         ApiError::bad_request(format!("expected the query '{expected}'\n"))
     })?;
-    let from = find_volume(&app, &client, &key.from).await?;
-    let to = find_volume(&app, &client, &key.to).await?;
-    if from.role != to.role || from.framework_id != to.framework_id {
+    let mut volumes = Vec::new();
+    if let Source::Volume { agent, id, .. } = &key.from {
+        volumes.push(find_volume(&app, &client, agent, id).await?);
+    }
+    for id in &key.to.1 {
+        volumes.push(find_volume(&app, &client, &key.to.0, id).await?);
+    }
+    let from = volumes.swap_remove(0);
+    if volumes
+        .iter()
+        .any(|to| from.role != to.role || from.framework_id != to.framework_id)
+    {
         return Err(ApiError::bad_request("to: it has another role or framework\n").into());
     }
     let pass = {
@@ -101,17 +124,26 @@ pub(crate) async fn handle(
 }
 
 fn parse(parts: &Parts) -> Option<PassKey> {
-    let volume = |agent, id| {
-        Some((
-            AgentId::from(param(parts, agent)?.as_str()),
-            param(parts, id)?,
-        ))
+    let agent = |key| param(parts, key).map(|id| AgentId::from(id.as_str()));
+    let to = param(parts, "to")?;
+    let (from, to) = match param(parts, "backup") {
+        Some(id) => (
+            Source::Backup(id),
+            to.split('\n').map(str::to_owned).collect(),
+        ),
+        None => {
+            let volume = Source::Volume {
+                agent: agent("from_agent")?,
+                id: param(parts, "from")?,
+                pass: param(parts, "pass")?.parse().ok()?,
+                is_last: param(parts, "last")?.parse().ok()?,
+            };
+            (volume, vec![to])
+        }
     };
     Some(PassKey {
-        from: volume("from_agent", "from")?,
-        to: volume("to_agent", "to")?,
-        number: param(parts, "pass")?.parse().ok()?,
-        is_last: param(parts, "last")?.parse().ok()?,
+        from,
+        to: (agent("to_agent")?, to),
     })
 }
 
@@ -119,7 +151,8 @@ fn parse(parts: &Parts) -> Option<PassKey> {
 async fn find_volume(
     app: &AppContext,
     client: &ClientIdentity,
-    (agent, id): &(AgentId, String),
+    agent: &AgentId,
+    id: &str,
 ) -> Result<VolumeInfo, ApiError> {
     let view = app.authorized_view(client).await?;
     let record = view.unfiltered().state().agent(agent);
@@ -127,7 +160,7 @@ async fn find_volume(
         AgentVolumes::new(record, None).existing
     });
     let mut existing = existing.into_iter();
-    let found = existing.find(|volume| volume.id == *id && volumes::is_visible(&view, volume));
+    let found = existing.find(|volume| volume.id == id && volumes::is_visible(&view, volume));
     let missing = format!("agent {agent} has no volume {id}\n");
     let volume = found.ok_or_else(|| ApiError::new(StatusCode::CONFLICT, missing))?;
     authorize_destroy(app, client, &volume)?;
@@ -142,9 +175,15 @@ async fn run(
     pass: Arc<Pass>,
 ) {
     let copy = async {
-        let ((from_agent, from), (to_agent, to)) = (&key.from, &key.to);
-        let action =
-            format!("COPY volume {from} on agent {from_agent} to {to} on agent {to_agent}");
+        let from = match &key.from {
+            Source::Volume { agent, id, .. } => format!("volume {id} on agent {agent}"),
+            Source::Backup(id) => format!("backup {id}"),
+        };
+        let action = format!(
+            "COPY {from} to {} on agent {}",
+            key.to.1.join(", "),
+            key.to.0
+        );
         let audit = PendingAuditRecord::new(&client, action);
         let error = carry(&app, &client, &key, &role, pass.clone()).await.err();
         let error = error.map(|error| error.message.trim_end().to_owned());
@@ -173,40 +212,61 @@ async fn carry(
     pass: Arc<Pass>,
 ) -> Result<(), ApiError> {
     let _permit = app.session_slot(client)?;
-    let [role, from, to] = [role, &key.from.1, &key.to.1].map(percent_encode);
-    let (number, is_last) = (key.number, key.is_last);
-    let path = format!("/{SEND_ROUTE}?role={role}&id={from}&to={to}&pass={number}&last={is_last}");
-    let data = post(app, client, &key.from.0, path, Body::empty()).await?;
-    let counted = data.into_data_stream().inspect_ok(move |chunk| {
+    let count = move |bytes: usize| {
         pass.progress.send_if_modified(|progress| {
-            progress.bytes += chunk.len() as u64;
+            progress.bytes += bytes as u64;
             false
         });
-    });
-    let path = format!("/{RECEIVE_ROUTE}?role={role}&id={to}&last={is_last}");
-    let received = post(app, client, &key.to.0, path, Body::from_stream(counted));
-    received.await.map(drop)
+    };
+    let (to_agent, ids) = &key.to;
+    match &key.from {
+        Source::Volume {
+            agent,
+            id,
+            pass,
+            is_last,
+        } => {
+            let [role, from, to] = [role, id, &ids[0]].map(percent_encode);
+            let route =
+                format!("{SEND_ROUTE}?role={role}&id={from}&to={to}&pass={pass}&last={is_last}");
+            let data = post_to(app, agent, &route, Body::empty()).await?;
+            let counted = data
+                .into_data_stream()
+                .inspect_ok(move |chunk| count(chunk.len()));
+            let route = format!("{RECEIVE_ROUTE}?role={role}&id={to}&last={is_last}");
+            post_to(app, to_agent, &route, Body::from_stream(counted))
+                .await
+                .map(drop)
+        }
+        Source::Backup(id) => {
+            let volumes = NewVolumes {
+                agent: to_agent,
+                role,
+                ids,
+            };
+            let restored = volume_data::restore(app, client, id, volumes, Arc::new(count)).await;
+            restored.map_err(|error| ApiError::new(StatusCode::BAD_GATEWAY, format!("{error:#}")))
+        }
+    }
 }
 
-/// Returns the body of an agent's successful response.
-async fn post(
+/// Posts to one of the routes that an agent has for the masters, and returns the body of its successful
+/// response.
+pub(super) async fn post_to(
     app: &AppContext,
-    client: &ClientIdentity,
     agent: &AgentId,
-    path: String,
+    route: &str,
     body: Body,
 ) -> Result<Body, ApiError> {
-    let principal = client.principal.as_ref();
     let fetch = Fetch {
-        path,
-        principal: principal.map_or(String::new(), ToString::to_string),
+        path: format!("/{route}"),
         ..Fetch::default()
     };
     let response = app.agent_relay.post(&app.dispatcher, agent, fetch, body);
     let (head, body) = response.await?;
     let reason = match head.status {
         200 => return Ok(body),
-        404 => "its release cannot move volumes; upgrade it".to_owned(),
+        404 => "its release is too old for this; upgrade it".to_owned(),
         _ => {
             let text = axum::body::to_bytes(body, MAX_ERROR_BYTES).await;
             String::from_utf8_lossy(&text.unwrap_or_default()).into_owned()

@@ -72,6 +72,11 @@ impl AgentRelay {
         self.links.lock().insert(agent.clone(), connection);
     }
 
+    /// Returns whether an agent has registered on a link that is still open.
+    pub(crate) fn is_connected(&self, agent: &AgentId) -> bool {
+        self.links.lock().contains_key(agent)
+    }
+
     /// Removes a closed link, unless the agent has already reconnected on another one.
     pub(crate) fn on_agent_disconnected(&self, agent: &AgentId, connection: ConnectionId) {
         let mut links = self.links.lock();

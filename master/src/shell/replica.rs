@@ -97,6 +97,18 @@ impl ReplicaHandle {
         self.committed.clone_state()
     }
 
+    /// Returns the cluster's ID, and the committed value of one of the masters' own variables.
+    pub(crate) fn master_variable(&self, name: &str) -> Option<(String, bytes::Bytes)> {
+        let committed = self.committed.lock();
+        let variable = committed
+            .state
+            .variable(tepui_state::master_variables::OWNER, name)?;
+        Some((
+            committed.state.cluster().cluster_id.clone(),
+            variable.value.clone(),
+        ))
+    }
+
     /// Returns the committed limit of a role's disk, in megabytes.
     pub(crate) fn disk_limit(&self, role: &str) -> Option<f64> {
         let committed = self.committed.lock();

@@ -95,6 +95,7 @@ pub(crate) fn read_agent(state: &ClusterState, id: &AgentId, record: &AgentRecor
             ports: ports.collect(),
         },
         has_reservations: total.iter().any(|it| it.is_dynamically_reserved()),
+        has_unsent_outputs: false,
         ..agent
     }
 }

@@ -9,6 +9,7 @@ from rig import CHECKOUT
 from rig.cluster import Cluster
 from rig.commands import each
 from rig.hosts import Network, package_under_test
+from rig.registry import start_registry
 from rig.stages import run_stages
 from rig.waiting import wait_until
 
@@ -19,25 +20,10 @@ cluster = Cluster()
 masters, tepui, listed = cluster.masters, cluster.tepui, cluster.listed
 
 
-def start_registry():
-    hosts["h1"].copy(REGISTRY_PROGRAM, "/usr/bin/")
-    hosts["h1"].copy(REGISTRY_DATA, "/srv/registry")
-    address = f"{hosts['h1'].address}:5000"
-    request = "openssl req -x509 -newkey rsa:2048 -nodes"
-    authority = hosts["h1"].run(f"{request} -subj /CN=authority -keyout /srv/ca.key -out /srv/ca.crt 2>/dev/null; cat /srv/ca.crt")
-    extensions = f"-addext subjectAltName=IP:{hosts['h1'].address} -addext basicConstraints=CA:FALSE"
-    hosts["h1"].run(f"cd /srv; {request} -subj /CN=registry {extensions} -CA ca.crt -CAkey ca.key -keyout tls.key -out tls.crt")
-    each(lambda host: host.run("cat >/usr/local/share/ca-certificates/registry.crt; update-ca-certificates", authority), hosts.hosts.values())
-    http = {"addr": address, "tls": {"certificate": "/srv/tls.crt", "key": "/srv/tls.key"}}
-    config = {"version": "0.1", "storage": {"filesystem": {"rootdirectory": "/srv/registry"}}, "http": http}
-    hosts["h1"].run("cat >/srv/registry.yml; systemd-run docker-registry serve /srv/registry.yml", json.dumps(config))
-    return address
-
-
 def install():
     booted = hosts.boot("h1", "h2", "h3", docker=False)
     each(lambda host: host.install(package_under_test(), "haproxy", "busybox", "iptables", "containernetworking-plugins"), booted)
-    registry = start_registry()
+    registry = start_registry(hosts["h1"], booted, REGISTRY_PROGRAM, REGISTRY_DATA)
     cluster.start(booted)
     hosts["h1"].copy(CHECKOUT / "examples/shop", "/root/shop")
     hosts["h1"].run(f"""sed -i 's|image: "|&{registry}/|' /root/shop/shop.yaml""")

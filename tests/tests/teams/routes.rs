@@ -34,7 +34,7 @@ const PUBLIC: [&str; 15] = [
 ];
 
 /// The routes, by their start, that no level in a team opens.
-const CLUSTER_ONLY: [&str; 19] = [
+const CLUSTER_ONLY: [&str; 21] = [
     "config",
     "containerizer/debug",
     "containers",
@@ -43,6 +43,8 @@ const CLUSTER_ONLY: [&str; 19] = [
     "logging",
     "metrics",
     "monitor/statistics",
+    "tepui/v1/archive/check",
+    "tepui/v1/archive/update",
     "tepui/v1/backup",
     "tepui/v1/hosts",
     "tepui/v1/masters/",

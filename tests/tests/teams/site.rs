@@ -182,27 +182,29 @@ impl Site {
     }
 
     pub fn start_with_agent(own_flags: &[&str], scheduler_flags: &[&str]) -> Result<Site> {
-        Site::start_with_master("--strict_shares", own_flags, scheduler_flags)
+        Site::start_with_master(&["--strict_shares"], own_flags, scheduler_flags)
     }
 
     /// Starts a master with the defaults that an upgrade leaves.
     pub fn start_upgraded() -> Result<Site> {
-        Site::start_with_master("--strict_shares=false", &["--containerizers=process"], &[])
+        Site::start_with_master(
+            &["--strict_shares=false"],
+            &["--containerizers=process"],
+            &[],
+        )
     }
 
-    fn start_with_master(
-        master_flag: &str,
+    pub fn start_with_master(
+        master_flags: &[&str],
         own_flags: &[&str],
         scheduler_flags: &[&str],
     ) -> Result<Site> {
         let files = tempfile::tempdir()?;
         let file = |flag, content: &str| private_file(files.path(), flag, content);
         let accounts = ACCOUNTS.map(|it| format!("{it} secret-of-{it}\n")).concat();
-        let mut cluster = Cluster::start(&[
-            &file("credentials", &accounts)?,
-            "--operators=ops",
-            master_flag,
-        ])?;
+        let credentials = file("credentials", &accounts)?;
+        let mut cluster =
+            Cluster::start(&[&[&credentials, "--operators=ops"], master_flags].concat())?;
         // The teams' users must reach their sandboxes.
         fs::set_permissions(cluster.dir(), fs::Permissions::from_mode(0o755))?;
         let mut agent_flags = vec![

@@ -6,6 +6,7 @@
 //! The mount point is configurable, so that tests can use a directory of plain files.
 
 pub mod devices;
+mod freezer;
 pub(crate) mod protection;
 pub(crate) mod shared_parent;
 pub(crate) mod slice;
@@ -416,6 +417,10 @@ impl Cgroup {
         {
             return;
         }
+        self.signal(Signal::KILL);
+    }
+
+    fn signal(&self, signal: Signal) {
         let open = |pid: &i32| {
             let process = pidfd_open(Pid::from_raw(*pid)?, PidfdFlags::empty());
             Some((*pid, process.ok()?))
@@ -427,7 +432,7 @@ impl Cgroup {
             let members = self.processes();
             for (_, process) in pidfds.iter().filter(|(pid, _)| members.contains(pid)) {
                 // The process may have exited already.
-                let _ = pidfd_send_signal(process, Signal::KILL);
+                let _ = pidfd_send_signal(process, signal);
             }
         }
     }

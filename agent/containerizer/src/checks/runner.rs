@@ -62,6 +62,7 @@ impl CheckRunner<'_> {
         check: &wire::HealthCheck,
         timeout: Option<Duration>,
     ) -> Result<(), String> {
+        let _thawed = self.handle.checks_gate.read().await;
         // The master infers a missing type; the agent goes by which field is set.
         if let Some(http) = &check.http {
             let target = CheckTarget::http(
@@ -103,6 +104,7 @@ impl CheckRunner<'_> {
     ) -> wire::CheckStatusInfo {
         use wire::check_info::Type;
         use wire::check_status_info::{Command, Http, Tcp};
+        let _thawed = self.handle.checks_gate.read().await;
         let mut status = wire::CheckStatusInfo::default();
         let run = async |target: Result<CheckTarget, String>| -> Result<CheckResponse, String> {
             target?.run(self.started.pid, timeout).await
@@ -136,6 +138,7 @@ impl CheckRunner<'_> {
         probe: &probes::Probe,
         timeout: Option<Duration>,
     ) -> ProbeOutcome {
+        let _thawed = self.handle.checks_gate.read().await;
         let result = if let Some(http) = &probe.http {
             self.probe_http(&probe.name, http, timeout).await
         } else if let Some(tcp) = &probe.tcp {

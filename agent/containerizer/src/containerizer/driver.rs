@@ -133,8 +133,17 @@ impl ContainerizerInner {
         }
         let _image = self.docker.as_ref().and_then(|it| it.images.lease(spec));
         // Fetching and pulling can be slow and are cancel safe, so a kill aborts them.
+        let fill_sandbox = async {
+            let user = self.prepare_sandbox(spec).await?;
+            let preparation = handle.preparation.lock().take();
+            if let Some(preparation) = preparation {
+                let failed = |error| LaunchError::new(FailureClass::Fetch, format!("{error}"));
+                preparation.await.map_err(failed)?;
+            }
+            Ok::<_, LaunchError>(user)
+        };
         let user = tokio::select! {
-            fetched = self.prepare_sandbox(spec) => fetched?,
+            fetched = fill_sandbox => fetched?,
             _ = kill.wait_for(Option::is_some) => return Err(LaunchError::killed()),
         };
         // Before secrets and external volumes join the persistent ones.

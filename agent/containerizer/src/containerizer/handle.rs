@@ -11,19 +11,24 @@ use crate::{
     session::SessionSender,
     spec::{ContainerSpec, ContainerizerKind, ResourceAmounts},
 };
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use std::{
+    error::Error,
     sync::{
-        OnceLock,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
 use tokio::{
-    sync::{OnceCell, watch},
+    sync::{OnceCell, RwLock, watch},
     task::AbortHandle,
     time::Instant,
 };
+
+/// Fills a sandbox after it has been created and its URIs have been fetched. A kill drops it.
+pub type SandboxPreparation = BoxFuture<'static, Result<(), Box<dyn Error + Send + Sync>>>;
 
 /// Shared state of one container.
 pub(crate) struct ContainerHandle {
@@ -48,6 +53,9 @@ pub(crate) struct ContainerHandle {
     pub(super) input: OnceCell<SessionSender>,
     pub oom: OomAccount,
     pub(super) driver: Mutex<Option<AbortHandle>>,
+    pub(super) preparation: Mutex<Option<SandboxPreparation>>,
+    /// Read during each check, and written while the container is frozen.
+    pub checks_gate: Arc<RwLock<()>>,
 }
 
 /// A pending kill of a container.
@@ -89,6 +97,8 @@ impl ContainerHandle {
             exit: OnceLock::new(),
             input: OnceCell::new(),
             driver: Mutex::default(),
+            preparation: Mutex::default(),
+            checks_gate: Arc::default(),
         }
     }
 

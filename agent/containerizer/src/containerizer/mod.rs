@@ -7,6 +7,7 @@
 mod description;
 mod disk_space;
 mod driver;
+mod freezing;
 mod handle;
 mod images;
 mod isolation;
@@ -22,7 +23,9 @@ mod usage;
 
 pub use description::ContainerDescription;
 pub use disk_space::ContainerFiles;
+pub use freezing::{FreezeError, FrozenContainers};
 pub(crate) use handle::ContainerHandle;
+pub use handle::SandboxPreparation;
 
 use crate::{
     cgroups::{protection::MemoryProtection, shared_parent::SharedParent},
@@ -314,6 +317,18 @@ impl Containerizer {
     /// unavailable, or the disk is full.
     /// No event follows an error.
     pub async fn launch(&self, spec: ContainerSpec) -> Result<(), ContainerizerError> {
+        self.launch_after(spec, None).await
+    }
+
+    /// Like [`launch`](Containerizer::launch). The command starts once `preparation` has succeeded.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn launch_after(
+        &self,
+        spec: ContainerSpec,
+        preparation: Option<SandboxPreparation>,
+    ) -> Result<(), ContainerizerError> {
         validate_id(&spec.container_id)?;
         let is_available = match spec.kind {
             ContainerizerKind::Docker => self.inner.docker.is_some(),
@@ -327,6 +342,7 @@ impl Containerizer {
         let id = spec.container_id.clone();
         let dir = self.inner.runtime_dirs.choose(&id, spec.kind);
         let handle = Arc::new(ContainerHandle::new(dir, spec, &self.inner.config));
+        *handle.preparation.lock() = preparation;
         {
             let mut containers = self.inner.containers.lock();
             if containers.contains_key(&id) {

@@ -237,7 +237,7 @@ impl ContainerizerInner {
         }
     }
 
-    fn docker_cgroup(&self, pid: u32) -> Option<Cgroup> {
+    pub(super) fn docker_cgroup(&self, pid: u32) -> Option<Cgroup> {
         let hierarchy = self
             .config
             .process

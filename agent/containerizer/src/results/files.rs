@@ -104,10 +104,23 @@ impl SandboxFiles {
     /// # Errors
     /// The sandbox cannot be read, or has more than [`MAX_FILES`] outputs.
     pub fn results(sandbox: &Path, outputs: &OutputPatterns) -> io::Result<SandboxFiles> {
+        let mut found = SandboxFiles::logs(sandbox)?;
+        found
+            .files
+            .extend(find(&found.dir, Path::new(""), outputs)?);
+        Ok(found)
+    }
+
+    /// Finds only a task's logs. Blocks on disk I/O.
+    ///
+    /// # Errors
+    /// The sandbox cannot be read.
+    pub fn logs(sandbox: &Path) -> io::Result<SandboxFiles> {
         let dir = SafeDir::open(sandbox)?;
         let logs = STREAMS.iter();
-        let logs = logs.filter_map(|stream| find_log(&dir, stream.name()));
-        let files = logs.chain(find(&dir, Path::new(""), outputs)?).collect();
+        let files = logs
+            .filter_map(|stream| find_log(&dir, stream.name()))
+            .collect();
         let base = PathBuf::new();
         Ok(SandboxFiles { dir, base, files })
     }

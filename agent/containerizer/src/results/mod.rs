@@ -7,7 +7,7 @@ mod tar_chunks;
 
 pub use files::{MAX_FILES, SandboxFiles};
 pub(crate) use save::OutputSaver;
-pub use tar_chunks::TarChunks;
+pub use tar_chunks::{FilePlace, TarChunks};
 
 use crate::runtime::read_json;
 use serde::{Deserialize, Serialize};

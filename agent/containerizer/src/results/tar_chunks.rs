@@ -2,7 +2,7 @@
 //! memory.
 
 use super::files::{Content, SandboxFiles};
-use std::{io, mem};
+use std::{io, mem, path::PathBuf};
 
 const CHUNK_BYTES: usize = 512 << 10;
 const BLOCK_BYTES: u64 = 512;
@@ -16,6 +16,20 @@ pub struct TarChunks {
     /// Holds the chunk that is being filled.
     builder: tar::Builder<Vec<u8>>,
     is_finished: bool,
+    /// Set for a part of a larger archive: the folder that its files are in.
+    folder: Option<PathBuf>,
+    /// The bytes of all earlier chunks.
+    sent: u64,
+    places: Vec<FilePlace>,
+}
+
+/// What a header says of a file besides its description, and where the content follows.
+#[derive(Clone, Copy, Debug)]
+pub struct FilePlace {
+    /// The permissions.
+    pub mode: u32,
+    /// The position of the content among all chunks.
+    pub offset: u64,
 }
 
 struct OpenEntry {
@@ -34,7 +48,23 @@ impl TarChunks {
             current: None,
             builder: tar::Builder::new(Vec::new()),
             is_finished: false,
+            folder: None,
+            sent: 0,
+            places: Vec::new(),
         }
+    }
+
+    /// Packs all files into `folder`, and leaves out the archive's end, so that more can follow.
+    pub fn in_folder(files: SandboxFiles, folder: &str) -> TarChunks {
+        TarChunks {
+            folder: Some(folder.into()),
+            ..TarChunks::new(files, 0, 0)
+        }
+    }
+
+    /// Returns the places of the files that have been packed.
+    pub fn places(&self) -> &[FilePlace] {
+        &self.places
     }
 
     fn fill(&mut self) -> io::Result<()> {
@@ -65,7 +95,10 @@ impl TarChunks {
         let (place, offset) = self.next;
         let Some(file) = self.files.files.get(place) else {
             self.is_finished = true;
-            return self.builder.finish();
+            return match self.folder {
+                Some(_) => Ok(()),
+                None => self.builder.finish(),
+            };
         };
         self.next = (place + 1, 0);
         let offset = offset.min(file.size);
@@ -76,15 +109,16 @@ impl TarChunks {
             end: file.size,
             padding: (size.next_multiple_of(BLOCK_BYTES) - size) as usize,
         });
-        let mut header = tar::Header::new_gnu();
-        header.set_size(size);
-        header.set_mode(file.mode);
-        header.set_mtime(file.modified);
-        header.set_uid(0);
-        header.set_gid(0);
+        let mut header = tepui_archive::pack::file_header(size, file.mode, file.modified);
         let name = file.path.strip_prefix(&self.files.base);
         let name = name.map_err(io::Error::other)?;
-        self.builder.append_data(&mut header, name, io::empty())
+        let name = self.folder.clone().unwrap_or_default().join(name);
+        self.builder.append_data(&mut header, name, io::empty())?;
+        self.places.push(FilePlace {
+            mode: file.mode,
+            offset: self.sent + self.builder.get_ref().len() as u64,
+        });
+        Ok(())
     }
 }
 
@@ -97,6 +131,7 @@ impl Iterator for TarChunks {
         }
         let filled = self.fill();
         self.is_finished |= filled.is_err();
+        self.sent += self.builder.get_ref().len() as u64;
         Some(filled.map(|()| mem::take(self.builder.get_mut())))
     }
 }

@@ -334,6 +334,14 @@ async fn receive_messages(
                 links.team_disk_limits.send_replace(limits);
                 continue;
             }
+            (Some(master_message::Kind::ArchiveMode(mode)), Some(_)) => {
+                links.archive.mode.send_replace(Some(mode));
+                continue;
+            }
+            (Some(master_message::Kind::ArchiveReply(reply)), Some(_)) => {
+                links.archive.deliver(reply);
+                continue;
+            }
             (Some(master_message::Kind::Fetch(fetch)), Some(_)) => {
                 links.reverse_proxy.handle_fetch(links, master, fetch);
                 continue;

@@ -11,7 +11,7 @@ mod link_task;
 use crate::shell::{
     condition_reports::build_report, conditions::HostConditions, counters::AgentCounters,
     directory_copy::DirectoryCopy, machine_thread::MachineInbox, network_copy::NetworkCopy,
-    reverse_proxy::ReverseProxy,
+    reverse_proxy::ReverseProxy, uploads::ArchiveClient,
 };
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream::BoxStream};
 use parking_lot::{Mutex, MutexGuard};
@@ -156,6 +156,7 @@ pub(crate) struct MasterLinks {
     pub(crate) reverse_proxy: ReverseProxy,
     /// A leader's latest answer to a report of the teams' disk usage.
     pub(crate) team_disk_limits: watch::Sender<TeamDiskLimits>,
+    pub(crate) archive: ArchiveClient,
     pub(crate) directory: Arc<DirectoryCopy>,
     networks: Arc<NetworkCopy>,
 }
@@ -183,6 +184,7 @@ impl MasterLinks {
             counters,
             team_disk_limits: watch::Sender::default(),
             reverse_proxy: ReverseProxy::default(),
+            archive: ArchiveClient::default(),
             directory,
             networks,
         })

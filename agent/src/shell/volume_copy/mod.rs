@@ -14,20 +14,17 @@ pub(crate) use receive::receive;
 pub(crate) use send::{Manifest, send};
 
 use bytes::Bytes;
-use prost::Message as _;
 use rustix::thread::{UnshareFlags, unshare_unsafe};
 use std::{
     ffi::OsStr,
-    io::{self, Read, Write},
+    io,
     os::unix::{ffi::OsStrExt as _, fs::chroot},
     path::Path,
 };
-use tepui_protocol::volumes::{CopyRecord, copy_record::Kind};
+use tepui_protocol::volumes::{read_record, write_record};
 
 /// The largest piece of a file. Pieces begin at its multiples, or at the end of a hole.
 const PIECE_BYTES: u64 = 128 << 10;
-/// The largest record. Only extended attributes make one larger than a piece.
-const MAX_RECORD_BYTES: usize = 16 << 20;
 /// The most entries of a volume. Both ends keep their paths in memory.
 const MAX_ENTRIES: u64 = 5_000_000;
 
@@ -36,27 +33,6 @@ type Digest = [u8; 16];
 fn digest(data: &[u8]) -> Digest {
     let full = ring::digest::digest(&ring::digest::SHA256, data);
     std::array::from_fn(|index| full.as_ref()[index])
-}
-
-fn write_record(output: &mut impl Write, kind: Kind) -> io::Result<()> {
-    let record = CopyRecord { kind: Some(kind) }.encode_to_vec();
-    let length = u32::try_from(record.len()).map_err(io::Error::other)?;
-    output.write_all(&length.to_be_bytes())?;
-    output.write_all(&record)
-}
-
-fn read_record(input: &mut impl Read) -> io::Result<Kind> {
-    let interrupted = |_| io::Error::other("the copy was interrupted");
-    let mut length = [0; 4];
-    input.read_exact(&mut length).map_err(interrupted)?;
-    let length = u32::from_be_bytes(length) as usize;
-    if length > MAX_RECORD_BYTES {
-        return Err(io::Error::other("a file has over 16 MiB of attributes"));
-    }
-    let mut record = vec![0; length];
-    input.read_exact(&mut record).map_err(interrupted)?;
-    let kind = CopyRecord::decode(Bytes::from(record))?.kind;
-    kind.ok_or_else(|| io::Error::other("the other agent runs a later release; upgrade this one"))
 }
 
 fn to_path(bytes: &[u8]) -> &Path {

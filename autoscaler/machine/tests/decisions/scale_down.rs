@@ -44,6 +44,17 @@ fn the_minimum_and_spare_capacity_are_kept_without_churn() {
 }
 
 #[test]
+fn a_node_stays_until_the_archive_has_its_outputs() {
+    let mut cluster = Cluster::with_nodes(1);
+    cluster.agents[0].has_unsent_outputs = true;
+    cluster.run(60 * MINUTE);
+    assert_eq!(cluster.states(), [Active]);
+    cluster.agents[0].has_unsent_outputs = false;
+    cluster.run(11 * MINUTE);
+    assert_eq!(cluster.count("p"), 0);
+}
+
+#[test]
 fn volumes_and_foreign_nodes_are_never_removed() {
     let mut cluster = Cluster::with_nodes(1);
     cluster.agents[0].has_reservations = true;

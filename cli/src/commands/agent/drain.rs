@@ -7,6 +7,7 @@ use super::{
 };
 use crate::{
     Context,
+    commands::archive,
     commands::volume::{
         notice::{Stranding, print_stranded},
         relocate::VolumesToMove,
@@ -233,7 +234,11 @@ async fn wait_until_drained(api: &Api, agent: &Value, timeout: Option<Duration>)
                 eprintln!("tepui: {remaining} {subject} remaining on {id}{deadline}");
                 last_count = remaining;
             } else if is_heartbeat && remaining == "0" && !reported_unacknowledged {
-                let unacknowledged = describe_unacknowledged_tasks(api, id).await?;
+                let mut unacknowledged = describe_unacknowledged_tasks(api, id).await?;
+                if unacknowledged.is_empty() && archive::is_set(api).await {
+                    unacknowledged
+                        .push("waiting up to 5 minutes for its uploads to the archive".to_owned());
+                }
                 reported_unacknowledged = !unacknowledged.is_empty();
                 for line in unacknowledged {
                     eprintln!("tepui: {line}");

@@ -4,7 +4,7 @@ mod drain;
 pub(crate) mod drain_plan;
 mod set;
 
-pub(super) use drain::{is_lost, retire};
+pub(crate) use drain::{is_lost, retire};
 
 use crate::{
     Context,

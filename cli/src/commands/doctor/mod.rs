@@ -8,7 +8,7 @@ mod checks;
 mod open_resolvers;
 mod survey;
 
-use crate::{Context, output};
+use crate::{Context, commands::archive, output};
 use anyhow::Result;
 use serde_json::{Value, json};
 use std::{path::PathBuf, process::ExitCode};
@@ -34,6 +34,17 @@ pub(crate) async fn run(context: &Context, options: DoctorOptions) -> Result<Exi
         output::print_result(context, &report, "")?;
     } else {
         print(&findings, survey.has_leader())?;
+    }
+    if !context.json
+        && survey.has_leader()
+        && archive::status(&context.api()?)
+            .await
+            .is_ok_and(|status| !status.is_set)
+    {
+        eprintln!(
+            "tepui: note: the cluster has no archive, so a lost host costs the logs and results of its \
+             tasks, its volumes and its copies of the masters' backups; see `tepui archive set`"
+        );
     }
     if let Some(path) = options.bundle {
         bundle::write(context, &survey, &report, &path).await?;

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     Context,
-    commands::{network, rows},
+    commands::{archive, network, rows},
     confirm::{self, Impact},
     exit_code::FailureKind,
     output, time_format,
@@ -44,9 +44,13 @@ pub(crate) struct InitOptions {
     )]
     #[arg(default_value = "90d", value_parser = time_format::parse_duration, conflicts_with = "restore")]
     certificate_lifetime: Duration,
-    /// Start the cluster again from this backup, with this host as its only master
-    #[arg(long, value_name = "FILE")]
+    /// Start the cluster again from this backup, or from the newest in this archive, with this host as its
+    /// only master
+    #[arg(long, value_name = "FILE|URL")]
     restore: Option<PathBuf>,
+    /// With an archive to restore from, a part of the name of a cluster or of a backup in it
+    #[arg(long, value_name = "NAME", requires = "restore")]
+    backup: Option<String>,
     /// With --restore, a copy of the masters' /etc/tepui/encryption.keys, if this host lacks it
     #[arg(
         long = "encryption_key_file",
@@ -55,6 +59,27 @@ pub(crate) struct InitOptions {
     )]
     #[arg(requires = "restore")]
     encryption_key_file: Option<PathBuf>,
+    #[command(flatten)]
+    bucket: archive::BucketOptions,
+}
+
+impl InitOptions {
+    /// Downloads the backup if `--restore` names an archive.
+    async fn download_backup(&self) -> Result<Option<tempfile::NamedTempFile>> {
+        let url = match &self.restore {
+            Some(path) if path.is_dir() => std::path::absolute(path)?,
+            Some(url) if url.to_string_lossy().contains("://") => url.clone(),
+            _ => {
+                let message = "--backup: --restore names a file, not an archive";
+                ensure!(self.backup.is_none(), FailureKind::Usage.error(message));
+                return self.bucket.require_unused().map(|()| None);
+            }
+        };
+        let location = self.bucket.locate(&url.to_string_lossy())?;
+        archive::backups::download(&location, self.backup.as_deref())
+            .await
+            .map(Some)
+    }
 }
 
 /// Runs `tepui init`.
@@ -89,9 +114,14 @@ pub(crate) async fn run(context: &Context, options: InitOptions) -> Result<ExitC
     };
     settings.extend(options.setup.shareable_flags());
 
+    let downloaded = options.download_backup().await?;
+    let backup = downloaded
+        .as_ref()
+        .map(|file| file.path())
+        .or(options.restore.as_deref());
     let lock = identity::lock()?;
     let own = [identity.address(MASTER_PORT)];
-    let authority = match (&options.restore, identity::read_authority()?) {
+    let authority = match (backup, identity::read_authority()?) {
         (Some(backup), _) => restore(
             context,
             &mut identity,
@@ -126,7 +156,7 @@ pub(crate) async fn run(context: &Context, options: InitOptions) -> Result<ExitC
     }
     // This gives the host its cluster's ID, so the steps above are repeated until it has succeeded.
     renewal::renew_once(&mut identity, None, None).await?;
-    drop(lock);
+    drop((lock, downloaded));
 
     setup::start(&units::of(&identity.host))?;
     setup::finish(&identity.host)?;

@@ -1,9 +1,10 @@
 //! Finds the tasks of a run on the agents. The scheduler keeps a record of only some successful indexes,
-//! and the masters forget ended tasks, so the agents are asked what they have.
+//! and the masters forget ended tasks, so the agents are asked what they have, and then the archive.
 
 use super::client::{self, ChronosClient, ListedRun};
 use crate::{
     Context,
+    commands::{agent, archive},
     exit_code::{FailureKind, format_error},
     ids,
     lists::{
@@ -46,6 +47,18 @@ pub(super) struct Agent {
     pub client: AgentClient,
 }
 
+impl Agent {
+    fn archive(api: &Api) -> Agent {
+        let location = AgentLocation::archive();
+        Agent {
+            id: location.agent.clone(),
+            host: "the archive".to_owned(),
+            absence: None,
+            client: AgentClient::new(api, location),
+        }
+    }
+}
+
 /// What the scheduler says of an index.
 enum Wanted {
     NotStarted,
@@ -68,6 +81,17 @@ impl Wanted {
                 host: attempt.hostname.to_string(),
             })
     }
+}
+
+/// Returns whether a task that has started is not among those that were found.
+fn lacks_any(wanted: &BTreeMap<Index, Wanted>, found: &HashMap<String, LocatedTask>) -> bool {
+    let successes = found.values().filter(|task| task.results.succeeded);
+    let successes: BTreeSet<Index> = successes.map(|task| task.results.index).collect();
+    wanted.iter().any(|(index, wanted)| match wanted {
+        Wanted::NotStarted => false,
+        Wanted::Attempt { task, .. } => !found.contains_key(task),
+        Wanted::AnySuccess => !successes.contains(index),
+    })
 }
 
 /// One run of a job, together with the runs that it retries.
@@ -118,7 +142,20 @@ impl<'a> RunLocator<'a> {
     ) -> Result<BTreeMap<Index, Result<LocatedTask>>> {
         let wanted = self.wanted(indexes).await?;
         let agents = list_agents(api).await?;
-        let (mut by_task, unanswered) = self.ask_agents(&agents, &wanted).await;
+        let query = self.list_query(&wanted);
+        let query = Vec::from_iter(query.iter().map(|(name, value)| (*name, value.as_str())));
+        let (mut by_task, mut unanswered) = self.ask_agents(&agents, &wanted, &query).await;
+        if lacks_any(&wanted, &by_task) && archive::is_set(api).await {
+            let archive = Arc::new(Agent::archive(api));
+            match self.list(&archive, &query).await {
+                Ok(archived) => {
+                    for task in archived {
+                        by_task.entry(task.results.executor.clone()).or_insert(task);
+                    }
+                }
+                Err(error) => drop(unanswered.insert(archive.id.clone(), format_error(&error))),
+            }
+        }
         let successes = by_task.values().filter(|task| task.results.succeeded);
         let mut successes: Vec<&LocatedTask> = successes.collect();
         // The IDs start with a timestamp, and the last entry for an index stays.
@@ -184,11 +221,29 @@ impl<'a> RunLocator<'a> {
         Ok(wanted)
     }
 
+    /// Returns the query that lists the ended tasks of the run.
+    fn list_query(&self, wanted: &BTreeMap<Index, Wanted>) -> Vec<(&'static str, String)> {
+        let run_times: Vec<String> = match self.run.tasks {
+            Some(_) => self.run_times.iter().map(i64::to_string).collect(),
+            None => self
+                .run
+                .stamp
+                .iter()
+                .map(|stamp| stamp.0.to_string())
+                .collect(),
+        };
+        let only_index = wanted.keys().flatten().next().filter(|_| wanted.len() == 1);
+        let mut query = vec![("job", self.name.to_owned()), ("runs", run_times.join(","))];
+        query.extend(only_index.map(|index| ("index", index.to_string())));
+        query
+    }
+
     /// Returns the ended tasks that agents have, by ID, and the errors of agents by theirs.
     async fn ask_agents(
         &self,
         agents: &BTreeMap<String, Arc<Agent>>,
         wanted: &BTreeMap<Index, Wanted>,
+        query: &[(&str, &str)],
     ) -> (HashMap<String, LocatedTask>, BTreeMap<String, String>) {
         let is_present = |agent: &&Arc<Agent>| agent.absence.is_none();
         let named = wanted.values().filter_map(|wanted| match wanted {
@@ -203,21 +258,6 @@ impl<'a> RunLocator<'a> {
         let asked = agents.values().filter(is_present);
         let asked =
             asked.filter(|agent| named.as_ref().is_none_or(|named| named.contains(&agent.id)));
-        let run_times: Vec<String> = match self.run.tasks {
-            Some(_) => self.run_times.iter().map(i64::to_string).collect(),
-            None => self
-                .run
-                .stamp
-                .iter()
-                .map(|stamp| stamp.0.to_string())
-                .collect(),
-        };
-        let run_times = run_times.join(",");
-        let only_index = wanted.keys().flatten().next().filter(|_| wanted.len() == 1);
-        let only_index = only_index.map(u32::to_string);
-        let mut query = vec![("job", self.name), ("runs", &run_times)];
-        query.extend(only_index.as_deref().map(|index| ("index", index)));
-        let query = &query;
         let answers = asked.map(|agent| async move { (agent, self.list(agent, query).await) });
         let mut answers = stream::iter(answers).buffer_unordered(PARALLEL_REQUESTS);
         let (mut tasks, mut errors) = (HashMap::new(), BTreeMap::new());
@@ -300,7 +340,6 @@ async fn list_agents(api: &Api) -> Result<BTreeMap<String, Arc<Agent>>> {
     let query = ListQuery {
         path: AGENTS.path,
         filter: AGENTS.live_filter.to_owned(),
-        columns: "id,address,host,host_name,state".into(),
         ..ListQuery::default()
     };
     let to_agent = |row: Value| {
@@ -308,15 +347,20 @@ async fn list_agents(api: &Api) -> Result<BTreeMap<String, Arc<Agent>>> {
         let location = AgentLocation {
             agent: id.clone(),
             address: text(&row, "address").to_owned(),
+            is_absent: false,
         };
-        let is_absent = matches!(state, "unreachable" | "disconnected");
+        let absence = match state {
+            "unreachable" | "disconnected" => Some(state),
+            "recovering" => None,
+            _ => agent::is_lost(&row).then_some("silent"),
+        };
         let agent = Agent {
             id: id.clone(),
             host: row["host_name"]
                 .as_str()
                 .unwrap_or(text(&row, "host"))
                 .to_owned(),
-            absence: is_absent.then(|| state.to_owned()),
+            absence: absence.map(str::to_owned),
             client: AgentClient::new(api, location),
         };
         (id, Arc::new(agent))

@@ -97,6 +97,7 @@ impl TaskRunner<'_> {
         let location = AgentLocation {
             agent: offer.agent_id.value.clone(),
             address,
+            is_absent: false,
         };
         let tasks_done = self.tasks_done.subscribe();
         let source = TaskLogReader::new(

@@ -212,6 +212,7 @@ pub(super) async fn run(
                 instance: &planned.instance,
                 agent: Some(&planned.to_agent),
                 force: false,
+                backup: None,
             };
             relocation.run(client).await?;
         }

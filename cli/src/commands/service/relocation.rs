@@ -32,6 +32,16 @@ pub(crate) struct Relocation<'a> {
     pub(crate) agent: Option<&'a str>,
     /// Whether to stop an instance with volumes although others are down.
     pub(crate) force: bool,
+    /// What fills the new volumes in place of the old ones' data.
+    pub(crate) backup: Option<FromBackup<'a>>,
+}
+
+/// A backup in the archive.
+#[derive(Clone, Copy)]
+pub(crate) struct FromBackup<'a> {
+    pub(crate) id: &'a str,
+    /// For each of its volumes, the ID of the instance's volume that it replaces.
+    pub(crate) replaced: &'a [String],
 }
 
 /// A finished move.
@@ -55,6 +65,7 @@ struct RunningMove<'a> {
     client: &'a MarathonClient,
     plan: Relocation<'a>,
     status: MoveStatus,
+    renewed_at: Instant,
     copied_bytes: u64,
 }
 
@@ -62,14 +73,19 @@ impl<'a> Relocation<'a> {
     /// Moves the instance, shows the progress on standard error, and waits until the service is up.
     pub(crate) async fn run(self, client: &'a MarathonClient) -> Result<Moved> {
         let (service, ready_before) = (self.service, self.count_ready(client).await?);
-        let start = MoveStep::Start {
-            instance: self.instance.to_owned(),
-            agent: self.agent.map(str::to_owned),
+        let (instance, agent) = (self.instance.to_owned(), self.agent.map(str::to_owned));
+        let (start, wanted_ready) = match self.backup {
+            None => (MoveStep::Start { instance, agent }, ready_before),
+            Some(_) => (
+                MoveStep::Restore { instance, agent },
+                self.count_ready_with_instance(client).await?,
+            ),
         };
         let mut running = RunningMove {
             status: self.send(client, &start).await?,
             client,
             plan: self,
+            renewed_at: Instant::now(),
             copied_bytes: 0,
         };
         let host = match running.lead().await {
@@ -77,7 +93,7 @@ impl<'a> Relocation<'a> {
             Err(error) => running.cancel(error).await?,
         };
         let started = Instant::now();
-        while self.count_ready(client).await? < ready_before {
+        while self.count_ready(client).await? < wanted_ready {
             if started.elapsed() > PROGRESS_TIMEOUT {
                 return Err(FailureKind::TimedOut.error(format!(
                     "{service} has moved to {host}, but is not up; see `tepui explain {service}`"
@@ -98,6 +114,17 @@ impl<'a> Relocation<'a> {
         let tasks = app.tasks().iter();
         let ready = tasks.filter(|task| instance::is_ready(&app, task)).count();
         Ok(ready.min(app.definition.instances as usize))
+    }
+
+    /// Returns how many instances are up once this one is, if it is to run.
+    async fn count_ready_with_instance(&self, client: &MarathonClient) -> Result<usize> {
+        let app = client.fetch_app_by_id(self.service).await?;
+        let others = app
+            .tasks()
+            .iter()
+            .filter(|task| !task.id.starts_with(self.instance));
+        let ready = others.filter(|task| instance::is_ready(&app, task)).count();
+        Ok((ready + 1).min(app.definition.instances as usize))
     }
 
     async fn send(&self, client: &MarathonClient, step: &MoveStep) -> Result<MoveStatus> {
@@ -121,7 +148,7 @@ impl RunningMove<'_> {
         {
             self.report(&format!("waiting: {obstacle}"));
         }
-        self.status = status;
+        (self.status, self.renewed_at) = (status, Instant::now());
         Ok(())
     }
 
@@ -153,13 +180,18 @@ impl RunningMove<'_> {
             bail!("{}", self.status.obstacle.as_deref().unwrap_or(unknown));
         };
         if self.status.phase == Reserved {
-            let passes = self.copy_while_running(&target).await?;
+            let passes = match self.plan.backup {
+                None => Some(self.copy_while_running(&target).await?),
+                Some(backup) => self.copy_backup(&target, backup).await.map(|()| None)?,
+            };
             self.report("stopping the instance");
             let stop = |id| MoveStep::Stop { id };
             if !(self.repeat(stop, &[Reserved, Stopping], PROGRESS_TIMEOUT)).await? {
                 return Err(FailureKind::TimedOut.error("the instance has not stopped"));
             }
-            self.copy(&target, passes + 1, true).await?;
+            if let Some(passes) = passes {
+                self.copy(&target, passes + 1, true).await?;
+            }
             self.step(|id| MoveStep::Finish { id }).await?;
             self.report(&format!(
                 "the copy is verified; starting on {}",
@@ -187,8 +219,24 @@ impl RunningMove<'_> {
         Ok(MAX_LIVE_PASSES)
     }
 
+    async fn copy_backup(&mut self, target: &MoveTarget, backup: FromBackup<'_>) -> Result<()> {
+        self.report(&format!("copying the backup to {}", target.host));
+        let new_ids = backup.replaced.iter().map(|old| {
+            let volume = target.volumes.iter().find(|volume| volume.from == *old);
+            volume
+                .map(|volume| volume.to.as_str())
+                .with_context(|| format!("the instance has no volume {old}"))
+        });
+        let new_ids = new_ids.collect::<Result<Vec<_>>>()?.join("\n");
+        let query = [
+            ("backup", backup.id),
+            ("to_agent", &target.agent),
+            ("to", &new_ids),
+        ];
+        self.await_copy(&query, "backup").await
+    }
+
     async fn copy(&mut self, target: &MoveTarget, pass: u32, is_last: bool) -> Result<()> {
-        let (api, mut renewed_at) = (self.client.context().api()?, Instant::now());
         for volume in &target.volumes {
             let query = [
                 ("from_agent", volume.from_agent.as_str()),
@@ -198,29 +246,30 @@ impl RunningMove<'_> {
                 ("pass", &pass.to_string()),
                 ("last", &is_last.to_string()),
             ];
-            let before = self.copied_bytes;
-            loop {
-                let response = api.request("POST", "/tepui/v1/volumes/copy", &query, &Value::Null);
-                let progress = PassProgress::deserialize(response.await?)?;
-                if let Some(error) = progress.error {
-                    bail!("{}", output::sanitize(&error));
-                }
-                self.copied_bytes = before + progress.bytes;
-                if renewed_at.elapsed() >= RENEWAL_INTERVAL {
-                    renewed_at = Instant::now();
-                    let copied_bytes = Some(self.copied_bytes);
-                    self.step(|id| MoveStep::Renew { id, copied_bytes }).await?;
-                    self.report(&format!(
-                        "pass {pass}, {} MB so far",
-                        self.copied_bytes >> 20
-                    ));
-                }
-                if progress.ended {
-                    break;
-                }
-            }
+            self.await_copy(&query, &format!("pass {pass}")).await?;
         }
         Ok(())
+    }
+
+    /// Has the masters copy something, and keeps the move alive meanwhile.
+    async fn await_copy(&mut self, query: &[(&str, &str)], name: &str) -> Result<()> {
+        let (api, before) = (self.client.context().api()?, self.copied_bytes);
+        loop {
+            let response = api.request("POST", "/tepui/v1/volumes/copy", query, &Value::Null);
+            let progress = PassProgress::deserialize(response.await?)?;
+            if let Some(error) = progress.error {
+                bail!("{}", output::sanitize(&error));
+            }
+            self.copied_bytes = before + progress.bytes;
+            if self.renewed_at.elapsed() >= RENEWAL_INTERVAL {
+                let copied_bytes = Some(self.copied_bytes);
+                self.step(|id| MoveStep::Renew { id, copied_bytes }).await?;
+                self.report(&format!("{name}, {} MB so far", self.copied_bytes >> 20));
+            }
+            if progress.ended {
+                return Ok(());
+            }
+        }
     }
 
     /// Ends the move after an `error`. Returns the new host if only the reply to the finish was lost.

@@ -1,5 +1,6 @@
-//! `tepui volume`: lists, moves and wipes persistent volumes, and restores or purges released ones.
+//! `tepui volume`: lists, moves, backs up and wipes persistent volumes, and restores or purges released ones.
 
+mod backups;
 mod catalog;
 pub(crate) mod notice;
 pub(crate) mod relocate;
@@ -42,15 +43,25 @@ enum VolumeCommand {
     /// Move an instance to another host with its volumes; it stops only for the last changes
     #[command(visible_alias = "mv")]
     Move(relocate::MoveOptions),
-    /// Give a service released volumes back; a deleted service is created again
+    /// Back up the volumes of a service's instances to the archive now
+    Backup(backups::BackupOptions),
+    /// List the backups of volumes in the archive
+    Backups {
+        /// List only those of this service, which may have been deleted
+        service: Option<String>,
+    },
+    /// Give a service released volumes back, or new ones from a backup; a deleted service is created again
     Restore(restore::RestoreOptions),
     /// Release an instance's volumes, also on a host that is away, and start it with empty ones
     Wipe(wipe::WipeOptions),
     /// Erase the data of released volumes now
     Purge {
         /// Services, for all their released volumes, or IDs of released volumes
-        #[arg(required = true, value_name = "SERVICE|VOLUME")]
+        #[arg(required_unless_present = "backup", value_name = "SERVICE|VOLUME")]
         names: Vec<String>,
+        /// Delete this backup from the archive instead
+        #[arg(long, value_name = "ID", conflicts_with = "names")]
+        backup: Option<String>,
     },
 }
 
@@ -86,7 +97,12 @@ pub(crate) async fn run(context: &Context, options: VolumeOptions) -> Result<Exi
         VolumeCommand::Move(options) => relocate::run(context, options).await?,
         VolumeCommand::Restore(options) => restore::run(context, options).await?,
         VolumeCommand::Wipe(options) => wipe::run(context, options).await?,
-        VolumeCommand::Purge { names } => purge(context, &names).await?,
+        VolumeCommand::Backup(options) => backups::take(context, options).await?,
+        VolumeCommand::Backups { service } => backups::list(context, service.as_deref()).await?,
+        VolumeCommand::Purge {
+            backup: Some(id), ..
+        } => backups::delete(context, &id).await?,
+        VolumeCommand::Purge { names, .. } => purge(context, &names).await?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -138,6 +154,13 @@ async fn show(context: &Context, name: String) -> Result<()> {
         return Ok(output::print_line(format_args!("{result:#}"))?);
     }
     let time = |at: Option<f64>| at.map(time_format::format_local).unwrap_or_default();
+    let backups = backups::fetch(context).await.unwrap_or_default().backups;
+    let last_backup = |volume: &Volume| {
+        let newest = backups
+            .iter()
+            .find(|backup| backup.instance == volume.instance);
+        newest.map_or_default(|backup| format!("{}, {} ago", backup.id, backups::age(backup)))
+    };
     for (number, it) in selected.into_iter().enumerate() {
         if number > 0 {
             output::print_line(format_args!(""))?;
@@ -151,6 +174,7 @@ async fn show(context: &Context, name: String) -> Result<()> {
             ("index", it.index.iter().map(u16::to_string).collect()),
             ("path", it.container_path.clone()),
             ("size", describe_size(it)),
+            ("last backup", last_backup(it)),
             ("agent", format!("{} ({})", it.agent_id, it.display_host())),
             ("disk", it.root.clone().unwrap_or_default()),
             ("role", it.role.clone()),

@@ -111,6 +111,7 @@ impl VolumesToMove {
                 instance,
                 agent,
                 force,
+                backup: None,
             };
             moved.push(relocation.run(&self.client).await?);
         }
@@ -138,7 +139,7 @@ impl VolumesToMove {
     }
 }
 
-async fn agent_id(context: &Context, name: Option<&str>) -> Result<Option<String>> {
+pub(super) async fn agent_id(context: &Context, name: Option<&str>) -> Result<Option<String>> {
     let Some(name) = name else { return Ok(None) };
     let agent = ids::resolve(&context.api()?, &AGENTS, name).await?;
     Ok(Some(text(&agent, "id").to_owned()))

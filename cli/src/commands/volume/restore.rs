@@ -1,6 +1,9 @@
 //! `tepui volume restore`: gives a service released volumes back.
 
-use super::catalog::{self, Volume};
+use super::{
+    backups,
+    catalog::{self, Volume},
+};
 use crate::{
     Context,
     commands::service::{
@@ -44,6 +47,12 @@ pub(super) struct RestoreOptions {
     /// Restore a service's volumes although an agent is away that may have more of them
     #[arg(long)]
     partial: bool,
+    /// Fill new volumes from this one of `tepui volume backups`, release the old ones, and wait until the
+    /// service is up
+    #[arg(long, value_name = "ID", conflicts_with_all = ["partial", "timeout"])]
+    backup: Option<String>,
+    #[command(flatten)]
+    placement: backups::Placement,
     #[command(flatten)]
     marathon: MarathonAddress,
 }
@@ -53,6 +62,9 @@ type VolumeSet<'a> = Vec<&'a Volume>;
 
 pub(super) async fn run(context: &Context, options: RestoreOptions) -> Result<()> {
     let client = &MarathonClient::connect(context, options.marathon.services.as_deref()).await?;
+    if let Some(backup) = &options.backup {
+        return backups::restore(client, &options.names, backup, &options.placement).await;
+    }
     let mut volumes = catalog::fetch(context).await?;
     let (id, is_by_service) = selected_service(&volumes, &options.names)?;
     let info = client.fetch_info().await;

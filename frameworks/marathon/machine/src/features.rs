@@ -31,6 +31,11 @@ pub(crate) const FEATURES: &[Feature] = &[
         ..SHORT_NAMES
     },
     Feature {
+        name: "backup",
+        is_used_by: has_backup,
+        ..SHORT_NAMES
+    },
+    Feature {
         name: "preDeploy without cmd",
         is_used_by: |record| {
             record.name.starts_with("definitions/")
@@ -66,6 +71,23 @@ const fn feature(name: &'static str, is_used_by: fn(&StoredRecord) -> bool) -> F
 fn defines(record: &StoredRecord, in_app: &str, in_pod: &str) -> bool {
     record.name.starts_with("definitions/")
         && (has_field(record, in_app) || has_field(record, in_pod))
+}
+
+fn has_backup(record: &StoredRecord) -> bool {
+    let is_mentioned = str::from_utf8(&record.value).is_ok_and(|text| text.contains("\"backup\""));
+    if !record.name.starts_with("definitions/") || !is_mentioned {
+        return false;
+    }
+    let definition: serde_json::Value = serde_json::from_slice(&record.value).unwrap_or_default();
+    let lists = [
+        &definition["container"]["volumes"],
+        &definition["pod"]["volumes"],
+    ];
+    let mut volumes = lists
+        .into_iter()
+        .filter_map(|volumes| volumes.as_array())
+        .flatten();
+    volumes.any(|volume| volume["persistent"]["backup"].is_object())
 }
 
 fn has_https_route(record: &StoredRecord) -> bool {

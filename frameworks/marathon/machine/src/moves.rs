@@ -14,6 +14,15 @@ pub enum MoveStep {
         #[serde(default)]
         agent: Option<String>,
     },
+    /// Like [`MoveStep::Start`], for new volumes that the client fills from a backup. They may be on the
+    /// instance's own agent, and that agent may be lost.
+    Restore {
+        /// The ID of the instance.
+        instance: String,
+        /// The ID of the agent for the new volumes.
+        #[serde(default)]
+        agent: Option<String>,
+    },
     /// Only asks for the status.
     #[serde(rename_all = "camelCase")]
     Renew {

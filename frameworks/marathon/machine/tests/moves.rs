@@ -138,6 +138,45 @@ fn an_unreachable_member_is_not_stopped_while_another_is_down() {
 }
 
 #[test]
+fn a_restore_gives_up_an_unreachable_instance_unless_it_is_a_member() {
+    for is_stateful in [false, true] {
+        let world = &mut cluster(&[("a", 4), ("b", 4)]);
+        apply(
+            world,
+            &with(&db(1, 10), json!({"stateful": is_stateful})),
+            "",
+        );
+        let instance = only_task(world);
+        let lost = agent_of(world, &instance);
+        world.cluster.agents.get_mut(&lost).unwrap().is_reachable = false;
+        world.cluster.report_task(&instance, None);
+        run_for(world, 1);
+        let started = step(
+            world,
+            MoveStep::Restore {
+                instance,
+                agent: None,
+            },
+        );
+        if is_stateful {
+            assert!(started.unwrap_err().contains("may still run that member"));
+            continue;
+        }
+        let id = started.unwrap().id;
+        run_for(world, 8);
+        assert_eq!(stop(world, &id).phase, MovePhase::Stopped);
+        step(world, MoveStep::Finish { id }).unwrap();
+        run_for(world, 8);
+        let mut agents = world
+            .cluster
+            .tasks
+            .values()
+            .map(|task| &task.info.agent_id.value);
+        assert!(agents.any(|agent| *agent != lost));
+    }
+}
+
+#[test]
 fn an_instance_without_volumes_is_replaced_on_the_named_agent() {
     for is_stateful in [false, true] {
         for position in 0..2 {

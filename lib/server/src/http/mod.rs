@@ -1,6 +1,7 @@
 //! The HTTP server: listener, routing, request and response bodies, and their limits.
 
 pub mod api_error;
+pub mod blocking_pipe;
 pub mod body;
 pub(crate) mod body_budget;
 pub mod common_endpoints;
@@ -16,3 +17,4 @@ pub mod protocol_detect;
 pub mod respond;
 pub(crate) mod response_limits;
 pub mod routing;
+pub mod task_output;

@@ -23,6 +23,34 @@ pub const RUN_TIME_VARIABLE: &str = "CHRONOS_JOB_RUN_TIME";
 pub const INDEX_VARIABLE: &str = "TEPUI_TASK_INDEX";
 /// The label with the job's `outputs`, one on each line.
 const OUTPUTS_LABEL: &str = "tepui.outputs";
+/// The label with a list of [`InputRun`] in JSON.
+pub const INPUTS_LABEL: &str = "tepui.inputs";
+/// The directory in the sandbox with a folder for each of a job's `inputs`.
+pub const INPUTS_DIR: &str = "inputs";
+/// The most `inputs` of a job.
+pub const MAX_INPUTS: usize = 20;
+/// Starts an entry of `inputs` that names uploaded files, not a parent.
+pub const UPLOAD_PREFIX: &str = "upload:";
+const MAX_UPLOAD_NAME_BYTES: usize = 100;
+
+/// The name of an upload is not valid.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error(
+    "an upload's name has up to 100 letters, digits, '_', '.' and '-', and does not start with '.'"
+)]
+pub struct InvalidUploadName;
+
+/// Checks the name of an upload, which becomes that of a folder.
+///
+/// # Errors
+/// It is empty or too long, or has other characters.
+pub fn check_upload_name(name: &str) -> Result<(), InvalidUploadName> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
+    let is_valid = (1..=MAX_UPLOAD_NAME_BYTES).contains(&name.len())
+        && name.bytes().all(is_allowed)
+        && !name.starts_with('.');
+    is_valid.then_some(()).ok_or(InvalidUploadName)
+}
 
 /// The place of a task in its job. Agents store it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,6 +95,25 @@ pub fn outputs_label(outputs: &[String]) -> Option<Label> {
     })
 }
 
+/// The run of a parent whose outputs a task gets.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InputRun {
+    /// The parent's name, or that of an upload after [`UPLOAD_PREFIX`].
+    pub job: String,
+    /// The [`JobTask::run_time`] of the run and of those that it retries. Empty if no run has succeeded.
+    pub run_times: Vec<i64>,
+    /// How many of its tasks have succeeded.
+    pub successes: u32,
+}
+
+/// Returns the label that tells the masters a task's inputs, if it has any.
+pub fn inputs_label(inputs: &[InputRun]) -> Option<Label> {
+    (!inputs.is_empty()).then(|| Label {
+        key: INPUTS_LABEL.to_owned(),
+        value: Some(serde_json::json!(inputs).to_string()),
+    })
+}
+
 /// What an agent has of one task.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -80,6 +127,9 @@ pub struct TaskResults {
     pub ended: bool,
     /// Whether it is a job's task that has exited with status 0.
     pub succeeded: bool,
+    /// Whether its other files were not kept: it is from the archive, and its job has no `outputs`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_only_logs: bool,
     /// In the order in which [`TAR_ROUTE`] sends them.
     pub files: Vec<ResultFile>,
     /// Why the files cannot be listed.

@@ -68,7 +68,7 @@ impl Machine {
         };
         match kind {
             // The first six are handled above. The I/O shell reassembles `Piece` messages, and passes
-            // the last three to readers.
+            // the others to readers.
             FromAgent::Register(_)
             | FromAgent::Attach(_)
             | FromAgent::Conditions(_)
@@ -79,7 +79,11 @@ impl Machine {
             | FromAgent::AddressReport(_)
             | FromAgent::Usage(_)
             | FromAgent::TeamDiskReport(_)
+            | FromAgent::ArchiveRequest(_)
             | FromAgent::VolumeReport(_) => {}
+            FromAgent::UploadReport(report) => {
+                self.set_pending_uploads(&agent_id, report.is_pending)
+            }
             FromAgent::Pong(_) => self.agents.record_pong(&agent_id),
             FromAgent::TaskUpdate(update) => self.handle_status_update(&agent_id, update),
             FromAgent::NextUpdate(next) => self.buffer_early_update(&agent_id, next),

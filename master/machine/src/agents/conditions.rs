@@ -195,6 +195,7 @@ impl Machine {
         self.end_silence(agent_id);
         self.set_conditions(agent_id, AgentConditions::default());
         self.conditions.runtimes.remove(agent_id);
+        self.upload_waits.forget(agent_id);
     }
 
     fn set_runtimes(&mut self, agent_id: &AgentId, new: AgentRuntimes) {

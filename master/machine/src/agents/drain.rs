@@ -124,7 +124,7 @@ impl Machine {
     }
 
     /// Marks a draining agent DRAINED once it has no tasks (all terminal updates are acknowledged)
-    /// and no operations. Also marks it gone if the operator requested that.
+    /// and no operations, and its uploads are done or overdue. Also marks it gone if the operator requested that.
     pub(crate) fn finish_drain_if_empty(&mut self, agent_id: &AgentId) {
         let Some(record) = self.state.agent(agent_id) else {
             return;
@@ -138,6 +138,7 @@ impl Machine {
             || !record.is_draining()
             || self.state.tasks_of_agent(agent_id).next().is_some()
             || self.state.operations_of_agent(agent_id).next().is_some()
+            || self.upload_waits.holds_back(agent_id, self.now)
         {
             return;
         }

@@ -19,4 +19,5 @@ pub(crate) mod registration;
 pub(crate) mod removal_limits;
 pub(crate) mod silence;
 pub(crate) mod unreachable;
+pub(crate) mod upload_waits;
 pub(crate) mod volume_events;

@@ -367,6 +367,9 @@ fn format_message(message: &MessageBody) -> String {
             Some(ToAgent::DirectoryUpdate(_)) => "DirectoryUpdate".to_owned(),
             Some(ToAgent::AddressUpdate(_)) => unreachable!("only the I/O shell sends addresses"),
             Some(ToAgent::TeamDiskLimits(_)) => unreachable!("only the I/O shell sends limits"),
+            Some(ToAgent::ArchiveMode(_) | ToAgent::ArchiveReply(_)) => {
+                unreachable!("only the I/O shell knows the archive")
+            }
             Some(ToAgent::NetworkUpdate(update)) => {
                 format!("NetworkUpdate full={}", update.is_full)
             }

@@ -48,14 +48,17 @@ fn lost_volumes(tables: &ListingTables, approver: &Approver, agent: &AgentRow) -
     let alerts = services.into_iter().map(|service| {
         let problem =
             format!("{service} lost its volume on {host}, which was marked gone, and starts empty");
-        let remedy = "if that host returns with its disk, `tepui service orphans` lists the data";
+        let remedy = format!(
+            "if `tepui volume backups {service}` lists a backup, run `tepui volume restore {service} \
+             --backup ID`; if that host returns with its disk, `tepui service orphans` lists the data"
+        );
         Alert::new(
             AlertLevel::Warning,
             AlertKind::Workloads,
             subject(agent),
             problem,
         )
-        .with_remedy(remedy)
+        .with_remedy(&remedy)
         .counted(1, record.wall_gone)
     });
     alerts.collect()

@@ -53,6 +53,8 @@ pub(super) struct FetchOptions {
 struct Summary {
     tasks: usize,
     unfinished: usize,
+    /// Those that are from the archive, which has only their logs.
+    only_logs: usize,
     files: usize,
     bytes: u64,
     /// The tasks that were not copied, by the reason.
@@ -146,6 +148,7 @@ impl Summary {
             Ok(task) => {
                 self.tasks += 1;
                 self.unfinished += usize::from(!task.results.ended);
+                self.only_logs += usize::from(task.results.has_only_logs);
                 self.files += task.results.files.len();
                 self.bytes += total_bytes(&task);
             }
@@ -168,6 +171,7 @@ impl Summary {
             "directory": dir,
             "tasks": self.tasks,
             "unfinished": self.unfinished,
+            "only_logs": self.only_logs,
             "files": self.files,
             "bytes": self.bytes,
             "missing": missing.collect::<Vec<_>>(),
@@ -183,10 +187,16 @@ impl Summary {
             let tasks = format_count(self.unfinished, "task");
             eprintln!("tepui: {tasks} had not ended; fetch again for the final files");
         }
+        if self.only_logs > 0 {
+            let tasks = format_count(self.only_logs, "task");
+            eprintln!(
+                "tepui: only the logs are left of {tasks}; the archive keeps files that a job names in `outputs`"
+            );
+        }
         for (reason, indexes) in &self.missing {
             eprintln!("tepui: cannot fetch {}: {reason}", name_indexes(indexes));
         }
-        Ok(if self.missing.is_empty() {
+        Ok(if self.missing.is_empty() && self.only_logs == 0 {
             ExitCode::SUCCESS
         } else {
             ExitCode::from(FailureKind::OutputLost.exit_status())

@@ -75,6 +75,12 @@ pub(crate) const FEATURES: &[Feature] = &[
         cluster_version: 5,
         is_used_by: |record| record.name.starts_with("jobs/") && has_field(record, "/outputs"),
     },
+    Feature {
+        name: "inputs",
+        format_version: 3,
+        cluster_version: 5,
+        is_used_by: |record| record.name.starts_with("jobs/") && has_field(record, "/inputs"),
+    },
 ];
 
 /// A job definition with its counters. Most fields of most jobs have their default value and are
@@ -179,6 +185,9 @@ pub struct Job {
     /// Patterns of the files that are a task's results.
     #[serde(default, skip_serializing_if = "is_default")]
     pub outputs: Vec<String>,
+    /// The parents whose outputs each task gets, and the uploads.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub inputs: Vec<String>,
     /// Makes each run an array of tasks.
     #[serde(default, skip_serializing_if = "is_default")]
     pub array: Option<JobArray>,
@@ -426,6 +435,7 @@ impl Job {
             fetch,
             files,
             outputs,
+            inputs,
             array,
             gang,
             environment,
@@ -468,6 +478,7 @@ impl Job {
             && *fetch == other.fetch
             && *files == other.files
             && *outputs == other.outputs
+            && *inputs == other.inputs
             && *array == other.array
             && *gang == other.gang
             && *environment == other.environment

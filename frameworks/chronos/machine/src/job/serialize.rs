@@ -72,6 +72,7 @@ impl Serialize for JobJson<'_> {
             fetch,
             files,
             outputs,
+            inputs,
             array,
             gang,
             environment,
@@ -144,6 +145,9 @@ impl Serialize for JobJson<'_> {
         }
         if !outputs.is_empty() {
             map.serialize_entry("outputs", outputs)?;
+        }
+        if !inputs.is_empty() {
+            map.serialize_entry("inputs", inputs)?;
         }
         if let Some(array) = array {
             map.serialize_entry("array", array)?;

@@ -37,6 +37,8 @@ pub(crate) struct RunLaunch<'a> {
     pub run_time: Timestamp,
     /// Number of earlier failed attempts.
     pub attempt_number: u32,
+    /// The runs of the job's `inputs`.
+    pub inputs: Vec<results::InputRun>,
     /// The offer that the task is launched on.
     pub offer: &'a OfferRemainder,
     /// The resources taken from the offer.
@@ -140,7 +142,12 @@ pub(crate) fn build_task_info(launch: RunLaunch<'_>) -> TaskInfo {
         key: "tepui.owner".to_owned(),
         value: Some(job.owner.clone()),
     });
-    let labels = [owner, priority, results::outputs_label(&job.outputs)];
+    let labels = [
+        owner,
+        priority,
+        results::outputs_label(&job.outputs),
+        results::inputs_label(&launch.inputs),
+    ];
     let labels: Vec<Label> = labels.into_iter().flatten().collect();
     if job.executor.is_empty() {
         let data = job.task_info_data.as_bytes().to_vec();

@@ -115,6 +115,11 @@ impl ChronosScheduler {
             task_id: &task_id,
             run_time: if index.is_some() { run.id.at } else { stamp },
             attempt_number: number,
+            inputs: job
+                .inputs
+                .iter()
+                .map(|parent| self.input_run(parent, run))
+                .collect(),
             offer,
             resources: matched.resources,
             ports: matched.ports,

@@ -37,6 +37,7 @@ mod fair_order;
 mod gangs;
 mod hand_over;
 mod holds;
+mod inputs;
 mod invariants;
 mod members;
 mod offers;

@@ -41,6 +41,23 @@ fn files_are_validated_unless_they_mean_something_else() {
 }
 
 #[test]
+fn inputs_are_parents_or_uploads() {
+    let messages = |inputs| validation_messages(JobEndpoint::Iso8601, &json!({"inputs": inputs}));
+    assert_eq!(messages(json!(["upload:lab.data"])), Ok(vec![]));
+    for (inputs, expected) in [
+        (
+            json!(["fit"]),
+            "inputs: \"fit\" is not among the job's parents",
+        ),
+        (json!(["upload:../a"]), "inputs: an upload's name has"),
+        (json!(vec!["upload:a"; 21]), "inputs: has more than 20"),
+    ] {
+        let errors = messages(inputs).unwrap_err();
+        assert!(errors[0].starts_with(expected), "{errors:?}");
+    }
+}
+
+#[test]
 fn outputs_are_patterns_within_the_working_directory() {
     let messages = |fields| validation_messages(JobEndpoint::Iso8601, &fields);
     assert_eq!(

@@ -38,6 +38,9 @@ pub(super) fn of_images(state: &State, app: &App) -> Option<Alert> {
 
 fn of_waiting(view: &SchedulerView, app: &App, now: Timestamp) -> Option<Alert> {
     let (id, run) = (&app.id, app.id.pre_deploy_run());
+    let restore = app.backup_policies().next().map_or_default(|_| {
+        format!("; `tepui volume restore {id} --backup ID` starts from one of `tepui volume backups {id}`")
+    });
     let stranded = app_instances(&view.state, id)
         .chain(app_instances(&view.state, &run))
         .find(|it| it.condition.is_unreachable() && it.unreachable_timeouts().is_none());
@@ -50,7 +53,8 @@ fn of_waiting(view: &SchedulerView, app: &App, now: Timestamp) -> Option<Alert> 
             None => "",
         };
         let problem = format!("{id} waits for its instance on the unreachable host {host}");
-        let remedy = format!("if that host is off for good, run `tepui agent gone {agent}`{loss}");
+        let remedy =
+            format!("if that host is off for good, run `tepui agent gone {agent}`{loss}{restore}");
         return Some(alert(AlertLevel::Error, id, problem).with_urgent_remedy(&remedy));
     }
     if let Some(ReleasePhase::Resize(text)) = view.state.releases.get(id).map(|it| &it.phase) {
@@ -61,7 +65,7 @@ fn of_waiting(view: &SchedulerView, app: &App, now: Timestamp) -> Option<Alert> 
         let waiting = alert(AlertLevel::Error, id, format!("{id} waits: {volume}"));
         let index = volume.index.map(|index| format!(" --index {index}"));
         let remedy = format!(
-            "bring that host back, or run `tepui volume wipe {id}{}` to start with an empty volume",
+            "bring that host back, or run `tepui volume wipe {id}{}` to start with an empty volume{restore}",
             index.unwrap_or_default()
         );
         return Some(if volume.is_host_removed {

@@ -151,6 +151,14 @@ impl App {
         })
     }
 
+    /// Returns the `backup` of each persistent volume that has one. They are all the same.
+    pub(crate) fn backup_policies(
+        &self,
+    ) -> impl Iterator<Item = &tepui_workload::backup_policy::BackupPolicy> {
+        self.persistent_volumes()
+            .filter_map(|(_, volume)| volume.backup.as_ref())
+    }
+
     /// Returns whether an instance must stop before its replacement starts: it mounts an external
     /// volume, or it is the only one and the upgrade strategy allows no overlap.
     pub fn is_exclusive(&self) -> bool {

@@ -49,6 +49,7 @@ pub(crate) fn build_app(
         .transpose()?;
     let mut volumes = container.iter().flat_map(|it: &Container| &it.volumes);
     let is_resident = volumes.any(|it| matches!(it.kind, VolumeKind::Persistent(_)));
+    container.iter().try_for_each(check_backups)?;
 
     let health_checks = draft
         .health_checks
@@ -176,6 +177,7 @@ pub(super) fn build_volume(index: usize, draft: VolumeDraft) -> Result<Volume, C
             max_size,
             profile,
             constraints,
+            backup,
         } => {
             let constraints = constraints.iter().map(|it| Constraint::parse(it));
             let path = format!("/container/volumes({index})/persistent/constraints");
@@ -184,6 +186,7 @@ pub(super) fn build_volume(index: usize, draft: VolumeDraft) -> Result<Volume, C
                 size,
                 max_size,
                 profile,
+                backup,
                 constraints: constraints
                     .collect::<Result<_, _>>()
                     .or_else(|it| reject_field(&path, it.to_string()))?,
@@ -195,6 +198,23 @@ pub(super) fn build_volume(index: usize, draft: VolumeDraft) -> Result<Volume, C
         read_only: draft.read_only,
         kind,
     })
+}
+
+/// An instance's volumes are backed up together.
+fn check_backups(container: &Container) -> Result<(), CommandRejection> {
+    let mut policies = container
+        .volumes
+        .iter()
+        .filter_map(|volume| match &volume.kind {
+            VolumeKind::Persistent(persistent) => persistent.backup.as_ref(),
+            _ => None,
+        });
+    let first = policies.next();
+    if policies.any(|other| Some(other) != first) {
+        let error = "the volumes are backed up together; give only one of them a backup";
+        return reject_field("/container/volumes", error);
+    }
+    Ok(())
 }
 
 fn build_health_check(

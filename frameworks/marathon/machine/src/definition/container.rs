@@ -99,6 +99,8 @@ pub struct PersistentVolume {
     pub profile: Option<String>,
     /// Constraints on the disk's path.
     pub constraints: Vec<Constraint>,
+    /// When the volumes of each instance are backed up.
+    pub backup: Option<tepui_workload::backup_policy::BackupPolicy>,
 }
 
 /// The type of disk that holds a persistent volume.

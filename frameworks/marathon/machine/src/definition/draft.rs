@@ -125,6 +125,7 @@ pub(crate) enum VolumeKindDraft {
         max_size: Option<u64>,
         profile: Option<String>,
         constraints: Vec<Vec<String>>,
+        backup: Option<tepui_workload::backup_policy::BackupPolicy>,
     },
     Driver {
         size: Option<u64>,

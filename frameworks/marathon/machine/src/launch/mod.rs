@@ -152,7 +152,7 @@ fn runtime_need(app: &App, settings: &Settings) -> RuntimeNeed {
 pub(crate) fn build_task_info(launch: LaunchContext<'_>) -> Result<TaskInfo, MissingSecret> {
     let (app, ports) = (launch.app, launch.assigned_ports());
     let grace_seconds = app.kill_grace_seconds;
-    let mut labels = with_priority(&app.labels, app);
+    let mut labels = with_own_labels(&app.labels, app);
     labels.extend(probes::address_labels(app, &ports));
     let (command, container) = (
         build_command_info(&launch, &ports)?,
@@ -345,10 +345,16 @@ fn to_wire_uri(uri: &FetchUri) -> Uri {
 }
 
 /// Returns a task's labels with the app's priority, if it has one.
-fn with_priority(labels: &BTreeMap<String, String>, app: &App) -> BTreeMap<String, String> {
+fn with_own_labels(labels: &BTreeMap<String, String>, app: &App) -> BTreeMap<String, String> {
     let priority =
         (app.priority != 0).then(|| (PRIORITY_LABEL.to_owned(), app.priority.to_string()));
-    labels.clone().into_iter().chain(priority).collect()
+    let backup = app.backup_policies().next().map(|policy| policy.to_label());
+    labels
+        .clone()
+        .into_iter()
+        .chain(priority)
+        .chain(backup)
+        .collect()
 }
 
 fn to_wire_labels(labels: &BTreeMap<String, String>) -> Option<wire::Labels> {

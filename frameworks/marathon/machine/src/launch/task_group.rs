@@ -85,7 +85,7 @@ pub(crate) fn build_task_group(
             }),
             container: Some(build_container_info(&launch, pod, it)?),
             kill_policy: grace.map(super::kill_policy),
-            labels: to_wire_labels(&super::with_priority(&it.labels, app)),
+            labels: to_wire_labels(&super::with_own_labels(&it.labels, app)),
             discovery: Some(super::build_discovery_info(
                 app,
                 own_ports.unwrap_or_default(),

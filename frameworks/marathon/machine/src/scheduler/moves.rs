@@ -2,7 +2,8 @@
 //!
 //! An instance without volumes is [replaced](super::migration) as on a departing agent. For one with
 //! volumes, new ones are reserved on the target. The client copies the data, has the instance stopped,
-//! copies the rest, and finishes. That swaps the instances' records in one write.
+//! copies the rest, and finishes. That swaps the instances' records in one write. A restore from a backup
+//! takes the same steps.
 //!
 //! A move is not stored, and lasts only while its client renews it. What is stored is the order to
 //! release the new volumes, which is held back during the move and withdrawn by its finish. So after
@@ -41,6 +42,8 @@ pub(super) struct InstanceMove {
     successor: InstanceId,
     wanted_agent: Option<String>,
     target: Option<Arc<TaskLocation>>,
+    /// Whether the data comes from a backup, so that the old volumes are not needed.
+    is_restore: bool,
     /// The new volumes, once they have been asked for.
     reservation: Option<Arc<Reservation>>,
     phase: MovePhase,
@@ -93,7 +96,7 @@ impl InstanceMove {
 
     fn may_use(&self, agent: &str) -> bool {
         let source = self.source.location.as_ref();
-        source.is_some_and(|source| source.agent_id != agent)
+        source.is_some_and(|source| source.agent_id != agent || self.is_restore)
             && (self.wanted_agent.as_deref()).is_none_or(|wanted| wanted == agent)
     }
 
@@ -109,7 +112,12 @@ impl MarathonScheduler {
     /// With `force`, an instance is stopped although others are down.
     pub(super) fn step_move(&mut self, app: &PathId, step: &MoveStep, force: bool) -> CommandReply {
         let result = match step {
-            MoveStep::Start { instance, agent } => self.start_move(app, instance, agent.clone()),
+            MoveStep::Start { instance, agent } => {
+                self.start_move(app, instance, agent.clone(), false)
+            }
+            MoveStep::Restore { instance, agent } => {
+                self.start_move(app, instance, agent.clone(), true)
+            }
             MoveStep::Renew { id, .. }
             | MoveStep::Stop { id }
             | MoveStep::Finish { id }
@@ -123,6 +131,7 @@ impl MarathonScheduler {
         id: &PathId,
         instance: &str,
         wanted_agent: Option<String>,
+        is_restore: bool,
     ) -> Result<MoveStatus, CommandRejection> {
         let source = InstanceId::from_task_id(instance).filter(|(source, _)| source.app == *id);
         let source = source.and_then(|(source, _)| self.instance(&source).cloned());
@@ -150,13 +159,24 @@ impl MarathonScheduler {
             );
         }
         let has_data = source.reservation.is_some() && !source.is_restoring();
-        if source.condition.is_unreachable() || !has_data && !source.condition.has_task() {
+        if is_restore {
+            if !has_data {
+                return conflict("has no volumes of that instance to replace");
+            }
+            if source.condition.is_unreachable() && source.id.index().is_some() {
+                return conflict(
+                    "may still run that member on its unreachable host; if that is off for good, run \
+                     `tepui host remove` or `tepui agent gone` first",
+                );
+            }
+        } else if source.condition.is_unreachable() || !has_data && !source.condition.has_task() {
             return conflict("has that instance on no agent that can be reached");
         }
         let planned = InstanceMove {
             successor: self.new_instance(&app, source.id.index()).id,
             source,
             wanted_agent,
+            is_restore,
             target: None,
             reservation: None,
             phase: MovePhase::Preparing,
@@ -203,7 +223,12 @@ impl MarathonScheduler {
             if matches!(step, MoveStep::Stop { .. }) {
                 self.stop_for_move(&mut current, &source, force);
             }
-            if current.phase == MovePhase::Stopping && !source.condition.has_task() {
+            // As after a wipe, a task that may still run there is stopped when its host returns.
+            let is_given_up = current.is_restore
+                && source.condition.is_unreachable()
+                && source.id.index().is_none();
+            if current.phase == MovePhase::Stopping && (!source.condition.has_task() || is_given_up)
+            {
                 current.phase = MovePhase::Stopped;
             }
             if matches!(step, MoveStep::Finish { .. }) {
@@ -297,7 +322,11 @@ impl MarathonScheduler {
             let location = instance.location.as_ref();
             location.map_or("", |location| location.agent.display_name())
         });
-        let text = format!("{id} has moved the volumes of an instance from {from} to {to}");
+        let text = if current.is_restore {
+            format!("{id} has replaced the volumes of an instance on {from} by a backup on {to}")
+        } else {
+            format!("{id} has moved the volumes of an instance from {from} to {to}")
+        };
         let kind = ActivityKind::VolumeMoved;
         let activity = Activity::new(kind, ActivityCause::Client, id.as_str(), &text);
         self.activity.push(activity.with_user(task_user(&app)));

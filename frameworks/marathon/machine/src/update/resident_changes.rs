@@ -66,7 +66,7 @@ fn resize_error(from: &App, to: &App, may_shrink: bool) -> Option<(&'static str,
             size: new.size,
             ..old.clone()
         };
-        let error = if resized != *new {
+        let error = if resized != new {
             "can change only its size".to_owned()
         } else if old.size != new.size && old.kind != PersistentDiskType::Root {
             "can grow only on the agent's root disk".to_owned()
@@ -92,8 +92,14 @@ fn has_same_amounts(from: &App, to: &App) -> bool {
         && (!to.is_pod() || from.executor_resources == to.executor_resources)
 }
 
-fn persistent_volumes(app: &App) -> Vec<(&str, &PersistentVolume)> {
-    let mut volumes = Vec::from_iter(app.persistent_volumes());
+/// Leaves out their backups, which are no part of a reservation.
+fn persistent_volumes(app: &App) -> Vec<(&str, PersistentVolume)> {
+    let reserved = |volume: &PersistentVolume| PersistentVolume {
+        backup: None,
+        ..volume.clone()
+    };
+    let volumes = app.persistent_volumes();
+    let mut volumes = Vec::from_iter(volumes.map(|(path, volume)| (path, reserved(volume))));
     volumes.sort_unstable_by_key(|(path, _)| *path);
     volumes
 }

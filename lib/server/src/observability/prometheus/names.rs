@@ -1018,6 +1018,110 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         ),
     ),
     (
+        "tepui/archive/used_bytes",
+        metric(
+            Gauge,
+            "tepui_master_archive_used_bytes",
+            "What the archive held when the leader last counted it.",
+        ),
+    ),
+    (
+        "tepui/archive/size_bytes",
+        metric(
+            Gauge,
+            "tepui_master_archive_size_bytes",
+            "How much the archive may hold; 0 without one.",
+        ),
+    ),
+    (
+        "tepui/archive/masters_backup_time_secs",
+        metric(
+            Gauge,
+            "tepui_master_archive_backup_timestamp_seconds",
+            "When the newest backup of the masters was stored in the archive.",
+        ),
+    ),
+    (
+        "tepui/archive/missed_volume_backups",
+        metric(
+            Gauge,
+            "tepui_master_missed_volume_backups",
+            "Instances whose volumes have missed a scheduled backup.",
+        ),
+    ),
+    (
+        "tepui/archive/uploaded_bytes",
+        metric(
+            Counter,
+            "tepui_agent_archive_uploaded_bytes_total",
+            "Bytes that the agent has written to the archive.",
+        ),
+    ),
+    (
+        "tepui/archive/upload_failures",
+        metric(
+            Counter,
+            "tepui_agent_archive_upload_failures_total",
+            "Failed writes to the archive, which are repeated.",
+        ),
+    ),
+    (
+        "tepui/archive/behind_secs",
+        metric(
+            Gauge,
+            "tepui_agent_archive_behind_seconds",
+            "For how long the oldest upload has been due, in steps of 20 seconds.",
+        ),
+    ),
+    (
+        "tepui/archive/unsent_outputs",
+        metric(
+            Gauge,
+            "tepui_agent_archive_unsent_outputs",
+            "Ended tasks whose outputs are not in the archive yet.",
+        ),
+    ),
+    (
+        "tepui/archive/dropped_bytes",
+        metric(
+            Counter,
+            "tepui_agent_archive_dropped_bytes_total",
+            "Bytes of logs that were rotated away before they reached the archive.",
+        ),
+    ),
+    (
+        "tepui/archive/dropped_tasks",
+        metric(
+            Counter,
+            "tepui_agent_archive_dropped_tasks_total",
+            "Tasks whose last logs or outputs could not be archived.",
+        ),
+    ),
+    (
+        "tepui/otlp/sent_lines",
+        metric(
+            Counter,
+            "tepui_agent_otlp_sent_lines_total",
+            "Lines that the OpenTelemetry collector has accepted.",
+        ),
+    ),
+    (
+        "tepui/otlp/failures",
+        metric(
+            Counter,
+            "tepui_agent_otlp_failures_total",
+            "Failed requests to the OpenTelemetry collector.",
+        ),
+    ),
+    (
+        "tepui/otlp/dropped_bytes",
+        metric(
+            Counter,
+            "tepui_agent_otlp_dropped_bytes_total",
+            "Bytes of logs that the collector has refused, or that were rotated away unsent.",
+        ),
+    ),
+    (
         "tepui/time_secs",
         metric(Gauge, "tepui_machine_time_seconds", "The host's clock."),
     ),

@@ -178,6 +178,10 @@ pub(super) fn parse_agent_message(
     use link::agent_message::Kind;
     let kind = match args.arg(0) {
         "pong" => Kind::Pong(link::Pong { connected: true }),
+        "uploads" => Kind::UploadReport(link::UploadReport {
+            is_pending: args.arg(2) == "pending",
+            ..link::UploadReport::default()
+        }),
         "unregister" => Kind::Unregister(link::Unregister {}),
         // The resources are made revocable, except those given with `plain=`.
         "oversubscribe" => {

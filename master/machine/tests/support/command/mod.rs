@@ -181,8 +181,10 @@ pub fn parse_input(harness: &mut MasterHarness, text: &str) -> Option<MasterInpu
         "detach" => MasterInput::AgentDisconnected {
             connection: harness.connection(args.arg(1)),
         },
-        "pong" | "done" | "update" | "unregister" | "exited" | "opupdate" | "refused" | "hello"
-        | "oversubscribe" | "report" => agent::parse_agent_message(harness, &args),
+        "pong" | "uploads" | "done" | "update" | "unregister" | "exited" | "opupdate"
+        | "refused" | "hello" | "oversubscribe" | "report" => {
+            agent::parse_agent_message(harness, &args)
+        }
         // silent agents=m1-S0,m1-S1 down=m1-S1
         "silent" => {
             let down = args.list("down");

@@ -133,6 +133,9 @@ pub static JOB: Type = Object(&[
     field("outputs", TEXTS).if_omitted("the whole sandbox").extension().section("command")
         .doc("At most 20 patterns of the [files that are a task's results](../run/results.md), \
               relative to its working directory."),
+    field("inputs", TEXTS).if_omitted("empty").extension().section("command")
+        .doc("At most 20 parents [whose outputs each task gets](../run/results.md#pass-outputs-to-the-next-job), \
+              or uploaded files as `upload:NAME`."),
     field("constraints", CONSTRAINTS).if_omitted("empty").section("resources")
         .doc("At most 100 entries of the form `[ATTRIBUTE, OPERATOR, VALUE]`. All of them must \
               hold."),

@@ -23,7 +23,7 @@ use tepui_framework_machine::{
     api::request::encoding_hint,
     files::{self, ConfigFile},
 };
-use tepui_workload::results::OutputPatterns;
+use tepui_workload::results::{MAX_INPUTS, OutputPatterns, UPLOAD_PREFIX, check_upload_name};
 
 /// The context in which a job definition is parsed.
 #[derive(Clone, Copy, Debug)]
@@ -172,6 +172,7 @@ fn parse_job_fields(
         }
         JobEndpoint::Dependency => parse_parents(fields).map(JobTrigger::Parents),
     };
+    let inputs = parse_inputs(fields, trigger.as_ref());
     let (uris, fetch) = parse_uris_and_fetch(fields, context);
     let v2_fields = parse_v2_fields(fields, context);
     // Chronos clients do not know this field, so an update without it keeps it.
@@ -222,6 +223,7 @@ fn parse_job_fields(
         fetch,
         files: parse_files(fields),
         outputs: parse_outputs(fields),
+        inputs,
         array: task_set::parse_array(fields),
         gang: task_set::parse_gang(fields),
         environment: fields.objects("environmentVariables", parse_variable),
@@ -413,6 +415,40 @@ fn parse_outputs(fields: &mut FieldReader<'_, '_>) -> Vec<String> {
         }
     }
     outputs
+}
+
+fn parse_inputs(fields: &mut FieldReader<'_, '_>, trigger: Option<&JobTrigger>) -> Vec<String> {
+    let inputs = fields.strings_or_ignore("inputs");
+    let is_parent = |name: &String| match trigger {
+        Some(JobTrigger::Parents(parents)) => parents.names.iter().any(|parent| **parent == **name),
+        Some(JobTrigger::Schedule(_)) => false,
+        None => true,
+    };
+    let mut uploads = inputs
+        .iter()
+        .filter_map(|name| name.strip_prefix(UPLOAD_PREFIX));
+    if inputs.len() > MAX_INPUTS {
+        fields.reject(
+            "inputs",
+            format!("has more than {MAX_INPUTS} entries; combine some in another job"),
+        );
+    } else if let Err(error) = uploads.try_for_each(check_upload_name) {
+        fields.reject("inputs", error.to_string());
+    } else if let Some(name) = inputs
+        .iter()
+        .find(|name| !is_parent(name) && !name.starts_with(UPLOAD_PREFIX))
+    {
+        fields.reject(
+            "inputs",
+            format!("{name:?} is not among the job's parents; add it there, or name an upload as \"{UPLOAD_PREFIX}NAME\""),
+        );
+    } else if !inputs.is_empty() && !fields.string("executor", "").is_empty() {
+        fields.reject(
+            "inputs",
+            "cannot be combined with executor; remove one of them",
+        );
+    }
+    inputs
 }
 
 fn parse_variable(fields: &mut FieldReader<'_, '_>) -> EnvironmentVariable {

@@ -405,6 +405,18 @@ pub(super) const PERSISTENT_VOLUME: Type = Object(&[
         .doc("Largest acceptable `mount` disk, in whole MB."),
     field("constraints", CONSTRAINTS).if_omitted("empty")
         .doc("`[path, LIKE, REGEX]` or `[path, UNLIKE, REGEX]`, for types `path` and `mount`."),
+    field("backup", BACKUP).extension()
+        .doc("[Backs up](../run/volume-backups.md) the volumes of each instance to the archive."),
+]);
+
+#[rustfmt::skip]
+const BACKUP: Type = Object(&[
+    field("schedule", Text).required()
+        .doc("A cron expression in UTC, such as `0 3 * * *` or `@hourly`."),
+    field("keep", Integer).default("7")
+        .doc("How many backups of each instance are kept, up to 1,000."),
+    field("command", Text)
+        .doc("A shell command to run in the instance first. Without it, the instance is frozen briefly."),
 ]);
 
 #[rustfmt::skip]

@@ -7,9 +7,10 @@ use crate::definition::{
     draft::{ContainerDraft, DockerDraft, LegacyDockerNetwork, VolumeDraft, VolumeKindDraft},
     json::{
         ObjectParser, ParseResult, boolean, bounded_list, integer, list, map_of, non_empty_string,
-        object, one_of, string,
+        object, one_of, parse_error, string,
     },
 };
+use tepui_workload::backup_policy::{BackupPolicy, DEFAULT_KEEP, MAX_KEEP};
 
 pub(crate) const ENGINES: &[(&str, ContainerEngine)] = &[
     ("MESOS", ContainerEngine::Mesos),
@@ -207,8 +208,23 @@ pub(super) fn parse_persistent(value: &OrderedJson) -> ParseResult<VolumeKindDra
         max_size: fields.optional("maxSize", size()),
         profile: fields.optional("profileName", string),
         constraints: fields.with_default("constraints", Vec::new(), list(list(string))),
+        backup: fields.optional("backup", parse_backup),
     };
     fields.finish(persistent)
+}
+
+fn parse_backup(value: &OrderedJson) -> ParseResult<BackupPolicy> {
+    let mut fields = object(value)?;
+    let policy = BackupPolicy {
+        schedule: fields.required("schedule", string),
+        keep: fields.with_default("keep", DEFAULT_KEEP, integer(1, MAX_KEEP.into())),
+        command: fields.optional("command", string),
+    };
+    let policy = fields.finish(policy)?;
+    match policy.validate() {
+        Ok(()) => Ok(policy),
+        Err(error) => parse_error(error.to_string()),
+    }
 }
 
 pub(super) fn parse_dvdi_volume(value: &OrderedJson) -> ParseResult<VolumeKindDraft> {

@@ -161,6 +161,7 @@ impl Serialize for PersistentVolume {
             max_size,
             profile,
             constraints,
+            backup,
         } = self;
         let constraints = constraints.iter().map(|it| it.parts().collect());
         let mut map = serializer.serialize_map(None)?;
@@ -169,6 +170,7 @@ impl Serialize for PersistentVolume {
         serialize_if_some(&mut map, "maxSize", max_size)?;
         serialize_if_some(&mut map, "profileName", profile)?;
         map.serialize_entry("constraints", &constraints.collect::<Vec<Vec<&str>>>())?;
+        serialize_if_some(&mut map, "backup", backup)?;
         map.end()
     }
 }
