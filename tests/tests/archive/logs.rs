@@ -51,8 +51,9 @@ fn a_team_reads_the_logs_of_a_lost_host(storage: Storage) -> Result<()> {
         );
         Ok(Some(()))
     })?;
-    let search =
-        format!("/tepui/v1/agents/{agent}/tepui/v1/output/search?task={id}&stream=stdout&q=299999");
+    let search = format!(
+        "/tepui/v1/agents/{agent}/tepui/v1/output/search?task={id}&stream=stdout&text=299999"
+    );
     expect(shop.get(&search)?, 200, "299999")?;
     ensure!(lab.get(&search)?.status != 200 && lab.get(&archived)?.status == 404);
 

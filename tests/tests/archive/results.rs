@@ -28,6 +28,13 @@ fn job(name: &str, command: &str, fields: Value) -> Value {
     job
 }
 
+fn expect_failure(client: &Client, job: &str, reason: &str) -> Result<()> {
+    client.refused(&format!("job run {job} --wait"), "failed")?;
+    let latest = client.json(&format!("job history {job}"))?[0].to_string();
+    ensure!(latest.contains(reason), "{latest}");
+    Ok(())
+}
+
 fn define_sweep(lab: &Client) -> Result<()> {
     let command = "echo log $TEPUI_TASK_INDEX; mkdir out; echo $((TEPUI_TASK_INDEX + 1)) >out/value; touch scratch";
     apply(
@@ -73,6 +80,7 @@ fn a_pipeline_needs_no_shared_file_system(storage: Storage) -> Result<()> {
     let agent = text(&cluster.site.ops.json("agent list")?[0]["id"])?;
     cluster.lose_first_agent()?;
     fetch_sweep(&lab)?;
+    cluster.site.add_agent()?;
     cluster.site.ops.run(&format!("agent gone {agent}"))?;
     fetch_sweep(&lab)?;
     ensure!(lab.run("job logs lab.fit --index 2")? == "log 2\n");
@@ -88,7 +96,6 @@ fn a_pipeline_needs_no_shared_file_system(storage: Storage) -> Result<()> {
         );
     }
 
-    cluster.site.add_agent()?;
     lab.run("job run lab.sum --wait")?;
     ensure!(lab.run("job logs lab.sum")? == "1\n2\n3\n");
     Ok(())
@@ -118,9 +125,9 @@ fn a_job_gets_the_local_files_that_its_team_has_uploaded(storage: Storage) -> Re
     shop.refused(&upload, "deployer in team 'lab'")?;
     shop.refused("archive remove lab.data", "deployer in team 'lab'")?;
     apply(shop, &job("shop.read", command, fields))?;
-    shop.refused("job run shop.read --wait", "has no upload lab.data")?;
+    expect_failure(shop, "shop.read", "has no upload lab.data")?;
     lab.run("archive remove lab.data")?;
-    lab.refused("job run lab.read --wait", "has no upload lab.data")
+    expect_failure(lab, "lab.read", "has no upload lab.data")
 }
 
 fn an_outage_blocks_no_task_and_a_drain_waits_for_its_end(storage: Storage) -> Result<()> {
@@ -130,7 +137,7 @@ fn an_outage_blocks_no_task_and_a_drain_waits_for_its_end(storage: Storage) -> R
     define_sweep(&lab)?;
     cluster.storage.outage(|| {
         lab.run("job run lab.fit --wait")?;
-        ops.run(&format!("agent drain {agent}"))?;
+        ops.run(&format!("agent drain {agent} --no-wait"))?;
         wait_for("the alert", Duration::from_secs(120), || {
             let status = String::from_utf8(ops.command("status").output()?.stdout)?;
             ensure!(
@@ -154,11 +161,11 @@ fn a_child_says_why_it_has_no_inputs() -> Result<()> {
     apply(lab, &job("lab.plain", "touch result", json!({})))?;
     let child = json!({"parents": ["lab.plain"], "inputs": ["lab.plain"]});
     apply(lab, &job("lab.child", "true", child))?;
-    lab.refused("job run lab.child --wait", "has no successful run")?;
+    expect_failure(lab, "lab.child", "has no successful run")?;
     lab.run("job run lab.plain --wait")?;
     wait_for_text(lab, "--json job history lab.child", "had no outputs")?;
     cluster.site.ops.run("archive unset")?;
-    lab.refused("job run lab.child --wait", "has no archive")
+    expect_failure(lab, "lab.child", "has no archive")
 }
 
 #[test]

@@ -5,12 +5,12 @@ pub mod encryption;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use object_store::{
-    Certificate, ClientOptions, HeaderValue, ObjectStore, ObjectStoreExt as _, RetryConfig,
+    Certificate, ClientOptions, ObjectStore, ObjectStoreExt as _, RetryConfig,
     aws::{AmazonS3, AmazonS3Builder},
     buffered::BufWriter,
     local::LocalFileSystem,
     path::Path,
-    signer::{HeaderName, Method, SignedUrlOptions, Signer as _},
+    signer::{Method, Signer as _},
 };
 use std::{io, ops::Range, os::unix::fs::DirBuilderExt as _, sync::Arc, time::Duration};
 use tepui_archive::{Bucket, Credentials, Location};
@@ -286,19 +286,14 @@ impl Store {
         Ok(())
     }
 
-    /// Returns where an agent can write one object of exactly this size.
-    pub async fn upload_address(&self, key: &str, bytes: u64) -> Result<ObjectAddress> {
-        let length = HeaderName::from_static("content-length");
-        let options = SignedUrlOptions::new().with_signed_header(length, HeaderValue::from(bytes));
-        self.address(Method::PUT, key, UPLOAD_URL_LIFETIME, &options)
-            .await
+    /// Returns where an agent can write one object.
+    pub async fn upload_address(&self, key: &str) -> Result<ObjectAddress> {
+        self.address(Method::PUT, key, UPLOAD_URL_LIFETIME).await
     }
 
     /// Returns where an agent can read one object.
     pub async fn download_address(&self, key: &str) -> Result<ObjectAddress> {
-        let options = SignedUrlOptions::new();
-        self.address(Method::GET, key, DOWNLOAD_URL_LIFETIME, &options)
-            .await
+        self.address(Method::GET, key, DOWNLOAD_URL_LIFETIME).await
     }
 
     async fn address(
@@ -306,7 +301,6 @@ impl Store {
         method: Method,
         key: &str,
         lifetime: Duration,
-        options: &SignedUrlOptions,
     ) -> Result<ObjectAddress> {
         let Some((client, ca)) = &self.bucket else {
             return Ok(ObjectAddress {
@@ -316,7 +310,7 @@ impl Store {
             });
         };
         let url = client
-            .signed_url_opts(method, &self.path(key)?, lifetime, options)
+            .signed_url(method, &self.path(key)?, lifetime)
             .await?;
         Ok(ObjectAddress {
             url: url.into(),

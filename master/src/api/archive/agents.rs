@@ -207,6 +207,6 @@ impl Archive {
             .filter(|_| *bytes <= results::MAX_INDEX_BYTES)
             .ok_or(Refusal::NotAllowed)?;
         self.new_bytes.fetch_add(*bytes, Relaxed);
-        Ok(self.store.upload_address(&key, *bytes).await?)
+        Ok(self.store.upload_address(&key).await?)
     }
 }

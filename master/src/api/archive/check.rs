@@ -90,9 +90,7 @@ async fn check_master(app: &AppContext, location: &Location, folder: &str) -> Re
 
 async fn check_agent(app: &AppContext, store: &Store, agent: &AgentId, folder: &str) -> Result<()> {
     let key = format!("{folder}/{}", layout::escape(agent.as_str()));
-    let address = store
-        .upload_address(&key, ARCHIVE_CHECK_TEXT.len() as u64)
-        .await?;
+    let address = store.upload_address(&key).await?;
     let written = post_to(
         app,
         agent,
