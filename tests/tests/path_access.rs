@@ -16,6 +16,14 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
         "whether a sandbox exists",
     ),
     ("agent/containerizer/src/cgroups/freezer.rs", "cgroups"),
+    (
+        "agent/src/shell/uploads/collector.rs",
+        "whether a sandbox exists",
+    ),
+    (
+        "agent/containerizer/src/containerizer/freezing.rs",
+        "a marker in the runtime directory, and /proc",
+    ),
     ("agent/src/checkpoint.rs", "the checkpoints"),
     (
         "agent/containerizer/src/results/files.rs",

@@ -22,8 +22,6 @@ pub const VOLUME_BACKUPS_PATH: &str = "/tepui/v1/volumes/backups";
 pub const UPLOADS_PATH: &str = "/tepui/v1/archive/uploads";
 /// The folder in an upload's tar archive that becomes the `inputs` of a sandbox.
 pub const UPLOAD_FOLDER: &str = "inputs";
-/// The most of one part of an upload.
-pub const UPLOAD_PART_BYTES: usize = 8 << 20;
 /// The most parts of an upload.
 pub const MAX_UPLOAD_PARTS: u64 = 4096;
 /// Stands for an agent's ID in the masters' proxy, to read only from the archive.

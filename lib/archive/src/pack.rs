@@ -8,7 +8,7 @@ use std::{io, path::Path};
 use tepui_workload::results::{ResultFile, TaskResults};
 
 /// The size of every part but the last.
-pub const PART_BYTES: u64 = 16 << 20;
+pub const PART_BYTES: u64 = 8 << 20;
 /// The extension of an index.
 pub const INDEX_EXTENSION: &str = ".json";
 /// The zeros that end a tar archive.

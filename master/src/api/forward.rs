@@ -69,7 +69,8 @@ const REDIRECTED_PATHS: [&str; 5] = [
 ];
 /// Endpoints that every master handles locally, for every client. Some of the handlers forward
 /// requests themselves.
-const LOCAL_PATHS: [&str; 8] = [
+const LOCAL_PATHS: [&str; 9] = [
+    "tepui/v1/archive/check",
     "",
     "redirect",
     "service",

@@ -17,7 +17,7 @@ from rig.waiting import wait_until
 
 REGISTRY_PROGRAM, REGISTRY_DATA, SEAWEEDFS = sys.argv[1:]
 MANUAL = (CHECKOUT / "docs/run/volume-backups.md").read_text()
-WRITE_FOREVER = "DO 'BEGIN LOOP INSERT INTO orders DEFAULT VALUES; COMMIT; END LOOP; END'"
+WRITE_FOREVER = "DO 'BEGIN LOOP INSERT INTO orders DEFAULT VALUES; COMMIT; PERFORM pg_sleep(0.005); END LOOP; END'"
 MAX_LOST_SECONDS = 30
 hosts = Network(f"archive-{os.getpid()}")
 cluster = Cluster()
@@ -55,8 +55,8 @@ def install():
     each(lambda host: host.write("/root/s3-secret", "sesame"), members)
     state["registry"] = start_registry(store, members, REGISTRY_PROGRAM, REGISTRY_DATA)
     state["archive"] = start_bucket(store)
-    # The test cannot wait an hour for the masters' next backup.
-    cluster.start(members[:3], "--flag master.backup_interval=1mins")
+    # The test cannot wait an hour for the masters' next backup, and all hosts share this machine.
+    cluster.start(members[:3], "--flag master.backup_interval=1mins --flag master.election_timeout=2secs")
     cluster.tepui(f"archive set {state['archive']}")
     assert cluster.listed("archive check") == {"passed": 6, "problems": []}
     cluster.tepui("team create shop --cpus 2 --mem 2G")
@@ -76,7 +76,7 @@ def deploy():
 
 
 def back_up_under_writes():
-    cluster.masters[0].run(f"systemd-run {as_team(psql(WRITE_FOREVER))}")
+    cluster.masters[0].run(f"systemd-run --setenv HOME=/root {as_team(psql(WRITE_FOREVER))}")
     wait_until("orders are written", lambda: int(team(psql("SELECT count(*) FROM orders"))) > 1000)
     state["committed"] = int(team(psql("SELECT max(id) FROM orders")))
     state["backup"] = json.loads(team("--json volume backup shop/db"))[0]["id"]

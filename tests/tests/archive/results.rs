@@ -194,9 +194,10 @@ fn tar_unpacks_a_run() -> Result<()> {
 fn an_agents_memory_does_not_grow_with_a_file() -> Result<()> {
     const FILE_MB: u64 = 600;
     let mut cluster = Archived::start(Storage::bucket()?)?;
+    cluster.site.ops.run("team update lab --disk 5G --yes")?;
     let (lab, mut peaks) = (cluster.lab.clone(), Vec::new());
     let agent = procfs::process::Process::new(cluster.site.cluster().agents[0].id().try_into()?)?;
-    for megabytes in [50, FILE_MB] {
+    for megabytes in [100, FILE_MB] {
         let (parent, child) = (
             format!("lab.write{megabytes}"),
             format!("lab.read{megabytes}"),
@@ -207,10 +208,10 @@ fn an_agents_memory_does_not_grow_with_a_file() -> Result<()> {
             &job(
                 &parent,
                 &write,
-                json!({"outputs": ["big", "sum"], "disk": 700}),
+                json!({"outputs": ["big", "sum"], "disk": 700, "mem": 1000}),
             ),
         )?;
-        let fields = json!({"parents": [parent], "inputs": [parent], "disk": 700});
+        let fields = json!({"parents": [parent], "inputs": [parent], "disk": 700, "mem": 1000});
         apply(
             &lab,
             &job(
@@ -219,12 +220,12 @@ fn an_agents_memory_does_not_grow_with_a_file() -> Result<()> {
                 fields,
             ),
         )?;
-        lab.run(&format!("job run {parent} --wait"))?;
-        wait_for("the child", Duration::from_secs(600), || {
-            Ok(lab
-                .run(&format!("job history {child}"))?
-                .contains("succeeded")
-                .then_some(()))
+        lab.run(&format!("job run {parent}"))?;
+        wait_for("the child", Duration::from_secs(180), || {
+            let history = |job: &str| lab.json(&format!("job history {job}"));
+            let (written, read) = (history(&parent)?, history(&child)?);
+            ensure!(read[0]["status"] == "succeeded", "{written} {read}");
+            Ok(Some(()))
         })?;
         peaks.push(agent.status()?.vmhwm.unwrap_or(u64::MAX) >> 10);
     }

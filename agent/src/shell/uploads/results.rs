@@ -22,6 +22,7 @@ use tokio::time::sleep;
 const MAX_PACK_TASKS: usize = 1000;
 /// A pack of this size takes no further task.
 const FULL_PACK_BYTES: u64 = 256 << 20;
+const SMALL_PACK_BYTES: usize = 1 << 20;
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// The tasks of one pack have this in common.
@@ -73,6 +74,12 @@ impl Packer {
     }
 
     fn append(&mut self, data: &[u8]) {
+        // Doubling would end at twice the size of a part.
+        if self.buffer.len() + data.len() > self.buffer.capacity().max(SMALL_PACK_BYTES) {
+            let missing =
+                (PART_BYTES as usize + SMALL_PACK_BYTES).saturating_sub(self.buffer.len());
+            self.buffer.reserve_exact(missing);
+        }
         self.buffer.extend(data);
         self.index.bytes += data.len() as u64;
     }

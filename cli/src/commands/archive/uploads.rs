@@ -19,7 +19,7 @@ use std::{
     path::{Path, PathBuf},
 };
 use tepui_archive::{
-    api::{MAX_UPLOAD_PARTS, UPLOAD_FOLDER, UPLOAD_PART_BYTES, UPLOADS_PATH, Upload},
+    api::{MAX_UPLOAD_PARTS, UPLOAD_FOLDER, UPLOADS_PATH, Upload},
     pack,
 };
 use tepui_service::http::blocking_pipe;
@@ -100,7 +100,7 @@ pub(super) async fn store(context: &Context, name: &str, paths: &[PathBuf]) -> R
         files.values().map(|(_, metadata)| metadata.len()).sum(),
     );
     ensure!(
-        count > 0 && size < MAX_UPLOAD_PARTS * UPLOAD_PART_BYTES as u64,
+        count > 0 && size < MAX_UPLOAD_PARTS * pack::PART_BYTES,
         FailureKind::Usage.error("an upload has at least one file, and less than 32 GiB")
     );
     let (api, id) = (context.api()?, uuid::Uuid::new_v4().to_string());
@@ -112,7 +112,7 @@ pub(super) async fn store(context: &Context, name: &str, paths: &[PathBuf]) -> R
     let mut bytes = 0;
     for number in 0.. {
         let mut part = Vec::new();
-        let mut limited = tokio::io::AsyncReadExt::take(&mut tar, UPLOAD_PART_BYTES as u64);
+        let mut limited = tokio::io::AsyncReadExt::take(&mut tar, pack::PART_BYTES);
         if tokio::io::copy(&mut limited, &mut part).await? == 0 {
             break;
         }

@@ -213,7 +213,7 @@ fn choose_instance<'a>(
     backup: &Manifest,
     index: Option<u16>,
 ) -> Result<Vec<&'a Volume>> {
-    let mut candidates = prefer_present(instances(volumes, name, index)?);
+    let mut candidates = Vec::from_iter(instances(volumes, name, index)?.into_values());
     if candidates.len() > 1 {
         candidates.retain(|volumes| {
             volumes[0].instance == backup.instance
@@ -262,7 +262,8 @@ pub(super) async fn restore(
     let (context, [name]) = (client.context(), names) else {
         return Err(FailureKind::Usage.error("--backup: name one service, or one of its volumes"));
     };
-    let (backup, all) = (find(context, id).await?, catalog::fetch(context).await?);
+    let (backup, mut all) = (find(context, id).await?, catalog::fetch(context).await?);
+    catalog::drop_replaced(client, &mut all, name).await?;
     let volumes = choose_instance(&all, name, &backup, placement.index)?;
     let (replaced, service) = (match_volumes(&backup, &volumes)?, &volumes[0].service);
     let agent = agent_id(context, placement.to.as_deref()).await?;

@@ -1,6 +1,13 @@
 //! The masters' list of persistent volumes, and the names by which users select from it.
 
-use crate::{Context, ids, lists::pages::get_json, output, response::WithJson};
+use crate::{
+    Context,
+    commands::service::client::{MarathonClient, Service},
+    ids,
+    lists::pages::get_json,
+    output,
+    response::WithJson,
+};
 use anyhow::{Context as _, Result};
 use serde::Deserialize;
 use std::{collections::BTreeMap, time::Duration};
@@ -42,6 +49,13 @@ pub(crate) struct VolumeRow {
 impl VolumeRow {
     pub(super) fn is_released(&self) -> bool {
         self.state == "released"
+    }
+
+    /// Returns whether the service still has its instance. A volume that a wipe or a restore has replaced
+    /// stays listed while its host is away.
+    pub(super) fn belongs_to(&self, service: &Service) -> bool {
+        let mut tasks = service.tasks().iter();
+        !self.instance.is_empty() && tasks.any(|task| task.id.starts_with(&self.instance))
     }
 
     pub(super) fn is_away(&self) -> bool {
@@ -155,4 +169,28 @@ mod tests {
         assert_eq!(count("bbbb0002"), Err(Some(FailureKind::Usage)));
         assert_eq!(count("web"), Err(Some(FailureKind::NotFound)));
     }
+}
+
+/// Leaves out the volumes of the service `name` that were replaced while their host was away.
+pub(super) async fn drop_replaced(
+    client: &MarathonClient,
+    volumes: &mut Vec<Volume>,
+    name: &str,
+) -> Result<()> {
+    let Some(id) = find_service(volumes, name)? else {
+        return Ok(());
+    };
+    let Some(service) = client.fetch_app_if_exists(&id).await? else {
+        return Ok(());
+    };
+    let is_current = |volume: &Volume| volume.belongs_to(&service);
+    let current = volumes.iter().filter(|volume| is_current(volume));
+    let indexes: Vec<Option<u16>> = current.map(|volume| volume.index).collect();
+    volumes.retain(|volume| {
+        volume.service != id
+            || !volume.is_away()
+            || is_current(volume)
+            || !indexes.contains(&volume.index)
+    });
+    Ok(())
 }

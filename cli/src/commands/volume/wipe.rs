@@ -42,11 +42,16 @@ pub(super) async fn run(context: &Context, options: WipeOptions) -> Result<()> {
         let message = format!("{name} has no such volume; see `tepui volume list`");
         return Err(FailureKind::NotFound.error(message));
     };
+    let id = &first.service;
+    let service = client.fetch_app_by_id(id).await?;
     if selected
         .iter()
         .any(|volume| volume.instance != first.instance)
     {
         selected.retain(|volume| volume.is_away());
+        if selected.iter().any(|volume| volume.belongs_to(&service)) {
+            selected.retain(|volume| volume.belongs_to(&service));
+        }
         ensure!(
             !selected.is_empty(),
             FailureKind::Usage.error(format!(
@@ -65,13 +70,11 @@ pub(super) async fn run(context: &Context, options: WipeOptions) -> Result<()> {
     for volume in &wiped {
         eprintln!("tepui: warning: this releases {}", volume.describe());
     }
-    let id = &first.service;
     notice::print_remedy(id);
     let question = format!("Start {id} again with empty volumes?");
     confirm::prompt(context, Impact::Irreversible, &question)?;
-    let is_pod = client.fetch_app_by_id(id).await?.is_pod();
     for instance in instances {
-        let path = if is_pod {
+        let path = if service.is_pod() {
             format!("/v2/pods{id}::instances/{instance}")
         } else {
             format!("/v2/apps{id}/tasks/{instance}")

@@ -11,9 +11,9 @@ use serde_json::json;
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 use tepui_archive::{
     Kind,
-    api::{MAX_UPLOAD_PARTS, UPLOAD_PART_BYTES, Upload},
+    api::{MAX_UPLOAD_PARTS, Upload},
     layout,
-    pack::{INDEX_EXTENSION, PackIndex, part_of},
+    pack::{INDEX_EXTENSION, PART_BYTES, PackIndex, part_of},
 };
 use tepui_archive_store::{Object, StoreError};
 use tepui_service::{
@@ -185,13 +185,12 @@ async fn store_part(
     content: Vec<u8>,
 ) -> Result<(), HttpRejection> {
     let number: Option<u64> = parse_number(request.uri.query(), "part")?;
-    let number = number.filter(|_| content.len() <= UPLOAD_PART_BYTES);
+    let number = number.filter(|_| content.len() as u64 <= PART_BYTES);
     let number = number.ok_or_else(|| {
         ApiError::bad_request("expected the query 'part=NUMBER', and up to 8 MiB\n")
     })?;
     let bytes = content.len() as u64;
-    if number >= MAX_UPLOAD_PARTS
-        || number * UPLOAD_PART_BYTES as u64 + bytes > archive.settings.size_bytes() / 2
+    if number >= MAX_UPLOAD_PARTS || number * PART_BYTES + bytes > archive.settings.size_bytes() / 2
     {
         let limit = "an upload holds at most 32 GiB, and half of the archive's size; see `tepui archive status`\n";
         return Err(ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, limit).into());

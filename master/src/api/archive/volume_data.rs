@@ -124,7 +124,11 @@ async fn store_encrypted(
 ) -> Result<u64> {
     let data = stream::try_unfold(data.into_data_stream(), |mut data| async move {
         let chunk = tokio::time::timeout(STALL_TIMEOUT, data.try_next()).await?;
-        io::Result::Ok(chunk.map_err(io::Error::other)?.map(|chunk| (chunk, data)))
+        io::Result::Ok(
+            chunk
+                .map_err(|error| io::Error::other(error.to_string()))?
+                .map(|chunk| (chunk, data)),
+        )
     });
     let ((mut plain, feed), (output, encrypted)) =
         (blocking_pipe::reader(data), blocking_pipe::writer());
