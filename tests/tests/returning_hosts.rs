@@ -4,7 +4,7 @@ use crate::teams::site::{Client, Site};
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use std::fs;
-use tepui_tests::{cluster::wait_for, http::DEFAULT_TIMEOUT};
+use tepui_tests::{cluster::wait_for, http::DEFAULT_TIMEOUT, process::Signal};
 
 const HOST: &str = "127.0.0.1";
 
@@ -122,6 +122,23 @@ fn a_wiped_volume_is_released_when_its_host_returns_and_can_be_restored() -> Res
     wait_for_text(&tepui, "volume list", "released")?;
     tepui.run("volume restore /shop/db --wait")?;
     ensure!(mark(&tepui)? == first);
+    Ok(())
+}
+
+#[test]
+fn a_second_wipe_passes_over_the_volume_that_the_first_has_replaced() -> Result<()> {
+    let (mut site, tepui, _) = start()?;
+    site.add_agent()?;
+    for (agent, away) in [(0, 1), (1, 2)] {
+        mark(&tepui)?;
+        site.cluster().agents[agent].signal(Signal::USR1)?;
+        wait_for("the volume's absence", DEFAULT_TIMEOUT, || {
+            let volumes = tepui.run("volume list")?;
+            Ok((volumes.matches(" away ").count() == away).then_some(()))
+        })?;
+        let warned = warnings(&tepui, "volume wipe /shop/db")?;
+        ensure!(warned.matches("this releases").count() == 1, "{warned}");
+    }
     Ok(())
 }
 

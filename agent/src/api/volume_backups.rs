@@ -55,7 +55,10 @@ pub(super) async fn handle(
         volumes.push(dir);
     }
     let users = app.containerizer.users_of_volumes(&volumes);
-    if let Some((command, container)) = backup.command.clone().zip(users.first()) {
+    if let Some(command) = backup.command.clone() {
+        let not_running =
+            || conflict("its instance does not run yet, so the backup's command cannot".to_owned());
+        let container = users.first().ok_or_else(not_running)?;
         let command = CommandInfo {
             value: Some(command),
             ..CommandInfo::default()

@@ -65,6 +65,19 @@ fn folder(kind: Kind, names: &[&str]) -> String {
     format!("{}{}", kind.name(), String::from_iter(names))
 }
 
+/// Returns when the backup of the masters with this key was taken, in seconds since the epoch. A copy of an
+/// archive has other times of modification.
+pub fn masters_backup_time(key: &str) -> Option<u64> {
+    let name = key.rsplit('/').next()?.strip_suffix(MASTERS_SUFFIX)?;
+    let time = jiff::civil::DateTime::strptime(TIME_FORMAT, name).ok()?;
+    jiff::tz::Offset::UTC
+        .to_timestamp(time)
+        .ok()?
+        .as_second()
+        .try_into()
+        .ok()
+}
+
 /// Returns the owner of an object. The masters' backups have none.
 pub fn owner_of(key: &str) -> Option<String> {
     let (_, rest) = key.split_once('/')?;
@@ -169,6 +182,10 @@ mod tests {
         assert_eq!(segment_start(&key), Some([5, 0]));
         assert_eq!(owner_of(&key).as_deref(), Some("tepui-team-lab"));
         assert_eq!(owner_of("masters/1.backup"), None);
+        assert_eq!(
+            masters_backup_time("masters/19700102T000001Z.backup"),
+            Some(86_401)
+        );
         assert_eq!(job_results("root", "a b"), "results/root/a=20b");
         assert_eq!(volume_backups("root", "/shop/db"), "volumes/root/shop_db");
     }

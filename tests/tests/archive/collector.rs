@@ -15,6 +15,17 @@ use tepui_tests::{
 };
 
 #[test]
+fn an_agent_forgets_what_it_has_forwarded_on_a_cluster_without_an_archive() -> Result<()> {
+    let endpoint = format!("--otlp_endpoint=http://127.0.0.1:{}", free_port()?);
+    let site = Site::start_with_agent(&["--containerizers=process", &endpoint], &[])?;
+    // It has no line to send.
+    site.ops.run("run -- true")?;
+    wait_for("an empty ledger", DEFAULT_TIMEOUT, || {
+        Ok((std::fs::read_dir(site.agent_dir().join("uploads"))?.count() == 0).then_some(()))
+    })
+}
+
+#[test]
 #[ignore = "run by make test-archive"]
 fn a_collector_that_starts_late_gets_each_line_with_its_labels() -> Result<()> {
     let (program, port, dir) = (

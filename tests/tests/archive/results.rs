@@ -169,6 +169,39 @@ fn a_child_says_why_it_has_no_inputs() -> Result<()> {
 }
 
 #[test]
+fn inputs_and_a_fetch_have_the_successes_of_every_retry() -> Result<()> {
+    let cluster = Archived::start(Storage::directory()?)?;
+    let lab = &cluster.lab;
+    let define = |round: u32| {
+        let command = format!("echo {round} >value; [ $TEPUI_TASK_INDEX -le {round} ]");
+        apply(
+            lab,
+            &job(
+                "lab.fit",
+                &command,
+                json!({"array": {"count": 3}, "outputs": ["value"]}),
+            ),
+        )
+    };
+    define(0)?;
+    let sum = json!({"parents": ["lab.fit"], "inputs": ["lab.fit"]});
+    apply(lab, &job("lab.sum", "cat inputs/lab.fit/*/value", sum))?;
+    lab.refused("job run lab.fit --wait", "failed")?;
+    let first = text(&lab.json("job history lab.fit")?[0]["id"])?;
+    let retry = format!("job run lab.fit --again {first} --wait");
+    define(1)?;
+    lab.refused(&retry, "failed")?;
+    define(2)?;
+    lab.run(&retry)?;
+    wait_for_text(lab, "job history lab.sum", "succeeded")?;
+    ensure!(lab.run("job logs lab.sum")? == "0\n1\n2\n");
+    let dir = tempfile::tempdir()?;
+    lab.run(&format!("job fetch lab.fit {}", dir.path().display()))?;
+    ensure!(read(&dir.path().join("1/value"))? == "1\n");
+    Ok(())
+}
+
+#[test]
 fn tar_unpacks_a_run() -> Result<()> {
     let cluster = Archived::start(Storage::directory()?)?;
     define_sweep(&cluster.lab)?;

@@ -123,6 +123,22 @@ fn a_container_of_the_engine_is_frozen_too() -> Result<()> {
 }
 
 #[test]
+fn a_stopped_instance_keeps_as_many_backups_as_a_running_one() -> Result<()> {
+    let cluster = Archived::start(Storage::directory()?)?;
+    let shop = &cluster.shop;
+    deploy(
+        shop,
+        "/shop/db",
+        "exec sleep 999",
+        json!({"schedule": "0 3 1 1 *", "keep": 30}),
+    )?;
+    shop.run("volume backup /shop/db")?;
+    shop.run("service scale /shop/db 0 --wait")?;
+    ensure!(shop.json("volume backup /shop/db")?[0]["keep"] == 30);
+    Ok(())
+}
+
+#[test]
 fn a_damaged_backup_replaces_nothing() -> Result<()> {
     let cluster = Archived::start(Storage::directory()?)?;
     let shop = &cluster.shop;

@@ -8,7 +8,8 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// Exists in a container's directory while it may be frozen, so that the next agent thaws it.
+/// Exists in a container's directory while it may be frozen, so that the next agent thaws it. It has the
+/// container's PID, which that agent does not learn while the engine is down.
 const MARKER: &str = "frozen";
 const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 const FREEZE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -77,9 +78,13 @@ impl Containerizer {
         }
         handles.retain(|handle| handle.require_running().is_ok());
         for handle in &handles {
-            let cgroup = self.inner.own_cgroup(handle).ok_or(FreezeError::NoCgroup)?;
+            let pid = handle.require_running().map_or(0, |running| running.pid);
+            let cgroup = self
+                .inner
+                .own_cgroup(handle, pid)
+                .ok_or(FreezeError::NoCgroup)?;
             let marker = handle.container_dir.file(MARKER);
-            fs::write(&marker, "").map_err(FreezeError::Marker)?;
+            fs::write(&marker, pid.to_string()).map_err(FreezeError::Marker)?;
             frozen.cgroups.push((cgroup, marker));
         }
         let all_stopped = async {
@@ -99,9 +104,9 @@ impl Containerizer {
     pub fn thaw_recovered(&self) {
         let handles = Vec::from_iter(self.inner.containers.lock().values().cloned());
         let marked = handles.iter().filter_map(|handle| {
-            let marker =
-                Some(handle.container_dir.file(MARKER)).filter(|marker| marker.exists())?;
-            Some((self.inner.own_cgroup(handle)?, marker))
+            let marker = handle.container_dir.file(MARKER);
+            let pid = fs::read_to_string(&marker).ok()?.parse().ok()?;
+            Some((self.inner.own_cgroup(handle, pid)?, marker))
         });
         drop(FrozenContainers {
             cgroups: marked.collect(),
@@ -112,7 +117,7 @@ impl Containerizer {
 
 impl ContainerizerInner {
     /// Returns the cgroup of a running container, if it holds nothing else.
-    fn own_cgroup(&self, handle: &ContainerHandle) -> Option<Cgroup> {
+    fn own_cgroup(&self, handle: &ContainerHandle, pid: u32) -> Option<Cgroup> {
         if handle.spec.kind != ContainerizerKind::Docker {
             return self
                 .process
@@ -120,7 +125,6 @@ impl ContainerizerInner {
                 .find_cgroup(&handle.spec.container_id);
         }
         // An engine that may not create cgroups leaves its containers in its own.
-        let pid = handle.require_running().ok()?.pid;
         let process = procfs::process::Process::new(pid.try_into().ok()?).ok()?;
         let parent = process.stat().ok()?.ppid;
         self.docker_cgroup(pid)

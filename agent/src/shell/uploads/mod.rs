@@ -220,8 +220,11 @@ impl Uploads {
         );
         modes.mark_changed();
         loop {
-            let is_quiet =
-                self.archive().is_none() && *self.reported.lock() == UploadReport::default();
+            // Only a report makes the leader say that there is no archive, which stored entries wait for.
+            let awaits_mode = self.collector.is_some() && modes.borrow().is_none();
+            let is_quiet = self.archive().is_none()
+                && !awaits_mode
+                && *self.reported.lock() == UploadReport::default();
             let is_new = tokio::select! {
                 _ = modes.changed() => true,
                 _ = leaders.changed() => true,

@@ -7,6 +7,7 @@ use super::{
     logs::LogReader,
 };
 use bytes::Bytes;
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use std::{collections::BTreeSet, io, time::Duration};
 use tepui_archive::{
     layout,
@@ -22,6 +23,10 @@ use tokio::time::sleep;
 const MAX_PACK_TASKS: usize = 1000;
 /// A pack of this size takes no further task.
 const FULL_PACK_BYTES: u64 = 256 << 20;
+/// The most JSON that describes one task's files, and with which a pack takes no further task. The masters
+/// refuse an index of four times as much.
+const MAX_LISTING_BYTES: usize = 16 << 20;
+const PARALLEL_OWNERS: usize = 4;
 const SMALL_PACK_BYTES: usize = 1 << 20;
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
 
@@ -48,6 +53,7 @@ struct Packer {
     buffer: Vec<u8>,
     is_complete: bool,
     files: usize,
+    listing_bytes: usize,
     folders: BTreeSet<String>,
     /// The container of each task in `index`.
     containers: Vec<String>,
@@ -97,7 +103,9 @@ impl Packer {
     }
 
     fn start_task(&mut self) {
-        let has_room = self.index.bytes < FULL_PACK_BYTES && self.files < MAX_FILES;
+        let has_room = self.index.bytes < FULL_PACK_BYTES
+            && self.files < MAX_FILES
+            && self.listing_bytes < MAX_LISTING_BYTES;
         let next = self.waiting.next().filter(|_| has_room);
         let Some((job, entry)) = next.and_then(|entry| Some((entry.source.job.clone()?, entry)))
         else {
@@ -118,6 +126,7 @@ impl Packer {
             Ok((files, described)) => {
                 task.log_order = short_logs_order(&entry);
                 self.files += described.len();
+                self.listing_bytes += json_bytes(&described) + json_bytes(&task.log_order);
                 let chunks = TarChunks::in_folder(files, &task.folder);
                 self.current = Some((chunks, described, self.index.bytes));
             }
@@ -160,8 +169,17 @@ impl Packer {
                 "they would take more than half of the archive's size",
             ));
         }
+        if json_bytes(&described) > MAX_LISTING_BYTES {
+            return Err(io::Error::other(
+                "their names take more than 16 MiB; pack them with tar",
+            ));
+        }
         Ok((files, described))
     }
+}
+
+fn json_bytes(value: &impl serde::Serialize) -> usize {
+    serde_json::to_vec(value).map_or(0, |json| json.len())
 }
 
 /// Returns the order of a task's logs if they are whole, short and in no segment.
@@ -175,23 +193,39 @@ fn short_logs_order(entry: &Entry) -> Option<Vec<u32>> {
 }
 
 impl Uploads {
+    /// Each owner's packs are sent in turn, so one's large outputs hold up no other's.
     pub(super) async fn archive_results(&self, mode: &ArchiveMode) {
-        let mut unreadable = Vec::new();
+        let (mut rounds, mut busy_owners) = (FuturesUnordered::new(), BTreeSet::new());
+        let mut ticks = tokio::time::interval(TICK);
         loop {
-            let mut waiting = self.select(Entry::needs_pack);
-            if waiting.is_empty() {
-                unreadable.clear();
+            tokio::select! {
+                Some(owner) = rounds.next() => { busy_owners.remove(&owner); }
+                _ = ticks.tick() => {
+                    for Entry { source, .. } in self.select(Entry::needs_pack) {
+                        if busy_owners.len() < PARALLEL_OWNERS && busy_owners.insert(source.owner.clone()) {
+                            rounds.push(self.archive_round(source.owner, mode));
+                        }
+                    }
+                }
             }
-            while let Some(first) = waiting.first().cloned() {
-                let same_run = waiting.extract_if(.., |entry| run_of(entry) == run_of(&first));
-                let tasks = same_run.take(MAX_PACK_TASKS).collect();
-                let failed = self
-                    .archive_pack(&first, tasks, mode, unreadable.clone())
-                    .await;
-                unreadable.extend(failed);
-            }
-            sleep(TICK).await;
         }
+    }
+
+    /// Sends what an owner has waiting, and returns that owner.
+    async fn archive_round(&self, owner: String, mode: &ArchiveMode) -> String {
+        let mut waiting = self.select(|entry| entry.needs_pack() && entry.source.owner == owner);
+        while let Some(first) = waiting.first().cloned() {
+            let same_run = waiting.extract_if(.., |entry| run_of(entry) == run_of(&first));
+            let (tasks, mut unreadable): (Vec<Entry>, _) =
+                (same_run.take(MAX_PACK_TASKS).collect(), Vec::new());
+            while let Some(failed) = self
+                .archive_pack(&first, tasks.clone(), mode, unreadable.clone())
+                .await
+            {
+                unreadable.push(failed);
+            }
+        }
+        owner
     }
 
     /// Returns the container whose files have spoiled the pack, and why. The next one leaves them out.
@@ -220,6 +254,7 @@ impl Uploads {
             buffer: Vec::new(),
             is_complete: false,
             files: 0,
+            listing_bytes: 0,
             folders: BTreeSet::new(),
             containers: Vec::new(),
             index: PackIndex {

@@ -42,15 +42,17 @@ async fn find(store: &Store) -> Result<Vec<Backup>> {
         };
         let mut objects = store.list(&format!("{folder}/{}", Kind::Masters.name()));
         while let Some(object) = objects.try_next().await? {
+            let Some(stored_at) = layout::masters_backup_time(&object.key) else {
+                continue;
+            };
             backups.push(Backup {
                 backup: object.key,
                 cluster: cluster.to_owned(),
                 bytes: object.bytes,
-                stored_at: object.written_at,
+                stored_at,
             });
         }
     }
-    backups.retain(|found| found.backup.ends_with(layout::MASTERS_SUFFIX));
     backups.sort_by_key(|found| Reverse(found.stored_at));
     Ok(backups)
 }

@@ -197,7 +197,7 @@ pub(crate) async fn run(context: &Context, options: ArchiveOptions) -> Result<Ex
             output::print_result(
                 context,
                 &json!({}),
-                "the cluster has no archive; its objects stay",
+                "the cluster has no archive; its objects stay. If you set it again, give its size and retentions again too",
             )?;
         }
     }

@@ -140,6 +140,30 @@ pub(super) fn select<'a>(volumes: &'a [Volume], names: &[String]) -> Result<Vec<
     Ok(volumes.iter().filter(is_named).collect())
 }
 
+/// Leaves out the volumes of the service `name` that were replaced while their host was away.
+pub(super) async fn drop_replaced(
+    client: &MarathonClient,
+    volumes: &mut Vec<Volume>,
+    name: &str,
+) -> Result<()> {
+    let Some(id) = find_service(volumes, name)? else {
+        return Ok(());
+    };
+    let Some(service) = client.fetch_app_if_exists(&id).await? else {
+        return Ok(());
+    };
+    let is_current = |volume: &Volume| volume.belongs_to(&service);
+    let current = volumes.iter().filter(|volume| is_current(volume));
+    let indexes: Vec<Option<u16>> = current.map(|volume| volume.index).collect();
+    volumes.retain(|volume| {
+        volume.service != id
+            || !volume.is_away()
+            || is_current(volume)
+            || !indexes.contains(&volume.index)
+    });
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -169,28 +193,4 @@ mod tests {
         assert_eq!(count("bbbb0002"), Err(Some(FailureKind::Usage)));
         assert_eq!(count("web"), Err(Some(FailureKind::NotFound)));
     }
-}
-
-/// Leaves out the volumes of the service `name` that were replaced while their host was away.
-pub(super) async fn drop_replaced(
-    client: &MarathonClient,
-    volumes: &mut Vec<Volume>,
-    name: &str,
-) -> Result<()> {
-    let Some(id) = find_service(volumes, name)? else {
-        return Ok(());
-    };
-    let Some(service) = client.fetch_app_if_exists(&id).await? else {
-        return Ok(());
-    };
-    let is_current = |volume: &Volume| volume.belongs_to(&service);
-    let current = volumes.iter().filter(|volume| is_current(volume));
-    let indexes: Vec<Option<u16>> = current.map(|volume| volume.index).collect();
-    volumes.retain(|volume| {
-        volume.service != id
-            || !volume.is_away()
-            || is_current(volume)
-            || !indexes.contains(&volume.index)
-    });
-    Ok(())
 }

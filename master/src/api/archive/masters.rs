@@ -74,10 +74,7 @@ async fn back_up_if_due(
         app.peers.keys.current.is_some(),
         "only encrypted backups are stored there, and the masters have no --encryption_key_file"
     );
-    let newest = archive
-        .newest_masters_backup()
-        .await?
-        .map(|backup| backup.written_at);
+    let newest = archive.newest_masters_backup().await?.map(|(time, _)| time);
     if let Some(time) = newest.filter(|time| now().abs_diff(*time) < interval.as_secs()) {
         return Ok(time);
     }
@@ -103,11 +100,12 @@ async fn back_up_if_due(
 }
 
 impl Archive {
-    pub(super) async fn newest_masters_backup(&self) -> Result<Option<Object>, StoreError> {
+    /// Returns its time and its key.
+    pub(super) async fn newest_masters_backup(&self) -> Result<Option<(u64, String)>, StoreError> {
         let objects: Vec<Object> = self.store.list(Kind::Masters.name()).try_collect().await?;
         let backups = objects
             .into_iter()
-            .filter(|object| object.key.ends_with(layout::MASTERS_SUFFIX));
-        Ok(backups.max_by_key(|backup| backup.written_at))
+            .filter_map(|object| Some((layout::masters_backup_time(&object.key)?, object.key)));
+        Ok(backups.max())
     }
 }

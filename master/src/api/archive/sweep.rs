@@ -1,7 +1,7 @@
 //! Counts what the archive holds, and deletes what is too old or does not fit. It lists only this
 //! cluster's folder, and keeps no listing in memory.
 
-use super::{Archive, is_in_charge, next_turn, now};
+use super::{Archive, current, is_in_charge, next_turn, now};
 use crate::api::context::AppContext;
 use futures_util::TryStreamExt as _;
 use std::{
@@ -52,7 +52,7 @@ pub(super) async fn run(app: &AppContext) {
     }
 }
 
-/// Deletes objects in batches, for as long as this master is in charge.
+/// Deletes objects in batches.
 struct Deleter<'a> {
     app: &'a AppContext,
     archive: &'a Archive,
@@ -70,7 +70,7 @@ impl Deleter<'_> {
 
     async fn flush(&mut self) -> Result<(), StoreError> {
         let keys = std::mem::take(&mut self.keys);
-        if keys.is_empty() || !is_in_charge(self.app) {
+        if keys.is_empty() || !self.archive.may_delete(self.app) {
             return Ok(());
         }
         self.archive.store.delete(&keys).await
@@ -78,6 +78,11 @@ impl Deleter<'_> {
 }
 
 impl Archive {
+    /// A sweep may outlast the leadership, or the settings with which it began.
+    fn may_delete(&self, app: &AppContext) -> bool {
+        is_in_charge(app) && current(app).is_some_and(|archive| archive.settings == self.settings)
+    }
+
     fn needs_sweep(&self) -> bool {
         let (swept, size, written) = (
             self.swept.lock(),
@@ -133,7 +138,7 @@ impl Archive {
                 let holder = layout::owner_of(&key);
                 if newest_backup
                     .as_ref()
-                    .is_some_and(|backup| backup.key == key)
+                    .is_some_and(|(_, newest)| *newest == key)
                 {
                     usage.add(&holder, kind, bytes, None);
                 } else if written_at < oldest.max(cutoff(&holder)) {
@@ -151,7 +156,7 @@ impl Archive {
             let age = (fate != Fate::Protected).then_some(manifest.taken_at);
             if fate != Fate::Expired && age.is_none_or(|taken_at| taken_at >= cutoff(&holder)) {
                 usage.add(&holder, Kind::Volumes, manifest.stored_bytes, age);
-            } else if is_in_charge(app) {
+            } else if self.may_delete(app) {
                 self.delete_backup(backup).await?;
             }
         }

@@ -64,10 +64,7 @@ pub(super) async fn take(
         instance: target.instance.clone(),
         index: instance_index(&target.instance),
         taken_at: now(),
-        keep: target
-            .policy
-            .as_ref()
-            .map_or(DEFAULT_KEEP, |policy| policy.keep),
+        keep: backups_to_keep(archive, target).await?,
         key_id: key.id().to_string(),
         passes: request.passes(),
         ..Manifest::default()
@@ -112,6 +109,18 @@ pub(super) async fn take(
             serde_json::to_vec(&backup.manifest)?,
         )
         .await?)
+}
+
+/// A stopped instance has no task that carries its policy, so its newest backup says.
+async fn backups_to_keep(archive: &Archive, target: &Target) -> Result<u32> {
+    if let Some(policy) = &target.policy {
+        return Ok(policy.keep);
+    }
+    let (backups, _) = archive.read_catalog().await?;
+    let manifests = backups.iter().map(|backup| &backup.manifest);
+    let own = manifests.filter(|manifest| manifest.instance == target.instance);
+    let newest = own.max_by_key(|manifest| manifest.taken_at);
+    Ok(newest.map_or(DEFAULT_KEEP, |manifest| manifest.keep))
 }
 
 /// Returns the size of the object.

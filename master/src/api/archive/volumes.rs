@@ -111,6 +111,15 @@ impl Archive {
         Ok((listed, objects))
     }
 
+    /// Returns the backups of the last listing, and makes the first.
+    async fn known_backups(&self) -> Result<Vec<Arc<Backup>>, StoreError> {
+        let known = self.catalog.0.lock().clone();
+        match known {
+            Some(catalog) => Ok(catalog.into_values().collect()),
+            None => Ok(self.read_catalog().await?.0),
+        }
+    }
+
     /// Returns `None` for a damaged one. It is not offered, and its data is not deleted.
     async fn read_manifest(&self, key: &str) -> Result<Option<Backup>, StoreError> {
         let manifest = serde_json::from_slice(&self.store.get(key, MAX_MANIFEST_BYTES).await?).ok();
@@ -287,12 +296,16 @@ pub(super) async fn run(app: &Arc<AppContext>) {
             .iter()
             .map(|target| target.instance.clone())
             .collect();
-        let scheduled = targets.into_iter().filter(|target| target.policy.is_some());
+        let mut scheduled = targets;
+        scheduled.retain(|target| target.policy.is_some());
         let missed = match archive {
-            Some(archive) => start_due(app, &archive, scheduled.collect()),
-            None => scheduled
-                .map(|target| (target, NO_ARCHIVE.to_owned()))
-                .collect(),
+            Some(archive) => match archive.known_backups().await {
+                Ok(backups) => start_due(app, &archive, &backups, scheduled),
+                Err(error) => {
+                    all_missed(scheduled, &format!("the archive cannot be listed: {error}"))
+                }
+            },
+            None => all_missed(scheduled, NO_ARCHIVE),
         };
         let mut state = app.archive.volumes.0.lock();
         state.missed = missed;
@@ -305,18 +318,23 @@ pub(super) async fn run(app: &Arc<AppContext>) {
     }
 }
 
+fn all_missed(targets: Vec<Target>, reason: &str) -> Vec<(Target, String)> {
+    Vec::from_iter(
+        targets
+            .into_iter()
+            .map(|target| (target, reason.to_owned())),
+    )
+}
+
 /// Starts the backups that are due and have their turn. Returns the missed ones.
 fn start_due(
     app: &Arc<AppContext>,
     archive: &Arc<Archive>,
+    backups: &[Arc<Backup>],
     targets: Vec<Target>,
 ) -> Vec<(Target, String)> {
-    // The sweep reads it, and has its own alert.
-    let Some(catalog) = archive.catalog.0.lock().clone() else {
-        return Vec::new();
-    };
     let mut newest: BTreeMap<&str, u64> = BTreeMap::new();
-    for Backup { manifest, .. } in catalog.values().map(Arc::as_ref) {
+    for Backup { manifest, .. } in backups.iter().map(Arc::as_ref) {
         let time = newest.entry(&manifest.instance).or_default();
         *time = manifest.taken_at.max(*time);
     }

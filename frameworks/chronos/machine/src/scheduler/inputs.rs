@@ -35,11 +35,16 @@ impl ChronosScheduler {
             input.successes = u32::from(outcome(chosen) == Some(RunOutcome::Succeeded));
             return input;
         };
-        let mut next = Some(*chosen);
-        input.run_times.push(chosen.id.at.0);
-        while let Some(RunCause::Repeat(retried)) = next.map(|run| &run.cause) {
-            input.run_times.insert(0, retried.at.0);
-            next = runs.iter().find(|run| run.id == *retried).copied();
+        // A retry of an array runs only the indexes that no earlier run of its workflow run has finished.
+        let earlier = runs
+            .iter()
+            .rev()
+            .filter(|run| run.flow == chosen.flow && run.id.at <= chosen.id.at);
+        for run in earlier {
+            input.run_times.insert(0, run.id.at.0);
+            if tasks.is_gang || !matches!(run.cause, RunCause::Repeat(_)) {
+                break;
+            }
         }
         let members = self.state.members_of(&chosen.id);
         let failed = members
