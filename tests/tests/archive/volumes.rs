@@ -126,6 +126,14 @@ fn a_container_of_the_engine_is_frozen_too() -> Result<()> {
 fn a_stopped_instance_keeps_as_many_backups_as_a_running_one() -> Result<()> {
     let cluster = Archived::start(Storage::directory()?)?;
     let shop = &cluster.shop;
+    let refused = deploy(shop, "/shop/db", "true", json!({"schedule": "daily"})).err();
+    let reason = refused
+        .context("a wrong schedule was accepted")?
+        .to_string();
+    ensure!(
+        reason.contains("schedule must be a cron expression"),
+        "{reason}"
+    );
     deploy(
         shop,
         "/shop/db",

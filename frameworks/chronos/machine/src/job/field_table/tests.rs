@@ -44,6 +44,7 @@ fn job_table_agrees_with_the_parser() {
             ".env": {"A": "b"},
             ".networks": [{"name": "a"}],
             ".hostPath": "/srv",
+            ".inputs": ["upload:a"],
             ".excludedCalendars": [],
             ".constraints": [["rack", "EQUALS", "a"]],
         }),

@@ -46,6 +46,7 @@ fn service_parser() -> Parser {
             ".dependencies": ["/b"],
             ".jsonPointer": "/a",
             ".routes.path": "/a",
+            ".backup.schedule": "@daily",
             ".minimumHealthCapacity": 0.5,
             ".maximumOverCapacity": 0.5,
         }),

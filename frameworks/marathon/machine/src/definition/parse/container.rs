@@ -141,6 +141,14 @@ pub(super) fn parse_linux_info(value: &OrderedJson) -> ParseResult<LinuxInfo> {
 /// Parses a volume as the first kind whose fields it has. If none matches, it is parsed as a host
 /// volume, and those errors are reported.
 fn parse_volume(value: &OrderedJson) -> ParseResult<VolumeDraft> {
+    // Marathon has no backups, so their errors need not be hidden as it would.
+    if value
+        .get("persistent")
+        .and_then(|persistent| persistent.get("backup"))
+        .is_some()
+    {
+        return parse_persistent_volume(value);
+    }
     let parsers = [
         parse_persistent_volume,
         parse_external_volume,
