@@ -19,13 +19,14 @@ use tepui_service::{
 };
 
 /// The agent endpoints that may be read through the proxy.
-const ALLOWED_AGENT_PATHS: [&str; 7] = [
+const ALLOWED_AGENT_PATHS: [&str; 8] = [
     "files/browse",
     "files/download",
     "files/read",
     "tepui/v1/output",
     "tepui/v1/output/at",
     "tepui/v1/output/search",
+    "tepui/v1/results/tar",
     "tepui/v1/runs",
 ];
 /// The master endpoint that lists agents.
