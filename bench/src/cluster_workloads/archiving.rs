@@ -39,6 +39,7 @@ pub(super) static WORKLOAD: Workload = Workload {
 };
 
 async fn run(measure: &mut Measurement) -> Result<()> {
+    tepui_tls::install_crypto();
     let indexes = measure.number("indexes");
     measure.begin_phase(WITH, measure.repeats);
     for _ in 0..measure.repeats {
