@@ -24,7 +24,7 @@ const AGENT_FLAGS: [&str; 2] = [
 pub(super) static WORKLOAD: Workload = Workload {
     name: "archiving",
     description: "the servers' CPU time for each index of an array with an archive, against none",
-    parameters: &[number("indexes", 3000, 1, 100_000, "tasks of the array")],
+    parameters: &[number("indexes", 1000, 1, 100_000, "tasks of the array")],
     size: None,
     sizes: &[],
     repeats: 5,
