@@ -132,7 +132,7 @@ impl Machine {
 
     pub(crate) fn send_full_registration(&mut self, to: LinkId) {
         // It would register as a new agent while it waits for its tasks to exit.
-        if self.has_left() {
+        if self.has_left() || self.has_shut_down {
             return;
         }
         let register = link::Register {
