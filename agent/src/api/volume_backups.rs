@@ -56,8 +56,11 @@ pub(super) async fn handle(
     }
     let users = app.containerizer.users_of_volumes(&volumes);
     if let Some(command) = backup.command.clone() {
-        let not_running =
-            || conflict("its instance does not run yet, so the backup's command cannot".to_owned());
+        let not_running = || {
+            conflict(
+                "the backup's command cannot run, because the instance has not started".to_owned(),
+            )
+        };
         let container = users.first().ok_or_else(not_running)?;
         let command = CommandInfo {
             value: Some(command),

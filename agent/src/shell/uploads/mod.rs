@@ -220,7 +220,8 @@ impl Uploads {
         );
         modes.mark_changed();
         loop {
-            // Only a report makes the leader say that there is no archive, which stored entries wait for.
+            // With a collector, entries are kept until the leader says whether there is an archive. A leader
+            // without one says so only in reply to a report.
             let awaits_mode = self.collector.is_some() && modes.borrow().is_none();
             let is_quiet = self.archive().is_none()
                 && !awaits_mode

@@ -23,10 +23,11 @@ use tokio::time::sleep;
 const MAX_PACK_TASKS: usize = 1000;
 /// A pack of this size takes no further task.
 const FULL_PACK_BYTES: u64 = 256 << 20;
-/// The most JSON that describes one task's files, and with which a pack takes no further task. The masters
-/// refuse an index of four times as much.
+/// Limits the JSON list of one task's files. A pack whose lists add up to this takes no further task, which
+/// keeps its index below the 64 MiB that the masters accept.
 const MAX_LISTING_BYTES: usize = 16 << 20;
 const PARALLEL_OWNERS: usize = 4;
+/// A buffer that outgrows this is expected to fill a part.
 const SMALL_PACK_BYTES: usize = 1 << 20;
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
 
@@ -80,7 +81,7 @@ impl Packer {
     }
 
     fn append(&mut self, data: &[u8]) {
-        // Doubling would end at twice the size of a part.
+        // Reserve a whole part at once: growing by doubling would allocate two.
         if self.buffer.len() + data.len() > self.buffer.capacity().max(SMALL_PACK_BYTES) {
             let missing =
                 (PART_BYTES as usize + SMALL_PACK_BYTES).saturating_sub(self.buffer.len());

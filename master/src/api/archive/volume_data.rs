@@ -111,7 +111,7 @@ pub(super) async fn take(
         .await?)
 }
 
-/// A stopped instance has no task that carries its policy, so its newest backup says.
+/// The policy is a label of the running task. A stopped instance takes `keep` from its newest backup.
 async fn backups_to_keep(archive: &Archive, target: &Target) -> Result<u32> {
     if let Some(policy) = &target.policy {
         return Ok(policy.keep);

@@ -111,7 +111,7 @@ impl Archive {
         Ok((listed, objects))
     }
 
-    /// Returns the backups of the last listing, and makes the first.
+    /// Returns the backups that the last listing found. Lists them if this leader has not yet.
     async fn known_backups(&self) -> Result<Vec<Arc<Backup>>, StoreError> {
         let known = self.catalog.0.lock().clone();
         match known {

@@ -141,7 +141,7 @@ pub(super) fn parse_linux_info(value: &OrderedJson) -> ParseResult<LinuxInfo> {
 /// Parses a volume as the first kind whose fields it has. If none matches, it is parsed as a host
 /// volume, and those errors are reported.
 fn parse_volume(value: &OrderedJson) -> ParseResult<VolumeDraft> {
-    // Marathon has no backups, so their errors need not be hidden as it would.
+    // Otherwise a wrong `backup` would be reported as a missing `hostPath`.
     if value
         .get("persistent")
         .and_then(|persistent| persistent.get("backup"))
