@@ -73,6 +73,9 @@ flags! {
         /// With --cluster_dns, the cluster's DNS servers (IP or IP:PORT), separated by commas. By
         /// default, those of `tepui init` and `tepui join`.
         pub cluster_dns_servers: Option<DnsServers>,
+        /// Comma-separated directories with the Container Device Interface files of the host's GPUs. A
+        /// later one takes precedence.
+        pub cdi_spec_dirs: Vec<String> = "/etc/cdi,/var/run/cdi",
         /// Keep the host's root from the images of teams without --allow_root: they run natively in a
         /// user namespace, also beside the Docker engine. Needs --image_runtime=native or auto.
         pub confine_team_images: bool = "false",
@@ -208,6 +211,9 @@ flags! {
         /// Colon-separated directories of CNI plugins. Defaults to
         /// /opt/cni/bin:/usr/lib/cni:/usr/libexec/cni.
         pub network_cni_plugins_dir: Option<String>,
+        /// Let a task open only its own GPUs, also without an image, and count the GPUs of other
+        /// vendors than NVIDIA in the CDI files.
+        pub manage_gpus: bool = "false",
         /// Comma-separated indexes of the GPUs that tasks get, as nvidia-smi numbers them. The
         /// agent's gpus resource must equal their number.
         pub nvidia_gpu_devices: Option<GpuDevices>,
@@ -216,6 +222,9 @@ flags! {
         pub otlp_endpoint: Option<crate::shell::uploads::CollectorUrl>,
         /// Interval between estimates of oversubscribed resources.
         pub oversubscribed_resources_interval: Duration = "15secs",
+        /// Offer all of the host's cores but one as the resource cores. A task with that resource has
+        /// those cores to itself.
+        pub pin_cores: bool = "false",
         /// Port to listen on.
         pub port: u16 = "5051",
         /// Changes to resources and attributes that are allowed: any (but no reduction below what

@@ -24,6 +24,7 @@ mod flag_values;
 mod flags;
 #[doc(hidden)]
 pub mod fuzzing;
+mod hardware;
 mod image_flags;
 mod image_gc_config;
 mod isolation_flags;

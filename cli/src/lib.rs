@@ -82,6 +82,8 @@ enum Command {
     Status(commands::status::StatusOptions),
     /// Run a task, stream its output and exit with its status
     Run(commands::run::RunOptions),
+    /// Queue a batch script once, with the options of Slurm's sbatch, and print its ID
+    Submit(Box<commands::submit::SubmitOptions>),
     /// List tasks (short for `task list`)
     Ps(commands::task::TaskListOptions),
     /// Print the logs of a task or service
@@ -309,6 +311,7 @@ async fn dispatch(context: &Context, command: Command) -> anyhow::Result<ExitCod
         Command::Doctor(options) => commands::doctor::run(context, options).await,
         Command::Host(options) => commands::host::run(context, options).await,
         Command::Run(options) => commands::run::run(context, options).await,
+        Command::Submit(options) => commands::submit::run(context, *options).await,
         Command::Ps(options) => commands::task::ps(context, options).await,
         Command::Logs(options) => commands::logs::run(context, options).await,
         Command::Exec(options) => commands::exec::run(context, options).await,

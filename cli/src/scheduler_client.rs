@@ -435,6 +435,8 @@ pub(crate) fn describe_decline_reason(reason: &str) -> &str {
         "InsufficientMemory" => "insufficient memory",
         "InsufficientDisk" => "insufficient disk",
         "InsufficientGpus" => "insufficient GPUs",
+        "InsufficientCores" => "too few whole cores are free",
+        "InsufficientCustomResources" => "a custom resource is lacking",
         "InsufficientPorts" => "required ports are unavailable",
         "QuotaLimit" => "the quota of its role allows no more",
         "InsufficientRoomForGang" => "there is room for only some members of its gang",

@@ -187,6 +187,19 @@ tests:
             exp_annotations:
               summary: 'Docker is down on 1 agents'
               description: 'They start only process tasks. Run `tepui agents --where conditions=engine_down` to list them.'
+  - name: agents with a faulty GPU
+    interval: 1m
+    input_series:
+      - { series: 'tepui_master_agents_gpu_fault{instance="a"}', values: '0 0 1x5' }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: TepuiAgentGpuFault, exp_alerts: [] }
+      - eval_time: 4m
+        alertname: TepuiAgentGpuFault
+        exp_alerts:
+          - exp_labels: { severity: 'warning', instance: 'a' }
+            exp_annotations:
+              summary: '1 agents have a faulty GPU'
+              description: 'It gets no new work. Run `tepui agents --where conditions=gpu_fault` to list them.'
   - name: agent network down
     interval: 1m
     input_series:

@@ -126,6 +126,13 @@ groups:
         annotations:
           summary: "Docker is down on {{ $value }} agents"
           description: They start only process tasks. Run `tepui agents --where conditions=engine_down` to list them.
+      - alert: TepuiAgentGpuFault
+        expr: tepui_master_agents_gpu_fault > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} agents have a faulty GPU"
+          description: It gets no new work. Run `tepui agents --where conditions=gpu_fault` to list them.
       - alert: TepuiAgentNetworkDown
         expr: tepui_agent_networks_down > 0
         for: 1m

@@ -38,7 +38,7 @@ up() {
         docker run -d --name "$name" --hostname "$name" --network "$network" --label "tepui.hosts=$network" \
             --cgroupns=private --security-opt seccomp=unconfined --stop-signal SIGRTMIN+3 \
             --cap-add SYS_ADMIN --cap-add NET_ADMIN --cap-add SYS_PTRACE --cap-add SYS_NICE --cap-add DAC_READ_SEARCH \
-            --device /dev/fuse --tmpfs /run:exec --tmpfs /run/lock -v /var/lib -v /tmp $image >/dev/null
+            --device /dev/fuse --device-cgroup-rule "c 195:* rwm" --tmpfs /run:exec --tmpfs /run/lock -v /var/lib -v /tmp $image >/dev/null
     done
     for name; do
         timeout 180 docker exec "$name" sh -c 'until systemctl is-active -q multi-user.target 2>/dev/null; do sleep 0.5; done' ||

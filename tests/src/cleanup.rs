@@ -102,7 +102,10 @@ impl DeadAgent {
         let controllers = fs::read_dir(root).into_iter().flatten().flatten();
         let roots = controllers.map(|it| it.path()).chain([root.to_owned()]);
         let roots = Vec::from_iter(roots.map(|it| it.join("tepui")));
-        let agent_roots = roots.iter().map(|it| it.join(&self.owner));
+        let names = [self.owner.clone(), format!("{}.hardware", self.owner)];
+        let agent_roots = roots
+            .iter()
+            .flat_map(|root| names.each_ref().map(|name| root.join(name)));
         let groups = agent_roots.filter_map(|it| fs::read_dir(it).ok());
         let groups = groups.flatten().flatten().map(|it| it.path());
         let prefix = format!("{}-", self.owner);

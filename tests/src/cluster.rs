@@ -284,8 +284,22 @@ pub(crate) fn start_agent_at(
     flags: &[&str],
 ) -> Result<DaemonProcess> {
     let mut all_flags = vec![format!("--master={master}")];
-    all_flags.extend(flags.iter().map(|it| (*it).to_owned()));
+    let mut environment = Vec::new();
+    for flag in flags {
+        // As in a shell, NAME=VALUE sets a variable.
+        match flag.split_once('=').filter(|_| !flag.starts_with('-')) {
+            Some((name, value)) => environment.push((name.to_owned(), value.to_owned())),
+            None => all_flags.push((*flag).to_owned()),
+        }
+    }
     let dir = work_dir.parent().context("work directory has no parent")?;
     let work_dir = work_dir.to_owned();
-    spawn_daemon("tepui-agent", dir, work_dir, address, &all_flags, &[])
+    spawn_daemon(
+        "tepui-agent",
+        dir,
+        work_dir,
+        address,
+        &all_flags,
+        &environment,
+    )
 }

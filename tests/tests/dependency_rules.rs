@@ -254,6 +254,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-sim",
         &[
+            "tepui-auth",
             "tepui-protocol",
             "tepui-linearizability",
             "tepui-autoscaler-machine",

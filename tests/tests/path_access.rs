@@ -97,7 +97,22 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
         "the runtime directory",
     ),
     (
-        "agent/containerizer/src/containerizer/process_gpus.rs",
+        "agent/containerizer/src/containerizer/gpu_assignment.rs",
+        "the runtime directory, and the host's device nodes",
+    ),
+    (
+        "agent/containerizer/src/containerizer/core_assignment.rs",
+        "the runtime directory",
+    ),
+    ("agent/containerizer/src/cores.rs", "/sys"),
+    ("agent/containerizer/src/cgroups/hardware.rs", "cgroups"),
+    (
+        "agent/containerizer/src/gpus/cdi.rs",
+        "the host's CDI files",
+    ),
+    ("agent/containerizer/src/gpus/inventory.rs", "/sys and /dev"),
+    (
+        "agent/containerizer/src/process/hardware.rs",
         "the runtime directory",
     ),
     ("agent/src/config/containers.rs", "paths given in flags"),

@@ -3,6 +3,7 @@
 mod components;
 mod disks;
 mod grpc;
+mod hardware;
 mod images;
 mod keycloak;
 mod leaving;
@@ -11,6 +12,7 @@ mod provider;
 mod results;
 mod routes;
 mod scheduler_shares;
+mod scripts;
 mod shares;
 pub(crate) mod site;
 mod sso;

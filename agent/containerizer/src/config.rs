@@ -203,6 +203,12 @@ pub struct ContainerizerConfig {
     pub volume_plugin_dirs: Vec<PathBuf>,
     /// `--docker_volume_chown`.
     pub chown_external_volumes: bool,
+    /// The host's GPUs.
+    pub gpus: std::sync::Arc<crate::GpuInventory>,
+    /// `--manage_gpus`: a task can open only its own GPUs, also without an image.
+    pub manage_gpus: bool,
+    /// The cores that tasks with the resource `cores` get; `None` without `--pin_cores`.
+    pub cores: Option<crate::CoreTopology>,
 }
 
 impl ContainerizerConfig {
@@ -228,6 +234,9 @@ impl ContainerizerConfig {
             disk_watch_interval: None,
             port_watch: None,
             chown_external_volumes: false,
+            gpus: std::sync::Arc::default(),
+            manage_gpus: false,
+            cores: None,
             volume_plugin_dirs: ["/run", "/etc", "/usr/lib"]
                 .map(|it| PathBuf::from(it).join("docker/plugins"))
                 .into(),

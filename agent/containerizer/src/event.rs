@@ -60,6 +60,12 @@ pub struct TotalUsage {
     pub peak_memory_bytes: Option<u64>,
     /// CPU time in user and kernel mode.
     pub cpu_millis: Option<u64>,
+    /// The time in which its GPUs have computed, summed over them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gpu_millis: Option<u64>,
+    /// The most memory that they had in use at once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub peak_gpu_memory_bytes: Option<u64>,
 }
 
 impl TotalUsage {
@@ -68,6 +74,10 @@ impl TotalUsage {
         TotalUsage {
             peak_memory_bytes: self.peak_memory_bytes.or(fallback.peak_memory_bytes),
             cpu_millis: self.cpu_millis.or(fallback.cpu_millis),
+            gpu_millis: self.gpu_millis.or(fallback.gpu_millis),
+            peak_gpu_memory_bytes: self
+                .peak_gpu_memory_bytes
+                .or(fallback.peak_gpu_memory_bytes),
         }
     }
 }

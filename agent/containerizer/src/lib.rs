@@ -69,6 +69,7 @@ mod cluster_dns;
 mod config;
 mod config_files;
 mod containerizer;
+mod cores;
 mod dns;
 pub mod docker;
 mod environment;
@@ -112,12 +113,14 @@ pub use containerizer::{
     ContainerDescription, ContainerFiles, Containerizer, FreezeError, FrozenContainers,
     SandboxPreparation,
 };
+pub use cores::CoreTopology;
 pub use dns::{DefaultDns, DnsNetwork, DnsSettings};
 pub use error::ContainerizerError;
 pub use event::{
     ContainerEvent, Exit, FailureClass, Limitation, RecoveredContainer, RecoveredState,
     StartedContainer, Termination, TotalUsage,
 };
+pub use gpus::{GpuDevice, GpuInventory, GpuUsage};
 pub use isolation::{CapabilitySet, IsolationConfig};
 pub use network::{AddressTable, ClosedSubnets, NetworkConfig, VirtualNetworks};
 pub use readers::OutputReaders;

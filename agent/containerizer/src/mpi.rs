@@ -66,7 +66,10 @@ pub(crate) async fn prepare<'a>(
         format!("{sandbox}/{}", LAUNCHER.path),
         has_argv0,
     )?;
-    let slots = (spec.amounts.cpus as u32).max(1).to_string();
+    let slots = match spec.amounts.cores {
+        0 => (spec.amounts.cpus as u32).max(1).to_string(),
+        cores => cores.to_string(),
+    };
     let defaults = [
         ("MESOS_SANDBOX", sandbox),
         ("TEPUI_MPI_SLOTS", &slots),

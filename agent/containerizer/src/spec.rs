@@ -42,6 +42,9 @@ pub struct ResourceAmounts {
     pub disk: f64,
     /// Number of GPUs.
     pub gpus: f64,
+    /// Number of whole cores, which are part of `cpus`.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub cores: u32,
     /// Ports as inclusive ranges.
     pub ports: Vec<(u16, u16)>,
     /// The task's `limits.cpus`, if set.
@@ -51,6 +54,10 @@ pub struct ResourceAmounts {
     /// Whether the CPUs are revocable. Other tasks then take priority under contention.
     #[serde(default)]
     pub comes_last: bool,
+}
+
+fn is_zero(count: &u32) -> bool {
+    *count == 0
 }
 
 impl ResourceAmounts {

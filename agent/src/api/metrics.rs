@@ -60,6 +60,13 @@ pub(crate) fn collect(app: &ApiContext, view: &AgentView) -> BTreeMap<String, f6
     let conditions = *app.conditions.borrow();
     put("tepui/disk_pressure", f64::from(conditions.disk_pressure));
     put("tepui/engine_down", f64::from(conditions.engine_down));
+    let gpus = app.containerizer.gpu_usage(None);
+    put("tepui/gpus_busy", gpus.busy.unwrap_or(0.0));
+    put(
+        "tepui/gpu_memory_used_bytes",
+        gpus.used_bytes.unwrap_or(0) as f64,
+    );
+    put("tepui/gpus_faulty", conditions.faulty_gpus.into());
     put("tepui/dns_relay_down", read(&counters.dns_relay_down));
     put("tepui/networks_down", read(&counters.networks_down));
     put("tepui/service_addresses", read(&counters.service_addresses));

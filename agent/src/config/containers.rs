@@ -91,6 +91,9 @@ impl AgentSettings {
         }
         let cluster_dns = config.network.cluster_dns.clone();
         config.isolation = self.isolation.clone();
+        config.gpus = self.hardware.gpus.clone();
+        config.manage_gpus = flags.manage_gpus;
+        config.cores.clone_from(&self.hardware.cores);
         config.port_watch = self.port_watch.clone();
         let login_config_path = match &flags.docker_config {
             Some(flag_value) => docker_config_path(flag_value).map(Path::to_owned),

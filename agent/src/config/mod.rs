@@ -102,6 +102,8 @@ pub(crate) struct AgentSettings {
     inherits_cgroup: bool,
     /// Defaults and limits for the isolation of tasks.
     isolation: containerizer::IsolationConfig,
+    /// The host's GPUs and cores.
+    pub(crate) hardware: crate::hardware::HostHardware,
     /// Whether the agent has GPUs that no flag declares.
     has_detected_gpus: bool,
     /// Settings of the `network/ports` isolator, if it is enabled.
@@ -245,6 +247,8 @@ impl AgentSettings {
             disk.unwrap_or(Path::new("/")),
             ResourceLimits::default(),
         );
+        let hardware = crate::hardware::HostHardware::detect(&flags);
+        let resources = resources.and_then(|total| hardware.complete(total, &flags));
         // `--check` may run as a user who cannot read the work directory.
         let is_readable =
             work_dir.is_absolute() && std::fs::read_dir(work_dir.join("meta")).is_ok();
@@ -255,7 +259,7 @@ impl AgentSettings {
         let overrides = errors.unwrap_or(overrides, Overrides::default());
         let resources =
             resources.and_then(|it| overrides.apply_to_resources(it, &flags.default_role));
-        let attributes = overrides.apply_to_attributes(&flags.attributes.0);
+        let attributes = overrides.apply_to_attributes(&hardware.describe(&flags));
         for (flag, value) in [named!(flags.idle_timeout), named!(flags.lifetime)] {
             if value.is_some_and(|it| it < Duration::from_secs(1)) {
                 errors.check(Err(anyhow!(
@@ -353,6 +357,7 @@ impl AgentSettings {
             restart: None,
             inherits_cgroup,
             isolation,
+            hardware,
             has_detected_gpus,
             port_watch,
             // A zero interval would busy-loop.
@@ -394,6 +399,7 @@ impl AgentSettings {
             );
             let (text, role) = (Some(flags.resources.0.as_str()), &flags.default_role);
             let total = resources::total_resources(text, role, &self.work_dir, limits)?;
+            let total = self.hardware.complete(total, &self.flags)?;
             self.resources = self.overrides.apply_to_resources(total, role)?;
         }
         Ok(())

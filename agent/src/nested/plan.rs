@@ -284,6 +284,7 @@ impl NestedContainers {
             if call.resources.is_empty() {
                 spec.amounts = ResourceAmounts {
                     gpus: 0.0,
+                    cores: 0,
                     ports: Vec::new(),
                     ..parent.container.amounts
                 };

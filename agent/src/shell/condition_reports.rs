@@ -14,6 +14,7 @@ pub(super) fn build_report(conditions: HostConditions, agent_id: &str) -> AgentM
     let HostConditions {
         disk_pressure,
         engine_down,
+        faulty_gpus,
         runtimes,
     } = conditions;
     AgentMessage {
@@ -21,6 +22,7 @@ pub(super) fn build_report(conditions: HostConditions, agent_id: &str) -> AgentM
             agent_id: agent_id.to_owned(),
             disk_pressure,
             engine_down,
+            faulty_gpus,
             image_runtimes: runtimes.name().unwrap_or_default().to_owned(),
         })),
     }

@@ -16,6 +16,8 @@ use tokio::{sync::watch, time::sleep};
 pub(crate) const DISK_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between pings of the Docker engine.
 const ENGINE_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between looks at the latest samples of the GPUs.
+const GPU_INTERVAL: Duration = Duration::from_millis(500);
 /// Consecutive failed pings after which the engine is down. A busy one can miss a single ping.
 const ENGINE_FAILURES: u32 = 2;
 
@@ -27,6 +29,8 @@ pub(crate) struct HostConditions {
     pub(crate) disk_pressure: bool,
     /// The agent uses a Docker engine, which does not answer.
     pub(crate) engine_down: bool,
+    /// The number of GPUs that have disappeared or report a fault.
+    pub(crate) faulty_gpus: u32,
     /// What runs images. It does not change while the agent runs.
     pub(crate) runtimes: AgentRuntimes,
 }
@@ -43,7 +47,16 @@ pub(crate) struct ConditionMonitor {
 impl ConditionMonitor {
     /// Measures until aborted. A hung disk and a hung engine do not delay each other.
     pub(crate) async fn run(self) {
-        tokio::join!(self.watch_disks(), self.watch_engine());
+        tokio::join!(self.watch_disks(), self.watch_engine(), self.watch_gpus());
+    }
+
+    async fn watch_gpus(&self) {
+        while let Some(faulty) = self.containerizer.faulty_gpus() {
+            self.conditions.send_if_modified(|conditions| {
+                std::mem::replace(&mut conditions.faulty_gpus, faulty) != faulty
+            });
+            sleep(GPU_INTERVAL).await;
+        }
     }
 
     async fn watch_disks(&self) {

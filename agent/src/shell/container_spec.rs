@@ -53,6 +53,7 @@ pub(crate) struct ContainerLaunchContext {
     pub(crate) default_container: Option<wire::ContainerInfo>,
     /// The variables that name the agent's GPUs.
     pub(crate) gpu_environment: Vec<(String, String)>,
+    pub(crate) gpus: Arc<tepui_containerizer::GpuInventory>,
     /// `None` without `--volume_gid_range`.
     pub(super) volume_gids: Option<Arc<VolumeGids>>,
     /// `--executor_shutdown_grace_period`.
@@ -102,6 +103,7 @@ impl ContainerLaunchContext {
             environment: flags.executor_environment_variables.0.clone(),
             default_container: flags.default_container_info.clone().map(|it| it.0),
             gpu_environment: gpu_environment(flags),
+            gpus: settings.hardware.gpus.clone(),
             volume_gids: gid_ranges.map(|it| Arc::new(VolumeGids::new(&settings.work_dir, it.0))),
             kill_grace: flags.executor_shutdown_grace_period,
             runtimes,
@@ -443,6 +445,10 @@ fn resource_amounts(resources: &Resources, task: &wire::TaskInfo) -> ResourceAmo
         // Persistent volumes do not count toward the sandbox's disk quota.
         disk: amount(resources.filter(|it| !it.is_persistent_volume()).disk()),
         gpus: amount(resources.gpus()),
+        cores: resources
+            .quantities()
+            .get(tepui_workload::hardware::CORES)
+            .as_f64() as u32,
         ports: resources
             .ports()
             .iter()
@@ -587,6 +593,7 @@ mod tests {
             environment: vec![("FROM_FLAG".into(), "1".into())],
             default_container: None,
             gpu_environment: Vec::new(),
+            gpus: Arc::default(),
             volume_gids: None,
             kill_grace: Duration::from_secs(5),
             confine_team_images: false,

@@ -653,6 +653,8 @@ fn usage_labels(usage: containerizer::TotalUsage) -> Option<wire::Labels> {
     let values = [
         ("tepui.peak_memory_bytes", usage.peak_memory_bytes),
         ("tepui.cpu_millis", usage.cpu_millis),
+        ("tepui.gpu_millis", usage.gpu_millis),
+        ("tepui.peak_gpu_memory_bytes", usage.peak_gpu_memory_bytes),
     ];
     let labels = Vec::from_iter(values.into_iter().filter_map(|(key, value)| {
         Some(wire::Label {

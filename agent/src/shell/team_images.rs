@@ -80,7 +80,7 @@ pub(super) fn choose_runtime(
         let asks_for_namespace =
             context.runtimes == AgentRuntimes::Both && user_namespace::is_requested(task);
         match confined_team.filter(|_| must_confine) {
-            Some(name) if is_docker_type(task) && spec.amounts.gpus > 0.0 => {
+            Some(name) if is_docker_type(task) && needs_engine_for_gpus(&spec, context) => {
                 return run_in_engine_as(spec, name);
             }
             Some(name) => check_native(&spec, name, context.runtimes)?,
@@ -93,8 +93,9 @@ pub(super) fn choose_runtime(
         let is_default = is_confined && context.confine_team_images;
         spec.first_id = user_namespace::first_id(task, name, directory, is_default)?;
     }
-    let is_team_process =
-        spec.kind == ContainerizerKind::Process && team_of_unix_user(owner.user).is_some();
+    let is_members_user = team_of_unix_user(owner.user).is_some()
+        || directory.is_some_and(|directory| directory.is_personal_account(owner.user));
+    let is_team_process = spec.kind == ContainerizerKind::Process && is_members_user;
     let needs_user = is_team_process || is_confined || spec.first_id.is_some();
     if needs_user && !context.switch_user && users::is_root() {
         return Err("a team's task would run as root: start this agent with --switch_user".into());
@@ -130,7 +131,7 @@ fn find_host_dirs(spec: &ContainerSpec, team: &Team) -> Result<Vec<PathBuf>, Str
 /// Checks that the agent itself can run a container that the engine may not.
 fn check_native(spec: &ContainerSpec, team: &str, runtimes: AgentRuntimes) -> Result<(), String> {
     let container = spec.container.as_ref();
-    let setting = container.and_then(|container| find_engine_setting(container, false));
+    let setting = container.and_then(find_engine_setting);
     let (what, remedy) = match setting {
         Some(setting) => (setting.to_string(), "remove it"),
         None if runtimes == AgentRuntimes::Engine => (
@@ -145,7 +146,12 @@ fn check_native(spec: &ContainerSpec, team: &str, runtimes: AgentRuntimes) -> Re
     ))
 }
 
-/// Only the engine gives an image GPUs. There it runs as the team's user, and can become no other.
+fn needs_engine_for_gpus(spec: &ContainerSpec, context: &ContainerLaunchContext) -> bool {
+    spec.amounts.gpus > 0.0
+        && (context.runtimes == AgentRuntimes::Engine || !context.gpus.has_cdi_file())
+}
+
+/// Without a CDI file, only the engine gives an image GPUs. There it runs as the team's user, and can become no other.
 fn run_in_engine_as(mut spec: ContainerSpec, team: &str) -> Result<ContainerSpec, String> {
     // The engine follows the links that the team can make below its directories.
     let is_given = |path: &&String| spec.host_dirs.iter().any(|dir| dir == Path::new(path));

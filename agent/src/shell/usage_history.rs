@@ -79,7 +79,7 @@ mod tests {
                 measured: Some(Measured {
                     cpus: None,
                     mem: Some(3 << 20),
-                    disk: None,
+                    ..Measured::default()
                 }),
             }],
         }

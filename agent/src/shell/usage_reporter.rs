@@ -98,16 +98,30 @@ impl UsageReporter {
             let used = stats.f_blocks.checked_sub(stats.f_bfree)?;
             Some(used.saturating_mul(stats.f_frsize))
         });
+        let mut machine = Measured {
+            cpus: rates.host_cpus(CpuTimes::now()),
+            mem: system::memory_used(),
+            disk: disk.await.ok().flatten(),
+            ..Measured::default()
+        };
+        self.add_gpus(&mut machine, None);
+        let mut containers = rates.container_usages(stats);
+        for container in &mut containers {
+            let measured = container.measured.get_or_insert_default();
+            self.add_gpus(measured, Some(&container.container_id));
+        }
         Some(Usage {
             at: system::now(),
-            machine: Some(Measured {
-                cpus: rates.host_cpus(CpuTimes::now()),
-                mem: system::memory_used(),
-                disk: disk.await.ok().flatten(),
-            }),
-            containers: rates.container_usages(stats),
+            machine: Some(machine),
+            containers,
             ..Usage::default()
         })
+    }
+
+    fn add_gpus(&self, measured: &mut Measured, container: Option<&str>) {
+        let usage = self.containerizer.gpu_usage(container);
+        measured.gpus = usage.busy.map(|busy| busy as f32);
+        measured.gpu_mem = usage.used_bytes;
     }
 }
 
@@ -147,7 +161,7 @@ impl CpuRateTracker {
                         .filter(|it| it.is_finite() && *it >= 0.0)
                         .map(|it| it as f32),
                     mem: it.mem_rss_bytes.or(it.mem_total_bytes),
-                    disk: None,
+                    ..Measured::default()
                 }),
             }
         });

@@ -64,7 +64,7 @@ pub(crate) const KEYS: &[(&str, Key)] = &[
     ("extends", Refused("use an anchor or a second -f, or apply the output of `docker compose config`")),
     ("external_links", Refused("use the other service's full name, on a network in x-tepui.networks")),
     ("extra_hosts", Translated),
-    ("gpus", Refused("write a service of type MESOS with gpus")),
+    ("gpus", Translated),
     ("group_add", Parameter("group-add")),
     ("healthcheck", Translated),
     ("hostname", Parameter("hostname")),

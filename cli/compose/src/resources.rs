@@ -1,4 +1,4 @@
-//! `deploy`, and the older keys for replicas, CPUs and memory.
+//! `deploy`, and the older keys for replicas, CPUs, memory and GPUs.
 //!
 //! A container of Compose has no limit unless it names one. A service must request something, so it
 //! requests little, and may use more.
@@ -56,7 +56,43 @@ pub(crate) fn read(service: &mut Service<'_>, context: &mut Context<'_>) -> Resu
     if let Some(limit) = nested("limits", "pids") {
         service.add_parameter("pids-limit", limit.text()?);
     }
+    if let Some(requests) = nested("reservations", "devices").or(item.get("gpus")) {
+        service.app["gpus"] = count_gpus(requests, context.report)?.into();
+    }
     Ok(())
+}
+
+/// Compose's `all`, which is also its default, becomes one GPU: a service asks before it has a host.
+fn count_gpus(requests: &Item, report: &mut Report) -> Result<u32> {
+    let one_for_all = |item: &Item, report: &mut Report| {
+        let warning = item.problem("gets one GPU, not all of its host; give a count for more");
+        report.warnings.push(warning);
+        1
+    };
+    if requests.text().is_ok_and(|text| text == "all") {
+        return Ok(one_for_all(requests, report));
+    }
+    let mut total = 0_u32;
+    for request in requests.list()? {
+        request.check_keys(
+            &["capabilities", "count", "device_ids", "driver"],
+            &["options"],
+            report,
+        )?;
+        if let Some(ids) = request.get("device_ids") {
+            return Err(ids.problem("the agent chooses the GPUs; give a count instead"));
+        }
+        if let Some(capabilities) = request.get("capabilities")
+            && capabilities.texts()?.contains(&"tpu")
+        {
+            return Err(capabilities.problem("only GPUs can be reserved"));
+        }
+        total = total.saturating_add(match request.get("count") {
+            Some(count) if !matches!(count.text()?, "all" | "-1") => count.count()?,
+            _ => one_for_all(request, report),
+        });
+    }
+    Ok(total)
 }
 
 fn read_deploy(deploy: &Item, service: &mut Service<'_>, report: &mut Report) -> Result<()> {
@@ -89,10 +125,7 @@ fn read_deploy(deploy: &Item, service: &mut Service<'_>, report: &mut Report) ->
         limits.check_keys(&["cpus", "memory", "pids"], &[], report)?;
     }
     if let Some(reservations) = resources.get("reservations") {
-        if let Some(devices) = reservations.get("devices") {
-            return Err(devices.problem("not supported; write a service of type MESOS with gpus"));
-        }
-        reservations.check_keys(&["cpus", "memory"], &[], report)?;
+        reservations.check_keys(&["cpus", "devices", "memory"], &[], report)?;
     }
     Ok(())
 }

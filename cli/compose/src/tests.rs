@@ -269,6 +269,16 @@ fn the_plan_says_what_each_mount_became() {
 }
 
 #[test]
+fn gpus_are_counted_and_all_means_one() {
+    let reserved = "deploy: {resources: {reservations: {devices: \
+                    [{driver: nvidia, count: 2, capabilities: [gpu]}]}}}";
+    assert_eq!(app(reserved, &[])["gpus"], 2);
+    let project = web("gpus: all", &[]).unwrap();
+    assert_eq!(project.apps[0]["gpus"], 1);
+    assert!(lines(&project.warnings).contains("gets one GPU"));
+}
+
+#[test]
 fn what_cannot_work_is_refused_with_its_line_and_the_alternative() {
     let files = [("db/base", "\0binary"), ("empty.json", "")];
     for (keys, expected) in [
@@ -300,6 +310,7 @@ fn what_cannot_work_is_refused_with_its_line_and_the_alternative() {
         ("ports: ['80-81:90-92']", "differ in length"),
         ("ports: [99999]", "from 1 to 65535"),
         ("mem_limit: 512", "such as 512m"),
+        ("gpus: [{device_ids: ['0']}]", "give a count instead"),
         ("stop_grace_period: 10", "a time with units"),
         ("network_mode: 'service:vpn'", "as a pod"),
         ("depends_on: [db]", "no service \"db\" is enabled"),

@@ -38,10 +38,20 @@ pub(crate) struct ExplainOptions {
     /// and its subroles
     #[arg(long)]
     role: Option<String>,
+    /// List the hosts with GPUs instead, and say which have the kind of --gpu-model and --gpu-memory
+    #[arg(long, conflicts_with_all = ["framework", "role"])]
+    gpus: bool,
+    #[command(flatten)]
+    gpu_kind: super::gpu_hosts::GpuKind,
 }
 
 /// Fetches the explanation from the master and prints one line per group of agents.
 pub(crate) async fn run(context: &Context, options: ExplainOptions) -> Result<ExitCode> {
+    let needs = options.gpu_kind.needs();
+    if options.gpus || !needs.is_empty() {
+        super::gpu_hosts::explain(context, &needs).await?;
+        return Ok(ExitCode::SUCCESS);
+    }
     let api = context.api()?;
     let framework = match &options.framework {
         Some(name_or_id) => Some(ids::resolve(&api, &FRAMEWORKS, name_or_id).await?),

@@ -3,6 +3,7 @@
 use super::join_unique;
 use crate::{host_names, output::format_age, time_format};
 use serde_json::Value;
+use std::sync::LazyLock;
 use tepui_operator_api::{is_terminal, text};
 
 /// A column of a list.
@@ -119,6 +120,37 @@ pub(crate) static NAMED_TASKS: ListSpec = ListSpec {
     ],
     ..TASKS
 };
+
+const TASK_GPUS: ListColumn = column!("GPUS BUSY", ["gpus_measured", "gpus"], |task| {
+    format_busy_gpus(task, "gpus")
+});
+const AGENT_GPUS: ListColumn = column!("GPUS BUSY", ["gpus_measured", "gpus_used"], |agent| {
+    format_busy_gpus(agent, "gpus_used")
+});
+
+/// The lists of `tepui top`.
+pub(crate) static TOP_TASKS: LazyLock<ListSpec> = LazyLock::new(|| with_column(TASKS, TASK_GPUS));
+pub(crate) static TOP_AGENTS: LazyLock<ListSpec> =
+    LazyLock::new(|| with_column(NAMED_AGENTS, AGENT_GPUS));
+
+/// Adds a column before the last, which is the widest.
+fn with_column(list: ListSpec, column: ListColumn) -> ListSpec {
+    let mut columns = list.columns.to_vec();
+    columns.insert(columns.len() - 1, column);
+    ListSpec {
+        columns: columns.leak(),
+        ..list
+    }
+}
+
+/// Formats how many of the `allocated` GPUs compute, as in `0.05/2`.
+fn format_busy_gpus(row: &Value, allocated: &str) -> String {
+    match (row["gpus_measured"].as_f64(), row[allocated].as_f64()) {
+        (_, None) => String::new(),
+        (None, Some(allocated)) => format!("?/{allocated}"),
+        (Some(busy), Some(allocated)) => format!("{busy}/{allocated}"),
+    }
+}
 
 /// Returns a task's service, its job, or else its framework.
 fn format_owner(task: &Value) -> String {

@@ -96,6 +96,8 @@ impl SchedulerProgram for ChronosConfig {
             notifications_enabled: self.notifier.has_channels(),
             history_limit: to_usize(flags.job_history_limit),
             retained_runs: to_usize(flags.kept_runs),
+            default_time_limit: flags.default_time_limit.filter(|limit| limit.as_secs() > 0),
+            submission_retention: flags.submission_retention,
             state_quota: flags.state_quota.0,
             decline_duration: flags.decline_offer_duration.0,
             placement: flags.placement.0,

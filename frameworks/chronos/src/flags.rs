@@ -1,7 +1,7 @@
 //! Command-line flags of `tepui-chronos`. Names, defaults and value formats follow Chronos wherever
 //! they apply.
 
-use std::{net::IpAddr, path::PathBuf};
+use std::{net::IpAddr, path::PathBuf, time::Duration};
 use tepui_framework_runtime::process::flag_values::{
     BasicCredentials, MasterSource, Millis, Password, PlacementFlag, Seconds,
 };
@@ -70,6 +70,10 @@ flags! {
         pub job_history_limit: u64 = "5",
         /// Number of finished runs to retain per job.
         pub kept_runs: u64 = "20" from "1",
+        /// Time limit of a script of `tepui submit` that names none.
+        pub default_time_limit: Option<Duration>,
+        /// How long a script of `tepui submit` is kept after its end.
+        pub submission_retention: Duration = "7days",
         /// Sender address of notification emails.
         pub mail_from: Option<String>,
         /// Password for --mail_user.

@@ -43,6 +43,9 @@ pub struct WorkloadDemand {
     pub disk: f64,
     /// GPUs of one instance.
     pub gpus: f64,
+    /// Its other scalar resources, such as [`cores`](crate::hardware::CORES). The autoscaler ignores them.
+    #[serde(skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub scalars: std::collections::BTreeMap<String, f64>,
     /// The host ports of one instance, with 0 for any port.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<u16>,

@@ -15,6 +15,8 @@ pub mod backup_policy;
 pub mod constraint;
 pub mod demand;
 pub mod encoded;
+pub mod gang;
+pub mod hardware;
 pub mod image_digest;
 pub mod jobs;
 pub mod networks;

@@ -5,6 +5,8 @@ use serde::{Deserialize, Serialize};
 
 /// The attribute that the master adds to offers while their agent's container engine is down.
 pub const ENGINE_DOWN_ATTRIBUTE: &str = "tepui_engine_down";
+/// The attribute with the number of GPUs that are left out of an offer because they are faulty.
+pub const FAULTY_GPUS_ATTRIBUTE: &str = "tepui_faulty_gpus";
 /// The attribute with the virtual networks that an offer's agent is not on, separated by commas.
 pub const NETWORKS_DOWN_ATTRIBUTE: &str = "tepui_networks_down";
 

@@ -79,3 +79,35 @@ fn next_leader_kills_the_victim_and_gives_the_reason() {
     assert_eq!(cluster.victims(), [0]);
     assert!(cluster.end(0).contains("Preempted for /web in role prod"));
 }
+
+/// Returns the victims of a request on two agents, whose tasks `t0` to `t7` have these options.
+fn victims_among(options: [[&str; 4]; 2], cpus: u32, pending: u32) -> Vec<usize> {
+    let mut cluster = RoomCluster::new(2);
+    let batch = cluster.subscribe("roles=batch");
+    for (agent, options) in options.iter().enumerate() {
+        cluster.launch_with(batch, agent, options);
+    }
+    let prod = cluster.subscribe("roles=prod");
+    let web = json!({"name": "/web", "role": "prod", "cpus": cpus, "pending": pending});
+    cluster.request(prod, web);
+    cluster.wait(3);
+    cluster.victims()
+}
+
+#[test]
+fn a_member_of_a_gang_costs_the_whole_gang() {
+    let member = "gang=6@h0:1";
+    let alone = [[member, "", member, ""], [member; 4]];
+    assert_eq!(victims_among(alone, 2, 1), [1, 3]);
+    let (small, large) = ("gang=2@h0:1", "gang=6@h0:2");
+    let two_gangs = [[large; 4], [large, small, small, large]];
+    assert_eq!(victims_among(two_gangs, 2, 1), [5, 6]);
+}
+
+#[test]
+fn the_room_of_a_preempted_gang_is_used_before_another_is_ended() {
+    let (first, second) = ("gang=4@h0:1", "gang=4@h0:2");
+    let victims = victims_among([[first, first, second, second]; 2], 2, 2);
+    let gangs: std::collections::BTreeSet<_> = victims.iter().map(|task| task % 4 / 2).collect();
+    assert_eq!(gangs.len(), 1, "{victims:?}");
+}

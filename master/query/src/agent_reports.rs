@@ -26,12 +26,14 @@ pub(crate) fn megabytes(bytes: u64) -> f64 {
     (bytes as f64 / BYTES_PER_MEGABYTE * 10.0).round() / 10.0
 }
 
-/// Measured resource usage: CPUs, and memory and disk in megabytes.
+/// Measured resource usage: CPUs and GPUs, and memory and disk in megabytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(crate) struct MeasuredUsage {
     pub(crate) cpus: Option<f64>,
     pub(crate) mem: Option<f64>,
     pub(crate) disk: Option<f64>,
+    pub(crate) gpus: Option<f64>,
+    pub(crate) gpu_mem: Option<f64>,
 }
 
 impl MeasuredUsage {
@@ -40,14 +42,21 @@ impl MeasuredUsage {
         cpus: Some(0.0),
         mem: Some(0.0),
         disk: None,
+        gpus: None,
+        gpu_mem: None,
     };
 
     fn new(measured: Option<Measured>) -> MeasuredUsage {
         let measured = measured.unwrap_or_default();
         // Round to 0.1 MB and 0.01 CPUs, so that lists change, and are resent, less often.
-        let cpus = measured.cpus.filter(|it| it.is_finite() && *it >= 0.0);
+        let count = |value: Option<f32>| {
+            let valid = value.filter(|value| value.is_finite() && *value >= 0.0);
+            valid.map(|value| (f64::from(value) * 100.0).round() / 100.0)
+        };
         MeasuredUsage {
-            cpus: cpus.map(|it| (f64::from(it) * 100.0).round() / 100.0),
+            cpus: count(measured.cpus),
+            gpus: count(measured.gpus),
+            gpu_mem: measured.gpu_mem.map(megabytes),
             mem: measured.mem.map(megabytes),
             disk: measured.disk.map(megabytes),
         }
@@ -60,6 +69,8 @@ impl MeasuredUsage {
             cpus: round(self.cpus),
             mem: round(self.mem),
             disk: round(self.disk),
+            gpus: round(self.gpus),
+            gpu_mem: round(self.gpu_mem),
         }
     }
 
@@ -72,6 +83,8 @@ impl MeasuredUsage {
         self.cpus = sum(self.cpus, other.cpus);
         self.mem = sum(self.mem, other.mem);
         self.disk = sum(self.disk, other.disk);
+        self.gpus = sum(self.gpus, other.gpus);
+        self.gpu_mem = sum(self.gpu_mem, other.gpu_mem);
     }
 }
 
@@ -258,7 +271,7 @@ mod tests {
             measured: Some(Measured {
                 cpus: Some(*cpus),
                 mem: Some(3 << 20),
-                disk: None,
+                ..Measured::default()
             }),
         });
         Usage {

@@ -64,6 +64,7 @@ fn read_conditions(carrier: &ExecutorMessage) -> link::Conditions {
         agent_id: carrier.executor_id.clone(),
         disk_pressure: has(legacy::DISK_PRESSURE),
         engine_down: has(legacy::ENGINE_DOWN),
+        faulty_gpus: 0,
         image_runtimes: String::new(),
     }
 }

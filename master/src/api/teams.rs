@@ -85,7 +85,11 @@ fn render(directory: &Directory, reader: &str, grants: &Grants) -> Value {
             held.teams.keys().next()?;
         }
         let has_password = directory.secret_hash(name).is_some();
-        Some(json!({"name": name, "grants": held, "password": has_password}))
+        let mut row = json!({"name": name, "grants": held, "password": has_password});
+        if let Some(account) = directory.unix_account(name) {
+            row["unix_account"] = json!(account);
+        }
+        Some(row)
     });
     let tokens = directory.tokens.iter().filter(|(name, token)| {
         let owner = name.rsplit_once('/').map_or("", |it| it.0);
@@ -112,6 +116,7 @@ fn render(directory: &Directory, reader: &str, grants: &Grants) -> Value {
     });
     json!({
         "provider": provider,
+        "own_unix_account": directory.unix_account(reader),
         "enforced": directory.enforced,
         "teams": Vec::from_iter(teams),
         "users": Vec::from_iter(users),

@@ -28,16 +28,17 @@ mkdir -p "$work/root/usr/local" "$work/root/payload"
 cp -a "$dist/." "$work/root/usr/local"
 [ -z "${OVERLAY:-}" ] || cp -a --remove-destination "$OVERLAY/." "$work/root"
 install -m 755 "$here/scenario.py" "$work/root/payload/main"
-cp scripts/test-image.sh "$work/root/payload"
+cp scripts/test-image.sh tests/rig/fake-gpus.sh "$work/root/payload"
+rustc --edition 2024 --crate-type cdylib -o "$work/root/payload/libfake_nvml.so" tests/examples/fake_nvml.rs
 tar -C "$work/root" --owner=0 --group=0 -cf "$work/payload.tar" .
 
-# boot SECONDS ACCELERATOR KERNEL_ARGUMENTS [QEMU_ARGUMENT...]. The guest has no network, and one CPU, so that all tasks compete for it.
+# boot SECONDS ACCELERATOR KERNEL_ARGUMENTS [QEMU_ARGUMENT...]. The guest has no network, and starts with one CPU, so that all tasks compete for it.
 boot() {
     seconds=$1 accelerator=$2 arguments=$3
     shift 3
-    timeout --foreground "$seconds" qemu-system-x86_64 -accel "$accelerator" -cpu Nehalem -smp 1 -m 1024 \
+    timeout --foreground "$seconds" qemu-system-x86_64 -accel "$accelerator" -cpu Nehalem -smp 2 -m 1024 \
         -nodefaults -display none -no-reboot -serial stdio -kernel "$image/kernel" \
-        -append "console=ttyS0 quiet panic=-1 mitigations=off TERM=dumb $arguments" "$@" </dev/null
+        -append "console=ttyS0 quiet maxcpus=1 panic=-1 mitigations=off TERM=dumb $arguments" "$@" </dev/null
 }
 
 # Inside another virtual machine, /dev/kvm may exist and not run guests. A kernel without a disk panics at once.

@@ -3,6 +3,7 @@
 
 import json
 import os
+import select
 import subprocess
 import sys
 import time
@@ -263,16 +264,50 @@ def test_native_image() -> None:
     task.expect_oom()
 
 
+def test_gpus() -> None:
+    """With and without an image, a task opens its own GPU and no other. Opening a fake one fails with ENXIO."""
+    sh("/payload/fake-gpus.sh /payload/libfake_nvml.so ''")
+    (FLAGS / "manage_gpus").write_text("true")
+    sh("systemctl restart tepui-agent")
+    script = 'for n in 0 1; do cat /dev/nvidia$n 2>&1 | grep -q "No such device" && echo $n; done; true'
+    first = launch("gpu-image", "mesos", gpus=1, user="root")
+    second = launch("gpu-process", "process", gpus=1, user="nobody")
+    others = [launch(f"no-gpu-{user}", "process", user=user) for user in ("root", "nobody")]
+    sh("systemctl daemon-reload && systemctl restart tepui-agent")
+    wait_for("the agent", lambda: subprocess.call(["tepui", "exec", first.id, "--", "true"]) == 0)
+    opened = [task.exec(script).split() for task in (first, second, *others)]
+    assert opened == [["0"], ["1"], [], []], opened
+
+
+def test_cores() -> None:
+    """A reserved core is taken from running tasks of both kinds, and returned to them."""
+    Path("/sys/devices/system/cpu/cpu1/online").write_text("1")
+    (FLAGS / "pin_cores").write_text("true")
+    start_docker("systemd")
+    sh("systemctl restart tepui-agent")
+    others = [launch(f"beside-{kind}", kind) for kind in KINDS]
+    solver = launch("solver", "process", cpus=1, cores=1)
+
+    def cpus(tasks: list[Task]) -> list[str]:
+        return [(task.cgroup / "cpuset.cpus.effective").read_text().strip() for task in tasks]
+
+    sh("systemctl daemon-reload && systemctl restart tepui-agent")
+    assert cpus([solver, *others]) == ["1", "0", "0"], cpus([solver, *others])
+    http(MARATHON, "/v2/apps/solver?force=true", method="DELETE")
+    wait_for("the core's return", lambda: cpus(others) == ["0-1", "0-1"])
+
+
 def enable_teams() -> None:
     """Gives the servers accounts and turns teams on. All later requests are an operator's."""
     accounts = "".join(f"{name} secret-of-{name}\n" for name in ("ops", "agent", "marathon"))
     secrets = Path("/etc/tepui")
     secrets.mkdir(exist_ok=True)
-    for name, content in (("accounts", accounts), ("agent", "agent secret-of-agent"), ("marathon", "secret-of-marathon")):
+    files = {"accounts": accounts, "agent": "agent secret-of-agent", "marathon": "secret-of-marathon", "keys": "ab" * 32}
+    for name, content in files.items():
         (secrets / name).touch(0o600)
         (secrets / name).write_text(content)
     settings = {
-        "master": {"credentials": secrets / "accounts", "operators": "ops"},
+        "master": {"credentials": secrets / "accounts", "operators": "ops", "encryption_key_file": secrets / "keys"},
         "agent": {"credential": secrets / "agent", "confine_team_images": "true"},
         "marathon": {"mesos_authentication_principal": "marathon", "mesos_authentication_secret_file": secrets / "marathon"},
     }
@@ -313,6 +348,31 @@ def test_user_namespace() -> None:
     assert not list(Path("/var/lib/tepui/agent/images/layers").glob("*.*")), "the layers were copied"
 
 
+def test_backup_freezes_a_task() -> None:
+    """The last pass of a volume's backup freezes the task's cgroup, and thaws it."""
+    sh("install -d -o tepui-master /var/lib/tepui/master/archive && tepui archive set /var/lib/tepui/master/archive --yes")
+    app = {
+        "id": "/shop/counter",
+        "cmd": "while :; do echo tick >>data/ticks; sleep 1; done",
+        "cpus": 0.5,
+        "mem": 64,
+        "env": {"MARK": "counter.shop"},
+        "container": {"type": "MESOS", "volumes": [{"containerPath": "data", "mode": "RW", "persistent": {"size": 8}}]},
+    }
+    http(MARATHON, "/v2/apps", app)
+    task = Task("counter.shop")
+    with (task.cgroup / "cgroup.events").open() as events:
+        assert "frozen 0" in events.read()
+        changes = select.poll()
+        changes.register(events, select.POLLPRI)
+        assert not changes.poll(0)
+        sh("tepui volume backup shop/counter")
+        assert changes.poll(0), "the cgroup was never frozen"
+    assert (task.cgroup / "cgroup.events").read_text() == "populated 1\nfrozen 0\n"
+    ticks = task.exec("cat data/ticks")
+    wait_for("the task to go on", lambda: task.exec("cat data/ticks") != ticks)
+
+
 def start_docker(driver: str) -> None:
     # No task needs NAT, and iptables is slow in an emulator.
     settings = {"exec-opts": [f"native.cgroupdriver={driver}"], "iptables": False, "ip6tables": False}
@@ -340,6 +400,7 @@ def main() -> None:
     print(sh("uname -r; systemctl --version | head -n 1; dockerd --version; runc --version | head -n 1"))
     FLAGS.mkdir(exist_ok=True)
     (FLAGS / "resources").write_text("cpus:16;mem:1024")
+    Path("/etc/default/tepui-marathon").write_text("TEPUI_ENABLE_FEATURES=gpu_resources\n")
     sh("systemctl daemon-reload && systemctl start dbus tepui-master tepui-marathon")
     start_docker("systemd")
     sh("/payload/test-image.sh")
@@ -350,7 +411,7 @@ def main() -> None:
             start_docker(driver)
         tests = (test_limits_survive_systemd, test_out_of_memory, test_cpu_competition, test_pod, test_memory_protection)
         results += [run(it, driver) for it in tests]
-    results += [run(test_native_image), run(test_user_namespace)]
+    results += [run(test) for test in (test_native_image, test_gpus, test_cores, test_user_namespace, test_backup_freezes_a_task)]
     print("all checks passed" if all(results) else f"{results.count(False)} of {len(results)} tests failed")
 
 

@@ -161,6 +161,20 @@ impl Client {
     }
 }
 
+fn start_scheduler(
+    cluster: &Cluster,
+    files: &Path,
+    name: &str,
+    more: &[&str],
+) -> Result<SchedulerProcess> {
+    let principal = format!("--mesos_authentication_principal={name}");
+    let secret = format!("secret-of-{name}");
+    let secret = private_file(files, "mesos_authentication_secret_file", &secret)?;
+    let flags = [&["--http_address=127.0.0.1", &principal, &secret], more].concat();
+    let (program, master) = (format!("tepui-{name}"), cluster.master.address.to_string());
+    SchedulerProcess::spawn(&program, cluster.dir(), &master, free_port()?, &flags)
+}
+
 /// One master with accounts, and an agent and two schedulers whose own ports have none.
 pub struct Site {
     pub ops: Client,
@@ -168,7 +182,7 @@ pub struct Site {
     pub chronos: SchedulerProcess,
     cluster: Cluster,
     agent_flags: Vec<String>,
-    _files: tempfile::TempDir,
+    files: tempfile::TempDir,
 }
 
 impl Site {
@@ -215,21 +229,14 @@ impl Site {
         cluster.start_agent(&Vec::from_iter(agent_flags.iter().map(String::as_str)))?;
         let master = cluster.master.address;
         let scheduler = |name: &str, more: &[&str]| {
-            let principal = format!("--mesos_authentication_principal={name}");
-            let secret = file(
-                "mesos_authentication_secret_file",
-                &format!("secret-of-{name}"),
-            )?;
-            let flags = [
-                &["--http_address=127.0.0.1", &principal, &secret],
-                more,
-                scheduler_flags,
-            ]
-            .concat();
-            let (program, port) = (format!("tepui-{name}"), free_port()?);
-            SchedulerProcess::spawn(&program, cluster.dir(), &master.to_string(), port, &flags)
+            start_scheduler(
+                &cluster,
+                files.path(),
+                name,
+                &[more, scheduler_flags].concat(),
+            )
         };
-        let marathon = scheduler("marathon", &["--enable_features=secrets"])?;
+        let marathon = scheduler("marathon", &["--enable_features=secrets,gpu_resources"])?;
         let chronos = scheduler("chronos", &[])?;
         let ops = Client::account(master, "ops");
         ops.wait_for_status("/service/marathon/v2/apps", 200)?;
@@ -243,7 +250,7 @@ impl Site {
             chronos,
             cluster,
             agent_flags,
-            _files: files,
+            files,
         })
     }
 
@@ -299,6 +306,14 @@ impl Site {
                 .filter(|_| agent["active"] == true)
                 .map(str::to_owned))
         })
+    }
+
+    /// Kills the job scheduler, and starts another with these flags.
+    pub fn replace_chronos(&mut self, flags: &[&str]) -> Result<()> {
+        self.chronos.kill()?;
+        self.chronos = start_scheduler(&self.cluster, self.files.path(), "chronos", flags)?;
+        self.ops
+            .wait_for_status("/service/chronos/v1/scheduler/jobs", 200)
     }
 
     /// Starts the agent again in its work directory, and does not wait for it to register.

@@ -22,7 +22,7 @@ const SERVER: &str = "set -e; chown 1:1 /srv; chmod 700 /srv; \
     exec su daemon -c 'exec httpd -f -p 80 -h /srv'";
 
 /// Starts a cluster whose agents have only the test image. The directory must outlive it.
-fn start(more_flags: &[&str]) -> Result<(Site, tempfile::TempDir)> {
+pub(super) fn start(more_flags: &[&str]) -> Result<(Site, tempfile::TempDir)> {
     let images = tempfile::tempdir()?;
     let archive = images.path().join("tepui-test.tar");
     let saved = Command::new("docker")

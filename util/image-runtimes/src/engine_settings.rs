@@ -60,8 +60,6 @@ const NATIVE_PARAMETERS: &[&str] = &[
 /// A setting that needs the Docker engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EngineSetting<'a> {
-    /// The task has GPUs.
-    Gpus,
     /// `docker.privileged`.
     Privileged,
     /// The network `NONE`.
@@ -77,7 +75,6 @@ pub enum EngineSetting<'a> {
 impl fmt::Display for EngineSetting<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            EngineSetting::Gpus => f.write_str("a GPU in an image"),
             EngineSetting::Privileged => f.write_str("container.docker.privileged"),
             EngineSetting::NoNetwork => f.write_str("the network NONE"),
             EngineSetting::VolumeDriver => f.write_str("container.docker.volume_driver"),
@@ -93,10 +90,9 @@ impl fmt::Display for EngineSetting<'_> {
 
 /// Returns the first setting of a `DOCKER` container that needs the engine.
 #[allow(deprecated)] // `volume_driver`: frameworks still send it.
-pub fn find_engine_setting(container: &ContainerInfo, has_gpus: bool) -> Option<EngineSetting<'_>> {
+pub fn find_engine_setting(container: &ContainerInfo) -> Option<EngineSetting<'_>> {
     let docker = container.docker.as_ref()?;
     let flags = [
-        (has_gpus, EngineSetting::Gpus),
         (docker.privileged(), EngineSetting::Privileged),
         (docker.network() == Network::None, EngineSetting::NoNetwork),
         (docker.volume_driver.is_some(), EngineSetting::VolumeDriver),
@@ -213,7 +209,7 @@ mod tests {
                 }),
                 ..ContainerInfo::default()
             };
-            find_engine_setting(&container, false).map(|setting| setting.to_string())
+            find_engine_setting(&container).map(|setting| setting.to_string())
         };
         assert_eq!(describe(Some("rclone"), "user"), None);
         assert_eq!(describe(None, "user").unwrap(), "the volume at /data");

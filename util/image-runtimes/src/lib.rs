@@ -69,16 +69,14 @@ pub enum EngineObstacle {
 
 impl RuntimeNeed {
     /// Returns the need of a task with this container.
-    pub fn of(container: &tepui_model::wire::ContainerInfo, has_gpus: bool) -> RuntimeNeed {
+    pub fn of(container: &tepui_model::wire::ContainerInfo) -> RuntimeNeed {
         use tepui_model::wire::container_info::Type;
         let mesos_image = container
             .mesos
             .as_ref()
             .and_then(|mesos| mesos.image.as_ref());
         match container.r#type() {
-            Type::Docker if find_engine_setting(container, has_gpus).is_some() => {
-                RuntimeNeed::Engine
-            }
+            Type::Docker if find_engine_setting(container).is_some() => RuntimeNeed::Engine,
             Type::Docker => RuntimeNeed::DockerImage,
             Type::Mesos if mesos_image.is_some() => RuntimeNeed::MesosImage,
             Type::Mesos => RuntimeNeed::Nothing,

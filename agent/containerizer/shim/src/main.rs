@@ -34,6 +34,7 @@ mod cgroup_view;
 mod child;
 mod exec;
 mod fork_server;
+mod hooks;
 mod index_file;
 mod interleave_index;
 mod logs;

@@ -26,6 +26,10 @@
 //! | `own_image_volumes` | `1`: these directories belong to `user` |
 //! | `tmpfs`, `to` | two records per tmpfs in an image: its mount options, and its path |
 //! | `read_only_root` | `1`: the image is read-only |
+//! | `device`, `to` | two records per device node of the host that an image gets, and its path there |
+//! | `hook` | repeated: a program that prepares the image; see [`hooks`](crate::hooks) |
+//! | `hook_seconds`, `hook_arg`, `hook_env` | the timeout, and repeated the arguments and variables, of the last `hook` |
+//! | `hook_bundle` | a directory with the hooks' `state.json`, and the mount point `rootfs` |
 //! | `sysctl`, `to` | two records per setting of `net_namespace`: a path below `/proc/sys`, and its value |
 //! | `log_dir` | directory of the files `stdout` and `stderr` (the sandbox) |
 //! | `log_bytes`, `log_rotated` | size at which a file is rotated; number of rotated files to keep |
@@ -112,7 +116,7 @@
 //! None of these files is fsynced: after a reboot the agent knows that its tasks are gone without
 //! reading any of them.
 
-use crate::user_namespace::IdMap;
+use crate::{hooks::Hook, user_namespace::IdMap};
 use std::ffi::CStr;
 
 /// First record of a spec.
@@ -154,6 +158,10 @@ pub struct ShimSpec<'a> {
     /// Mount options, and paths.
     pub tmpfs: Vec<(&'a CStr, &'a CStr)>,
     pub read_only_root: bool,
+    /// Paths on the host, and in the image.
+    pub devices: Vec<(&'a CStr, &'a CStr)>,
+    pub hooks: Vec<Hook<'a>>,
+    pub hook_bundle: Option<&'a CStr>,
     /// Paths below `/proc/sys`, and values.
     pub sysctls: Vec<(&'a CStr, &'a CStr)>,
     pub log_dir: Option<&'a CStr>,
@@ -251,7 +259,7 @@ pub fn parse(bytes: &[u8]) -> Result<ShimSpec<'_>, String> {
             b"cgroup" => spec.cgroups.push(value),
             b"cgroup_folder" => spec.cgroup_dir = Some(value),
             b"cgroup_kill" => spec.cgroup_kill = Some(value),
-            b"cgroup_view" | b"tmpfs" | b"sysctl" => {
+            b"cgroup_view" | b"tmpfs" | b"sysctl" | b"device" => {
                 let Some(Ok((b"to", second))) = records.next().transpose()?.map(split_record)
                 else {
                     let key = key.escape_ascii();
@@ -260,9 +268,20 @@ pub fn parse(bytes: &[u8]) -> Result<ShimSpec<'_>, String> {
                 let pairs = match key {
                     b"tmpfs" => &mut spec.tmpfs,
                     b"sysctl" => &mut spec.sysctls,
+                    b"device" => &mut spec.devices,
                     _ => &mut spec.cgroup_views,
                 };
                 pairs.push((value, second));
+            }
+            b"hook_bundle" => spec.hook_bundle = Some(value),
+            b"hook" => spec.hooks.push(Hook::new(value)),
+            b"hook_seconds" | b"hook_arg" | b"hook_env" => {
+                let hook = spec.hooks.last_mut().ok_or("spec: hook is missing")?;
+                match key {
+                    b"hook_seconds" => hook.timeout_seconds = parse_value(key, value)?,
+                    b"hook_arg" => hook.args.push(value),
+                    _ => hook.env.push(value),
+                }
             }
             b"image_volume" => spec.image_volumes.push(value),
             b"own_image_volumes" => spec.owns_image_volumes = value.to_bytes() == b"1",

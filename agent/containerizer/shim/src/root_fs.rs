@@ -14,6 +14,7 @@
 use crate::{
     cgroup_view::{attach, clone_tree, path},
     child::{self, PROC_SELF_FD, file_id},
+    hooks::HostView,
     protocol::ShimSpec,
     sys,
     user_namespace::{IdMap, UserNamespace},
@@ -92,6 +93,8 @@ pub fn enter(
     user_ns: Option<&UserNamespace>,
 ) -> Result<(), Failure> {
     let failed = |step: &'static str| move |error| (format!("cannot {step}"), error);
+    let host = spec.hook_bundle.map(|_| HostView::open()).transpose();
+    let host = host.map_err(failed("open the host's mount namespace"))?;
     // What the host mounts later would arrive without `nodev`.
     unshare(libc::CLONE_NEWNS)
         .and_then(|()| mount(c"", c"/", libc::MS_REC | libc::MS_PRIVATE, c""))
@@ -111,6 +114,7 @@ pub fn enter(
     // From here on, the number of a descriptor is also its relative path.
     sys::trampoline(PROC_SELF_FD).map_err(failed("open /proc"))?;
     let system = copy_system_mounts(spec).map_err(failed("read the host's /dev or /etc"))?;
+    let devices = copy_devices(spec)?;
     let cgroups = copy_cgroups(spec).map_err(failed("read the task's cgroups"))?;
     let volumes = copy_volumes(spec)?;
     change_root(spec, dir, user_ns).map_err(failed("mount the image"))?;
@@ -140,7 +144,7 @@ pub fn enter(
         }
         mount.attach(user_ns).map_err(mount_error(mount.target))?;
     }
-    for mount in &volumes {
+    for mount in devices.iter().chain(&volumes) {
         mount.attach(user_ns).map_err(mount_error(mount.target))?;
     }
     inner.into_iter().try_for_each(add_tmpfs)?;
@@ -148,10 +152,16 @@ pub fn enter(
         create_dir(dir, user_ns).map_err(failed("create the working directory"))?;
     }
     mount_proc(&system[0].tree).map_err(failed("mount /proc"))?;
+    if let Some((host, bundle)) = host.zip(spec.hook_bundle) {
+        for hook in &spec.hooks {
+            let step = format!("the GPU's hook {} failed", hook.program.to_string_lossy());
+            hook.run(&host, bundle).map_err(|error| (step, error))?;
+        }
+    }
     if spec.read_only_root {
         sys::add_mount_flags(c"/", MS_RDONLY).map_err(failed("make the image read-only"))?;
     }
-    drop((system, cgroups, volumes));
+    drop((system, devices, cgroups, volumes));
     close_directories().map_err(failed("close the host's directories"))
 }
 
@@ -324,6 +334,14 @@ fn copy_system_mounts<'a>(spec: &ShimSpec<'a>) -> io::Result<Vec<HostMount<'a>>>
         }
     }
     Ok(mounts)
+}
+
+/// Copies the nodes of the task's GPUs.
+fn copy_devices<'a>(spec: &ShimSpec<'a>) -> Result<Vec<HostMount<'a>>, Failure> {
+    let copy = |(node, target): &(&'a CStr, &'a CStr)| {
+        HostMount::copy(node, target, MS_RDONLY).map_err(mount_error(node))
+    };
+    spec.devices.iter().map(copy).collect()
 }
 
 /// Returns the task's cgroups, each with the name of its hierarchy, which is empty for v2.

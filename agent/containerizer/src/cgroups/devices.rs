@@ -40,6 +40,9 @@ const GPU_PATH_PREFIXES: [&str; 2] = ["/dev/dri/renderD", "/dev/kfd"];
 /// their devices are allowed.
 const ON_DEMAND_DRIVER_PREFIX: &str = "nvidia";
 
+/// The minor numbers of `nvidia-modeset` and `nvidiactl`, which share their major number with the GPUs.
+const CONTROL_MINORS: [u32; 2] = [254, 255];
+
 /// An allowlist entry: a device and the access permitted to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DeviceRule {
@@ -65,6 +68,12 @@ pub struct DeviceAccess {
 }
 
 impl DeviceAccess {
+    pub(crate) const ALL: DeviceAccess = DeviceAccess {
+        read: true,
+        write: true,
+        mknod: true,
+    };
+
     const READ_WRITE: DeviceAccess = DeviceAccess {
         read: true,
         write: true,
@@ -127,6 +136,12 @@ impl DeviceRule {
         })
     }
 
+    /// Returns whether this rule is about the device of `node`.
+    pub(crate) fn covers(&self, node: &DeviceRule) -> bool {
+        (self.is_block, self.major) == (node.is_block, node.major)
+            && (self.minor.is_none() || self.minor == node.minor)
+    }
+
     /// Formats the device in cgroups v1 syntax without the permissions, such as `c 1:3`.
     fn v1_name(&self) -> String {
         let kind = if self.is_block { 'b' } else { 'c' };
@@ -153,13 +168,7 @@ fn default_allowlist(dev: &Path) -> Vec<DeviceRule> {
         let is_on_demand = name.starts_with(ON_DEMAND_DRIVER_PREFIX);
         major.parse().ok().filter(|_| is_on_demand)
     });
-    allowed.extend(on_demand_majors.map(|major| {
-        let access = DeviceAccess {
-            mknod: true,
-            ..DeviceAccess::READ_WRITE
-        };
-        character(major, None, access)
-    }));
+    allowed.extend(on_demand_majors.map(|major| character(major, None, DeviceAccess::ALL)));
     // Skip other filesystems mounted under it, which the host does not control alone: containers
     // may share `/dev/shm`.
     let dev_filesystem = fs::metadata(dev).map(|it| it.dev()).ok();
@@ -185,6 +194,55 @@ fn default_allowlist(dev: &Path) -> Vec<DeviceRule> {
                 allowed.extend(DeviceRule::from_node(&path, access).ok());
             }
         }
+    }
+    allowed
+}
+
+/// The devices that one task may open, if that differs from other tasks.
+#[derive(Debug, PartialEq)]
+pub(crate) enum DevicePolicy {
+    Only(Vec<DeviceRule>),
+    AllExcept(Vec<DeviceRule>),
+}
+
+impl DevicePolicy {
+    /// Allows the devices of every task without the `hidden` GPUs, and `extra`.
+    pub fn defaults(hidden: &[DeviceRule], extra: &[DeviceRule]) -> DevicePolicy {
+        let mut allowed = without(default_allowlist(Path::new("/dev")), hidden);
+        allowed.extend(extra);
+        DevicePolicy::Only(allowed)
+    }
+
+    pub(super) fn write_v1(&self, dir: &Path) -> Result<(), String> {
+        match self {
+            DevicePolicy::Only(allowed) => sync_v1_allowlist(dir, allowed),
+            DevicePolicy::AllExcept(denied) => denied.iter().try_for_each(|node| {
+                super::write_value(dir.join("devices.deny"), format!("{} rwm", node.v1_name()))
+            }),
+        }
+    }
+
+    pub(super) fn attach_v2(&self, dir: &Path) -> Result<(), String> {
+        let program = match self {
+            DevicePolicy::Only(allowed) => compile_program(allowed),
+            DevicePolicy::AllExcept(denied) => compile_list(denied, false),
+        };
+        let attached = load_program(&program).and_then(|loaded| attach_program(&loaded, dir));
+        attached.map_err(|error| format!("cannot load the eBPF device filter: {error}"))
+    }
+}
+
+/// Removes the `hidden` GPUs from an allowlist. It can have no exceptions, so a rule for all devices of
+/// their driver gives way to rules for its control devices.
+fn without(mut allowed: Vec<DeviceRule>, hidden: &[DeviceRule]) -> Vec<DeviceRule> {
+    let removed = allowed.extract_if(.., |rule| hidden.iter().any(|node| rule.covers(node)));
+    let drivers: Vec<DeviceRule> = removed.filter(|rule| rule.minor.is_none()).collect();
+    for driver in drivers {
+        let control = |minor| DeviceRule {
+            minor: Some(minor),
+            ..driver
+        };
+        allowed.extend(CONTROL_MINORS.map(control));
     }
     allowed
 }
@@ -325,6 +383,11 @@ const ACCESS_WRITE: i32 = 4;
 
 /// Builds an eBPF program that returns 1 if an access is in the allowlist, and 0 otherwise.
 fn compile_program(allowed: &[DeviceRule]) -> Vec<BpfInstruction> {
+    compile_list(allowed, true)
+}
+
+/// Builds a program that returns `verdict` for an access in the list, and the opposite for any other.
+fn compile_list(listed: &[DeviceRule], verdict: bool) -> Vec<BpfInstruction> {
     const LOAD: u8 = 0x61;
     const AND: u8 = 0x54;
     const SHIFT_RIGHT: u8 = 0x74;
@@ -342,7 +405,7 @@ fn compile_program(allowed: &[DeviceRule]) -> Vec<BpfInstruction> {
         instruction(AND, 2, 0, 0, 0xffff),
         instruction(SHIFT_RIGHT, 3, 0, 0, 16),
     ];
-    for device in allowed {
+    for device in listed {
         let DeviceAccess { read, write, mknod } = device.access;
         let access_mask = [
             (read, ACCESS_READ),
@@ -355,7 +418,7 @@ fn compile_program(allowed: &[DeviceRule]) -> Vec<BpfInstruction> {
             .map(|(_, bit)| bit)
             .sum();
         let kind = if device.is_block { 1 } else { 2 };
-        // A failed condition jumps past the two instructions that return 1.
+        // A failed condition jumps past the two instructions that return the verdict.
         let mut conditions = vec![(2, kind), (4, device.major as i32)];
         conditions.extend(device.minor.map(|it| (5, it as i32)));
         let skip_length = conditions.len() as i16 + 4;
@@ -372,12 +435,12 @@ fn compile_program(allowed: &[DeviceRule]) -> Vec<BpfInstruction> {
             instruction(MOV_REG, 1, 3, 0, 0),
             instruction(AND, 1, 0, 0, !access_mask),
             instruction(JUMP_IF_NOT_EQUAL, 1, 0, 2, 0),
-            instruction(MOV_IMM, 0, 0, 0, 1),
+            instruction(MOV_IMM, 0, 0, 0, verdict.into()),
             instruction(EXIT, 0, 0, 0, 0),
         ]);
     }
     program.extend([
-        instruction(MOV_IMM, 0, 0, 0, 0),
+        instruction(MOV_IMM, 0, 0, 0, (!verdict).into()),
         instruction(EXIT, 0, 0, 0, 0),
     ]);
     program
@@ -448,6 +511,21 @@ fn bpf<T>(command: libc::c_int, attr: &T) -> io::Result<RawFd> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn hiding_a_gpu_leaves_its_drivers_control_devices() {
+        let rule = |major, minor| DeviceRule {
+            is_block: false,
+            major,
+            minor,
+            access: DeviceAccess::ALL,
+        };
+        let allowed = vec![rule(195, None), rule(195, Some(1)), rule(510, None)];
+        assert_eq!(
+            without(allowed, &[rule(195, Some(1))]),
+            [rule(510, None), rule(195, Some(254)), rule(195, Some(255))]
+        );
+    }
 
     #[test]
     fn default_allowlist_has_standard_devices_and_no_disks() {

@@ -7,6 +7,7 @@
 
 pub mod devices;
 mod freezer;
+pub(crate) mod hardware;
 pub(crate) mod protection;
 pub(crate) mod shared_parent;
 pub(crate) mod slice;

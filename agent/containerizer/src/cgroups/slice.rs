@@ -16,7 +16,7 @@ pub const SLICE: &str = "tepui.slice";
 /// An empty child of the slice. Whenever systemd configures the slice, it disables the controllers
 /// that none of its own units there need, which would drop the limits of all other tasks. The
 /// kernel refuses that for controllers that a child has enabled.
-const CONTROLLER_PIN: &str = "controllers";
+pub(super) const CONTROLLER_PIN: &str = "controllers";
 
 /// The cgroup of [`SLICE`].
 #[derive(Clone, Debug)]

@@ -238,6 +238,7 @@ impl CgroupV1 {
         TotalUsage {
             peak_memory_bytes: number("memory", "memory.max_usage_in_bytes"),
             cpu_millis: number("cpuacct", "cpuacct.usage").map(|nanos| nanos / 1_000_000),
+            ..TotalUsage::default()
         }
     }
 

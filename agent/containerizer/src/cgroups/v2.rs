@@ -210,6 +210,7 @@ impl CgroupV2 {
         TotalUsage {
             peak_memory_bytes: read_number(&self.dir.join("memory.peak")),
             cpu_millis: keyed_value(&cpu, "usage_usec").map(|micros| micros / 1000),
+            ..TotalUsage::default()
         }
     }
 

@@ -79,6 +79,7 @@ impl ContainerizerInner {
                 let started = self.with_addresses(&handle.spec, started);
                 let started = self.with_image_digest(&handle.spec, started).await;
                 *handle.phase.lock() = ContainerPhase::Running(started.clone());
+                self.check_cpus_after_start(&handle).await;
                 self.remove_spare_pause(&handle.spec);
                 self.refresh_memory_protection();
                 self.emit(ContainerEvent::StartedContainer {
@@ -193,7 +194,7 @@ impl ContainerizerInner {
         if kill.borrow().is_some() {
             return Err(LaunchError::killed());
         }
-        let spec = &*spec;
+        let (spec, cpus) = (&*spec, self.assign_cores(handle).await?);
         match (spec.kind, &self.docker, &self.process) {
             (ContainerizerKind::Docker, Some(engine), _) => {
                 let restricted = self.isolation(spec)?.restrict_image()?;
@@ -206,6 +207,7 @@ impl ContainerizerInner {
                         &handle.container_dir,
                         user.as_ref(),
                         network,
+                        cpus.as_deref(),
                         is_killed,
                     )
                 };
@@ -231,7 +233,12 @@ impl ContainerizerInner {
                 }
             }
             (ContainerizerKind::Process, _, Some(launcher)) => {
-                let spec = &*self.assign_gpus(handle, spec)?;
+                let (spec, gpus) = self.assign_gpus(launcher, handle, spec)?;
+                let (spec, mut user) = (&*spec, user);
+                let of_image = root_fs.as_mut().map(|root_fs| &mut root_fs.context.user);
+                for user in user.iter_mut().chain(of_image) {
+                    user.groups.extend(&gpus.groups);
+                }
                 let request = self.isolation(spec)?;
                 let isolation = match root_fs {
                     Some(root_fs) => {
@@ -246,6 +253,7 @@ impl ContainerizerInner {
                         user.as_ref(),
                         network,
                         &isolation,
+                        &process::Hardware { cpus, gpus },
                     )
                     .await?;
                 Ok(RunningContainer::Process(Box::new(shim)))
@@ -429,6 +437,9 @@ impl ContainerizerInner {
         let Some(mut termination) = termination else {
             return;
         };
+        if handle.spec.last_output > 0 {
+            termination.usage = termination.usage.or(self.gpus.total_usage(&id));
+        }
         self.keep_results(&handle, &mut termination).await;
         termination.last_output = read_last_output(&handle.spec).await;
         let _ = handle.exit.set(termination.exit);
@@ -437,8 +448,9 @@ impl ContainerizerInner {
         self.kill_children(&id, &termination).await;
         // Before the exit is reported, because the task's successor may need the volumes.
         self.volume_plugins.release(&id).await;
-        // The successor may also need the GPUs and the host ports.
+        // The successor may also need the GPUs, the cores and the host ports.
         self.gpus.release(&id);
+        self.release_cores(&id).await;
         self.networks.release(&id).await;
         self.ipc_namespaces.release(&id).await;
         let _ = handle.ended.send_replace(true);
@@ -613,6 +625,7 @@ impl ContainerizerInner {
         let id = &handle.spec.container_id;
         self.readers.remove_container(id);
         self.gpus.release(id);
+        self.release_cores(id).await;
         self.networks.release(id).await;
         self.ipc_namespaces.release(id).await;
         self.secrets.remove(&handle.spec);

@@ -52,6 +52,8 @@ pub(crate) struct ContainerHandle {
     /// The command's input, which all attached sessions share.
     pub(super) input: OnceCell<SessionSender>,
     pub oom: OomAccount,
+    /// The CPUs that it has been confined to; `None` for all.
+    pub(super) cpus: Mutex<Option<String>>,
     pub(super) driver: Mutex<Option<AbortHandle>>,
     pub(super) preparation: Mutex<Option<SandboxPreparation>>,
     /// Read during each check, and written while the container is frozen.
@@ -96,6 +98,7 @@ impl ContainerHandle {
             ended: watch::channel(false).0,
             exit: OnceLock::new(),
             input: OnceCell::new(),
+            cpus: Mutex::default(),
             driver: Mutex::default(),
             preparation: Mutex::default(),
             checks_gate: Arc::default(),

@@ -33,12 +33,6 @@ impl ContainerizerInner {
         };
         let disabled = || LaunchError::runtime("the agent runs without --image_runtime=native");
         let provisioner = self.provisioner.as_ref().ok_or_else(disabled)?;
-        if spec.amounts.gpus > 0.0 {
-            return Err(LaunchError::invalid(
-                "gpus: with --image_runtime=native, an image gets GPUs only in a container of \
-                 type DOCKER",
-            ));
-        }
         // Boxed, or the future of every container's driver would have its size.
         let fetch = Box::pin(async {
             match &self.docker {

@@ -4,17 +4,18 @@
 //! events. Other code reaches it through its [`ContainerHandle`]. A kill request is a value that
 //! only ever becomes stricter, so kills are idempotent and cannot be lost.
 
+mod core_assignment;
 mod description;
 mod disk_space;
 mod driver;
 mod freezing;
+mod gpu_assignment;
 mod handle;
 mod images;
 mod isolation;
 mod nesting;
 mod networks;
 mod ports;
-mod process_gpus;
 mod recovery;
 mod results;
 mod sessions;
@@ -30,11 +31,12 @@ pub use handle::SandboxPreparation;
 use crate::{
     cgroups::{protection::MemoryProtection, shared_parent::SharedParent},
     config::ContainerizerConfig,
+    cores::CoreAllocator,
     docker::{self, DockerBackend, PauseContainers},
     error::ContainerizerError,
     event::{ContainerEvent, Exit},
     fetcher::{Fetcher, FetcherConfig},
-    gpus::GpuAllocator,
+    gpus::Gpus,
     images::{Provisioner, image_of},
     isolation::IpcNamespaces,
     network::Networks,
@@ -61,7 +63,7 @@ use std::{
 };
 use tepui_image_runtimes::AgentRuntimes;
 use tepui_model::wire;
-use tokio::sync::{OnceCell, mpsc};
+use tokio::sync::{OnceCell, Semaphore, mpsc};
 
 /// Timeout for the ping to the Docker engine at startup.
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
@@ -90,7 +92,10 @@ pub(crate) struct ContainerizerInner {
     readers: OutputReaders,
     host_addresses: OnceCell<Vec<IpAddr>>,
     fetcher: Fetcher,
-    gpus: GpuAllocator,
+    gpus: Arc<Gpus>,
+    cores: CoreAllocator,
+    /// Its one permit is held while tasks are moved between CPUs.
+    cpu_moves: Semaphore,
     secrets: SecretFiles,
     networks: Arc<Networks>,
     ipc_namespaces: IpcNamespaces,
@@ -137,7 +142,7 @@ impl Containerizer {
                 None
             })
         });
-        let gpus = GpuAllocator::default();
+        let gpus = Gpus::start(config.gpus.clone(), config.manage_gpus);
         let docker = config.docker.as_ref().map(|it| {
             DockerBackend::new(
                 it,
@@ -239,6 +244,8 @@ impl Containerizer {
             inner: Arc::new(ContainerizerInner {
                 networks,
                 gpus,
+                cores: CoreAllocator::new(config.cores.clone().unwrap_or_default()),
+                cpu_moves: Semaphore::new(1),
                 readers: OutputReaders::new(runtime_dirs.clone()),
                 secrets: SecretFiles::new(&config.owner),
                 volume_plugins: VolumePlugins::new(

@@ -74,6 +74,7 @@ impl Containerizer {
             .buffered(MAX_CONCURRENT_RECOVERIES)
             .collect()
             .await;
+        inner.recover_cores().await;
         let release_deadline = Instant::now() + RELEASE_WAIT;
         for id in inner.runtime_dirs.list()? {
             if id.ends_with(TRASH_SUFFIX) {

@@ -102,12 +102,30 @@ impl CreateRequest {
         }
     }
 
-    /// Requests the host's GPUs with the given indices.
-    pub(super) fn assign_gpus(&mut self, ids: Vec<String>) {
-        let request = DeviceRequest {
-            device_ids: Some(ids),
-            capabilities: Some(vec![vec!["gpu".to_owned()]]),
-            ..DeviceRequest::default()
+    /// Keeps an image's `NVIDIA_VISIBLE_DEVICES=all` from taking every GPU, as it does where NVIDIA's
+    /// runtime is the engine's default. Parameters that ask for GPUs still get them.
+    pub(super) fn withhold_gpus(&mut self) {
+        let host = self.host_config();
+        if host.device_requests.is_none() && host.runtime.is_none() {
+            let variables = self.body.env.get_or_insert_default();
+            variables.retain(|entry| !entry.starts_with("NVIDIA_VISIBLE_DEVICES="));
+            variables.push("NVIDIA_VISIBLE_DEVICES=void".to_owned());
+        }
+    }
+
+    /// Requests the host's GPUs with the given indices, as CDI devices if they have a `cdi_kind`.
+    pub(super) fn assign_gpus(&mut self, ids: Vec<String>, cdi_kind: Option<String>) {
+        let request = match cdi_kind {
+            Some(kind) => DeviceRequest {
+                driver: Some("cdi".to_owned()),
+                device_ids: Some(ids.iter().map(|id| format!("{kind}={id}")).collect()),
+                ..DeviceRequest::default()
+            },
+            None => DeviceRequest {
+                device_ids: Some(ids),
+                capabilities: Some(vec![vec!["gpu".to_owned()]]),
+                ..DeviceRequest::default()
+            },
         };
         let requests = self.host_config().device_requests.get_or_insert_default();
         requests.push(request);

@@ -70,6 +70,7 @@ impl DockerBackend {
         container_dir: &ContainerDir,
         user: Option<&User>,
         network: Option<&JoinedNetwork>,
+        cpus: Option<&str>,
         is_killed: impl Fn() -> bool,
     ) -> Result<AttachedContainer, StartError> {
         let engine_error = |error: EngineError| {
@@ -112,10 +113,15 @@ impl DockerBackend {
             return Err(invalid(reason.to_owned()));
         }
         if request.gpus > 0 {
-            let ids =
-                self.gpu_allocator
-                    .allocate(id, request.gpus, self.config.gpu_devices.as_deref());
-            request.assign_gpus(ids.map_err(invalid)?);
+            let devices = self.config.gpu_devices.as_deref();
+            let ids = self.gpus.allocate(id, request.gpus, devices);
+            let ids = ids.map_err(|error| invalid(error.to_string()))?;
+            request.assign_gpus(ids, self.gpus.engine_cdi_kind());
+        } else if self.gpus.is_managed && self.gpus.inventory.own().next().is_some() {
+            request.withhold_gpus();
+        }
+        if let Some(cpus) = cpus.filter(|_| !super::chooses_cpus(spec)) {
+            request.host_config().cpuset_cpus = Some(cpus.to_owned());
         }
         if request.log_driver.is_none() {
             // A non-default log driver on the engine means that the operator collects all container

@@ -38,7 +38,7 @@ mod volumes;
 pub(crate) use engine::EngineError;
 pub(crate) use inspect::EngineDirs;
 pub(crate) use launch::StartError;
-pub(crate) use mapping::check_host_port;
+pub(crate) use mapping::{build_environment, check_host_port};
 pub(crate) use native::read_env_files;
 pub use native::to_native_spec;
 pub(crate) use pause::{PAUSE_SUFFIX, PauseContainers};
@@ -56,16 +56,16 @@ pub(crate) use volume_owner::give_volume;
 use crate::{
     cgroups::{self, shared_parent::SharedParent},
     config::{DockerConfig, LogLimits},
-    gpus::GpuAllocator,
+    gpus::Gpus,
     spec::{ContainerSpec, ResourceAmounts},
 };
 use bollard::models::ContainerUpdateBody;
 use engine::EngineClient;
 use events::EventHub;
 use mapping::HostInfo;
-pub(crate) use mapping::build_environment;
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use tokio::task::JoinHandle;
 use volume_pins::VolumePinner;
 
@@ -81,7 +81,7 @@ pub(crate) struct DockerBackend {
     /// The parent of the containers; `None` leaves the choice to the engine.
     shared_parent: Option<SharedParent>,
     volume_pinner: VolumePinner,
-    gpu_allocator: GpuAllocator,
+    gpus: Arc<Gpus>,
     event_task: JoinHandle<()>,
     /// The engine's data root when it last answered.
     data_root: Mutex<Option<PathBuf>>,
@@ -105,7 +105,7 @@ impl DockerBackend {
         log_limits: LogLimits,
         shim: PathBuf,
         shared_parent: Option<SharedParent>,
-        gpu_allocator: GpuAllocator,
+        gpus: Arc<Gpus>,
     ) -> DockerBackend {
         let client = EngineClient::new(config.socket.clone(), config.call_timeout);
         let events = EventHub::default();
@@ -123,7 +123,7 @@ impl DockerBackend {
             shim,
             shared_parent,
             volume_pinner: VolumePinner::new(runtime_dir, &config.socket),
-            gpu_allocator,
+            gpus,
             event_task,
             data_root: Mutex::default(),
             pull_times: pull_times::PullTimes::default(),
@@ -158,6 +158,27 @@ impl DockerBackend {
     /// Returns the data root as of the last [`refresh`](Self::refresh).
     pub fn data_root(&self) -> Option<PathBuf> {
         self.data_root.lock().clone()
+    }
+
+    /// Moves a running container to these CPUs, unless its parameters have chosen some.
+    pub async fn set_cpus(&self, spec: &ContainerSpec, cpus: String) -> Result<(), String> {
+        if chooses_cpus(spec) {
+            return Ok(());
+        }
+        let name = spec.docker_name();
+        let mut update = ContainerUpdateBody {
+            cpuset_cpus: Some(cpus),
+            ..Default::default()
+        };
+        if self.shared_parent.as_ref().is_some_and(SharedParent::is_v2) {
+            let inspect = self.client.inspect(&name).await;
+            let host = inspect.map_err(|error| error.to_string())?.host_config;
+            placement::repeat_memory_limits(&mut update, &host.unwrap_or_default());
+        }
+        let updated = self.client.call("update", async |docker| {
+            docker.update_container(&name, update.clone()).await
+        });
+        updated.await.map_err(|error| error.to_string())
     }
 
     /// Updates the CPU and memory limits of a running container. The memory limit is only ever
@@ -216,4 +237,14 @@ impl DockerBackend {
 fn total_memory() -> u64 {
     use procfs::Current;
     procfs::Meminfo::current().map_or(0, |it| it.mem_total)
+}
+
+/// Returns whether a container without cores of its own has the parameter `cpuset-cpus`.
+fn chooses_cpus(spec: &ContainerSpec) -> bool {
+    let docker = spec
+        .container
+        .iter()
+        .flat_map(|container| &container.docker);
+    let mut parameters = docker.flat_map(|docker| &docker.parameters);
+    spec.amounts.cores == 0 && parameters.any(|parameter| parameter.key == "cpuset-cpus")
 }

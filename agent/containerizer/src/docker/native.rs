@@ -36,7 +36,7 @@ use tepui_model::wire::{
 /// Names a setting that is invalid or needs the engine.
 pub fn to_native_spec(mut spec: ContainerSpec, is_confined: bool) -> Result<ContainerSpec, String> {
     let mut container = spec.container.take().unwrap_or_default();
-    if let Some(setting) = find_engine_setting(&container, spec.amounts.gpus > 0.0) {
+    if let Some(setting) = find_engine_setting(&container) {
         return Err(format!(
             "{setting} needs the Docker engine, which this agent lacks; remove it, or run the task \
              on a host with Docker"

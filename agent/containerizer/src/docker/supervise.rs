@@ -208,7 +208,7 @@ impl DockerBackend {
             let requests = requests.into_iter().flatten();
             let ids = requests.flat_map(|it| it.device_ids.iter().flatten());
             let count = spec.amounts.gpus as usize;
-            self.gpu_allocator.recover(&spec.container_id, count, ids);
+            self.gpus.recover(&spec.container_id, count, ids);
         }
     }
 

@@ -27,7 +27,7 @@ impl ProcessLauncher {
         command::put_working_dir(&mut out, spec, image);
         restrictions.put(&mut out, true);
         let group = self.find_cgroup(&spec.container_id);
-        self.put_user_and_cgroups(&mut out, user.as_ref(), group.as_ref());
+        self.put_user_and_cgroups(&mut out, &spec.container_id, user.as_ref(), group.as_ref());
         if image.is_some() || self.mount_namespace || self.pid_namespace {
             let state =
                 protocol::ShimState::read(&dir.file("state")).map_err(|it| it.to_string())?;

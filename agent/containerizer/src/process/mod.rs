@@ -8,6 +8,7 @@
 mod command;
 mod exec;
 mod fork_client;
+mod hardware;
 pub(crate) mod oom;
 pub(crate) mod orphans;
 mod packets;
@@ -21,7 +22,10 @@ mod task_input;
 mod volumes;
 
 use crate::{
-    cgroups::{self, Cgroup, CgroupLimits, CgroupTree, CgroupUsage, devices::DeviceFilter},
+    cgroups::{
+        self, Cgroup, CgroupLimits, CgroupTree, CgroupUsage, devices::DeviceFilter,
+        hardware::HardwareGroups,
+    },
     config::{LogLimits, ProcessConfig},
     containerizer::ContainerHandle,
     event::{Exit, FailureClass, Limitation, StartedContainer, Termination, TotalUsage},
@@ -35,6 +39,7 @@ use crate::{
 };
 pub(crate) use command::task_environment;
 use fork_client::ForkClient;
+pub(crate) use hardware::{GpuAccess, Hardware};
 pub(crate) use protocol::SpecWriter;
 pub(crate) use shim::{RecoveredShim, Shim, ShimExit, signal_process, wait_for_exit};
 use std::{path::PathBuf, time::Duration};
@@ -88,6 +93,8 @@ pub(crate) struct ProcessLauncher {
     cgroups_error: Option<String>,
     /// Applied to non-root tasks only, because root can escape any filter.
     device_filter: Option<DeviceFilter>,
+    /// `None` without cgroups, or without the right to create any.
+    hardware_groups: Option<HardwareGroups>,
     pid_namespace: bool,
     mount_namespace: bool,
     /// The file that tasks see as `/etc/resolv.conf`, if not the host's.
@@ -140,6 +147,7 @@ impl ProcessLauncher {
         user: Option<&User>,
         network: Option<&JoinedNetwork>,
         isolation: &ProcessIsolation,
+        hardware: &Hardware,
     ) -> Result<Shim, LaunchError> {
         self.check_namespaces(spec, isolation)?;
         isolation
@@ -157,15 +165,21 @@ impl ProcessLauncher {
                             "Failed to set up the container's cgroup: {error}"
                         ))
                     })?;
-                if let Some(device_filter) = self.device_filter_for(user) {
-                    let result = device_filter.attach_to(group);
-                    result.map_err(|error| {
+                self.restrict_devices(&spec.container_id, group, user, &hardware.gpus)
+                    .map_err(|error| {
                         LaunchError::runtime(format!("{DEVICE_FILTER_ERROR}: {error}"))
                     })?;
-                }
             }
-            self.build_shim_spec(spec, user, group.as_ref(), network, isolation)
-                .await
+            if let Some(cpus) = &hardware.cpus {
+                self.set_cpus(&spec.container_id, cpus).map_err(|error| {
+                    LaunchError::runtime(format!("Failed to set the container's CPUs: {error}"))
+                })?;
+            }
+            let mut out = self
+                .build_shim_spec(spec, user, group.as_ref(), network, isolation)
+                .await?;
+            hardware::put_edits(&mut out, &hardware.gpus.edits, &spec.container_id, dir)?;
+            out.finish().map_err(LaunchError::invalid)
         };
         Shim::start(&self.fork_client, dir, is_init, shim_spec, group.clone()).await
     }
@@ -267,7 +281,7 @@ impl ProcessLauncher {
         group: Option<&Cgroup>,
         network: Option<&JoinedNetwork>,
         isolation: &ProcessIsolation,
-    ) -> Result<Vec<u8>, LaunchError> {
+    ) -> Result<SpecWriter, LaunchError> {
         let mut out = SpecWriter::new();
         command::put_command(&mut out, &spec.command)?;
         let image = isolation.restrictions.image.as_ref();
@@ -276,7 +290,7 @@ impl ProcessLauncher {
         out.put("log_dir", &spec.sandbox);
         out.put("log_bytes", self.logs.bytes.to_string());
         out.put("log_rotated", self.logs.rotated.to_string());
-        self.put_user_and_cgroups(&mut out, user, group);
+        self.put_user_and_cgroups(&mut out, &spec.container_id, user, group);
         if let Some(dir) = group.and_then(Cgroup::clone_into_dir) {
             out.put("cgroup_folder", dir);
         }
@@ -359,7 +373,7 @@ impl ProcessLauncher {
         if let Some(time) = spec.max_completion_time {
             out.put("completion_ms", time.as_millis().to_string());
         }
-        out.finish().map_err(LaunchError::invalid)
+        Ok(out)
     }
 
     /// Returns the device filter that applies to a task of this user, if any.
@@ -372,16 +386,18 @@ impl ProcessLauncher {
     fn put_user_and_cgroups(
         &self,
         out: &mut SpecWriter,
+        id: &str,
         user: Option<&User>,
         group: Option<&Cgroup>,
     ) {
         put_user(out, user);
         put_cgroup(out, group);
-        if let Some(join_file) = self
-            .device_filter_for(user)
-            .and_then(DeviceFilter::join_file)
-        {
-            out.put("cgroup", join_file);
+        let own = self.hardware_groups.as_ref();
+        let shared = || Some(self.device_filter_for(user)?.join_file()?.to_owned());
+        let devices = own.and_then(|own| own.devices_join_file(id));
+        let cpuset = own.and_then(|own| own.cpuset_join_file(id));
+        for file in devices.or_else(shared).into_iter().chain(cpuset) {
+            out.put("cgroup", file);
         }
     }
 
@@ -397,6 +413,9 @@ impl ProcessLauncher {
             remove_cgroup(&tree.cgroup(id)).await.map_err(|error| {
                 format!("failed to remove the cgroup of container {id}: {error}")
             })?;
+        }
+        if let Some(groups) = &self.hardware_groups {
+            groups.remove(id);
         }
         self.update_legacy_trees();
         Ok(())
@@ -422,6 +441,9 @@ impl ProcessLauncher {
     pub fn remove_agent_cgroups(&self) {
         if let Some(fence) = &self.device_filter {
             fence.remove_if_empty();
+        }
+        if let Some(groups) = &self.hardware_groups {
+            groups.remove_if_empty();
         }
         if let Some(tree) = &self.tree {
             tree.remove_if_empty();

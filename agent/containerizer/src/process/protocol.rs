@@ -146,6 +146,7 @@ impl ExitFile {
             usage: TotalUsage {
                 peak_memory_bytes: parse_number(&entries, "max_rss_bytes"),
                 cpu_millis: parse_number(&entries, "cpu_ms"),
+                ..TotalUsage::default()
             },
         }))
     }

@@ -151,7 +151,7 @@ impl ProcessLauncher {
         restrictions.put(&mut out, uid(&task_user) == uid(&user));
         command::put_rlimits(&mut out, spec).map_err(|it| it.message)?;
         let group = self.find_cgroup(&spec.container_id);
-        self.put_user_and_cgroups(&mut out, user.as_ref(), group.as_ref());
+        self.put_user_and_cgroups(&mut out, &spec.container_id, user.as_ref(), group.as_ref());
         if image.is_some() || self.mount_namespace || self.pid_namespace {
             out.put("started", process.start_time.to_string());
             out.put("join", process.pid.to_string());

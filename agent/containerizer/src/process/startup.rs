@@ -5,7 +5,10 @@ use super::{
     put_cgroup, read_only_shim::ReadOnlyShim, remove_cgroup, resolv_conf,
 };
 use crate::{
-    cgroups::{self, CgroupLimits, CgroupTree, devices::DeviceFilter, shared_parent::SharedParent},
+    cgroups::{
+        self, CgroupLimits, CgroupTree, devices::DeviceFilter, hardware::HardwareGroups,
+        shared_parent::SharedParent,
+    },
     config::{LogLimits, ProcessConfig},
     runtime_dirs::RuntimeDirs,
     users,
@@ -71,6 +74,10 @@ impl ProcessLauncher {
             .as_ref()
             .map_or(&config.shim, |it| &it.path)
             .clone();
+        let hierarchy = config.cgroups_hierarchy.as_ref();
+        let hardware_groups = hierarchy
+            .filter(|_| tree.is_some() && users::is_root())
+            .map(|dir| HardwareGroups::new(dir, &format!("{}/{owner}", config.cgroups_root)));
         let launcher = ProcessLauncher {
             fork_client: ForkClient::new(&shim, runtime_dirs),
             config: ProcessConfig {
@@ -82,6 +89,7 @@ impl ProcessLauncher {
             legacy_root,
             cgroups_error,
             device_filter,
+            hardware_groups,
             pid_namespace: is_supported("pid"),
             mount_namespace: is_supported("mount"),
             resolv_conf,

@@ -45,6 +45,18 @@ pub(super) const SETTINGS: &[DefaultSetting] = &[
         purpose: "a team's task on the host's network reaches only the team's virtual networks",
     },
     DefaultSetting {
+        server: Role::Agent,
+        flag: "manage_gpus",
+        value: "true",
+        purpose: "a task can open only its own GPUs, and those of any vendor are counted",
+    },
+    DefaultSetting {
+        server: Role::Agent,
+        flag: "pin_cores",
+        value: "true",
+        purpose: "a task can reserve whole cores",
+    },
+    DefaultSetting {
         server: Role::Master,
         flag: "strict_shares",
         value: "true",

@@ -14,11 +14,11 @@ use serde_json::Value;
 use std::{collections::BTreeMap, fmt::Write as _};
 use tepui_chronos::responses::{
     JobListUpdate, JobRow, NextRunsJson, PreviewJson, QueuedRunJson, RunJson, RunQueueJson,
-    RunTasksJson,
+    RunTasksJson, SubmissionRequest, SubmittedJson,
 };
 use tepui_operator_api::text;
 
-pub(super) type ListedJob = WithJson<JobRow<'static>>;
+pub(crate) type ListedJob = WithJson<JobRow<'static>>;
 pub(super) type ListedRun = WithJson<RunJson<'static>>;
 pub(super) type ListedQueuedRun = WithJson<QueuedRunJson<'static>>;
 
@@ -110,7 +110,7 @@ impl ChronosClient {
     }
 
     /// Returns all jobs, as the summary rows that the web UI uses.
-    pub(super) async fn jobs(&self) -> Result<Vec<ListedJob>> {
+    pub(crate) async fn jobs(&self) -> Result<Vec<ListedJob>> {
         let list: JobListUpdate<ListedJob> = self.0.get("/tepui/v1/jobs", &[]).await?;
         Ok(list.jobs)
     }
@@ -143,6 +143,17 @@ impl ChronosClient {
     /// Resolves a full or partial job name to the full name.
     pub(super) async fn resolve_name(&self, partial_name: &str) -> Result<String> {
         let names = self.job_names().await?;
+        let has_id = |name: &&String| {
+            name.rsplit_once('-')
+                .is_some_and(|(_, id)| id == partial_name)
+        };
+        let is_id =
+            partial_name.parse::<u64>().is_ok() && !names.iter().any(|name| name == partial_name);
+        if let [script] = names.iter().filter(has_id).collect::<Vec<_>>()[..]
+            && is_id
+        {
+            return Ok(script.clone());
+        }
         let names = names.iter().map(String::as_str);
         ids::resolve_partial("job", "tepui job list", partial_name, names)
     }
@@ -197,6 +208,22 @@ impl ChronosClient {
             .request(method, &path, &[("apply", "true")], job)
             .await
             .map(drop)
+    }
+
+    /// Queues a script.
+    pub(crate) async fn submit(&self, request: &SubmissionRequest) -> Result<SubmittedJson> {
+        let body = serde_json::to_value(request)?;
+        let response = self
+            .0
+            .request("POST", "/tepui/v1/submissions", &[], &body)
+            .await;
+        decode(&response.map_err(|error| {
+            match FailureKind::from_error(&error) {
+                Some(FailureKind::NotFound) => FailureKind::NotFound
+                    .error("this release of the job scheduler takes no scripts; upgrade it"),
+                _ => error,
+            }
+        })?)
     }
 
     /// Disables or enables automatic runs of a job.

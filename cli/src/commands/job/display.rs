@@ -269,6 +269,7 @@ fn skip_reason(reason: &OrUnknown<SkipReason>, run: &RunJson) -> String {
             SkipReason::Early => "not due yet",
             SkipReason::TooMany => "the job had too many unfinished runs",
             SkipReason::NoRoom => "the scheduler's storage quota on the masters was exceeded",
+            SkipReason::Dependency => "its dependency can no longer be met",
         },
         OrUnknown::Unknown(other) => other.as_str().unwrap_or_default(),
     };

@@ -12,6 +12,7 @@ mod fetch;
 mod graph;
 pub(crate) mod locate;
 mod queue;
+pub(crate) mod scripts;
 mod tasks;
 pub(crate) mod wait;
 
@@ -102,8 +103,18 @@ enum JobCommand {
     /// Enable a disabled job
     Enable(JobArg),
     /// Kill the running and queued runs of a job
-    #[command(visible_alias = "stop")]
-    Kill(JobArg),
+    #[command(visible_aliases = ["stop", "cancel"])]
+    Kill(JobArgs),
+    /// Print the state of a job's latest run: queued, running, succeeded, failed or cancelled
+    State {
+        #[command(flatten)]
+        one: JobArg,
+        /// Print only running, success or failed, as Snakemake expects
+        #[arg(long)]
+        short: bool,
+    },
+    /// Wait for the latest runs of jobs to end, and exit with the status of the first that failed
+    Wait(JobArgs),
     /// Delete a job and kill its tasks
     #[command(visible_aliases = ["rm", "remove"])]
     Delete {
@@ -134,8 +145,15 @@ enum ChildPolicy {
 
 #[derive(Debug, clap::Args)]
 struct JobArg {
-    /// Job name, or a unique prefix or suffix of it
+    /// Job name, a unique prefix or suffix of it, or the ID of a submitted script
     job: String,
+}
+
+#[derive(Debug, clap::Args)]
+struct JobArgs {
+    /// Job names, unique prefixes or suffixes of them, or IDs of submitted scripts
+    #[arg(required = true, value_name = "JOB")]
+    names: Vec<String>,
 }
 
 #[derive(Debug, clap::Args)]
@@ -205,7 +223,15 @@ pub(crate) async fn run(context: &Context, options: JobOptions) -> Result<ExitCo
         JobCommand::Calendar(args) => calendar::run(context, &client, args).await?,
         JobCommand::Disable(args) => set_disabled(context, &client, &args.job, true).await?,
         JobCommand::Enable(args) => set_disabled(context, &client, &args.job, false).await?,
-        JobCommand::Kill(args) => kill_runs(context, &client, &args.job).await?,
+        JobCommand::Kill(args) => {
+            for job in &args.names {
+                kill_runs(context, &client, job).await?;
+            }
+        }
+        JobCommand::State { one, short } => {
+            scripts::print_state(context, &client, &one.job, short).await?
+        }
+        JobCommand::Wait(args) => return scripts::wait_for(&client, &args.names).await,
         JobCommand::Delete {
             one: target,
             children,

@@ -113,5 +113,12 @@ pub(super) fn format_usage(run: &RunJson) -> String {
     let memory = megabytes.map(|it| format!("peak {it} of {} MB", usage.mem));
     let seconds = usage.cpu_millis.map(|it| it as f64 / 1000.0);
     let cpu = seconds.map(|it| format!("{it:.2} s of CPU with {} cpus", usage.cpus));
-    Vec::from_iter(memory.into_iter().chain(cpu)).join(", ")
+    let gpu = usage.gpu.map(|gpu| {
+        let (seconds, megabytes) = (gpu.millis / 1000, gpu.peak_memory_bytes.div_ceil(1 << 20));
+        format!(
+            "{seconds} s of GPU with {} gpus, peak {megabytes} MB on them",
+            gpu.count
+        )
+    });
+    Vec::from_iter(memory.into_iter().chain(cpu).chain(gpu)).join(", ")
 }

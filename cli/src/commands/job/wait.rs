@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 const UNAVAILABLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Repeats a request while the scheduler is unavailable.
-async fn through_failover<T, F: Future<Output = Result<T>>>(
+pub(super) async fn through_failover<T, F: Future<Output = Result<T>>>(
     deadline: Option<Instant>,
     request: impl Fn() -> F,
 ) -> Result<T> {

@@ -167,7 +167,7 @@ async fn run_tasks(
         json: context.json,
         framework_id: String::new(),
         agent_port_ranges: BTreeMap::new(),
-        engine_obstacle: None,
+        obstacle: None,
         error_sender,
         error_receiver,
         tasks_done: watch::channel(false).0,
@@ -294,8 +294,8 @@ struct TaskRunner<'a> {
     /// Cached port ranges that each agent manages. A port in these ranges that is missing from an
     /// offer is held by another task or framework.
     agent_port_ranges: BTreeMap<String, Vec<(u64, u64)>>,
-    /// Why the last agent that could not run the image could not.
-    engine_obstacle: Option<String>,
+    /// What was wrong with the last agent whose engine or GPUs did not suit the task.
+    obstacle: Option<String>,
     error_sender: mpsc::Sender<anyhow::Error>,
     /// Fatal errors from streaming the output, such as a closed stdout pipe.
     error_receiver: mpsc::Receiver<anyhow::Error>,
@@ -370,7 +370,7 @@ impl TaskRunner<'_> {
                     let RunOptions { cpus, mem, gpus, patience: deadline, .. } = self.options;
                     let gpus = if *gpus > 0 { format!("{gpus} gpus, ") } else { String::new() };
                     let hint = demand::autoscaler_hint(&self.api, *deadline).await;
-                    let hint = self.engine_obstacle.clone().or(hint);
+                    let hint = self.obstacle.clone().or(hint);
                     let hint = hint.as_deref().unwrap_or("run `tepui agents` to see the available resources");
                     if self.options.is_gang() {
                         let reason = gang::explain_pending(&self.api, &self.pending_workload()).await;
@@ -461,8 +461,8 @@ impl TaskRunner<'_> {
                 .unwrap_or_default();
             self.agent_port_ranges.insert(agent.clone(), ports);
         }
-        if let Some(obstacle) = self.spec.describe_engine_obstacle(offer) {
-            self.engine_obstacle = Some(obstacle);
+        if let Some(obstacle) = self.spec.describe_obstacle(offer) {
+            self.obstacle = Some(obstacle);
         }
         let port_ranges = self
             .agent_port_ranges
@@ -530,7 +530,7 @@ impl TaskRunner<'_> {
         );
         let (mut tasks_done, patience) = (self.tasks_done.subscribe(), self.options.patience);
         let workload = self.pending_workload();
-        let obstacle = self.engine_obstacle.clone();
+        let obstacle = self.obstacle.clone();
         tokio::spawn(async move {
             let reasons = async {
                 if workload.is_gang {

@@ -54,6 +54,11 @@ pub(crate) struct RunOptions {
     /// Number of GPUs to allocate
     #[arg(long, default_value_t = 0)]
     pub(super) gpus: u16,
+    #[command(flatten)]
+    pub(super) gpu_kind: crate::commands::gpu_hosts::GpuKind,
+    /// Number of whole cores that no other task runs on, in place of --cpus
+    #[arg(long, value_name = "COUNT", conflicts_with = "cpus")]
+    pub(super) cores: Option<u32>,
     /// Within their role, tasks with a higher priority are preempted last (default: 0)
     #[arg(long, allow_negative_numbers = true)]
     pub(super) priority: Option<i32>,

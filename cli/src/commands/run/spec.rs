@@ -14,7 +14,9 @@ use std::ops::RangeInclusive;
 use tepui_framework_machine::gang;
 use tepui_operator_api::{Api, list};
 use tepui_scheduler_api::{task, v1};
+use tepui_workload::constraint::ConstraintTracker;
 use tepui_workload::demand::WorkloadDemand;
+use tepui_workload::hardware::{CORES, HardwareNeeds, cpus_of_cores};
 use tepui_workload::offers::{ENGINE_DOWN_ATTRIBUTE, NETWORKS_DOWN_ATTRIBUTE, lacks_network};
 use tepui_workload::runtimes::{
     AgentRuntimes, EngineObstacle, RUNTIMES_ATTRIBUTE, RuntimeNeed, find_engine_setting,
@@ -31,6 +33,9 @@ pub(super) struct TaskSpec {
     cpus: f64,
     mem: f64,
     gpus: f64,
+    hardware: HardwareNeeds,
+    /// The constraints of `hardware`.
+    gpu_kind: ConstraintTracker,
     ports: Vec<PortSpec>,
     network: Option<String>,
     attributes: Vec<(String, String)>,
@@ -78,10 +83,19 @@ impl TaskSpec {
         }
         let files = files::read_volumes(options);
         let files = files.context(FailureKind::Usage.with_message("--file"))?;
+        let hardware = HardwareNeeds {
+            cores: options.cores,
+            ..options.gpu_kind.needs()
+        };
+        if let Some((field, problem)) = hardware.problems(options.gpus.into()).pop() {
+            return Err(FailureKind::Usage.error(format!("{field}: {problem}")));
+        }
         Ok(TaskSpec {
             command: build_command(options)?,
             container: build_container(options, files),
-            cpus: options.cpus,
+            cpus: hardware.cpus(options.cpus),
+            gpu_kind: ConstraintTracker::new(&hardware.constraints().collect::<Vec<_>>())?,
+            hardware,
             mem: options.mem,
             gpus: options.gpus.into(),
             ports,
@@ -109,6 +123,9 @@ impl TaskSpec {
             let value = number.map_or_else(|| value.clone(), |it| it.to_string());
             vec![attribute.clone(), "CLUSTER".to_owned(), value]
         });
+        let of_gpus = self.hardware.constraints();
+        let of_gpus = of_gpus.map(|constraint| constraint.parts().map(str::to_owned).collect());
+        let cores = self.hardware.cores;
         WorkloadDemand {
             name: name.to_owned(),
             role: options.role.clone(),
@@ -119,7 +136,11 @@ impl TaskSpec {
             ports: ports
                 .filter(|it| *it == 0 || DEFAULT_AGENT_PORTS.contains(it))
                 .collect(),
-            constraints: constraints.collect(),
+            constraints: constraints.chain(of_gpus).collect(),
+            scalars: cores
+                .map(|count| (CORES.to_owned(), count.into()))
+                .into_iter()
+                .collect(),
             is_gang: options.is_gang(),
             ..WorkloadDemand::default()
         }
@@ -135,9 +156,7 @@ impl TaskSpec {
     /// Returns what the task needs to run its image.
     pub(super) fn runtime_need(&self) -> RuntimeNeed {
         let container = self.container.as_ref();
-        container.map_or(RuntimeNeed::Nothing, |container| {
-            RuntimeNeed::of(container, self.gpus > 0.0)
-        })
+        container.map_or(RuntimeNeed::Nothing, RuntimeNeed::of)
     }
 
     fn engine_obstacle(&self, offer: &v1::Offer) -> Option<EngineObstacle> {
@@ -146,13 +165,18 @@ impl TaskSpec {
         self.runtime_need().obstacle(runtimes, is_down)
     }
 
-    /// Says why the offer's agent cannot run the task's image, if it cannot.
-    pub(super) fn describe_engine_obstacle(&self, offer: &v1::Offer) -> Option<String> {
+    /// Says why the offer's agent cannot run the task's image, or that it has other GPUs.
+    pub(super) fn describe_obstacle(&self, offer: &v1::Offer) -> Option<String> {
         let host = &offer.hostname;
+        if self.gpu_kind.first_violated(&offer.into()).is_some() {
+            return Some(format!(
+                "{host} has no such GPU; see `tepui explain --gpus`"
+            ));
+        }
         Some(match self.engine_obstacle(offer)? {
             EngineObstacle::Down => format!("the Docker engine of {host} does not answer"),
             EngineObstacle::Absent => {
-                let setting = find_engine_setting(self.container.as_ref()?, self.gpus > 0.0)?;
+                let setting = find_engine_setting(self.container.as_ref()?)?;
                 format!("{setting} needs the Docker engine, and {host} has none")
             }
         })
@@ -165,7 +189,9 @@ impl TaskSpec {
     pub(super) fn fits(&self, offer: &v1::Offer, agent_port_ranges: &[(u64, u64)]) -> bool {
         let has = |name, required| task::amount(&offer.resources, name) >= required;
         let networks_down = text_attribute(offer, NETWORKS_DOWN_ATTRIBUTE);
-        has("cpus", self.cpus)
+        has("cpus", self.cpus_on(offer))
+            && has(CORES, self.hardware.cores.unwrap_or(0).into())
+            && (self.gpus == 0.0 || self.gpu_kind.first_violated(&offer.into()).is_none())
             && self.engine_obstacle(offer).is_none()
             && !lacks_network(networks_down, self.network.as_slice())
             && has("mem", self.mem)
@@ -187,6 +213,14 @@ impl TaskSpec {
                     };
                     taken.is_some() || port.host_port.is_some_and(|it| !is_managed(it))
                 })
+    }
+
+    /// Returns the CPUs that a task takes from an offer, which has the hyperthreads of its cores.
+    fn cpus_on(&self, offer: &v1::Offer) -> f64 {
+        match self.hardware.scalars().get(CORES) {
+            Some(cores) => cpus_of_cores(*cores, &offer.into()).as_f64(),
+            None => self.cpus,
+        }
     }
 
     /// Returns the port and resource taken from the offer for each requested port, or `None` if it
@@ -215,7 +249,17 @@ impl TaskSpec {
         id: &str,
         offer: &v1::Offer,
     ) -> (v1::TaskInfo, Vec<(u32, u64)>) {
-        let mut task = task::task(id, offer, self.cpus, self.mem, self.command.clone());
+        let mut task = task::task(
+            id,
+            offer,
+            self.cpus_on(offer),
+            self.mem,
+            self.command.clone(),
+        );
+        if let Some(cores) = self.hardware.cores {
+            task.resources
+                .extend(task::take(&offer.resources, CORES, cores.into()));
+        }
         task.container = self.container.clone();
         if self.gpus > 0.0 {
             task.resources

@@ -88,6 +88,11 @@ async fn whoami(api: &Api) -> Result<Value> {
 
 /// Returns the role of a run that names none: the caller's team, unless it may use the role `*`.
 pub(crate) async fn default_role(context: &Context) -> Result<Option<String>> {
+    default_team(context, "--role").await
+}
+
+/// Returns the caller's only team, unless it may work outside teams. `flag` names another.
+async fn default_team(context: &Context, flag: &str) -> Result<Option<String>> {
     let lookup = async {
         context.credentials.as_ref()?;
         let api = context.api().ok()?;
@@ -106,5 +111,46 @@ pub(crate) async fn default_role(context: &Context) -> Result<Option<String>> {
         [team] => return Ok(Some(team.to_owned())),
         _ => teams.join(" or "),
     };
-    Err(FailureKind::Usage.error(format!("say with --role which team runs it: {choices}")))
+    Err(FailureKind::Usage.error(format!("say with {flag} which team runs it: {choices}")))
+}
+
+/// Who submits a script, and in which team.
+#[derive(Debug)]
+pub(crate) struct Submitter {
+    pub(crate) has_teams: bool,
+    pub(crate) team: Option<String>,
+    /// The team's `--directories`.
+    pub(crate) directories: Vec<String>,
+    pub(crate) unix_account: Option<String>,
+}
+
+impl Submitter {
+    /// Without an answer from the masters, teams are taken to be off.
+    pub(crate) async fn find(context: &Context, team: Option<&str>) -> Result<Submitter> {
+        let team = match team {
+            Some(team) => Some(team.to_owned()),
+            None => default_team(context, "--team").await?,
+        };
+        let lookup = async { fetch_directory(&context.api().ok()?).await.ok() };
+        let directory = tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await;
+        let directory = directory.ok().flatten().unwrap_or_default();
+        let mut teams = rows(&directory, "teams").iter();
+        let own = teams.find(|row| row["name"].as_str() == team.as_deref());
+        if let Some(team) = team
+            .as_ref()
+            .filter(|_| own.is_none() && !directory.is_null())
+        {
+            return Err(FailureKind::NotFound.error(format!("--team: you have no team {team:?}")));
+        }
+        let directories = own.into_iter().flat_map(|row| rows(row, "directories"));
+        Ok(Submitter {
+            has_teams: directory["enforced"] == true,
+            directories: directories
+                .filter_map(Value::as_str)
+                .map(str::to_owned)
+                .collect(),
+            unix_account: directory["own_unix_account"].as_str().map(str::to_owned),
+            team,
+        })
+    }
 }

@@ -35,6 +35,13 @@ enum UserCommand {
     Create(PasswordOptions),
     /// Replace a user's password with a random one, which ends the user's sessions
     Password(PasswordOptions),
+    /// Set the Unix account that a person's submitted scripts run as
+    Account {
+        /// User name, or sso:NAME for a person of single sign-on
+        name: String,
+        /// Unix account, which must exist on all agents, or "" for none
+        account: String,
+    },
     /// Remove a user with its grants and own tokens, and list the others that it has created
     #[command(visible_aliases = ["rm", "delete"])]
     Remove {
@@ -54,7 +61,7 @@ struct PasswordOptions {
     password_stdin: bool,
 }
 
-const COLUMNS: [TableColumn; 3] = [
+const COLUMNS: [TableColumn; 4] = [
     ("USER", |it| text(it, "name").to_owned()),
     ("PASSWORD", |it| {
         if it["password"] == true {
@@ -65,6 +72,7 @@ const COLUMNS: [TableColumn; 3] = [
         .to_owned()
     }),
     ("GRANTS", |it| grants_of(it).to_string()),
+    ("UNIX ACCOUNT", |user| text(user, "unix_account").to_owned()),
 ];
 
 /// Runs a `tepui user` subcommand.
@@ -78,6 +86,16 @@ pub(crate) async fn run(context: &Context, options: UserOptions) -> Result<ExitC
         }
         UserCommand::Create(options) => set_password(context, &api, options, true).await?,
         UserCommand::Password(options) => set_password(context, &api, options, false).await?,
+        UserCommand::Account { name, account } => {
+            let done = match account.as_str() {
+                "" => format!("the scripts of {name} run as the team's user"),
+                account => format!("the scripts of {name} run as {account}"),
+            };
+            let account = Some(account).filter(|account| !account.is_empty());
+            let fields = json!({"name": name, "account": account});
+            let result = super::change(&api, "set_unix_account", fields).await?;
+            output::print_result(context, &result, &done)?;
+        }
         UserCommand::Remove { name, created } => {
             let question = format!("Remove user {name}, with its grants and tokens?");
             confirm::prompt(context, Impact::Irreversible, &question)?;

@@ -3,7 +3,9 @@
 use super::{ClusterOperation, keys::KeyPress};
 use crate::{
     lists::{
-        columns::{FRAMEWORKS, ListSpec, NAMED_AGENTS, ROLES, TASKS, format_field, is_terminated},
+        columns::{
+            FRAMEWORKS, ListSpec, ROLES, TOP_AGENTS, TOP_TASKS, format_field, is_terminated,
+        },
         overrides_default_filter,
         pages::ListQuery,
     },
@@ -30,8 +32,8 @@ pub(super) enum TopView {
 impl TopView {
     pub(super) fn list_spec(self) -> &'static ListSpec {
         match self {
-            TopView::Tasks => &TASKS,
-            TopView::Agents => &NAMED_AGENTS,
+            TopView::Tasks => &TOP_TASKS,
+            TopView::Agents => &TOP_AGENTS,
             TopView::Frameworks => &FRAMEWORKS,
             TopView::Roles => &ROLES,
         }
@@ -427,7 +429,7 @@ mod tests {
         assert_eq!(sent("over=true"), "over=true");
         assert_eq!(
             sent("name~statefulset"),
-            format!("{} name~statefulset", TASKS.live_filter)
+            format!("{} name~statefulset", TOP_TASKS.live_filter)
         );
     }
 }

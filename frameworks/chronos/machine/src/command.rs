@@ -5,7 +5,7 @@
 
 use crate::{
     graph::JobName,
-    job::{ChronosApiVersion, JobEndpoint},
+    job::{ChronosApiVersion, JobEndpoint, Submission},
     runs::{RunId, RunOverrides},
     schedule::ExcludedDays,
     state::VersionId,
@@ -23,6 +23,8 @@ pub enum ChronosCommand {
     /// Creates or replaces a job. The body stays unparsed JSON because its meaning depends on the
     /// state when the command is applied.
     DefineJob(DefineOptions, Value),
+    /// Queues a script. The name in the definition is completed by its ID.
+    Submit(Value, Box<Submission>),
     /// Rolls a job back to an earlier version of its definition.
     RestoreVersion(VersionId),
     /// Deletes a job.
@@ -81,7 +83,7 @@ impl ChronosCommand {
     pub fn job(&self) -> Option<String> {
         use ChronosCommand::*;
         match self {
-            DefineJob(_, body) => crate::job::job_name(body),
+            DefineJob(_, body) | Submit(body, _) => crate::job::job_name(body),
             RestoreVersion(id) | RetryRun(id) | StopRun(id) => Some(id.job.to_string()),
             DeleteJob(job, _)
             | SetDisabled(job, _)

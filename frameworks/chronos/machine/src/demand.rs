@@ -48,6 +48,7 @@ fn agents_of(view: &ChronosView, job: &JobName, running: u32) -> Vec<String> {
 /// Returns what one run of the job needs of an agent.
 pub(crate) fn shape_of(job: &Job, settings: &ChronosSettings) -> WorkloadDemand {
     let (needs, constraints) = launch::requirements(job, settings);
+    let scalars = needs.scalar_demand();
     let mut ports = Vec::new();
     for request in needs.ports {
         match request {
@@ -65,6 +66,7 @@ pub(crate) fn shape_of(job: &Job, settings: &ChronosSettings) -> WorkloadDemand 
         mem: needs.mem.as_f64(),
         disk: needs.disk.as_f64(),
         gpus: needs.gpus.as_f64(),
+        scalars,
         ports,
         is_gang: job.gang.is_some(),
         // A run may use an agent with GPUs, but none is worth adding for it.

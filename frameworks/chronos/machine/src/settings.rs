@@ -32,6 +32,10 @@ pub struct ChronosSettings {
     pub retained_runs: usize,
     /// The number of previous definitions retained per job.
     pub retained_versions: usize,
+    /// `--default_time_limit`: that of a submitted script that names none.
+    pub default_time_limit: Option<Duration>,
+    /// `--submission_retention`: how long a finished script is kept.
+    pub submission_retention: Duration,
     /// Whether a notification channel is configured, so that job owners are notified.
     pub notifications_enabled: bool,
     /// `--state_quota`: the number of bytes that the masters store for this scheduler.
@@ -69,6 +73,8 @@ impl Default for ChronosSettings {
             history_limit: 5,
             retained_runs: 20,
             retained_versions: 10,
+            default_time_limit: None,
+            submission_retention: seconds(604_800),
             notifications_enabled: false,
             state_quota: 64 << 20,
             decline_duration: seconds(120),

@@ -129,6 +129,8 @@ pub struct ChronosView {
     pub framework_id: Option<String>,
     /// The use of what teams share.
     pub pools: JobPools,
+    /// The jobs that were left out because they run as someone other than the reader.
+    pub private_jobs: OrdSet<JobName>,
 }
 
 impl ChronosView {

@@ -180,6 +180,20 @@ fn runs_start_in_the_listed_order_while_owners_take_turns() {
 }
 
 #[test]
+fn only_the_oldest_overdue_run_passes_an_owner_who_has_used_less() {
+    let harness = &mut ChronosHarness::new();
+    let of = |owner: &str| json!({"cpus": 8, "owner": format!("{owner}@example.com")});
+    for name in ["running", "oldest", "old"] {
+        submit(harness, name, of("ada"));
+    }
+    wait(harness, 60);
+    submit(harness, "guest", of("bob"));
+    assert_eq!(queued_jobs(harness, ""), ["guest", "oldest", "old"]);
+    wait(harness, 3600);
+    assert_eq!(queued_jobs(harness, ""), ["oldest", "guest", "old"]);
+}
+
+#[test]
 fn overdue_run_moves_up_without_a_step() {
     let harness = &mut ChronosHarness::new();
     submit(harness, "long", limited(9, 500));

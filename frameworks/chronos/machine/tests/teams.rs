@@ -17,6 +17,7 @@ fn directory(teams: &[&str], removed: &[&str]) -> Arc<Directory> {
     for team in teams {
         let deployer = Account {
             password: None,
+            unix_account: None,
             grants: Grants::of(Some(team), Level::Deployer),
         };
         directory.teams.insert(team.to_string(), Team::default());

@@ -108,8 +108,10 @@ pub(crate) fn workload(app: &App, settings: &Settings, is_deploying: bool) -> Wo
         // A port may be listed for both TCP and UDP.
         PortRequest::Exactly(port) => fixed_ports.insert(port).then_some(port),
     });
-    let constraints = app.constraints.iter();
-    let constraints = constraints.map(|it| it.parts().map(str::to_owned).collect());
+    let constraints = app.placement_constraints();
+    let constraints = constraints
+        .iter()
+        .map(|it| it.parts().map(str::to_owned).collect());
     let never_moves = is_deploying || settings.draining_window.is_none() || app.is_resident();
     WorkloadDemand {
         name: app.id.to_string(),
@@ -119,6 +121,7 @@ pub(crate) fn workload(app: &App, settings: &Settings, is_deploying: bool) -> Wo
         mem: needs.mem.as_f64(),
         disk: needs.disk.as_f64() + volume_sizes.sum::<f64>(),
         gpus: needs.gpus.as_f64(),
+        scalars: needs.scalar_demand(),
         ports: ports.collect(),
         may_use_gpu_agents: needs.may_waste_gpus,
         constraints: constraints.collect(),

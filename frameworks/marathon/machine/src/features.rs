@@ -26,6 +26,16 @@ pub(crate) const FEATURES: &[Feature] = &[
     }),
     SHORT_NAMES,
     Feature {
+        name: "cores, gpuModel, gpuMemory or customResources",
+        is_used_by: |record| {
+            let of_apps = ["/cores", "/customResources"];
+            defines(record, "/gpuModel", "/pod/gpuModel")
+                || defines(record, "/gpuMemory", "/pod/gpuMemory")
+                || of_apps.iter().any(|field| defines(record, field, field))
+        },
+        ..SHORT_NAMES
+    },
+    Feature {
         name: "https",
         is_used_by: has_https_route,
         ..SHORT_NAMES

@@ -101,7 +101,7 @@ pub(crate) fn next_requirements(
 
 pub(crate) fn constraint_tracker(app: &App, instances: &[&Instance]) -> ConstraintTracker {
     // The definition has been validated, so its constraints compile.
-    let mut tracker = ConstraintTracker::new(&app.constraints).unwrap_or_default();
+    let mut tracker = ConstraintTracker::new(&app.placement_constraints()).unwrap_or_default();
     let others = instances
         .iter()
         .filter(|it| it.counts_for_constraints(Some(app)));

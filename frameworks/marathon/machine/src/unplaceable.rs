@@ -135,6 +135,8 @@ fn explain(
         Some(MismatchReason::InsufficientCpus) => format!("CPUs ({})", needs.cpus),
         Some(MismatchReason::InsufficientMemory) => format!("memory ({} MB)", needs.mem),
         Some(MismatchReason::InsufficientGpus) => format!("GPUs ({})", needs.gpus),
+        Some(MismatchReason::InsufficientCores) => "whole cores".to_owned(),
+        Some(MismatchReason::InsufficientCustomResources) => "customResources".to_owned(),
         Some(MismatchReason::InsufficientDisk) => "disk space".to_owned(),
         Some(MismatchReason::InsufficientPorts) => "ports".to_owned(),
         Some(_) => return None,

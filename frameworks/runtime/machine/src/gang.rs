@@ -4,6 +4,7 @@ use crate::files::secret_volume;
 use ring::hmac;
 use tepui_config_file::MPI_KEY_PATH;
 use tepui_model::wire::{self, volume::Mode};
+use tepui_workload::gang::GangMark;
 
 /// Maximum number of members. Each one is sent the addresses of all.
 pub const MAX_MEMBERS: u32 = 1024;
@@ -66,6 +67,14 @@ impl Gang {
         set_variable(task, COUNT_VARIABLE, self.members.len().to_string());
         set_variable(task, "TEPUI_TASK_HOSTS", self.hosts.clone());
         set_variable(task, "TEPUI_TASK_PORT", port(RENDEZVOUS_PORT));
+        let mark = GangMark {
+            size: self.members.len() as u32,
+            id: self.hosts.split(',').next().unwrap_or_default().to_owned(),
+        };
+        task.labels
+            .get_or_insert_default()
+            .labels
+            .push(mark.to_label());
         let Some(key) = &self.mpi_key else {
             return;
         };

@@ -175,7 +175,13 @@ impl Authorizer {
     ) -> Option<Result<(), Forbidden>> {
         let (directory, name) = (self.teams()?, principal.map(Principal::as_str));
         let (need, components) = need_for(directory, action, object);
-        if directory.grants(name).permit(need, components) {
+        let grants = directory.grants(name);
+        let is_own =
+            || object.is_some() && name.and_then(|name| directory.unix_account(name)) == object;
+        let own_need = || teams::need_for_own_tasks(action).filter(|_| is_own());
+        if grants.permit(need, components)
+            || own_need().is_some_and(|need| grants.permit(need, &[]))
+        {
             return Some(Ok(()));
         }
         let key = action.row().key;

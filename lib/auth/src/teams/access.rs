@@ -27,6 +27,12 @@ impl Access {
         }))
     }
 
+    /// Returns who is [behind](Directory::person_of) the request, if teams are on.
+    pub fn person(&self) -> Option<&str> {
+        let caller = self.0.as_ref()?;
+        Some(caller.directory.person_of(caller.principal.as_deref()?))
+    }
+
     /// Returns the directory while teams are on.
     pub fn directory(&self) -> Option<&Directory> {
         self.0.as_ref().map(|it| &*it.directory)

@@ -79,6 +79,13 @@ pub enum Change {
         /// `None` revokes the level.
         level: Option<Level>,
     },
+    /// Sets the Unix account that a person's submitted scripts run as.
+    SetUnixAccount {
+        /// A user, or `sso:NAME`.
+        name: String,
+        /// `None` removes it.
+        account: Option<String>,
+    },
     /// Lets a principal act as a component, or no longer.
     SetComponent {
         /// The principal.
@@ -267,6 +274,10 @@ impl Change {
                 let place = team.as_deref().unwrap_or("the cluster");
                 format!("setting the level of '{name}' in {place} to {level}")
             }
+            Change::SetUnixAccount { name, account } => {
+                let account = account.as_deref().unwrap_or("none");
+                format!("setting the Unix account of '{name}' to {account}")
+            }
             Change::SetComponent {
                 name,
                 component,
@@ -422,6 +433,7 @@ impl Directory {
             let mut below = tokens.range(format!("{name}/")..format!("{name}0"));
             account.password.is_none()
                 && account.grants.is_empty()
+                && account.unix_account.is_none()
                 && !below.any(|(token, _)| is_token_of(token, name))
         });
         // A group is of no use while the provider is down.
@@ -523,6 +535,25 @@ impl Directory {
                     (Some(team), None) => drop(grants.teams.remove(&team)),
                     (None, level) => grants.cluster = level,
                 }
+            }
+            Change::SetUnixAccount { name, account } => {
+                if let Some(account) = &account {
+                    self.check_unix_account(account)
+                        .map_err(ChangeError::Invalid)?;
+                }
+                let person = match name.strip_prefix(PERSON_PREFIX) {
+                    Some(person) => {
+                        let is_valid = (1..=MAX_NAME_BYTES).contains(&person.len())
+                            && !person.contains(char::is_control)
+                            && self.person_of(&name) == name;
+                        check(is_valid, || {
+                            format!("name: expected {PERSON_PREFIX}NAME, without groups")
+                        })?;
+                        self.users.entry(name).or_default()
+                    }
+                    None => self.account(name)?,
+                };
+                person.unix_account = account;
             }
             Change::SetComponent {
                 name,

@@ -47,6 +47,9 @@ pub struct Account {
     pub password: Option<String>,
     /// What it may do.
     pub grants: Grants,
+    /// The Unix account that the person's submitted scripts run as.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unix_account: Option<String>,
 }
 
 /// A secret that authenticates as a principal of its own.

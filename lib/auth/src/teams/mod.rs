@@ -29,6 +29,7 @@ mod sso;
 mod sso_tests;
 #[cfg(test)]
 mod tests;
+mod unix_accounts;
 
 pub use access::Access;
 pub use agent_copy::AgentCopy;
@@ -40,8 +41,9 @@ pub use events::AccessEvent;
 pub use grants::{Component, Denial, Grants, Level, Need};
 pub use id_ranges::{ALL_ID_RANGES, IDS_PER_TEAM};
 pub(crate) use records::OnDifference;
-pub(crate) use rules::{is_open_to_teams, need_for};
+pub(crate) use rules::{is_open_to_teams, need_for, need_for_own_tasks};
 pub use sso::{GROUP_PREFIX, PERSON_PREFIX, Provider, SESSION_SECONDS};
+pub use unix_accounts::PERSON_LABEL;
 
 /// Starts the name of each team's Unix user.
 const USER_PREFIX: &str = "tepui-team-";

@@ -230,9 +230,15 @@ fn read_team(record: log::Team) -> Team {
     }
 }
 
-fn user_record(Account { password, grants }: &Account) -> Kind {
+fn user_record(account: &Account) -> Kind {
+    let Account {
+        password,
+        grants,
+        unix_account,
+    } = account;
     Kind::User(log::User {
         password_hash: password.clone(),
+        unix_account: unix_account.clone(),
         grants: Some(grants_record(grants)),
     })
 }
@@ -240,6 +246,7 @@ fn user_record(Account { password, grants }: &Account) -> Kind {
 fn read_user(record: log::User) -> Account {
     Account {
         password: record.password_hash,
+        unix_account: record.unix_account,
         grants: record.grants.map(read_grants).unwrap_or_default(),
     }
 }

@@ -23,7 +23,36 @@ pub(crate) fn need_for<'a>(
         }
         ObjectKind::Paths | ObjectKind::AnyOrNone => None,
     });
-    need_in(team, action, object)
+    let (need, components) = need_in(team, action, object);
+    let is_private = matches!(
+        action,
+        Action::AccessSandboxes | Action::AttachContainersOutput
+    ) && object.is_some_and(|user| directory.is_personal_account(user));
+    // Not even the schedulers, which would pass the logs on to any viewer of the cluster.
+    if is_private {
+        return (Need::Cluster(Operator), &[]);
+    }
+    (need, components)
+}
+
+/// Returns what `action` needs on the tasks of the caller's own Unix account, if that is less than for
+/// other people's.
+pub(crate) fn need_for_own_tasks(action: Action) -> Option<Need<'static>> {
+    use Action::*;
+    match action {
+        ViewTasks
+        | ViewExecutors
+        | ViewContainers
+        | AccessSandboxes
+        | AttachContainersOutput
+        | WaitNestedContainers => Some(Need::Anywhere(Viewer)),
+        LaunchNestedContainerSessionsAsUser
+        | LaunchNestedContainerSessionsUnderParentWithUser
+        | KillNestedContainers
+        | RemoveNestedContainers
+        | AttachContainersInput => Some(Need::Anywhere(Deployer)),
+        _ => None,
+    }
 }
 
 /// Returns whether a level in a team permits `action` on that team's objects.

@@ -46,6 +46,10 @@ pub enum ConstraintOperator {
     MaxPer,
     /// The field equals the given value.
     Is,
+    /// The field is a number, and at least the given one.
+    AtLeast,
+    /// The field has all the given words, or those of one of the choices between `|`.
+    HasWords,
 }
 
 /// Why a constraint is invalid.
@@ -117,6 +121,20 @@ impl Constraint {
         Constraint::parse(parts)
     }
 
+    /// Like [`Constraint::parse_untrusted`], for a constraint that is stored in a definition.
+    ///
+    /// # Errors
+    /// Also rejects the operators that only schedulers use.
+    pub fn parse_defined<T: AsRef<str>>(parts: &[T]) -> Result<Constraint, InvalidConstraint> {
+        let constraint = Constraint::parse_untrusted(parts)?;
+        if ConstraintOperator::DERIVED.contains(&constraint.operator) {
+            return Err(InvalidConstraint::UnknownOperator(
+                constraint.operator.to_string(),
+            ));
+        }
+        Ok(constraint)
+    }
+
     /// Checks that field, operator and value fit together. A constraint that passes can be
     /// evaluated.
     ///
@@ -147,6 +165,11 @@ impl Constraint {
                     .all(is_allowed_in_is_value),
                 "takes a string of letters, digits and _ / . -",
             ),
+            ConstraintOperator::AtLeast => (
+                value.is_some_and(|text| text.parse::<u32>().is_ok()),
+                "requires a whole number",
+            ),
+            ConstraintOperator::HasWords => (value.is_some(), "requires a word"),
             ConstraintOperator::Like | ConstraintOperator::Unlike => {
                 (value.is_some(), "requires a regular expression")
             }
@@ -184,7 +207,11 @@ impl fmt::Display for Constraint {
 }
 
 impl ConstraintOperator {
-    /// All operators.
+    /// The operators that schedulers derive from [`HardwareNeeds`](crate::hardware::HardwareNeeds).
+    const DERIVED: [ConstraintOperator; 2] =
+        [ConstraintOperator::AtLeast, ConstraintOperator::HasWords];
+
+    /// The operators that a definition can name.
     pub const ALL: [ConstraintOperator; 7] = [
         ConstraintOperator::Unique,
         ConstraintOperator::Cluster,
@@ -205,6 +232,8 @@ impl ConstraintOperator {
             ConstraintOperator::Unlike => "UNLIKE",
             ConstraintOperator::MaxPer => "MAX_PER",
             ConstraintOperator::Is => "IS",
+            ConstraintOperator::AtLeast => "AT_LEAST",
+            ConstraintOperator::HasWords => "HAS_WORDS",
         }
     }
 
@@ -226,7 +255,9 @@ impl FromStr for ConstraintOperator {
 
     /// Parses an operator name, ignoring case.
     fn from_str(text: &str) -> Result<ConstraintOperator, InvalidConstraint> {
-        let known = ConstraintOperator::ALL.into_iter();
+        let known = ConstraintOperator::ALL
+            .into_iter()
+            .chain(ConstraintOperator::DERIVED);
         let mut found = known.filter(|it| it.as_str().eq_ignore_ascii_case(text));
         found
             .next()

@@ -27,6 +27,8 @@ enum Condition {
     /// CLUSTER without a value: the value must equal that of the instances already placed.
     SameAsFirst,
     Equals(String),
+    AtLeast(f64),
+    HasWords(String),
     Matches(ConstraintPattern),
     DoesNotMatch(ConstraintPattern),
     /// An empty LIKE or UNLIKE expression, which no value satisfies.
@@ -125,6 +127,10 @@ impl TrackedConstraint {
                     Ok(it) if is_number(value) => format_scalar(it),
                     _ => value.to_owned(),
                 }),
+                ConstraintOperator::AtLeast => {
+                    Condition::AtLeast(value.parse().unwrap_or_default())
+                }
+                ConstraintOperator::HasWords => Condition::HasWords(value.to_owned()),
                 ConstraintOperator::GroupBy => Condition::EvenlySpread(count() as usize),
                 ConstraintOperator::Like => pattern(Condition::Matches)?,
                 ConstraintOperator::Unlike => pattern(Condition::DoesNotMatch)?,
@@ -155,6 +161,8 @@ impl TrackedConstraint {
         match &self.condition {
             Condition::SameAsFirst => groups.len() == 0 || groups.size(value) > 0,
             Condition::Equals(expected) => expected == value || alias == Some(expected),
+            Condition::AtLeast(least) => value.parse().is_ok_and(|own: f64| own >= *least),
+            Condition::HasWords(choices) => crate::hardware::has_words(value, choices),
             Condition::Matches(pattern) => matches(pattern),
             Condition::DoesNotMatch(pattern) => !matches(pattern),
             Condition::Never => false,

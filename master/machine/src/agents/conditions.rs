@@ -1,15 +1,19 @@
 //! Agent conditions: what is wrong with an admitted agent, and what it may still be offered for.
 //!
-//! The agent reports disk pressure and a failed container engine. [`silence`](super::silence) sets
+//! The agent reports disk pressure, a failed container engine and faulty GPUs. [`silence`](super::silence) sets
 //! the other conditions. None of them is replicated. The same report says what runs the agent's images.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use tepui_model::attribute::{Attribute, AttributeValue, Attributes};
 use tepui_model::id::{AgentId, Principal};
 use tepui_model::role::Role;
+use tepui_model::{Resources, Scalar, resources::Value};
 use tepui_protocol::link;
-use tepui_workload::offers::{ENGINE_DOWN_ATTRIBUTE, NETWORKS_DOWN_ATTRIBUTE};
+use tepui_workload::offers::{
+    ENGINE_DOWN_ATTRIBUTE, FAULTY_GPUS_ATTRIBUTE, NETWORKS_DOWN_ATTRIBUTE,
+};
 use tepui_workload::runtimes::{AgentRuntimes, RUNTIMES_ATTRIBUTE};
 
 use crate::authorization::agent_authz_requests;
@@ -28,15 +32,18 @@ pub enum AgentCondition {
     DiskPressure,
     /// The agent's Docker engine does not answer.
     EngineDown,
+    /// One of the agent's GPUs has disappeared or reports a fault.
+    GpuFault,
 }
 
 impl AgentCondition {
     /// All conditions, in the order of their discriminants.
-    pub const ALL: [AgentCondition; 4] = [
+    pub const ALL: [AgentCondition; 5] = [
         AgentCondition::Silent,
         AgentCondition::HostDown,
         AgentCondition::DiskPressure,
         AgentCondition::EngineDown,
+        AgentCondition::GpuFault,
     ];
 
     /// Returns the name in lists, metrics and an agent's report.
@@ -46,6 +53,7 @@ impl AgentCondition {
             AgentCondition::HostDown => "host_down",
             AgentCondition::DiskPressure => "disk_pressure",
             AgentCondition::EngineDown => "engine_down",
+            AgentCondition::GpuFault => "gpu_fault",
         }
     }
 }
@@ -84,15 +92,21 @@ impl AgentConditions {
         self.iter().find_map(|it| match it {
             AgentCondition::Silent => Some("the agent is silent: it does not answer pings"),
             AgentCondition::DiskPressure => Some("the agent is under disk pressure"),
-            AgentCondition::HostDown | AgentCondition::EngineDown => None,
+            AgentCondition::HostDown | AgentCondition::EngineDown | AgentCondition::GpuFault => {
+                None
+            }
         })
     }
 
     /// Returns the set with the conditions that an agent reports taken from `report`.
     fn with_report(self, report: AgentConditions) -> AgentConditions {
-        [AgentCondition::DiskPressure, AgentCondition::EngineDown]
-            .into_iter()
-            .fold(self, |all, it| all.with(it, report.has(it)))
+        [
+            AgentCondition::DiskPressure,
+            AgentCondition::EngineDown,
+            AgentCondition::GpuFault,
+        ]
+        .into_iter()
+        .fold(self, |all, it| all.with(it, report.has(it)))
     }
 }
 
@@ -101,6 +115,7 @@ impl AgentConditions {
 struct AgentReport {
     conditions: AgentConditions,
     runtimes: AgentRuntimes,
+    faulty_gpus: u32,
 }
 
 impl AgentReport {
@@ -108,7 +123,9 @@ impl AgentReport {
         AgentReport {
             conditions: AgentConditions::default()
                 .with(AgentCondition::DiskPressure, message.disk_pressure)
-                .with(AgentCondition::EngineDown, message.engine_down),
+                .with(AgentCondition::EngineDown, message.engine_down)
+                .with(AgentCondition::GpuFault, message.faulty_gpus > 0),
+            faulty_gpus: message.faulty_gpus,
             runtimes: AgentRuntimes::from_name(Some(&message.image_runtimes)),
         }
     }
@@ -122,8 +139,10 @@ pub(crate) struct ConditionTable {
     reports: BTreeMap<ConnectionId, AgentReport>,
     /// The agents that run images themselves.
     runtimes: BTreeMap<AgentId, AgentRuntimes>,
+    /// The number of GPUs that are left out of each agent's offers.
+    faulty_gpus: BTreeMap<AgentId, u32>,
     /// The number of agents with each of [`AgentCondition::ALL`].
-    pub(crate) counts: [usize; 4],
+    pub(crate) counts: [usize; AgentCondition::ALL.len()],
 }
 
 impl ConditionTable {
@@ -177,6 +196,7 @@ impl Machine {
                 .with_report(report.conditions);
             self.set_conditions(&agent_id, conditions);
             self.set_runtimes(&agent_id, report.runtimes);
+            self.set_faulty_gpus(&agent_id, report.faulty_gpus);
         }
     }
 
@@ -188,6 +208,7 @@ impl Machine {
         let conditions = AgentConditions::default().with_report(report.conditions);
         self.set_conditions(agent_id, conditions);
         self.set_runtimes(agent_id, report.runtimes);
+        self.set_faulty_gpus(agent_id, report.faulty_gpus);
     }
 
     /// Forgets the conditions of an agent that is no longer admitted.
@@ -195,7 +216,39 @@ impl Machine {
         self.end_silence(agent_id);
         self.set_conditions(agent_id, AgentConditions::default());
         self.conditions.runtimes.remove(agent_id);
+        self.conditions.faulty_gpus.remove(agent_id);
         self.upload_waits.forget(agent_id);
+    }
+
+    fn set_faulty_gpus(&mut self, agent_id: &AgentId, count: u32) {
+        let table = &mut self.conditions.faulty_gpus;
+        let old = match count {
+            0 => table.remove(agent_id),
+            _ => table.insert(agent_id.clone(), count),
+        };
+        if old.unwrap_or(0) != count {
+            self.renew_offer_attributes(agent_id);
+        }
+    }
+
+    /// Takes as many GPUs out of an offer's resources as its agent has faulty ones.
+    pub(crate) fn without_faulty_gpus(
+        &self,
+        agent_id: &AgentId,
+        resources: Arc<Resources>,
+    ) -> Arc<Resources> {
+        let Some(count) = self.conditions.faulty_gpus.get(agent_id) else {
+            return resources;
+        };
+        let mut to_remove = Scalar::from_units((*count).into());
+        let healthy = resources.iter().cloned().map(|mut resource| {
+            if let Some(amount) = resource.amount().filter(|_| &*resource.name == "gpus") {
+                resource.value = Value::Scalar(amount.saturating_sub(to_remove));
+                to_remove = to_remove.saturating_sub(amount);
+            }
+            resource
+        });
+        Arc::new(healthy.filter(|resource| !resource.is_empty()).collect())
     }
 
     fn set_runtimes(&mut self, agent_id: &AgentId, new: AgentRuntimes) {
@@ -253,13 +306,21 @@ impl Machine {
             .has(AgentCondition::EngineDown);
         let networks = self.networks_down_for(role, agent_id);
         let runtimes = self.conditions.runtimes(agent_id).name();
-        if !is_engine_down && networks.is_none() && runtimes.is_none() {
+        let faulty_gpus = self
+            .conditions
+            .faulty_gpus
+            .get(agent_id)
+            .map(u32::to_string);
+        if !is_engine_down && networks.is_none() && runtimes.is_none() && faulty_gpus.is_none() {
             return own.clone();
         }
         let markers = [
             is_engine_down.then_some((ENGINE_DOWN_ATTRIBUTE, "true")),
             networks.as_deref().map(|it| (NETWORKS_DOWN_ATTRIBUTE, it)),
             runtimes.map(|name| (RUNTIMES_ATTRIBUTE, name)),
+            faulty_gpus
+                .as_deref()
+                .map(|count| (FAULTY_GPUS_ATTRIBUTE, count)),
         ];
         let markers = markers.into_iter().flatten().map(|(name, text)| Attribute {
             name: name.into(),

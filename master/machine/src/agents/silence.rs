@@ -43,7 +43,7 @@ pub struct AgentHealthSummary {
     /// The number of agents that are silent or recently unreachable.
     pub missing: usize,
     /// The number of agents with each of [`AgentCondition::ALL`].
-    pub counts: [usize; 4],
+    pub counts: [usize; AgentCondition::ALL.len()],
 }
 
 #[derive(Debug)]

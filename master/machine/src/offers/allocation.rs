@@ -577,6 +577,7 @@ impl Machine {
         } else {
             resources.clone()
         };
+        let shown = self.without_faulty_gpus(agent_id, shown);
         let attributes = self.offer_attributes(Some(role), agent_id, &agent.host.attributes);
         let offer = Arc::new(Offer {
             id: self.ids.offer_id(number),

@@ -16,6 +16,7 @@ use tepui_model::time::Instant;
 use tepui_model::wire;
 use tepui_workload::constraint::{Constraint, ConstraintTracker};
 use tepui_workload::demand::{DEMAND_LABEL, DrainOutcome};
+use tepui_workload::hardware::MAX_SCALARS;
 use tepui_workload::request::{
     MAX_CONSTRAINTS, MAX_GANG_SIZE, MAX_REQUESTS, MAX_WORKLOAD_BYTES, WorkloadRequest,
     workload_json,
@@ -395,11 +396,19 @@ impl Machine {
             ("disk", demand.disk),
             ("gpus", demand.gpus),
         ];
+        if demand.scalars.len() > MAX_SCALARS {
+            return Err(format!("scalars: expected at most {MAX_SCALARS} resources"));
+        }
+        let others = demand
+            .scalars
+            .iter()
+            .map(|(name, amount)| (name.as_str(), *amount));
+        let amounts = Quantities::from_pairs(amounts.into_iter().chain(others));
         Ok(Demand {
             room: Claim {
                 framework: framework_id.clone(),
                 role,
-                amounts: Quantities::from_pairs(amounts).map_err(|it| it.to_string())?,
+                amounts: amounts.map_err(|error| error.to_string())?,
             },
             count: demand.pending,
             agent_id: request.agent_id.as_ref().map(|it| it.value.as_str().into()),

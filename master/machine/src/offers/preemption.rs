@@ -12,6 +12,7 @@ use tepui_model::id::{AgentId, FrameworkId, TaskId};
 use tepui_model::resources::Quantities;
 use tepui_model::role::Role;
 use tepui_model::wire;
+use tepui_workload::gang::GangMark;
 use tepui_workload::request::PRIORITY_LABEL;
 
 use crate::machine::{Machine, holds_resources};
@@ -38,6 +39,24 @@ pub(crate) struct VictimCandidate {
     pub(crate) losing_role: Option<Role>,
     /// The part that counts toward quota guarantees: unreserved and non-revocable.
     pub(crate) quota_amounts: Quantities,
+    /// The gang that ends with it.
+    pub(crate) gang: Option<GangMark>,
+}
+
+impl VictimCandidate {
+    /// Returns how many tasks end if this one does.
+    fn loss(&self) -> u32 {
+        self.gang.as_ref().map_or(1, |gang| gang.size)
+    }
+}
+
+/// Returns how many tasks end with these victims, on any agent.
+pub(crate) fn total_loss(victims: &[VictimCandidate]) -> usize {
+    let mut gangs = std::collections::BTreeSet::new();
+    let distinct = victims.iter().filter(|victim| {
+        (victim.gang.as_ref()).is_none_or(|gang| gangs.insert((&victim.framework_id, gang)))
+    });
+    distinct.map(|victim| victim.loss() as usize).sum()
 }
 
 impl Machine {
@@ -87,11 +106,20 @@ impl Machine {
         let mut levels: Vec<(i64, i64)> = candidates.iter().map(|it| it.priority).collect();
         levels.dedup();
         for level in levels {
-            let eligible: Vec<&VictimCandidate> = candidates
+            let eligible = candidates
                 .iter()
-                .filter(|it| it.priority <= level)
-                .collect();
-            if let Some(victims) = self.select_victims(&eligible, &shortfall) {
+                .filter(|candidate| candidate.priority <= level);
+            // The fewest victims may include a member of a large gang, so smaller ones are tried alone too.
+            let losses: std::collections::BTreeSet<u32> =
+                eligible.clone().map(VictimCandidate::loss).collect();
+            let choices = losses.into_iter().filter_map(|most| {
+                let small: Vec<_> = eligible
+                    .clone()
+                    .filter(|candidate| candidate.loss() <= most)
+                    .collect();
+                self.select_victims(&small, &shortfall)
+            });
+            if let Some(victims) = choices.min_by_key(|victims| total_loss(victims)) {
                 return Some(victims);
             }
         }
@@ -144,7 +172,11 @@ impl Machine {
             }
             let resources = task.allocated_resources();
             let freed_amounts = demand.usable(&resources).quantities();
-            if task.kill_intended || self.victims.contains(framework_id, task_id) {
+            let labels = task_labels(task);
+            let gang = GangMark::of(&labels);
+            let is_doomed =
+                (gang.as_ref()).is_some_and(|gang| self.is_gang_ending(framework_id, gang));
+            if task.kill_intended || is_doomed || self.victims.contains(framework_id, task_id) {
                 shortfall.saturating_sub(&freed_amounts);
                 continue;
             }
@@ -156,7 +188,8 @@ impl Machine {
                 framework_id: framework_id.clone(),
                 task_id: task_id.clone(),
                 losing_role: (!is_own).then_some(role),
-                priority: (role_priority, task_priority(task)),
+                priority: (role_priority, priority_of(&labels)),
+                gang,
                 usable_amounts: freed_amounts,
                 quota_amounts: unreserved_amounts(&resources),
             });
@@ -263,8 +296,15 @@ impl Machine {
 }
 
 fn task_priority(task: &tepui_state::TaskRecord) -> i64 {
+    priority_of(&task_labels(task))
+}
+
+fn task_labels(task: &tepui_state::TaskRecord) -> Vec<wire::Label> {
     let info = wire::TaskInfo::decode(task.info_payload()).unwrap_or_default();
-    let labels = info.labels.map(|it| it.labels).unwrap_or_default();
+    info.labels.map(|it| it.labels).unwrap_or_default()
+}
+
+fn priority_of(labels: &[wire::Label]) -> i64 {
     let mut matching = labels.iter().filter(|it| it.key == PRIORITY_LABEL);
     let value = matching.next().and_then(|it| it.value.as_deref());
     value.and_then(|it| it.trim().parse().ok()).unwrap_or(0)

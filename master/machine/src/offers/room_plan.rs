@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tepui_model::id::AgentId;
 use tepui_model::resources::{Quantities, Ranges, Resources};
 use tepui_workload::constraint::AgentFields;
+use tepui_workload::hardware::{CORES, cpus_of_cores};
 use tepui_workload::offers::lacks_network;
 
 use crate::agents::conditions::AgentCondition;
@@ -39,7 +40,7 @@ impl RoomPlan {
         (
             self.has_failed,
             highest,
-            self.victims.len(),
+            super::preemption::total_loss(&self.victims),
             self.waits_for_kills,
             self.offers.len(),
         )
@@ -155,6 +156,11 @@ impl Machine {
         let (framework_id, role) = (&demand.room.framework, &demand.room.role);
         let free = demand.usable(&self.allocator.available_for(agent_id, framework_id, role)?);
         let mut shortfall = demand.room.amounts.clone();
+        let cores = shortfall.get(CORES);
+        if !cores.is_zero() {
+            let threads = cpus_of_cores(cores, &self.agent_fields(agent_id)?);
+            shortfall.insert("cpus", threads.max(shortfall.get("cpus")));
+        }
         let (claimed, unconfirmed) = self.claimed_against(demand, agent_id);
         expected
             .into_iter()

@@ -203,15 +203,26 @@ impl Machine {
                 cheapest.insert((plan.cost(), instances, agent_id));
                 continue;
             }
-            let is_vain = || self.allocator.is_withheld_after_preemption(role, &promised);
+            let is_vain = || {
+                self.allocator.is_withheld_after_preemption(role, &promised)
+                    || self.awaits_agent_of_victim()
+            };
             if !plan.victims.is_empty() && is_vain() {
                 break;
             }
+            let ends_a_gang = plan.victims.iter().any(|victim| victim.gang.is_some());
             self.carry_out(demand, agent_id, plan, scan);
             missing -= 1;
             promised.add(&demand.room.amounts);
             scan.withheld = self.allocator.withheld_names(role, &promised);
             constraints.add(&fields);
+            if ends_a_gang && missing > 0 {
+                // The room of its other members now costs nothing.
+                let others = std::mem::take(&mut cheapest).into_iter();
+                cheapest.extend(others.filter_map(|(_, instances, other)| {
+                    Some((plan_on(self, other, scan)?.cost(), instances, other))
+                }));
+            }
             let next = plan_on(self, agent_id, scan);
             cheapest.extend(next.map(|it| (it.cost(), instances + 1, agent_id)));
         }

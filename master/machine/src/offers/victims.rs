@@ -14,6 +14,7 @@ use tepui_model::truncate::truncate_str;
 use tepui_model::wire::{self, TaskState, task_status::Reason};
 use tepui_state::master_variables::{self, OWNER, VICTIMS, Victim};
 use tepui_state::{MASTER_VARIABLES_VERSION, TaskRecord};
+use tepui_workload::gang::GangMark;
 
 use crate::counters::Counter;
 use crate::machine::{Machine, holds_resources};
@@ -23,6 +24,9 @@ use crate::offers::preemption::VictimCandidate;
 
 /// How long the balancers have to release a victim.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long a new leader waits for the agents of earlier victims before it chooses others.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Maximum length of a workload's name in its victims' records.
 const MAX_NAME_BYTES: usize = 128;
@@ -36,6 +40,8 @@ struct VictimEntry {
     loss: Option<(Role, Quantities)>,
     /// When it is killed even if a balancer has not released it.
     kill_at: Instant,
+    /// The gang that ends with it. A new leader does not know.
+    gang: Option<GangMark>,
 }
 
 /// The victims that are not completed yet.
@@ -44,6 +50,8 @@ pub(crate) struct VictimTable {
     tasks: BTreeMap<TaskKey, VictimEntry>,
     /// What each role will lose when its victims have ended. Exact only during a scan.
     pub(super) losses: BTreeMap<Role, Quantities>,
+    /// When [`RETURN_TIMEOUT`] ends.
+    agents_due_at: Option<Instant>,
 }
 
 impl VictimTable {
@@ -107,6 +115,7 @@ impl Machine {
             record,
             loss: victim.losing_role.map(|it| (it, victim.quota_amounts)),
             kill_at: self.now + self.drain_time(),
+            gang: victim.gang,
         };
         let is_due = entry.kill_at <= self.now;
         self.victims.tasks.insert(key.clone(), entry);
@@ -114,6 +123,13 @@ impl Machine {
         if is_due {
             self.kill_victim(&key);
         }
+    }
+
+    /// Returns whether a member of the gang is a victim, so that its scheduler will kill the others.
+    pub(super) fn is_gang_ending(&self, framework_id: &FrameworkId, gang: &GangMark) -> bool {
+        let mut victims = self.victims.tasks.iter();
+        victims
+            .any(|((owner, _), entry)| owner == framework_id && entry.gang.as_ref() == Some(gang))
     }
 
     /// Returns a victim's task, unless that is completed. Another may have taken its ID.
@@ -147,6 +163,7 @@ impl Machine {
     /// Takes over the victims of earlier leaders. Balancers get their full time again.
     pub(crate) fn recover_victims(&mut self) {
         let kill_at = self.now + self.drain_time();
+        self.victims.agents_due_at = Some(self.now + RETURN_TIMEOUT);
         for variable in self.state.variables(OWNER, VICTIMS, None) {
             let ids = master_variables::parse_victim_variable(OWNER, &variable.name);
             let Some(((framework_id, task_id), record)) =
@@ -163,9 +180,19 @@ impl Machine {
                 record,
                 loss,
                 kill_at,
+                gang: None,
             };
             (self.victims.tasks).insert((framework_id.into(), task_id.into()), entry);
         }
+    }
+
+    /// Returns whether room is being freed on an agent that has not yet found this leader. A search
+    /// does not see that room, and would free as much again.
+    pub(super) fn awaits_agent_of_victim(&self) -> bool {
+        let keys = self.victims.tasks.keys();
+        let mut tasks = keys.filter_map(|key| self.task_of_victim(key));
+        self.victims.agents_due_at.is_some_and(|due| self.now < due)
+            && tasks.any(|task| !self.agents.is_connected(&task.agent_id))
     }
 
     /// Adds the reason to the status update that reports the end of a victim.

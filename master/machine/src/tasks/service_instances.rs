@@ -56,10 +56,11 @@ impl Machine {
         };
         let agent_id = AgentId::from(agent_id);
         let conditions = self.conditions.get(&agent_id);
-        let of_host = conditions.iter().next().map(|condition| match condition {
-            AgentCondition::Silent | AgentCondition::HostDown => "does not answer",
-            AgentCondition::DiskPressure => "is under disk pressure",
-            AgentCondition::EngineDown => "has no working Docker engine",
+        let of_host = conditions.iter().find_map(|condition| match condition {
+            AgentCondition::Silent | AgentCondition::HostDown => Some("does not answer"),
+            AgentCondition::DiskPressure => Some("is under disk pressure"),
+            AgentCondition::EngineDown => Some("has no working Docker engine"),
+            AgentCondition::GpuFault => None,
         });
         let record = self.state.agent(&agent_id);
         if let Some(reason) = record

@@ -87,9 +87,11 @@ impl Machine {
         let mut next = next.map_err(|it| OperatorRejection::new(BadRequest, it.to_string()))?;
         if self.has_directory_records() {
             next.store_first_ids();
-        } else if next.teams.values().any(|team| !team.directories.is_empty()) {
+        } else if next.teams.values().any(|team| !team.directories.is_empty())
+            || next.users.values().any(|user| user.unix_account.is_some())
+        {
             let message = format!(
-                "directories: they need cluster version {DIRECTORY_RECORDS_VERSION}, and the \
+                "directories and Unix accounts need cluster version {DIRECTORY_RECORDS_VERSION}, and the \
                  cluster is at version {version}: upgrade all masters, then run `tepui master upgrade`"
             );
             return Err(OperatorRejection::new(BadRequest, message));

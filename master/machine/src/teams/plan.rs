@@ -173,7 +173,8 @@ impl Machine {
         );
         let executor = executor.map(|it| wire::ExecutorInfo::decode(&it.executor_info_payload[..]));
         let executor = executor.and_then(Result::ok);
-        if let Err(reason) = directory.teams[name].check_task(name, &info, executor.as_ref()) {
+        let team = directory.rules_for_job(&directory.teams[name], &info);
+        if let Err(reason) = team.check_task(name, &info, executor.as_ref()) {
             return Some(format!("cannot be launched again: {reason}"));
         }
         let command = (info.command.as_ref()).or_else(|| executor.as_ref()?.command.as_ref());

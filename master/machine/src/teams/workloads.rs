@@ -198,7 +198,15 @@ impl Machine {
         check_task_names(directory, framework, role, task, executor)?;
         match directory.team_of_role(role.as_str()) {
             Some(name) => {
-                directory.teams[name].check_task(name, &task.wire, executor.map(|it| &*it.wire))
+                let mut team = std::borrow::Cow::Borrowed(&directory.teams[name]);
+                let grants = directory.grants(principal.map(|principal| principal.as_str()));
+                if grants.permit(
+                    teams::Need::Cluster(teams::Level::Operator),
+                    &[teams::Component::Scheduler],
+                ) {
+                    team = directory.rules_for_job(&directory.teams[name], &task.wire);
+                }
+                team.check_task(name, &task.wire, executor.map(|it| &*it.wire))
             }
             None => Ok(()),
         }

@@ -88,6 +88,11 @@ impl RoomCluster {
     /// Launches tasks of one CPU on all of the framework's offers of an agent. They are numbered
     /// from `t0`.
     pub fn launch(&mut self, framework: usize, agent: usize, count: usize) {
+        self.launch_with(framework, agent, &vec![""; count]);
+    }
+
+    /// Like [`Self::launch`], with further options for each task.
+    pub fn launch_with(&mut self, framework: usize, agent: usize, options: &[&str]) {
         let offers = self.master.offers.values().filter(|it| {
             it.framework_id.as_str() == format!("m1-000{framework}")
                 && it.agent_id == agent_id(agent)
@@ -98,10 +103,10 @@ impl RoomCluster {
             "framework {framework} has no offer of agent {agent}"
         );
         rest += " refuse=0";
-        for task in self.tasks..self.tasks + count {
-            rest += &format!(" | launch t{task} cpus:1 agent=m1-S{agent}");
+        for (task, options) in (self.tasks..).zip(options) {
+            rest += &format!(" | launch t{task} cpus:1 agent=m1-S{agent} {options}");
         }
-        self.tasks += count;
+        self.tasks += options.len();
         self.call(framework, "accept", &rest);
     }
 

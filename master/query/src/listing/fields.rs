@@ -139,6 +139,12 @@ impl ListRow for TaskRow {
         ListField::new("mem_measured", Megabytes, |tables, it| {
             optional_number(tables.usage_of(it).and_then(|it| it.mem))
         }),
+        ListField::new("gpus_measured", Number, |tables, task| {
+            optional_number(tables.usage_of(task).and_then(|usage| usage.gpus))
+        }),
+        ListField::new("gpu_mem_measured", Megabytes, |tables, task| {
+            optional_number(tables.usage_of(task).and_then(|usage| usage.gpu_mem))
+        }),
         ListField::new("ports", TextList, |_, it| ports(&it.record.resources())),
         ListField::searchable("message", |_, it| {
             it.last_status()
@@ -284,6 +290,12 @@ impl ListRow for AgentRow {
         }),
         ListField::new("disk_measured", Megabytes, |_, it| {
             optional_number(it.usage.as_ref().and_then(|it| it.host.disk))
+        }),
+        ListField::new("gpus_measured", Number, |_, agent| {
+            optional_number(agent.usage.as_ref().and_then(|usage| usage.host.gpus))
+        }),
+        ListField::new("gpu_mem_measured", Megabytes, |_, agent| {
+            optional_number(agent.usage.as_ref().and_then(|usage| usage.host.gpu_mem))
         }),
         ListField::new("attributes", TextMap, |_, it| {
             let pairs = it.info.attributes.iter();

@@ -131,6 +131,10 @@ fn add_condition_alerts(tables: &ListingTables, alerts: &mut Vec<Alert>) {
                 AlertLevel::Error,
                 "without a container engine: Docker is down, so only process tasks start there",
             ),
+            AgentCondition::GpuFault => (
+                AlertLevel::Error,
+                "short of a GPU: one has disappeared or reports a fault, and gets no new work",
+            ),
         };
         let (kind, remedy) = match condition {
             AgentCondition::Silent | AgentCondition::HostDown => {
@@ -138,6 +142,10 @@ fn add_condition_alerts(tables: &ListingTables, alerts: &mut Vec<Alert>) {
             }
             AgentCondition::DiskPressure => (AlertKind::Disks, "free disk space on the agent"),
             AgentCondition::EngineDown => (AlertKind::Agents, "start Docker on the agent"),
+            AgentCondition::GpuFault => (
+                AlertKind::Agents,
+                "the agent's log names the GPU; reset or replace it",
+            ),
         };
         let problem = format!("{} {predicate}", describe_agents(&agents));
         let rows = Subject::rows("agents", format!("conditions={}", condition.name()));

@@ -224,7 +224,7 @@ impl TestCluster {
                 measured: Some(Measured {
                     cpus: Some(0.25),
                     mem: Some(10 << 20),
-                    disk: None,
+                    ..Measured::default()
                 }),
             });
             let usage = Usage {

@@ -2,7 +2,7 @@
 
 use super::{
     execute,
-    request::{self, FINISH, PING, RUN},
+    request::{self, FINISH, PING},
     settings, variable,
 };
 use ring::hmac;
@@ -58,7 +58,8 @@ fn broadcast(key: &hmac::Key, request: u8) -> io::Result<()> {
 }
 
 /// Joins `words` into a shell command, as `rsh` does, and runs it in the member named `host`.
-pub fn remote_shell(key: &hmac::Key, host: &OsStr, words: &[OsString]) -> io::Result<u8> {
+/// `kind` is the first byte of the request.
+pub fn remote_shell(key: &hmac::Key, kind: u8, host: &OsStr, words: &[OsString]) -> io::Result<u8> {
     let launchers: String = variable(LAUNCHERS_VARIABLE)?;
     let launchers = Vec::from_iter(launchers.split(','));
     let index = (1..launchers.len() as u32).find(|it| *host == *settings::host_name(*it));
@@ -70,7 +71,7 @@ pub fn remote_shell(key: &hmac::Key, host: &OsStr, words: &[OsString]) -> io::Re
     })?;
     let mut words = words.to_vec();
     settings::use_own_address(&mut words, launchers[0]);
-    let mut request = [&[RUN], words.join(OsStr::new(" ")).as_bytes()].concat();
+    let mut request = [&[kind], words.join(OsStr::new(" ")).as_bytes()].concat();
     // Only what the user's script has set is sent, so each member keeps its index, GPUs and secrets.
     let initial = fs::read(variable::<String>(PROCESS_VARIABLE)? + "/environ")?;
     let initial = Vec::from_iter(initial.split(|it| *it == 0));

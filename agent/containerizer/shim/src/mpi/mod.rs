@@ -6,6 +6,8 @@
 //! `mpiexec` sends them ([`worker`]).
 
 mod head;
+mod interfaces;
+mod output;
 mod request;
 mod settings;
 mod worker;
@@ -45,9 +47,14 @@ fn dispatch(arguments: &[OsString]) -> io::Result<u8> {
                 _ => worker::serve(&key, index),
             }
         }
-        [mode, host, words @ ..] if mode == "rsh" => head::remote_shell(&key, host, words),
+        [mode, host, words @ ..] if mode == "rsh" => {
+            head::remote_shell(&key, request::RUN, host, words)
+        }
+        [mode, host, words @ ..] if mode == "exec" => {
+            head::remote_shell(&key, request::EXEC, host, words)
+        }
         _ => Err(io::Error::other(
-            "expected `member PROGRAM ARGUMENT...` or `rsh HOST COMMAND...`",
+            "expected `member PROGRAM ARGUMENT...`, or `rsh` or `exec` with `HOST COMMAND...`",
         )),
     }
 }
@@ -85,10 +92,14 @@ fn relay_termination(index: u32) {
     }
 }
 
+fn exit_status(status: process::ExitStatus) -> u8 {
+    status.code().unwrap_or(128 + status.signal().unwrap_or(0)) as u8
+}
+
 /// Runs a command, and returns its exit status as a shell would.
 fn execute(command: &mut Command) -> u8 {
     match command.status() {
-        Ok(status) => status.code().unwrap_or(128 + status.signal().unwrap_or(0)) as u8,
+        Ok(status) => exit_status(status),
         Err(error) => {
             eprintln!(
                 "tepui: cannot run {}: {error}",

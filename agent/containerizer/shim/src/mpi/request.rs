@@ -19,6 +19,8 @@ use std::{
 pub const PING: u8 = b'p';
 /// Runs a shell command. It follows, and then its variables as `NAME=VALUE`, each after a NUL.
 pub const RUN: u8 = b'r';
+/// Like [`RUN`], but the command's output comes back in [frames](super::output) before the status.
+pub const EXEC: u8 = b'x';
 /// Ends the worker with status 0.
 pub const FINISH: u8 = b'f';
 
@@ -39,7 +41,7 @@ fn signed_bytes(nonce: &Nonce, index: u32, request: &[u8]) -> Vec<u8> {
     [nonce.as_slice(), &index.to_be_bytes(), request].concat()
 }
 
-fn read_array<const N: usize>(mut stream: &TcpStream) -> io::Result<[u8; N]> {
+pub fn read_array<const N: usize>(mut stream: &TcpStream) -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     stream.read_exact(&mut bytes).map(|()| bytes)
 }
@@ -61,6 +63,9 @@ pub fn send(key: &hmac::Key, index: u32, address: &str, request: &[u8]) -> io::R
         stream.write_all(&[&length, request, tag.as_ref()].concat())?;
         stream.set_read_timeout(None)?;
         let closed = |_| io::Error::other("it has stopped, or has refused this gang's key");
+        if request.first() == Some(&EXEC) {
+            super::output::print(&stream).map_err(closed)?;
+        }
         read_array(&stream).map(|[status]| status).map_err(closed)
     };
     exchange().map_err(|it| io::Error::other(format!("member {index} at {address}: {it}")))

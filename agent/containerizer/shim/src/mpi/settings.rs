@@ -54,6 +54,14 @@ pub fn configure(command: &mut Command, dir: &Path, launcher: &Path) -> io::Resu
             .into_iter()
             .filter(|it| env::var_os(it.0).is_none()),
     );
+    // Open MPI refuses a list to include beside one to exclude.
+    let words = env::vars_os().map(|(name, _)| name).chain(env::args_os());
+    let mut words = words.map(|word| word.to_string_lossy().into_owned());
+    if !words.any(|word| word.contains("btl_tcp_if_"))
+        && let Some(subnets) = super::interfaces::subnets(&variable::<String>("TEPUI_TASK_HOSTS")?)
+    {
+        command.env("OMPI_MCA_btl_tcp_if_include", subnets);
+    }
     Ok(())
 }
 

@@ -2,8 +2,8 @@
 //! fails, they wait for the scheduler to kill them, so that its status is the gang's.
 
 use super::{
-    LAUNCHER_FAILED, execute,
-    request::{self, FINISH, PING, RUN},
+    LAUNCHER_FAILED, execute, output,
+    request::{self, EXEC, FINISH, PING, RUN},
     variable,
 };
 use ring::hmac;
@@ -59,7 +59,13 @@ fn respond(key: Arc<hmac::Key>, index: u32, mut stream: TcpStream) -> io::Result
         [PING] => stream.write_all(&[0]),
         [RUN, fields @ ..] => {
             let _running = COMMANDS.read();
-            stream.write_all(&[run(fields)])
+            // Its output goes to this member's log; MPI itself forwards that of the ranks.
+            stream.write_all(&[execute(&mut read_command(fields))])
+        }
+        [EXEC, fields @ ..] => {
+            let _running = COMMANDS.read();
+            let status = output::run(&mut read_command(fields), &stream)?;
+            stream.write_all(&[status])
         }
         [FINISH] => {
             let started_at = Instant::now();
@@ -73,8 +79,7 @@ fn respond(key: Arc<hmac::Key>, index: u32, mut stream: TcpStream) -> io::Result
     }
 }
 
-/// Runs a command. Its output goes to this member's log; MPI itself forwards that of the ranks.
-fn run(fields: &[u8]) -> u8 {
+fn read_command(fields: &[u8]) -> Command {
     let mut fields = fields.split(|it| *it == 0);
     let mut command = Command::new("/bin/sh");
     command.arg("-c").args(fields.next().map(OsStr::from_bytes));
@@ -82,5 +87,6 @@ fn run(fields: &[u8]) -> u8 {
         let mut parts = field.splitn(2, |it| *it == b'=').map(OsStr::from_bytes);
         parts.next().zip(parts.next())
     }));
-    execute(command.stdin(Stdio::null()))
+    command.stdin(Stdio::null());
+    command
 }

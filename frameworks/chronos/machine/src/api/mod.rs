@@ -19,6 +19,7 @@ mod response;
 mod routes;
 mod runs;
 mod stats;
+mod submissions;
 mod tasks;
 mod teams;
 pub mod types;

@@ -3,7 +3,7 @@
 use super::{
     calendars, create_update, graph, jobs, metronome, queue,
     request::{ApiRequest, HandlerResult},
-    runs, stats, tasks, ui_handlers, versions,
+    runs, stats, submissions, tasks, ui_handlers, versions,
 };
 use tepui_framework_machine::api::request::{allow_header, media_type_name};
 
@@ -64,6 +64,7 @@ pub(super) const UI_ROUTES: &[Route] = &[
     route("coming/{name}", &[on("GET", ui_handlers::next_runs)]),
     route("demand", &[on("GET", runs::demand)]),
     route("queue", &[on("GET", queue::list)]),
+    route("submissions", &[on("POST", submissions::create)]),
     route("timeline", &[on("GET", ui_handlers::timeline)]),
     route("preview", &[on("POST", ui_handlers::preview)]),
     route("job", &[on("POST", ui_handlers::create)]),

@@ -156,6 +156,15 @@ pub(super) fn wait_reason<'a>(view: &'a ChronosView, run: &Run) -> Option<WaitRe
         return Some(WaitReasonJson::Attempt { until });
     }
     let job = &run.id.job;
+    let script = view
+        .state
+        .jobs
+        .get(job)
+        .and_then(|job| job.submission.as_ref());
+    if let Some(dependency) = script.and_then(|script| script.after.first()) {
+        let run = dependency.job.clone();
+        return Some(WaitReasonJson::Run { run });
+    }
     let is_exclusive = view.state.jobs.get(job).is_none_or(|job| !job.concurrent);
     let mut others = view.state.runs_of(job).filter(|other| other.id != run.id);
     let blocking_run =

@@ -6,7 +6,7 @@ use crate::{
     Job,
     command::{ChronosCommand, DefineOptions},
     graph::{DependencyGraph, JobName},
-    job::{self, JobParseContext},
+    job::{self, JobParseContext, Submission},
     launch,
     runs::RunId,
     state::{ChronosState, ChronosView},
@@ -15,7 +15,7 @@ use http::StatusCode;
 use imbl::OrdMap;
 use serde_json::Value;
 use std::{ops::Range, sync::Arc};
-use tepui_auth::teams::{Access, Denial, Level, Need, Team, unix_user};
+use tepui_auth::teams::{Access, Component, Denial, Level, Need, Team, unix_user};
 use tepui_framework_machine::{Timestamp, api::request::prefix_hint};
 
 impl From<Denial> for ChronosApiError {
@@ -43,8 +43,14 @@ pub(super) fn authorize(
     use ChronosCommand::*;
     let (access, state) = (request.access, &request.view().state);
     let operator = Need::Cluster(Level::Operator);
+    let is_hidden = |name: &String| request.view().private_jobs.contains(name.as_str());
+    if let Some(name) = command.job().filter(is_hidden) {
+        let what = format_args!("changing job '{name}', which runs as another person,");
+        access.require(operator, what)?;
+    }
     match command {
         _ if access.directory().is_none() => Ok(()),
+        Submit(body, submission) => authorize_submission(request, body, submission),
         DefineJob(options, body) => authorize_definition(request, *options, body),
         WithinShares(command) => authorize(request, command),
         RestoreVersion(id) => {
@@ -89,6 +95,56 @@ pub(super) fn with_defaults(access: &Access, body: &Value) -> Option<Value> {
         }
     }
     Some(fields.into())
+}
+
+/// Returns whether a job runs as the Unix account of someone other than the caller.
+fn is_private(access: &Access, job: &Job) -> bool {
+    let submission = job.submission.as_ref();
+    let person = submission.and_then(|submission| submission.person.as_deref());
+    person.is_some() && person != access.person()
+}
+
+/// Gives a script the caller as its owner, and the caller's Unix account if there is one.
+fn authorize_submission(
+    request: &ApiRequest<'_>,
+    body: &mut Value,
+    submission: &mut Submission,
+) -> Result<(), ChronosApiError> {
+    let access = request.access;
+    let name = job::job_name(body).unwrap_or_default();
+    require_deployer(access, &name)?;
+    let mut awaited = submission.after.iter().map(|dependency| &dependency.job);
+    if let Some(hidden) = awaited.find(|job| !can_view(access, job)) {
+        let message = format!("dependency: there is no submitted script '{hidden:.200}'");
+        return Err(ChronosApiError::bad_request(message));
+    }
+    if let (Some(person), Some(fields)) = (access.person(), body.as_object_mut()) {
+        fields.insert("owner".to_owned(), person.into());
+        let account = access
+            .directory()
+            .and_then(|directory| directory.unix_account(person));
+        if let Some(account) = account {
+            fields.insert("runAsUser".to_owned(), account.into());
+            submission.person = Some(person.to_owned());
+        }
+    }
+    if let Some(completed) = with_defaults(access, body) {
+        *body = completed;
+    }
+    let context = JobParseContext {
+        endpoint: job::JobEndpoint::Iso8601,
+        api_version: job::ChronosApiVersion::V3,
+        existing: None,
+        defaults: &request.snapshot.settings.defaults,
+        calendars: &request.view().state.calendars,
+        now: request.snapshot.now,
+    };
+    let parsed = job::parse_job(body, &context);
+    let mut job = parsed
+        .map_err(|error| ChronosApiError::bad_request(error.to_string()))?
+        .job;
+    job.submission = Some(Arc::new(submission.clone()));
+    check_job(access, &job)
 }
 
 fn authorize_definition(
@@ -148,7 +204,14 @@ pub(super) fn check_job(access: &Access, job: &Job) -> Result<(), ChronosApiErro
             "parents: expected jobs of team '{name}', not '{parent}'"
         ))
     } else {
-        team.check_task(name, &launch::sample_task(job), None)
+        let task = launch::sample_task(job);
+        let rules = access
+            .directory()
+            .map(|directory| directory.rules_for_job(team, &task));
+        rules
+            .as_deref()
+            .unwrap_or(team)
+            .check_task(name, &task, None)
     };
     let refuse =
         |it| ChronosApiError::WithMessage(StatusCode::FORBIDDEN, format!("{}: {it}", job.name));
@@ -170,9 +233,32 @@ fn within<K: Clone + Ord, V: Clone>(map: &OrdMap<K, V>, ranges: &[Range<K>]) -> 
     entries.map(|(key, it)| (key.clone(), it.clone())).collect()
 }
 
-/// Returns the view without what the caller may not see. Every field is named, so that a new one
-/// must be considered here.
+/// Returns the view without what the caller may not see.
 pub fn visible_view(access: &Access, view: ChronosView) -> ChronosView {
+    let mut view = view_of_teams(access, view);
+    if access.has(Need::Cluster(Level::Operator)) || access.is(Component::Autoscaler) {
+        return view;
+    }
+    let all = view.state.clone();
+    for (name, _) in all.jobs.iter().filter(|(_, job)| is_private(access, job)) {
+        view.private_jobs.insert(name.clone());
+        view.state.jobs.remove(name);
+        view.activity.remove(name);
+        view.ready_runs.remove(name);
+        for run in all.runs_of(name) {
+            view.state.runs.remove(&run.id);
+            view.member_counts.remove(&run.id);
+            for member in all.members_of(&run.id) {
+                view.state.members.remove(&member.id);
+            }
+        }
+    }
+    view
+}
+
+/// Returns what belongs to the caller's teams. Every field is named, so that a new one must be
+/// considered here.
+fn view_of_teams(access: &Access, view: ChronosView) -> ChronosView {
     let Some(teams) = access.visible_teams() else {
         return view;
     };
@@ -220,5 +306,6 @@ pub fn visible_view(access: &Access, view: ChronosView) -> ChronosView {
         quota_blocked_jobs: blocked.filter(|it| can_view(access, it)).cloned().collect(),
         framework_id: view.framework_id,
         pools: Default::default(),
+        private_jobs: view.private_jobs,
     }
 }

@@ -474,3 +474,26 @@ pub struct JobContainerSummary {
     /// The image's name.
     pub image: String,
 }
+
+pub use crate::job::{Dependency, DependencyCondition, IndexRange, SentFile, Submission};
+
+/// The body of `POST submissions`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SubmissionRequest {
+    /// A job's definition without a schedule. The script's ID is appended to its name.
+    pub job: serde_json::Value,
+    /// The script.
+    pub submission: Submission,
+}
+
+/// The response to it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct SubmittedJson {
+    /// The script's ID.
+    pub id: u64,
+    /// The name of its job.
+    pub name: String,
+    /// The seconds for which a script without a time limit may run, if the operator has limited that.
+    pub default_time_limit: Option<u64>,
+}

@@ -15,6 +15,7 @@ mod container;
 pub mod field_table;
 mod parse;
 mod serialize;
+mod submission;
 mod task_set;
 mod validation_error;
 
@@ -28,6 +29,7 @@ pub use parse::{
     job_name, parse_job, parse_json,
 };
 pub use serialize::{JobJson, UriFormat};
+pub use submission::{Dependency, DependencyCondition, IndexRange, SentFile, Submission};
 pub use task_set::{JobArray, JobGang};
 pub use validation_error::{FieldIssue, JobValidationError};
 
@@ -36,8 +38,9 @@ use crate::{
     schedule::{self, Calendars, MisfireConfig},
 };
 use serde::{Deserialize, Serialize};
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 use tepui_framework_machine::{Feature, Timestamp, feature_gate::has_field, files::ConfigFile};
+use tepui_workload::hardware::HardwareNeeds;
 
 /// The default user of jobs, which Chronos shows for one that names none.
 const ROOT: &str = "root";
@@ -81,7 +84,31 @@ pub(crate) const FEATURES: &[Feature] = &[
         cluster_version: 5,
         is_used_by: |record| record.name.starts_with("jobs/") && has_field(record, "/inputs"),
     },
+    Feature {
+        name: "cores, gpuModel, gpuMemory or customResources",
+        format_version: 3,
+        cluster_version: 5,
+        is_used_by: |record| record.name.starts_with("jobs/") && has_field(record, "/hardware"),
+    },
+    Feature {
+        name: "tepui submit",
+        format_version: 3,
+        cluster_version: 5,
+        is_used_by: |record| record.name.starts_with("jobs/") && has_field(record, "/submission"),
+    },
+    GPU_USAGE,
 ];
+
+/// Runs get it without asking, so it is left out until the gate allows it.
+pub(crate) const GPU_USAGE: Feature = Feature {
+    name: "the GPU usage of runs",
+    format_version: 3,
+    cluster_version: 5,
+    is_used_by: |record| {
+        let text = str::from_utf8(&record.value).unwrap_or_default();
+        !record.name.starts_with("jobs/") && text.contains(r#""gpu":{"millis":"#)
+    },
+};
 
 /// A job definition with its counters. Most fields of most jobs have their default value and are
 /// not stored, because a new leader must read all jobs before it can serve.
@@ -140,6 +167,12 @@ pub struct Job {
     /// Number of GPUs.
     #[serde(default, skip_serializing_if = "is_default")]
     pub gpus: i32,
+    /// Whole cores, the kind of GPU, and custom resources.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub hardware: HardwareNeeds,
+    /// Set for a script of `tepui submit`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub submission: Option<Arc<Submission>>,
     /// Whether automatic runs, by schedule or by parents, are turned off.
     #[serde(default, skip_serializing_if = "is_default")]
     pub disabled: bool,
@@ -371,6 +404,11 @@ impl Job {
         }
     }
 
+    /// Returns whether it is a submitted script that waits for others.
+    pub fn awaits_dependencies(&self) -> bool {
+        (self.submission.as_ref()).is_some_and(|submission| !submission.after.is_empty())
+    }
+
     pub(crate) fn has_mesos_container(&self) -> bool {
         let container = self.container.as_ref();
         container.is_some_and(|container| container.engine == ContainerEngine::Mesos)
@@ -395,7 +433,7 @@ impl Job {
     pub fn resources(&self, defaults: &JobDefaults) -> JobResources {
         let or_default = |amount: f64, default| if amount > 0.0 { amount } else { default };
         JobResources {
-            cpus: or_default(self.cpus, defaults.cpus),
+            cpus: self.hardware.cpus(or_default(self.cpus, defaults.cpus)),
             mem: or_default(self.mem, defaults.mem),
             disk: or_default(self.disk, defaults.disk),
             gpus: u32::try_from(self.gpus).unwrap_or(0),
@@ -423,6 +461,8 @@ impl Job {
             mem,
             disk,
             gpus,
+            hardware,
+            submission,
             soft_error,
             data_processing,
             reported,
@@ -466,6 +506,8 @@ impl Job {
             && *mem == other.mem
             && *disk == other.disk
             && *gpus == other.gpus
+            && *hardware == other.hardware
+            && *submission == other.submission
             && *soft_error == other.soft_error
             && *data_processing == other.data_processing
             && *reported == other.reported

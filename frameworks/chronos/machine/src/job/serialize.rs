@@ -58,6 +58,8 @@ impl Serialize for JobJson<'_> {
             mem,
             disk,
             gpus,
+            hardware,
+            submission,
             disabled,
             awaiting_hand_over,
             soft_error,
@@ -157,6 +159,10 @@ impl Serialize for JobJson<'_> {
         }
         if *gpus != 0 {
             map.serialize_entry("gpus", gpus)?;
+        }
+        hardware.serialize_into(&mut map)?;
+        if let Some(submission) = submission {
+            map.serialize_entry("submission", &submission.summary())?;
         }
         if let Some(seconds) = *max_completion_time {
             map.serialize_entry("maxCompletionTime", &seconds)?;

@@ -1,5 +1,6 @@
 //! Builds the `TaskInfo` for a run from its job and the matched offer.
 
+mod batch;
 mod command;
 mod container;
 mod task_id;
@@ -63,6 +64,7 @@ pub(crate) fn requirements(
         mem: amount("mem", resources.mem),
         disk: amount("disk", resources.disk),
         gpus: Scalar::from_units(resources.gpus.into()),
+        scalars: job.hardware.scalars(),
         may_waste_gpus: true,
         networks: job
             .container
@@ -75,7 +77,7 @@ pub(crate) fn requirements(
             })
             .cloned()
             .collect(),
-        runtime: runtime_need(job, resources.gpus > 0),
+        runtime: runtime_need(job),
         ..ResourceRequirements::new(Role::from(role.as_str()))
     };
     let mappings = job.container.iter().flat_map(container::all_port_mappings);
@@ -92,16 +94,19 @@ pub(crate) fn requirements(
         .constraints
         .iter()
         .flat_map(|it| it.to_marathon_constraints());
-    (demand, constraints.collect())
+    (
+        demand,
+        constraints.chain(job.hardware.constraints()).collect(),
+    )
 }
 
-fn runtime_need(job: &Job, has_gpus: bool) -> RuntimeNeed {
+fn runtime_need(job: &Job) -> RuntimeNeed {
     let with_image = job
         .container
         .clone()
         .filter(|given| !given.image.is_empty());
     with_image.map_or(RuntimeNeed::Nothing, |given| {
-        RuntimeNeed::of(&container::build_container_info(given, &[]), has_gpus)
+        RuntimeNeed::of(&container::build_container_info(given, &[]))
     })
 }
 
@@ -116,6 +121,9 @@ pub(crate) fn sample_task(job: &Job) -> TaskInfo {
             ..CommandInfo::default()
         }),
         container: container::with_files(container, &job.files),
+        labels: Some(Labels {
+            labels: Vec::from_iter(job.submission.as_deref().and_then(batch::person_label)),
+        }),
         ..TaskInfo::default()
     }
 }
@@ -147,6 +155,7 @@ pub(crate) fn build_task_info(launch: RunLaunch<'_>) -> TaskInfo {
         priority,
         results::outputs_label(&job.outputs),
         results::inputs_label(&launch.inputs),
+        job.submission.as_deref().and_then(batch::person_label),
     ];
     let labels: Vec<Label> = labels.into_iter().flatten().collect();
     if job.executor.is_empty() {
@@ -155,16 +164,20 @@ pub(crate) fn build_task_info(launch: RunLaunch<'_>) -> TaskInfo {
             key: LAST_OUTPUT.to_owned(),
             value: Some(MAX_OUTPUT_TAIL_BYTES.to_string()),
         };
-        return TaskInfo {
+        let mut task = TaskInfo {
             labels: Some(Labels {
                 labels: [last_output].into_iter().chain(labels).collect(),
             }),
             command: Some(command::build_command_info(&launch)),
             container,
             data: (!data.is_empty()).then(|| data.into()),
-            resources: launch.resources,
             ..task
         };
+        if let Some(submission) = &job.submission {
+            batch::prepare(&mut task, &launch, submission);
+        }
+        task.resources = launch.resources;
+        return task;
     }
     // A custom executor receives `executorFlags|command` as task data, unless the job sets
     // `taskInfoData`.

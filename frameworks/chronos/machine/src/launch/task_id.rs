@@ -17,6 +17,12 @@ pub(crate) fn format_task_id(
     index: Option<u32>,
 ) -> String {
     let arguments = overrides.arguments.as_ref().unwrap_or(&job.arguments);
+    // Those of a script may be private, and task IDs are not.
+    let arguments = if job.submission.is_some() {
+        &[][..]
+    } else {
+        arguments
+    };
     let arguments = index.map_or_else(|| arguments.join(" "), |it| it.to_string());
     let raw_id = format!(
         "ct:{}:{attempt_number}:{}:{arguments}",

@@ -35,7 +35,7 @@ pub use overrides::RunOverrides;
 pub(crate) use retry::AttemptOutcome;
 pub use retry::CompletionPolicy;
 pub use task_set::{IndexRanges, MemberCounts, TaskSet};
-pub use task_usage::TaskUsage;
+pub use task_usage::{GpuUsage, TaskUsage};
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -178,6 +178,8 @@ pub enum SkipReason {
     TooMany,
     /// The storage quota was exhausted.
     NoRoom,
+    /// A submitted script waited for another, which has ended in the wrong way.
+    Dependency,
 }
 
 /// Why a task is being killed.

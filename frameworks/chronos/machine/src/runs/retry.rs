@@ -16,6 +16,8 @@ pub struct CompletionPolicy {
     pub is_async: bool,
     /// Whether child jobs run even if this job fails (`softError`).
     pub is_soft_error: bool,
+    /// Whether a task that was preempted or drained while it ran has failed.
+    pub counts_interruptions: bool,
 }
 
 /// The outcome of an attempt.
@@ -100,6 +102,11 @@ impl Run {
                 AttemptOutcome::Killed
             }
             _ if self.stop == Some(StopReason::TimedOut) => AttemptOutcome::Failure,
+            (_, Some(Reason::AgentDraining | Reason::ContainerPreempted))
+                if policy.counts_interruptions && has_started =>
+            {
+                AttemptOutcome::Failure
+            }
             // The offer was no longer valid, the agent is draining, or other work needed the room.
             (
                 _,
@@ -178,6 +185,7 @@ mod tests {
         retry_delay: Duration::from_secs(60),
         is_async: false,
         is_soft_error: false,
+        counts_interruptions: false,
     };
 
     fn status(state: TaskState, reason: Option<Reason>) -> TaskStatus {

@@ -65,6 +65,7 @@ impl ChronosScheduler {
                 Ok(self.handle_command(*command, Shares::Enforced))
             }
             ChronosCommand::DefineJob(options, body) => self.define_job(options, &body, shares),
+            ChronosCommand::Submit(body, submission) => self.submit(&body, *submission, shares),
             ChronosCommand::RestoreVersion(version) => self.restore_version(&version, shares),
             ChronosCommand::DeleteJob(job, orphan_policy) => {
                 self.delete_job(&job, orphan_policy, shares)
@@ -199,13 +200,20 @@ impl ChronosScheduler {
     }
 
     /// Stores a definition after checking its size, the storage quota and its parents.
-    fn install_definition(
+    pub(super) fn install_definition(
         &mut self,
         mut job: Job,
         old: Option<Arc<Job>>,
         allow_missing_parents: bool,
         shares: Shares,
     ) -> ChronosCommandResult {
+        if old.as_ref().is_some_and(|old| old.submission.is_some()) {
+            let message = format!(
+                "job '{}' is a submitted script, and cannot be changed; submit it again",
+                job.name
+            );
+            return Err(ChronosRejection::Conflict(message));
+        }
         let name = JobName::from(job.name.as_str());
         let parents = job.parents().iter().map(|it| JobName::from(it.as_str()));
         let parents: Vec<JobName> = parents.collect();
@@ -528,7 +536,7 @@ impl ChronosScheduler {
     }
 
     /// Checks that a job with `unfinished` runs may have another.
-    fn admit_run(
+    pub(super) fn admit_run(
         &self,
         job: &Job,
         overrides: &RunOverrides,

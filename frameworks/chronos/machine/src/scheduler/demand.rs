@@ -27,6 +27,7 @@ pub(super) struct DemandKey {
     pub role: String,
     /// `cpus`, `mem`, `disk` and `gpus`.
     amounts: [Scalar; 4],
+    scalars: std::collections::BTreeMap<String, Scalar>,
     ports: Vec<PortRequest>,
     runtime: RuntimeNeed,
     networks: Vec<String>,
@@ -120,6 +121,7 @@ impl DemandCache {
                 resources.disk,
                 resources.gpus,
             ],
+            scalars: resources.scalars.clone(),
             ports: resources.ports.clone(),
             runtime: resources.runtime,
             networks: resources.networks.clone(),

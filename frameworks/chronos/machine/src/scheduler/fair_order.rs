@@ -1,5 +1,9 @@
-//! The order in which queued runs get offers: by priority, then by their owner's recent usage, then
-//! overdue runs, then the shortest, then the oldest.
+//! The order in which queued runs get offers. Within a role and a priority, the oldest run comes first
+//! if it is overdue, whoever owns it. The others follow by their owner's recent usage, then the
+//! shortest, then the oldest.
+//!
+//! Only one waiting run is ahead for its age, since it gets the role's hold. If all overdue runs were,
+//! a long queue would be served in the order of arrival.
 
 use super::{
     queue::{DemandGroup, Lane, QueuedRun, RunPriority},
@@ -17,8 +21,7 @@ use tepui_framework_machine::{Now, Timestamp};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Head<'a> {
     priority: Reverse<RunPriority>,
-    /// `None` once the run is overdue.
-    duration: Option<Duration>,
+    duration: Duration,
     run: &'a QueuedRun,
     cursor: usize,
 }
@@ -28,6 +31,19 @@ struct LaneCursor<'a> {
     owner: usize,
     lane: &'a Lane,
     runs: btree_set::Iter<'a, QueuedRun>,
+}
+
+struct OwnerQueue<'a> {
+    usage: i64,
+    heads: BTreeSet<Head<'a>>,
+}
+
+/// The overdue heads of a role and a priority, oldest first.
+#[derive(Default)]
+struct Overdue<'a> {
+    heads: BTreeSet<(&'a QueuedRun, Head<'a>)>,
+    /// Whether the oldest run has had its turn, and still waits.
+    is_blocked: bool,
 }
 
 /// The run that is next.
@@ -45,13 +61,20 @@ pub(super) struct Turn<'a> {
 /// One pass over the queue.
 pub(super) struct FairOrder<'a> {
     cursors: Vec<LaneCursor<'a>>,
-    /// Each owner's usage, and its heads that are not in `next`.
-    owners: Vec<(i64, BTreeSet<Head<'a>>)>,
+    owners: Vec<OwnerQueue<'a>>,
     /// The first head of each owner.
     next: BTreeSet<(Reverse<RunPriority>, i64, Head<'a>)>,
+    overdue: BTreeMap<(&'a str, RunPriority), Overdue<'a>>,
     lowest_priorities: BTreeMap<&'a str, RunPriority>,
     now: Timestamp,
     patience: Duration,
+}
+
+impl<'a> OwnerQueue<'a> {
+    fn first(&self) -> Option<(Reverse<RunPriority>, i64, Head<'a>)> {
+        let head = self.heads.first()?;
+        Some((head.priority, self.usage, *head))
+    }
 }
 
 impl<'a> FairOrder<'a> {
@@ -60,6 +83,7 @@ impl<'a> FairOrder<'a> {
             cursors: Vec::new(),
             owners: Vec::new(),
             next: BTreeSet::new(),
+            overdue: BTreeMap::new(),
             lowest_priorities: BTreeMap::new(),
             now: now.wall,
             patience: usage.patience,
@@ -68,9 +92,10 @@ impl<'a> FairOrder<'a> {
         for (group, DemandGroup { lanes, .. }) in groups.iter().enumerate() {
             for (lane, runs) in lanes {
                 let owner = *owners.entry(&lane.owner).or_insert_with(|| {
-                    order
-                        .owners
-                        .push((usage.of_owner(&lane.owner, now.monotonic), BTreeSet::new()));
+                    order.owners.push(OwnerQueue {
+                        usage: usage.of_owner(&lane.owner, now.monotonic),
+                        heads: BTreeSet::new(),
+                    });
                     order.owners.len() - 1
                 });
                 let lowest = order
@@ -84,64 +109,92 @@ impl<'a> FairOrder<'a> {
                     lane,
                     runs: runs.iter(),
                 });
-                order.advance_lane(order.cursors.len() - 1);
+                let head = order.advance_lane(order.cursors.len() - 1);
+                order.owners[owner].heads.extend(head);
             }
         }
-        (0..order.owners.len()).for_each(|it| order.advance_owner(it));
+        order.next = order.owners.iter().filter_map(OwnerQueue::first).collect();
         order
     }
 
-    fn advance_lane(&mut self, cursor: usize) {
-        let LaneCursor {
-            owner, lane, runs, ..
-        } = &mut self.cursors[cursor];
-        self.owners[*owner].1.extend(runs.next().map(|run| {
-            Head {
-                priority: Reverse(lane.priority),
-                duration: (self.now.since(run.0) < self.patience)
-                    .then(|| lane.duration.unwrap_or(Duration::MAX)),
-                run,
-                cursor,
-            }
-        }));
+    fn is_overdue(&self, run: &QueuedRun) -> bool {
+        self.now.since(run.0) >= self.patience
     }
 
-    fn advance_owner(&mut self, owner: usize) {
-        let (usage, heads) = &mut self.owners[owner];
-        self.next
-            .extend(heads.pop_first().map(|it| (it.priority, *usage, it)));
+    fn overdue_beside(&mut self, cursor: usize) -> &mut Overdue<'a> {
+        let lane = self.cursors[cursor].lane;
+        let class = (lane.owner.0.as_str(), lane.priority);
+        self.overdue.entry(class).or_default()
     }
 
-    /// Returns the next run. Its owner has no other turn before [`Self::end_turn`].
+    /// Returns the lane's new head, if it has runs left.
+    fn advance_lane(&mut self, cursor: usize) -> Option<Head<'a>> {
+        let LaneCursor { lane, runs, .. } = &mut self.cursors[cursor];
+        let head = Head {
+            priority: Reverse(lane.priority),
+            duration: lane.duration.unwrap_or(Duration::MAX),
+            run: runs.next()?,
+            cursor,
+        };
+        if self.is_overdue(head.run) {
+            self.overdue_beside(cursor).heads.insert((head.run, head));
+        }
+        Some(head)
+    }
+
+    /// Changes the owner of a lane, and its place among the owners.
+    fn change_owner(&mut self, cursor: usize, change: impl FnOnce(&mut OwnerQueue<'a>)) {
+        let owner = &mut self.owners[self.cursors[cursor].owner];
+        if let Some(first) = owner.first() {
+            self.next.remove(&first);
+        }
+        change(owner);
+        self.next.extend(owner.first());
+    }
+
+    /// Returns the next run. Call [`Self::end_turn`] or [`Self::repeat_turn`] before the next one.
     pub fn next_turn(&mut self) -> Option<Turn<'a>> {
-        let (.., head) = self.next.pop_first()?;
+        let (.., by_usage) = *self.next.first()?;
+        let overdue = self.overdue_beside(by_usage.cursor);
+        let oldest = (!overdue.is_blocked).then(|| overdue.heads.pop_first());
+        let head = oldest.flatten().map_or(by_usage, |(_, head)| head);
+        self.change_owner(head.cursor, |owner| {
+            owner.heads.remove(&head);
+        });
         let LaneCursor { group, lane, .. } = self.cursors[head.cursor];
         Some(Turn {
             run: &head.run.1,
             lane,
             group,
-            is_overdue: head.duration.is_none(),
+            is_overdue: self.is_overdue(head.run),
             has_precedence: self.lowest_priorities.get(&*lane.owner.0) < Some(&lane.priority),
             head,
         })
     }
 
-    /// Charges the owner for one task of an array, which keeps its place for another.
+    /// Charges the owner for one task of an array, which gets another turn by its owner's usage.
     pub fn repeat_turn(&mut self, turn: &Turn<'a>, placed_size: i64) {
-        let owner = self.cursors[turn.head.cursor].owner;
-        let (usage, heads) = &mut self.owners[owner];
-        *usage = usage.saturating_add(placed_size);
-        heads.insert(turn.head);
-        self.advance_owner(owner);
+        self.charge(turn.head.cursor, placed_size, Some(turn.head));
     }
 
     /// Charges the owner for a placed run. If it was not placed, the rest of its lane is skipped.
     pub fn end_turn(&mut self, turn: &Turn<'_>, placed_size: Option<i64>) {
-        let owner = self.cursors[turn.head.cursor].owner;
         if let Some(size) = placed_size {
-            self.owners[owner].0 = self.owners[owner].0.saturating_add(size);
-            self.advance_lane(turn.head.cursor);
+            let head = self.advance_lane(turn.head.cursor);
+            self.charge(turn.head.cursor, size, head);
         }
-        self.advance_owner(owner);
+    }
+
+    /// Records that the others must wait for the run of `turn`, so no further run is ahead for its age.
+    /// A run that fits on no agent does not get this far, and so takes nobody's place.
+    pub fn wait_for(&mut self, turn: &Turn<'_>) {
+        self.overdue_beside(turn.head.cursor).is_blocked = true;
+    }
+
+    fn charge(&mut self, cursor: usize, size: i64, head: Option<Head<'a>>) {
+        self.change_owner(cursor, |owner| {
+            owner.usage = owner.usage.saturating_add(size);
+            owner.heads.extend(head);
+        });
     }
 }

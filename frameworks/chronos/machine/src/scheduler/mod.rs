@@ -12,6 +12,7 @@
 //! | `task_sets` | supervises arrays and gangs |
 //! | `clock_skew` | rewinds schedules that a wrong clock advanced into the future |
 //! | `completion`, `workflows` | handles the end of a run: counters, children, history |
+//! | `submissions` | gives scripts their IDs, follows their dependencies, and collects them |
 //! | `offers`, `queue`, `demand`, `attempts` | matches ready runs with offers and launches them |
 //! | `placement`, `fair_order`, `holds`, `gangs`, `usage` | decides which run gets which offer |
 //! | `places` | tells readers the order of the queue |
@@ -51,6 +52,7 @@ mod requests;
 mod session;
 mod statuses;
 mod store;
+mod submissions;
 mod task_sets;
 mod teams;
 mod timers;
@@ -116,6 +118,7 @@ pub struct ChronosScheduler {
     /// Number of queued runs that have never had a task. Their records will grow once they launch.
     unstarted_runs: Tally,
     workflows: workflows::WorkflowIndex,
+    submissions: submissions::Submissions,
     /// Runs that are ready to launch.
     launch_queue: queue::RunQueue,
     usage: usage::Usage,
@@ -295,6 +298,7 @@ impl Scheduler for ChronosScheduler {
             quota_blocked_jobs: self.deferred_jobs.clone(),
             framework_id: self.session.framework_id.clone(),
             pools: self.pools(),
+            private_jobs: Default::default(),
         }
     }
 
@@ -317,6 +321,7 @@ impl ChronosScheduler {
             match timer {
                 timers::ChronosTimer::Job(job) => drop(self.dirty_jobs.insert(job)),
                 timers::ChronosTimer::Member(id) => self.mark_dirty(id),
+                timers::ChronosTimer::CollectSubmissions => self.collect_submissions(),
                 timers::ChronosTimer::ReconcileTasks => self.reconcile_tasks(),
                 timers::ChronosTimer::ReconcileUnanswered => self.reconcile_unanswered_tasks(),
             }
@@ -381,6 +386,7 @@ impl ChronosScheduler {
                 .delay_after(run.failures, self.settings.failure_retry_delay),
             is_async: it.reported && !is_member,
             is_soft_error: it.soft_error && !is_member,
+            counts_interruptions: (it.submission.as_ref()).is_some_and(|script| !script.requeues),
         })
     }
 }

@@ -156,6 +156,9 @@ impl ChronosScheduler {
                         None => self.hold_room(&turn, search, hold, offers),
                     };
                 }
+                if role.held.is_some() {
+                    order.wait_for(&turn);
+                }
                 continue;
             }
             gangs.record_launch(

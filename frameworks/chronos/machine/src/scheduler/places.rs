@@ -126,6 +126,7 @@ impl QueueView {
                 &turn,
                 Some((needs * demand.key.gang_size.unwrap_or(1)).size()),
             );
+            order.wait_for(&turn);
             // A hold is for a demand, so its first run gets the room.
             let held = held.remove(&demand.key);
             roles.entry(&demand.key.role).or_default().push(QueueEntry {

@@ -38,6 +38,7 @@ impl ChronosScheduler {
     pub(super) fn reconcile_job(&mut self, name: &JobName) {
         self.deferred_jobs.remove(name);
         self.stop_if_team_removed(name);
+        self.reconcile_submission(name);
         if let Some(job) = self.state.jobs.get(name).cloned() {
             self.rewind_schedule(name, &job);
         }
@@ -48,6 +49,7 @@ impl ChronosScheduler {
         let unfinished = self.unfinished_runs(name);
         let has_started = unfinished.iter().any(|it| it.has_started());
         let mut may_start_new = job.as_ref().is_some_and(|it| it.concurrent) || !has_started;
+        may_start_new &= !job.as_ref().is_some_and(|job| job.awaits_dependencies());
         let (mut wake_times, mut lane) = (Vec::new(), None);
         for run in &unfinished {
             wake_times.extend(match (&job, run.state) {

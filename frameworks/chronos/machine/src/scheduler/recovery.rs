@@ -46,6 +46,7 @@ pub(super) fn recover(
         unstarted_runs: Default::default(),
         role_weights: Default::default(),
         directory: Arc::default(),
+        submissions: Default::default(),
         workflows: WorkflowIndex::default(),
         requests: Default::default(),
         launch_queue: RunQueue::default(),
@@ -82,8 +83,8 @@ pub(super) fn recover(
         // Drop notifications left over from a time when delivery was configured.
         scheduler.acknowledge_notifications(Timestamp(i64::MAX));
     }
-    // Reconcile only jobs that are overdue, ahead of the clock or have unfinished runs. The others,
-    // of which there may be 100,000, just go into the due queue.
+    // Reconcile only scripts, and jobs that are overdue, ahead of the clock or have unfinished runs.
+    // The others, of which there may be 100,000, just go into the due queue.
     let unfinished = runs.iter().filter(|it| !it.is_finished());
     scheduler.dirty_jobs = unfinished.map(|it| it.id.job.clone()).collect();
     let mut upcoming = Vec::new();
@@ -92,7 +93,9 @@ pub(super) fn recover(
         let due = schedule
             .and_then(|it| it.next_due())
             .filter(|_| !job.disabled);
-        if schedule.is_some_and(|it| it.is_ahead(now.wall)) || due.is_some_and(|it| it <= now.wall)
+        if job.submission.is_some()
+            || schedule.is_some_and(|it| it.is_ahead(now.wall))
+            || due.is_some_and(|it| it <= now.wall)
         {
             scheduler.dirty_jobs.insert(name.clone());
         } else {

@@ -74,6 +74,12 @@ impl ChronosScheduler {
                 && let Some(last) = &mut attempt.last
             {
                 last.usage = TaskUsage::from_status(status, request);
+                if let Some(usage) = &mut last.usage {
+                    let gate = &self.quota.feature_gate;
+                    usage
+                        .gpu
+                        .take_if(|_| gate.check(&crate::job::GPU_USAGE).is_err());
+                }
             }
             if delays_completion
                 && run.state == RunState::Reporting

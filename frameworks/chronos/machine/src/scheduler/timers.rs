@@ -10,6 +10,8 @@ pub(super) enum ChronosTimer {
     Job(JobName),
     /// Reconcile this member of an array or gang.
     Member(RunId),
+    /// Remove the finished scripts that are due.
+    CollectSubmissions,
     /// Reconcile all tasks with the master.
     ReconcileTasks,
     /// Ask again about the launches that the master has not confirmed.

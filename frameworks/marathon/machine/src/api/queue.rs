@@ -42,8 +42,8 @@ fn rejection_funnel(
     MismatchReason::ALL
         .into_iter()
         .zip(mismatches)
-        // Marathon's clients see this reason only where it applies.
-        .filter(|(reason, declined)| *reason != MismatchReason::NoDockerEngine || *declined > 0)
+        // Marathon's clients see the other reasons only where they apply.
+        .filter(|(reason, declined)| reason.is_of_marathon() || *declined > 0)
         .map(step)
         .collect()
 }

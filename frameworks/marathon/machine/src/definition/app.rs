@@ -9,6 +9,7 @@ use crate::{PathId, Version};
 use std::{collections::BTreeMap, sync::Arc};
 use tepui_framework_machine::files::ConfigFile;
 use tepui_workload::constraint::Constraint;
+use tepui_workload::hardware::HardwareNeeds;
 
 /// An app: a long-running service made up of identical instances.
 #[derive(Clone, Debug, PartialEq)]
@@ -51,6 +52,8 @@ pub struct App {
     pub disk: f64,
     /// The number of GPUs.
     pub gpus: u32,
+    /// Whole cores, the kind of GPU, and custom resources.
+    pub hardware: HardwareNeeds,
     /// Limits up to which an instance may exceed its resource requests.
     pub resource_limits: Option<ResourceLimits>,
     /// The custom executor; `""` and `//cmd` mean none.
@@ -123,6 +126,12 @@ pub struct App {
 }
 
 impl App {
+    /// Returns its `constraints`, and those that select the GPUs that it asks for.
+    pub fn placement_constraints(&self) -> Vec<Constraint> {
+        let own = self.constraints.iter().cloned();
+        own.chain(self.hardware.constraints()).collect()
+    }
+
     /// Returns whether this is a pod.
     pub fn is_pod(&self) -> bool {
         self.pod.is_some()
@@ -238,6 +247,7 @@ pub(crate) fn classify_change(from: &App, to: &App) -> AppChangeKind {
         mem,
         disk,
         gpus,
+        hardware,
         resource_limits,
         executor,
         executor_resources,
@@ -288,6 +298,7 @@ pub(crate) fn classify_change(from: &App, to: &App) -> AppChangeKind {
         || *mem != to.mem
         || *disk != to.disk
         || *gpus != to.gpus
+        || *hardware != to.hardware
         || *resource_limits != to.resource_limits
         || *executor != to.executor
         || *role != to.role

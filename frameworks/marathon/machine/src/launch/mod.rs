@@ -87,7 +87,7 @@ pub(crate) fn live_requests(app: &App, is_live: impl Fn(usize) -> bool) -> [Scal
         ]
     };
     let (Some(pod), Some(executor)) = (&app.pod, app.executor_resources) else {
-        return convert(app.cpus, app.mem, app.disk);
+        return convert(app.hardware.cpus(app.cpus), app.mem, app.disk);
     };
     // Amounts are rounded before they are added, so that the sum covers every task.
     let mut sums = convert(executor.cpus, executor.mem, executor.disk);
@@ -123,6 +123,7 @@ pub(crate) fn resource_requirements(app: &App, settings: &Settings) -> ResourceR
         mem,
         disk,
         gpus: Scalar::from_units(app.gpus.into()),
+        scalars: app.hardware.scalars(),
         ports: ports::port_requests(app),
         ..defaults
     }
@@ -141,7 +142,7 @@ fn runtime_need(app: &App, settings: &Settings) -> RuntimeNeed {
     let (tasks, _) = sample_tasks(app, settings, |_| true).unwrap_or_default();
     let container = tasks.first().and_then(|task| task.container.as_ref());
     container.map_or(RuntimeNeed::DockerImage, |container| {
-        RuntimeNeed::of(container, app.gpus > 0)
+        RuntimeNeed::of(container)
     })
 }
 

@@ -194,7 +194,7 @@ impl AppState {
         // The definition has been validated, so its constraints compile.
         let constraints = app
             .as_ref()
-            .map(|it| ConstraintTracker::new(&it.constraints));
+            .map(|it| ConstraintTracker::new(&it.placement_constraints()));
         self.constraint_tracker = constraints.and_then(Result::ok).unwrap_or_default();
         let exclusions = app.iter().flat_map(|it| &it.constraints);
         let exclusions = exclusions.filter(|it| matches!(it.operator, Unique | MaxPer));

@@ -43,7 +43,9 @@ fn check_unchanged(from: &App, to: &App, kind: &str, path: &str, errors: &mut Va
         &format!("persistent volumes cannot be changed; create a new {kind} instead"),
     );
     errors.ensure(
-        has_same_amounts(from, to) && fixed_resources(from) == fixed_resources(to),
+        has_same_amounts(from, to)
+            && fixed_resources(from) == fixed_resources(to)
+            && from.hardware == to.hardware,
         path,
         "resources and ports cannot be changed with persistent volumes",
     );
@@ -76,6 +78,16 @@ fn resize_error(from: &App, to: &App, may_shrink: bool) -> Option<(&'static str,
             continue;
         };
         return Some((field, format!("the volume '{path}' {error}")));
+    }
+    // How many CPUs the cores are depends on the agent.
+    if to.hardware.cores.is_some() && is_resized(from, to) {
+        let error = "a service with cores and persistent volumes cannot be resized";
+        return Some((field, error.to_owned()));
+    }
+    if from.hardware != to.hardware {
+        let error = "cores, gpuModel, gpuMemory and customResources cannot be changed with \
+                     persistent volumes";
+        return Some((field, error.to_owned()));
     }
     let error = "GPUs cannot be changed with persistent volumes";
     (from.gpus != to.gpus).then(|| (field, error.to_owned()))

@@ -25,6 +25,10 @@ pub enum MismatchReason {
     InsufficientDisk,
     /// Not enough GPUs.
     InsufficientGpus,
+    /// Not enough whole cores. Marathon lacks this reason.
+    InsufficientCores,
+    /// Not enough of a custom resource. Marathon lacks this reason.
+    InsufficientCustomResources,
     /// A requested port is in use, or too few ports are free.
     InsufficientPorts,
     /// The offer has GPUs, which the instance does not need.
@@ -39,7 +43,7 @@ impl MismatchReason {
     }
 
     /// All reasons, in the order in which they are checked.
-    pub const ALL: [MismatchReason; 11] = [
+    pub const ALL: [MismatchReason; 13] = [
         MismatchReason::UnfulfilledRole,
         MismatchReason::UnfulfilledConstraint,
         MismatchReason::NoCorrespondingReservationFound,
@@ -49,9 +53,21 @@ impl MismatchReason {
         MismatchReason::InsufficientMemory,
         MismatchReason::InsufficientDisk,
         MismatchReason::InsufficientGpus,
+        MismatchReason::InsufficientCores,
+        MismatchReason::InsufficientCustomResources,
         MismatchReason::InsufficientPorts,
         MismatchReason::DeclinedScarceResources,
     ];
+
+    /// Returns whether Marathon has this reason too.
+    pub fn is_of_marathon(self) -> bool {
+        !matches!(
+            self,
+            MismatchReason::NoDockerEngine
+                | MismatchReason::InsufficientCores
+                | MismatchReason::InsufficientCustomResources
+        )
+    }
 
     /// Returns the scalar resource of which the offer has too little, if that is the reason.
     pub fn lacking_resource(self) -> Option<&'static str> {
@@ -76,6 +92,8 @@ impl MismatchReason {
             MismatchReason::InsufficientMemory => "InsufficientMemory",
             MismatchReason::InsufficientDisk => "InsufficientDisk",
             MismatchReason::InsufficientGpus => "InsufficientGpus",
+            MismatchReason::InsufficientCores => "InsufficientCores",
+            MismatchReason::InsufficientCustomResources => "InsufficientCustomResources",
             MismatchReason::InsufficientPorts => "InsufficientPorts",
             MismatchReason::DeclinedScarceResources => "DeclinedScarceResources",
         }

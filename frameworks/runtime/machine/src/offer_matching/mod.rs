@@ -29,8 +29,10 @@ use tepui_model::{
     resources::{Error, Ranges},
     wire::{self, offer::operation},
 };
+use tepui_workload::hardware::{CORES, cpus_of_cores};
 use tepui_workload::offers::{
-    ENGINE_DOWN_ATTRIBUTE, HINTS_ATTRIBUTE, NETWORKS_DOWN_ATTRIBUTE, OfferHints, lacks_network,
+    ENGINE_DOWN_ATTRIBUTE, FAULTY_GPUS_ATTRIBUTE, HINTS_ATTRIBUTE, NETWORKS_DOWN_ATTRIBUTE,
+    OfferHints, lacks_network,
 };
 use tepui_workload::room::Room;
 use tepui_workload::{
@@ -138,6 +140,7 @@ impl OfferRemainder {
             .and_then(|it| serde_json::from_str(&it).ok())
             .unwrap_or_default();
         let is_engine_down = agent.attributes.remove(ENGINE_DOWN_ATTRIBUTE).is_some();
+        agent.attributes.remove(FAULTY_GPUS_ATTRIBUTE);
         let runtimes = agent.attributes.remove(RUNTIMES_ATTRIBUTE);
         let is_remote_region = match (&context.region, &agent.region) {
             (Some(local_region), Some(region)) => **region != **local_region,
@@ -259,10 +262,21 @@ impl OfferRemainder {
         if obstacle == Some(EngineObstacle::Absent) {
             return Err(MismatchReason::NoDockerEngine);
         }
-        plan.match_scalar("cpus", requirements.cpus, MismatchReason::InsufficientCpus)?;
+        let cores = requirements.scalars.get(CORES);
+        let cpus = cores.map_or(requirements.cpus, |cores| {
+            cpus_of_cores(*cores, &self.agent)
+        });
+        plan.match_scalar("cpus", cpus, MismatchReason::InsufficientCpus)?;
         plan.match_scalar("mem", requirements.mem, MismatchReason::InsufficientMemory)?;
         plan.match_disks()?;
         plan.match_scalar("gpus", requirements.gpus, MismatchReason::InsufficientGpus)?;
+        for (name, amount) in &requirements.scalars {
+            let reason = match name.as_str() {
+                CORES => MismatchReason::InsufficientCores,
+                _ => MismatchReason::InsufficientCustomResources,
+            };
+            plan.match_scalar(name, *amount, reason)?;
+        }
         plan.match_ports()?;
         let wastes_gpus =
             self.has_gpus && requirements.gpus.is_zero() && !requirements.may_waste_gpus;

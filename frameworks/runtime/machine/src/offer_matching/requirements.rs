@@ -1,6 +1,6 @@
 //! The resources that an instance requires from an offer.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use tepui_model::{
     PersistenceId, Principal, Role, Scalar,
     label::Labels,
@@ -26,6 +26,8 @@ pub struct ResourceRequirements {
     pub disk: Scalar,
     /// GPUs.
     pub gpus: Scalar,
+    /// Whole cores and custom resources, by name.
+    pub scalars: BTreeMap<String, Scalar>,
     /// Host ports, in order.
     pub ports: Vec<PortRequest>,
     /// Whether the instance may use an offer that has GPUs although it needs none.
@@ -118,6 +120,14 @@ pub enum DiskType {
 }
 
 impl ResourceRequirements {
+    /// Returns [`Self::scalars`] as a workload's demand has them.
+    pub fn scalar_demand(&self) -> BTreeMap<String, f64> {
+        let scalars = self.scalars.iter();
+        scalars
+            .map(|(name, amount)| (name.clone(), amount.as_f64()))
+            .collect()
+    }
+
     /// Creates empty requirements that accept unreserved resources and those reserved for `role`.
     pub fn new(role: Role) -> ResourceRequirements {
         ResourceRequirements {
@@ -127,6 +137,7 @@ impl ResourceRequirements {
             mem: Scalar::ZERO,
             disk: Scalar::ZERO,
             gpus: Scalar::ZERO,
+            scalars: BTreeMap::new(),
             ports: Vec::new(),
             may_waste_gpus: false,
             runtime: RuntimeNeed::Nothing,

@@ -609,6 +609,14 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         ),
     ),
     (
+        "tepui/agents/gpu_fault",
+        metric(
+            Gauge,
+            "tepui_master_agents_gpu_fault",
+            "Agents with a GPU that has disappeared or reports a fault.",
+        ),
+    ),
+    (
         "tepui/alerts/{kind}/{level:error|warning}",
         metric(
             Gauge,
@@ -747,6 +755,30 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
             Gauge,
             "tepui_agent_service_addresses",
             "Addresses of services that the agent knows, counted once for each network.",
+        ),
+    ),
+    (
+        "tepui/gpus_busy",
+        metric(
+            Gauge,
+            "tepui_agent_gpus_busy",
+            "GPUs that compute, as the sum of their utilization.",
+        ),
+    ),
+    (
+        "tepui/gpu_memory_used_bytes",
+        metric(
+            Gauge,
+            "tepui_agent_gpu_memory_used_bytes",
+            "Memory in use on the agent's GPUs.",
+        ),
+    ),
+    (
+        "tepui/gpus_faulty",
+        metric(
+            Gauge,
+            "tepui_agent_gpus_faulty",
+            "GPUs that get no work because they have disappeared or report a fault.",
         ),
     ),
     (

@@ -202,6 +202,7 @@ pub(super) fn parse_agent_message(
                 disk_pressure: has("disk_pressure"),
                 engine_down: has("engine_down"),
                 image_runtimes: String::new(),
+                faulty_gpus: u32::from(has("gpu_fault")),
             })
         }
         "hello" => Kind::ExecutorMessage(link::ExecutorMessage {

@@ -141,15 +141,17 @@ pub(super) fn task_info(id: &str, resources: &str, args: &CommandArgs<'_>) -> wi
         user: args.get("user").map(str::to_owned),
         ..wire::CommandInfo::default()
     };
-    let priority = args.get("priority").map(|it| wire::Labels {
-        labels: vec![wire::Label {
-            key: "priority".to_owned(),
-            value: Some(it.to_owned()),
-        }],
-    });
+    let label = |key: &str, option: &str| {
+        Some(wire::Label {
+            key: key.to_owned(),
+            value: Some(args.get(option)?.to_owned()),
+        })
+    };
+    let labels = [label("priority", "priority"), label("tepui.gang", "gang")];
+    let labels: Vec<_> = labels.into_iter().flatten().collect();
     wire::TaskInfo {
         name: id.to_owned(),
-        labels: priority,
+        labels: (!labels.is_empty()).then_some(wire::Labels { labels }),
         task_id: wire::TaskId {
             value: id.to_owned(),
         },

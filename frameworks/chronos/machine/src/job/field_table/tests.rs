@@ -49,6 +49,8 @@ fn job_table_agrees_with_the_parser() {
             ".constraints": [["rack", "EQUALS", "a"]],
         }),
         siblings: json!({
+            ".gpuModel": {"gpus": 1},
+            ".gpuMemory": {"gpus": 1},
             ".array.*": {"count": 1},
             ".gang": {"command": "a"},
             ".gang.count": {"mpi": false},

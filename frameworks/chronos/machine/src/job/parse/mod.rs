@@ -23,6 +23,7 @@ use tepui_framework_machine::{
     api::request::encoding_hint,
     files::{self, ConfigFile},
 };
+use tepui_workload::hardware::HardwareNeeds;
 use tepui_workload::results::{MAX_INPUTS, OutputPatterns, UPLOAD_PREFIX, check_upload_name};
 
 /// The context in which a job definition is parsed.
@@ -206,6 +207,8 @@ fn parse_job_fields(
         mem: or_default(fields.float("mem"), defaults.mem),
         disk: or_default(fields.float("disk"), defaults.disk),
         gpus: fields.int("gpus", 0),
+        hardware: parse_hardware(fields),
+        submission: None,
         disabled,
         // An explicit `disabled: false` takes the job over.
         awaiting_hand_over: awaiting_hand_over && disabled,
@@ -239,6 +242,9 @@ fn parse_job_fields(
     service_spelling::apply_networks(fields, job.container.as_mut());
     if leaves_user_to_image(fields, &job, context) {
         job.run_as_user.clear();
+    }
+    for (field, problem) in job.hardware.problems(job.resources(defaults).gpus) {
+        fields.reject(field, problem);
     }
     task_set::validate(fields, &job);
     Some(job)
@@ -387,6 +393,30 @@ fn parse_uris_and_fetch(
         );
     }
     (uris, fetch)
+}
+
+fn parse_hardware(fields: &mut FieldReader<'_, '_>) -> HardwareNeeds {
+    let cores = fields.int_or_ignore("cores").filter(|count| *count != 0);
+    let mut hardware = HardwareNeeds {
+        // Zero is then reported as out of range.
+        cores: cores.map(|count| u32::try_from(count).unwrap_or(0)),
+        gpu_model: fields
+            .strict_string("gpuModel")
+            .filter(|model| !model.is_empty()),
+        gpu_memory: fields
+            .strict_integer("gpuMemory", 0..=u32::MAX)
+            .filter(|size| *size > 0),
+        ..HardwareNeeds::default()
+    };
+    for (name, amount) in fields
+        .map_or_ignore("customResources")
+        .into_iter()
+        .flatten()
+    {
+        let amount = amount.as_f64().unwrap_or(0.0);
+        hardware.custom_resources.insert(name.clone(), amount);
+    }
+    hardware
 }
 
 fn parse_files(fields: &mut FieldReader<'_, '_>) -> Vec<ConfigFile> {

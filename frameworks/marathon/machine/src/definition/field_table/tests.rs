@@ -30,6 +30,9 @@ fn service_parser() -> Parser {
         parse: |value| {
             let mut draft = parse::app(&value.clone().into()).map_err(debug)?;
             check_priority(value, draft.priority)?;
+            if draft.cores.is_none() && !value["cores"].is_null() {
+                return Err("cores is ignored".to_owned());
+            }
             if let Some(limits) = &draft.resource_limits {
                 // Validation rejects the words that the parser keeps here.
                 limits.cpus.clone().transpose()?;

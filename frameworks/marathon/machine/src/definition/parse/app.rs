@@ -26,6 +26,7 @@ use crate::{
 };
 use std::collections::BTreeMap;
 use tepui_framework_machine::files::ConfigFile;
+use tepui_workload::hardware::HardwareNeeds;
 
 /// Defines [`AppDraft`] from a list of fields, making each one optional.
 macro_rules! draft {
@@ -64,6 +65,10 @@ draft! {
     mem: f64,
     disk: f64,
     gpus: u32,
+    cores: u32,
+    gpu_model: String,
+    gpu_memory: u32,
+    custom_resources: BTreeMap<String, f64>,
     resource_limits: LimitsDraft,
     executor: String,
     executor_resources: ExecutorResources,
@@ -132,6 +137,11 @@ pub(super) fn parse_app_fields(
         mem: fields.optional("mem", number(0.0)),
         disk: fields.optional("disk", number(0.0)),
         gpus: fields.optional("gpus", non_negative_int),
+        // As for `priority`, clients may have a meaning of their own for it.
+        cores: (fields.optional("cores", |value| Ok(non_negative_int(value).ok()))).flatten(),
+        gpu_model: fields.optional("gpuModel", string),
+        gpu_memory: fields.optional("gpuMemory", non_negative_int),
+        custom_resources: fields.optional("customResources", map_of(number(0.0))),
         resource_limits: fields.optional("resourceLimits", parse_resource_limits),
         executor: fields.optional(
             "executor",
@@ -204,8 +214,19 @@ impl AppDraft {
         }
     }
 
+    /// An update removes one of these fields with 0 or an empty text.
+    pub(in crate::definition) fn hardware(&self) -> HardwareNeeds {
+        HardwareNeeds {
+            cores: self.cores.filter(|count| *count > 0),
+            gpu_model: self.gpu_model.clone().filter(|model| !model.is_empty()),
+            gpu_memory: self.gpu_memory.filter(|size| *size > 0),
+            custom_resources: self.custom_resources.clone().unwrap_or_default(),
+        }
+    }
+
     /// Returns an app with the fields that need only a default.
     pub(in crate::definition) fn into_plain_fields(self) -> App {
+        let hardware = self.hardware();
         App {
             id: PathId::new(self.id.as_deref().unwrap_or("/")),
             cmd: self.cmd,
@@ -225,6 +246,7 @@ impl AppDraft {
             mem: self.mem.unwrap_or(DEFAULT_MEM),
             disk: self.disk.unwrap_or_default(),
             gpus: self.gpus.unwrap_or_default(),
+            hardware,
             resource_limits: self.resource_limits.map(|limits| ResourceLimits {
                 cpus: limits.cpus.and_then(Result::ok),
                 mem: limits.mem.and_then(Result::ok),

@@ -61,6 +61,8 @@ fn parse_pod(value: &OrderedJson, limits: &ParseLimits) -> ParseResult<PodDraft>
             role: fields.optional("role", non_empty_string),
             daemon: fields.optional("daemon", boolean),
             priority: parse_priority(&mut fields),
+            gpu_model: fields.optional("gpuModel", string),
+            gpu_memory: fields.optional("gpuMemory", non_negative_int),
             autoscale: fields.optional("autoscale", |it| parse_autoscale(it, limits)),
             stateful: fields.optional("stateful", boolean),
             short_names: fields.optional("shortNames", boolean),

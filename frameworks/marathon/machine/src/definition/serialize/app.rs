@@ -45,6 +45,7 @@ impl App {
             mem,
             disk,
             gpus,
+            hardware,
             resource_limits,
             executor,
             executor_resources,
@@ -142,6 +143,7 @@ impl App {
             map.serialize_entry("daemon", &true)?;
         }
         serialize_if_some(map, "priority", &(*priority != 0).then_some(priority))?;
+        hardware.serialize_into(map)?;
         serialize_if_some(map, "autoscale", autoscale)?;
         serialize_extensions(self, map)
     }
@@ -199,6 +201,7 @@ fn serialize_pod<M: SerializeMap>(app: &App, pod: &Pod, map: &mut M) -> Result<(
         mem: _,
         disk: _,
         gpus: _,
+        hardware,
         port_definitions: _,
         require_ports: _,
         container: _,
@@ -261,6 +264,7 @@ fn serialize_pod<M: SerializeMap>(app: &App, pod: &Pod, map: &mut M) -> Result<(
     serialize_if_some(map, "linuxInfo", linux_info)?;
     serialize_if_some(map, "legacySharedCgroups", legacy_shared_cgroups)?;
     serialize_if_some(map, "priority", &(*priority != 0).then_some(priority))?;
+    hardware.serialize_into(map)?;
     serialize_if_some(map, "autoscale", autoscale)?;
     serialize_if_some(map, "daemon", &daemon.then_some(true))?;
     serialize_extensions(app, map)

@@ -53,13 +53,14 @@ pub(crate) fn validate_draft(
     check_strategies(draft, errors);
     check_dcos_migration_labels(draft, errors);
     check_gpus(draft, settings, errors);
+    check_hardware(draft, draft.gpus.unwrap_or_default(), errors);
     for (index, fetch) in draft.fetch.iter().flatten().enumerate() {
         if let Err(error) = uri::validate(&fetch.uri) {
             errors.add(format!("/fetch({index})/uri"), error);
         }
     }
     for constraint in draft.constraints.iter().flatten() {
-        if let Err(error) = Constraint::parse_untrusted(constraint) {
+        if let Err(error) = Constraint::parse_defined(constraint) {
             errors.add("/constraints", error.to_string());
         }
     }
@@ -331,19 +332,16 @@ fn check_dcos_migration_labels(draft: &AppDraft, errors: &mut ValidationErrors) 
     );
 }
 
+fn check_hardware(draft: &AppDraft, gpus: u32, errors: &mut ValidationErrors) {
+    for (field, problem) in draft.hardware().problems(gpus) {
+        errors.add(format!("/{field}"), problem);
+    }
+}
+
 fn check_gpus(draft: &AppDraft, settings: &Settings, errors: &mut ValidationErrors) {
     if draft.gpus.unwrap_or_default() == 0 {
         return;
     }
-    let is_docker = draft
-        .container
-        .as_ref()
-        .is_some_and(|it| it.engine == ContainerEngine::Docker);
-    errors.ensure(
-        !is_docker,
-        "/",
-        "gpus are only supported for containers of type MESOS",
-    );
     if let Some(error) = missing_feature_error(settings, "gpu_resources") {
         errors.add("/", format!("gpus: {error}"));
     }

@@ -282,8 +282,10 @@ fn check_endpoints_are_unique(draft: &PodDraft, errors: &mut ValidationErrors) {
 fn check_scheduling(draft: &PodDraft, errors: &mut ValidationErrors) {
     const CONSTRAINTS: &str = "/scheduling/placement/constraints";
     let shared = &draft.shared;
+    let gpus = draft.containers.iter().map(|member| member.resources.gpus);
+    super::check_hardware(shared, gpus.max().unwrap_or(0), errors);
     for (index, constraint) in shared.constraints.iter().flatten().enumerate() {
-        if let Err(error) = Constraint::parse_untrusted(constraint) {
+        if let Err(error) = Constraint::parse_defined(constraint) {
             errors.add(CONSTRAINTS, format!("constraint {index} is not valid"));
             errors.add(format!("{CONSTRAINTS}({index})"), error.to_string());
         }

@@ -176,7 +176,8 @@ fn samples_cover_every_variant_of_app_settings() {
         ConstraintOperator::Like,
         ConstraintOperator::Unlike,
         ConstraintOperator::MaxPer,
-        ConstraintOperator::Is,
+        // The last two are derived for a launch, and never stored.
+        ConstraintOperator::Is | ConstraintOperator::AtLeast | ConstraintOperator::HasWords,
     );
     let networks = apps.iter().flat_map(|app| &app.networks);
     assert_variants!(
