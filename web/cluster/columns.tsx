@@ -47,6 +47,7 @@ export const agentColumns: Choice<Agent>[] = [
   { name: 'address', title: 'Address', width: 150, sort: 'address', isExtra: true, show: (it) => <code>{it.address}</code> },
   { name: 'zone', title: 'Zone', width: 140, sort: 'region,zone', fields: ['region', 'zone'], isExtra: true, show: (it) => [it.region, it.zone].filter(Boolean).join(' / ') },
   { name: 'cpus_measured', title: 'Host CPU usage', width: 120, sort: '-cpus_measured', isNumber: true, isExtra: true, show: (it) => it.cpus_measured !== undefined && count(it.cpus_measured) },
+  { name: 'gpus_measured', title: 'GPUs busy', width: 110, sort: '-gpus_measured', isNumber: true, isExtra: true, show: (row) => row.gpus_measured !== undefined && count(row.gpus_measured) },
   { name: 'mem_measured', title: 'Host memory usage', width: 145, sort: '-mem_measured', isNumber: true, isExtra: true, show: (it) => it.mem_measured !== undefined && megabytes(it.mem_measured) },
 ];
 
@@ -76,6 +77,7 @@ export const taskColumns: Choice<Task>[] = [
   { name: 'labels', title: 'Labels', width: 180, isExtra: true, show: (it) => <Pairs of={it.labels} /> },
   { name: 'launched', title: 'Launched', sort: '-launched', isNumber: true, isExtra: true, show: (it) => <Ago at={it.launched} /> },
   { name: 'cpus_measured', title: 'CPU usage', width: 110, sort: '-cpus_measured', isNumber: true, isExtra: true, show: (it) => it.cpus_measured !== undefined && count(it.cpus_measured) },
+  { name: 'gpus_measured', title: 'GPUs busy', width: 110, sort: '-gpus_measured', isNumber: true, isExtra: true, show: (row) => row.gpus_measured !== undefined && count(row.gpus_measured) },
   { name: 'mem_measured', title: 'Memory usage', width: 130, sort: '-mem_measured', isNumber: true, isExtra: true, show: (it) => it.mem_measured !== undefined && megabytes(it.mem_measured) },
 ];
 
@@ -110,3 +112,9 @@ export const frameworkColumns: Choice<Framework>[] = [
   { name: 'host', title: 'Host', sort: 'host', width: 170, isExtra: true, show: (it) => it.host },
   { name: 'id', title: 'ID', width: 300, sort: 'id', isExtra: true, show: (it) => <code>{it.id}</code> },
 ];
+
+/** Continues a number of GPUs with their load, if that is known. */
+export function gpuLoad({ gpus_measured, gpu_mem_measured }: Pick<Task, 'gpus_measured' | 'gpu_mem_measured'>): string {
+  const busy = gpus_measured === undefined ? '' : `, ${count(gpus_measured)} busy`;
+  return gpu_mem_measured === undefined ? busy : `${busy}, ${megabytes(gpu_mem_measured)} in use`;
+}

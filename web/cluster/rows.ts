@@ -28,6 +28,8 @@ export interface Agent extends Row {
   disk_reserved: number;
   disk_offered: number;
   gpus_total?: number;
+  gpus_measured?: number;
+  gpu_mem_measured?: number;
   gpus_used?: number;
   attributes?: Record<string, string>;
   region?: string;
@@ -52,6 +54,8 @@ export interface Task extends Row, Guarded {
   mem: number;
   disk?: number;
   gpus?: number;
+  gpus_measured?: number;
+  gpu_mem_measured?: number;
   cpus_measured?: number;
   mem_measured?: number;
   ports?: string[];

@@ -20,6 +20,7 @@ export interface User {
   name: string;
   grants: Grants;
   password: boolean;
+  unix_account?: string;
 }
 
 export interface Token {

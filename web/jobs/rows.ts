@@ -65,7 +65,7 @@ export interface Run {
   tasks?: TaskCounts;
   /** Of a member of an array or gang. */
   index?: number;
-  usage?: { peakMemoryBytes?: number; cpuMillis?: number; mem: number; cpus: number };
+  usage?: { peakMemoryBytes?: number; cpuMillis?: number; gpu?: { millis: number; peakMemoryBytes: number; count: number }; mem: number; cpus: number };
   failures?: number;
   attempts?: Attempt[];
   exitStatus?: number;
@@ -92,6 +92,7 @@ const SKIPPED: Record<string, string> = {
   early: 'not due yet (clock skew)',
   tooMany: 'too many unfinished runs',
   noRoom: 'scheduler storage quota exceeded',
+  dependency: 'its dependency can no longer be met',
 };
 
 /** What there is to know of its end in a few words. */

@@ -6,6 +6,8 @@ const REASONS: Record<string, string> = {
   NoCorrespondingReservationFound: 'no matching reservation or volume',
   AgentMaintenance: 'maintenance scheduled or in progress, or Docker down',
   NoDockerEngine: 'Docker engine required, which the host lacks',
+  InsufficientCores: 'insufficient whole cores',
+  InsufficientCustomResources: 'insufficient custom resources',
   InsufficientCpus: 'insufficient CPU',
   InsufficientMemory: 'insufficient memory',
   InsufficientDisk: 'insufficient disk',

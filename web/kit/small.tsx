@@ -13,7 +13,7 @@ const MARKS: Record<Mark, string[]> = {
     ...['staging', 'starting', 'killing', 'unreachable', 'disconnected', 'recovering', 'deactivated'],
     ...['draining', 'drained', 'inactive', 'silent', 'learner', 'warning', 'false'],
   ],
-  failed: ['failed', 'lost', 'error', 'gone', 'gone_by_operator', 'dropped', 'down', 'unhealthy', 'host_down', 'disk_pressure', 'engine_down'],
+  failed: ['failed', 'lost', 'error', 'gone', 'gone_by_operator', 'dropped', 'down', 'unhealthy', 'host_down', 'disk_pressure', 'engine_down', 'gpu_fault'],
   ended: ['finished', 'killed', 'completed', 'info'],
 };
 

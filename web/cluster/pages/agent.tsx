@@ -11,7 +11,7 @@ import { Head, Tabs } from '../../kit/parts';
 import { Ago, Amount, Facts, Pairs, State } from '../../kit/small';
 import { Tail } from '../../kit/tail';
 import { deactivate, drain, markGone, reactivate } from '../actions';
-import { taskColumns } from '../columns';
+import { gpuLoad, taskColumns } from '../columns';
 import { Drain } from '../drain';
 import { Events } from '../events';
 import type { Agent, Task } from '../rows';
@@ -77,7 +77,7 @@ export default function Page({ id }: { id: string }) {
           ['CPUs', <Amount share={share('cpus')} />],
           ['Memory', <Amount unit="megabytes" share={share('mem')} />],
           ['Disk', <Amount unit="megabytes" share={share('disk')} />],
-          ['GPUs', agent.gpus_total && `${agent.gpus_used ?? 0} of ${agent.gpus_total}`],
+          ['GPUs', agent.gpus_total && `${agent.gpus_used ?? 0} of ${agent.gpus_total}${gpuLoad(agent)}`],
           ['Host usage', agent.cpus_measured !== undefined && `${count(agent.cpus_measured)} CPUs, ${megabytes(agent.mem_measured ?? 0)}`],
           ['Conditions', agent.conditions?.join(', ').replaceAll('_', ' ')],
           ['Time in state', <Ago at={agent.since} />],

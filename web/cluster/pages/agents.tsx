@@ -22,7 +22,7 @@ export default function Page() {
         always={['id', 'host', 'state']}
         sort="host"
         quick={[
-          ['unhealthy', 'conditions=silent,disk_pressure,engine_down'],
+          ['unhealthy', 'conditions=silent,disk_pressure,engine_down,gpu_fault'],
           ['unreachable', 'state=unreachable'],
           ['draining', 'state=draining,drained'],
           ['idle', 'tasks=0'],

@@ -15,6 +15,7 @@ import { Ago, Clock, DateTime, Facts, markOf, Pairs, State } from '../../kit/sma
 import { UsageCharts } from '../../kit/usage';
 import { who } from '../../kit/who';
 import { kill } from '../actions';
+import { gpuLoad } from '../columns';
 import { Events } from '../events';
 import { groupOf, SameExecutor } from '../group';
 import { AgentLink, FrameworkLink, nameOf, suffixOf, TASK_LINK_FIELDS, TaskLink, taskPage, WorkloadLink } from '../links';
@@ -187,7 +188,7 @@ export default function Page({ framework, id }: { framework: string; id: string 
               ['CPUs', `${count(task.cpus)}${task.cpus_measured !== undefined ? `, ${count(task.cpus_measured)} in use` : ''}`],
               ['Memory', `${megabytes(task.mem)}${task.mem_measured !== undefined ? `, ${megabytes(task.mem_measured)} in use` : ''}`],
               ['Disk', task.disk && megabytes(task.disk)],
-              ['GPUs', task.gpus && count(task.gpus)],
+              ['GPUs', task.gpus && count(task.gpus) + gpuLoad(task)],
               ['Ports', task.ports?.join(', ')],
               ['Health', task.healthy !== undefined && <State of={task.healthy ? 'healthy' : 'unhealthy'} />],
               ['Launched', task.launched && <DateTime at={task.launched} />],

@@ -104,6 +104,7 @@ function Members({ directory }: { directory: Directory }) {
         rows={rows}
         columns={[
           { name: 'name', title: 'User or group', line: 1, width: 260, show: (it) => it.name },
+          { name: 'unix_account', title: 'Unix account', width: 140, show: (user) => user.unix_account },
           {
             name: 'grants',
             title: 'Access',

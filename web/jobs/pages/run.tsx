@@ -116,6 +116,7 @@ function One({ job, at }: { job: string; at: string }) {
               ['Duration', shown && tookOf(shown)],
               ['Peak memory', usage?.peakMemoryBytes !== undefined && `${bytes(usage.peakMemoryBytes)} of ${megabytes(usage.mem)}${most}`],
               ['CPU time', usage?.cpuMillis !== undefined && `${count(usage.cpuMillis / 1000)} s with ${counted(usage.cpus, 'CPU')}${most}`],
+              ['GPU time', usage?.gpu && `${count(usage.gpu.millis / 1000)} s with ${counted(usage.gpu.count, 'GPU')}, at most ${bytes(usage.gpu.peakMemoryBytes)}${most}`],
               ['Exit code', shown?.exitStatus !== undefined && String(shown.exitStatus)],
               ['Failed attempts', shown?.failures && String(shown.failures)],
               ['Agent', attempt && <AgentLink of={attempt} />],
