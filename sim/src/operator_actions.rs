@@ -1,11 +1,18 @@
 //! Turns the plan's operator actions into requests.
 
 use crate::{
-    checkers::availability::Eviction, clock::SECOND, invalid_requests, plan::OperatorAction,
+    checkers::{availability::Eviction, claims::GRACE_SECONDS},
+    clock::SECOND,
+    invalid_requests,
+    plan::OperatorAction,
     world::World,
 };
 use std::collections::BTreeSet;
-use tepui_master_machine::input::OperatorRequest;
+use tepui_master_machine::{
+    config::{PreemptionOverrides, RolePriority},
+    input::OperatorRequest,
+    teams::SealedChange,
+};
 use tepui_model::{
     AgentId, Role, Scalar,
     resources::{Reservation, Resource},
@@ -30,6 +37,35 @@ impl World {
             } => OperatorRequest::UpdateQuota {
                 force,
                 configs: vec![invalid_requests::quota(&role, limit, guarantee)],
+            },
+            OperatorAction::AllowPreemption { winner, loser } => {
+                self.core.checkers.claims.allows_preemption = true;
+                let losers = self
+                    .frameworks
+                    .iter()
+                    .filter(|framework| framework.style.role == loser);
+                let preemptible = &mut self.core.checkers.tasks.preemptible;
+                preemptible.extend(losers.map(|framework| framework.number));
+                let setting = |role: &str, preempts: bool| {
+                    let priority = RolePriority {
+                        priority: preempts.into(),
+                        preempts,
+                        preemptible: !preempts,
+                        ..RolePriority::default()
+                    };
+                    (role.to_owned(), Some(priority))
+                };
+                OperatorRequest::UpdatePreemption(PreemptionOverrides {
+                    grace_seconds: Some(GRACE_SECONDS.into()),
+                    roles: [setting(winner, true), setting(loser, false)].into(),
+                })
+            }
+            OperatorAction::ChangeTeams(body) => match serde_json::from_value(body) {
+                Ok(change) => OperatorRequest::ChangeTeams(Box::new(SealedChange {
+                    change,
+                    random: [0; 32],
+                })),
+                Err(error) => return self.core.report_violation("wire", error.to_string()),
             },
             OperatorAction::Explain { framework, role } => {
                 let framework = framework.and_then(|it| self.frameworks[it].store.id.clone());

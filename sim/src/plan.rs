@@ -450,6 +450,15 @@ pub enum OperatorAction {
     InvalidRequest(usize),
     /// Raises the cluster version to the newest that all masters support.
     RaiseVersion,
+    /// Lets the role `winner` preempt the role `loser`.
+    AllowPreemption {
+        /// The role with the higher priority.
+        winner: &'static str,
+        /// The role whose tasks are killed.
+        loser: &'static str,
+    },
+    /// Changes teams or grants. It has the body of `/tepui/v1/teams/update`.
+    ChangeTeams(serde_json::Value),
 }
 
 /// One step of a plan.

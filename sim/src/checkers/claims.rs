@@ -9,8 +9,12 @@ use tepui_master_machine::{ClaimKind, ClaimReport};
 /// seconds in which it steps.
 const MAX_SECONDS_EXPIRED: u32 = 5;
 
-/// Returns the longest life of a claim in seconds, as the manual states it. No simulated role
-/// preempts, so there is no grace period.
+/// The time that the victims of preemption get.
+pub const GRACE_SECONDS: u32 = 1;
+/// The time that the balancers get to release a victim.
+const DRAIN_SECONDS: u32 = 30;
+
+/// Returns the longest life of a claim in seconds, as the manual states it.
 pub fn max_lifetime(kind: ClaimKind) -> u32 {
     match kind {
         ClaimKind::Kept => 60,
@@ -27,6 +31,8 @@ pub struct ClaimChecker {
     expired: BTreeMap<usize, (u64, u32)>,
     /// Whether a master has held room for a large task.
     pub has_seen_hold: bool,
+    /// Whether a role may preempt. Freed room is then also claimed while its victims end.
+    pub allows_preemption: bool,
 }
 
 impl ClaimChecker {
@@ -41,7 +47,15 @@ impl ClaimChecker {
         claims: &[ClaimReport],
     ) -> Result<(), String> {
         self.has_seen_hold |= claims.iter().any(|it| it.kind == ClaimKind::Hold);
-        let is_too_long = |it: &&ClaimReport| it.expires_in_seconds > max_lifetime(it.kind).into();
+        let is_too_long = |claim: &&ClaimReport| {
+            let has_victims = self.allows_preemption && claim.kind == ClaimKind::Freed;
+            let for_victims = if has_victims {
+                DRAIN_SECONDS + GRACE_SECONDS
+            } else {
+                0
+            };
+            claim.expires_in_seconds > (max_lifetime(claim.kind) + for_victims).into()
+        };
         if let Some(claim) = claims.iter().find(is_too_long) {
             return Err(format!("a claim is longer than its bound: {claim:?}"));
         }

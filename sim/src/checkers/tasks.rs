@@ -63,6 +63,8 @@ pub struct TaskTracker {
     shut_down_executors: BTreeSet<String>,
     // The tasks whose containers ended without success.
     failed_tasks: BTreeSet<String>,
+    /// The frameworks whose tasks the masters may preempt.
+    pub preemptible: BTreeSet<usize>,
     // The removal time of each framework, by id.
     removed_frameworks: BTreeMap<String, u64>,
     // The shortest time without contact after which an agent may be marked unreachable, allowing
@@ -83,6 +85,7 @@ impl TaskTracker {
             agents: vec![AgentHistory::default(); shape.agents],
             shut_down_executors: BTreeSet::new(),
             failed_tasks: BTreeSet::new(),
+            preemptible: BTreeSet::new(),
             removed_frameworks: BTreeMap::new(),
             min_unreachable_timeout: timeout.saturating_sub(4 * SECOND),
         }
@@ -201,7 +204,7 @@ impl TaskTracker {
         }
     }
 
-    /// Returns whether a kill request, an operator action or the end of its group may have killed
+    /// Returns whether a kill request, an operator action, preemption or the end of its group may have killed
     /// the task.
     pub fn may_be_killed(&self, request: &TaskRequest) -> bool {
         let agent = self.agents.get(request.plan.agent);
@@ -216,7 +219,11 @@ impl TaskTracker {
                 // A task that is lost with its container ends its group too.
                 || it.is_default && was_disrupted
         });
-        request.kill_requested || by_executor || agent.is_none_or(|it| it.decommissioned)
+        let is_preemptible = self.preemptible.contains(&request.plan.framework);
+        request.kill_requested
+            || is_preemptible
+            || by_executor
+            || agent.is_none_or(|it| it.decommissioned)
     }
 
     /// Returns the plan of a task.

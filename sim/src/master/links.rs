@@ -73,6 +73,9 @@ impl AgentLinkTable {
     }
 }
 
+/// The principal that agents authenticate as.
+const AGENT_PRINCIPAL: &str = "agent";
+
 impl MasterProcess {
     /// Handles a new link from an agent.
     pub(super) fn handle_link_opened(
@@ -300,7 +303,7 @@ impl MasterProcess {
         }
         let input = MasterInput::AgentMessage {
             connection,
-            principal: None,
+            principal: Some(AGENT_PRINCIPAL.into()),
             message: Box::new(message),
         };
         self.enqueue_input(master, core, connection, input);

@@ -15,6 +15,7 @@ mod services;
 mod starvation;
 mod stateful;
 mod tasks;
+mod teams;
 
 use crate::{
     clock::SECOND,
@@ -117,6 +118,8 @@ pub const ALL: &[Scenario] = &[
     stateful::RESTORED_ABSENCE,
     stateful::RECREATED_MEMBERS,
     masters::SLOW_LEADER_DISK,
+    teams::PREEMPTION,
+    teams::TEAMS,
 ];
 
 // ------------------------------------------------------------ final checks
