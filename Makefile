@@ -95,11 +95,11 @@ test-python: setup ## Test the Python client, and the gRPC API with stock client
 	@clients/python/test.sh
 
 ##@ Slow suites
-.PHONY: release-check test-slow fresh test-web test-jvm test-upgrade test-discovery test-provisioner test-archive test-dcos test-v0 test-clients test-elasticity test-shop test-analytics test-arrays test-mpi test-chaos torture sim exact fuzz
+.PHONY: release-check test-slow fresh test-web test-jvm test-upgrade test-discovery test-provisioner test-archive test-dcos test-v0 test-clients test-elasticity test-shop test-analytics test-arrays test-mpi test-scripts test-chaos torture sim exact fuzz
 
 SUITES ?= test-packages test-images test-manual test-init test-host-lifecycle test-archive-hosts test-shop-hosts test-deploy test-ansible test-salt test-templates test-zabbix test-cgroup2 \
 	test-slow fresh test-web test-jvm \
-	test-upgrade test-discovery test-provisioner test-archive test-dcos test-v0 test-clients test-elasticity test-shop test-analytics test-arrays test-mpi test-chaos sim exact fuzz
+	test-upgrade test-discovery test-provisioner test-archive test-dcos test-v0 test-clients test-elasticity test-shop test-analytics test-arrays test-mpi test-scripts test-chaos sim exact fuzz
 
 release-check: ## Run all slow suites (or SUITES) against one make dist; run it again to resume; requires root
 	@PROFILE=$(PROFILE) scripts/release-check.sh $(SUITES)
@@ -170,6 +170,9 @@ test-arrays: ## Run an array of 10,000 tasks through kills of the leading master
 
 test-mpi: ## Run MPI programs as gangs; requires root and micromamba
 	@tests/mpi/run.sh
+
+test-scripts: ## Compare batch scripts with a real Slurm, and run Snakemake; requires root
+	@tests/scripts/run.sh
 
 # SCENARIOS="calm agent-*" selects scenarios, and JOBS how many run at once. For more options, run: tests/chaos/run.sh --help
 test-chaos: ## Inject faults into whole clusters under load, and check that services stay up; requires root

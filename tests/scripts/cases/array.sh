@@ -1,0 +1,7 @@
+#!/bin/sh
+#SBATCH --array=5-20:5%2
+#SBATCH --time=5
+#SBATCH --mem=64
+
+echo "$SLURM_ARRAY_TASK_ID of $SLURM_ARRAY_TASK_MIN to $SLURM_ARRAY_TASK_MAX"
+echo "$SLURM_ARRAY_TASK_COUNT in steps of $SLURM_ARRAY_TASK_STEP"
