@@ -1,7 +1,7 @@
 //! Workloads that run a whole cluster over real sockets.
 //!
 //! The masters are the binaries in this executable's directory. Except in `tasks`, `pods`, `peers`,
-//! `arrays`, `job-fetch`, `archiving`, `volume-move`, the Docker workloads and the upgrades of `discovery`, the agents are
+//! `arrays`, `job-fetch`, `reserved-core`, `archiving`, `volume-move`, the Docker workloads and the upgrades of `discovery`, the agents are
 //! [`crate::noop_agent`]s, which start no processes, so only the cost of masters, agent links and frameworks is measured.
 //! Frameworks use only the public v1 API, so `-p master=HOST:PORT` can measure any Mesos v1
 //! master with its own agents.
@@ -41,6 +41,7 @@ mod pods;
 mod postgres;
 mod raw_http;
 mod readers;
+mod reserved_core;
 mod scale;
 mod service_address;
 mod services;
@@ -69,6 +70,7 @@ pub(crate) static ALL: &[&Workload] = &[
     &jobs::WORKLOAD,
     &arrays::WORKLOAD,
     &job_fetch::WORKLOAD,
+    &reserved_core::WORKLOAD,
     &archiving::WORKLOAD,
     &discovery::WORKLOAD,
     &pods::WORKLOAD,
