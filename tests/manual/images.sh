@@ -6,6 +6,7 @@ cd "$(dirname "$0")/../.."
 . scripts/lib.sh
 # Each is a stage of images/Dockerfile, with its tags.
 images="busybox:stable busybox:latest debian:12 debian:latest nginx:1.27 nginx:stable nginx:latest postgres:17 redis:7.4"
+images="$images jupyter/pytorch-notebook:cuda12-latest"
 packages=base-files,bash,busybox-static,gosu,libc-bin,nginx,postgresql,redis-server
 recipe=$(cat "$0" tests/manual/images/* | sha256sum | cut -c 1-16)
 data=${XDG_CACHE_HOME:-$HOME/.cache}/tepui/manual-images-$recipe
@@ -30,11 +31,21 @@ take() {
     )
 }
 
+repository() {
+    case $1 in
+    */*) echo "$1" ;;
+    *) echo "library/$1" ;;
+    esac
+}
+
 build() {
     echo "==> building stand-ins for $images"
     need_program mmdebstrap
     debian_root "$work/debian" --variant=extract --include="$packages"
     cp -R tests/manual/images "$work/context"
+    debian_root "$work/notebook" --variant=extract --include=jupyter-notebook
+    rm -rf "$work/notebook/usr/share/doc" "$work/notebook/usr/share/locale" "$work/notebook/usr/share/man"
+    mv "$work/notebook" "$work/context"
     take busybox /bin/busybox
     take debian /bin/bash /usr/bin/getent /usr/sbin/gosu
     take nginx /usr/sbin/nginx /etc/nginx/mime.types
@@ -52,12 +63,13 @@ build() {
     timeout 60 sh -c "until grep -qs 'listening on' '$work/registry.log'; do sleep 0.2; done" || stop "$(cat "$work/registry.log")"
     address=$(sed -n 's/.*listening on \([0-9.:]*\).*/\1/p' "$work/registry.log")
     for image in $images; do
-        docker build --quiet --target "${image%:*}" --tag "$address/library/$image" "$work/context" >"$work/build.log" 2>&1 ||
+        name=$(repository "$image")
+        docker build --quiet --target "$(basename "${image%:*}")" --tag "$address/$name" "$work/context" >"$work/build.log" 2>&1 ||
             stop "$(cat "$work/build.log")"
-        docker push --quiet "$address/library/$image" >/dev/null
+        docker push --quiet "$address/$name" >/dev/null
     done
     for image in $images; do
-        docker rmi "$address/library/$image" >/dev/null
+        docker rmi "$address/$(repository "$image")" >/dev/null
     done
     mkdir -p "${data%/*}"
     mv "$work/registry" "$data"

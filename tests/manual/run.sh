@@ -19,5 +19,8 @@ REGISTRY_PROGRAM=$(scripts/registry.sh)/docker-registry
 REGISTRY_DATA=$(tests/manual/images.sh)
 PEBBLE_PROGRAM=$(scripts/pebble.sh)
 LOGS=$target/manual/logs
-export REGISTRY_PROGRAM REGISTRY_DATA PEBBLE_PROGRAM LOGS
+FAKE_NVML=$target/manual/libfake_nvml.so
+mkdir -p "$LOGS"
+rustc --edition 2024 --crate-type cdylib -o "$FAKE_NVML" tests/examples/fake_nvml.rs
+export FAKE_NVML REGISTRY_PROGRAM REGISTRY_DATA PEBBLE_PROGRAM LOGS
 run_python -m manual "$@"

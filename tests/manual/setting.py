@@ -17,15 +17,17 @@ from manual.pages import Command
 
 # The hosts of the cluster, with their addresses in the manual.
 NODES = {"node1": "10.0.0.11", "node2": "10.0.0.12", "node3": "10.0.0.13"}
+# The hash of the cluster's CA in the manual.
+CA_HASH = "4f1c09a7d2e85b36c1f0a49e7b2d6c83"
 # The parts of the checkout that examples name, and where each host has them.
 CHECKOUT_PARTS = ("examples", "deploy/tosca/examples")
 CHECKOUT_COPY = "/root/checkout"
 # Programs that examples use, and that the package does not need.
 TOOLS = ("bind9-dnsutils", "fuse3", "jq")
-REGISTRY_NAMES = ("registry-1.docker.io", "index.docker.io")
+REGISTRY_NAMES = ("registry-1.docker.io", "index.docker.io", "quay.io")
 SITE_NAMES = ("files.example.com", "queue.example.com", "acme-v02.api.letsencrypt.org")
 # The names that examples get certificates for. They lead to the second host.
-ROUTED_NAMES = ("blog.example.com", "secure.example.com", "www.example.com")
+ROUTED_NAMES = ("blog.example.com", "notebook.example.com", "secure.example.com", "www.example.com")
 # All hosts share this machine. A busy master must not be taken for a dead one, and sandboxes must outlast a disk that
 # is nearly full.
 SHARED_MACHINE_FLAGS = {"tepui-master": "TEPUI_ELECTION_TIMEOUT=5secs", "tepui-agent": "TEPUI_GC_DISK_HEADROOM=0"}
@@ -42,8 +44,10 @@ class Setting:
         return self.network["laptop" if name == "laptop" else "node1"]
 
     def translate(self, text: str) -> str:
-        """Replaces the manual's addresses with those of the test hosts."""
+        """Replaces the manual's addresses and CA with those of the test hosts."""
         addresses = {printed: self.network[name].address for name, printed in NODES.items()}
+        if CA_HASH in text:
+            text = text.replace(CA_HASH, self.cluster.tepui("context share").partition("--ca_hash ")[2].split()[0])
         return re.sub(r"\d+\.\d+\.\d+\.\d+", lambda found: addresses.get(found[0], found[0]), text)
 
     def take_over_kept_hosts(self) -> bool:
@@ -60,6 +64,7 @@ class Setting:
         self.cluster.masters[:] = nodes
         self.start_internet(laptop, hosts)
         each(self.copy_files, hosts)
+        self.add_gpus(nodes[-1])
         self.install(installation, laptop)
         each(self.add_tools, nodes)
         laptop.run("touch /root/installed")
@@ -120,6 +125,12 @@ class Setting:
         host.write("/etc/apt/apt.conf.d/90yes", 'APT::Get::Assume-Yes "true";\n')
         for unit, variable in SHARED_MACHINE_FLAGS.items():
             host.write(f"/etc/systemd/system/{unit}.service.d/test-host.conf", f"[Service]\nEnvironment={variable}\n")
+
+    @staticmethod
+    def add_gpus(host: Host) -> None:
+        host.copy(CHECKOUT / "tests/rig/fake-gpus.sh", "/root/")
+        host.copy(os.environ["FAKE_NVML"], "/root/nvml.so")
+        host.run("/root/fake-gpus.sh /root/nvml.so ''")
 
     def install(self, commands: list[Command], laptop: Host) -> None:
         token = "TOKEN"

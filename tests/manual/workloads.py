@@ -38,8 +38,10 @@ class Kind:
 
 KINDS = (
     Kind(r"tepui (service|apply)\b", delete_services),
-    Kind(r"tepui (job|apply)\b", delete_jobs),
+    Kind(r"tepui (job|apply|submit)\b", delete_jobs),
     Kind(r"tepui run -d\b", kill_detached_tasks),
+    # The pages share two GPUs.
+    Kind(r"--gpus\b", lambda _cluster: None),
     # A local cluster ends with its page.
     Kind(r"tepui local\b", lambda _cluster: None),
 )

@@ -1,6 +1,6 @@
 # Stand-ins for official images, which ../images.sh builds. They keep the originals' habits: they start as root, take
 # over their data with chown, change their user with gosu, listen on their usual ports, and declare a VOLUME.
-# Like the originals, only redis has a WORKDIR.
+# Like the originals, only redis and the notebook have a WORKDIR.
 FROM scratch AS busybox
 COPY busybox /
 RUN ["/bin/busybox", "--install", "-s", "/bin"]
@@ -54,3 +54,16 @@ WORKDIR /data
 EXPOSE 6379
 ENTRYPOINT ["docker-entrypoint.sh"]
 CMD ["redis-server", "--protected-mode", "no"]
+
+# Unlike the others, this one starts as its own user.
+FROM busybox AS pytorch-notebook
+COPY notebook/usr /usr
+COPY notebook/lib /lib
+COPY notebook/lib64 /lib64
+RUN echo jovyan:x:1000:100::/home/jovyan:/bin/sh >>/etc/passwd && echo users:x:100: >>/etc/group \
+    && mkdir -p /home/jovyan/work && chown -R 1000:100 /home/jovyan
+USER 1000
+ENV HOME=/home/jovyan
+WORKDIR /home/jovyan
+EXPOSE 8888
+CMD ["jupyter-notebook", "--ip=0.0.0.0", "--no-browser"]
