@@ -21,7 +21,7 @@ POLLED = re.compile(r"(curl|dig|grep|test|tepui (status|events|logs|\w+ (list|sh
 POLL_SECONDS = 90
 # Each command has its own bash, which takes over the variables, the directory and the status of the one before.
 SHELL = """
-set -o pipefail
+set -o pipefail -o allexport
 cd {directory}
 export XDG_CONFIG_HOME={directory}/.config
 trap 'status=$?; {{ export -p; printf "cd %q\\n(exit $status)\\n" "$PWD"; }} >{state}' EXIT
