@@ -130,7 +130,7 @@ class Setting:
     def add_gpus(host: Host) -> None:
         host.copy(CHECKOUT / "tests/rig/fake-gpus.sh", "/root/")
         host.copy(os.environ["FAKE_NVML"], "/root/nvml.so")
-        host.run("/root/fake-gpus.sh /root/nvml.so ''")
+        host.run("/root/fake-gpus.sh /root/nvml.so '' && { ! command -v dockerd || systemctl restart docker; }")
 
     def install(self, commands: list[Command], laptop: Host) -> None:
         token = "TOKEN"

@@ -17,7 +17,18 @@ rootfs=$(sed 's/.*"bundle":"\([^"]*\)".*/\1/')/rootfs
 ln -s "$1" "$rootfs/usr/lib/libcuda.so.1"
 env >"$rootfs/usr/lib/hook-environment"
 END
-chmod +x "$root/usr/bin/fake-cdi-hook"
+# A Docker engine that finds this program at its start accepts requests for GPUs.
+cat >"$root/usr/bin/nvidia-container-runtime-hook" <<'END'
+#!/usr/bin/python3
+import json, os, stat, sys
+state = json.load(sys.stdin)
+config = json.load(open(state["bundle"] + "/config.json"))
+variables = dict(entry.split("=", 1) for entry in config["process"]["env"])
+for index in variables["NVIDIA_VISIBLE_DEVICES"].split(","):
+    node = f"/proc/{state['pid']}/root{config['root']['path']}/dev/nvidia{index}"
+    os.mknod(node, stat.S_IFCHR | 0o666, os.makedev(195, int(index)))
+END
+chmod +x "$root/usr/bin/fake-cdi-hook" "$root/usr/bin/nvidia-container-runtime-hook"
 
 mknod -m 666 "$root/dev/nvidiactl" c 195 255
 cat >"$root/etc/cdi/nvidia.yaml" <<END

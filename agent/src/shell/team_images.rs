@@ -151,7 +151,8 @@ fn needs_engine_for_gpus(spec: &ContainerSpec, context: &ContainerLaunchContext)
         && (context.runtimes == AgentRuntimes::Engine || !context.gpus.has_cdi_file())
 }
 
-/// Without a CDI file, only the engine gives an image GPUs. There it runs as the team's user, and can become no other.
+/// Without a CDI file, only the engine gives an image GPUs. There it runs as the team's user, and can
+/// become no other.
 fn run_in_engine_as(mut spec: ContainerSpec, team: &str) -> Result<ContainerSpec, String> {
     // The engine follows the links that the team can make below its directories.
     let is_given = |path: &&String| spec.host_dirs.iter().any(|dir| dir == Path::new(path));

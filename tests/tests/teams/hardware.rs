@@ -117,6 +117,39 @@ fn a_task_opens_only_its_own_gpus() -> Result<()> {
 }
 
 #[test]
+fn each_container_of_a_pod_has_its_own_gpus() -> Result<()> {
+    let host = GpuSite::start()?;
+    let container = |name: &str, gpus: u32, dir: &str| {
+        let script = format!("echo {name} has $({}); sleep 600", list_gpus(dir));
+        let resources = json!({"cpus": 0.1, "mem": 32, "gpus": gpus});
+        json!({"name": name, "exec": {"command": {"shell": script}}, "resources": resources})
+    };
+    let on_host = host.root.path().join("dev");
+    let on_host = on_host.to_string_lossy();
+    let mut model = container("model", 2, "/dev");
+    model["image"] = json!({"kind": "DOCKER", "id": IMAGE});
+    let pod = json!({
+        "id": "/lab/pod", "gpuModel": "A100",
+        "containers": [model, container("proxy", 0, &on_host)],
+    });
+    expect(
+        host.lab.send("POST", "/service/marathon/v2/pods", &pod)?,
+        201,
+        "",
+    )?;
+    wait_for_logs(&host.lab, "/lab/pod", "model has nvidia0 nvidia1 [0,1]")?;
+    wait_for("the other container", DEFAULT_TIMEOUT, || {
+        let opened = shell(
+            &host.lab,
+            "exec --container proxy /lab/pod",
+            &list_gpus(&on_host),
+        )?;
+        assert_eq!(opened, "[]");
+        Ok(Some(()))
+    })
+}
+
+#[test]
 fn a_task_chooses_its_model_and_shows_its_load() -> Result<()> {
     let host = GpuSite::start()?;
     let (lab, ops) = (&host.lab, &host.site.ops);

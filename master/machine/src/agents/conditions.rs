@@ -1,7 +1,8 @@
 //! Agent conditions: what is wrong with an admitted agent, and what it may still be offered for.
 //!
-//! The agent reports disk pressure, a failed container engine and faulty GPUs. [`silence`](super::silence) sets
-//! the other conditions. None of them is replicated. The same report says what runs the agent's images.
+//! The agent reports disk pressure, a failed container engine and faulty GPUs.
+//! [`silence`](super::silence) sets the other conditions. None of them is replicated. The same report
+//! says what runs the agent's images.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
