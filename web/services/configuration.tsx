@@ -2,6 +2,7 @@
 
 import { read, written, type Definition, type Json } from '../kit/definition';
 import { count, megabytes } from '../kit/format';
+import { hardwareFacts } from '../kit/hardware';
 import { Facts, Pairs } from '../kit/small';
 import { plain } from './definition';
 
@@ -37,7 +38,7 @@ export function Configuration({ app }: { app: object }) {
             ['CPUs', count(Number(it.cpus))],
             ['Memory', megabytes(Number(it.mem))],
             ['Disk', Number(it.disk) > 0 && megabytes(Number(it.disk))],
-            ['GPUs', Number(it.gpus) > 0 && count(Number(it.gpus))],
+            ...hardwareFacts(it),
             ['Ports', ports(it)],
             ['Volumes', texts(read(it, ['container', 'volumes'])).map((one) => one.containerPath).join(', ')],
             ['Fetched files', texts(it.fetch).map((one) => one.uri).join(', ')],

@@ -5,6 +5,7 @@ import { useAnswer, type Answer } from '../../kit/ask';
 import { written, type Definition } from '../../kit/definition';
 import { Act } from '../../kit/dialog';
 import { count, counted, megabytes } from '../../kit/format';
+import { hardwareFacts } from '../../kit/hardware';
 import { quoted } from '../../kit/known';
 import { page } from '../../kit/load';
 import { isConsole } from '../../kit/mount';
@@ -112,6 +113,7 @@ function Configuration({ name }: { name: string }) {
             ['Tasks', tasks && `${job.gang ? 'Gang' : 'Array'} of ${count(tasks.count)}`],
             ['CPUs', text('cpus')],
             ['Memory', megabytes(Number(job.mem))],
+            ...hardwareFacts(job),
             ['Priority', text('priority')],
             ['User', text('runAsUser')],
             ['Succeeded', counted(Number(job.successCount), 'time')],

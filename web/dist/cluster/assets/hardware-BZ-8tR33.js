@@ -1,0 +1,1 @@
+import{H as e}from"./mount-Cc9vlIid.js";function t({cores:t,gpus:n,gpuModel:r,gpuMemory:i,customResources:a}){let o=[Number(n),r,typeof i==`number`&&`at least ${e(i)}`],s=Object.entries(a??{}).map(([e,t])=>`${t} ${e}`);return[[`Whole cores`,typeof t==`number`&&String(t)],[`GPUs`,Number(n)>0&&o.filter(Boolean).join(`, `)],[`Other resources`,s.length>0&&s.join(`, `)]]}export{t};
