@@ -54,18 +54,13 @@ impl HostHardware {
     /// Adds the attributes that describe the hardware, unless `--attributes` has them.
     pub(crate) fn describe(&self, flags: &AgentFlags) -> Attributes {
         let threads = self.cores.as_ref().map(CoreTopology::threads_per_core);
-        let mut found = vec![(
-            THREADS_ATTRIBUTE,
-            threads
-                .filter(|count| *count > 1)
-                .map(|count| count.to_string()),
-        )];
-        // Under a stricter policy, a change of attributes would keep the agent from starting.
-        if flags.reconfiguration_policy.0.is_none() {
-            let gpus: Vec<&GpuDevice> = self.gpus.own().collect();
-            found.push((GPU_MODEL_ATTRIBUTE, common_model(&gpus)));
-            found.push((GPU_MEMORY_ATTRIBUTE, least_megabytes(&gpus)));
-        }
+        let threads = threads.filter(|count| *count > 1);
+        let gpus: Vec<&GpuDevice> = self.gpus.own().collect();
+        let found = [
+            (THREADS_ATTRIBUTE, threads.map(|count| count.to_string())),
+            (GPU_MODEL_ATTRIBUTE, common_model(&gpus)),
+            (GPU_MEMORY_ATTRIBUTE, least_megabytes(&gpus)),
+        ];
         let given = &flags.attributes.0;
         let mut all: Vec<_> = given.iter().cloned().collect();
         for (name, value) in found {
@@ -77,6 +72,13 @@ impl HostHardware {
         }
         all.into_iter().collect()
     }
+}
+
+/// Returns the names of the GPUs' attributes that `--attributes` does not set.
+pub(crate) fn detected_attributes(flags: &AgentFlags) -> Vec<String> {
+    let names = [GPU_MODEL_ATTRIBUTE, GPU_MEMORY_ATTRIBUTE].into_iter();
+    let detected = names.filter(|name| flags.attributes.0.get(name).is_none());
+    detected.map(str::to_owned).collect()
 }
 
 fn common_model(gpus: &[&GpuDevice]) -> Option<String> {

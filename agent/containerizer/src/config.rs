@@ -207,6 +207,8 @@ pub struct ContainerizerConfig {
     pub gpus: std::sync::Arc<crate::GpuInventory>,
     /// `--manage_gpus`: a task can open only its own GPUs, also without an image.
     pub manage_gpus: bool,
+    /// The agent's resource `gpus`.
+    pub offered_gpus: usize,
     /// The cores that tasks with the resource `cores` get; `None` without `--pin_cores`.
     pub cores: Option<crate::CoreTopology>,
 }
@@ -236,6 +238,7 @@ impl ContainerizerConfig {
             chown_external_volumes: false,
             gpus: std::sync::Arc::default(),
             manage_gpus: false,
+            offered_gpus: 0,
             cores: None,
             volume_plugin_dirs: ["/run", "/etc", "/usr/lib"]
                 .map(|it| PathBuf::from(it).join("docker/plugins"))

@@ -38,6 +38,8 @@ pub struct AgentOptions {
     pub timeouts: AgentTimeouts,
     /// Names of the auto-detected resources, whose amounts can vary slightly between starts.
     pub detected_resources: Vec<String>,
+    /// Names of the attributes that no flag sets. They stay as registered under a policy.
+    pub detected_attributes: Vec<String>,
     /// `--reconfiguration_policy`. `None` allows any change that leaves what is in use.
     pub reconfiguration_policy: Option<ReconfigurationPolicy>,
 }

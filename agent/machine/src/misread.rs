@@ -87,6 +87,7 @@ mod tests {
             pid: 1,
             timeouts: Default::default(),
             detected_resources: Vec::new(),
+            detected_attributes: Vec::new(),
             reconfiguration_policy: Some(tepui_model::agent::ReconfigurationPolicy::Equal),
         };
         let records = vec![link::Record { kind }];

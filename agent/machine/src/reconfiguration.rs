@@ -38,9 +38,26 @@ pub(crate) fn changed_total(
 }
 
 /// Replaces each auto-detected amount with the registered one if they are within the tolerance.
-/// Kernel and file system overhead varies slightly between starts.
+/// Kernel and file system overhead varies slightly between starts. Under a policy, which would refuse the
+/// change, the detected attributes stay as registered too.
 pub(crate) fn keep_registered_amounts(state: &AgentState, options: &mut AgentOptions) {
-    let registered = registered_info(state).resources;
+    let wire::AgentInfo {
+        resources: registered,
+        attributes,
+        ..
+    } = registered_info(state);
+    if options.reconfiguration_policy.is_some() && !state.identity.agent_id.is_empty() {
+        let is_detected =
+            |attribute: &wire::Attribute| options.detected_attributes.contains(&attribute.name);
+        options
+            .info
+            .attributes
+            .retain(|attribute| !is_detected(attribute));
+        options
+            .info
+            .attributes
+            .extend(attributes.into_iter().filter(is_detected));
+    }
     for resource in &mut options.info.resources {
         let previous = registered.iter().find(|it| it.name == resource.name);
         let previous = previous.and_then(|it| it.scalar);

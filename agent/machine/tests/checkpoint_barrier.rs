@@ -45,6 +45,7 @@ impl TestAgent {
             pid: 1,
             timeouts: AgentTimeouts::default(),
             detected_resources: Vec::new(),
+            detected_attributes: Vec::new(),
             reconfiguration_policy: None,
         };
         let (machine, recovery_output) =

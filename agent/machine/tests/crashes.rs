@@ -105,6 +105,7 @@ fn options() -> AgentOptions {
         pid: 1,
         timeouts: AgentTimeouts::default(),
         detected_resources: Vec::new(),
+        detected_attributes: Vec::new(),
         reconfiguration_policy: None,
     }
 }

@@ -54,6 +54,7 @@ fn options(boot_id: &str, resources: &str) -> AgentOptions {
         pid: 1,
         timeouts: AgentTimeouts::default(),
         detected_resources: Vec::new(),
+        detected_attributes: Vec::new(),
         reconfiguration_policy: None,
     }
 }

@@ -93,6 +93,10 @@ impl AgentSettings {
         config.isolation = self.isolation.clone();
         config.gpus = self.hardware.gpus.clone();
         config.manage_gpus = flags.manage_gpus;
+        config.offered_gpus = self
+            .resources
+            .gpus()
+            .map_or(0, |count| count.as_f64() as usize);
         config.cores.clone_from(&self.hardware.cores);
         config.port_watch = self.port_watch.clone();
         let login_config_path = match &flags.docker_config {

@@ -538,6 +538,7 @@ impl AgentSettings {
                 .into_iter()
                 .filter(|it| !self.overrides.has_resource(it))
                 .collect(),
+            detected_attributes: crate::hardware::detected_attributes(&self.flags),
             reconfiguration_policy: self.flags.reconfiguration_policy.0,
         }
     }

@@ -63,6 +63,7 @@ pub(super) fn agent_options(shape: &ClusterSpec, agent: &SimAgent) -> AgentOptio
             executor_shutdown: duration(2 * SECOND),
         },
         detected_resources: Vec::new(),
+        detected_attributes: Vec::new(),
         reconfiguration_policy: None,
     }
 }

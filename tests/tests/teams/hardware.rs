@@ -219,6 +219,25 @@ fn a_faulty_gpu_gets_no_work_and_raises_an_alert() -> Result<()> {
     wait_for_text(ops, "agents --where conditions=gpu_fault", "active")
 }
 
+#[test]
+fn a_declared_gpu_that_is_missing_at_the_start_is_faulty() -> Result<()> {
+    let mut host = GpuSite::start()?;
+    host.site.agent_flags[1] = host.site.agent_flags[1].replace("cpus:8", "gpus:2;cpus:8");
+    // A policy refuses changed attributes, but the detected ones are kept.
+    host.site
+        .agent_flags
+        .push("--reconfiguration_policy=additive".to_owned());
+    fs::remove_file(host.root.path().join("etc/fake-gpus/1"))?;
+    host.site.respawn_agent()?;
+    wait_for_text(&host.site.ops, "status", "short of a GPU")?;
+    ensure!(
+        host.opened_by_process("--gpus 1 --gpu-model A100")?
+            .contains("nvidia0")
+    );
+    host.lab
+        .refused("run --gpus 2 --patience 2 -- true", "gpus")
+}
+
 const PRINT_CPUS: &str = "sed -n 's/^Cpus_allowed_list:.//p' /proc/self/status";
 
 /// Returns the numbers of a list such as `0,2-3`.

@@ -181,7 +181,8 @@ pub struct Site {
     pub marathon: SchedulerProcess,
     pub chronos: SchedulerProcess,
     cluster: Cluster,
-    agent_flags: Vec<String>,
+    /// The second is `--resources`.
+    pub agent_flags: Vec<String>,
     files: tempfile::TempDir,
 }
 

@@ -25,7 +25,11 @@ impl Containerizer {
     /// Returns the number of GPUs that have disappeared or report a fault, unless the agent has none.
     pub fn faulty_gpus(&self) -> Option<u32> {
         let gpus = &self.inner.gpus;
-        gpus.inventory.own().next().map(|_| gpus.faulty())
+        let found = gpus.inventory.own().count();
+        // These were gone before the agent started.
+        let missing = self.inner.config.offered_gpus.saturating_sub(found);
+        let missing = if gpus.is_managed { missing as u32 } else { 0 };
+        (found > 0).then(|| gpus.faulty() + missing)
     }
 }
 

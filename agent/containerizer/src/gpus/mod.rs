@@ -99,13 +99,14 @@ impl Gpus {
     ) -> Result<Vec<String>, TooFewGpus> {
         let mut state = self.state.lock();
         state.allocations.remove(container);
+        let known: Vec<usize> = self.inventory.own().map(|device| device.index).collect();
         let is_free = |index: &usize| {
             let mut allocations = state.allocations.values();
             let sample = state.samples.get(index);
             !allocations.any(|allocation| allocation.indexes.contains(index))
                 && sample.is_none_or(|sample| sample.fault.is_none())
+                && (known.is_empty() || known.contains(index))
         };
-        let known: Vec<usize> = self.inventory.own().map(|device| device.index).collect();
         let indexes: Vec<usize> = match devices.or((!known.is_empty()).then_some(&known)) {
             Some(listed) => listed.iter().copied().filter(is_free).take(count).collect(),
             None => (0..).filter(is_free).take(count).collect(),
