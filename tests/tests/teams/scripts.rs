@@ -110,6 +110,7 @@ fn a_script_runs_as_its_submitters_account_and_is_private() -> Result<()> {
     ops.refused("user account bob root", "neither root")?;
     bob.refused("user account bob daemon", "operator")?;
     ops.run("user account bob daemon")?;
+    ops.refused("team update lab --users daemon --yes", "a person's account")?;
     let home = tempfile::tempdir()?;
     let home = home.path();
     fs::set_permissions(home, fs::Permissions::from_mode(0o700))?;
@@ -147,7 +148,30 @@ fn a_script_runs_as_its_submitters_account_and_is_private() -> Result<()> {
             "another person",
         )?;
     }
+    let next = format!("{}/job/lab.fit-999999999999", super::JOBS);
+    expect(
+        colleague.send("PUT", &next, &Value::Null)?,
+        404,
+        "not found",
+    )?;
+    let child = serde_json::json!({"name": "lab.child", "command": "true", "parents": [name]});
+    let define = format!("{}/dependency", super::JOBS);
+    expect(
+        colleague.send("POST", &define, &child)?,
+        400,
+        "another person",
+    )?;
+    ops.run("team update lab --allow_root true --yes")?;
+    colleague.refused(&format!("logs {task}"), "")?;
     assert_eq!(state(&bob, &id)?, "running");
+
+    let archive = tempfile::tempdir()?;
+    ops.run(&format!("archive set {} --yes", archive.path().display()))?;
+    fs::write(home.join("table"), "")?;
+    let uploaded = run_in(home, &bob, "archive upload lab.data table")?;
+    ensure!(uploaded.status.success(), "{uploaded:?}");
+    let check = "find $MESOS_SANDBOX/inputs -name table | grep table";
+    submit(home, &bob, "--wait -J ftp --upload lab.data", check)?;
 
     // The output is opened as the account, so a link leads to nothing that it could not write anyway.
     let of_root = tempfile::NamedTempFile::new()?;

@@ -164,6 +164,12 @@ pub(crate) async fn run(context: &Context, options: SubmitOptions) -> Result<Exi
     if batch.time.is_none() && submitted.default_time_limit.is_none() {
         warn("without --time, the script cannot start early in a gap before a larger one");
     }
+    let is_unlimited = batch.time.is_some_and(|limit| limit.0.is_none());
+    if let Some(seconds) = submitted.default_time_limit.filter(|_| is_unlimited) {
+        warn(&format!(
+            "the cluster's default limit of {seconds} s applies; for more, give a longer --time"
+        ));
+    }
     if !hosts.is_empty() && !hosts.iter().any(|host| host.suits(&hardware)) {
         warn("no host has such a GPU now; `tepui explain --gpus` lists the hosts' GPUs");
     }

@@ -133,11 +133,12 @@ impl Authorizer {
     }
 
     /// Returns the object for which actions on a workload are authorized: its Unix user or, in the
-    /// role of a team that may use that user, the team's.
+    /// role of a team that may use that user, the team's. A person's account stays the owner.
     pub fn owner<'a>(&self, user: &'a str, role: &str) -> Cow<'a, str> {
         let team = self.teams().and_then(|directory| {
             let name = directory.team_of_role(role)?;
-            let is_other = teams::team_of_unix_user(user) != Some(name);
+            let is_other = teams::team_of_unix_user(user) != Some(name)
+                && !directory.is_personal_account(user);
             (is_other && directory.teams.get(name)?.allows_user(name, user)).then_some(name)
         });
         team.map_or(Cow::Borrowed(user), |it| teams::unix_user(it).into())

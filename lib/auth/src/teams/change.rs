@@ -679,6 +679,11 @@ impl Directory {
             check(!crate::users::is_root(user), || {
                 "users: allow root with the setting `root`".to_owned()
             })?;
+            check(!self.is_personal_account(user), || {
+                format!(
+                    "users: '{user}' is a person's account; first remove it with `tepui user account`"
+                )
+            })?;
         }
         for (field, names) in [("networks", &change.networks), ("volumes", &change.volumes)] {
             let mut names = names.iter().flatten();

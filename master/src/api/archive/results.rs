@@ -437,6 +437,11 @@ pub(super) async fn inputs_of(
         });
     let task = task.ok_or(Refusal::UnknownTask)?.2.clone();
     let owner = task_owner(&app.rules(), view.state(), &task).ok_or(Refusal::UnknownTask)?;
+    // Uploads belong to the team, also for a script that runs as a person.
+    let uploader = (app.rules().teams())
+        .filter(|directory| directory.is_personal_account(&owner))
+        .and_then(|directory| directory.team_of_role(task.role()))
+        .map_or_else(|| owner.to_string(), super::unix_user);
     let label = encoded::task_label(task.info_payload(), INPUTS_LABEL);
     let inputs = label.and_then(|json| serde_json::from_str::<Vec<InputRun>>(json).ok());
     let inputs = inputs
@@ -445,7 +450,7 @@ pub(super) async fn inputs_of(
     let mut packs: BTreeMap<String, (u64, InputPack)> = BTreeMap::new();
     for input in inputs {
         if let Some(name) = input.job.strip_prefix(UPLOAD_PREFIX) {
-            let (key, parts) = uploads::find(archive, &owner, name).await?;
+            let (key, parts) = uploads::find(archive, &uploader, name).await?;
             let mut pack = InputPack::default();
             pack.folders
                 .insert(UPLOAD_FOLDER.to_owned(), INPUTS_DIR.to_owned());

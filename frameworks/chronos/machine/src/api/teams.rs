@@ -43,10 +43,22 @@ pub(super) fn authorize(
     use ChronosCommand::*;
     let (access, state) = (request.access, &request.view().state);
     let operator = Need::Cluster(Level::Operator);
-    let is_hidden = |name: &String| request.view().private_jobs.contains(name.as_str());
-    if let Some(name) = command.job().filter(is_hidden) {
-        let what = format_args!("changing job '{name}', which runs as another person,");
-        access.require(operator, what)?;
+    if let Some(name) = command.job().filter(|_| !matches!(command, Submit(..))) {
+        if request.view().private_jobs.contains(name.as_str()) {
+            let what = format_args!("changing job '{name}', which runs as another person,");
+            access.require(operator, what)?;
+        }
+        // Someone else may submit a script of that name before the command is applied.
+        let is_definition = matches!(command, DefineJob(..) | WithinShares(_));
+        if !is_definition
+            && !state.jobs.contains_key(name.as_str())
+            && may_be_script(&name)
+            && !access.has(operator)
+        {
+            require_deployer(access, &name)?;
+            let message = format!("Job '{name}' not found");
+            return Err(ChronosApiError::WithMessage(StatusCode::NOT_FOUND, message));
+        }
     }
     match command {
         _ if access.directory().is_none() => Ok(()),
@@ -97,6 +109,12 @@ pub(super) fn with_defaults(access: &Access, body: &Value) -> Option<Value> {
     Some(fields.into())
 }
 
+/// Returns whether a job's name ends like a script's: in an ID.
+fn may_be_script(name: &str) -> bool {
+    let suffix = name.rsplit_once('-').map(|(_, suffix)| suffix);
+    suffix.is_some_and(|id| id.parse::<u64>().is_ok())
+}
+
 /// Returns whether a job runs as the Unix account of someone other than the caller.
 fn is_private(access: &Access, job: &Job) -> bool {
     let submission = job.submission.as_ref();
@@ -114,7 +132,9 @@ fn authorize_submission(
     let name = job::job_name(body).unwrap_or_default();
     require_deployer(access, &name)?;
     let mut awaited = submission.after.iter().map(|dependency| &dependency.job);
-    if let Some(hidden) = awaited.find(|job| !can_view(access, job)) {
+    if let Some(hidden) = awaited
+        .find(|job| !can_view(access, job) || request.view().private_jobs.contains(job.as_str()))
+    {
         let message = format!("dependency: there is no submitted script '{hidden:.200}'");
         return Err(ChronosApiError::bad_request(message));
     }
@@ -168,12 +188,19 @@ fn authorize_definition(
         now: request.snapshot.now,
     };
     let parsed = job::parse_job(body, &context);
-    check_job(
-        access,
-        &parsed
-            .map_err(|it| ChronosApiError::bad_request(it.to_string()))?
-            .job,
-    )
+    let job = parsed
+        .map_err(|error| ChronosApiError::bad_request(error.to_string()))?
+        .job;
+    let private = &request.view().private_jobs;
+    if let Some(parent) = job
+        .parents()
+        .iter()
+        .find(|parent| private.contains::<str>(parent))
+    {
+        let message = format!("parents: '{parent}' runs as another person; remove it");
+        return Err(ChronosApiError::bad_request(message));
+    }
+    check_job(access, &job)
 }
 
 /// Checks that a team's job runs in the team's role. The masters check the rest again at each launch.

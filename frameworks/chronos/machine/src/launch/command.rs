@@ -18,7 +18,9 @@ pub(super) fn build_command_info(launch: &RunLaunch<'_>) -> CommandInfo {
     let mut command = base_command_info(launch);
     let arguments = launch.overrides.arguments.as_ref();
     let arguments = arguments.unwrap_or(&job.arguments).clone();
-    let is_fetched = job.command.starts_with("http") || job.command.starts_with("ftp");
+    let is_url = job.command.starts_with("http") || job.command.starts_with("ftp");
+    // The command of a script is only its name.
+    let is_fetched = is_url && job.submission.is_none();
     let program = if is_fetched {
         fetch_program(&job.command, &mut command.uris)
     } else {
