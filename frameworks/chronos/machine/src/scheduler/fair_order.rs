@@ -185,8 +185,8 @@ impl<'a> FairOrder<'a> {
         }
     }
 
-    /// Records that the others must wait for the run of `turn`, so no further run is ahead for its age.
-    /// A run that fits on no agent does not get this far, and so takes nobody's place.
+    /// Records that the run of `turn` waits for room. The remaining overdue runs of its role and priority
+    /// then follow by their owners' usage. Do not call it for a run that fits on no agent.
     pub fn wait_for(&mut self, turn: &Turn<'_>) {
         self.overdue_beside(turn.head.cursor).is_blocked = true;
     }
