@@ -115,7 +115,7 @@ impl Machine {
         for record in &records {
             state.apply(record);
         }
-        reconfiguration::keep_registered_amounts(&state, &mut options);
+        reconfiguration::keep_registered_detections(&state, &mut options);
         let rebooted = reconfiguration::has_rebooted(&state, &options);
         let configured = options.info.clone();
         let mut registered = reconfiguration::registered_info(&state);

@@ -40,7 +40,7 @@ pub(crate) fn changed_total(
 /// Replaces each auto-detected amount with the registered one if they are within the tolerance.
 /// Kernel and file system overhead varies slightly between starts. Under a policy, which would refuse the
 /// change, the detected attributes stay as registered too.
-pub(crate) fn keep_registered_amounts(state: &AgentState, options: &mut AgentOptions) {
+pub(crate) fn keep_registered_detections(state: &AgentState, options: &mut AgentOptions) {
     let wire::AgentInfo {
         resources: registered,
         attributes,
@@ -84,7 +84,7 @@ pub fn check_reconfiguration(
     if state.identity.agent_id.is_empty() {
         return Ok(());
     }
-    keep_registered_amounts(&state, &mut options);
+    keep_registered_detections(&state, &mut options);
     let mut registered = registered_info(&state);
     // These are known only once the agent listens.
     (options.info.hostname, options.info.port) = (registered.hostname.clone(), registered.port);

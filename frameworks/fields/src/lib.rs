@@ -82,6 +82,36 @@ pub const KEY_VALUE_PAIRS: Type = Type::List(&Type::Object(&[
     field("value", Type::PairValue).required().doc("Value."),
 ]));
 
+/// The model of GPU that a service, pod or job needs.
+pub const GPU_MODEL: Field = field("gpuModel", Type::Text)
+    .if_omitted("any")
+    .extension()
+    .doc(
+        "Words of the [GPUs' model](../run/gpus.md#choose-a-model), such as `A100`. Separate \
+         choices with a vertical bar.",
+    );
+
+/// The memory that its GPUs need.
+pub const GPU_MEMORY: Field = field("gpuMemory", Type::Megabytes)
+    .if_omitted("any")
+    .extension()
+    .doc("The least memory of each GPU, in MB.");
+
+/// The cores that a service or job reserves.
+pub const CORES: Field = field("cores", Type::Integer)
+    .if_omitted("none")
+    .extension()
+    .doc("[Whole cores](../run/cores.md) that no other task runs on, in place of `cpus`.");
+
+/// The custom scalar resources that a service or job needs.
+pub const CUSTOM_RESOURCES: Field = field("customResources", Type::Map(&Type::Number))
+    .if_omitted("empty")
+    .extension()
+    .doc(
+        "Amounts of the agents' [other resources](../run/cores.md#other-resources), such as \
+         `{licenses: 2}`.",
+    );
+
 /// A row of a field table.
 #[derive(Clone, Copy)]
 pub struct Field {

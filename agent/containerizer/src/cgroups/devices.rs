@@ -6,7 +6,7 @@
 //! `/dev`, GPUs, and those in `--allowed_devices`. cgroups v1 enforces this with the devices
 //! controller; with v2 the kernel runs an eBPF program on each open.
 
-use super::Cgroup;
+use super::{Cgroup, CgroupError, create_dir};
 use std::{
     collections::BTreeMap,
     fs, io,
@@ -213,7 +213,7 @@ impl DevicePolicy {
         DevicePolicy::Only(allowed)
     }
 
-    pub(super) fn write_v1(&self, dir: &Path) -> Result<(), String> {
+    pub(super) fn write_v1(&self, dir: &Path) -> Result<(), CgroupError> {
         match self {
             DevicePolicy::Only(allowed) => sync_v1_allowlist(dir, allowed),
             DevicePolicy::AllExcept(denied) => denied.iter().try_for_each(|node| {
@@ -222,13 +222,13 @@ impl DevicePolicy {
         }
     }
 
-    pub(super) fn attach_v2(&self, dir: &Path) -> Result<(), String> {
+    pub(super) fn attach_v2(&self, dir: &Path) -> Result<(), CgroupError> {
         let program = match self {
             DevicePolicy::Only(allowed) => compile_program(allowed),
             DevicePolicy::AllExcept(denied) => compile_list(denied, false),
         };
         let attached = load_program(&program).and_then(|loaded| attach_program(&loaded, dir));
-        attached.map_err(|error| format!("cannot load the eBPF device filter: {error}"))
+        attached.map_err(CgroupError::DeviceFilter)
     }
 }
 
@@ -261,29 +261,25 @@ impl DeviceFilter {
     /// cgroup, as for [`super::CgroupTree::open`].
     ///
     /// # Errors
-    /// Returns a message for the log if the kernel lacks support or access is denied.
+    /// Fails if the kernel lacks support or access is denied.
     pub fn build(
         hierarchy: &Path,
         root: &str,
         extra: &[DeviceRule],
-    ) -> Result<DeviceFilter, String> {
+    ) -> Result<DeviceFilter, CgroupError> {
         let mut allowed = default_allowlist(Path::new("/dev"));
         allowed.extend(extra);
         if hierarchy.join("cgroup.controllers").exists() {
             let program = load_program(&compile_program(&allowed));
             return program
                 .map(DeviceFilter::V2)
-                .map_err(|error| format!("cannot load the eBPF device filter: {error}"));
+                .map_err(CgroupError::DeviceFilter);
         }
         let dir = hierarchy.join("devices").join(root);
         if !hierarchy.join("devices/cgroup.procs").exists() {
-            return Err(format!(
-                "no devices cgroup controller is mounted under {}",
-                hierarchy.display()
-            ));
+            return Err(CgroupError::NotMounted(hierarchy.join("devices")));
         }
-        tepui_safe_fs::create_shared_dir(&dir)
-            .map_err(|error| format!("cannot create {}: {error}", dir.display()))?;
+        create_dir(&dir)?;
         sync_v1_allowlist(&dir, &allowed)?;
         Ok(DeviceFilter::V1(dir.join("tasks")))
     }
@@ -319,7 +315,7 @@ impl DeviceFilter {
 
 /// Updates the allowlist of a v1 cgroup to `allowed`. Tasks of an earlier agent run may be in the
 /// cgroup, so a device that remains allowed is never denied, even briefly.
-fn sync_v1_allowlist(dir: &Path, allowed: &[DeviceRule]) -> Result<(), String> {
+fn sync_v1_allowlist(dir: &Path, allowed: &[DeviceRule]) -> Result<(), CgroupError> {
     let list = || fs::read_to_string(dir.join("devices.list")).unwrap_or_default();
     if list().starts_with('a') {
         super::write_value(dir.join("devices.deny"), "a")?;
@@ -340,10 +336,11 @@ fn sync_v1_allowlist(dir: &Path, allowed: &[DeviceRule]) -> Result<(), String> {
             continue;
         }
         let rule = format!("{name} {}", missing.to_letters());
-        match fs::write(dir.join("devices.allow"), &rule) {
+        match super::write_value(dir.join("devices.allow"), rule) {
             // The agent itself is not allowed to open this device.
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
-            other => other.map_err(|error| format!("cannot allow device {rule}: {error}"))?,
+            Err(CgroupError::Write { cause, .. })
+                if cause.kind() == io::ErrorKind::PermissionDenied => {}
+            other => other?,
         }
     }
     for (name, access) in current.iter().filter(|(name, _)| **name != "a *:*") {

@@ -3,7 +3,9 @@
 //! With v2, that is a setting of the task's cgroup. With v1, the task gets a cgroup in the `cpuset` or
 //! `devices` hierarchy too, but only when it needs one, since each costs time at every launch.
 
-use super::{Cgroup, devices::DevicePolicy, slice::CONTROLLER_PIN, v2, write_value};
+use super::{
+    Cgroup, CgroupError, create_dir, devices::DevicePolicy, slice::CONTROLLER_PIN, v2, write_value,
+};
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -71,7 +73,7 @@ impl HardwareGroups {
         id: &str,
         group: &Cgroup,
         policy: &DevicePolicy,
-    ) -> Result<(), String> {
+    ) -> Result<(), CgroupError> {
         match group {
             Cgroup::V1(_) => policy.write_v1(&self.create_v1(DEVICES, id)?),
             Cgroup::V2(group) => policy.attach_v2(group.dir()),
@@ -79,7 +81,7 @@ impl HardwareGroups {
     }
 
     /// Lets a task run only on `cpus`, a list such as `0,2`.
-    pub fn set_cpus(&self, id: &str, group: &Cgroup, cpus: &str) -> Result<(), String> {
+    pub fn set_cpus(&self, id: &str, group: &Cgroup, cpus: &str) -> Result<(), CgroupError> {
         if let Cgroup::V2(group) = group {
             self.enable_cpuset_above(group.dir())?;
             return write_value(group.dir().join("cpuset.cpus"), cpus);
@@ -103,7 +105,7 @@ impl HardwareGroups {
         Ok(())
     }
 
-    fn enable_cpuset_above(&self, dir: &Path) -> Result<(), String> {
+    fn enable_cpuset_above(&self, dir: &Path) -> Result<(), CgroupError> {
         let above = dir.ancestors().skip(1);
         let above: Vec<&Path> = above
             .filter(|dir| dir.starts_with(&self.hierarchy))
@@ -114,20 +116,16 @@ impl HardwareGroups {
     }
 
     /// Creates a task's v1 cgroup and those above it, unless they exist.
-    fn create_v1(&self, controller: &str, id: &str) -> Result<PathBuf, String> {
+    fn create_v1(&self, controller: &str, id: &str) -> Result<PathBuf, CgroupError> {
         let mut dir = self.hierarchy.join(controller);
         if !dir.join("cgroup.procs").exists() {
-            return Err(format!(
-                "no cgroup hierarchy is mounted at {}",
-                dir.display()
-            ));
+            return Err(CgroupError::NotMounted(dir));
         }
         self.is_used.store(true, Relaxed);
         for name in &self.parent.join(id) {
             let above = dir.clone();
             dir.push(name);
-            tepui_safe_fs::create_shared_dir(&dir)
-                .map_err(|error| format!("cannot create {}: {error}", dir.display()))?;
+            create_dir(&dir)?;
             // A new cpuset has neither CPUs nor memory.
             for file in ["cpuset.cpus", "cpuset.mems"] {
                 let read = |dir: &Path| fs::read_to_string(dir.join(file));

@@ -6,6 +6,7 @@
 //! The mount point is configurable, so that tests can use a directory of plain files.
 
 pub mod devices;
+mod error;
 mod freezer;
 pub(crate) mod hardware;
 pub(crate) mod protection;
@@ -14,6 +15,7 @@ pub(crate) mod slice;
 mod v1;
 mod v2;
 
+pub use error::CgroupError;
 pub(crate) use v2::shares_to_weight;
 
 use crate::event::TotalUsage;
@@ -139,8 +141,8 @@ impl CgroupTree {
     /// `tepui/<owner>`), the parent of all container cgroups.
     ///
     /// # Errors
-    /// Returns a message for the log if no usable hierarchy is mounted or access is denied.
-    pub fn open(hierarchy: &Path, root: &str) -> Result<CgroupTree, String> {
+    /// Fails if no usable hierarchy is mounted or access is denied.
+    pub fn open(hierarchy: &Path, root: &str) -> Result<CgroupTree, CgroupError> {
         if hierarchy.join("cgroup.controllers").exists() {
             v2::CgroupTreeV2::open(hierarchy, root).map(CgroupTree::V2)
         } else {
@@ -289,7 +291,7 @@ impl Cgroup {
     ///
     /// # Errors
     /// The message names the file that could not be created or written.
-    pub fn create(&self, limits: &CgroupLimits) -> Result<(), String> {
+    pub fn create(&self, limits: &CgroupLimits) -> Result<(), CgroupError> {
         match self {
             Cgroup::V1(group) => group.create(limits),
             Cgroup::V2(group) => group.create(limits),
@@ -502,10 +504,16 @@ fn keyed_value(text: &str, key: &str) -> Option<u64> {
     })
 }
 
-fn write_value(file: PathBuf, value: impl ToString) -> Result<(), String> {
+fn create_dir(dir: &Path) -> Result<(), CgroupError> {
+    tepui_safe_fs::create_shared_dir(dir).map_err(|cause| CgroupError::Create {
+        dir: dir.to_owned(),
+        cause,
+    })
+}
+
+fn write_value(file: PathBuf, value: impl ToString) -> Result<(), CgroupError> {
     let value = value.to_string();
-    fs::write(&file, &value)
-        .map_err(|error| format!("cannot write {value} to {}: {error}", file.display()))
+    fs::write(&file, &value).map_err(|cause| CgroupError::Write { file, value, cause })
 }
 
 /// Counts the lines of a process or thread list.

@@ -8,7 +8,7 @@
 //! of other agents without any bookkeeping.
 
 use super::{
-    read_number,
+    CgroupError, read_number,
     slice::{SLICE, TaskSlice},
     subdirectories, write_value,
 };
@@ -75,14 +75,15 @@ async fn update_all(slice: Option<TaskSlice>, parents: Vec<PathBuf>) -> Result<(
         slice.pin_controllers()?;
         update(slice.dir())
     });
-    match slice_update.await.map_err(|it| it.to_string())?? {
+    let updated = slice_update.await.map_err(|error| error.to_string())?;
+    match updated.map_err(|error| error.to_string())? {
         Some(bytes) if Path::new("/run/systemd/system").is_dir() => tell_systemd(bytes).await,
         _ => Ok(()),
     }
 }
 
 /// Sets a cgroup's `memory.low` to the sum of its children's. Returns the value if it changed.
-fn update(dir: &Path) -> Result<Option<u64>, String> {
+fn update(dir: &Path) -> Result<Option<u64>, CgroupError> {
     let file = dir.join("memory.low");
     let children = subdirectories(dir).into_iter();
     let lows = children.filter_map(|it| read_number(&dir.join(it).join("memory.low")));

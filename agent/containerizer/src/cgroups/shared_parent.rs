@@ -8,7 +8,7 @@
 //! controllers that its own units do not need.
 
 use super::{
-    Cgroup, CgroupTree, read_number,
+    Cgroup, CgroupError, CgroupTree, read_number,
     slice::{SLICE, TaskSlice},
 };
 use std::path::{Path, PathBuf};
@@ -30,7 +30,7 @@ impl SharedParent {
     ///
     /// # Errors
     /// Fails if the hierarchy is not mounted or not writable.
-    pub fn open(hierarchy: &Path, root: Option<&str>) -> Result<Option<SharedParent>, String> {
+    pub fn open(hierarchy: &Path, root: Option<&str>) -> Result<Option<SharedParent>, CgroupError> {
         let slice = TaskSlice::open(hierarchy)?;
         let (name, tree) = match (&slice, root) {
             (Some(slice), _) => (SLICE, CgroupTree::V2(slice.tree().clone())),

@@ -4,7 +4,10 @@
 //! delegated subtree. Each process task is therefore a plain directory in the slice. systemd leaves
 //! such a directory alone while it has processes.
 
-use super::v2::{self, CgroupTreeV2};
+use super::{
+    CgroupError,
+    v2::{self, CgroupTreeV2},
+};
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -32,7 +35,7 @@ impl TaskSlice {
     ///
     /// # Errors
     /// Fails if the hierarchy is not writable.
-    pub fn open(hierarchy: &Path) -> Result<Option<TaskSlice>, String> {
+    pub fn open(hierarchy: &Path) -> Result<Option<TaskSlice>, CgroupError> {
         let controllers = fs::read_to_string(hierarchy.join("cgroup.controllers"));
         let has_memory = controllers.is_ok_and(|it| it.split_whitespace().any(|it| it == "memory"));
         // Unlike `/run/systemd`, the cgroup of systemd itself is also visible to an agent in a
@@ -54,7 +57,7 @@ impl TaskSlice {
 
     /// Keeps the slice's controllers enabled, including those that only the Docker engine uses.
     /// Recreates the slice if it was stopped. Idempotent.
-    pub fn pin_controllers(&self) -> Result<(), String> {
+    pub fn pin_controllers(&self) -> Result<(), CgroupError> {
         let pin = CgroupTreeV2::open(&self.hierarchy, &format!("{SLICE}/{CONTROLLER_PIN}"))?;
         let enabled = fs::read_to_string(pin.dir().join("cgroup.controllers")).unwrap_or_default();
         v2::enable_controllers(pin.dir(), &enabled.split_whitespace().collect::<Vec<_>>())

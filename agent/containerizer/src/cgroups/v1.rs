@@ -1,8 +1,8 @@
 //! cgroups v1: one hierarchy per controller, each mounted under the cgroup mount point.
 
 use super::{
-    CgroupLimits, CgroupUsage, TotalUsage, count_lines, keyed_value, read_number, read_small_file,
-    subdirectories, write_value,
+    CgroupError, CgroupLimits, CgroupUsage, TotalUsage, count_lines, create_dir, keyed_value,
+    read_number, read_small_file, subdirectories, write_value,
 };
 use std::{
     fs, io,
@@ -32,7 +32,7 @@ pub struct CgroupV1 {
 }
 
 impl CgroupTreeV1 {
-    pub(super) fn open(hierarchy: &Path, root: &str) -> Result<CgroupTreeV1, String> {
+    pub(super) fn open(hierarchy: &Path, root: &str) -> Result<CgroupTreeV1, CgroupError> {
         let mut dirs: Vec<(&'static str, PathBuf)> = Vec::new();
         for controller in CONTROLLERS {
             let mount = hierarchy.join(controller);
@@ -42,8 +42,7 @@ impl CgroupTreeV1 {
             // `cpu` and `cpuacct` are often symlinks to the same hierarchy.
             let mount = mount.canonicalize().unwrap_or(mount);
             let dir = mount.join(root);
-            tepui_safe_fs::create_shared_dir(&dir)
-                .map_err(|error| format!("cannot create {}: {error}", dir.display()))?;
+            create_dir(&dir)?;
             if controller == "memory" {
                 // Charge child cgroups to their parents, or a task could hide memory in a cgroup of
                 // its own. The write is rejected where this is already on, as on all current
@@ -53,10 +52,7 @@ impl CgroupTreeV1 {
             dirs.push((controller, dir));
         }
         if dirs.is_empty() {
-            return Err(format!(
-                "no cgroup hierarchy is mounted under {}",
-                hierarchy.display()
-            ));
+            return Err(CgroupError::NotMounted(hierarchy.to_owned()));
         }
         Ok(CgroupTreeV1 {
             dirs,
@@ -159,10 +155,9 @@ impl CgroupV1 {
         dirs.into_iter()
     }
 
-    pub(super) fn create(&self, limits: &CgroupLimits) -> Result<(), String> {
+    pub(super) fn create(&self, limits: &CgroupLimits) -> Result<(), CgroupError> {
         for dir in self.dirs() {
-            tepui_safe_fs::create_shared_dir(&dir)
-                .map_err(|error| format!("cannot create {}: {error}", dir.display()))?;
+            create_dir(&dir)?;
         }
         if let Some(cpu) = self.controller_dir("cpu") {
             if let Some(shares) = limits.cpu_shares {

@@ -1,8 +1,8 @@
 //! cgroups v2: a unified hierarchy in which controllers are enabled per directory.
 
 use super::{
-    CgroupLimits, CgroupUsage, PERIOD_US, TotalUsage, count_lines, keyed_value, read_number,
-    subdirectories, write_value,
+    CgroupError, CgroupLimits, CgroupUsage, PERIOD_US, TotalUsage, count_lines, create_dir,
+    keyed_value, read_number, subdirectories, write_value,
 };
 use std::{
     ffi::CString,
@@ -41,7 +41,7 @@ pub(crate) fn shares_to_weight(shares: u64) -> u64 {
 }
 
 impl CgroupTreeV2 {
-    pub(super) fn open(hierarchy: &Path, root: &str) -> Result<CgroupTreeV2, String> {
+    pub(super) fn open(hierarchy: &Path, root: &str) -> Result<CgroupTreeV2, CgroupError> {
         let read =
             |dir: &Path| fs::read_to_string(dir.join("cgroup.controllers")).unwrap_or_default();
         let available = read(hierarchy);
@@ -55,8 +55,7 @@ impl CgroupTreeV2 {
         for component in Path::new(root) {
             dir.push(component);
             if !dir.is_dir() {
-                tepui_safe_fs::create_shared_dir(&dir)
-                    .map_err(|error| format!("cannot create {}: {error}", dir.display()))?;
+                create_dir(&dir)?;
             }
             enable_controllers(&dir, &controllers)?;
         }
@@ -114,7 +113,7 @@ impl CgroupTreeV2 {
     }
 }
 
-pub(super) fn enable_controllers(dir: &Path, controllers: &[&str]) -> Result<(), String> {
+pub(super) fn enable_controllers(dir: &Path, controllers: &[&str]) -> Result<(), CgroupError> {
     let file = dir.join("cgroup.subtree_control");
     let enabled = fs::read_to_string(&file).unwrap_or_default();
     for controller in controllers {
@@ -143,10 +142,9 @@ impl CgroupV2 {
         self.controllers.contains(&controller)
     }
 
-    pub(super) fn create(&self, limits: &CgroupLimits) -> Result<(), String> {
+    pub(super) fn create(&self, limits: &CgroupLimits) -> Result<(), CgroupError> {
         let file = |name: &str| self.dir.join(name);
-        tepui_safe_fs::create_shared_dir(&self.dir)
-            .map_err(|error| format!("cannot create {}: {error}", self.dir.display()))?;
+        create_dir(&self.dir)?;
         if self.has_controller("cpu") {
             if let Some(shares) = limits.cpu_shares {
                 write_value(file("cpu.weight"), shares_to_weight(shares))?;

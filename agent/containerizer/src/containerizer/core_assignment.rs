@@ -91,18 +91,22 @@ impl ContainerizerInner {
         }
         handle.cpus.lock().clone_from(&wanted);
         let cpus = wanted.unwrap_or_else(|| self.cores.all_cpus());
-        let moved = match (spec.kind, &self.docker, &self.process) {
-            (ContainerizerKind::Docker, Some(engine), _) => engine.set_cpus(spec, cpus).await,
-            (ContainerizerKind::Process, _, Some(launcher)) => {
-                launcher.set_cpus(&spec.container_id, &cpus)
+        let container = &spec.container_id;
+        let warn = |error: &dyn std::error::Error| {
+            if handle.require_running().is_ok() {
+                tracing::warn!(container, %error, "cannot keep a task off reserved cores");
             }
-            _ => Ok(()),
         };
-        if let Err(error) = moved
-            && handle.require_running().is_ok()
-        {
-            let container = &spec.container_id;
-            tracing::warn!(container, error, "cannot keep a task off reserved cores");
+        match (spec.kind, &self.docker, &self.process) {
+            (ContainerizerKind::Docker, Some(engine), _) => {
+                let moved = engine.set_cpus(spec, cpus).await;
+                moved.unwrap_or_else(|error| warn(&error));
+            }
+            (ContainerizerKind::Process, _, Some(launcher)) => {
+                let moved = launcher.set_cpus(container, &cpus);
+                moved.unwrap_or_else(|error| warn(&error));
+            }
+            _ => {}
         }
     }
 }

@@ -138,7 +138,7 @@ impl Containerizer {
         let shared_parent = config.slice_hierarchy.as_deref().and_then(|hierarchy| {
             let root = config.process.as_ref().map(|it| it.cgroups_root.as_str());
             SharedParent::open(hierarchy, root).unwrap_or_else(|error| {
-                tracing::info!(error, "tasks cannot share a parent cgroup");
+                tracing::info!(%error, "tasks cannot share a parent cgroup");
                 None
             })
         });

@@ -161,7 +161,7 @@ impl DockerBackend {
     }
 
     /// Moves a running container to these CPUs, unless its parameters have chosen some.
-    pub async fn set_cpus(&self, spec: &ContainerSpec, cpus: String) -> Result<(), String> {
+    pub async fn set_cpus(&self, spec: &ContainerSpec, cpus: String) -> Result<(), EngineError> {
         if chooses_cpus(spec) {
             return Ok(());
         }
@@ -171,14 +171,13 @@ impl DockerBackend {
             ..Default::default()
         };
         if self.shared_parent.as_ref().is_some_and(SharedParent::is_v2) {
-            let inspect = self.client.inspect(&name).await;
-            let host = inspect.map_err(|error| error.to_string())?.host_config;
+            let host = self.client.inspect(&name).await?.host_config;
             placement::repeat_memory_limits(&mut update, &host.unwrap_or_default());
         }
         let updated = self.client.call("update", async |docker| {
             docker.update_container(&name, update.clone()).await
         });
-        updated.await.map_err(|error| error.to_string())
+        updated.await
     }
 
     /// Updates the CPU and memory limits of a running container. The memory limit is only ever

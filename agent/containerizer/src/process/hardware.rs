@@ -3,7 +3,7 @@
 use super::{LaunchError, ProcessLauncher, SpecWriter};
 use crate::{
     cgroups::{
-        Cgroup,
+        Cgroup, CgroupError,
         devices::{DevicePolicy, DeviceRule},
         hardware::HardwareGroups,
     },
@@ -50,10 +50,10 @@ impl ProcessLauncher {
     }
 
     /// Moves a task to these CPUs, whether or not it has started.
-    pub fn set_cpus(&self, id: &str, cpus: &str) -> Result<(), String> {
+    pub fn set_cpus(&self, id: &str, cpus: &str) -> Result<(), CgroupError> {
         match self.hardware_groups.as_ref().zip(self.find_cgroup(id)) {
             Some((groups, group)) => groups.set_cpus(id, &group, cpus),
-            None => Err("the agent's tasks have no cgroups".to_owned()),
+            None => Err(CgroupError::Disabled),
         }
     }
 
@@ -64,11 +64,11 @@ impl ProcessLauncher {
         group: &Cgroup,
         user: Option<&User>,
         gpus: &GpuAccess,
-    ) -> Result<(), String> {
+    ) -> Result<(), CgroupError> {
         let shared = self.device_filter_for(user);
         let policy = match shared {
             Some(filter) if gpus.hidden.is_empty() && gpus.granted.is_empty() => {
-                return filter.attach_to(group).map_err(|error| error.to_string());
+                return filter.attach_to(group).map_err(CgroupError::DeviceFilter);
             }
             Some(_) => {
                 let extra = [self.allowed_devices(), &gpus.granted].concat();

@@ -269,7 +269,7 @@ impl ProcessLauncher {
         {
             limits.memory = None;
         }
-        group.create(&limits)?;
+        group.create(&limits).map_err(|error| error.to_string())?;
         container.oom.after_resize(&group);
         Ok(())
     }

@@ -172,7 +172,8 @@ async fn open_cgroup_tree(
     };
     let tree = match shared_parent {
         Some(parent) => parent.tree(owner),
-        None => CgroupTree::open(hierarchy, &format!("{}/{owner}", config.cgroups_root))?,
+        None => CgroupTree::open(hierarchy, &format!("{}/{owner}", config.cgroups_root))
+            .map_err(|error| error.to_string())?,
     };
     let group = tree.cgroup(&format!("trial-{}", std::process::id()));
     let mut out = SpecWriter::new();
@@ -191,7 +192,7 @@ async fn open_cgroup_tree(
     };
     let probe_result = match group.create(&limits) {
         Ok(()) => exec_via_shim(&config.shim, out.finish()?, Some(CGROUP_PROBE_TIMEOUT)).await,
-        Err(error) => Err(error),
+        Err(error) => Err(error.to_string()),
     };
     // If this fails, the next agent start removes the cgroup as an orphan.
     let _ = remove_cgroup(&group).await;
@@ -207,7 +208,8 @@ fn build_device_filter(
     let hierarchy = config.cgroups_hierarchy.as_ref();
     let hierarchy = hierarchy.ok_or("cgroups are disabled")?;
     let root = format!("{}/{owner}", config.cgroups_root);
-    match DeviceFilter::build(hierarchy, &root, &config.allowed_devices)? {
+    let built = DeviceFilter::build(hierarchy, &root, &config.allowed_devices);
+    match built.map_err(|error| error.to_string())? {
         DeviceFilter::V2(_) if !has_cgroups => Err("cgroups are unavailable for tasks".to_owned()),
         device_filter => Ok(device_filter),
     }

@@ -30,16 +30,56 @@ pub(super) struct Directives {
     pub warnings: Vec<String>,
 }
 
+/// Why a script cannot be read. The message follows the name of its file.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ScriptError {
+    #[error("starts with a byte order mark; save it as UTF-8 without one")]
+    ByteOrderMark,
+    #[error("must start with a line such as #!/bin/bash")]
+    NoInterpreter,
+    #[error("has Windows line ends, which its shell cannot read; run dos2unix")]
+    WindowsLineEnds,
+    #[error("line {0} has stray characters before {PREFIX}; remove them")]
+    StrayCharacters(usize),
+    #[error("line {0} is for another batch system; write it with #SBATCH")]
+    OtherBatchSystem(usize),
+    #[error("line {0}: {1}")]
+    Directive(usize, DirectiveError),
+}
+
+/// What is wrong with the text after `#SBATCH`.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DirectiveError {
+    #[error("{0} is not supported; remove it, or see `tepui submit --help`")]
+    UnknownOption(String),
+    #[error("'{0}' is no option; write NAME=VALUE without spaces, and # before a comment")]
+    StrayWord(String),
+    #[error("{}", first_line(.0))]
+    Value(clap::Error),
+    #[error("a directive cannot go on in the next line")]
+    Continued,
+    #[error("{0:?}: {1}")]
+    PastedCharacter(char, &'static str),
+    #[error("a quote is not closed")]
+    OpenQuote,
+}
+
+fn first_line(error: &clap::Error) -> String {
+    let message = error.to_string();
+    let first = message.lines().next().unwrap_or_default();
+    first.trim_start_matches("error: ").to_owned()
+}
+
 /// Reads the lines before the first command, as `sbatch` does.
 ///
 /// # Errors
 /// Names the line and what is wrong with it.
-pub(super) fn read(script: &str) -> Result<Directives, String> {
+pub(super) fn read(script: &str) -> Result<Directives, ScriptError> {
     if script.starts_with('\u{feff}') {
-        return Err("starts with a byte order mark; save it as UTF-8 without one".to_owned());
+        return Err(ScriptError::ByteOrderMark);
     }
     if !script.starts_with("#!") {
-        return Err("must start with a line such as #!/bin/bash".to_owned());
+        return Err(ScriptError::NoInterpreter);
     }
     if script.contains("\r\n")
         || script
@@ -47,7 +87,7 @@ pub(super) fn read(script: &str) -> Result<Directives, String> {
             .next()
             .is_some_and(|line| line.contains('\r'))
     {
-        return Err("has Windows line ends, which its shell cannot read; run dos2unix".to_owned());
+        return Err(ScriptError::WindowsLineEnds);
     }
     let (mut directives, mut is_header) = (Directives::default(), true);
     let has_own = script.lines().any(|line| line.starts_with(PREFIX));
@@ -62,16 +102,14 @@ pub(super) fn read(script: &str) -> Result<Directives, String> {
             Some(_) if !is_header => warn("it comes after the first command"),
             Some(rest) => {
                 let options =
-                    parse_line(rest).map_err(|problem| format!("line {number}: {problem}"))?;
+                    parse_line(rest).map_err(|problem| ScriptError::Directive(number, problem))?;
                 directives.options = options.over(directives.options);
             }
             None if start.eq_ignore_ascii_case(PREFIX) => {
                 warn("#SBATCH must be in capitals, at the start of the line");
             }
             None if line.contains(PREFIX) && line.starts_with(is_unusual) => {
-                return Err(format!(
-                    "line {number} has stray characters before {PREFIX}; remove them"
-                ));
+                return Err(ScriptError::StrayCharacters(number));
             }
             None if is_header
                 && !has_own
@@ -79,9 +117,7 @@ pub(super) fn read(script: &str) -> Result<Directives, String> {
                     .iter()
                     .any(|prefix| line.starts_with(prefix)) =>
             {
-                return Err(format!(
-                    "line {number} is for another batch system; write it with #SBATCH"
-                ));
+                return Err(ScriptError::OtherBatchSystem(number));
             }
             None => is_header &= trimmed.is_empty() || trimmed.starts_with('#'),
         }
@@ -94,38 +130,28 @@ fn is_unusual(letter: char) -> bool {
     !letter.is_ascii_graphic() && !letter.is_ascii_whitespace()
 }
 
-fn parse_line(text: &str) -> Result<BatchOptions, String> {
+fn parse_line(text: &str) -> Result<BatchOptions, DirectiveError> {
     let parsed = Line::try_parse_from(split(text)?);
     parsed.map(|line| line.options).map_err(|error| {
         let argument = error.get(ContextKind::InvalidArg).map(ToString::to_string);
         match (error.kind(), argument) {
             (ErrorKind::UnknownArgument, Some(option)) if option.starts_with('-') => {
-                format!("{option} is not supported; remove it, or see `tepui submit --help`")
+                DirectiveError::UnknownOption(option)
             }
-            (ErrorKind::UnknownArgument, Some(word)) => {
-                format!(
-                    "'{word}' is no option; write NAME=VALUE without spaces, and # before a comment"
-                )
-            }
-            _ => {
-                let message = error.to_string();
-                let first = message.lines().next().unwrap_or_default();
-                first.trim_start_matches("error: ").to_owned()
-            }
+            (ErrorKind::UnknownArgument, Some(word)) => DirectiveError::StrayWord(word),
+            _ => DirectiveError::Value(error),
         }
     })
 }
 
 /// Splits a line into words. Quotes and a backslash protect spaces, and `#` starts a comment.
-fn split(text: &str) -> Result<Vec<String>, String> {
+fn split(text: &str) -> Result<Vec<String>, DirectiveError> {
     let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
     let mut letters = text.chars();
     while let Some(letter) = letters.next() {
         match (letter, quote) {
             ('\\', _) => {
-                let escaped = letters
-                    .next()
-                    .ok_or("a directive cannot go on in the next line")?;
+                let escaped = letters.next().ok_or(DirectiveError::Continued)?;
                 word.get_or_insert_default().push(escaped);
             }
             ('"' | '\'', None) => {
@@ -136,13 +162,13 @@ fn split(text: &str) -> Result<Vec<String>, String> {
             ('#', None) => break,
             (' ' | '\t', None) => words.extend(word.take()),
             _ => match pasted_character_hint(letter).filter(|_| quote.is_none()) {
-                Some(hint) => return Err(format!("{letter:?}: {hint}")),
+                Some(hint) => return Err(DirectiveError::PastedCharacter(letter, hint)),
                 None => word.get_or_insert_default().push(letter),
             },
         }
     }
     if quote.is_some() {
-        return Err("a quote is not closed".to_owned());
+        return Err(DirectiveError::OpenQuote);
     }
     words.extend(word);
     Ok(words)
@@ -152,7 +178,7 @@ fn split(text: &str) -> Result<Vec<String>, String> {
 mod tests {
     use super::*;
 
-    fn read_lines(lines: &str) -> Result<Directives, String> {
+    fn read_lines(lines: &str) -> Result<Directives, ScriptError> {
         read(&format!("#!/bin/bash\n{lines}\n"))
     }
 
@@ -197,7 +223,7 @@ mod tests {
             ("#PBS -l nodes=2", "another batch system"),
             ("\u{1b}[1m#SBATCH -c 4", "stray characters"),
         ] {
-            let error = read_lines(line).unwrap_err();
+            let error = read_lines(line).unwrap_err().to_string();
             assert!(error.contains(problem), "{line}: {error}");
         }
     }

@@ -23,6 +23,7 @@ use resources::Layout;
 use serde_json::{Value, json};
 use std::{
     collections::BTreeMap,
+    error::Error,
     fs::File,
     io::{self, Read as _},
     path::{Path, PathBuf},
@@ -90,8 +91,8 @@ fn warn(message: &str) {
 /// Submits the script, and prints its ID.
 pub(crate) async fn run(context: &Context, options: SubmitOptions) -> Result<ExitCode> {
     let (file_name, script) = read_script(&options)?;
-    let usage = |problem: String| FailureKind::Usage.error(format!("{file_name}: {problem}"));
-    let directives = directives::read(&script).map_err(usage)?;
+    let usage = |problem: &dyn Error| FailureKind::Usage.error(format!("{file_name}: {problem}"));
+    let directives = directives::read(&script).map_err(|error| usage(&error))?;
     for warning in &directives.warnings {
         warn(&format!("{file_name}: {warning}"));
     }
@@ -102,8 +103,9 @@ pub(crate) async fn run(context: &Context, options: SubmitOptions) -> Result<Exi
     // Someone who may use only the scheduler gets the defaults.
     let hosts = gpu_hosts::fetch(context).await.unwrap_or_default();
     let largest = hosts.iter().map(|host| host.cpus_total).reduce(f64::max);
-    let layout = Layout::new(&batch, largest.unwrap_or(f64::MAX)).map_err(usage)?;
-    let (mut job, hardware) = resources::job_fields(&batch, layout).map_err(usage)?;
+    let layout = Layout::new(&batch, largest.unwrap_or(f64::MAX)).map_err(|error| usage(&error))?;
+    let (mut job, hardware) =
+        resources::job_fields(&batch, layout).map_err(|error| usage(&error))?;
     let submitter = teams::Submitter::find(context, options.team.as_deref()).await?;
 
     let current = std::env::current_dir().context("cannot find the current directory")?;

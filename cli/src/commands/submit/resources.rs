@@ -15,9 +15,23 @@ pub(super) struct Layout {
     pub tasks_per_node: u32,
 }
 
+/// Options that contradict each other.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum LayoutError {
+    #[error(
+        "--ntasks: {tasks} tasks cannot be divided evenly among {nodes} nodes; give --nodes and \
+         --ntasks-per-node"
+    )]
+    UnevenTasks { tasks: u32, nodes: u32 },
+    #[error("--gpus: {count} cannot be divided evenly among {nodes} nodes")]
+    UnevenGpus { count: u32, nodes: u32 },
+    #[error("--array: each index runs on one node; remove --nodes")]
+    ArrayOnSeveralNodes,
+}
+
 impl Layout {
     /// `host_cpus` are those of the largest host.
-    pub(super) fn new(options: &BatchOptions, host_cpus: f64) -> Result<Layout, String> {
+    pub(super) fn new(options: &BatchOptions, host_cpus: f64) -> Result<Layout, LayoutError> {
         let (given_nodes, per_node) = (options.nodes, options.ntasks_per_node);
         let least = given_nodes
             .unwrap_or(1)
@@ -36,13 +50,10 @@ impl Layout {
             }
         };
         if !tasks.is_multiple_of(nodes) || per_node.is_some_and(|most| tasks / nodes > most) {
-            return Err(format!(
-                "--ntasks: {tasks} tasks cannot be divided evenly among {nodes} nodes; give --nodes \
-                 and --ntasks-per-node"
-            ));
+            return Err(LayoutError::UnevenTasks { tasks, nodes });
         }
         if nodes > 1 && options.array.is_some() {
-            return Err("--array: each index runs on one node; remove --nodes".to_owned());
+            return Err(LayoutError::ArrayOnSeveralNodes);
         }
         Ok(Layout {
             nodes,
@@ -52,7 +63,7 @@ impl Layout {
 }
 
 /// Returns the GPUs of one node.
-fn gpus_per_node(options: &BatchOptions, layout: Layout) -> Result<Option<GpuCount>, String> {
+fn gpus_per_node(options: &BatchOptions, layout: Layout) -> Result<Option<GpuCount>, LayoutError> {
     let with_count = |given: &GpuCount, count| GpuCount {
         count,
         ..given.clone()
@@ -60,9 +71,7 @@ fn gpus_per_node(options: &BatchOptions, layout: Layout) -> Result<Option<GpuCou
     if let Some(all) = &options.gpus {
         if !all.count.is_multiple_of(layout.nodes) {
             let (count, nodes) = (all.count, layout.nodes);
-            return Err(format!(
-                "--gpus: {count} cannot be divided evenly among {nodes} nodes"
-            ));
+            return Err(LayoutError::UnevenGpus { count, nodes });
         }
         return Ok(Some(with_count(all, all.count / layout.nodes)));
     }
@@ -76,7 +85,7 @@ fn gpus_per_node(options: &BatchOptions, layout: Layout) -> Result<Option<GpuCou
 pub(super) fn job_fields(
     options: &BatchOptions,
     layout: Layout,
-) -> Result<(Value, HardwareNeeds), String> {
+) -> Result<(Value, HardwareNeeds), LayoutError> {
     let cpus = layout
         .tasks_per_node
         .saturating_mul(options.cpus_per_task.unwrap_or(1));
@@ -122,8 +131,10 @@ pub(super) fn job_fields(
 mod tests {
     use super::{super::directives, *};
 
-    fn job(line: &str) -> Result<Value, String> {
-        let options = directives::read(&format!("#!/bin/sh\n#SBATCH {line}\n"))?.options;
+    fn job(line: &str) -> Result<Value, LayoutError> {
+        let options = directives::read(&format!("#!/bin/sh\n#SBATCH {line}\n"))
+            .unwrap()
+            .options;
         Ok(job_fields(&options, Layout::new(&options, 8.0)?)?.0)
     }
 

@@ -1,5 +1,6 @@
 //! Parses the values of `sbatch`'s options.
 
+use ValueError::Expected;
 use std::num::NonZeroU32;
 use tepui_chronos::responses::{DependencyCondition, IndexRange};
 
@@ -38,6 +39,19 @@ pub(super) struct Dependencies {
     pub is_singleton: bool,
 }
 
+/// A value that cannot be read. The message follows the name of its option.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum ValueError {
+    #[error("expected {0}")]
+    Expected(&'static str),
+    #[error("0 would be all of a node's; name a size, such as 16G")]
+    ZeroSize,
+    #[error("expected at most {MAX_INDEXES} indexes")]
+    TooManyIndexes,
+    #[error("{0} is listed twice")]
+    RepeatedIndex(u32),
+}
+
 const MAX_INDEXES: usize = 1_000_000;
 
 /// Unlike `str::parse`, this takes no sign.
@@ -46,28 +60,29 @@ fn digits<T: std::str::FromStr>(text: &str) -> Option<T> {
     text.parse().ok().filter(|_| is_plain)
 }
 
-pub(super) fn count(text: &str) -> Result<u32, String> {
+pub(super) fn count(text: &str) -> Result<u32, ValueError> {
     let count = digits(text).filter(|count| (1..=1_000_000).contains(count));
-    count.ok_or_else(|| "expected a whole number from 1 to 1000000".to_owned())
+    count.ok_or(Expected("a whole number from 1 to 1000000"))
 }
 
 /// Takes the least of a range such as `2-4`.
-pub(super) fn nodes(text: &str) -> Result<u32, String> {
+pub(super) fn nodes(text: &str) -> Result<u32, ValueError> {
     let (least, most) = text.split_once('-').unwrap_or((text, text));
     let least = count(least)?;
     (least <= count(most)?)
         .then_some(least)
-        .ok_or_else(|| "expected MIN-MAX".to_owned())
+        .ok_or(Expected("MIN-MAX"))
 }
 
-pub(super) fn megabytes(text: &str) -> Result<f64, String> {
-    match crate::sizes::parse_megabytes(text)? {
+pub(super) fn megabytes(text: &str) -> Result<f64, ValueError> {
+    let size = crate::sizes::parse_megabytes(text);
+    match size.map_err(|_| Expected("a size, such as 512M or 16G"))? {
         size if size > 0.0 && size.is_finite() => Ok(size.ceil()),
-        _ => Err("0 would be all of a node's; name a size, such as 16G".to_owned()),
+        _ => Err(ValueError::ZeroSize),
     }
 }
 
-pub(super) fn time(text: &str) -> Result<TimeLimit, String> {
+pub(super) fn time(text: &str) -> Result<TimeLimit, ValueError> {
     if ["unlimited", "infinite", "-1"]
         .iter()
         .any(|word| text.eq_ignore_ascii_case(word))
@@ -100,11 +115,11 @@ pub(super) fn time(text: &str) -> Result<TimeLimit, String> {
             .sum();
         i32::try_from(total).ok().map(i32::unsigned_abs)
     };
-    let seconds = seconds().ok_or("expected MINUTES, MM:SS, HH:MM:SS or DAYS-HH[:MM[:SS]]")?;
+    let seconds = seconds().ok_or(Expected("MINUTES, MM:SS, HH:MM:SS or DAYS-HH[:MM[:SS]]"))?;
     Ok(TimeLimit(Some(seconds).filter(|seconds| *seconds > 0)))
 }
 
-pub(super) fn array(text: &str) -> Result<ArraySpec, String> {
+pub(super) fn array(text: &str) -> Result<ArraySpec, ValueError> {
     let (list, parallelism) = match text.split_once('%') {
         Some((list, "0")) => (list, None),
         Some((list, limit)) => (list, Some(count(limit)?)),
@@ -125,15 +140,17 @@ pub(super) fn array(text: &str) -> Result<ArraySpec, String> {
         (range.first <= range.last).then_some(range)
     };
     let ranges: Option<Vec<IndexRange>> = list.split(',').map(range).collect();
-    let ranges = ranges.ok_or("expected numbers and ranges, such as 0-99, 1,3,7 or 0-100:10%4")?;
+    let ranges = ranges.ok_or(Expected(
+        "numbers and ranges, such as 0-99, 1,3,7 or 0-100:10%4",
+    ))?;
     let numbers = ranges.iter().flat_map(|range| range.numbers());
     let mut numbers: Vec<u32> = numbers.take(MAX_INDEXES + 1).collect();
     numbers.sort_unstable();
     if numbers.len() > MAX_INDEXES {
-        return Err(format!("expected at most {MAX_INDEXES} indexes"));
+        return Err(ValueError::TooManyIndexes);
     }
     if let Some(pair) = numbers.windows(2).find(|pair| pair[0] == pair[1]) {
-        return Err(format!("{} is listed twice", pair[0]));
+        return Err(ValueError::RepeatedIndex(pair[0]));
     }
     Ok(ArraySpec {
         ranges,
@@ -142,17 +159,17 @@ pub(super) fn array(text: &str) -> Result<ArraySpec, String> {
     })
 }
 
-pub(super) fn gpus(text: &str) -> Result<GpuCount, String> {
+pub(super) fn gpus(text: &str) -> Result<GpuCount, ValueError> {
     let (model, count) = text.rsplit_once(':').unwrap_or(("", text));
     Ok(GpuCount {
         model: Some(model.to_owned()).filter(|model| !model.is_empty()),
         count: digits(count)
             .filter(|count| *count <= 1024)
-            .ok_or("expected [MODEL:]COUNT")?,
+            .ok_or(Expected("[MODEL:]COUNT"))?,
     })
 }
 
-pub(super) fn named_resources(text: &str) -> Result<NamedResources, String> {
+pub(super) fn named_resources(text: &str) -> Result<NamedResources, ValueError> {
     let mut resources = NamedResources::default();
     for item in text
         .split(',')
@@ -171,13 +188,13 @@ pub(super) fn named_resources(text: &str) -> Result<NamedResources, String> {
             gpus(&format!("{rest}:1"))
         };
         if rest.is_empty() || resources.gpus.replace(parsed?).is_some() {
-            return Err("expected gpu[:MODEL][:COUNT], once".to_owned());
+            return Err(Expected("gpu[:MODEL][:COUNT], once"));
         }
     }
     Ok(resources)
 }
 
-pub(super) fn dependencies(text: &str) -> Result<Dependencies, String> {
+pub(super) fn dependencies(text: &str) -> Result<Dependencies, ValueError> {
     let mut dependencies = Dependencies::default();
     for item in text.split(',').filter(|item| !item.is_empty()) {
         // An ID alone means `afterany`.
@@ -192,11 +209,13 @@ pub(super) fn dependencies(text: &str) -> Result<Dependencies, String> {
             "afterok" => DependencyCondition::Succeeded,
             "afternotok" => DependencyCondition::Failed,
             _ => {
-                return Err("expected after, afterany, afterok, afternotok or singleton".to_owned());
+                return Err(Expected(
+                    "after, afterany, afterok, afternotok or singleton",
+                ));
             }
         };
         for id in ids.split(':') {
-            let id = digits(id).ok_or("expected IDs of whole scripts, as in afterok:1234:1235")?;
+            let id = digits(id).ok_or(Expected("IDs of whole scripts, as in afterok:1234:1235"))?;
             dependencies.scripts.push((condition, id));
         }
     }
@@ -204,13 +223,15 @@ pub(super) fn dependencies(text: &str) -> Result<Dependencies, String> {
 }
 
 /// Turns a list of hosts into a regular expression.
-pub(super) fn hosts(text: &str) -> Result<String, String> {
+pub(super) fn hosts(text: &str) -> Result<String, ValueError> {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
     if text
         .split(',')
         .any(|host| host.is_empty() || !host.chars().all(is_plain))
     {
-        return Err("expected names of hosts, separated by commas and without ranges".to_owned());
+        return Err(Expected(
+            "names of hosts, separated by commas and without ranges",
+        ));
     }
     Ok(text.replace('.', "\\.").replace(',', "|"))
 }

@@ -5,7 +5,8 @@
 mod tests;
 
 use tepui_fields::{
-    CONSTRAINTS, Condition, KEY_VALUE_PAIRS, TEXT_MAP, TEXTS,
+    CONSTRAINTS, CORES, CUSTOM_RESOURCES, Condition, GPU_MEMORY, GPU_MODEL, KEY_VALUE_PAIRS,
+    TEXT_MAP, TEXTS,
     Type::{
         self, Boolean, Choice, Command, Integer, List, Map, Megabytes, Number, Object, PairValue,
         Status, Text, Zone,
@@ -102,16 +103,10 @@ pub static JOB: Type = Object(&[
               retried."),
     field("gpus", Integer).default("0").section("resources")
         .doc("GPUs."),
-    field("gpuModel", Text).if_omitted("any").extension().section("resources")
-        .doc("Words of the [GPUs' model](../run/gpus.md#choose-a-model), such as `A100`. Separate \
-              choices with a vertical bar."),
-    field("gpuMemory", Megabytes).if_omitted("any").extension().section("resources")
-        .doc("The least memory of each GPU, in MB."),
-    field("cores", Integer).if_omitted("none").extension().section("resources")
-        .doc("[Whole cores](../run/cores.md) that no other task runs on, in place of `cpus`."),
-    field("customResources", Map(&Number)).if_omitted("empty").extension().section("resources")
-        .doc("Amounts of the agents' [other resources](../run/cores.md#other-resources), such as \
-              `{licenses: 2}`."),
+    GPU_MODEL.section("resources"),
+    GPU_MEMORY.section("resources"),
+    CORES.section("resources"),
+    CUSTOM_RESOURCES.section("resources"),
     field("successCount", Integer).default("0").section("counters")
         .doc("Number of successful runs."),
     field("errorCount", Integer).default("0").section("counters")

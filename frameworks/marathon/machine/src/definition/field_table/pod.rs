@@ -7,7 +7,7 @@ use super::service::{
 };
 use super::{FILE, POD_PRE_DEPLOY, ROUTE};
 use tepui_fields::{
-    TEXT_MAP, TEXTS,
+    GPU_MEMORY, GPU_MODEL, TEXT_MAP, TEXTS,
     Type::{self, Boolean, Integer, List, Map, Megabytes, Number, Object, Text, Unsupported},
     field,
 };
@@ -25,11 +25,8 @@ pub static POD: Type = Object(&[
         .doc("The user that the containers run as."),
     field("role", Text).if_omitted("as for services")
         .doc("The role to run under. With persistent volumes, it cannot be `*`."),
-    field("gpuModel", Text).if_omitted("any").extension()
-        .doc("Words of the [GPUs' model](../run/gpus.md#choose-a-model), such as `A100`. Separate \
-              choices with a vertical bar."),
-    field("gpuMemory", Megabytes).if_omitted("any").extension()
-        .doc("The least memory of each GPU, in MB."),
+    GPU_MODEL,
+    GPU_MEMORY,
     field("priority", Integer).default("0").extension()
         .doc("Within their role, instances with a higher value start first and are \
               [preempted](../operate/sharing.md#priority) last. The REST API ignores any value but a \

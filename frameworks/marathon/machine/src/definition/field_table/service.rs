@@ -2,9 +2,9 @@
 
 use super::{CANARY, FILE, PRE_DEPLOY, ROUTE};
 use tepui_fields::{
-    CONSTRAINTS,
+    CONSTRAINTS, CORES, CUSTOM_RESOURCES,
     Condition::{HasKey, IsMap, IsWord},
-    KEY_VALUE_PAIRS, TEXT_MAP, TEXTS,
+    GPU_MEMORY, GPU_MODEL, KEY_VALUE_PAIRS, TEXT_MAP, TEXTS,
     Type::{
         self, Boolean, Choice, Command, Integer, List, Map, Megabytes, Number, Object, Status,
         Text, Unsupported, Word,
@@ -72,16 +72,10 @@ pub static SERVICE: Type = Object(&[
         .doc("Number of instances. 0 suspends the service."),
     field("gpus", Integer).default("0").section("resources")
         .doc("GPUs. Requires `--enable_features gpu_resources`, which new clusters have."),
-    field("gpuModel", Text).if_omitted("any").extension().section("resources")
-        .doc("Words of the [GPUs' model](../run/gpus.md#choose-a-model), such as `A100`. Separate \
-              choices with a vertical bar."),
-    field("gpuMemory", Megabytes).if_omitted("any").extension().section("resources")
-        .doc("The least memory of each GPU, in MB."),
-    field("cores", Integer).if_omitted("none").extension().section("resources")
-        .doc("[Whole cores](../run/cores.md) that no other task runs on, in place of `cpus`."),
-    field("customResources", Map(&Number)).if_omitted("empty").extension().section("resources")
-        .doc("Amounts of the agents' [other resources](../run/cores.md#other-resources), such as \
-              `{licenses: 2}`."),
+    GPU_MODEL.section("resources"),
+    GPU_MEMORY.section("resources"),
+    CORES.section("resources"),
+    CUSTOM_RESOURCES.section("resources"),
     field("backoffSeconds", Integer).default("1").in_place().section("failures")
         .doc("Initial delay before a failed instance is replaced."),
     field("maxLaunchDelaySeconds", Integer).default("300").in_place().section("failures")
