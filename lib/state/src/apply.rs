@@ -21,6 +21,7 @@ use tepui_protocol::log::{self, operation::Kind};
 use crate::{
     agent::AgentRecord,
     command::CommandRecord,
+    compression::decompress_entry,
     encoded::{self, EncodedEntry, HotOperation, LaunchTaskView, TaskIdsView, UpdateTaskView},
     state::{ClusterState, MAX_COMPLETED_FRAMEWORKS, SYNTHETIC_VERSION, VERSION},
     task::{TaskRecord, TaskStatusView},
@@ -87,7 +88,7 @@ impl From<Malformed> for ApplyError {
 /// # Errors
 /// [`ApplyError::Malformed`] if the bytes are not a valid entry.
 pub fn decode_entry(bytes: &[u8]) -> Result<log::Entry, ApplyError> {
-    Ok(log::Entry::decode(bytes)?)
+    Ok(log::Entry::decode(&*decompress_entry(bytes)?)?)
 }
 
 /// Returns whether `state`, the numeric value of a `mesos.v1.TaskState`, is terminal. UNREACHABLE

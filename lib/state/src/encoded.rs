@@ -36,8 +36,8 @@ pub struct EncodedEntry<'a> {
 }
 
 impl<'a> EncodedEntry<'a> {
-    /// Parses an encoded `tepui.log.v1.Entry`. The operations are parsed later, when they are
-    /// applied.
+    /// Parses a `tepui.log.v1.Entry` as [`crate::decompress_entry`] returns it. The operations are
+    /// parsed later, when they are applied.
     ///
     /// # Errors
     /// [`ApplyError::Malformed`] if the bytes are not a valid entry.

@@ -31,6 +31,7 @@ mod agent;
 mod apply;
 mod changes;
 mod command;
+mod compression;
 mod directory;
 mod dirty_tracking;
 mod encoded;
@@ -50,15 +51,16 @@ pub use agent::{AgentRecord, GRACEFUL_DRAIN};
 pub use apply::{ApplyError, decode_entry, is_terminal};
 pub use changes::RecordDiff;
 pub use command::CommandRecord;
+pub use compression::{compress_entry, decompress_entry};
 pub use directory::DirectoryRecords;
 pub use encoded::EncodedEntry;
 pub use key::{KeyError, RecordKey};
 pub use load::{DirtyRecordSet, LoadError};
 pub use state::{
-    CLUSTER_SETTINGS_VERSION, ClusterState, DIRECTORY_RECORDS_VERSION, GRACEFUL_DRAIN_VERSION,
-    INCREMENTAL_REMOVAL_VERSION, MASTER_VARIABLES_VERSION, MAX_COMPLETED_FRAMEWORKS,
-    MAX_COMPLETED_TASK_BYTES, MAX_COMPLETED_TASKS, MAX_UNREACHABLE_TASKS, REMOVAL_IN_PROGRESS,
-    SYNTHETIC_VERSION, VERSION, is_being_removed,
+    CLUSTER_SETTINGS_VERSION, COMPRESSED_ENTRIES_VERSION, ClusterState, DIRECTORY_RECORDS_VERSION,
+    GRACEFUL_DRAIN_VERSION, INCREMENTAL_REMOVAL_VERSION, MASTER_VARIABLES_VERSION,
+    MAX_COMPLETED_FRAMEWORKS, MAX_COMPLETED_TASK_BYTES, MAX_COMPLETED_TASKS, MAX_UNREACHABLE_TASKS,
+    REMOVAL_IN_PROGRESS, SYNTHETIC_VERSION, VERSION, is_being_removed,
 };
 pub use task::{TaskRecord, TaskStatusView};
 pub use variables::{MAX_RECENT_WRITES, Owner, RECORD_OVERHEAD, variable_bytes};

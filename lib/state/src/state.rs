@@ -31,6 +31,8 @@ pub const CLUSTER_SETTINGS_VERSION: u64 = 5;
 /// The first cluster version with a record for each team, user, token, host and network, and with an
 /// operation for the events of volumes.
 pub const DIRECTORY_RECORDS_VERSION: u64 = 5;
+/// The first cluster version in which all masters read compressed log entries.
+pub const COMPRESSED_ENTRIES_VERSION: u64 = 5;
 /// The first cluster version in which all masters read [`crate::master_variables`].
 pub const MASTER_VARIABLES_VERSION: u64 = 4;
 /// The first cluster version in which all masters understand [`crate::GRACEFUL_DRAIN`].

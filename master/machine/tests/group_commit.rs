@@ -5,13 +5,17 @@ use std::time::Duration;
 use tepui_master_machine::input::MasterInput;
 use tepui_master_machine::leader::group_commit::{LeaderTerm, LeaderTermLimits, TermStart};
 use tepui_master_machine::output::ViewChange;
-use tepui_state::{ClusterState, decode_entry};
+use tepui_state::{COMPRESSED_ENTRIES_VERSION, ClusterState, decode_entry, decompress_entry};
 
 /// Starts a leader term and commits its first entry.
 fn begin_term(harness: &MasterHarness) -> LeaderTerm {
+    begin_term_with(harness, ClusterState::new())
+}
+
+fn begin_term_with(harness: &MasterHarness, state: ClusterState) -> LeaderTerm {
     let start = TermStart {
         term: 1,
-        state: ClusterState::new(),
+        state,
         master_id: "m1".to_owned(),
         seed: 7,
     };
@@ -201,4 +205,20 @@ fn panicked_machine_is_rebuilt_only_after_its_entries_are_committed() {
     assert!(!flush.needs_committed_state, "it would lack the framework");
     let proposal = flush.proposal.expect("the flush proposes an entry");
     assert!(leader.on_committed(proposal.sequence).needs_committed_state);
+}
+
+#[test]
+fn large_entries_are_compressed_once_every_master_reads_them() {
+    for version in [COMPRESSED_ENTRIES_VERSION - 1, COMPRESSED_ENTRIES_VERSION] {
+        let mut harness = MasterHarness::new();
+        let state = ClusterState::new().with_supported_version(version);
+        let mut leader = begin_term_with(&harness, state);
+        for number in 0..100 {
+            subscribe(&mut leader, &mut harness, &format!("c{number}"));
+        }
+        let entry = leader.flush(harness.now).proposal.unwrap().entry;
+        let is_compressed = *decompress_entry(&entry).unwrap() != *entry;
+        assert_eq!(is_compressed, version == COMPRESSED_ENTRIES_VERSION);
+        assert!(decode_entry(&entry).unwrap().operations.len() >= 100);
+    }
 }

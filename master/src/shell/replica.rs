@@ -31,7 +31,7 @@ use tepui_replication::{
     RaftMembership, RaftStore, Replica, ReplicaListener, ReplicaOptions, SnapshotOrigin,
     StoreIdentity, StoreReserve,
 };
-use tepui_state::{ClusterState, EncodedEntry};
+use tepui_state::{ClusterState, EncodedEntry, decompress_entry};
 
 /// Minimum free disk space for starting: what opening a store writes, plus a margin.
 const MIN_FREE_DISK_BYTES: u64 = 2 << 20;
@@ -175,7 +175,8 @@ struct MasterReplicaListener {
 
 impl ReplicaListener for MasterReplicaListener {
     fn on_committed(&mut self, entry: CommittedEntry) -> Result<(), BoxError> {
-        let mut encoded = EncodedEntry::parse(&entry.data)?;
+        let data = decompress_entry(&entry.data)?;
+        let mut encoded = EncodedEntry::parse(&data)?;
         // `tepui master recover` declares this master's state to be the valid one. The hashes that
         // leaders of the previous incarnation wrote no longer bind it.
         if encoded.header.state_hash.is_some()

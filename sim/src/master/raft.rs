@@ -24,7 +24,9 @@ use tepui_replication_node::{
     CommittedEntry, DriverConfig, DriverEffect, DriverInput, LogWrite, NodeConfig, NodeId,
     OutgoingMessage, ProposalGuard, RaftDriver, RaftEvent, RaftNode, SnapshotMeta, StepError,
 };
-use tepui_state::{ClusterState, EncodedEntry, REMOVAL_IN_PROGRESS, decode_entry};
+use tepui_state::{
+    ClusterState, EncodedEntry, REMOVAL_IN_PROGRESS, decode_entry, decompress_entry,
+};
 
 /// Maximum number of batches written with one fsync.
 const MAX_BATCHES_PER_SYNC: usize = 256;
@@ -286,8 +288,9 @@ impl MasterProcess {
             }
         };
         let entry_id = (entry.term, entry.sequence);
-        let encoded = EncodedEntry::parse(&entry.data);
-        if let Err(error) = encoded.and_then(|it| self.committed.apply(entry_id, &it)) {
+        let applied = decompress_entry(&entry.data)
+            .and_then(|data| self.committed.apply(entry_id, &EncodedEntry::parse(&data)?));
+        if let Err(error) = applied {
             core.report_violation("apply", format!("entry {}: {error}", entry.index));
             return Err(FatalError(error.to_string()));
         }

@@ -24,7 +24,7 @@ use tepui_model::wire::TaskState;
 use tepui_protocol::link::master_message::Kind as ToAgent;
 use tepui_protocol::log;
 use tepui_protocol::log::operation::Kind;
-use tepui_state::{ClusterState, TaskRecord};
+use tepui_state::{COMPRESSED_ENTRIES_VERSION, ClusterState, TaskRecord, compress_entry};
 
 use crate::config::MachineConfig;
 use crate::input::{ConnectionId, MasterInput};
@@ -120,7 +120,7 @@ pub struct FlushActions {
 pub struct EntryProposal {
     /// Sequence number within the term; starts at 1 and has no gaps.
     pub sequence: u64,
-    /// The encoded [`log::Entry`].
+    /// The encoded [`log::Entry`], which may be compressed.
     pub entry: Bytes,
 }
 
@@ -138,7 +138,7 @@ pub enum ViewUpdate {
     },
     /// A committed entry.
     Entry {
-        /// The encoded [`log::Entry`], exactly as stored in the log.
+        /// The encoded [`log::Entry`], uncompressed.
         entry: Bytes,
         /// The volatile changes that accompany the entry, in order.
         changes: Vec<ViewChange>,
@@ -263,6 +263,8 @@ pub struct LeaderTerm {
     // Hash of the state before the next entry, if that entry is to carry one.
     next_entry_hash: Option<u64>,
     entries_since_hash: u32,
+    // Whether the cluster version after the last entry allows compressed entries.
+    may_compress: bool,
     // Wall time of the last step.
     wall: WallTime,
     // The last entry after which the state was shared, and when that happened.
@@ -307,6 +309,7 @@ impl LeaderTerm {
             recovery_state: RecoveryState::default(),
             next_entry_hash: None,
             entries_since_hash: 0,
+            may_compress: false,
             wall,
             last_shared: (0, now),
             pending_resets: vec![reset],
@@ -565,6 +568,7 @@ impl LeaderTerm {
             state_hash: self.next_entry_hash.take(),
             wall_time: self.wall.as_secs(),
             authors,
+            compressed: Bytes::new(),
         };
         // Append the other fields after the operations; protobuf decoders accept any field order.
         let encoded = &mut self.pending.encoded;
@@ -588,6 +592,12 @@ impl LeaderTerm {
             changes,
             state: None,
         });
+        let entry = if self.may_compress {
+            compress_entry(&entry)
+        } else {
+            entry
+        };
+        self.may_compress = self.machine.state().cluster_version() >= COMPRESSED_ENTRIES_VERSION;
         EntryProposal {
             sequence: self.sequence,
             entry,
