@@ -8,6 +8,7 @@ use crate::{
     probes::Prober,
     process::Process,
     rates::RateMeter,
+    reload_groups::ReloadGroups,
     report::Reporter,
     servers::{InFlight, Servers},
     traffic::TrafficMeter,
@@ -22,7 +23,7 @@ use std::{
     time::Duration,
 };
 use tepui_discovery::Tables;
-use tepui_endpoints::{Table, balancer::Ack};
+use tepui_endpoints::{Table, Version, balancer::Ack};
 use tokio::{
     sync::watch,
     time::{Instant, MissedTickBehavior, interval, sleep_until},
@@ -45,6 +46,9 @@ pub(crate) struct Balancer {
     started_at: Instant,
     /// The last table that was applied.
     table: Option<Table>,
+    /// The version of the last table for which no backend waits in `reload_groups`.
+    loaded_version: Option<Version>,
+    reload_groups: ReloadGroups,
     catalog: Catalog,
     /// What HAProxy has.
     plan: Plan,
@@ -83,6 +87,8 @@ impl Balancer {
             rate_meter: RateMeter::default(),
             traffic_meter: TrafficMeter::new(),
             table: None,
+            loaded_version: None,
+            reload_groups: ReloadGroups::default(),
             catalog: Catalog::default(),
             plan,
             servers,
@@ -108,6 +114,7 @@ impl Balancer {
         tables.mark_changed();
         loop {
             let mut is_ack_awaited = false;
+            let group_due_at = self.reload_groups.due_at();
             tokio::select! {
                 () = &mut shutdown => break,
                 Ok(()) = tables.changed() => {
@@ -125,18 +132,25 @@ impl Balancer {
                     self.has_failed = self.started_at.elapsed() < TICK / 10;
                 }
                 () = sleep_until(self.next_poll), if self.servers.has_pending() => {}
+                () = sleep_until(group_due_at.unwrap_or(self.next_poll)),
+                    if group_due_at.is_some() && !self.has_failed => self.needs_plan = true,
                 _ = ticks.tick() => self.tick().await,
             }
             let is_healthy = verdicts.borrow_and_update().is_healthy;
             self.set_health(is_healthy).await;
             self.update_servers().await;
+            // A scheduler that waits for the acknowledgement does not wait for a group.
+            self.needs_plan |= is_ack_awaited && group_due_at.is_some();
             if (self.needs_plan || self.needs_reload) && !self.has_failed {
-                self.update_plan().await;
+                self.update_plan(!is_ack_awaited).await;
                 // A service that is new here may have draining tasks.
                 is_ack_awaited = true;
             }
-            if !self.needs_plan && !self.needs_reload && self.plan.has_table {
-                self.loader.confirm_delivery();
+            if self.reload_groups.due_at().is_none() {
+                self.loaded_version = self.table.as_ref().map(|table| table.version);
+                if !self.needs_plan && !self.needs_reload && self.plan.has_table {
+                    self.loader.confirm_delivery();
+                }
             }
             self.prober.add(self.servers.take_probes());
             self.acknowledge(is_ack_awaited).await;
@@ -194,10 +208,21 @@ impl Balancer {
         self.repair_after(result);
     }
 
-    async fn update_plan(&mut self) {
+    async fn update_plan(&mut self, may_wait: bool) {
         let running = self.process.as_ref().map(|_| &self.plan);
         self.loader.inspect_host(&self.catalog, running).await;
-        let result = self.load_plan().await;
+        let plan = self.make_plan();
+        let only_adds = self.in_step().is_some() && plan.only_adds_to(&self.plan);
+        let backends = plan.backends.len();
+        if may_wait && only_adds && self.reload_groups.should_wait(backends, Instant::now()) {
+            self.needs_plan = false;
+            return;
+        }
+        self.reload_groups.stop_waiting();
+        let result = self.load_plan(plan).await;
+        if only_adds {
+            self.reload_groups.on_reload(Instant::now());
+        }
         let mut routes = self.plan.routes.clone();
         self.has_failed = result.is_err();
         if let Err(error) = result {
@@ -231,11 +256,12 @@ impl Balancer {
         }
     }
 
-    async fn load_plan(&mut self) -> Result<()> {
+    async fn load_plan(&mut self, plan: Plan) -> Result<()> {
         let table = self.table.clone().unwrap_or_default();
+        let mut first_plan = Some(plan);
         // Each further round leaves out backends that HAProxy has refused.
         loop {
-            let plan = self.make_plan();
+            let plan = first_plan.take().unwrap_or_else(|| self.make_plan());
             if self.in_step().is_some() && !plan.needs_reload(&self.plan) {
                 self.announce(&plan).await;
                 self.servers.set_plan(&plan, &table);
@@ -305,7 +331,7 @@ impl Balancer {
     }
 
     async fn acknowledge(&mut self, is_awaited: bool) {
-        let Some(version) = self.table.as_ref().map(|it| it.version) else {
+        let Some(version) = self.loaded_version else {
             return;
         };
         let start = Instant::now();

@@ -24,6 +24,7 @@ mod probes;
 mod process;
 mod rates;
 mod registration;
+mod reload_groups;
 mod report;
 mod runtime;
 mod sections;

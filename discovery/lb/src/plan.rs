@@ -119,6 +119,22 @@ impl Plan {
             || self.backends.iter().any(|(name, it)| !loaded.has(name, it))
     }
 
+    /// Returns whether this plan has new backends, and changes nothing for those of `loaded`.
+    pub fn only_adds_to(&self, loaded: &Plan) -> bool {
+        let keeps_lines = |new: &[String], old: &[String]| {
+            let new: BTreeSet<_> = new.iter().collect();
+            old.iter().all(|line| new.contains(line))
+        };
+        let mut maps = self.maps().into_iter().zip(loaded.maps());
+        let mut loaded_backends = loaded.backends.iter();
+        loaded.has_table
+            && self.backends.len() > loaded.backends.len()
+            && loaded_backends.all(|(name, backend)| self.backends.get(name) == Some(backend))
+            && self.challenges == loaded.challenges
+            && keeps_lines(&self.certificates, &loaded.certificates)
+            && maps.all(|((_, new), (_, old))| keeps_lines(new, old))
+    }
+
     pub fn add_error(&mut self, service: &Arc<str>, error: String) {
         let errors = self.routes.errors.entry(service.clone()).or_default();
         if errors.len() < MAX_ERRORS && !errors.contains(&error) {

@@ -156,6 +156,25 @@ async fn reload(rig: &mut Rig, old_workers: usize) {
 }
 
 #[tokio::test]
+async fn services_that_wait_for_a_shared_reload_are_routed_when_it_is_acknowledged() {
+    let mut rig = Rig::start("").await;
+    rig.send().await;
+    let server = Server::start("shared", free_port()).await;
+    for index in 0..20 {
+        let (id, host) = (format!("/s{index}"), format!("s{index}.test"));
+        rig.table
+            .put_service(app(&id, free_port(), &[("0_VHOST", &host)]));
+        rig.table.put_task(task(&id, &id[1..], server.port, Ready));
+        if index % 10 == 0 {
+            rig.send().await;
+            has(&rig.http(&host, "/").await, "from=shared");
+        }
+    }
+    rig.send().await;
+    has(&rig.http("s19.test", "/").await, "from=shared");
+}
+
+#[tokio::test]
 async fn only_the_number_of_old_workers_ends_a_tunnel() {
     let mut rig = Rig::start("--max_old_workers 2 --http2").await;
     rig.table
