@@ -362,11 +362,24 @@ impl Api {
 
     /// Opens a streaming GET request to a master. The stream may last up to 24 hours.
     pub async fn stream(&self, path: &str) -> Result<Response> {
+        self.open_stream(path, |url| self.http.get(url)).await
+    }
+
+    /// Like [`Api::stream`], but sends a POST request with `body`. The request must change nothing,
+    /// because several masters may get it.
+    pub async fn stream_with_body(&self, path: &str, body: &str) -> Result<Response> {
+        self.open_stream(path, |url| self.http.post(url).body(body.to_owned()))
+            .await
+    }
+
+    async fn open_stream(
+        &self,
+        path: &str,
+        request: impl Fn(Url) -> RequestBuilder,
+    ) -> Result<Response> {
+        let day = Duration::from_secs(24 * 3600);
         let response = self
-            .send_to_masters(|master| {
-                let day = Duration::from_secs(24 * 3600);
-                Ok(self.http.get(self.url(master, path, &[])?).timeout(day))
-            })
+            .send_to_masters(|master| Ok(request(self.url(master, path, &[])?).timeout(day)))
             .await?;
         error_for_status(response).await
     }

@@ -395,7 +395,13 @@ fn dns_has_the_ready_tasks_of_live_hosts() -> Result<()> {
         let is_ready = |it: &Value| it["host_address"] == host && it["state"] == "ready";
         ensure!(list(&table, "tasks").iter().any(is_ready), "{table}");
     }
-    Ok(())
+    wait_for("the DNS server's second table", DEFAULT_TIMEOUT, || {
+        let log = dns.process.log_tail();
+        let mut tables = log.lines().filter(|line| line.contains(" tasks=5 "));
+        let has_kept_rows = tables.any(|line| !line.contains("sent=5"));
+        ensure!(has_kept_rows, "{log}");
+        Ok(Some(()))
+    })
 }
 
 fn srv_records_lead_to_the_tasks(dns: SocketAddr, transport: &str) -> Result<()> {

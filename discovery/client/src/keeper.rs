@@ -5,7 +5,7 @@ use crate::{
     Cluster, Feed, Status, WatchOptions, any_answers, fetch_table,
     guard::{Guard, Probe},
     saved,
-    watch::{Backoff, read_stream, with_known_masters},
+    watch::{Backoff, TableCopy, with_known_masters},
 };
 use anyhow::{Result, bail};
 use futures_util::{StreamExt as _, stream};
@@ -185,7 +185,8 @@ impl Keeper {
 
     async fn follow(self: Arc<Self>) {
         let (mut backoff, mut own_master) = (Backoff::default(), None);
-        let mut table = self.inner.lock().guard.table().cloned().unwrap_or_default();
+        let table = self.inner.lock().guard.table().cloned();
+        let mut copy = TableCopy::new(table.unwrap_or_default());
         loop {
             let api = match own_master.take() {
                 Some(master) => self.masters().first(master),
@@ -197,7 +198,7 @@ impl Keeper {
                 has_connected.send_replace(true);
             };
             let ended = tokio::select! {
-                Err(error) = read_stream(&api, self.options.watch, &mut table, receive) => Err(error),
+                Err(error) = copy.read_stream(&api, self.options.watch, receive) => Err(error),
                 master = self.find_own_cluster(has_connected.subscribe()) => Ok(master),
             };
             self.step(|it, now| {

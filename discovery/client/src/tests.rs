@@ -8,7 +8,7 @@ use crate::{
 use serde_json::{from_value, json};
 use std::{fs, sync::Arc, time::Duration};
 use tepui_endpoints::{
-    Agent, Framework, Service, Table, Task,
+    Agent, Framework, KnownRows, MalformedKnownRows, Service, Table, Task,
     consumers::{KeptTable, Registration},
 };
 
@@ -265,4 +265,43 @@ fn equal_programs_get_their_own_directories() {
     let open = || StateDir::first_free(&dir.path().join("dns")).unwrap();
     let (first, second) = (open(), open());
     assert_ne!(first.path, second.path);
+}
+
+#[test]
+fn a_new_leader_sends_only_the_rows_that_differ() {
+    let ready: Vec<_> = (1..=1000).map(|port| ("web", port, "ready")).collect();
+    let mut copy = table("a", 1, &ready);
+    let mut changed = ready[1..].to_vec();
+    changed[0].2 = "draining";
+    changed.push(("api", 2000, "ready"));
+    let mut leaders = table("a", 1, &changed);
+    for task in leaders.clone().tasks.values() {
+        leaders.put_task(Task {
+            since: 1,
+            ..Task::clone(task)
+        });
+    }
+
+    let request = KnownRows::of(&copy, 7).to_string();
+    let mut snapshot = leaders.snapshot(&());
+    let whole = serde_json::to_string(&snapshot).unwrap();
+    request
+        .parse::<KnownRows>()
+        .unwrap()
+        .omit_from(&mut snapshot);
+    let sent: Vec<_> = snapshot.tasks.iter().map(|task| &*task.id).collect();
+    assert_eq!(sent, ["a-2000", "a-2"]);
+    assert_eq!(snapshot.services.len(), 1);
+    let response = serde_json::to_string(&snapshot).unwrap();
+    assert!((request.len() + response.len()) * 10 < whole.len());
+
+    copy.replace(serde_json::from_str(&response).unwrap());
+    assert_eq!(copy, leaders);
+}
+
+#[test]
+fn malformed_known_rows_are_refused() {
+    for text in ["", "12", "000000000000000g", "000000000000000\u{e9}"] {
+        assert_eq!(text.parse::<KnownRows>(), Err(MalformedKnownRows), "{text}");
+    }
 }

@@ -2,9 +2,13 @@
 
 use crate::EventStream;
 use anyhow::{Context as _, Result};
-use std::{convert::Infallible, time::Duration};
-use tepui_endpoints::{Masters, Table, Update};
-use tepui_operator_api::{Api, error_for_status};
+use std::{
+    convert::Infallible,
+    hash::{BuildHasher as _, RandomState},
+    time::Duration,
+};
+use tepui_endpoints::{KnownRows, Masters, Table, Update};
+use tepui_operator_api::{Api, Error, error_for_status};
 use tokio::{sync::watch, task::JoinHandle};
 
 const PATH: &str = "/tepui/v1/endpoints";
@@ -64,15 +68,15 @@ pub async fn fetch_table(api: &Api, query: &[(&str, &str)]) -> Result<Table> {
 }
 
 async fn follow(seed: Api, options: WatchOptions, sender: watch::Sender<Option<Table>>) {
-    let (mut backoff, mut table) = (Backoff::default(), Table::default());
+    let (mut backoff, mut copy) = (Backoff::default(), TableCopy::default());
     loop {
         let mut has_connected = false;
-        let api = with_known_masters(&seed, Some(&table.masters));
+        let api = with_known_masters(&seed, Some(&copy.table.masters));
         let publish = |table: &Table| {
             has_connected = true;
             sender.send_replace(Some(table.clone()));
         };
-        let Err(error) = read_stream(&api, options, &mut table, publish).await;
+        let Err(error) = copy.read_stream(&api, options, publish).await;
         backoff.wait(&error, has_connected).await;
     }
 }
@@ -110,25 +114,60 @@ pub(crate) fn with_known_masters(seed: &Api, masters: Option<&Masters>) -> Api {
     followers.fold(seed.clone(), |api, it| api.first(it.to_string()))
 }
 
-/// Keeps `table` equal to a master's, and calls `publish` with each version.
-pub(crate) async fn read_stream(
-    api: &Api,
-    options: WatchOptions,
-    table: &mut Table,
-    mut publish: impl FnMut(&Table),
-) -> Result<Infallible> {
-    let path = format!("{PATH}?watch=true&definitions={}", options.definitions);
-    let mut events = EventStream::new(api.stream(&path).await?);
-    loop {
-        let (name, update) = events.next::<Update>().await?;
-        match name.as_str() {
-            "snapshot" => {
-                table.replace(update);
-                tracing::info!(tasks = table.tasks.len(), "received the endpoint table");
+/// A client's copy of the table, which lasts from one stream to the next.
+#[derive(Debug, Default)]
+pub(crate) struct TableCopy {
+    table: Table,
+    /// The [`KnownRows`] of `table`, kept for further attempts to connect.
+    known_rows: Option<String>,
+}
+
+impl TableCopy {
+    pub fn new(table: Table) -> TableCopy {
+        let known_rows = None;
+        TableCopy { table, known_rows }
+    }
+
+    /// Keeps the copy equal to a master's table, and calls `publish` with each version.
+    pub async fn read_stream(
+        &mut self,
+        api: &Api,
+        options: WatchOptions,
+        mut publish: impl FnMut(&Table),
+    ) -> Result<Infallible> {
+        let path = format!("{PATH}?watch=true&definitions={}", options.definitions);
+        let mut events = EventStream::new(self.open_stream(api, &path).await?);
+        loop {
+            let (name, update) = events.next::<Update>().await?;
+            match name.as_str() {
+                "snapshot" => {
+                    let sent = update.tasks.len();
+                    self.table.replace(update);
+                    let tasks = self.table.tasks.len();
+                    tracing::info!(tasks, sent, "received the endpoint table");
+                }
+                "change" => self.table.apply(update),
+                _ => continue,
             }
-            "change" => table.apply(update),
-            _ => continue,
+            self.known_rows = None;
+            publish(&self.table);
         }
-        publish(table);
+    }
+
+    async fn open_stream(&mut self, api: &Api, path: &str) -> Result<reqwest::Response> {
+        if self.known_rows.is_none() && !self.table.tasks.is_empty() {
+            let (table, salt) = (self.table.clone(), RandomState::new().hash_one(()));
+            let hash_rows = move || KnownRows::of(&table, salt).to_string();
+            self.known_rows = Some(tokio::task::spawn_blocking(hash_rows).await?);
+        }
+        if let Some(known_rows) = &self.known_rows {
+            match api.stream_with_body(path, known_rows).await {
+                Ok(response) => return Ok(response),
+                Err(error @ Error::NoLeader(_)) => return Err(error.into()),
+                // An older master refuses the method, or closes the connection during the body.
+                Err(error) => tracing::debug!("asking for the whole endpoint table: {error}"),
+            }
+        }
+        Ok(api.stream(path).await?)
     }
 }

@@ -10,6 +10,7 @@ pub mod balancer;
 pub mod consumers;
 mod drain;
 pub mod host_monitor;
+mod known_rows;
 mod marathon_records;
 mod probe_targets;
 pub mod prometheus;
@@ -24,6 +25,7 @@ mod update;
 
 pub use address_book::AddressBook;
 pub use drain::DrainState;
+pub use known_rows::{KnownRows, MalformedKnownRows};
 pub use probe_targets::{ProbeTarget, probe_targets};
 pub use table::{Change, Table};
 pub use tepui_workload::services::{CanaryRecord, RouteSummary, format_version};

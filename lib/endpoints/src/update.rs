@@ -34,6 +34,10 @@ pub struct Update {
     /// The service keys and IDs of removed tasks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub removed_tasks: Vec<(Arc<str>, Arc<str>)>,
+    /// Only in the snapshot for a client that has sent its [`crate::KnownRows`]. For each of those,
+    /// `None` if it is out of date. Otherwise the `since` of a task, and 0 for another row.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub kept: Vec<Option<u64>>,
 }
 
 impl Update {
@@ -191,6 +195,7 @@ impl Table {
 
     /// Replaces the contents with a snapshot. Equal rows stay shared with earlier clones.
     pub fn replace(&mut self, mut snapshot: Update) {
+        self.add_kept_rows(&mut snapshot);
         snapshot.removed_agents =
             missing(&self.agents, snapshot.agents.iter().map(|it| it.id.clone()));
         snapshot.removed_frameworks = missing(

@@ -11,11 +11,11 @@ use crate::api::{
 };
 use axum::response::Response;
 use futures_util::stream;
-use http::{StatusCode, request::Parts};
+use http::{Method, StatusCode, request::Parts};
 use serde::Serialize;
 use std::{sync::Arc, time::Duration};
 use tepui_endpoints::{
-    DrainState, Framework, Selection, Service, Table, Task,
+    DrainState, Framework, KnownRows, Selection, Service, Table, Task,
     balancer::{self, AgentHealth, DrainStatus},
     prometheus,
 };
@@ -28,7 +28,7 @@ use tepui_service::{
     auth::acls::Authorizer,
     http::{
         api_error::ApiError,
-        body::HttpRejection,
+        body::{self, HttpRejection},
         common_endpoints::run_blocking,
         respond::{self, ResponseOptions},
         routing::{RoutedRequest, query_param},
@@ -125,7 +125,7 @@ fn to_json(value: &impl Serialize) -> String {
     serde_json::to_string(value).unwrap_or_default()
 }
 
-/// Handles `GET /tepui/v1/endpoints`, `endpoints/prometheus` and `endpoints/drained`.
+/// Handles `/tepui/v1/endpoints`, `endpoints/prometheus` and `endpoints/drained`.
 pub(crate) async fn handle(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -134,9 +134,18 @@ pub(crate) async fn handle(
         parts,
         subpath,
         client,
-        ..
+        body,
     } = request;
-    respond::check_method(&parts.method, "GET")?;
+    let param = |name| query_param(parts.uri.query(), name);
+    let is_watch = wants_event_stream(&parts) || param("watch").is_some_and(|it| it == "true");
+    let known_rows = if parts.method == Method::POST && is_watch && subpath.is_empty() {
+        let body = body::read(&parts.headers, body).await?;
+        let parsed = String::from_utf8_lossy(&body).parse::<KnownRows>();
+        Some(parsed.map_err(|error| ApiError::bad_request(format!("{error}\n")))?)
+    } else {
+        respond::check_method(&parts.method, "GET")?;
+        None
+    };
     let query = Query::new(&app, &parts, client);
     let is_prometheus = match &*subpath {
         "" => false,
@@ -151,15 +160,13 @@ pub(crate) async fn handle(
     let Some(Published { table, .. }) = endpoint_hub::current(&app).await else {
         return Ok(no_leader_response());
     };
-    let param = |name| query_param(parts.uri.query(), name);
-    let is_watch = wants_event_stream(&parts) || param("watch").is_some_and(|it| it == "true");
     if is_watch && !is_prometheus {
         if let (Some(principal), None, None) = (&query.principal, &query.service, &query.framework)
             && query.rules.teams().is_none()
         {
             (app.endpoints.followers.lock()).insert(principal.to_string());
         }
-        return Ok(stream_table(app, query, updates, table));
+        return Ok(stream_table(app, query, updates, table, known_rows));
     }
     let (options, port) = (ResponseOptions::from_request(&parts), param("port"));
     let render = move || {
@@ -194,13 +201,22 @@ struct TableStream {
     updates: watch::Receiver<Option<Published>>,
     table: Table,
     has_started: bool,
+    /// What the first event leaves out.
+    known_rows: Option<KnownRows>,
 }
 
 impl TableStream {
     async fn next_event(&mut self) -> Option<String> {
         if !std::mem::replace(&mut self.has_started, true) {
             let (table, query) = (self.table.clone(), self.query.clone());
-            let render = move || to_json(&table.snapshot(&query.selection()));
+            let known_rows = self.known_rows.take();
+            let render = move || {
+                let mut snapshot = table.snapshot(&query.selection());
+                if let Some(known_rows) = known_rows {
+                    known_rows.omit_from(&mut snapshot);
+                }
+                to_json(&snapshot)
+            };
             return Some(format_sse_event("snapshot", &run_blocking(render).await));
         }
         let deadline = Instant::now() + HEARTBEAT_INTERVAL;
@@ -232,6 +248,7 @@ fn stream_table(
     query: Query,
     updates: watch::Receiver<Option<Published>>,
     table: Table,
+    known_rows: Option<KnownRows>,
 ) -> Response {
     let state = TableStream {
         app,
@@ -239,6 +256,7 @@ fn stream_table(
         updates,
         table,
         has_started: false,
+        known_rows,
     };
     sse_response(stream::unfold(state, |mut it| async move {
         Some((Ok(it.next_event().await?), it))
